@@ -1,5 +1,5 @@
-//! Checks the house rules that no other tool covers: every file has a module comment and a limited length,
-//! and no test is ignored.
+//! Checks the house rules that no other tool covers: every file has a module comment and a limited length
+//! and width, and no test is ignored.
 
 use std::path::Path;
 
@@ -9,6 +9,9 @@ use crate::run::{command, output, root};
 
 /// Maximum number of lines in a source file.
 const LINES_MAX: usize = 1000;
+/// Maximum number of characters in a line. Rustfmt wraps code earlier, but leaves comments, most macros and any
+/// statement with a long string as they are.
+const COLUMNS_MAX: usize = 130;
 
 /// Checks every Rust file that git knows of.
 pub(crate) fn check() -> Result<()> {
@@ -42,6 +45,29 @@ fn complaint(file: &Path) -> Result<Option<String>> {
         () if text.contains(concat!("#[", "ignore")) => {
             Some(format!("{shown}: a test is ignored; fix or delete it"))
         }
-        () => None,
+        () => text
+            .lines()
+            .position(is_too_wide)
+            .map(|index| format!("{shown}:{}: the line exceeds {COLUMNS_MAX} columns; wrap it", index + 1)),
     })
+}
+
+/// A line with a raw string is exempt, because a backslash cannot continue one.
+fn is_too_wide(line: &str) -> bool {
+    let has_raw_string = ["r#\"", "r##\"", " r\"", "(r\""].iter().any(|start| line.contains(start));
+    line.chars().count() > COLUMNS_MAX && !has_raw_string
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{COLUMNS_MAX, is_too_wide};
+
+    #[test]
+    fn only_a_raw_string_may_exceed_the_width() {
+        let text = "é".repeat(COLUMNS_MAX);
+
+        assert!(!is_too_wide(&text));
+        assert!(is_too_wide(&format!("f(\"{text} error\")")));
+        assert!(!is_too_wide(&format!("f(r\"{text}\")")));
+    }
 }

@@ -18,17 +18,22 @@ const LINK: f64 = 18.0;
 const TOP: f64 = 40.0;
 
 const STYLE: &str = "
-body { font: 14px/1.45 system-ui, sans-serif; margin: 24px auto; max-width: 1320px; padding: 0 16px; color: #1d2733; background: #fff }
+body { font: 14px/1.45 system-ui, sans-serif; margin: 24px auto; max-width: 1320px; padding: 0 16px; color: \
+#1d2733; background: #fff }
 h1 { font-size: 20px; margin: 0 0 4px } h2 { font-size: 16px; margin: 26px 0 8px }
 code { background: #f1f4f7; padding: 1px 5px; border-radius: 3px; overflow-wrap: anywhere }
 .held { color: #1c7c4a; font-weight: 600 } .broken { color: #b3261e; font-weight: 600 }
 .objections { border-left: 4px solid #b3261e; background: #fdf1f0; padding: 8px 14px; margin: 12px 0; overflow-wrap: anywhere }
 .objections p { margin: 3px 0 }
-.legend span { display: inline-block; margin: 0 16px 4px 0; white-space: nowrap } .legend i { display: inline-block; width: 14px; height: 10px; margin-right: 6px; border-radius: 2px }
+.legend span { display: inline-block; margin: 0 16px 4px 0; white-space: nowrap } .legend i { display: \
+inline-block; width: 14px; height: 10px; margin-right: 6px; border-radius: 2px }
 svg { width: 100%; height: auto; display: block; font: 12px system-ui, sans-serif } svg text { fill: #38444f }
-table { border-collapse: collapse; width: 100%; font-size: 13px } td { padding: 2px 10px 2px 0; vertical-align: top; border-top: 1px solid #edf0f3; overflow-wrap: anywhere }
-td:first-child { text-align: right; font-variant-numeric: tabular-nums; white-space: nowrap; color: #667 } td:nth-child(2) { white-space: nowrap }
-tr.Fault td { color: #9a5b00 } tr.Objection td, tr.Error td { color: #b3261e } tr.Stored td { color: #1c7c4a } tr.Warning td { color: #7a6a00 }
+table { border-collapse: collapse; width: 100%; font-size: 13px } td { padding: 2px 10px 2px 0; \
+vertical-align: top; border-top: 1px solid #edf0f3; overflow-wrap: anywhere }
+td:first-child { text-align: right; font-variant-numeric: tabular-nums; white-space: nowrap; color: #667 } \
+td:nth-child(2) { white-space: nowrap }
+tr.Fault td { color: #9a5b00 } tr.Objection td, tr.Error td { color: #b3261e } tr.Stored td { color: \
+#1c7c4a } tr.Warning td { color: #7a6a00 }
 ";
 
 const STRETCHES: [(Stretch, &str, &str); 8] = [
@@ -219,7 +224,8 @@ fn stretch(span: &Span, scale: &Scale, top: f64) -> String {
     };
     let (from, to) = (scale.x(span.from), scale.x(span.to));
     format!(
-        "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{height:.1}\" fill=\"{}\" fill-opacity=\"0.85\"><title>{:.1} to {:.1} s: {}</title></rect>\n",
+        "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{height:.1}\" fill=\"{}\" \
+         fill-opacity=\"0.85\"><title>{:.1} to {:.1} s: {}</title></rect>\n",
         (to - from).max(1.0),
         STRETCHES[place].1,
         span.from.as_secs_f64(),

@@ -118,7 +118,8 @@ impl LogLines {
                 "{n} node-{m} unix.hw state_change.unavailable {a} 1 Component State Change: {b} {low}"
             ),
             5 => format!(
-                "2015-10-18 {clock},{m:03} {level} [AsyncDispatcher] org.apache.hadoop.mapreduce.{a}: attempt_{n}_{m:04}_m_{:06} {b}",
+                "2015-10-18 {clock},{m:03} {level} [AsyncDispatcher] org.apache.hadoop.mapreduce.{a}: \
+                 attempt_{n}_{m:04}_m_{:06} {b}",
                 id % 1_000_000
             ),
             6 => format!("20171223-{clock}:{m:03}|Step_LSC|{n}|on{a} 1514038530000##{n}##{m}##8661##12{m}"),
@@ -134,7 +135,8 @@ impl LogLines {
                 id % 65_536
             ),
             10 => format!(
-                "nova-api.log 2017-05-16 {clock}.{m:03} {n} {level} nova.osapi_compute.wsgi [req-{low:08x}-{m:04x}-4cb5] {host} \"GET /v2/servers/{id:016x} HTTP/1.1\" status: {} len: {n} time: 0.{m:03}",
+                "nova-api.log 2017-05-16 {clock}.{m:03} {n} {level} nova.osapi_compute.wsgi \
+                 [req-{low:08x}-{m:04x}-4cb5] {host} \"GET /v2/servers/{id:016x} HTTP/1.1\" status: {} len: {n} time: 0.{m:03}",
                 [200, 200, 404, 500][m as usize % 4]
             ),
             11 => format!(

@@ -240,7 +240,8 @@ fn containers_and_pods_are_found_by_their_apis_and_read_on_after_a_restart() {
     let jobs = format!(
         "- job_name: docker\n  docker_sd_configs: [{{host: 'tcp://127.0.0.1:{port}'}}]\n  relabel_configs:\n  \
          - {{source_labels: [__meta_docker_container_name], regex: /web, target_label: job, replacement: app}}\n\
-         - job_name: pods\n  kubernetes_sd_configs: [{{role: pod, api_server: 'http://127.0.0.1:{port}'}}]\n  relabel_configs:\n  \
+         - job_name: pods\n  kubernetes_sd_configs: [{{role: pod, api_server: \
+         'http://127.0.0.1:{port}'}}]\n  relabel_configs:\n  \
          - {{source_labels: [__meta_kubernetes_namespace], regex: shop, target_label: job, replacement: app}}\n  \
          - {{source_labels: [__meta_kubernetes_pod_name], target_label: __path__, replacement: '{}/$1'}}\n",
         dir.display()

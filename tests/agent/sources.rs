@@ -158,7 +158,10 @@ fn pods_of_this_node_and_namespace_are_watched_with_a_kubeconfig() {
     let kubeconfig = json!({
         "current-context": "test",
         "contexts": [{"name": "test", "context": {"cluster": "test", "user": "agent", "namespace": "shop"}}],
-        "clusters": [{"name": "test", "cluster": {"server": server.url(), "certificate-authority": "certificates/apiserver.crt"}}],
+        "clusters": [{
+            "name": "test",
+            "cluster": {"server": server.url(), "certificate-authority": "certificates/apiserver.crt"}
+        }],
         "users": [{"name": "agent", "user": {"token": "secret"}}],
     });
     fs::write(bench.path("kubeconfig"), kubeconfig.to_string()).unwrap();

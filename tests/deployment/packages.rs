@@ -43,7 +43,8 @@ fn reload(machine: &Machine) {
 /// the agent was down.
 fn agent(machine: &Machine) {
     let config = "server: {disable: true}\nclients: [{url: 'http://127.0.0.1:3100/loki/api/v1/push'}]\nscrape_configs:\n\
-        - {job_name: journal, journal: {labels: {job: journal}}, relabel_configs: [{source_labels: [__journal_syslog_identifier], target_label: tag}]}\n";
+        - {job_name: journal, journal: {labels: {job: journal}}, relabel_configs: [{source_labels: \
+        [__journal_syslog_identifier], target_label: tag}]}\n";
     machine.says("mkdir /etc/promtail");
     std::fs::write(machine.path("/etc/promtail/config.yml"), config).unwrap();
     let (long, mut written) = ("long ".repeat(500) + "end", Vec::new());

@@ -66,7 +66,10 @@ impl ApiServer {
         let kubeconfig = json!({
             "current-context": "test",
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "admin"}}],
-            "clusters": [{"name": "test", "cluster": {"server": server.url(), "certificate-authority": "certificates/apiserver.crt"}}],
+            "clusters": [{
+                "name": "test",
+                "cluster": {"server": server.url(), "certificate-authority": "certificates/apiserver.crt"}
+            }],
             "users": [{"name": "admin", "user": {"token": "secret"}}],
         });
         fs::write(dir.join("admin.conf"), kubeconfig.to_string()).unwrap();

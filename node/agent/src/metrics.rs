@@ -60,20 +60,26 @@ known! {
     ENCODED_BYTES = Counter "promtail_encoded_bytes_total" [host] "Number of bytes encoded for sending.";
     SENT_BYTES = Counter "promtail_sent_bytes_total" [host] "Number of bytes that the server accepted.";
     SENT_ENTRIES = Counter "promtail_sent_entries_total" [host] "Number of entries that the server accepted.";
-    DROPPED_BYTES = Counter "promtail_dropped_bytes_total" [host, tenant] "Number of bytes dropped because the server permanently rejected them.";
-    DROPPED_ENTRIES = Counter "promtail_dropped_entries_total" [host, tenant, reason] "Number of entries dropped because the server permanently rejected them.";
+    DROPPED_BYTES = Counter "promtail_dropped_bytes_total" [host, tenant]
+        "Number of bytes dropped because the server permanently rejected them.";
+    DROPPED_ENTRIES = Counter "promtail_dropped_entries_total" [host, tenant, reason]
+        "Number of entries dropped because the server permanently rejected them.";
     BATCH_RETRIES = Counter "promtail_batch_retries_total" [host, tenant] "Number of times that sending a batch was retried.";
     REQUEST_DURATION = Histogram "promtail_request_duration_seconds" [status_code, host] "Duration of push requests in seconds.";
     DROPPED_LINES = Counter "logentry_dropped_lines_total" [reason] "Number of lines dropped by pipeline stages.";
-    OLDEST_UNSENT = Gauge "promtail_oldest_unsent_seconds" [host] "Age in seconds of the oldest line that was read but not yet acknowledged.";
+    OLDEST_UNSENT = Gauge "promtail_oldest_unsent_seconds" [host]
+        "Age in seconds of the oldest line that was read but not yet acknowledged.";
     SYSLOG_ENTRIES = Counter "promtail_syslog_target_entries_total" [] "Number of syslog messages received.";
-    SYSLOG_ERRORS = Counter "promtail_syslog_target_parsing_errors_total" [] "Number of syslog messages that could not be parsed.";
+    SYSLOG_ERRORS = Counter "promtail_syslog_target_parsing_errors_total" []
+        "Number of syslog messages that could not be parsed.";
     SYSLOG_EMPTY = Counter "promtail_syslog_empty_messages_total" [] "Number of empty syslog messages received.";
     JOURNAL_LINES = Counter "promtail_journal_target_lines_total" [] "Number of journal entries read.";
     JOURNAL_ERRORS = Counter "promtail_journal_target_parsing_errors_total" [error] "Number of journal entries skipped.";
     DOCKER_ENTRIES = Counter "promtail_docker_target_entries_total" [] "Number of container log lines read.";
-    DOCKER_ERRORS = Counter "promtail_docker_target_parsing_errors_total" [] "Number of container log lines that could not be parsed.";
-    INPUT_LOSSES = Counter "grapevine_input_losses_total" [effect, reason] "Number of times that input was dropped or altered, by effect and reason.";
+    DOCKER_ERRORS = Counter "promtail_docker_target_parsing_errors_total" []
+        "Number of container log lines that could not be parsed.";
+    INPUT_LOSSES = Counter "grapevine_input_losses_total" [effect, reason]
+        "Number of times that input was dropped or altered, by effect and reason.";
     BUILD_INFO = Gauge "promtail_build_info" [version] "The agent's version, in the `version` label.";
 }
 

@@ -263,7 +263,9 @@ mod tests {
         fn an_address_is_found_behind_and_before_any_punctuation(
             address in prop_oneof![any::<Ipv4Addr>().prop_map(IpAddr::V4), any::<Ipv6Addr>().prop_map(IpAddr::V6)],
             before in prop::sample::select(vec!["", " ", "x=", "(", "[", "\"", "from ", "//", "é", "user@", "-", ",", "<"]),
-            after in prop::sample::select(vec!["", " ", ".", ". ", ",", ";", ")", "]:80", "\"", "/", "%eth0", "-", "…", ">", "!"]),
+            after in prop::sample::select(vec![
+                "", " ", ".", ". ", ",", ";", ")", "]:80", "\"", "/", "%eth0", "-", "…", ">", "!"
+            ]),
         ) {
             let line = format!("{before}{address}{after}");
             let matcher = IpMatcher::parse(&address.to_string()).unwrap();
@@ -271,7 +273,9 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_searched(text in prop::collection::vec(prop::sample::select(b"0123456789abcf:. %[]/x\xFF".to_vec()), 0..60)) {
+        fn any_text_is_searched(
+            text in prop::collection::vec(prop::sample::select(b"0123456789abcf:. %[]/x\xFF".to_vec()), 0..60)
+        ) {
             let all = IpMatcher::parse("::/0").unwrap();
             let _ = all.is_match(&text);
         }

@@ -249,7 +249,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_range_of_missed_evaluations_is_valid_for_any_timestamps(from: i64, to: i64, came_at: i64, at: i64, interval: i64, hold in 0..i64::MAX) {
+        fn the_range_of_missed_evaluations_is_valid_for_any_timestamps(
+            from: i64,
+            to: i64,
+            came_at: i64,
+            at: i64,
+            interval: i64,
+            hold in 0..i64::MAX
+        ) {
             let expr = parse(r#"count_over_time({app="a"}[5m]) > 0"#).unwrap();
             let late = Late { labels: None, from, to, came_at };
             if let Some((first, last)) = missed(&expr, hold, &[late], at, interval) {

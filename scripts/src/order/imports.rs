@@ -110,7 +110,12 @@ fn path(mut so_far: Vec<String>, tokens: &mut Tokens, found: &mut Imports) {
 fn is_next_colons(tokens: &mut Tokens) -> bool {
     let is_colon = |token: &TokenTree| matches!(token, TokenTree::Punct(punct) if punct.as_char() == ':');
     // The single colon in `name: Type` is not a path separator.
-    let joint = |token: &TokenTree| matches!(token, TokenTree::Punct(punct) if punct.as_char() == ':' && punct.spacing() == Spacing::Joint);
+    let joint = |token: &TokenTree| {
+        matches!(
+            token,
+            TokenTree::Punct(punct) if punct.as_char() == ':' && punct.spacing() == Spacing::Joint
+        )
+    };
     tokens.next_if(joint).is_some() && tokens.next_if(is_colon).is_some()
 }
 

@@ -1,5 +1,5 @@
-//! A slow disk. System calls cannot wait in simulated time, so the node's [`grapevine_base::runtime::exec::Exec`] delays each piece of
-//! blocking work instead.
+//! A slow disk. System calls cannot wait in simulated time, so the node's
+//! [`grapevine_base::runtime::exec::Exec`] delays each piece of blocking work instead.
 
 use std::sync::Mutex;
 use std::time::Duration;

@@ -46,7 +46,8 @@ pub(super) fn draw(outcome: &Outcome, scale: &Scale) -> String {
     for Reign { slice, leader, from, to } in reigns(outcome) {
         let _ = writeln!(
             svg,
-            "<rect x=\"{:.1}\" y=\"{:.2}\" width=\"{:.1}\" height=\"{SLICE}\" fill=\"{}\" shape-rendering=\"crispEdges\"><title>tokens from {slice:02x}…: {} \
+            "<rect x=\"{:.1}\" y=\"{:.2}\" width=\"{:.1}\" height=\"{SLICE}\" fill=\"{}\" \
+             shape-rendering=\"crispEdges\"><title>tokens from {slice:02x}…: {} \
              leads, {:.1} to {:.1} s</title></rect>",
             scale.x(from),
             TOP + SLICE * slice as f64,

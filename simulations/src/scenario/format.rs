@@ -377,7 +377,8 @@ pub enum Fault {
     Clock { at: Period, nodes: Nodes, by: String, length: Option<Period> },
     /// Cuts the power of all nodes for a time that may be days or years. Their clocks are right when they start again.
     SwitchedOff { at: Period, length: Period },
-    /// Flips bits in one file of each node; a pack is the same on all. With `down`, the node is killed first and restarts after that time.
+    /// Flips bits in one file of each node; a pack is the same on all. With `down`, the node is killed first
+    /// and restarts after that time.
     Rot {
         at: Period,
         nodes: Nodes,

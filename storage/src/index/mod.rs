@@ -121,7 +121,10 @@ pub enum IndexError {
         reason: String,
     },
     /// The directory must be moved to a local disk.
-    #[error("`{}` is on a network file system (`{name}`), which would corrupt the index; choose a local directory", path.display())]
+    #[error(
+        "`{}` is on a network file system (`{name}`), which would corrupt the index; choose a local directory",
+        path.display()
+    )]
     NetworkFileSystem {
         /// The index directory.
         path: PathBuf,

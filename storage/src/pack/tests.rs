@@ -129,7 +129,8 @@ fn entry() -> impl Strategy<Value = Entry> {
         4 => 0_i64..20, 1 => Just(i64::MIN), 1 => Just(i64::MAX), 1 => any::<i64>(),
     ];
     let line = prop_oneof![
-        4 => "[ab]{0,2}".prop_map(String::into_bytes), 1 => vec(any::<u8>(), 0..30), 1 => "[a\n]{0,4}".prop_map(String::into_bytes),
+        4 => "[ab]{0,2}".prop_map(String::into_bytes), 1 => vec(any::<u8>(), 0..30),
+        1 => "[a\n]{0,4}".prop_map(String::into_bytes),
     ];
     let metadata = prop_oneof![3 => Just(BTreeMap::new()), 1 => btree_map("[a-c]", "[x-z]{0,2}", 0..3)];
     (timestamp, line, metadata).prop_map(|(timestamp, line, metadata)| Entry {
@@ -184,7 +185,12 @@ proptest! {
             packs.iter().map(|streams| PackReader::open(pack_of(streams, per_block).0).unwrap()).collect();
         let mut sealer = Sealer::new(Level::default());
         let (_, merged) = merge(&readers, |_| true, Vec::new(), &mut sealer).unwrap();
-        let (_, recompressed) = merge_recompressed(&readers, |_| true, Vec::new(), &mut Sealer::new(Level::new(8).unwrap())).unwrap();
+        let (_, recompressed) = merge_recompressed(
+            &readers,
+            |_| true,
+            Vec::new(),
+            &mut Sealer::new(Level::new(8).unwrap())
+        ).unwrap();
         prop_assert_eq!(read_all(&recompressed.into()).unwrap(), read_all(&merged.clone().into()).unwrap());
         let mut union = vec![Vec::new(); 4];
         for streams in &packs {

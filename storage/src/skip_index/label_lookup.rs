@@ -100,7 +100,8 @@ impl ParsedLabel {
     }
 
     /// Whether a chunk of a stream may have a line with this label, given the chunk's own Bloom filter. `has_metadata`
-    /// says whether its [metadata may supply the label](Self::may_be_in_metadata), and is called only if sidecars have not decided that.
+    /// says whether its [metadata may supply the label](Self::may_be_in_metadata), and is called only if
+    /// sidecars have not decided that.
     pub fn may_be_in(
         &self,
         stream: &Labels,

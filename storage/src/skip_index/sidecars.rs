@@ -159,7 +159,13 @@ impl Sidecars {
         let result = lookup(File::open(directory.path(pack)).and_then(FixedFile::new).ok()?);
         if let Err(error) = &result {
             let removed = directory.remove(pack);
-            tracing::info!(%pack, %error, ?removed, kind = kind.name(), "failed to read a sidecar; discarding it so that it is rebuilt");
+            tracing::info!(
+                %pack,
+                %error,
+                ?removed,
+                kind = kind.name(),
+                "failed to read a sidecar; discarding it so that it is rebuilt"
+            );
         }
         result.ok()
     }

@@ -326,7 +326,11 @@ impl Writer {
             && let Err(error) = active.file.set_len(active.bytes)
         {
             let segment = active.guard.number().0;
-            tracing::warn!(segment, %error, "failed to truncate an incomplete record at the end of a WAL segment; replay will skip it");
+            tracing::warn!(
+                segment,
+                %error,
+                "failed to truncate an incomplete record at the end of a WAL segment; replay will skip it"
+            );
         }
         self.seal();
     }

@@ -141,7 +141,11 @@ fn create_pod(host: &Host<'_>, name: &str, mut metadata: Value) {
 }
 
 fn check_labels(host: &Host<'_>) {
-    let owned = |kind: &str, name: &str| json!({"ownerReferences": [{"apiVersion": "v1", "kind": kind, "name": name, "uid": "1", "controller": true}]});
+    let owned = |kind: &str, name: &str| {
+        json!({
+            "ownerReferences": [{"apiVersion": "v1", "kind": kind, "name": name, "uid": "1", "controller": true}]
+        })
+    };
     let mut mirror = owned("Node", HOST);
     mirror["annotations"] = json!({"kubernetes.io/config.mirror": "0123abcd"});
     let pods = [

@@ -110,7 +110,11 @@ mod tests {
             },
             "spec": {
                 "nodeName": "node1", "initContainers": [{"name": "init", "image": "i"}],
-                "containers": [{"name": "web", "image": "w", "ports": [{"containerPort": 80, "name": "http", "protocol": "TCP"}]}],
+                "containers": [{
+                    "name": "web",
+                    "image": "w",
+                    "ports": [{"containerPort": 80, "name": "http", "protocol": "TCP"}]
+                }],
             },
             "status": {
                 "podIP": "10.0.0.1", "phase": "Running", "conditions": [{"type": "Ready", "status": "True"}],

@@ -109,7 +109,11 @@ impl Positions {
         let known = match read_known(&read_if_there(path)?.unwrap_or_default()) {
             Ok(known) => known,
             Err(error) if ignores_damage => {
-                tracing::warn!(path = %path.display(), %error, "failed to parse the positions file; reading all files from the start");
+                tracing::warn!(
+                    path = %path.display(),
+                    %error,
+                    "failed to parse the positions file; reading all files from the start"
+                );
                 BTreeMap::new()
             }
             Err(error) => {
@@ -124,7 +128,10 @@ impl Positions {
             Some(Ok(written)) if written.version == VERSION => written.clients,
             Some(_) => {
                 // Promtail's file is enough to resume.
-                tracing::warn!(path = %beside(path).display(), "failed to parse the fingerprint file; identifying files by name only");
+                tracing::warn!(
+                    path = %beside(path).display(),
+                    "failed to parse the fingerprint file; identifying files by name only"
+                );
                 BTreeMap::new()
             }
         };

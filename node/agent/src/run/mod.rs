@@ -166,7 +166,11 @@ fn keeping(lane: Lane, name: &str, book: &Arc<Book>) -> Lane {
         Ok((outbox, found)) => lane.keeping(outbox, found),
         Err(error) => {
             let path = book.path().display();
-            tracing::error!(%path, %error, "failed to open the batch directory next to the positions file; a crash may lose or duplicate lines");
+            tracing::error!(
+                %path,
+                %error,
+                "failed to open the batch directory next to the positions file; a crash may lose or duplicate lines"
+            );
             lane
         }
     }

@@ -71,7 +71,11 @@ pub(super) async fn start(server: Server, shown: Shown, tasks: &mut JoinSet<()>)
     let listener = match TcpListener::bind(server.listen).await {
         Ok(listener) => listener,
         Err(error) if !server.is_chosen => {
-            tracing::warn!(address = %server.listen, %error, "failed to start the HTTP server; continuing without it (set `http_listen_port` to use another port)");
+            tracing::warn!(
+                address = %server.listen,
+                %error,
+                "failed to start the HTTP server; continuing without it (set `http_listen_port` to use another port)"
+            );
             return Ok(());
         }
         Err(error) => {

@@ -342,12 +342,21 @@ mod tests {
         /// It says that something is wrong exactly where a node would not start.
         #[test]
         fn the_check_finds_errors_exactly_when_loading_fails(
-            lines in proptest::collection::vec("(\\[(wal|http|tenants.a.limits)\\]|[a-z_]{1,9} = ('[a-z0-9]{0,4}'|[0-9]{1,3})|size_max = '[0-9]MB'|tls_(cert|key) = 'x'|[\\[\\]='\"a ]{0,6})", 0..8),
+            lines in proptest::collection::vec(
+                "(\\[(wal|http|tenants.a.limits)\\]|[a-z_]{1,9} = ('[a-z0-9]{0,4}'|[0-9]{1,3})|size_max = \
+                 '[0-9]MB'|tls_(cert|key) = 'x'|[\\[\\]='\"a ]{0,6})",
+                0..8
+            ),
         ) {
             let file = lines.join("\n");
             let found = faults(&file, &[], &[]);
             prop_assert_eq!(found.is_empty(), Config::load(&file, [], []).is_ok(), "{}\n{:?}", file, found);
-            prop_assert!(found.iter().all(|fault| fault.line.is_some_and(|line| line <= lines.len().max(1))), "{}\n{:?}", file, found);
+            prop_assert!(
+                found.iter().all(|fault| fault.line.is_some_and(|line| line <= lines.len().max(1))),
+                "{}\n{:?}",
+                file,
+                found
+            );
         }
     }
 }

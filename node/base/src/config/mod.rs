@@ -458,7 +458,8 @@ mod tests {
 
     #[test]
     fn flags_override_environment_variables_which_override_the_file() {
-        let file = "tenancy = 'header'\nhttp_listen = '[::1]:1'\n[limits]\nmax_line_size = '1KB'\n[tenants.a.limits]\nquery_timeout = '1s'";
+        let file = "tenancy = 'header'\nhttp_listen = '[::1]:1'\n[limits]\nmax_line_size = '1KB'\n\
+            [tenants.a.limits]\nquery_timeout = '1s'";
         let variables = [
             ("GRAPEVINE_LIMITS_MAX_LINE_SIZE", "2KB"),
             ("GRAPEVINE_LOG_FORMAT", "json"),
@@ -540,7 +541,8 @@ mod tests {
 
     #[test]
     fn the_configuration_in_effect_can_be_loaded_again_and_hides_secrets() {
-        let file = "[s3]\nsecret_access_key = 'hush'\n[tenants.a.limits]\nretention_stream = [{selector = '{a=\"b\"}', period = '2d'}]";
+        let file = "[s3]\nsecret_access_key = 'hush'\n[tenants.a.limits]\nretention_stream = [{selector = \
+            '{a=\"b\"}', period = '2d'}]";
         let config = load(file, &[], &[]).unwrap();
         let text = config.to_toml();
         assert!(text.contains("<secret>") && !text.contains("hush"), "{text}");

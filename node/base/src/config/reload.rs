@@ -150,7 +150,8 @@ mod tests {
         check("", "", &[], &[]);
         check(
             "[limits]\nretention_period = '3d'\n[tenants.a.limits]\nmax_query_series = 2",
-            "http_listen = '127.0.0.1:1'\n[limits]\nretention_period = '4d'\n[log]\nlevel = 'warn'\n[rules]\nlines = 1\nevaluate = false",
+            "http_listen = '127.0.0.1:1'\n[limits]\nretention_period = '4d'\n[log]\nlevel = 'warn'\n\
+             [rules]\nlines = 1\nevaluate = false",
             &[
                 "limits.retention_period",
                 "log.level",

@@ -35,7 +35,8 @@ const SCOPES: [(Scope, &str); 4] = [
     ),
     (
         Scope::Presence,
-        "chunk_store cold.store http.users ldap.urls oidc.client_secret rules.receivers rules.alertmanager_url rules.remote_write_url \
+        "chunk_store cold.store http.users ldap.urls oidc.client_secret rules.receivers \
+         rules.alertmanager_url rules.remote_write_url \
          ingest.pipeline_file",
     ),
     (Scope::SharedStore, "disk.retention_percent disk.size_max"),

@@ -39,8 +39,8 @@ pub fn release_free_memory() {
     }
 }
 
-/// Calls [`release_free_memory`] periodically. Otherwise the free gaps between long-lived allocations stay resident, and the RSS of a
-/// busy node grows for hours.
+/// Calls [`release_free_memory`] periodically. Otherwise the free gaps between long-lived allocations stay
+/// resident, and the RSS of a busy node grows for hours.
 pub async fn trim_periodically(exec: Exec) {
     loop {
         tokio::time::sleep(TRIM_INTERVAL).await;

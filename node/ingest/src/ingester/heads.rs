@@ -156,7 +156,11 @@ impl Heads {
                     Appended::TakenAndFull => full.push(head.clone()),
                     // The line size limits are far lower. No release has accepted a line this large into its WAL.
                     Appended::TooLarge => {
-                        tracing::error!(stream = %stream.labels(), bytes = entry.line.len(), "dropped an entry that is too large for a block");
+                        tracing::error!(
+                            stream = %stream.labels(),
+                            bytes = entry.line.len(),
+                            "dropped an entry that is too large for a block"
+                        );
                     }
                 }
             });

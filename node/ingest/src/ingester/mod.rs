@@ -559,7 +559,11 @@ fn covered(index: &Index, key: &HeadKey, wal: WalId) -> Mark {
         Err(error) => Err(error),
     };
     mark.unwrap_or_else(|error| {
-        tracing::warn!(%error, day = %key.day, "failed to read the flush marks from the index; replaying all entries of that day");
+        tracing::warn!(
+            %error,
+            day = %key.day,
+            "failed to read the flush marks from the index; replaying all entries of that day"
+        );
         Mark::default()
     })
 }

@@ -259,7 +259,9 @@ mod tests {
         }
 
         #[test]
-        fn parsing_arbitrary_input_never_panics(bytes in prop::collection::vec(prop::sample::select(b"M=\n\x01\0x".to_vec()), 0..60)) {
+        fn parsing_arbitrary_input_never_panics(
+            bytes in prop::collection::vec(prop::sample::select(b"M=\n\x01\0x".to_vec()), 0..60)
+        ) {
             let _ = Reader::default().read(&bytes, &mut Vec::new());
         }
     }

@@ -149,7 +149,8 @@ fn mark_backfill(batch: &mut PushBatch, shard: Option<&str>, tenant: &str) -> Re
     let reserved = |labels: &Labels| BACKFILL.iter().any(|name| labels.get(name).is_some());
     if batch.streams.iter().any(|stream| reserved(stream.labels())) {
         return Err(PushError::invalid(
-            "streams must not contain the reserved labels __backfill__ or __backfill_shard__; set the X-Loki-Backfill-Shard header to mark a push as backfill data",
+            "streams must not contain the reserved labels __backfill__ or __backfill_shard__; set the \
+             X-Loki-Backfill-Shard header to mark a push as backfill data",
         ));
     }
     let Some(shard) = shard.filter(|shard| !shard.is_empty()) else { return Ok(()) };

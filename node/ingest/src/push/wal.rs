@@ -295,7 +295,9 @@ mod tests {
         }
 
         #[test]
-        fn batches_round_trip_through_the_wal(lines in prop::collection::vec((any::<i64>(), prop::collection::vec(any::<u8>(), 0..200)), 1..12)) {
+        fn batches_round_trip_through_the_wal(
+            lines in prop::collection::vec((any::<i64>(), prop::collection::vec(any::<u8>(), 0..200)), 1..12)
+        ) {
             let mut batch = batch(&[], &lines);
             batch.replayable = None;
             check(&batch, batch.to_wal().to_vec());

@@ -264,7 +264,12 @@ impl FieldSink for Collector<'_> {
             return Flow::Done;
         }
         let parser = self.parser;
-        let is_wanted = |slot: &&mut Slot| matches!(&slot.source, Source::Field(of, field) if !slot.is_set && field == name && *of == parser);
+        let is_wanted = |slot: &&mut Slot| {
+            matches!(
+                &slot.source,
+                Source::Field(of, field) if !slot.is_set && field == name && *of == parser
+            )
+        };
         if let Some(slot) = self.slots.iter_mut().find(is_wanted) {
             slot.set(write);
             self.missing -= 1;

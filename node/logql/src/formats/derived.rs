@@ -188,7 +188,8 @@ fn check_constant(target: &str, value: &str) -> Result<(), String> {
             Severity::ALL.map(Severity::name).join(", ")
         )),
         _ if allowed.is_empty() => Err(format!(
-            "`{target}` cannot be the constant {value:?}; only `action`, `outcome` and `level` can. To copy a field, put its name in braces"
+            "`{target}` cannot be the constant {value:?}; only `action`, `outcome` and `level` can. To copy \
+             a field, put its name in braces"
         )),
         _ => Err(format!("unknown {target} {value:?}; use one of {}", allowed.join(", "))),
     }

@@ -156,7 +156,10 @@ impl Compiler<'_> {
 
         if !(1..=NAME_BYTES_MAX).contains(&name.get_ref().len()) || !name.get_ref().bytes().all(is_name_byte)
         {
-            return Err(self.error(name, format!("the name must have 1 to {NAME_BYTES_MAX} lower-case letters, digits, hyphens and underscores")));
+            return Err(self.error(
+                name,
+                format!("the name must have 1 to {NAME_BYTES_MAX} lower-case letters, digits, hyphens and underscores")
+            ));
         }
         if messages.is_empty() {
             return Err(self.error(name, "the format has no [[messages]]"));

@@ -8,7 +8,8 @@ const INTRODUCTION: &str = "\
 # Built-in formats
 
 <!-- Generated from node/logql/formats. -->
-Grapevine recognizes these [log formats](formats.md) without configuration. Each kind of message has some of the listed fields, and
+Grapevine recognizes these [log formats](formats.md) without configuration. Each kind of message has some \
+of the listed fields, and
 also its own JSON fields and `key=value` pairs. `grapevine formats show NAME` prints a definition with sample lines.
 
 | Format | Source | Fields | Example search |

@@ -171,7 +171,8 @@ impl Config {
                 .map(|bucket| self.bucket(bucket, prefix, self.trust(setting, is_thanos)))
                 .collect(),
             "gcs" | "azure" | "swift" | "alibabacloud" | "bos" | "cos" => bail!(
-                "the store type `{kind}` is not supported; copy its objects to a directory or an S3 bucket, and name that in a copy of the configuration"
+                "the store type `{kind}` is not supported; copy its objects to a directory or an S3 bucket, \
+                 and name that in a copy of the configuration"
             ),
             _ => Ok(Vec::new()),
         }

@@ -134,7 +134,9 @@ async fn read_requests(
     let mut all = Vec::new();
     let Some(name) = names.into_iter().find(|name| !named(name).is_empty()) else {
         if config.at("compactor.delete_request_store").text().is_some() {
-            reporter.warn("found no database of delete requests; if Loki had any, the lines that they hide are imported".to_owned());
+            reporter.warn(
+                "found no database of delete requests; if Loki had any, the lines that they hide are imported".to_owned()
+            );
         }
         return Ok(all);
     };
@@ -147,7 +149,10 @@ async fn read_requests(
             requests::parse(&plain_file(file.read().await?)?, &wal)
         };
         all.extend(read.await.with_context(|| {
-            format!("cannot read the delete requests in `{}` (restore the file, or move it away to import without it)", file.path())
+            format!(
+                "cannot read the delete requests in `{}` (restore the file, or move it away to import without it)",
+                file.path()
+            )
         })?);
     }
     Ok(all)

@@ -104,14 +104,18 @@ impl Limits {
                 _ => may_obstruct_import(name, value),
             };
             if applies {
-                warnings.push(format!("the node's `limits.{name}` can make the import or its verification fail; if so, remove it and repeat the import"));
+                warnings.push(format!(
+                    "the node's `limits.{name}` can make the import or its verification fail; if so, remove \
+                     it and repeat the import"
+                ));
             }
         }
         let rate =
             self.megabytes("ingestion_rate_mb").into_iter().chain(self.size("per_stream_rate_limit")).min();
         if let Some(rate) = rate.map(|rate| rate as u64).filter(|rate| stored_bytes > *rate) {
             warnings.push(format!(
-                "the node limits the import to about {}/s; to speed it up, raise `limits.ingestion_rate_mb` and `limits.per_stream_rate_limit`",
+                "the node limits the import to about {}/s; to speed it up, raise `limits.ingestion_rate_mb` \
+                 and `limits.per_stream_rate_limit`",
                 format_binary_bytes(rate)
             ));
         }

@@ -87,7 +87,12 @@ pub(crate) fn mutate(mut data: Vec<u8>, random: &mut Random) -> Vec<u8> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 200,
+        failure_persistence: None,
+        max_shrink_iters: 0,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn arbitrary_damage_behind_valid_checksums_does_not_affect_other_chunks(seed: u64, version in 1..=4_u8) {

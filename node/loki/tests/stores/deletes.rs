@@ -58,8 +58,10 @@ fn the_working_copy_of_the_requests_is_preferred_and_must_be_readable() {
 const SQLITE_SCRIPT: &str = r#"
 import os, sqlite3, sys
 db, start = sqlite3.connect(sys.argv[1], isolation_level=None), int(sys.argv[2])
-db.executescript("""PRAGMA page_size=512; PRAGMA synchronous=OFF; PRAGMA journal_mode=WAL; CREATE TABLE requests (id TEXT PRIMARY KEY,
-    user_id TEXT, created_at INT, completed_at INT, start_time INT, end_time INT, total_shards INT, processed_shards INT, query TEXT)""")
+db.executescript("""PRAGMA page_size=512; PRAGMA synchronous=OFF; PRAGMA journal_mode=WAL;
+    CREATE TABLE requests (id TEXT PRIMARY KEY,
+    user_id TEXT, created_at INT, completed_at INT, start_time INT, end_time INT,
+    total_shards INT, processed_shards INT, query TEXT)""")
 for n in range(40):
     query = '{app="a"}' + " " * 37 * n + f'|= "<{n}>"'
     db.execute("INSERT INTO requests VALUES (?, 'fake', 1, NULL, ?, ?, 1, 0, ?)", (n, n % 2 * start, start + 99000, query))

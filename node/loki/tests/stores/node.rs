@@ -105,7 +105,10 @@ impl State {
             }
             (None, Some(("/loki/api/v1/labels", _)), _) => (200, "{}".to_owned()),
 (None, Some((_, parameters)), _) => {
-                (200, json!({"data": {"result": [{"value": [0, self.count(&request.tenant, parameters).to_string()]}]}}).to_string())
+                (
+                    200,
+                    json!({"data": {"result": [{"value": [0, self.count(&request.tenant, parameters).to_string()]}]}}).to_string()
+                )
             }
             _ if request.tenant == ".." => (400, String::new()),
             _ => (200, json!({"limits": self.limits}).to_string()),

@@ -126,7 +126,13 @@ impl Localized<'_> {
                 url.set_path(&format!("{root}/"));
                 let priority = [2, 2, 3, 4, 5][urgency as usize];
                 let tag = if urgency == Urgency::Resolved { "white_check_mark" } else { "rotating_light" };
-                json!({"topic": topic, "title": title, "message": self.render(&PLAIN, NTFY_TEXT), "priority": priority, "tags": [tag]})
+                json!({
+                    "topic": topic,
+                    "title": title,
+                    "message": self.render(&PLAIN, NTFY_TEXT),
+                    "priority": priority,
+                    "tags": [tag]
+                })
             }
             Form::Gotify => {
                 let priority = [1, 3, 5, 7, 9][urgency as usize];

@@ -239,7 +239,12 @@ async fn merge_sites(env: &Env, backed_up: &Entries<Registration>, report: &mut 
     let restored = lww::delta(backed_up, store.known().iter());
     report.count(restored.len(), Registration::PLURAL);
     let admitted = restored.iter().filter(|(_, site)| !site.is_revoked).count();
-    report.warnings.extend((admitted > 0).then(|| format!("the tokens of {admitted} sites are valid as in the snapshot; repeat any later `grapevine site revoke` or `site invite --replace`")));
+    report.warnings.extend((admitted > 0).then(|| {
+        format!(
+            "the tokens of {admitted} sites are valid as in the snapshot; repeat any later `grapevine site \
+             revoke` or `site invite --replace`"
+        )
+    }));
     if !backed_up.is_empty() || !store.known().is_empty() {
         let (path, id) = (env.data_dir.join(RESTORE_ID_FILE), env.seed.to_le_bytes());
         env.exec.run(Lane::Disk, move || durable::replace(&path, &id)).await?;

@@ -1,4 +1,5 @@
-//! Keeps the column cache and the read cache within their shares of the disk, and deletes the files of packs that no longer exist.
+//! Keeps the column cache and the read cache within their shares of the disk, and deletes the files of packs
+//! that no longer exist.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -70,7 +70,8 @@ mod tests {
         let old = (*bed.node.in_effect()).clone();
         let mut new = old.clone();
         new.limits = Config::load(
-            "[limits]\nmax_line_size = '4B'\nretention_period = '2d'\nretention_stream = [{selector = '{a=\"b\"}', period = '9d'}]",
+            "[limits]\nmax_line_size = '4B'\nretention_period = '2d'\nretention_stream = [{selector = \
+             '{a=\"b\"}', period = '9d'}]",
             [],
             [],
         )

@@ -80,7 +80,8 @@ impl ReplicaState {
             && (members.may_have_had_all_copies(&lost) || planted::is(Mutation::CountsForgottenNodes));
         may_be_lost.then(|| {
             format!(
-                "the nodes {} dropped out of the ring; results may be missing entries that only they stored (see `grapevine doctor`)",
+                "the nodes {} dropped out of the ring; results may be missing entries that only they stored \
+                 (see `grapevine doctor`)",
                 names.join(", ")
             )
         })

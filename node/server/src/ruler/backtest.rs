@@ -29,7 +29,8 @@ const EVIDENCE_MAX: usize = 10;
 const EVALUATIONS_MAX: i64 = 1 << 20;
 
 /// The warning for every alerting rule on a node that has no receivers.
-pub(super) const NO_RECEIVERS_WARNING: &str = "no receiver is configured, so no notification is sent; set `rules.receivers` or `rules.alertmanager_url`";
+pub(super) const NO_RECEIVERS_WARNING: &str = "no receiver is configured, so no notification is sent; set \
+    `rules.receivers` or `rules.alertmanager_url`";
 
 /// Query results have millisecond timestamps.
 const MILLISECOND: i64 = 1_000_000;

@@ -112,7 +112,8 @@ impl Ruler {
             self.past_series(asker, &Expr::Sample(aggregation.clone()), times).await.ok()?;
         let label = absent(&series).filter(|_| !series.is_empty() && missing.is_empty())?;
         Some(format!(
-            "no series has the grouping label `{label}`, so it does not separate the lines; if it is a field, add `| __fields__=\"*\"` or a parser"
+            "no series has the grouping label `{label}`, so it does not separate the lines; if it is a \
+             field, add `| __fields__=\"*\"` or a parser"
         ))
     }
 }

@@ -24,7 +24,8 @@ use crate::packs::{listing, marker};
 
 /// The object with a random ID. It shows that a directory is mounted, and that all nodes reach the same store.
 const MARKER: &str = "@cold";
-const MARKER_GONE: &str = "its object `@cold` is gone, so it seems not to be mounted; if its data is lost, create that object with any text";
+const MARKER_GONE: &str = "its object `@cold` is gone, so it seems not to be mounted; if its data is lost, \
+    create that object with any text";
 
 /// Returns why a directory is not the cold store that it was.
 pub(super) fn lacks_marker(directory: &Path) -> Option<String> {
@@ -158,7 +159,12 @@ impl ColdDays {
                     }
                     damaged += usize::from(!transfers.move_pack(pack, Place::Primary, cold).await?);
                 }
-                tracing::info!(%day, packs = packs.len() - (damaged - before), is_early = day > last, "moved packs to the cold store");
+                tracing::info!(
+                    %day,
+                    packs = packs.len() - (damaged - before),
+                    is_early = day > last,
+                    "moved packs to the cold store"
+                );
             } else {
                 lock(&self.moved).insert(day, revision);
             }

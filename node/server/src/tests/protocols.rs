@@ -187,7 +187,8 @@ async fn a_regrouped_retry_of_lines_that_masking_makes_equal_is_stored_once() {
 
 #[tokio::test]
 async fn stages_see_fields_and_lines_that_they_make_equal_are_kept() {
-    let stages = "pipeline_stages: [json: {expressions: {team: user.team}, drop_malformed: true}, drop: {source: team, value: test}, mask: {patterns: [email]}]";
+    let stages = "pipeline_stages: [json: {expressions: {team: user.team}, drop_malformed: true}, drop: \
+        {source: team, value: test}, mask: {patterns: [email]}]";
     let (bed, pipeline) = (with_pipeline(stages).await, Pipeline::parse(stages, Tenancy::Single).unwrap());
     let context =
         Context { tenant: "fake", limits: bed.node.limits.of("fake"), cache: &Default::default(), now: NOW };

@@ -158,7 +158,8 @@ mod tests {
             r#"{"rules":[
                 {"group":"g","alert":"A","record":"","error":"","doubts":[],"times":1,"incomplete":false,"fired":
                     [{"at":"T1","until":null,"labels":{"app":"x"},"annotations":{},"lines":[{"at":"T0","line":"lost"}]}]},
-                {"group":"g","alert":"B","record":"","error":"","doubts":["it never fires"],"times":0,"incomplete":false,"fired":[]}
+                {"group":"g","alert":"B","record":"","error":"","doubts":["it never fires"],
+                 "times":0,"incomplete":false,"fired":[]}
             ], "complaints":["rule `A`: unknown field `x`; remove it"]}"#,
         )
         .unwrap();

@@ -290,7 +290,8 @@ mod tests {
         );
         check(
             &Printer::new(OutputFormat::Jsonl, true),
-            "{\"labels\":{\"app\":\"api\",\"pod\":\"a\\\"1\"},\"line\":\"hello \\\"you\\\"\",\"timestamp\":\"2023-11-14T22:13:20.5Z\"}\n",
+            "{\"labels\":{\"app\":\"api\",\"pod\":\"a\\\"1\"},\"line\":\"hello \
+             \\\"you\\\"\",\"timestamp\":\"2023-11-14T22:13:20.5Z\"}\n",
         );
     }
 

@@ -232,7 +232,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_split_range_has_the_same_lines(all in lines(), forward in any::<bool>(), page_max in 1..30usize, length in 1..12i64) {
+        fn a_split_range_has_the_same_lines(
+            all in lines(),
+            forward in any::<bool>(),
+            page_max in 1..30usize,
+            length in 1..12i64
+        ) {
             let mut pages = Pages::new(0, 100, forward, 0, page_max);
             assert!(pages.limit_length(length) && !pages.limit_length(length));
             let mut got = Vec::new();
@@ -247,7 +252,12 @@ mod tests {
         }
 
         #[test]
-        fn pages_together_are_the_whole_answer(all in lines(), forward in any::<bool>(), page_max in 1..9usize, wanted in 0..70usize) {
+        fn pages_together_are_the_whole_answer(
+            all in lines(),
+            forward in any::<bool>(),
+            page_max in 1..9usize,
+            wanted in 0..70usize
+        ) {
             let mut whole = all.clone();
             if !forward {
                 whole.reverse();

@@ -105,7 +105,10 @@ mod tests {
     proptest! {
         /// Connections that break anywhere, and each brings all there is from the time that was asked for.
         #[test]
-        fn every_line_is_printed_once(times in prop::collection::vec(0..50i64, 1..60), cuts in prop::collection::vec(1..60usize, 1..5)) {
+        fn every_line_is_printed_once(
+            times in prop::collection::vec(0..50i64, 1..60),
+            cuts in prop::collection::vec(1..60usize, 1..5)
+        ) {
             const SECOND: i64 = OVERLAP / 10;
             // Lines arrive in order, apart from a few seconds of jitter.
             let all: Vec<Line> = times.iter().enumerate()

@@ -168,7 +168,8 @@ fn of_machine(root: &Path, host: &str) -> String {
         quoted("")
     };
     text += &format!(
-        "- job_name: varlogs\n  static_configs:\n  - labels: {{job: varlogs, host: {}, __path__: {}, __path_exclude__: {exclude}}}\n",
+        "- job_name: varlogs\n  static_configs:\n  - labels: {{job: varlogs, host: {}, __path__: {}, \
+         __path_exclude__: {exclude}}}\n",
         quoted(host),
         below(files),
     );

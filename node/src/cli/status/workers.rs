@@ -125,7 +125,8 @@ mod tests {
         let json = r#"{"name":"merge","about":"merges","state":"working","paused":true,"done":1,"total":3,
             "rounds":7,"errors":2,"last_error":"no room","bytes":2097152,"bytes_per_s":1048576}"#;
         let row: Row = serde_json::from_str(json).unwrap();
-        let text = "merge      working       7 rounds, 1 of 3 steps, 2 failed, 2.0 MB transferred, limited to 1MB/s  merges\n           \
+        let text = "merge      working       7 rounds, 1 of 3 steps, 2 failed, 2.0 MB transferred, limited \
+            to 1MB/s  merges\n           \
                     last failure: no room\n";
         assert_eq!(show(&row, Destination::Other), text);
         assert!(show(&Row { state: "waiting".into(), ..row }, Destination::Other).contains("paused"));

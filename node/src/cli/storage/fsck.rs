@@ -40,7 +40,8 @@ const RUN_FIX: &str = "to repair it, run `grapevine fsck --fix` or start the nod
 const REBUILD: &str = "to repair it, run `grapevine index rebuild` or start the node";
 const NO_TOMBSTONES: &str =
     "deleted lines reappear if their old packs are still stored; check that day after the rebuild";
-const NO_PACK: &str = "if it was a pack, restore it from a backup; a node deletes an unreadable object with a pack's name after a week";
+const NO_PACK: &str = "if it was a pack, restore it from a backup; a node deletes an unreadable object with \
+    a pack's name after a week";
 const WAL_LOST: &str =
     "other replicas resend the records when the node starts; without replicas they are lost";
 const REPLACED: &str = "no query needs it; it is safe to delete";

@@ -26,7 +26,12 @@ pub(super) struct Dataset {
 impl Dataset {
     /// Opens or creates the directory. Fails if it was created for a different load.
     pub(super) fn open(folder: &Path, layout: Layout, options: &Options) -> Result<Self> {
-        let mut description = json!({"layout": format!("{layout:?}"), "mb": options.text_mb, "s3": options.s3, "merged": options.merged});
+        let mut description = json!({
+            "layout": format!("{layout:?}"),
+            "mb": options.text_mb,
+            "s3": options.s3,
+            "merged": options.merged
+        });
         if options.search {
             description["search"] = true.into();
         }

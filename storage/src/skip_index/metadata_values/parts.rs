@@ -124,7 +124,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_part_of_a_value_is_found(value in "([0-9a-f]{4,20}|[A-F]|-|[a-zK\u{212a} ]{1,4}){1,8}", skip in 0..9_usize, take in 1..70_usize) {
+        fn every_part_of_a_value_is_found(
+            value in "([0-9a-f]{4,20}|[A-F]|-|[a-zK\u{212a} ]{1,4}){1,8}",
+            skip in 0..9_usize,
+            take in 1..70_usize
+        ) {
             assert!(may_contain(&value, &value.to_lowercase().chars().skip(skip).take(take).collect::<String>()));
         }
     }

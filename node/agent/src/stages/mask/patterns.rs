@@ -139,7 +139,11 @@ const NOT_DOMAINS: [&str; 12] =
 
 /// Whether a letter belongs to a script whose words adjoin an address without a space, from Thai to Korean.
 fn is_unspaced(c: char) -> bool {
-    matches!(c, '\u{E00}'..='\u{11FF}' | '\u{1780}'..='\u{17FF}' | '\u{2E80}'..='\u{D7FF}' | '\u{F900}'..='\u{FAFF}' | '\u{FF66}'..='\u{FFDC}' | '\u{20000}'..)
+    matches!(
+        c,
+        '\u{E00}'..='\u{11FF}' | '\u{1780}'..='\u{17FF}' | '\u{2E80}'..='\u{D7FF}'
+            | '\u{F900}'..='\u{FAFF}' | '\u{FF66}'..='\u{FFDC}' | '\u{20000}'..
+    )
 }
 
 fn find_emails(text: &str, matches: &mut Matches) {

@@ -187,7 +187,10 @@ proptest! {
     ) {
         let text: String = (0..).zip(text.split_inclusive('W')).map(|(n, part)| part.replace('W', &format!("w{n}x"))).collect();
         let message = read(&format!("<14>{text}"), NOW).unwrap();
-        assert!(text.ends_with(message.text.as_deref().unwrap_or_default()) || !message.data.is_empty() || message.header.contains_key("msg_id"));
+        assert!(
+            text.ends_with(message.text.as_deref().unwrap_or_default()) || !message.data.is_empty()
+                || message.header.contains_key("msg_id")
+        );
         let kept = format!("{message:?}");
         for marker in (0..40).map(|n| format!("w{n}x")).filter(|marker| text.contains(marker)) {
             assert!(kept.contains(&marker), "{marker} of {text:?} is not in {kept}");

@@ -280,7 +280,8 @@ metrics! {
     forward_lines: Counter = Counter::default(), "grapevine_forward_lines";
     /// Compressed bytes of the lines and digests that this node has sent to its hub for forwarding.
     forward_bytes: Counter = Counter::default(), "grapevine_forward_bytes";
-    /// Number of lines that match a forwarding rule but were `rejected` by the hub, `too_large`, or `removed` before they were confirmed.
+    /// Number of lines that match a forwarding rule but were `rejected` by the hub, `too_large`, or `removed`
+    /// before they were confirmed.
     forward_dropped_lines: Family<Discard, Counter> = Family::default(), "grapevine_forward_dropped_lines";
     /// Age in seconds of the oldest line that waits to be forwarded, or 0 while forwarding keeps up.
     forward_lag: Gauge = Gauge::default(), "grapevine_forward_lag_seconds";
@@ -424,11 +425,14 @@ metrics! {
     /// Number of scheduled rule group evaluations that were skipped.
     rule_rounds_missed: Family<RuleGroupLabel, Counter> = Family::default(), "loki_prometheus_rule_group_iterations_missed";
     /// Unix time of the last evaluation of a rule group.
-    rule_last_at: Family<RuleGroupLabel, Gauge<f64, AtomicU64>> = Family::default(), "loki_prometheus_rule_group_last_evaluation_timestamp_seconds";
+    rule_last_at: Family<RuleGroupLabel, Gauge<f64, AtomicU64>> = Family::default(),
+        "loki_prometheus_rule_group_last_evaluation_timestamp_seconds";
     /// Duration of the last evaluation of a rule group in seconds.
-    rule_last_took: Family<RuleGroupLabel, Gauge<f64, AtomicU64>> = Family::default(), "loki_prometheus_rule_group_last_duration_seconds";
+    rule_last_took: Family<RuleGroupLabel, Gauge<f64, AtomicU64>> = Family::default(),
+        "loki_prometheus_rule_group_last_duration_seconds";
     /// Evaluation interval of a rule group in seconds.
-    rule_interval: Family<RuleGroupLabel, Gauge<f64, AtomicU64>> = Family::default(), "loki_prometheus_rule_group_interval_seconds";
+    rule_interval: Family<RuleGroupLabel, Gauge<f64, AtomicU64>> = Family::default(),
+        "loki_prometheus_rule_group_interval_seconds";
     /// Number of notifications that a receiver or an Alertmanager accepted.
     notifications: Family<ReceiverLabel, Counter> = Family::default(), "loki_prometheus_notifications_sent";
     /// Number of failed attempts to send a notification.

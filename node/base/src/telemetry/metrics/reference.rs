@@ -19,7 +19,8 @@ const NODE_INTRODUCTION: &str = "# Metrics reference
 
 ## Node
 
-A node serves its metrics at `/metrics` in the Prometheus text format. If users are configured, this needs the `metrics` permission.
+A node serves its metrics at `/metrics` in the Prometheus text format. If users are configured, this needs \
+the `metrics` permission.
 Metrics that Loki also has keep Loki's names, so dashboard panels and alerts that use only the metrics below work. There are no
 `go_*` or `process_*` metrics. A metric with labels appears once it has a series.
 A histogram consists of the series `_bucket`, `_sum` and `_count`. The label `user` is the tenant.

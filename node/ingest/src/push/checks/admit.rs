@@ -271,7 +271,9 @@ mod tests {
         assert_eq!(error.code.status(), 429);
         assert_eq!(
             error.message,
-            "ingestion rate limit exceeded for user t (limit: 524288 bytes/sec) while attempting to ingest '3' lines totaling '1048576' bytes, reduce log volume or contact your Loki administrator to see if the limit can be increased"
+            "ingestion rate limit exceeded for user t (limit: 524288 bytes/sec) while attempting to ingest \
+             '3' lines totaling '1048576' bytes, reduce log volume or contact your Loki administrator to \
+             see if the limit can be increased"
         );
         admit(&outcome, &mut limiter, "t", &limits, 4, NOW + 2 * SECOND).unwrap();
     }

@@ -346,7 +346,11 @@ mod tests {
         #[test]
         fn entries_round_trip_through_protobuf(
             all in prop::collection::vec(
-                (any::<i64>(), prop::collection::vec(any::<u8>(), 0..300), prop::collection::vec(("[a-z]{1,5}", "\\PC{0,9}"), 0..3)),
+                (
+                    any::<i64>(),
+                    prop::collection::vec(any::<u8>(), 0..300),
+                    prop::collection::vec(("[a-z]{1,5}", "\\PC{0,9}"), 0..3)
+                ),
                 1..20,
             )
         ) {

@@ -99,7 +99,10 @@ fn line() -> impl Strategy<Value = Line> {
     let quoted = || value().prop_map(|value| format!("\"{value}\""));
     let scalar = prop_oneof![3 => quoted(), 1 => select(&["1", "-2.5e+3", "true", "null"][..]).prop_map(str::to_owned)];
     let json = object(scalar.prop_recursive(2, 4, 2, |inner| {
-        prop_oneof![3 => object(inner.clone()), 1 => prop::collection::vec(inner, 0..3).prop_map(|all| format!("[{}]", all.join(",")))]
+        prop_oneof![
+            3 => object(inner.clone()),
+            1 => prop::collection::vec(inner, 0..3).prop_map(|all| format!("[{}]", all.join(",")))
+        ]
     }));
 
     let pair = (key(), prop_oneof![quoted(), value().prop_map(str::to_owned)])

@@ -17,7 +17,8 @@ fn loops_recursion_and_growth_end() {
     check_fails("{{$x := repeat 4000000 \"a\"}}{{regexReplaceAll \"a\" $x $x}}");
     check_fails("{{$x := repeat 4000000 \"%9999d\"}}{{printf $x}}");
     check_fails(
-        "{{define \"a\"}}{{if lt . 40}}{{$n := int (add . 1)}}{{template \"a\" $n}}{{template \"a\" $n}}{{end}}{{end}}{{template \"a\" 0}}",
+        "{{define \"a\"}}{{if lt . 40}}{{$n := int (add . 1)}}{{template \"a\" $n}}{{template \"a\" \
+         $n}}{{end}}{{end}}{{template \"a\" 0}}",
     );
     check_fails("{{$p := \"a{9}\"}}{{range 99999}}{{count $p $.s}}{{end}}");
 }
@@ -138,8 +139,10 @@ proptest! {
             "(now.AddDate", "(now.Add", "(now.Round", "regexReplaceAll", "fromJson", "int", "divf", "mulf",
         ]),
         args in prop::collection::vec(prop::sample::select(vec![
-            "0", "1", "-1", "2", "9223372036854775807", "-9223372036854775808", "1e308", "-0.5", ".s", ".e", "\"%d%s%[9]q%-05.3x\"",
-            "\"é日\"", "\"\\xff\\x80\"", "\"2006-01-02 15:04:05.999 -07:00\"", "\"99999\"", "(fromJson .j).k", "now", "nil", "true",
+            "0", "1", "-1", "2", "9223372036854775807", "-9223372036854775808", "1e308", "-0.5", ".s",
+            ".e", "\"%d%s%[9]q%-05.3x\"",
+            "\"é日\"", "\"\\xff\\x80\"", "\"2006-01-02 15:04:05.999 -07:00\"", "\"99999\"",
+            "(fromJson .j).k", "now", "nil", "true",
         ]), 0..5),
     ) {
         let close = if function.starts_with('(') { ")" } else { "" };

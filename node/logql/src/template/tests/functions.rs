@@ -250,7 +250,8 @@ fn printf_formats_as_go_does() {
         "    é|é    |éa|    é|6869|68 69|6869",
     );
     check(
-        "{{printf \"%f %.2f %8.3f|%-8.2f|%08.2f %e %.1e %g %G %.3g %6.0f\" 1.5 2.345 3.14159 2.5 -1.5 1500.0 1500.0 1e21 1e-7 1234.5 2.5}}",
+        "{{printf \"%f %.2f %8.3f|%-8.2f|%08.2f %e %.1e %g %G %.3g %6.0f\" 1.5 2.345 3.14159 2.5 -1.5 \
+         1500.0 1500.0 1e21 1e-7 1234.5 2.5}}",
         "1.500000 2.35    3.142|2.50    |-0001.50 1.500000e+03 1.5e+03 1e+21 1E-07 1.23e+03      2",
     );
     check("{{printf \"%*d|%-*d|%.*f|%[2]d %[1]d\" 5 42 4 7 2 3.14159}}", "   42|7   |3.14|42 5");
@@ -259,7 +260,8 @@ fn printf_formats_as_go_does() {
         "1 %!s(MISSING) 1%!(EXTRA int=2) 100%!(NOVERB) %",
     );
     check(
-        "{{printf \"%d\" .n}} {{printf \"%s\" 1}} {{printf \"%d\" 1.5}} {{printf \"%z\" true}} {{printf \"%d\" nil}} {{printf \"%v\" nil}}",
+        "{{printf \"%d\" .n}} {{printf \"%s\" 1}} {{printf \"%d\" 1.5}} {{printf \"%z\" true}} {{printf \
+         \"%d\" nil}} {{printf \"%v\" nil}}",
         "%!d(string=42) %!s(int=1) %!d(float64=1.5) %!z(bool=true) %!d(<nil>) <nil>",
     );
     check(
@@ -311,7 +313,8 @@ fn dates_are_read_and_shown_by_gos_layouts() {
         check(&format!("{{{{toDate \"2006-01-02\" \"{bad}\"}}}}"), "0001-01-01 00:00:00 +0000 UTC");
     }
     check(
-        "{{toDate \"2006-002\" \"2024-366\" | date \"Jan 2\"}} {{toDate \"02/Jan/2006:15:04:05 -0700\" \"10/Oct/2000:13:55:36 -0700\" | unixEpoch}}",
+        "{{toDate \"2006-002\" \"2024-366\" | date \"Jan 2\"}} {{toDate \"02/Jan/2006:15:04:05 -0700\" \
+         \"10/Oct/2000:13:55:36 -0700\" | unixEpoch}}",
         "Dec 31 971211336",
     );
 }
@@ -340,7 +343,8 @@ fn times_have_their_methods() {
         "1700000000 1700000000123 1700000000123456789",
     );
     check(
-        "{{__timestamp__.Year}} {{__timestamp__.Month}} {{__timestamp__.Day}} {{__timestamp__.Weekday}} {{__timestamp__.YearDay}}",
+        "{{__timestamp__.Year}} {{__timestamp__.Month}} {{__timestamp__.Day}} {{__timestamp__.Weekday}} \
+         {{__timestamp__.YearDay}}",
         "2023 November 14 Tuesday 318",
     );
     check(
@@ -360,7 +364,8 @@ fn times_have_their_methods() {
         "true false true true",
     );
     check(
-        "{{(__timestamp__.Truncate 3600000000000).Format \"15:04:05\"}} {{(__timestamp__.Round 3600000000000).Format \"15:04:05\"}}",
+        "{{(__timestamp__.Truncate 3600000000000).Format \"15:04:05\"}} {{(__timestamp__.Round \
+         3600000000000).Format \"15:04:05\"}}",
         "22:00:00 22:00:00",
     );
     check(

@@ -186,7 +186,8 @@ impl Translation<'_> {
             None
         } else if config.at("compactor.retention_enabled").flag() != Some(true) {
             Some(
-                "it was never in force in Loki, because compactor.retention_enabled is not true; Grapevine would delete the older logs",
+                "it was never in force in Loki, because compactor.retention_enabled is not true; Grapevine \
+                 would delete the older logs",
             )
         } else if config.lacks_overrides {
             Some("the per-tenant overrides could not be read, and may keep logs for longer")

@@ -23,7 +23,9 @@ impl Translation<'_> {
     pub(super) fn ruler(&mut self) {
         if self.config.at("ruler.external_url").text().is_some() {
             self.not_adopted.push(
-                "ruler.external_url: it is the address of Grafana; set rules.external_url to that of the node's web UI".to_owned(),
+                "ruler.external_url: it is the address of Grafana; set rules.external_url to that of the \
+                 node's web UI"
+                    .to_owned(),
             );
         }
         self.alertmanager();

@@ -135,7 +135,10 @@ impl Balance {
             self.under_replicated = at_most[wanted - 1].fraction();
             let [few, none] =
                 [wanted - 1, 0].map(|copies| (1000.0 * at_most[copies].fraction()).abs().ceil() / 10.0);
-            self.notices.push(format!("Too few copies: {few}% of the ring has fewer than {wanted} complete copies on reachable nodes, and {none}% has none."));
+            self.notices.push(format!(
+                "Too few copies: {few}% of the ring has fewer than {wanted} complete copies on reachable \
+                 nodes, and {none}% has none."
+            ));
         }
     }
 }

@@ -142,7 +142,8 @@ async fn check_sites(
 async fn check_support(service: &Service, log: &LogExpr) -> Result<(), ApiError> {
     if formats::are_used_by(&log.stages) || log.stages.iter().any(formats::is_stage) {
         return Err(ApiError::bad(
-            "a delete request cannot use __search__, __fields__ or __formats__, which match loosely; use line and label filters\n",
+            "a delete request cannot use __search__, __fields__ or __formats__, which match loosely; use \
+             line and label filters\n",
         ));
     }
     let has_filter = log.stages.iter().any(|stage| any_value::value_of(stage).is_some());

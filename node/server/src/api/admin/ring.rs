@@ -118,7 +118,8 @@ fn page(report: &Report) -> String {
     let live = report.members.iter().filter(|member| member.live).count();
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
-         content=\"width=device-width\"><link rel=\"icon\" href=\"data:,\"><title>Ring {cluster}</title><style>{STYLE}</style></head><body><h1>Ring of \
+         content=\"width=device-width\"><link rel=\"icon\" href=\"data:,\"><title>Ring \
+         {cluster}</title><style>{STYLE}</style></head><body><h1>Ring of \
          cluster <code>{cluster}</code></h1><p class=\"soft\">As seen by <code>{node}</code>: {live} of {all} nodes \
          live, replication factor {rf}, write quorum {acks}, ring <code>{hash}</code>.</p>",
         cluster = escaped(&report.cluster),

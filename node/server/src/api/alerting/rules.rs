@@ -445,8 +445,10 @@ mod tests {
 
     const NOW: i64 = 1_700_000_000 * SECOND;
     const ROOT: &str = "/loki/api/v1/rules";
-    const GROUP: &str = "name: g\ninterval: 1m\nrules:\n  - {alert: A, expr: 'vector(1) > 0', for: 90s, labels: {a: b}}\n  - record: r:x\n    expr: 'vector(2)'\n";
-    const PRINTED: &str = "name: g\ninterval: 1m\nrules:\n    - alert: A\n      expr: vector(1) > 0\n      for: 1m30s\n      labels:\n        a: b\n    - record: r:x\n      expr: vector(2)\n";
+    const GROUP: &str = "name: g\ninterval: 1m\nrules:\n  - {alert: A, expr: 'vector(1) > 0', for: 90s, \
+        labels: {a: b}}\n  - record: r:x\n    expr: 'vector(2)'\n";
+    const PRINTED: &str = "name: g\ninterval: 1m\nrules:\n    - alert: A\n      expr: vector(1) > 0\n      \
+        for: 1m30s\n      labels:\n        a: b\n    - record: r:x\n      expr: vector(2)\n";
     const ACCEPTED: &str = r#"{"data":null,"error":"","errorType":"","status":"success"}"#;
 
     async fn post(bed: &Testbed, path: &str, text: &str) -> (StatusCode, String) {

@@ -301,7 +301,11 @@ pub fn stats(stats: &Stats) -> serde_json::Value {
             },
         },
         "cache": {},
-        "index": { "totalChunks": stats.chunks, "postFilterChunks": stats.chunks - stats.chunks_skipped.min(stats.chunks), "totalStreams": stats.streams },
+        "index": {
+            "totalChunks": stats.chunks,
+            "postFilterChunks": stats.chunks - stats.chunks_skipped.min(stats.chunks),
+            "totalStreams": stats.streams
+        },
     })
 }
 

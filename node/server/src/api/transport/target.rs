@@ -344,7 +344,10 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
         fn valid_requests_pass_unchanged(
-            requests in prop::collection::vec(("[a-z/?=%{}&+]{0,30}", prop::collection::vec(any::<u8>(), 0..2 * READ_BYTES)), 0..5),
+            requests in prop::collection::vec((
+                "[a-z/?=%{}&+]{0,30}",
+                prop::collection::vec(any::<u8>(), 0..2 * READ_BYTES)
+            ), 0..5),
             part in 1..3 * READ_BYTES,
         ) {
             let mut sent = Vec::new();
@@ -357,7 +360,9 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_are_lost_or_added(sent in prop::collection::vec(prop::sample::select(b"GET / HTTP/1.\r\n:\"x".to_vec()), 0..200)) {
+        fn no_bytes_are_lost_or_added(
+            sent in prop::collection::vec(prop::sample::select(b"GET / HTTP/1.\r\n:\"x".to_vec()), 0..200)
+        ) {
             let read = read(&sent, 3);
             let plain = percent_encoding::percent_decode(&read).collect::<Vec<u8>>();
             prop_assert_eq!(plain, sent);

@@ -132,7 +132,10 @@ async fn ingest_upload(
             frame = timeout_at(since + wait, body.frame()) => frame,
             () = Stopping::wait(stopping.clone()) => {
                 store(&intake, sender, &mut lines).await?;
-                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is shutting down; resume the upload after it restarts\n"));
+                return Err(ApiError::new(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "the node is shutting down; resume the upload after it restarts\n"
+                ));
             }
         };
         let bytes = match frame {

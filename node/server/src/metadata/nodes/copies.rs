@@ -71,7 +71,8 @@ impl Members {
         nodes.collect::<BTreeSet<_>>().into_iter().map(|(_, node)| node.clone()).collect()
     }
 
-    /// Warns about the days of a range that the cluster or `reader` has only in part. A day that all nodes have evicted is simply gone.
+    /// Warns about the days of a range that the cluster or `reader` has only in part. A day that all nodes
+    /// have evicted is simply gone.
     pub(crate) fn eviction_warning(&self, reader: Option<&NodeId>, range: TimeRange) -> Option<String> {
         let is_evicted_here = |day: &i32| {
             reader.and_then(|node| self.records.get(node)).is_some_and(|own| own.evicted_days.contains(day))

@@ -62,8 +62,8 @@ impl Members {
         found
     }
 
-    /// Whether a node is live, and may have no room for the result of a compaction. That can hold streams which the node has yet to
-    /// fetch. `day` is `None` for a day of which no copies wait.
+    /// Whether a node is live, and may have no room for the result of a compaction. That can hold streams
+    /// which the node has yet to fetch. `day` is `None` for a day of which no copies wait.
     pub(crate) fn needs_room(&self, node: &NodeId, day: Option<i32>) -> bool {
         let record = self.records.get(node).filter(|_| !self.unconfirmed.contains(node));
         record.is_some_and(|record| {

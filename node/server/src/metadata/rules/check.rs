@@ -158,14 +158,14 @@ mod tests {
         check("{alert: a}", &["field 'expr' must be set in rule"]);
         check(
             "{alert: a, expr: 'rate('}",
-            &[
-                "could not parse expression for alert 'a' in group 'g': parse error at line 1, col 6: syntax error: unexpected $end, expecting NUMBER or { or (",
-            ],
+            &["could not parse expression for alert 'a' in group 'g': parse error at line 1, col 6: \
+                 syntax error: unexpected $end, expecting NUMBER or { or ("],
         );
         check(
             "{record: b, expr: x}, {alert: a}",
             &[
-                "could not parse expression for record 'b' in group 'g': parse error at line 1, col 1: syntax error: unexpected IDENTIFIER",
+                "could not parse expression for record 'b' in group 'g': parse error at line 1, col 1: \
+                 syntax error: unexpected IDENTIFIER",
                 "field 'expr' must be set in rule",
             ],
         );

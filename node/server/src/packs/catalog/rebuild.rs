@@ -191,7 +191,11 @@ impl Rebuilder {
             }
             for day in missing {
                 let Some(found) = unless_archived(self.reconcile_day(day).await)? else { continue };
-                tracing::warn!(%day, packs = found.added.len(), "a day was missing from the index; it was rebuilt from its packs");
+                tracing::warn!(
+                    %day,
+                    packs = found.added.len(),
+                    "a day was missing from the index; it was rebuilt from its packs"
+                );
             }
             Ok::<_, anyhow::Error>(())
         };

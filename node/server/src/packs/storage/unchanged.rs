@@ -1,8 +1,8 @@
 //! Lets workers skip days that have not changed, also after a restart.
 //!
-//! A worker stores its result as a memo of the day. The index discards it when the day is written, replaced or damaged. Everything
-//! else that the result depends on must be among the memo's inputs. They should leave out which nodes are up, so that the reboot
-//! of one node opens no old day on the others.
+//! A worker stores its result as a memo of the day. The index discards it when the day is written, replaced
+//! or damaged. Everything else that the result depends on must be among the memo's inputs. They should leave
+//! out which nodes are up, so that the reboot of one node opens no old day on the others.
 
 use std::hash::{Hash, Hasher};
 

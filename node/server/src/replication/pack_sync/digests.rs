@@ -1,7 +1,7 @@
 //! Finds the days on which two nodes have the same packs, so that pack sync exchanges lists only for the others.
 //!
-//! Each node hashes the IDs of its packs that have streams of the other node. Equal digests mean that neither has a pack which the
-//! other needs. Unequal ones only cost the exchange of a list.
+//! Each node hashes the IDs of its packs that have streams of the other node. Equal digests mean that neither
+//! has a pack which the other needs. Unequal ones only cost the exchange of a list.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

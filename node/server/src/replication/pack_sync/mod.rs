@@ -298,8 +298,8 @@ impl PackSync {
         Ok(())
     }
 
-    /// Leaves out the old days on which both nodes have the same packs. `days` has the newest first. A list also says which pushes
-    /// the packs cover, which matters for the days that can be in heads.
+    /// Leaves out the old days on which both nodes have the same packs. `days` has the newest first. A list
+    /// also says which pushes the packs cover, which matters for the days that can be in heads.
     async fn differing_days(
         &self,
         peer: &Peer,

@@ -59,7 +59,11 @@ impl CursorFiles {
             Ok(Some(decode(content)?))
         };
         self.exec.run(Lane::Disk, read).await.unwrap_or_else(|error| {
-            tracing::warn!(path = %self.path(day).display(), %error, "failed to read a forwarding cursor; comparing its day with the hub");
+            tracing::warn!(
+                path = %self.path(day).display(),
+                %error,
+                "failed to read a forwarding cursor; comparing its day with the hub"
+            );
             None
         })
     }

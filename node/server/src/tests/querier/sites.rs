@@ -264,7 +264,8 @@ async fn every_absent_site_is_reported_and_queried_once_and_its_copies_are_used(
         assert_eq!(found["warnings"].as_array().unwrap().len(), 31);
         assert_eq!(
             found["warnings"][0],
-            "site `north` is not responding (last seen 2020-09-13T12:26:40Z); results are missing the lines that it has not forwarded"
+            "site `north` is not responding (last seen 2020-09-13T12:26:40Z); results are missing the lines \
+             that it has not forwarded"
         );
         assert_eq!(fleet.links.calls.lock().unwrap().iter().filter(|site| *site == "north").count(), 1);
     }

@@ -8,7 +8,8 @@ const SCHEMES: &str = "basic bearer digest negotiate ntlm token apikey oauth aws
 const SCHEME_PARAMETERS: &str =
     "username realm nonce uri response qop nc cnonce opaque algorithm credential signedheaders signature";
 /// The first words of the usual settings of connection strings that have spaces.
-const SETTING_FIRST_WORDS: &str = "user data initial integrated persist connect connection command application trust ssl max min maximum minimum";
+const SETTING_FIRST_WORDS: &str = "user data initial integrated persist connect connection command \
+    application trust ssl max min maximum minimum";
 
 /// The syntax around a pair.
 #[derive(Clone, Copy, PartialEq, Eq)]

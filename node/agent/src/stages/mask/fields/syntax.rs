@@ -111,7 +111,10 @@ pub(super) fn ends_with_url(text: &[u8]) -> bool {
 
 /// Whether a text starts with a Go type such as `[]string` or `[4]uint8`.
 pub(super) fn starts_go_array_type(text: &[u8]) -> bool {
-    matches!(text.strip_prefix(b"[").map(skip_digits), Some([b']', next, ..]) if next.is_ascii_alphabetic() || b"*[".contains(next))
+    matches!(
+        text.strip_prefix(b"[").map(skip_digits),
+        Some([b']', next, ..]) if next.is_ascii_alphabetic() || b"*[".contains(next)
+    )
 }
 
 /// The length of the type that PHP's `var_dump` prints before a string, as in `string(1) "a"`.

@@ -75,8 +75,8 @@ table! {
         /// warn while it is down. In return, after its restart it rejects pushes until it has reached a node that stayed
         /// up, or for a little more than `forget_after`. Starting a node with `false` ends that wait.
         stop_promise: bool = true,
-        /// Maximum time without progress in a decommission. A node that has not handed off its data by then stops and remains in the
-        /// ring, and its WAL keeps the remaining entries.
+        /// Maximum time without progress in a decommission. A node that has not handed off its data by then
+        /// stops and remains in the ring, and its WAL keeps the remaining entries.
         leave_timeout: Period = Period::seconds(10 * 60),
         /// Whether the node exits after `grapevine leave`. With `false` it keeps running outside the ring, and is not ready,
         /// until it is stopped. Use that where an exited process is always restarted and would rejoin, as on Kubernetes.

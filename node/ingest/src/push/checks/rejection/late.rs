@@ -76,7 +76,9 @@ impl fmt::Display for Ignored {
                 )?,
                 LateFault::StreamRate { limit, bytes } => write!(
                     f,
-                    "per stream rate limit exceeded (limit: {}/sec) while attempting to ingest for stream '{labels}' totaling {}, consider splitting a stream via additional labels or contact your Loki administrator to see if the limit can be increased",
+                    "per stream rate limit exceeded (limit: {}/sec) while attempting to ingest for stream \
+                     '{labels}' totaling {}, consider splitting a stream via additional labels or contact \
+                     your Loki administrator to see if the limit can be increased",
                     ByteSize(*limit),
                     ByteSize(*bytes)
                 )?,
@@ -113,7 +115,9 @@ mod tests {
             (error.code.status(), error.message.as_str()),
             (
                 400,
-                "entry with timestamp 1970-01-01 00:00:01.5 +0000 UTC ignored, reason: 'entry too far behind, entry timestamp is: 1970-01-01T00:00:01Z, oldest acceptable timestamp is: 1970-01-01T00:00:02Z',\nuser 't', total ignored: 1 out of 2 for stream: {app=\"a\"}"
+                "entry with timestamp 1970-01-01 00:00:01.5 +0000 UTC ignored, reason: 'entry too far \
+                 behind, entry timestamp is: 1970-01-01T00:00:01Z, oldest acceptable timestamp is: \
+                 1970-01-01T00:00:02Z',\nuser 't', total ignored: 1 out of 2 for stream: {app=\"a\"}"
             )
         );
         let error = ignored(vec![(0, LateFault::StreamRate { limit: 3 << 20, bytes: 5 })]).error();

@@ -235,15 +235,19 @@ impl fmt::Display for Complaint {
             ),
             Fault::MetadataDisallowed => write!(
                 f,
-                "stream '{labels}' includes structured metadata, but this feature is disallowed. Please see `limits_config.allow_structured_metadata` or contact your Loki administrator to enable it"
+                "stream '{labels}' includes structured metadata, but this feature is disallowed. Please see \
+                 `limits_config.allow_structured_metadata` or contact your Loki administrator to enable it"
             ),
             Fault::MetadataTooLarge { size, limit } => write!(
                 f,
-                "stream '{labels}' has structured metadata too large: '{size}' bytes, limit: '{limit}' bytes. Please see `limits_config.max_structured_metadata_size` or contact your Loki administrator to increase it"
+                "stream '{labels}' has structured metadata too large: '{size}' bytes, limit: '{limit}' \
+                 bytes. Please see `limits_config.max_structured_metadata_size` or contact your Loki administrator to increase it"
             ),
             Fault::MetadataTooMany { count, limit } => write!(
                 f,
-                "stream '{labels}' has too many structured metadata labels: '{count}', limit: '{limit}'. Please see `limits_config.max_structured_metadata_entries_count` or contact your Loki administrator to increase it"
+                "stream '{labels}' has too many structured metadata labels: '{count}', limit: '{limit}'. \
+                 Please see `limits_config.max_structured_metadata_entries_count` or contact your Loki \
+                 administrator to increase it"
             ),
             Fault::NoLabels => f.write_str("error at least one label pair is required per stream"),
             Fault::TooManyLabels { count, limit } => {
@@ -319,7 +323,9 @@ pub fn rate_limited(tenant: &str, limit: u64, lines: u64, bytes: u64) -> PushErr
     PushError::new(
         ErrorCode::RateLimited,
         format!(
-            "ingestion rate limit exceeded for user {tenant} (limit: {limit} bytes/sec) while attempting to ingest '{lines}' lines totaling '{bytes}' bytes, reduce log volume or contact your Loki administrator to see if the limit can be increased"
+            "ingestion rate limit exceeded for user {tenant} (limit: {limit} bytes/sec) while attempting to \
+             ingest '{lines}' lines totaling '{bytes}' bytes, reduce log volume or contact your Loki \
+             administrator to see if the limit can be increased"
         ),
     )
 }
@@ -330,7 +336,9 @@ pub fn stream_limit(tenant: &str, stream: &NamedStream) -> PushError {
     PushError::new(
         ErrorCode::RateLimited,
         format!(
-            "maximum active stream limit exceeded when trying to create stream {labels}, reduce the number of active streams (reduce labels or reduce label values), or contact your Loki administrator to see if the limit can be increased, user: '{tenant}'"
+            "maximum active stream limit exceeded when trying to create stream {labels}, reduce the number \
+             of active streams (reduce labels or reduce label values), or contact your Loki administrator \
+             to see if the limit can be increased, user: '{tenant}'"
         ),
     )
 }
@@ -385,7 +393,8 @@ mod tests {
         );
         check(
             &[("a", Fault::TooOld { timestamp: -1, oldest: 1_700_000_000_999_999_999 })],
-            "entry for stream '{app=\"a\"}' has timestamp too old: 1969-12-31T23:59:59Z, oldest acceptable timestamp is: 2023-11-14T22:13:20Z",
+            "entry for stream '{app=\"a\"}' has timestamp too old: 1969-12-31T23:59:59Z, oldest acceptable \
+             timestamp is: 2023-11-14T22:13:20Z",
         );
         check(
             &[("a", Fault::TooNew { timestamp: i64::MAX })],
@@ -408,7 +417,8 @@ mod tests {
         let old = |timestamp| Fault::TooOld { timestamp, oldest: 0 };
         let text = |n| {
             format!(
-                "{n} errors like: entry for stream '{{app=\"a\"}}' has timestamp too old: 1969-12-31T23:59:59Z, oldest acceptable timestamp is: 1970-01-01T00:00:00Z"
+                "{n} errors like: entry for stream '{{app=\"a\"}}' has timestamp too old: \
+                 1969-12-31T23:59:59Z, oldest acceptable timestamp is: 1970-01-01T00:00:00Z"
             )
         };
         check(&[("a", old(-1)), ("a", old(-2))], &text(2));

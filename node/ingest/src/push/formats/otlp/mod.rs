@@ -157,7 +157,8 @@ mod tests {
             EMPTY,
             EMPTY,
             records,
-            "{service_name=\"unknown_service\"} 8 a\n{service_name=\"unknown_service\"} 99 1\n{service_name=\"unknown_service\"} 3 ",
+            "{service_name=\"unknown_service\"} 8 a\n{service_name=\"unknown_service\"} 99 1\n\
+             {service_name=\"unknown_service\"} 3 ",
         );
     }
 
@@ -418,7 +419,10 @@ mod tests {
         fn a_damaged_request_is_parsed_or_rejected(at in 0usize..200, to in any::<u8>()) {
             let json = r#"{"resourceLogs":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"w"}}]},"scopeLogs":[{"scope":{"name":"s"},"logRecords":[{"timeUnixNano":"1","body":{"arrayValue":{"values":[{"intValue":"1"}]}},"attributes":[{"key":"a","value":{"boolValue":true}}]}]}]}]}"#;
             let request: ExportLogsServiceRequest = serde_json::from_str(json).unwrap();
-            for (mut body, format) in [(request.encode_to_vec(), OtlpFormat::Protobuf), (json.as_bytes().to_vec(), OtlpFormat::Json)] {
+            for (mut body, format) in [
+                (request.encode_to_vec(), OtlpFormat::Protobuf),
+                (json.as_bytes().to_vec(), OtlpFormat::Json)
+            ] {
                 if let Some(byte) = body.get_mut(at) {
                     *byte = to;
                 }

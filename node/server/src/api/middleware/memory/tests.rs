@@ -87,7 +87,12 @@ async fn metric_and_log_queries_that_can_never_fit_are_rejected() {
 #[tokio::test]
 async fn label_series_and_volume_queries_that_can_never_fit_are_rejected() {
     let bed = Testbed::new(NOW, &[("memory.budget", "16MB")]).await;
-    let stream = |n: i64| json!({"stream": {"app": "a", "id": format!("{n:02000}")}, "values": [[(NOW - SECOND).to_string(), "x"]]});
+    let stream = |n: i64| {
+        json!({
+            "stream": {"app": "a", "id": format!("{n:02000}")},
+            "values": [[(NOW - SECOND).to_string(), "x"]]
+        })
+    };
     for batch in 0..4 {
         push(&bed, (0..1000).map(|n| stream(1000 * batch + n)).collect()).await;
         bed.flush().await;

@@ -35,7 +35,11 @@ impl Site {
 
     async fn silence(&self, user: &str, name: &str, value: &str) -> (u16, String) {
         let matchers = json!([{"name": name, "value": value, "isRegex": false}]);
-        let body = json!({"matchers": matchers, "startsAt": rfc3339(NOW + 3600 * SECOND), "endsAt": rfc3339(NOW + 7200 * SECOND)});
+        let body = json!({
+            "matchers": matchers,
+            "startsAt": rfc3339(NOW + 3600 * SECOND),
+            "endsAt": rfc3339(NOW + 7200 * SECOND)
+        });
         let (status, text) =
             self.call(user, "POST", "/alertmanager/api/v2/silences", &body.to_string()).await;
         let id = serde_json::from_str::<Json>(&text).unwrap_or_default()["silenceID"].clone();
