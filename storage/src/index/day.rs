@@ -280,6 +280,14 @@ impl DayIndex {
         })
     }
 
+    /// The preferred name of [`Self::given_up`].
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn marked_for_deletion(&self) -> Result<Vec<(String, i64)>, IndexError> {
+        self.given_up()
+    }
+
     /// Marks unindexed objects for deletion at `now`. This is for objects that have reappeared in the chunk store
     /// although another pack contains their entries.
     pub fn give_up_objects(&self, object_keys: &[String], now: i64) -> Result<(), IndexError> {
@@ -316,6 +324,14 @@ impl DayIndex {
     /// The index cannot be read.
     pub fn reach(&self) -> Result<Option<TokenRanges>, IndexError> {
         Ok(self.overview()?.reach.clone())
+    }
+
+    /// The preferred name of [`Self::reach`].
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn indexed_ranges(&self) -> Result<Option<TokenRanges>, IndexError> {
+        self.reach()
     }
 
     /// Records that every pack in `seen` is indexed with all its streams in these token ranges. If the index has packs

@@ -216,7 +216,7 @@ impl Repairer {
 
     async fn look_up(&self, key: &str, day: Day, id: PackId) -> Result<Indexed, IndexError> {
         let Some(index) = self.storage.open(day).await? else { return Ok(Indexed::Obsolete) };
-        let (reach, is_primary) = (self.storage.ownership.reach(), self.storage.ownership.tends(key));
+        let (reach, is_primary) = (self.storage.ownership.reach(), self.storage.ownership.maintains(key));
         let is_unindexable = self.rebuilder.is_unindexable(day, key);
         let look = move || {
             let (record, places) = index.read(|snapshot| Ok((snapshot.pack(id)?, snapshot.places(id)?)))?;

@@ -21,6 +21,11 @@ pub trait Ownership: Send + Sync + fmt::Debug {
     /// Whether this node is currently the pack's primary, which compacts and rewrites it.
     fn tends(&self, object_key: &str) -> bool;
 
+    /// The preferred name for callers of [`Self::tends`].
+    fn maintains(&self, object_key: &str) -> bool {
+        self.tends(object_key)
+    }
+
     /// Like [`Self::tends`], for a caller that knows the pack's indexed streams.
     #[doc(hidden)]
     fn role(&self, object_key: &str, _: &[StreamId]) -> PackRole {

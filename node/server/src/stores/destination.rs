@@ -72,7 +72,7 @@ impl<'a> OtherStore<'a> {
             anyhow::Ok(
                 index.is_gone(id)?
                     && index.read(|snapshot| snapshot.pack(id))?.is_none()
-                    && index.given_up()?.iter().all(|(key, _)| *key != record.object_key),
+                    && index.marked_for_deletion()?.iter().all(|(key, _)| *key != record.object_key),
             )
         };
         let _turn = self.storage.turn.lock().await;

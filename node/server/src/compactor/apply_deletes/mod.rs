@@ -471,7 +471,7 @@ fn day_packs(index: &DayIndex, tenant: &str) -> Result<DayPacks, IndexError> {
 /// The times at which a tenant's remaining objects were marked for deletion.
 fn given_up(index: &DayIndex, tenant: &str) -> Result<Vec<i64>, IndexError> {
     let own = |(key, when): (String, i64)| (key.split('/').next() == Some(tenant)).then_some(when);
-    Ok(index.given_up()?.into_iter().filter_map(own).collect())
+    Ok(index.marked_for_deletion()?.into_iter().filter_map(own).collect())
 }
 
 fn may_select(snapshot: &Snapshot<'_>, id: PackId, deletions: &[Arc<Deletion>]) -> Result<bool, IndexError> {

@@ -69,7 +69,7 @@ impl Restorer {
         let Some(index) = self.storage.open(day).await? else { return Ok(missing) };
         let (of_day, spool, replaced) = (index.clone(), self.storage.spool.clone(), replaced.to_vec());
         let wanted: Vec<String> =
-            missing.iter().filter(|key| self.storage.ownership.tends(key)).cloned().collect();
+            missing.iter().filter(|key| self.storage.ownership.maintains(key)).cloned().collect();
         let look = move || {
             let spooled = |key: &String| spool.path(key).is_file();
             let wanted: Vec<String> = wanted.into_iter().filter(|key| !spooled(key)).collect();

@@ -235,7 +235,7 @@ impl Expiry {
         let Some(index) = self.storage.open(day).await? else { return Ok(()) };
         let given_up = {
             let index = index.clone();
-            self.storage.env.exec.run(Lane::Disk, move || index.given_up()).await?
+            self.storage.env.exec.run(Lane::Disk, move || index.marked_for_deletion()).await?
         };
         // A pack's primary deletes it, but the primary may know only of the replacement and not of the pack itself.
         // The other nodes therefore delete it later. A missing object counts as deleted.

@@ -100,7 +100,7 @@ pub(super) fn mark_obsolete(index: &DayIndex, keys: Vec<String>, now: i64) -> Re
         return Ok(());
     }
 
-    let marked: BTreeSet<String> = index.given_up()?.into_iter().map(|(key, _)| key).collect();
+    let marked: BTreeSet<String> = index.marked_for_deletion()?.into_iter().map(|(key, _)| key).collect();
     let mut obsolete = Vec::new();
     for key in keys.into_iter().filter(|key| !marked.contains(key) && PackName::is_own(key)) {
         let Some(name) = PackName::parse(&key) else { continue };

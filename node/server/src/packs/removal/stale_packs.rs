@@ -20,7 +20,7 @@ impl Storage {
         let Some(reach) = ownership.reach().filter(|_| ownership.is_informed()) else { return Ok(()) };
         let (day, kept) = (index.clone(), TokenRangeSet::of_arcs(&reach));
         for (id, key) in env.exec.run(Lane::Disk, move || packs_outside(&day, &kept)).await? {
-            let is_primary = !ownership.has_own_store() && ownership.tends(&key);
+            let is_primary = !ownership.has_own_store() && ownership.maintains(&key);
             if !is_primary
                 && store.head(&key).await.is_err_and(|error| error.kind == ErrorKind::NotFound)
                 && ownership.reach().as_ref() == Some(&reach)

@@ -123,7 +123,7 @@ impl Storage {
     ) -> Result<bool, IndexError> {
         let (index, ownership, key) = (self.index.clone(), self.ownership.clone(), object_key.to_owned());
         if !ownership.has_own_store() {
-            return Ok(ownership.tends(&key));
+            return Ok(ownership.maintains(&key));
         }
         let look = move || {
             let Some(day) = index.day(day)? else { return Ok(false) };
