@@ -291,6 +291,8 @@ mutations! {
     IgnoresUnservedRanges,
     /// The record of a missing pack does not expire.
     KeepsExpiredLosses,
+    /// A comparison drops the warnings of its subqueries.
+    HidesComparisonWarnings,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.

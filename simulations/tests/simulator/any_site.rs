@@ -171,6 +171,17 @@ fn the_warning_of_the_last_of_three_replicas_ends_when_the_others_are_forgotten(
 }
 
 #[test]
+fn a_comparison_is_not_called_exact_while_a_replica_is_missing() {
+    let site = file(
+        "layout.nodes = 2
+         config = { 'cluster.replication_factor' = '1', 'cluster.write_acks' = '1' }",
+    );
+
+    assert_detects(&search(site.path(), ""), 1..2, "hides-comparison-warnings", "Completeness");
+    assert_holds(&search(site.path(), ""), 1..2);
+}
+
+#[test]
 fn results_warn_about_copies_that_wait_for_room() {
     let site = file(include_str!("fixed_faults/waiting-copies.toml"));
     assert_detects(&search(site.path(), ""), 1..2, "hides-waiting-copies", "Completeness");

@@ -25,6 +25,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_gossip::membership::State;
@@ -138,7 +139,7 @@ impl Run<'_> {
 
     fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
         for warning in warnings {
-            if !self.result.warnings.contains(&warning) {
+            if !self.result.warnings.contains(&warning) && !planted::is(Mutation::HidesComparisonWarnings) {
                 self.result.warnings.push(warning);
             }
         }

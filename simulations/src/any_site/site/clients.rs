@@ -14,7 +14,7 @@ use crate::any_site::census::{LineId, line_id};
 use crate::any_site::model::{DAY, Line, Loss, Observation, Situation};
 use crate::any_site::plan::Action;
 use crate::invariant::Invariant::{
-    self, Deletion, NoDuplicates, NoFalseAlarm, NoInventedLines, PushAvailability,
+    self, Completeness, Deletion, NoDuplicates, NoFalseAlarm, NoInventedLines, PushAvailability,
 };
 
 /// The streams of all tenants. More streams reach more replica sets, and make a run slower.
@@ -254,6 +254,28 @@ impl Site {
 
         let takeover = self.config().cluster.forget_after.0 + ADAPTATION + self.transfer_time();
         is_covered && self.faults.is_empty() && !self.model.may_warn && self.changed_at + takeover <= at
+    }
+
+    /// Checks that a comparison of the last hours with the preceding ones has the right count, unless it says otherwise.
+    pub(super) fn check_comparison(&mut self, host: usize) -> Result<()> {
+        let period = self.wall_time() - DAY / 4..self.wall_time();
+        let request =
+            format!("GET /changes?query={}&start={}&end={}", encoded(QUERY), period.start, period.end);
+        let Ok(text) = self.response(self.send(host, &request, 0, String::new()))? else { return Ok(()) };
+
+        let data = &serde_json::from_str::<Value>(&text)?["data"];
+        let count = data["count"].as_u64().unwrap_or(u64::MAX) as usize;
+        let is_selected = |line: &&Line| line.tenant == 0 && period.contains(&line.time);
+        let pushed = self.model.lines.iter().filter(is_selected).count();
+        let intact =
+            self.model.lines_with(Loss::None).map(|id| &self.model.lines[id]).filter(is_selected).count();
+
+        if count > pushed {
+            self.violate(NoDuplicates, &format!("a comparison counts {count} of {pushed} lines"));
+        } else if count < intact && data["exact"] == true {
+            self.violate(Completeness, &format!("an exact comparison counts {count} of {intact} lines"));
+        }
+        Ok(())
     }
 
     /// Waits for the pushes, and flushes them. A flush may fail during a fault.

@@ -310,7 +310,12 @@ impl Site {
 
         note(None, "all nodes lose power once more");
         self.members().into_iter().try_for_each(|host| self.cut_power(host, Some(Duration::ZERO)))?;
-        self.await_no_problem(Self::health_problem)
+        self.await_no_problem(Self::health_problem)?;
+
+        let members = self.members();
+        self.check_comparison(members[0])?;
+        members.iter().skip(1).take(1).for_each(|host| self.kill(*host, Some(REBOOT)));
+        self.check_comparison(members[0])
     }
 
     fn unrest(&mut self) -> Result<Option<Problem>> {
