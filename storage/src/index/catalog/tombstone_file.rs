@@ -9,6 +9,7 @@
 //! entry := key length u32 | key | value length u32 | value
 //! ```
 
+use std::fs::File;
 use std::path::Path;
 
 use heed::RoTxn;
@@ -51,8 +52,8 @@ pub(in crate::index) fn save(
     let path = folder.join(FILE);
     let written = match durable::read(&path, BYTES_MAX) {
         Ok(Some(stored)) if stored == content => return Ok(()),
-        // No sync is needed, because the file contains no tombstones that a power failure could lose.
-        Ok(None) if is_empty => std::fs::write(&path, content),
+        // The folder of a new day is synced later. After a power failure, unsynced content would look damaged.
+        Ok(None) if is_empty => std::fs::write(&path, content).and_then(|()| File::open(&path)?.sync_data()),
         _ => durable::replace(&path, &content),
     };
     written.map_err(|error| IndexError::io("write", &path, error))
