@@ -88,6 +88,12 @@ pub trait Ownership: Send + Sync + fmt::Debug {
     /// Called when a pack has replaced other packs.
     fn on_replaced(&self, day: Day, by: PackId);
 
+    /// Whether this node has written a pack, and has not tried to announce it yet.
+    #[doc(hidden)]
+    fn is_unannounced(&self, _: Day, _: PackId) -> bool {
+        false
+    }
+
     /// Called when a delete request has left nothing of a pack.
     #[doc(hidden)]
     fn on_deleted(&self, _: Day, _: PackId) {}

@@ -188,6 +188,10 @@ impl Ownership for PackOwners {
         self.announcing.on_packed(day, by);
     }
 
+    fn is_unannounced(&self, day: Day, pack: PackId) -> bool {
+        self.announcing.is_untried(day, pack)
+    }
+
     fn on_deleted(&self, day: Day, pack: PackId) {
         if !planted::is(Mutation::HidesDeletedPacks) {
             self.announcing.on_deleted(day, pack);

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::Context;
 use grapevine_base::disk::{DiskGate, Watermark};
@@ -46,6 +47,8 @@ const REQUESTS_AT_ONCE: usize = 70;
 const BYTES_PER_ROUND: u64 = 1 << 30;
 /// A smaller pack counts as this many bytes, for the requests and syncs that it takes.
 const PACK_COST_MIN: u64 = 2 << 20;
+/// How long a new pack has for its announcement. Without it, the request takes until the replicas have flushed.
+const ANNOUNCEMENT_WAIT: Duration = Duration::from_secs(1);
 
 /// The compiled requests of one tenant.
 struct Batch {
@@ -308,6 +311,8 @@ impl Deleter {
         let mut copies = Vec::new();
         let looked = match is_primary {
             true => {
+                self.await_announcement(day, id).await;
+
                 let deletions = left.iter().map(|n| batch.deletions[*n].clone()).collect();
                 self.apply_to_pack(day, id, record, deletions, &mut copies).await
             }
@@ -329,6 +334,17 @@ impl Deleter {
         }
         self.set_clean(batch, &left, clean.as_slice());
         Ok(true)
+    }
+
+    /// Replicas keep the lines of a pack in their heads until it is announced, which a deleted pack never is.
+    async fn await_announcement(&self, day: Day, id: PackId) {
+        let announced = async {
+            while self.storage.ownership.is_unannounced(day, id) {
+                tokio::time::sleep(ANNOUNCEMENT_WAIT / 20).await;
+            }
+        };
+
+        let _ = tokio::time::timeout(ANNOUNCEMENT_WAIT, announced).await;
     }
 
     /// Whether the index leaves open that a pack has a stream which one of these requests selects.

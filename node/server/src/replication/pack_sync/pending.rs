@@ -128,6 +128,11 @@ impl Pending {
         lock(&self.packs).contains_key(&(day, pack))
     }
 
+    /// Whether the first attempt to announce a pack has not ended yet.
+    pub(crate) fn is_untried(&self, day: Day, pack: PackId) -> bool {
+        lock(&self.packs).get(&(day, pack)).is_some_and(|waiting| waiting.recipients.is_none())
+    }
+
     /// Removes the announcement of a pack.
     pub(crate) fn forget(&self, day: Day, pack: PackId) {
         lock(&self.packs).remove(&(day, pack));
