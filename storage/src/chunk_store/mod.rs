@@ -39,6 +39,7 @@ use object_store::path::Path as Key;
 use object_store::{
     GetOptions, GetRange, OBJECT_STORE_COALESCE_DEFAULT, ObjectStore, ObjectStoreExt, coalesce_ranges,
 };
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
 pub use self::backoff::{Backoff, BackoffPolicy};
@@ -56,6 +57,8 @@ use crate::durable;
 /// The minimum average upload rate, in bytes per second. It detects a store that accepts data but never responds. A
 /// dead link is detected by TCP instead, after half a minute without an acknowledgement.
 const LEAST_RATE: u64 = 4 << 10;
+/// After a read has timed out, the next ones fail at once for this long, so that a query waits only once.
+const READ_PAUSE_MS: u64 = 5000;
 /// The maximum number of objects in one listing. A prefix covers one tenant's day, which has far fewer.
 pub const MAX_LISTED: usize = 1_000_000;
 /// The maximum total size of the ranges in one request.
@@ -110,6 +113,8 @@ struct Inner {
     origin: Instant,
     /// See [`ChunkStore::expect_marker`].
     marker: Mutex<Option<&'static str>>,
+    /// Until when reads fail at once, in milliseconds since `origin`.
+    reads_paused_until: AtomicU64,
 }
 
 impl std::fmt::Debug for Inner {
@@ -213,6 +218,7 @@ impl ChunkStore {
         let (random, origin) = (AtomicU64::new(options.seed), Instant::now());
         let unfinished = Mutex::default();
         let inner = Inner {
+            reads_paused_until: AtomicU64::default(),
             store,
             bucket,
             unfinished,
@@ -275,7 +281,19 @@ impl ChunkStore {
     }
 
     async fn own_ranges(&self, key: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, StoreError> {
-        self.attempts("read", key, || async {
+        let paused_until = &self.inner.reads_paused_until;
+        let now = || self.inner.origin.elapsed().as_millis() as u64;
+        if now() < paused_until.load(Ordering::Relaxed) {
+            let source = "it does not respond".into();
+            return Err(StoreError {
+                action: "read",
+                key: key.to_owned(),
+                kind: ErrorKind::Unavailable,
+                source,
+            });
+        }
+
+        let read = self.attempts("read", key, || async {
             let location = self.key(key)?;
             check_ranges(ranges)?;
             // Stores reject empty ranges.
@@ -287,8 +305,12 @@ impl ChunkStore {
             let mut parts = parts.into_iter();
             let part = |range: &Range<u64>| if range.is_empty() { None } else { parts.next() };
             Ok(ranges.iter().map(part).map(Option::unwrap_or_default).collect())
+        });
+        read.await.inspect_err(|error| {
+            if error.source.is::<Elapsed>() {
+                paused_until.store(now() + READ_PAUSE_MS, Ordering::Relaxed);
+            }
         })
-        .await
     }
 
     /// The size of an object.
@@ -465,7 +487,9 @@ impl ChunkStore {
             Ok(parts) if parts.len() == ranges.len() && parts.iter().zip(ranges).all(is_whole) => {
                 return Ok(parts);
             }
-            Err(failure) if failure.0 != ErrorKind::Unavailable => return Err(failure),
+            Err(failure) if failure.0 != ErrorKind::Unavailable || failure.1.is::<Elapsed>() => {
+                return Err(failure);
+            }
             other => other,
         };
         let size = self.size(location).await?;

@@ -193,6 +193,26 @@ async fn request_that_hangs_counts_as_failed() {
     assert_eq!(store.head("a").await.unwrap_err().kind, ErrorKind::Unavailable);
 }
 
+#[tokio::test(start_paused = true)]
+async fn consecutive_reads_from_a_hung_store_wait_for_only_one_request() {
+    let failing = Arc::new(Flaky::default());
+    let store = ChunkStore::from_object_store(
+        failing.clone(),
+        StoreOptions { backoff: ONCE, ..StoreOptions::default() },
+    );
+    let spool = tempfile::tempdir().unwrap();
+    store.put_file("a", &file(&spool, b"x")).await.unwrap();
+
+    failing.hangs.store(100, Ordering::Relaxed);
+    for _ in 0..3 {
+        assert_eq!(store.get_range("a", 0..1).await.unwrap_err().kind, ErrorKind::Unavailable);
+    }
+    assert_eq!(failing.hangs.swap(0, Ordering::Relaxed), 99);
+
+    tokio::time::sleep(Duration::from_millis(super::READ_PAUSE_MS)).await;
+    assert_eq!(store.get_range("a", 0..1).await.unwrap(), "x");
+}
+
 #[tokio::test]
 async fn directory_whose_share_is_not_mounted_any_more_has_lost_nothing() {
     let dir = tempfile::tempdir().unwrap();
