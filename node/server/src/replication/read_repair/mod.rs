@@ -491,7 +491,11 @@ impl UnconfirmedCollector {
     fn unsynced_reason(&self, share: &TokenRangeSet) -> Option<String> {
         let owned = share.and(self.owners.placement().kept());
         let is_unsynced = !lock(&self.owners.placements.synced).covers(&owned);
-        is_unsynced.then(|| "the node has not finished pack sync".to_owned())
+        // Gossip names the other nodes before it finds them alive, so the first sync can end without any.
+        let may_lack_deletes =
+            self.owners.placement().is_cut_off() && !self.owners.placements.knows_delete_requests();
+
+        (is_unsynced || may_lack_deletes).then(|| "the node has not finished pack sync".to_owned())
     }
 
     /// The warning for a shard with streams that this node does not keep. That happens if their replicas are

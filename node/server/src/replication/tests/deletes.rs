@@ -111,6 +111,31 @@ async fn id_of(bed: &Testbed) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_has_missed_a_request_returns_no_deleted_line_while_it_starts() {
+    let mut trio = Trio::new(false).await;
+    trio.push(0, 1).await;
+    trio.push(0, 2).await;
+    trio.until("each node holds all lines", |node| in_heads(node) == 2 * STREAMS as u64).await;
+
+    let left = trio.stop(2).await;
+    trio.request().await;
+    trio.start_at(NOW + SECOND, 2, left).await;
+
+    let uri = with_params("/loki/api/v1/query_range", &[("query", r#"{app=~".+"}"#)]);
+    let polling = async {
+        loop {
+            let (_, body) = trio.bed(2).call("GET", &uri, None).await;
+            assert!(!body.contains("line 1 of"), "{body}");
+            if body.contains("line 2 of") {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(SOON, polling).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn creating_or_cancelling_a_delete_request_reaches_all_nodes() {
     let mut trio = Trio::new(true).await;
     trio.push(0, 1).await;
