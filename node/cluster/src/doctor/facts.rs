@@ -1,6 +1,7 @@
 //! Collects the facts about a node's host that `grapevine doctor` checks.
 
 use std::path::Path;
+use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use grapevine_base::config::Config;
@@ -13,6 +14,9 @@ use grapevine_storage::index::network_fuse;
 use rustix::process::{Resource, getrlimit};
 
 use super::certificate;
+
+/// How long the chunk store has for one request. It is less than a node has for its response.
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The properties of a host that are commonly misconfigured.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -37,10 +41,10 @@ pub struct Facts {
 pub(super) async fn facts(env: &Env, config: &Config, store: &ChunkStore, marker: &str) -> Facts {
     let finds = match marker {
         "" => None,
-        marker => match store.head(marker).await {
-            Ok(_) => Some(true),
-            Err(error) if error.kind == ErrorKind::NotFound => Some(false),
-            Err(_) => None,
+        marker => match tokio::time::timeout(STORE_TIMEOUT, store.head(marker)).await {
+            Ok(Ok(_)) => Some(true),
+            Ok(Err(error)) if error.kind == ErrorKind::NotFound => Some(false),
+            _ => None,
         },
     };
     let (dir, chain) = (env.data_dir.clone(), config.http.tls_cert.clone());

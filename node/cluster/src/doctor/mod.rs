@@ -19,7 +19,7 @@ use grapevine_gossip::rpc::{CallError, Handler, Reply, Request, Served};
 use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::ChunkStore;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::facts::Facts;
 use crate::Cluster;
@@ -88,7 +88,8 @@ impl Doctor {
     /// Checks all nodes of a cluster, or a standalone node.
     #[compile_once]
     pub async fn examine(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
-        let marker = self.write_probe_object().await;
+        let probe = self.write_probe_object().await;
+        let marker = probe.clone().unwrap_or_default();
         let own = facts::facts(&self.env, &self.config, &self.store, &marker).await;
         let build = env!("CARGO_PKG_VERSION").to_owned();
         let (name, address) = match cluster {
@@ -110,14 +111,17 @@ impl Doctor {
         {
             tracing::warn!(%error, "failed to delete the probe object from the chunk store");
         }
-        findings(&seen, self.env.clock.now() / 1_000_000_000)
+
+        let mut found = findings(&seen, self.env.clock.now() / 1_000_000_000);
+        found.extend(unusable_stores(&seen, &probe));
+        found
     }
 
     /// Writes a probe object to the chunk store and returns its key, which is empty if packs are stored
-    /// locally.
-    async fn write_probe_object(&self) -> String {
+    /// locally. The error says why the store has failed.
+    async fn write_probe_object(&self) -> Result<String, String> {
         if self.config.server.chunk_store.is_empty() {
-            return String::new();
+            return Ok(String::new());
         }
         let key = format!("trial-{:x}", self.env.clock.now());
         let path = self.env.data_dir.join(&key);
@@ -128,11 +132,15 @@ impl Doctor {
         );
         let written = self.env.exec.run(Lane::Disk, move || std::fs::write(file, text)).await;
         let put = match written {
-            Ok(()) => self.store.put_file(&key, &path).await.is_ok(),
-            Err(_) => false,
+            Ok(()) => match timeout(facts::STORE_TIMEOUT, self.store.put_file(&key, &path)).await {
+                Ok(put) => put.map(|()| key.clone()).map_err(|error| error.reason()),
+                Err(_) => Err("it does not respond".to_owned()),
+            },
+            // A full disk has its own finding.
+            Err(_) => Ok(String::new()),
         };
         self.env.exec.run(Lane::Disk, move || drop(std::fs::remove_file(path))).await;
-        if put { key } else { String::new() }
+        put
     }
 
     async fn inspect_peer(&self, cluster: &Cluster, peer: &Peer, marker: &str) -> Seen {
@@ -271,6 +279,26 @@ fn renewal() -> String {
     "sudo cp cert.pem key.pem /etc/grapevine/ && sudo systemctl restart grapevine # with the renewed \
      certificate"
         .to_owned()
+}
+
+/// Reports the nodes that have failed to write or to look up the probe object. The first node has written it.
+fn unusable_stores(members: &[Seen], probe: &Result<String, String>) -> Vec<Finding> {
+    let finding = |(position, member): (usize, &Seen)| {
+        let (facts, _) = member.told.as_ref().ok()?.as_ref()?;
+        let reason = match probe {
+            Err(reason) if position == 0 => reason.as_str(),
+            Ok(key) if !key.is_empty() && facts.finds.is_none() => "a lookup has failed or timed out",
+            _ => return None,
+        };
+
+        Some(Finding {
+            node: member.name.clone(),
+            problem: format!("its chunk store `{}` cannot be used: {reason}", facts.store),
+            mend: "grapevine config check".to_owned(),
+        })
+    };
+
+    members.iter().enumerate().filter_map(finding).collect()
 }
 
 /// Reports the nodes that do not use the same chunk store as the others.

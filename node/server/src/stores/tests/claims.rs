@@ -109,3 +109,15 @@ async fn a_folder_that_cannot_be_listed_among_the_days_stops_neither_scans_nor_b
     bed.node.housekeeper.reconcile_day("2026-11-25".parse().unwrap()).await.unwrap();
     Share::new().back_up(&bed).await.unwrap();
 }
+
+#[tokio::test]
+async fn doctor_reports_a_chunk_store_that_cannot_be_written() {
+    let share = Share::new();
+    let bed = filled(&[("chunk_store", share.name())]).await;
+    let is_reported = async || bed.call("POST", "/doctor", None).await.1.contains("` cannot be used: ");
+    assert!(!is_reported().await);
+
+    std::fs::remove_dir_all(&share.path).unwrap();
+    std::fs::write(&share.path, "").unwrap();
+    assert!(is_reported().await);
+}
