@@ -26,6 +26,7 @@ use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_storage::index::{Day, Index, IndexError};
 
+use super::inodes;
 use super::retention::Expiry;
 use crate::packs::removal::Remover;
 use crate::packs::removal::decision::Reason;
@@ -84,7 +85,22 @@ impl DiskSpace {
             _ => tracing::warn!("{told}"),
         }
         self.disk.set(watermark, told);
+        self.check_inodes().await;
         Ok(())
+    }
+
+    async fn check_inodes(&self) {
+        let env = &self.storage.env;
+        // A simulated disk has no inodes of its own.
+        if env.exec.is_inline() {
+            return;
+        }
+
+        let directory = env.data_dir.clone();
+        let problem = env.exec.run(Lane::Disk, move || inodes::check(&directory)).await;
+        self.metrics
+            .problems
+            .replace(inodes::FEW_INODES, problem.map(|problem| (String::new(), problem)).into_iter());
     }
 
     /// Rejects pushes while the WAL directory is missing or replaced. Writes to its open files would still succeed, but the

@@ -24,6 +24,7 @@ mod column_eviction;
 pub mod compaction;
 pub mod disk_eviction;
 mod footer_repair;
+mod inodes;
 mod repair;
 pub mod retention;
 mod scrub;
