@@ -289,8 +289,6 @@ mutations! {
     CopiesRewritesToFallbacks,
     /// The packs in a shared or cold store are not read while all their replicas are down.
     IgnoresUnservedRanges,
-    /// The record of a missing pack does not expire.
-    KeepsExpiredLosses,
     /// A comparison drops the warnings of its subqueries.
     HidesComparisonWarnings,
     /// A query reads only one replica of a token range, even if that one is known to lack lines.

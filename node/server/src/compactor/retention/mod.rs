@@ -14,7 +14,6 @@ use grapevine_base::config::Config;
 use grapevine_base::config::latest::{Latest, TooOften};
 use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
 use grapevine_base::config::units::Period;
-use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
@@ -263,10 +262,7 @@ fn tenants(day: &DayIndex) -> Result<BTreeSet<String>, IndexError> {
         day.overview()?.tenants.iter().map(|tenant| tenant.to_string()).collect();
 
     // A node can learn of a pack that another node has just deleted with its day.
-    if !planted::is(Mutation::KeepsExpiredLosses) {
-        tenants
-            .extend(day.lost()?.iter().filter_map(|(_, key)| Some(PackName::parse(key)?.tenant.to_owned())));
-    }
+    tenants.extend(day.lost()?.iter().filter_map(|(_, key)| Some(PackName::parse(key)?.tenant.to_owned())));
     Ok(tenants)
 }
 

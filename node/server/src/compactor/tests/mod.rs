@@ -148,6 +148,18 @@ async fn a_compaction_that_fails_on_a_disk_error_succeeds_once_the_disk_recovers
 }
 
 #[tokio::test]
+async fn a_day_that_has_only_a_missing_pack_expires() {
+    let bed = Bed::new(&[("limits.retention_period", "4d")]).await;
+    let key = format!("fake/{DAY}/0000-ffff/{:032x}.gz", 7);
+    bed.node.index.day_or_create(DAY).unwrap().note_lost(grapevine_storage::index::PackId(7), &key).unwrap();
+
+    bed.set_time(Day(DAY.0 + 5), 1);
+    bed.keeper().expire().await.unwrap();
+
+    assert_eq!(bed.node.index.days().unwrap(), []);
+}
+
+#[tokio::test]
 async fn expired_streams_are_hidden_then_rewritten_and_whole_days_dropped() {
     let rules = r#"[{ selector = '{app=~"short.*"}', priority = 1, period = "1d" }]"#;
     let bed = Bed::new(&[("limits.retention_period", "4d"), ("limits.retention_stream", rules)]).await;
