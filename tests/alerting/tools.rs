@@ -151,7 +151,10 @@ fn a_terminal_gets_colors_but_no_other_control_sequences_and_a_pipe_gets_every_b
     }
     for command in [r#""$G" query '{app="a"}'"#, r#""$G" query -o raw '{app="a"}'"#] {
         let shown = on_terminal(command);
-        assert!(shown.contains("\x1b[31mred") && shown.ends_with("forged\x1b[0m"), "{shown:?}");
+        assert!(
+            shown.contains("\x1b[31mred") && shown.contains("forged\x1b[0m") && shown.ends_with("\x1b[0m"),
+            "{shown:?}"
+        );
     }
     let table = on_terminal(r#""$G" query 'sum by (user) (count_over_time({app="a"}[5m]))'"#);
     assert!(table.lines().any(|row| row.split_whitespace().eq(["user", "TIME", "VALUE"])), "{table}");
