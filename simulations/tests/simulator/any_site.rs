@@ -6,9 +6,6 @@ use tempfile::NamedTempFile;
 
 use crate::harness::{assert_detects, assert_holds, search, violates};
 
-/// The invariants that known faults violate in these tests.
-const EXPECTED: &str = "--expect=Quiet";
-
 /// Runs the simulator, and returns its exit code and all its output.
 fn simulate(arguments: &[&str]) -> (i32, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_grapevine-sim")).args(arguments).output().unwrap();
@@ -26,9 +23,8 @@ fn path(file: &NamedTempFile) -> &str {
 }
 
 #[test]
-fn drawn_sites_replay_and_violate_only_the_expected_invariants() {
-    let (code, output) =
-        simulate(&["hunt", "any-site", "--seeds=0..8", "--twice", "--all", "--jobs=1", EXPECTED]);
+fn drawn_sites_replay_and_hold() {
+    let (code, output) = simulate(&["hunt", "any-site", "--seeds=0..8", "--twice", "--all", "--jobs=1"]);
 
     assert_eq!(code, 0, "{output}");
     assert!(output.contains("pairs of features and actions are not yet combined"), "{output}");
@@ -60,16 +56,8 @@ fn a_failure_shrinks_to_a_site_that_holds_without_the_bug() {
 #[test]
 fn a_search_uses_a_configuration_file_and_names_what_it_ignores() {
     let config = file("http_listen = '127.0.0.1:3200'\n[cold]\nstore = '/mnt/cold'\n");
-    let (code, output) = simulate(&[
-        "hunt",
-        "any-site",
-        "--nodes=1",
-        "--seeds=2..3",
-        "--all",
-        EXPECTED,
-        "--config",
-        path(&config),
-    ]);
+    let (code, output) =
+        simulate(&["hunt", "any-site", "--nodes=1", "--seeds=2..3", "--all", "--config", path(&config)]);
 
     assert_eq!(code, 0, "{output}");
     assert!(output.contains("these settings are not simulated: http_listen\n"), "{output}");
@@ -82,7 +70,7 @@ fn options_that_do_not_apply_are_rejected() {
         (&["run", "any-site", "--minutes=1"][..], "do not apply to sites"),
         (&["run", "any-site", "--nodes=0"], "--nodes must be"),
         (&["run", "three-nodes", "--config=grapevine.toml"], "applies only to"),
-        (&["hunt", "three-nodes", "--seeds=0..1", EXPECTED], "apply only to sites"),
+        (&["hunt", "three-nodes", "--seeds=0..1", "--expect=Quiet"], "apply only to sites"),
     ] {
         let (code, output) = simulate(arguments);
         assert!(code == 3 && output.contains(expected), "{arguments:?}: {output}");
@@ -202,14 +190,18 @@ macro_rules! sites {
 sites! {
     fixed_faults:
     backup_hides_loss,
+    blocked_leave,
     cold_copies,
     cold_days_downloaded,
     cold_days_evicted,
     cold_days_taken_over,
+    cold_parts,
     deleted_lines_return,
+    deleted_pack,
     eviction_after_late_boot,
     eviction_after_leave,
     eviction_after_restore,
+    fallback_copies,
     first_zone_label,
     full_replica,
     hung_share,
@@ -220,8 +212,11 @@ sites! {
     missed_late_lines,
     missed_leave,
     outdated_memos,
+    partial_ring,
+    previous_store_left,
     queries_wait_for_copies,
     reinstalled_without_share,
+    replicas_down,
     restart_rewrites,
     restore_drill,
     restore_hides_loss,
@@ -232,8 +227,8 @@ sites! {
     zone_outage_warning,
 }
 
-/// Asserts that a site violates the invariant that its first line names. If that needs an injected bug, the site must have
-/// only the expected violations without it.
+/// Asserts that a site violates the invariant that its first line names. If that needs an injected bug, the site must hold
+/// without it.
 fn assert_claim(folder: &str, name: &str) {
     let path = format!("{}/tests/simulator/{folder}/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).unwrap();
@@ -247,7 +242,7 @@ fn assert_claim(folder: &str, name: &str) {
 
     if !bug.is_empty() {
         let seeds = format!("--seeds={seed}..{}", seed.parse::<u64>().unwrap() + 1);
-        let (code, output) = simulate(&["hunt", &path, &seeds, "--all", EXPECTED]);
+        let (code, output) = simulate(&["hunt", &path, &seeds, "--all"]);
         assert_eq!(code, 0, "{output}");
     }
 }
