@@ -151,7 +151,10 @@ impl Reconciler {
         let index = self.storage.index.clone();
         let forget = move || {
             for day in days {
-                index.day(day)?.map(|day| day.note_orphans(&[], 0)).transpose()?;
+                match index.day(day)?.map(|day| day.note_orphans(&[], 0)) {
+                    None | Some(Ok(_) | Err(IndexError::Closed)) => {}
+                    Some(Err(error)) => return Err(error),
+                }
             }
             Ok(())
         };
@@ -169,7 +172,10 @@ impl Reconciler {
         let Some(index) = self.storage.open(day).await? else { return Ok(found.len()) };
         let keys: Vec<String> = found.into_iter().map(|(key, _)| key).collect();
         let (count, now) = (keys.len(), self.storage.env.clock.now());
-        let seen = self.storage.env.exec.run(Lane::Disk, move || index.note_orphans(&keys, now)).await?;
+        let seen = match self.storage.env.exec.run(Lane::Disk, move || index.note_orphans(&keys, now)).await {
+            Err(IndexError::Closed) => return Ok(count),
+            seen => seen?,
+        };
         let confirmed = self.storage.env.clock.confirmed();
         for (key, since) in &seen {
             if let Some(pack) = PackKey::listed(key).filter(|_| self.storage.ownership.deletes(key)) {

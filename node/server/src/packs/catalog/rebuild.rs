@@ -303,7 +303,11 @@ impl Rebuilder {
         let changed = self.storage.days_except(has_matched).await?;
         for day in changed {
             if let Some(stored) = days.remove(&day) {
-                matching.extend(self.matches(day, stored).await?.then_some(day));
+                match self.matches(day, stored).await {
+                    // Retention has just dropped the day.
+                    Err(error) if matches!(error.downcast_ref(), Some(IndexError::Closed)) => {}
+                    matches => matching.extend(matches?.then_some(day)),
+                }
             }
         }
         Ok(matching)
