@@ -156,13 +156,23 @@ fn many_days_take_few_descriptors_and_idle_workers_do_not_write_to_them() {
     let descriptors = std::fs::read_dir(format!("/proc/{}/fd", node.pid())).unwrap().count();
     assert!(descriptors <= 200, "{descriptors} descriptors");
 
-    let modified = || -> Vec<_> {
-        let files = files(&dir.path().join("index"));
-        files.iter().map(|file| file.metadata().unwrap().modified().unwrap()).collect()
+    let modified = |of_overviews: bool| -> Vec<_> {
+        let mut files = files(&dir.path().join("index"));
+        files.retain(|file| file.file_name().unwrap().to_string_lossy().contains("overview") == of_overviews);
+        files.iter().map(|file| file.metadata().and_then(|file| file.modified()).ok()).collect()
     };
-    let before = modified();
-    for worker in ["mend", "retention", "merge", "slice", "reconcile", "missing"] {
-        node.send(Request::post(format!("/workers/{worker}/run"), "")).unwrap().expect(200);
-    }
-    assert!(modified() == before);
+    let run_workers = || {
+        for worker in ["retention", "merge", "slice", "reconcile", "missing", "mend"] {
+            node.send(Request::post(format!("/workers/{worker}/run"), "")).unwrap().expect(200);
+        }
+    };
+
+    // The workers record once, in its overview, that a day needs no work.
+    let before = modified(false);
+    until("a round that writes no overview", || {
+        let overviews = modified(true);
+        run_workers();
+        (modified(true) == overviews).then_some(())
+    });
+    assert!(modified(false) == before);
 }
