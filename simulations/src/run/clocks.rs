@@ -69,16 +69,22 @@ impl Run {
             Err(_) => self.cluster.now().saturating_sub(Duration::from_nanos(left.unsigned_abs())),
         };
         let (deadline, folder) = (expired.max(self.healed) + bound.0, format!("/{}/", expiring.day));
+        let has_packs =
+            |run: &Self, node: usize| run.stores[node].objects().keys().any(|key| key.contains(&folder));
         let has_day = |run: &Self, node: &usize| {
             let days = run.nodes.get(*node).and_then(|node| node.index.days().ok());
-            days.is_none_or(|days| days.contains(&expiring.day))
-                || run.stores[*node].objects().keys().any(|key| key.contains(&folder))
+            days.is_none_or(|days| days.contains(&expiring.day)) || has_packs(run, *node)
         };
         while let Some(node) = self.belonging().into_iter().find(|node| has_day(self, node)) {
             let (name, day) = (&self.scenario.nodes[node].name, expiring.day);
             ensure!(
                 self.cluster.now() < deadline,
                 "{Retention} not within {bound}: `{name}` still stores the expired day {day}"
+            );
+            ensure!(
+                self.cluster.now() >= expired
+                    || self.belonging().into_iter().any(|node| has_packs(self, node)),
+                "{Retention} the packs of {day} were deleted before it expired"
             );
             self.pass(EXPIRY_POLL)?;
         }
