@@ -77,7 +77,9 @@ impl Expiry {
         let owners = self.storage.ownership.version();
         let is_done = |index: &DayIndex, overview: &DayOverview| {
             let tenants = || overview.tenants.iter().map(|tenant| &**tenant);
-            !overview.has_marked_objects()
+            // A day without tenants may have missing packs, which expire too.
+            !overview.tenants.is_empty()
+                && !overview.has_marked_objects()
                 && !tenants().any(|tenant| self.retention.is_day_expired(tenant, index.day(), now))
                 && self.is_applied(index, self.rules_version(tenants(), index.day(), now), owners)
         };

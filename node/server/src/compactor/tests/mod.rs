@@ -152,6 +152,7 @@ async fn a_day_that_has_only_a_missing_pack_expires() {
     let bed = Bed::new(&[("limits.retention_period", "4d")]).await;
     let key = format!("fake/{DAY}/0000-ffff/{:032x}.gz", 7);
     bed.node.index.day_or_create(DAY).unwrap().note_lost(grapevine_storage::index::PackId(7), &key).unwrap();
+    bed.keeper().expire().await.unwrap();
 
     bed.set_time(Day(DAY.0 + 5), 1);
     bed.keeper().expire().await.unwrap();
