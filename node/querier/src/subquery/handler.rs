@@ -58,7 +58,7 @@ impl SubqueryHandler {
 
     /// The further methods that it handles, which are not part of the public interface.
     #[doc(hidden)]
-    pub const INTERNAL_METHODS: [Method; 8] = [
+    pub const INTERNAL_METHODS: [Method; 7] = [
         methods::WITH_CLIENT,
         methods::RESTRICTED,
         methods::VIEWED,
@@ -66,8 +66,11 @@ impl SubqueryHandler {
         methods::STREAM_RANGES,
         methods::EXPORT,
         methods::SCAN_CHUNKS,
-        methods::COUNT_CHANGES,
     ];
+
+    /// The methods that were added later. The lengths of the two arrays are part of the released API.
+    #[doc(hidden)]
+    pub const ADDED_METHODS: &[Method] = &[methods::COUNT_CHANGES];
 
     /// Creates a handler that uses this querier.
     pub fn new(querier: &Arc<Querier>) -> Self {

@@ -430,6 +430,7 @@ impl Node {
         }
         let subqueries = Arc::new(SubqueryHandler::new(&self.querier));
         cluster.methods().register(&SubqueryHandler::METHODS, subqueries.clone());
+        cluster.methods().register(SubqueryHandler::ADDED_METHODS, subqueries.clone());
         cluster.methods().register(&SubqueryHandler::INTERNAL_METHODS, subqueries);
         cluster.methods().register(&[methods::KEY], Arc::new(InvitationHandler(Arc::downgrade(cluster))));
         cluster.methods().register(&[methods::ROTATE_KEY], Arc::new(StepHandler(Arc::downgrade(cluster))));
