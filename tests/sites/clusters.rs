@@ -60,7 +60,9 @@ fn assert_lines(hub: &Client, query: &str, expected: &[&str]) {
 #[test]
 fn a_link_survives_the_hub_node_that_invited_the_site() {
     let (dir, cluster) = (TempDir::new().unwrap(), Cluster::new());
-    let [first, second, third] = start_three(&cluster, |serve| serve.listing(REJECTED));
+    // The revocation is also sent to the killed node, unless gossip has already found it dead.
+    let [first, second, third] =
+        start_three(&cluster, |serve| serve.listing(REJECTED).listing("failed to sync sites"));
     let site = start_site(&first, "shop", &forwarding(invited(&first, dir.path(), "shop")));
     push_round(&site);
     check(&second, 1);
