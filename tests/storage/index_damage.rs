@@ -162,7 +162,7 @@ fn many_days_take_few_descriptors_and_idle_workers_do_not_write_to_them() {
         files.iter().map(|file| file.metadata().and_then(|file| file.modified()).ok()).collect()
     };
     let run_workers = || {
-        for worker in ["retention", "merge", "slice", "reconcile", "missing", "mend"] {
+        for worker in ["retention", "merge", "search-index", "reconcile", "missing", "index-rebuild"] {
             node.send(Request::post(format!("/workers/{worker}/run"), "")).unwrap().expect(200);
         }
     };

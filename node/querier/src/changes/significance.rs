@@ -13,7 +13,7 @@ const SIMILAR_RATIO: f64 = 1.5;
 pub(super) const SCORE_MIN: f64 = 7.0;
 /// The lowest dispersion of a source that has stopped. It is below 1 because a heartbeat is more regular than chance.
 const HEARTBEAT_DISPERSION: f64 = 0.25;
-/// The values with at most so many lines show how bursty a rare one is.
+/// The maximum number of lines of the values from which the variance of a rare value is estimated.
 const SMALL_LINES_MAX: u64 = 100;
 
 /// The score that each of so many tests needs (the Bonferroni correction).
