@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use futures_util::{StreamExt, stream};
-use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::budget::Background;
 use grapevine_base::runtime::env::{Env, WallClock};
 use grapevine_base::runtime::exec::{Exec, Lane};
@@ -166,11 +165,12 @@ impl Flusher {
         let _memory =
             self.exec.budget().reserve(Background::Flush, batch.iter().map(PlannedPack::memory).sum());
         let mut outcome = Ok(());
+        let spool = self.spool.for_batch();
         let mut written = Vec::new();
         let mut heads = Vec::new();
 
         for mut planned in batch {
-            match self.write(day, &mut planned).await {
+            match self.write(spool.clone(), day, &mut planned).await {
                 Ok(pack) => {
                     written.push(pack);
                     heads.extend(planned.heads);
@@ -185,18 +185,17 @@ impl Flusher {
             return outcome;
         }
 
-        let indexed = self.index(day, written).await;
+        let indexed = self.index(spool, day, written).await;
         heads.iter().for_each(|taken| taken.head.end_flush(indexed.is_ok()));
         outcome.and(indexed)
     }
 
-    async fn write(&self, day: Day, planned: &mut PlannedPack) -> anyhow::Result<WrittenPack> {
+    async fn write(&self, spool: Spool, day: Day, planned: &mut PlannedPack) -> anyhow::Result<WrittenPack> {
         let streams = planned.heads.iter_mut().map(FlushingHead::streams).collect();
         let covering = self.covering(&planned.heads);
         let index = self.index.clone();
         self.exec.run(Lane::Disk, move || index.day_or_create(day)).await?;
 
-        let spool = self.spool.for_batch();
         let tenant = planned.tenant.clone();
         let level = self.level;
         let write = move || {
@@ -218,14 +217,11 @@ impl Flusher {
         Covering { log, pushes: named.map(cover).collect(), at: self.clock.now() }
     }
 
-    async fn index(&self, day: Day, batch: Vec<WrittenPack>) -> anyhow::Result<()> {
+    async fn index(&self, spool: Spool, day: Day, batch: Vec<WrittenPack>) -> anyhow::Result<()> {
         let index = self.index.clone();
-        let spool = self.spool.clone();
         let now = self.clock.now();
         let commit = move || {
-            if !planted::is(Mutation::IndexesUnsyncedBatch) {
-                spool.sync().context("failed to sync the spool")?;
-            }
+            spool.sync().context("failed to sync the spool")?;
 
             let packs: Vec<_> =
                 batch.iter().map(|written| (&[][..], &written.pack, &written.filters[..])).collect();

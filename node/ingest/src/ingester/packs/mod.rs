@@ -4,4 +4,5 @@ pub mod group_bloom;
 pub mod pack_name;
 pub mod records;
 pub mod spool;
+mod staged;
 pub mod upload;

@@ -7,9 +7,11 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
+use grapevine_base::planted::{self, Mutation};
+use grapevine_base::runtime::exec::lock;
 use grapevine_storage::index::Day;
 use grapevine_storage::pack::merge::MergeError;
 use grapevine_storage::pack::seal::SealedChunk;
@@ -20,6 +22,7 @@ use grapevine_storage::pack::{
 use grapevine_storage::stream::{Labels, StreamId};
 
 use super::records::object_key;
+use super::staged::StagedFiles;
 use crate::ingester::seal::with_sealer;
 
 /// The size of the write buffer. The gzip members of low-volume streams are small.
@@ -37,7 +40,7 @@ pub struct Spool {
     /// The counter for the names of temporary files.
     written: Arc<AtomicU64>,
     /// Set by [`Self::for_batch`].
-    is_batch: bool,
+    batch: Option<Arc<Mutex<StagedFiles>>>,
 }
 
 /// What a pack is written to.
@@ -94,14 +97,14 @@ impl Spool {
                 fs::remove_file(&path).map_err(fail("clean up"))?;
             }
         }
-        Ok(Spool { dir: dir.into(), written: Arc::default(), is_batch: false })
+        Ok(Spool { dir: dir.into(), written: Arc::default(), batch: None })
     }
 
-    /// A handle whose new packs are durable only after [`Self::sync`], so that a batch syncs the directory once.
+    /// A handle whose new packs become durable and visible to other handles together, with [`Self::sync`].
     #[doc(hidden)]
     #[must_use]
     pub fn for_batch(&self) -> Self {
-        Spool { is_batch: true, ..self.clone() }
+        Spool { batch: Some(Arc::default()), ..self.clone() }
     }
 
     /// The directory.
@@ -111,6 +114,12 @@ impl Spool {
 
     /// The path of the pack with this object key.
     pub fn path(&self, object_key: &str) -> PathBuf {
+        let path = self.final_path(object_key);
+
+        self.batch.as_ref().and_then(|batch| lock(batch).temporary_path(&path)).unwrap_or(path)
+    }
+
+    fn final_path(&self, object_key: &str) -> PathBuf {
         self.dir.join(object_key.replace('/', SEPARATOR))
     }
 
@@ -291,18 +300,23 @@ impl Spool {
     ) -> Result<PackSummary, SpoolError> {
         let fail = |action| move |source| SpoolError::Io { action, path: temporary.to_owned(), source };
         let file = File::create(temporary).map_err(fail("create"))?;
-        let (summary, mut output) = write(BufWriter::with_capacity(WRITE_BUFFER_BYTES, file))?;
+        let (summary, output) = write(BufWriter::with_capacity(WRITE_BUFFER_BYTES, file))?;
         if summary.directory.streams.is_empty() {
             fs::remove_file(temporary).map_err(fail("remove"))?;
             return Ok(summary);
         }
-        output.flush().map_err(fail("write"))?;
-        output.get_ref().sync_all().map_err(fail("sync"))?;
-        fs::rename(temporary, self.path(&object_key(tenant, day, &summary))).map_err(fail("rename"))?;
-        if !self.is_batch {
-            self.sync().map_err(fail("sync the directory of"))?;
-        }
+        let file = output.into_inner().map_err(|error| fail("write")(error.into_error()))?;
+
+        self.keep(file, temporary, &object_key(tenant, day, &summary)).map_err(fail("store"))?;
         Ok(summary)
+    }
+
+    /// Makes a completely written file a pack, now or with its batch.
+    fn keep(&self, file: File, temporary: &Path, object_key: &str) -> io::Result<()> {
+        match &self.batch {
+            Some(batch) => lock(batch).add(file, temporary, self.final_path(object_key)),
+            None => file.sync_all().and_then(|()| self.adopt(temporary, object_key)),
+        }
     }
 
     /// Moves a complete, synced pack from a [temporary](Self::temporary) path to its final one.
@@ -314,7 +328,7 @@ impl Spool {
         self.sync()
     }
 
-    /// Stores a pack of another node. It is durable after [`Self::sync`].
+    /// Stores a pack of another node.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -324,8 +338,7 @@ impl Spool {
         let write = || {
             let mut file = File::create(&temporary)?;
             file.write_all(content)?;
-            file.sync_all()?;
-            fs::rename(&temporary, self.path(object_key))
+            self.keep(file, &temporary, object_key)
         };
 
         // The error of the write is the one to report; a leftover is removed at the next start.
@@ -343,12 +356,19 @@ impl Spool {
         }
     }
 
-    /// Makes the names of all packs durable.
+    /// Makes all packs and their names durable.
     ///
     /// # Errors
-    /// The directory cannot be synced.
+    /// A file or the directory cannot be synced. No pack of the batch may be indexed then.
     #[doc(hidden)]
     pub fn sync(&self) -> io::Result<()> {
+        if let Some(batch) = &self.batch {
+            std::mem::take(&mut *lock(batch)).rename_all()?;
+            if planted::is(Mutation::IndexesUnsyncedBatch) {
+                return Ok(());
+            }
+        }
+
         File::open(&self.dir)?.sync_all()
     }
 }
@@ -363,6 +383,24 @@ fn has_own_name(path: &Path, extension: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::Spool;
+
+    #[test]
+    fn the_packs_of_a_batch_get_their_names_with_its_sync() {
+        let dir = tempfile::tempdir().unwrap();
+        let spool = Spool::open(dir.path()).unwrap();
+        spool.for_batch().store("t/abandoned.gz", b"").unwrap();
+
+        let batch = spool.for_batch();
+        for key in ["t/a.gz", "t/b.gz", "t/a.gz"] {
+            batch.store(key, key.as_bytes()).unwrap();
+            assert_eq!(std::fs::read(batch.path(key)).unwrap(), key.as_bytes());
+        }
+        assert!(spool.keys().unwrap().is_empty());
+
+        batch.sync().unwrap();
+        assert_eq!(spool.keys().unwrap(), ["t/a.gz", "t/b.gz"]);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
+    }
 
     #[test]
     fn only_own_temporary_files_are_removed() {

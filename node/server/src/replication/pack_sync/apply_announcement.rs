@@ -235,6 +235,7 @@ impl AnnouncementApplier {
         let keys: Vec<String> = batch.iter().map(|(pack, _)| pack.key.clone()).collect();
         let indexer = Indexer {
             locator: self.locator.clone(),
+            spool: self.locator.spool.for_batch(),
             placement: self.owners.placement(),
             now: self.env.clock.now(),
         };

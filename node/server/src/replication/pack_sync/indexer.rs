@@ -9,6 +9,7 @@ use bytes::Bytes;
 use grapevine_base::planted::{self, Bug, Mutation};
 use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::ingester::packs::records::marks;
+use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::head::Head;
 use grapevine_storage::index::{
     Cover, Day, DayIndex, FlushMark, Index, IndexError, NewPack, PackId, PackState, PackStatus,
@@ -67,6 +68,8 @@ impl AnnouncedPack {
 /// Writes announced packs to the index.
 pub(super) struct Indexer {
     pub(super) locator: Arc<PackLocator>,
+    /// The batch to which downloaded packs are written.
+    pub(super) spool: Spool,
     pub(super) placement: Arc<Placement>,
     pub(super) now: i64,
 }
@@ -108,8 +111,7 @@ impl Indexer {
                 let AnnouncedPack { key, tenant, id, .. } = &*announced;
                 let summary = summary(&bytes, id.0)?;
 
-                self.locator
-                    .spool
+                self.spool
                     .store(key, &bytes)
                     .with_context(|| format!("failed to write `{key}` to the spool"))?;
                 NewPack::of_summary(tenant, key, PackState::Spooled, &summary, Vec::new())
@@ -127,8 +129,8 @@ impl Indexer {
         let day = self.locator.index.day_or_create(first.day)?;
 
         let is_spooled = batch.iter().any(|(_, pack)| pack.record.state == PackState::Spooled);
-        if is_spooled && !planted::is(Mutation::IndexesUnsyncedBatch) {
-            self.locator.spool.sync().context("failed to sync the spool")?;
+        if is_spooled {
+            self.spool.sync().context("failed to sync the spool")?;
         }
 
         let mut release = Release::new(&self.locator, batch.iter().map(|(announced, _)| announced));

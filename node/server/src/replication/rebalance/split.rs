@@ -119,8 +119,12 @@ fn replace_with_parts(
     (id, tenant, path): (PackId, &str, &Path),
     placement: &Placement,
 ) -> Result<()> {
-    let (spool, day, now, source) =
-        (&sync.locator.spool, index.day(), sync.env.clock.now(), PackReader::open(File::open(path)?)?);
+    let (spool, day, now, source) = (
+        &sync.locator.spool.for_batch(),
+        index.day(),
+        sync.env.clock.now(),
+        PackReader::open(File::open(path)?)?,
+    );
     let mut sets: BTreeMap<u64, (Vec<StreamEntry>, Vec<Cover>)> = BTreeMap::new();
     for stream in source.directory()?.streams {
         sets.entry(placement.replica_set(stream.id)).or_default().0.push(stream);
@@ -131,7 +135,7 @@ fn replace_with_parts(
     }
     let mut parts = Vec::new();
     for (streams, covers) in sets.into_values() {
-        let summary = spool.for_batch().extract(tenant, day, &source, &streams)?;
+        let summary = spool.extract(tenant, day, &source, &streams)?;
         let key = object_key(tenant, day, &summary);
         let mut part = NewPack::of_summary(tenant, &key, PackState::Spooled, &summary, Vec::new());
         // Expired streams stay in the file, so that it does not depend on the time of the split.
