@@ -17,6 +17,9 @@ use crate::skip_index::GroupBloomFilter;
 /// The key prefix before the ID of a moved pack. The value is the IDs of the parts into which it was split, if any.
 const MOVED_PREFIX: &[u8] = b"moved/";
 
+/// The parts of a split pack, with their filters.
+type Parts = [(NewPack, Vec<GroupBloomFilter>)];
+
 /// Where a node has the lines of a pack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -42,38 +45,22 @@ impl DayIndex {
         parts: &[(NewPack, Vec<GroupBloomFilter>)],
         now: i64,
     ) -> Result<(), IndexError> {
-        parts.iter().try_for_each(|(part, _)| self.validate(part))?;
-        let columns = self.source_columns(&[source]);
+        self.split_packs(&[(source, parts)], now)
+    }
+
+    /// Like [`Self::split_pack`] for several packs, in one transaction.
+    #[doc(hidden)]
+    pub fn split_packs(&self, splits: &[(PackId, &Parts)], now: i64) -> Result<(), IndexError> {
+        splits.iter().flat_map(|(_, parts)| *parts).try_for_each(|(part, _)| self.validate(part))?;
+        let columns: Vec<_> = splits.iter().map(|(source, _)| self.source_columns(&[*source])).collect();
 
         self.env.write(|tables, txn| {
-            let record = packs::get(tables.packs, txn, source)?;
-            if record.is_some() {
-                let ids: Vec<u8> = parts.iter().flat_map(|(part, _)| part.id.0.to_be_bytes()).collect();
-                move_away(tables, txn, &[source], &ids, now)?;
-            }
-            let replacements = replacements(tables, txn)?;
-            for (part, filters) in parts {
-                match (find(tables, txn, &replacements, part.id)?, &record) {
-                    // The uploader removes the second copy from the spool.
-                    (Whereabouts::In(id, known), _) if id == part.id => {
-                        packs::put(
-                            tables.packs,
-                            txn,
-                            id,
-                            &PackRecord { state: PackState::Spooled, ..known },
-                        )?;
-                    }
-                    (Whereabouts::Absent, Some(record)) => {
-                        add(tables, txn, part, record.arrival)?;
-                        group_filters::put(tables, txn, part.id, filters)?;
-                    }
-                    _ => tables.meta.put(txn, &given_up_key(&part.record.object_key), &now.to_le_bytes())?,
-                }
-            }
-            Ok(())
+            splits.iter().try_for_each(|(source, parts)| split(tables, txn, *source, parts, now))
         })?;
 
-        parts.iter().for_each(|(part, _)| self.inherit_columns(&columns, part));
+        for ((_, parts), columns) in splits.iter().zip(&columns) {
+            parts.iter().for_each(|(part, _)| self.inherit_columns(columns, part));
+        }
         Ok(())
     }
 
@@ -160,6 +147,36 @@ fn find(
         }
     }
     Ok(found)
+}
+
+fn split(
+    tables: &Tables,
+    txn: &mut WriteTxn<'_>,
+    source: PackId,
+    parts: &Parts,
+    now: i64,
+) -> Result<(), IndexError> {
+    let record = packs::get(tables.packs, txn, source)?;
+    if record.is_some() {
+        let ids: Vec<u8> = parts.iter().flat_map(|(part, _)| part.id.0.to_be_bytes()).collect();
+        move_away(tables, txn, &[source], &ids, now)?;
+    }
+
+    let replacements = replacements(tables, txn)?;
+    for (part, filters) in parts {
+        match (find(tables, txn, &replacements, part.id)?, &record) {
+            // The uploader removes the second copy from the spool.
+            (Whereabouts::In(id, known), _) if id == part.id => {
+                packs::put(tables.packs, txn, id, &PackRecord { state: PackState::Spooled, ..known })?;
+            }
+            (Whereabouts::Absent, Some(record)) => {
+                add(tables, txn, part, record.arrival)?;
+                group_filters::put(tables, txn, part.id, filters)?;
+            }
+            _ => tables.meta.put(txn, &given_up_key(&part.record.object_key), &now.to_le_bytes())?,
+        }
+    }
+    Ok(())
 }
 
 fn move_away(

@@ -29,7 +29,7 @@ use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::{Rhythm, Worker};
 use grapevine_cluster::rpc::methods::{CONFIRM_COPIES, MOVED_PACKS, REBALANCE_STATUS};
 use grapevine_gossip::ring::RingHash;
-use grapevine_storage::index::{DayIndex, IndexError};
+use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord};
 use tokio::time::{Instant, timeout};
 
 use self::copies::Copies;
@@ -228,21 +228,46 @@ impl Rebalancer {
     }
 
     async fn split_all(&self, survey: &Survey, placement: &Arc<Placement>, config: &Config) -> Result<()> {
+        let bytes_of =
+            |batch: &[(PackId, PackRecord)]| batch.iter().map(|(_, record)| record.bytes).sum::<u64>();
         let mut baseline = Watermark::Free;
+        let mut too_large = u64::MAX;
+        let mut outcome = Ok(());
+
         for (index, layout) in survey {
-            for (id, record) in &layout.mixed {
-                if self.is_interrupted(placement)
-                    || self.sync.layout.is_fixed(index.day())
-                    || !room::make(&self.expiry, config, &mut baseline, record.bytes).await?
-                {
-                    return Ok(());
+            let mixed = Vec::from_iter(layout.mixed.clone());
+            let mut rest = &mixed[..];
+
+            while !rest.is_empty() {
+                if self.is_interrupted(placement) || self.sync.layout.is_fixed(index.day()) {
+                    return outcome;
                 }
-                if self.splitter.split(index, *id, record, placement).await? {
-                    self.on_done(record.bytes, 0);
-                    self.worker.spend(record.bytes).await;
+
+                let mut batch = split::first_batch(rest);
+                if !room::is_ample(&self.expiry, config, bytes_of(batch)).await? {
+                    batch = &batch[..1];
+                }
+                rest = &rest[batch.len()..];
+                if bytes_of(batch) >= too_large {
+                    continue;
+                }
+
+                match room::make(&self.expiry, config, &mut baseline, bytes_of(batch)).await {
+                    Ok(true) => {
+                        let bytes = self.splitter.split(index, batch, placement).await?;
+                        self.on_done(bytes, 0);
+                        self.worker.spend(bytes).await;
+                    }
+                    Ok(false) => return outcome,
+                    // The released parts of smaller packs may make room for this one.
+                    Err(error) if error.is::<room::NoRoom>() => {
+                        too_large = bytes_of(batch);
+                        outcome = Err(error);
+                    }
+                    Err(error) => return Err(error),
                 }
             }
         }
-        Ok(())
+        outcome
     }
 }

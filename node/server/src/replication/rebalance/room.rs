@@ -35,6 +35,22 @@ fn room(disk: &Disk, usage: Usage, baseline: Watermark, bytes: u64) -> Room {
     }
 }
 
+/// The disk has no room for the parts of a pack of this size.
+#[derive(Debug, thiserror::Error)]
+#[error("the disk is too full to split a pack of {0} bytes")]
+pub(super) struct NoRoom(u64);
+
+/// Whether packs of this total size can be split without reaching any limit of the disk.
+pub(super) async fn is_ample(expiry: &Expiry, config: &Config, bytes: u64) -> Result<bool> {
+    Ok(room(&config.disk, measure(expiry).await?, Watermark::Free, bytes) == Room::Enough)
+}
+
+async fn measure(expiry: &Expiry) -> Result<Usage> {
+    let env = expiry.storage.env.clone();
+
+    Ok(expiry.storage.env.exec.run(Lane::Disk, move || Usage::of(&env.exec, &env.data_dir, 0)).await?)
+}
+
 /// Returns whether a pack of this size can be split now. If not, it deletes the marked objects that no query can still
 /// be reading, without waiting for `housekeeping.delete_after`. The calls of one round share `baseline`.
 ///
@@ -46,15 +62,15 @@ pub(super) async fn make(
     baseline: &mut Watermark,
     bytes: u64,
 ) -> Result<bool> {
-    let (storage, env) = (&expiry.storage, expiry.storage.env.clone());
+    let storage = &expiry.storage;
     // The parts pass through the spool, whose limit also rejects pushes.
     if expiry.metrics.spool_bytes.get().unsigned_abs() > config.disk.spool_size_max.0 / 2 {
         return Ok(false);
     }
-    let usage = storage.env.exec.run(Lane::Disk, move || Usage::of(&env.exec, &env.data_dir, 0)).await?;
+    let usage = measure(expiry).await?;
     let (room, index) = (room(&config.disk, usage, *baseline, bytes), storage.index.clone());
     if room == Room::Enough || !storage.env.exec.run(Lane::Disk, move || has_marked_objects(&index)).await? {
-        ensure!(room != Room::Lacking, "the disk is too full to split a pack of {bytes} bytes");
+        ensure!(room != Room::Lacking, NoRoom(bytes));
         *baseline = watermark(&config.disk, usage);
         return Ok(true);
     }
@@ -65,8 +81,9 @@ pub(super) async fn make(
 /// Frees what it can on a nearly full disk. Returns whether the node still needs its remaining room, because it has packs
 /// to move or files to delete.
 pub(super) async fn is_needed(expiry: &Expiry, config: &Config, has_work: bool) -> Result<bool> {
-    let (storage, env, index) = (&expiry.storage, expiry.storage.env.clone(), expiry.storage.index.clone());
-    let usage = storage.env.exec.run(Lane::Disk, move || Usage::of(&env.exec, &env.data_dir, 0)).await?;
+    let storage = &expiry.storage;
+    let index = storage.index.clone();
+    let usage = measure(expiry).await?;
     let used = usage.used.saturating_add(usage.total / 100 * HEADROOM_PERCENT);
     if watermark(&config.disk, Usage { used, ..usage }) == Watermark::Free {
         return Ok(false);

@@ -1,8 +1,8 @@
-//! Splits a pack into one part for each replica set. All parts are durable before one transaction swaps them in.
+//! Splits packs into one part for each replica set. All parts of a batch are durable before one transaction swaps them in.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result};
@@ -10,8 +10,10 @@ use grapevine_base::runtime::budget::Background;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_ingest::ingester::packs::group_bloom;
 use grapevine_ingest::ingester::packs::records::object_key;
+use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::index::{Cover, Day, DayIndex, NewPack, PackId, PackRecord, PackState};
 use grapevine_storage::pack::{PackReader, StreamEntry};
+use grapevine_storage::skip_index::GroupBloomFilter;
 
 use crate::compactor::compaction::duplicate_packs::covers_of;
 use crate::compactor::compaction::memory_bytes;
@@ -20,6 +22,28 @@ use crate::packs::catalog::replacements::replaced_by;
 use crate::packs::storage::DamagedInput;
 use crate::replication::pack_sync::PackSync;
 use crate::replication::placement::Placement;
+
+/// The limits of a batch, unless one pack is larger. Higher values save syncs, but take more memory and disk space.
+const BATCH_PACKS_MAX: usize = 64;
+const BATCH_BYTES_MAX: u64 = 1 << 20;
+
+/// A verified pack that is about to be split.
+struct Source {
+    id: PackId,
+    record: PackRecord,
+    path: PathBuf,
+}
+
+/// The first packs that form a batch.
+pub(super) fn first_batch(packs: &[(PackId, PackRecord)]) -> &[(PackId, PackRecord)] {
+    let mut bytes = 0;
+    let fits = |(_, record): &&(PackId, PackRecord)| {
+        bytes += record.bytes;
+        bytes <= BATCH_BYTES_MAX.max(packs[0].1.bytes)
+    };
+
+    &packs[..packs.iter().take(BATCH_PACKS_MAX).take_while(fits).count()]
+}
 
 /// Splits packs.
 #[derive(Debug)]
@@ -71,60 +95,107 @@ impl Splitter {
         Ok(has_changed)
     }
 
-    /// Splits a pack, and returns whether it did. A pack that waits for its upload or for a repair is skipped.
+    /// Splits packs of one day, and returns their bytes. A pack that waits for its upload or for a repair is skipped.
     pub(super) async fn split(
         &self,
         index: &Arc<DayIndex>,
-        id: PackId,
-        record: &PackRecord,
+        batch: &[(PackId, PackRecord)],
         placement: &Arc<Placement>,
-    ) -> Result<bool> {
-        let (storage, key) = (&self.expiry.storage, &record.object_key);
-        if !storage.damage.is_healthy(key) {
-            lock(&self.sync.layout.damaged).insert(id);
-            return Ok(false);
-        }
-        let (_turn, mut copies) = (storage.turn.lock().await, Vec::new());
-        let _memory =
-            storage.env.exec.budget().reserve(Background::Compaction, memory_bytes(record.chunks as usize));
+    ) -> Result<u64> {
+        let storage = &self.expiry.storage;
+        let chunks = batch.iter().map(|(_, record)| record.chunks as usize).sum();
+        let _turn = storage.turn.lock().await;
+        let _memory = storage.env.exec.budget().reserve(Background::Compaction, memory_bytes(chunks));
+
+        let mut copies = Vec::new();
         let split = async {
-            let (sync, index, placement) = (self.sync.clone(), index.clone(), placement.clone());
-            let of_day = index.clone();
-            let current =
-                storage.env.exec.run(Lane::Disk, move || of_day.read(|snapshot| snapshot.pack(id))).await?;
-            let Some(record) = current.filter(|record| record.state == PackState::Shipped) else {
-                return Ok(false);
-            };
-            let (path, expiry) = (storage.local_copy(&record, &mut copies).await?, self.expiry.clone());
-            let replace =
-                move || replace_with_parts((&sync, &expiry), &index, (id, &record.tenant, &path), &placement);
-            storage.env.exec.run(Lane::Disk, replace).await.map(|()| true)
+            let mut sources = Vec::new();
+            for (id, _) in batch {
+                sources.extend(self.source(index, *id, &mut copies).await?);
+            }
+            if sources.is_empty() {
+                return Ok(0);
+            }
+
+            let bytes = sources.iter().map(|source| source.record.bytes).sum();
+            let sync = self.sync.clone();
+            let expiry = self.expiry.clone();
+            let index = index.clone();
+            let placement = placement.clone();
+            let replace = move || replace_with_parts(&sync, &expiry, &index, &sources, &placement);
+            storage.env.exec.run(Lane::Disk, replace).await.map(|()| bytes)
         };
-        let outcome: Result<bool> = split.await;
+        let outcome = split.await;
+
         storage.remove_copies(copies).await?;
         self.sync.locator.ingester.wake_shipper();
-        match outcome {
-            Err(error) if error.is::<DamagedInput>() => {
-                lock(&self.sync.layout.damaged).insert(id);
-                Ok(false)
+        outcome.with_context(|| format!("failed to split the packs of {}", index.day()))
+    }
+
+    /// Returns `None` for a pack that cannot be split now. A temporary file is added to `copies`.
+    async fn source(
+        &self,
+        index: &Arc<DayIndex>,
+        id: PackId,
+        copies: &mut Vec<PathBuf>,
+    ) -> Result<Option<Source>> {
+        let storage = &self.expiry.storage;
+        let index = index.clone();
+        let current =
+            storage.env.exec.run(Lane::Disk, move || index.read(|snapshot| snapshot.pack(id))).await?;
+        let Some(record) = current else { return Ok(None) };
+
+        if storage.damage.is_healthy(&record.object_key) {
+            if record.state != PackState::Shipped {
+                return Ok(None);
             }
-            outcome => outcome.with_context(|| format!("failed to split the pack `{key}`")),
+            match storage.local_copy(&record, copies).await {
+                Err(error) if error.is::<DamagedInput>() => {}
+                path => return Ok(Some(Source { id, record, path: path? })),
+            }
         }
+
+        lock(&self.sync.layout.damaged).insert(id);
+        Ok(None)
     }
 }
 
 fn replace_with_parts(
-    (sync, expiry): (&PackSync, &Expiry),
+    sync: &PackSync,
+    expiry: &Expiry,
     index: &DayIndex,
-    (id, tenant, path): (PackId, &str, &Path),
+    sources: &[Source],
     placement: &Placement,
 ) -> Result<()> {
-    let (spool, day, now, source) = (
-        &sync.locator.spool.for_batch(),
-        index.day(),
-        sync.env.clock.now(),
-        PackReader::open(File::open(path)?)?,
-    );
+    let spool = sync.locator.spool.for_batch();
+    let write = |source: &Source| {
+        write_parts(&spool, expiry, index, source, placement)
+            .with_context(|| format!("failed to write the parts of `{}`", source.record.object_key))
+    };
+    let parts = sources.iter().map(write).collect::<Result<Vec<_>>>()?;
+    spool.sync()?;
+
+    let splits: Vec<_> = sources.iter().zip(&parts).map(|(source, parts)| (source.id, &parts[..])).collect();
+    // Read repair finds the lines that a replica lacks through the pending announcement.
+    for (_, parts) in splits.iter().filter(|(id, _)| sync.announcing.contains(index.day(), *id)) {
+        parts.iter().for_each(|(part, _)| sync.announcing.on_packed(index.day(), part.id));
+    }
+    Ok(index.split_packs(&splits, sync.env.clock.now())?)
+}
+
+fn write_parts(
+    spool: &Spool,
+    expiry: &Expiry,
+    index: &DayIndex,
+    source: &Source,
+    placement: &Placement,
+) -> Result<Vec<(NewPack, Vec<GroupBloomFilter>)>> {
+    let id = source.id;
+    let tenant = &source.record.tenant;
+    let day = index.day();
+    let now = expiry.storage.env.clock.now();
+    let source = PackReader::open(File::open(&source.path)?)?;
+
     let mut sets: BTreeMap<u64, (Vec<StreamEntry>, Vec<Cover>)> = BTreeMap::new();
     for stream in source.directory()?.streams {
         sets.entry(placement.replica_set(stream.id)).or_default().0.push(stream);
@@ -133,6 +204,7 @@ fn replace_with_parts(
     for cover in covers {
         sets.entry(placement.replica_set(cover.stream)).and_modify(|(_, covers)| covers.push(cover));
     }
+
     let mut parts = Vec::new();
     for (streams, covers) in sets.into_values() {
         let summary = spool.extract(tenant, day, &source, &streams)?;
@@ -143,11 +215,5 @@ fn replace_with_parts(
         part.covers = (covered_at, covers);
         parts.push((part, group_bloom::filters(spool, &key, &summary)));
     }
-    spool.sync()?;
-
-    // Read repair finds the lines that a replica lacks through the pending announcement.
-    if sync.announcing.contains(day, id) {
-        parts.iter().for_each(|(part, _)| sync.announcing.on_packed(day, part.id));
-    }
-    Ok(index.split_pack(id, &parts, sync.env.clock.now())?)
+    Ok(parts)
 }
