@@ -216,6 +216,12 @@ impl ChunkStore {
         self.tiers.iter().find(|tier| tier.role == TierRole::Cold)
     }
 
+    /// Whether a day is known to belong in the cold store.
+    #[doc(hidden)]
+    pub fn is_cold(&self, day: Day) -> bool {
+        self.cold().is_some_and(|cold| cold.last_day() >= Some(day))
+    }
+
     /// Whether a tier may have packs of a day.
     pub fn may_be_in_tier(&self, day: Day) -> bool {
         self.tiers().iter().any(|tier| tier.last_day().is_none_or(|last| day <= last))

@@ -245,7 +245,7 @@ impl Drain<'_> {
             packs.chunk_by(|one, next| one.index.day() == next.index.day()).collect();
         for of_day in days {
             let day = of_day[0].index.day();
-            let cold = storage.store.cold().filter(|cold| cold.last_day() >= Some(day));
+            let cold = storage.store.cold().filter(|_| storage.store.is_cold(day));
             let target = match cold {
                 Some(cold) => Box::pin(self.cold.target(cold, self.transfers, day)).await?,
                 None => Place::Primary,

@@ -32,7 +32,7 @@ impl PackCompaction {
         packs: &[Candidate],
         roles: &BTreeMap<PackId, PackRole>,
     ) -> Vec<Batch> {
-        let is_cold = self.is_cold(day) && !planted::is(Mutation::KeepsColdCopies);
+        let is_cold = self.storage.store.is_cold(day) && !planted::is(Mutation::KeepsColdCopies);
 
         // A cold pack is never split, so duplicates of different replica sets would stay.
         let group = |id: &PackId| roles.get(id).and_then(|role| if is_cold { Some(0) } else { role.group });

@@ -306,7 +306,7 @@ impl PackCompaction {
             ownership.steady_version()?,
             ownership.sees_all(),
             is_over(day, env.clock.now()),
-            self.is_cold(day),
+            self.storage.store.is_cold(day),
             self.judged.pending(day),
         )))
     }
@@ -320,10 +320,6 @@ impl PackCompaction {
             self.judged.fingerprint(day),
             &*lock(&self.unmergeable),
         )))
-    }
-
-    fn is_cold(&self, day: Day) -> bool {
-        self.storage.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
     }
 
     /// Returns the batches of this node, or `None` if no node has any.
@@ -378,7 +374,7 @@ impl PackCompaction {
         group_of: impl Fn(&Candidate) -> Option<u64>,
     ) -> Vec<Batch> {
         let sees_all = self.storage.ownership.sees_all();
-        let is_cold = self.is_cold(day);
+        let is_cold = self.storage.store.is_cold(day);
         let mut groups: BTreeMap<u64, Vec<Candidate>> = BTreeMap::new();
         for pack in packs {
             // A cold pack is never split, so one of several replica sets is rewritten alone.

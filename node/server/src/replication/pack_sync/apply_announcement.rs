@@ -208,7 +208,7 @@ impl AnnouncementApplier {
             let head = self.ingester.heads().get(&pack.head_key(cover));
             head.is_some_and(|head| head.pushes().into_iter().any(|push| cover.pushes.contains(push)))
         };
-        let is_cold = self.locator.store.cold().is_some_and(|cold| cold.last_day() >= Some(day));
+        let is_cold = self.locator.store.is_cold(day);
         if !self.owners.cluster.has_own_store() || is_cold || covers.iter().any(is_in_head) {
             return Ok(false);
         }

@@ -101,8 +101,7 @@ impl PackSync {
         let sources: BTreeMap<PackId, PackId> =
             parts.iter().flat_map(|(source, parts)| parts.iter().map(|part| (*part, *source))).collect();
         let (own_parts, mut listed, mut missing) = (caller.own_parts(&parts), Vec::new(), None);
-        let is_cold = self.locator.store.cold().is_some_and(|cold| cold.last_day() >= Some(day))
-            && !planted::is(Mutation::WithholdsColdPacks);
+        let is_cold = self.locator.store.is_cold(day) && !planted::is(Mutation::WithholdsColdPacks);
 
         for item in items {
             let name =

@@ -94,7 +94,7 @@ impl UnservedRanges {
         if !owners.cluster.has_own_store() {
             outcome = self.index_store(&store.primary(), false, &days, &mut progress).await;
         }
-        if let Some(cold) = store.cold().filter(|cold| cold.last_day() >= Some(*days.start())) {
+        if let Some(cold) = store.cold().filter(|_| store.is_cold(*days.start())) {
             self.index_store(&cold.available().await?, true, &days, &mut progress).await?;
         }
         outcome
