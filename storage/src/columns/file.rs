@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 
 use crate::index::PackId;
 use crate::pack::cursor::{with_crc, without_crc};
@@ -100,8 +101,12 @@ impl ColumnStore {
         let file = open().or_else(|error| match error.kind() {
             io::ErrorKind::NotFound => fs::create_dir(&self.0).and_then(|()| open()),
             _ => Err(error),
-        });
-        Ok(ColumnFile::new(file?, pack, key))
+        })?;
+
+        // Eviction measures a directory again only if its times have changed, which an append does not do.
+        let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+        utimensat(CWD, &self.0, &Timestamps { last_access: now, last_modification: now }, AtFlags::empty())?;
+        Ok(ColumnFile::new(file, pack, key))
     }
 
     /// Deletes a column.
@@ -114,16 +119,29 @@ impl ColumnStore {
 
     /// Lists the files, sorted by path. The list is empty if the directory cannot be read.
     pub fn list(&self) -> Vec<StoredColumn> {
+        self.try_list().unwrap_or_default()
+    }
+
+    /// The directory, whether or not it exists. Its times change whenever a column is opened for writing.
+    #[doc(hidden)]
+    pub fn folder(&self) -> &Path {
+        &self.0
+    }
+
+    /// Like [`Self::list`], but fails if the directory cannot be read.
+    #[doc(hidden)]
+    pub fn try_list(&self) -> io::Result<Vec<StoredColumn>> {
         let stored = |entry: fs::DirEntry| {
             let (name, metadata) = (entry.file_name(), entry.metadata().ok()?);
             let id = name.to_str().and_then(|name| u128::from_str_radix(name.split_once('-')?.0, 16).ok());
             let (bytes, modified) = (metadata.len(), metadata.modified().ok()?);
             Some(StoredColumn { path: entry.path(), pack: id.map(PackId), bytes, modified })
         };
-        let mut all: Vec<StoredColumn> =
-            fs::read_dir(&self.0).into_iter().flatten().flatten().filter_map(stored).collect();
+        let mut all: Vec<StoredColumn> = fs::read_dir(&self.0)?
+            .filter_map(|entry| entry.map(stored).transpose())
+            .collect::<io::Result<_>>()?;
         all.sort_by(|one, other| one.path.cmp(&other.path));
-        all
+        Ok(all)
     }
 }
 

@@ -183,11 +183,23 @@ impl SidecarDirectory {
 
     /// The size of each sidecar, by pack. It is empty if the directory cannot be read.
     pub fn list(&self) -> BTreeMap<PackId, u64> {
+        self.try_list().unwrap_or_default()
+    }
+
+    /// The directory, whether or not it exists.
+    #[doc(hidden)]
+    pub fn folder(&self) -> &Path {
+        &self.0
+    }
+
+    /// Like [`Self::list`], but fails if the directory cannot be read.
+    #[doc(hidden)]
+    pub fn try_list(&self) -> io::Result<BTreeMap<PackId, u64>> {
         let pack = |entry: fs::DirEntry| {
             let id = u128::from_str_radix(entry.file_name().to_str()?, 16).ok()?;
             Some((PackId(id), entry.metadata().ok()?.len()))
         };
-        fs::read_dir(&self.0).into_iter().flatten().flatten().filter_map(pack).collect()
+        fs::read_dir(&self.0)?.filter_map(|entry| entry.map(pack).transpose()).collect()
     }
 
     /// Starts writing a sidecar. Only one may be written at a time.

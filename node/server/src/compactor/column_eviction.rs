@@ -16,10 +16,23 @@ use grapevine_querier::scan::read_cache::{PAGES, ReadCache};
 use grapevine_storage::columns::StoredColumn;
 use grapevine_storage::index::{DayIndex, IndexError, PackId};
 
+use super::cache_folders::list_if_changed;
 use crate::packs::storage::{Memo, Storage};
 
 /// Eviction leaves this percentage of the allowance free, so that queries can always add new columns.
 const FREE_PERCENT: u64 = 20;
+
+/// The bytes of a day's files in each cache.
+#[derive(Default, bincode::Encode, bincode::Decode)]
+struct Sizes {
+    columns: u64,
+    pages: u64,
+}
+
+/// The folder of a day's columns cannot be read, so the round leaves it out.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to list the columns of a day")]
+struct Unlisted(#[source] io::Error);
 
 /// Evicts columns.
 #[derive(Debug)]
@@ -58,61 +71,95 @@ impl ColumnEviction {
     }
 
     fn evict_now(&self, disk: &Disk) -> anyhow::Result<()> {
-        let (index, mut kept) = (&self.storage.index, Vec::new());
+        let Storage { env, index, .. } = &*self.storage;
+        let mut days = Vec::new();
         for day in index.days()? {
             let Some(day) = index.day(day)? else { continue };
-            match Self::remove_orphans(&day) {
+            match list_if_changed(env, Memo::CacheSizes, &day, &[day.columns().folder()], || {
+                Self::remove_orphans(&day)
+            }) {
+                Err(error) if error.is::<Unlisted>() => {}
                 // The day is being deleted or rebuilt.
                 Err(error)
                     if matches!(
                         error.downcast_ref(),
                         Some(IndexError::Closed | IndexError::Corrupt { .. })
                     ) => {}
-                files => kept.extend(files?),
+                sizes => days.push((day, sizes?)),
             }
         }
-        // The columns stay in the order of their days.
-        let (mut pages, columns): (Vec<_>, Vec<_>) = kept.into_iter().partition(|file| file.has_key(PAGES));
-        pages.sort_by_key(|file| file.modified);
-        let pages_room = self.shrink(pages, disk, self.pages_percent.load(Ordering::Relaxed))?;
-        let room = self.shrink(columns, disk, disk.columns_percent)?;
+
+        // A day is listed only if files must be deleted. Columns go in the order of their days, and pages by their age.
+        let with_pages = days.iter().filter(|(_, sizes)| sizes.pages > 0);
+        let pages = std::iter::once_with(|| {
+            oldest_first(with_pages.flat_map(|(day, _)| day.columns().list()).collect())
+        })
+        .flatten()
+        .filter(|file| file.has_key(PAGES));
+        let used = days.iter().map(|(_, sizes)| sizes.pages).sum();
+        let pages_room = self.shrink(used, pages, disk, self.pages_percent.load(Ordering::Relaxed))?;
+
+        let with_columns = days.iter().filter(|(_, sizes)| sizes.columns > 0);
+        let columns = with_columns
+            .flat_map(|(day, _)| oldest_first(day.columns().list()))
+            .filter(|file| !file.has_key(PAGES));
+        let used = days.iter().map(|(_, sizes)| sizes.columns).sum();
+        let room = self.shrink(used, columns, disk, disk.columns_percent)?;
+
         // Both caches may grow into the same free space.
-        let free = self.shrink(Vec::new(), disk, 100)?;
+        let free = self.shrink(0, std::iter::empty(), disk, 100)?;
         self.pages.iter().for_each(|pages| pages.set_room(pages_room.min(free / 2)));
         self.cache.set_room(room);
         Ok(())
     }
 
     /// Deletes the first files of a cache that is too large, and returns its room.
-    fn shrink(&self, kept: Vec<StoredColumn>, disk: &Disk, percent: u8) -> anyhow::Result<u64> {
+    fn shrink(
+        &self,
+        mut used: u64,
+        mut files: impl Iterator<Item = StoredColumn>,
+        disk: &Disk,
+        percent: u8,
+    ) -> anyhow::Result<u64> {
         let env = &self.storage.env;
-        let mut used: u64 = kept.iter().map(|file| file.bytes).sum();
         let allowance = cache_allowance(disk, Usage::of(&env.exec, &env.data_dir, 0)?, used, percent);
-        for file in &kept {
-            if used <= allowance - allowance / 100 * FREE_PERCENT {
-                break;
-            }
-            remove(file)?;
-            used -= file.bytes;
+
+        while used > allowance - allowance / 100 * FREE_PERCENT
+            && let Some(file) = files.next()
+        {
+            remove(&file)?;
+            used = used.saturating_sub(file.bytes);
         }
         Ok(allowance.saturating_sub(used))
     }
 
-    /// Deletes the columns of packs that are not in a day's index, and returns the others.
-    fn remove_orphans(day: &DayIndex) -> anyhow::Result<Vec<StoredColumn>> {
+    /// Deletes the columns of packs that are not in a day's index, and measures the others.
+    fn remove_orphans(day: &DayIndex) -> anyhow::Result<Sizes> {
         // The files are listed first, so that the pack of each is already in the index when that is read.
-        let mut files = day.columns().list();
-        files.sort_by_key(|file| file.modified);
+        let files = day.columns().try_list().map_err(Unlisted)?;
+        let mut sizes = Sizes::default();
         if files.is_empty() {
-            return Ok(files);
+            return Ok(sizes);
         }
+
         let read = || Ok(day.read(|snapshot| snapshot.packs())?.into_iter().map(|(id, _)| id).collect());
         let packs: BTreeSet<PackId> = Memo::PackIds.get_or_compute(day, (), read)?;
-        let (kept, orphans): (Vec<_>, Vec<_>) =
-            files.into_iter().partition(|file| file.pack.is_some_and(|pack| packs.contains(&pack)));
-        orphans.iter().try_for_each(remove)?;
-        Ok(kept)
+        for file in files {
+            if !file.pack.is_some_and(|pack| packs.contains(&pack)) {
+                remove(&file)?;
+            } else if file.has_key(PAGES) {
+                sizes.pages += file.bytes;
+            } else {
+                sizes.columns += file.bytes;
+            }
+        }
+        Ok(sizes)
     }
+}
+
+fn oldest_first(mut files: Vec<StoredColumn>) -> Vec<StoredColumn> {
+    files.sort_by_key(|file| file.modified);
+    files
 }
 
 fn remove(file: &StoredColumn) -> anyhow::Result<()> {

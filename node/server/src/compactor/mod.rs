@@ -18,6 +18,7 @@
 //! the I/O.
 
 pub mod apply_deletes;
+mod cache_folders;
 pub mod catalog;
 pub mod clock_check;
 mod column_eviction;

@@ -6,7 +6,8 @@ pub(super) mod columns;
 mod sidecar;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 
 use grapevine_base::config::sections::server::Disk;
@@ -15,11 +16,12 @@ use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::worker::Worker;
-use grapevine_storage::index::{IndexError, PackId, PackRecord, PackState};
+use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, PackState};
 use grapevine_storage::pack::PackSummary;
-use grapevine_storage::skip_index::SidecarKind;
+use grapevine_storage::skip_index::{SidecarDirectory, SidecarKind};
 
 use self::sidecar::{PlannedSidecar, SidecarWriteError};
+use super::cache_folders::list_if_changed;
 use super::compaction::is_transient;
 use crate::compactor::search_index::columns::{NewPackColumns, is_worth_columns};
 use crate::packs::handoff::IndexedPack;
@@ -198,9 +200,10 @@ fn candidates(storage: &Storage) -> anyhow::Result<(Vec<Candidate>, Vec<IndexedP
             record: record.clone(),
         }));
 
+        let mut sizes = sidecar_sizes(storage, &day).into_iter();
         for &kind in SidecarKind::ALL {
             let directory = day.sidecars().of_kind(kind);
-            let mut kept = directory.list();
+            let mut kept = sizes.next().unwrap_or_default();
             for (pack, record) in &packs {
                 if record.state == PackState::Shipped && is_worth_building(kind, record) {
                     let wanted =
@@ -214,6 +217,19 @@ fn candidates(storage: &Storage) -> anyhow::Result<(Vec<Candidate>, Vec<IndexedP
     all.sort_by_key(|Candidate { wanted, .. }| (Reverse(wanted.record.last_ts), wanted.pack));
     with_columns.sort_by_key(|pack| (Reverse(pack.record.last_ts), pack.id));
     Ok((all, with_columns))
+}
+
+/// The sizes of a day's sidecars for each of [`SidecarKind::ALL`], or nothing if it has none.
+fn sidecar_sizes(storage: &Storage, day: &DayIndex) -> Vec<BTreeMap<PackId, u64>> {
+    let directories: Vec<_> = SidecarKind::ALL.iter().map(|kind| day.sidecars().of_kind(*kind)).collect();
+    let folders: Vec<_> = directories.iter().map(SidecarDirectory::folder).collect();
+    let list = |directory: &SidecarDirectory| match directory.try_list() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(BTreeMap::new()),
+        sizes => Ok(sizes?),
+    };
+
+    list_if_changed(&storage.env, Memo::Sidecars, day, &folders, || directories.iter().map(list).collect())
+        .unwrap_or_else(|_| directories.iter().map(SidecarDirectory::list).collect())
 }
 
 /// Deletes the sidecars that exceed the budget, and returns those to build. The two thresholds differ by a tenth of

@@ -40,6 +40,10 @@ pub(crate) enum Memo {
     Layout = 9,
     /// What a backup must contain.
     Inventory = 10,
+    /// The sizes of the sidecars.
+    Sidecars = 11,
+    /// The total sizes of the columns and of the read cache.
+    CacheSizes = 12,
 }
 
 impl Memo {
@@ -50,6 +54,16 @@ impl Memo {
         inputs: impl Hash,
         compute: impl FnOnce() -> Result<T, IndexError>,
     ) -> Result<T, IndexError> {
+        self.get_or_try(day, inputs, compute)
+    }
+
+    /// The same for any type of error.
+    pub(crate) fn get_or_try<T: Encode + Decode<()>, E>(
+        self,
+        day: &DayIndex,
+        inputs: impl Hash,
+        compute: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
         let key = self.key(inputs);
         let config = standard().with_limit::<VALUE_BYTES_MAX>();
         if let Some((value, _)) =
