@@ -64,15 +64,19 @@ pub(super) fn of_days(index: &Index, index_dir: Option<&Path>) -> Result<Vec<(Da
     Ok(days)
 }
 
-/// Leaves out the column cache, which gives way to logs, and files that are deleted meanwhile.
+/// Leaves out files that are deleted meanwhile, and the bytes of the column cache. That cache gives way when space runs out, but
+/// not when inodes do.
 fn of_tree(path: &Path) -> Footprint {
     let Ok(file) = path.symlink_metadata() else { return Footprint::default() };
     let own = Footprint { bytes: file.blocks() * SECTOR_BYTES, inodes: 1 };
-    if !file.is_dir() || path.ends_with("columns") {
+    if !file.is_dir() {
         return own;
     }
 
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    if path.ends_with("columns") {
+        return own.plus(Footprint { bytes: 0, inodes: entries.count() as u64 });
+    }
     entries.map(|entry| of_tree(&entry.path())).fold(own, Footprint::plus)
 }
 
@@ -81,14 +85,14 @@ mod tests {
     use super::{Day, Footprint, of_tree};
 
     #[test]
-    fn holes_and_cached_columns_do_not_count() {
+    fn holes_and_cached_columns_take_inodes_but_no_space() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("columns")).unwrap();
         std::fs::write(dir.path().join("columns/cached"), vec![1; 1 << 20]).unwrap();
         std::fs::File::create(dir.path().join("data.mdb")).unwrap().set_len(1 << 20).unwrap();
 
         let found = of_tree(dir.path());
-        assert!(found.inodes == 3 && found.bytes < 1 << 20, "{found:?}");
+        assert!(found.inodes == 4 && found.bytes < 1 << 20, "{found:?}");
     }
 
     #[test]
