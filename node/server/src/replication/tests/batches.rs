@@ -1,4 +1,4 @@
-//! Tests that the packs of a flush are indexed, announced and fetched together.
+//! Tests that the packs of a flush or a join are split, indexed, announced and fetched together.
 
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::{ANNOUNCE_BATCH, SMALL_PACKS};
@@ -10,12 +10,13 @@ use crate::replication::message::Announce;
 
 const TENANTS: u64 = 30;
 
-/// Three nodes that have flushed one pack for each tenant.
-async fn flushed() -> Trio {
+/// Three nodes that have flushed this many streams of each tenant.
+async fn flushed(streams: usize) -> Trio {
     let trio = Trio::with(false, &[("tenancy", "header")]).await;
     for tenant in 0..TENANTS {
-        let body =
-            serde_json::json!({"streams": [{"stream": {"app": "a"}, "values": [[NOW.to_string(), "line"]]}]});
+        let values = serde_json::json!([[NOW.to_string(), "line"]]);
+        let stream = |app: usize| serde_json::json!({"stream": {"app": app.to_string()}, "values": values});
+        let body = serde_json::json!({"streams": Vec::from_iter((0..streams).map(stream))});
         let tenant = format!("t{tenant}");
         let (status, text) = trio
             .bed(0)
@@ -26,7 +27,10 @@ async fn flushed() -> Trio {
 
     trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
     trio.until("all packs", |node| {
-        node.index.day(Day::of(NOW)).unwrap().is_some_and(|day| day.overview().unwrap().packs == TENANTS)
+        node.index
+            .day(Day::of(NOW))
+            .unwrap()
+            .is_some_and(|day| day.overview().unwrap().entries == TENANTS * streams as u64)
             && in_heads(node) == 0
     })
     .await;
@@ -47,7 +51,7 @@ fn transactions(node: &Node) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flush_takes_fewer_transactions_than_it_has_packs() {
-    let trio = flushed().await;
+    let trio = flushed(1).await;
 
     for bed in trio.nodes.iter().flatten() {
         let count = transactions(&bed.node);
@@ -56,8 +60,22 @@ async fn a_flush_takes_fewer_transactions_than_it_has_packs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_join_takes_fewer_transactions_than_it_splits_packs() {
+    let mut trio = flushed(30).await;
+    let node = trio.bed(0).node.clone();
+    let day = node.index.day(Day::of(NOW)).unwrap().unwrap();
+    let before = transactions(&node);
+
+    trio.join().await;
+    trio.until("the splits", |_| day.moved_packs().unwrap().len() as u64 >= 2 * TENANTS).await;
+
+    let count = transactions(&node) - before;
+    assert!(count < 2 * TENANTS, "{count}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bad_pack_does_not_affect_the_others_of_its_batch() {
-    let trio = flushed().await;
+    let trio = flushed(1).await;
     let node = &trio.bed(1).node;
     let address = node.cluster.as_ref().unwrap().address();
     let packs = node.index.day(Day::of(NOW)).unwrap().unwrap().read(|snapshot| snapshot.packs()).unwrap();
