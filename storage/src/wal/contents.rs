@@ -114,7 +114,7 @@ mod tests {
 
     use super::Contents;
     use crate::push_id::PushId;
-    use crate::wal::{Options, Record, Replayed, WalId, Writer};
+    use crate::wal::{Options, Record, Replayed, WalId, Writer, segment};
 
     fn push(kind: u8) -> PushId {
         PushId { origin: u64::from(kind % 2), sequence: kind.into() }
@@ -144,6 +144,21 @@ mod tests {
         assert_eq!(read_for(&contents, 34), [33, 34, 35]);
         writer.reclaim().unwrap();
         assert!(read_for(&contents, 34).is_empty());
+    }
+
+    #[test]
+    fn a_push_is_found_behind_a_damaged_header_or_record() {
+        for (offset, expected) in [(1, &[0, 1, 2][..]), (500, &[1, 2])] {
+            let (dir, mut writer, contents) = log();
+            (0..3).for_each(|kind| drop(writer.append(kind, &[&[0; 1000]]).unwrap()));
+
+            let path = segment::path_of(dir.path(), segment::list(dir.path()).unwrap()[0]);
+            let mut bytes = std::fs::read(&path).unwrap();
+            bytes[offset] ^= 1;
+            std::fs::write(&path, bytes).unwrap();
+
+            assert_eq!(read_for(&contents, 2), expected);
+        }
     }
 
     proptest! {

@@ -135,8 +135,8 @@ fn read_all<E: From<WalError>>(
 }
 
 /// Calls `on_record` for the records of a live WAL, oldest segment first, until it returns false. No file is changed.
-/// Each segment is read up to its first damaged or incomplete record, and a segment that is deleted during the scan is
-/// skipped. The records' segment references do not prevent deletion.
+/// Damage is skipped as in a replay, and so is a segment that is deleted during the scan.
+/// The records' segment references do not prevent deletion.
 ///
 /// # Errors
 /// A file cannot be read, or was written by a newer release.
@@ -164,7 +164,7 @@ pub(super) fn scan_segment(
     reader.offset = reader.offset.max(bytes.start);
     let (guard, mut payload) = (SegmentRef::new(number), Vec::new());
     while reader.offset < bytes.end
-        && let Some(Found { damage: None, record: Some(header), .. }) = reader.next(&mut payload)?
+        && let Some(Found { record: Some(header), .. }) = reader.next(&mut payload)?
     {
         let Header { kind, sequence, wal_id, .. } = header;
         if !on_record(Record { wal_id, sequence, kind, payload: &payload, segment: &guard }, reader.offset) {
