@@ -195,6 +195,7 @@ sites! {
     cold_days_downloaded,
     cold_days_evicted,
     cold_days_taken_over,
+    cold_days_wrong_clock,
     cold_parts,
     deleted_lines_return,
     deleted_pack,

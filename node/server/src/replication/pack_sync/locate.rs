@@ -123,8 +123,10 @@ impl PackLocator {
     /// The day of a pack, if it is old enough to be looked up in the tiers. A new pack must not wait for a tier that hangs.
     pub(super) fn old_day(&self, object_key: &str) -> Option<Day> {
         let yesterday = Day(Day::of(self.env.clock.now()).0 - 1);
+        // This node's clock may be behind.
+        let is_cold = |day: Day| self.store.is_cold(day) && !planted::is(Mutation::DownloadsColdDays);
 
-        PackName::parse(object_key).map(|name| name.day).filter(|day| *day < yesterday)
+        PackName::parse(object_key).map(|name| name.day).filter(|day| *day < yesterday || is_cold(*day))
     }
 
     /// Whether this is a new node that would download a pack only because it does not see the cold store.
