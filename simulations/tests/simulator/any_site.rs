@@ -206,6 +206,7 @@ sites! {
     first_zone_label,
     full_replica,
     hung_share,
+    joining_node_alone,
     late_boot_copies,
     late_cold_mount,
     late_lines,

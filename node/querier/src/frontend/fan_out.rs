@@ -181,7 +181,7 @@ impl<'q> FanOut<'q> {
         let mut read = VecDeque::new();
         let mut partial = Vec::new();
         loop {
-            let ShardAssignment { readers, orphaned } = assigned;
+            let ShardAssignment { mut readers, orphaned } = assigned;
             if !orphaned.is_empty() {
                 let percent = orphaned.fraction() * 100.0;
                 let text = format!(
@@ -189,6 +189,12 @@ impl<'q> FanOut<'q> {
                      results"
                 );
                 self.notes.warnings.push(Warning::new(Kind::RangesUnavailable, text));
+
+                // A joining node is not on the ring yet, but has new pushes and the packs that it has synced.
+                let is_joining = view.peer(&me).is_some_and(|own| own.profile.state == State::Joining);
+                if is_joining && spread.is_live(&me) && !planted::is(Mutation::WaitsForCopies) {
+                    readers.push((me.clone(), orphaned));
+                }
             }
             for (node, share) in readers {
                 let is_pressed = spread.is_last_resort(&node);
