@@ -197,6 +197,35 @@ pub(super) fn duplicates(
     Ok(pairs)
 }
 
+/// Pairs of packs, each with a stream in which a chunk of the first lies within the time of a chunk of the second.
+pub(super) fn enclosed(table: Table, txn: &RoTxn<'_>) -> Result<BTreeMap<[PackId; 2], StreamId>, IndexError> {
+    let is_within = |inner: &ChunkRecord, outer: &ChunkRecord| {
+        inner.pack != outer.pack && outer.first_ts <= inner.first_ts && inner.last_ts <= outer.last_ts
+    };
+    let mut pairs = BTreeMap::new();
+    // The chunk of the current stream that ends last.
+    let mut latest: Option<(&[u8], ChunkRecord)> = None;
+
+    for entry in table.iter(txn)? {
+        let (key, value) = entry?;
+        let mut chunk = decode(key, value)?;
+        let prefix = &key[..key.len() - KEY_TAIL_BYTES];
+
+        if let Some((_, before)) = latest.take().filter(|(other, _)| *other == prefix)
+            && let Some(stream) = prefix.last_chunk()
+        {
+            for (inner, outer) in [(&chunk, &before), (&before, &chunk)] {
+                if is_within(inner, outer) {
+                    pairs.insert([inner.pack, outer.pack], StreamId(u128::from_be_bytes(*stream)));
+                }
+            }
+            chunk = std::cmp::max_by_key(chunk, before, |chunk| chunk.last_ts);
+        }
+        latest = Some((prefix, chunk));
+    }
+    Ok(pairs)
+}
+
 pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<ChunkRecord, IndexError> {
     let tail: &[u8; KEY_TAIL_BYTES] = key.last_chunk().ok_or_else(|| IndexError::Corrupt {
         what: "chunk key",
@@ -272,6 +301,29 @@ mod tests {
             chunks.retain(|chunk| chunk.first_ts <= to && chunk.last_ts >= from);
             chunks.sort_by_key(|chunk| (chunk.first_ts, chunk.number));
             prop_assert_eq!(found, chunks);
+        }
+
+        #[test]
+        fn each_chunk_within_another_one_of_its_stream_is_found(spans in vec((0..2u128, 0i64..9, 0i64..5), 0..8)) {
+            let dir = tempfile::tempdir().unwrap();
+            let env = Env::open(dir.path(), 1 << 20).unwrap();
+            env.write(|tables, txn| {
+                (0..).zip(&spans).try_for_each(|(pack, &(stream, first, length))| {
+                    let chunk = ChunkRecord { pack: PackId(pack), ..chunk(0, first, first + length) };
+                    put(tables.chunks, txn, "t", StreamId(stream), &chunk)
+                })
+            }).unwrap();
+            let is_within = |inner: usize, outer: usize| {
+                let [a, b] = [spans[inner], spans[outer]];
+                inner != outer && a.0 == b.0 && b.1 <= a.1 && a.1 + a.2 <= b.1 + b.2
+            };
+
+            let pairs = env.read(|tables, txn| super::enclosed(tables.chunks, txn)).unwrap();
+            for inner in 0..spans.len() {
+                let found = pairs.keys().find(|[pack, _]| pack.0 == inner as u128);
+                let expected = (0..spans.len()).any(|outer| is_within(inner, outer)).then_some(true);
+                prop_assert_eq!(found.map(|[_, outer]| is_within(inner, outer.0 as usize)), expected);
+            }
         }
 
         #[test]

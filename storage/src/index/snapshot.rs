@@ -267,6 +267,13 @@ impl Snapshot<'_> {
         Ok(places)
     }
 
+    /// Pairs of packs, each with a stream in which a chunk of the first lies within the time of a chunk of the second. It
+    /// reads all chunks.
+    #[doc(hidden)]
+    pub fn packs_with_enclosed_chunks(&self) -> Result<Vec<([PackId; 2], StreamId)>, IndexError> {
+        Ok(chunks::enclosed(self.tables.chunks, self.txn)?.into_iter().collect())
+    }
+
     /// The pairs of packs that contain the same chunk, each with a stream in which they do. It reads all chunk keys.
     pub fn packs_with_equal_chunks(&self) -> Result<Vec<([PackId; 2], StreamId)>, IndexError> {
         Ok(chunks::duplicates(self.tables.chunks, self.txn)?.into_iter().collect())

@@ -74,6 +74,20 @@ pub(super) fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Resu
     Ok(equal.into_iter().chain(pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live)).collect())
 }
 
+/// Finds restored packs whose chunks may have been merged into larger ones since the backup. Unlike the packs of late lines,
+/// they have no covers. Only cold days need this, because other packs are split and then compacted with their replica set.
+pub(super) fn restored_pairs(index: &DayIndex) -> Result<Pairs, IndexError> {
+    index.read(|snapshot| {
+        let mut pairs = Pairs::new();
+        for ([inner, outer], stream) in snapshot.packs_with_enclosed_chunks()? {
+            let mut has_covers = false;
+            snapshot.covers_of(inner, |_, _| has_covers = true)?;
+            pairs.extend((!has_covers).then_some(([inner, outer], stream)));
+        }
+        Ok(pairs)
+    })
+}
+
 /// Finds the duplicate pairs among the live packs.
 fn pairs(covers: Vec<KnownCover>, gone: &Replacements, live: &BTreeSet<PackId>) -> Pairs {
     let mut by_stream: BTreeMap<StreamId, BTreeMap<PackId, PushSet>> = BTreeMap::new();

@@ -327,11 +327,15 @@ impl PackCompaction {
         let ownership = &self.storage.ownership;
         let sees_all = ownership.sees_all();
         let unmergeable = lock(&self.unmergeable).clone();
+        let is_cold_in_cluster = !sees_all && self.storage.store.is_cold(day);
         let read = move || {
             let mut packs = candidates(&index, sees_all)?;
             let excluded = packs.extract_if(.., |pack| unmergeable.contains(&pack.id)).count();
-            let pairs =
+            let mut pairs =
                 duplicate_packs::duplicate_pairs(&index, &packs.iter().map(|pack| pack.id).collect())?;
+            if is_cold_in_cluster && packs.len() > 1 {
+                pairs.extend(duplicate_packs::restored_pairs(&index)?);
+            }
             Ok::<_, IndexError>((packs, pairs, excluded))
         };
         let (mut packs, pairs, excluded) = self.storage.env.exec.run(Lane::Disk, read).await?;
