@@ -462,6 +462,7 @@ impl PackCompaction {
             let old: Vec<PackId> = batch.iter().map(|pack| pack.id).collect();
             pack.covers = duplicate_packs::covers_of(&index, &old)?;
             let id = pack.id;
+            tracing::debug!(key, sources = ?Vec::from_iter(old.iter().map(PackId::to_string)), "compacted packs");
             Ok::<_, anyhow::Error>(commit(&index, &Merged { old, pack, shared })?.then_some(id))
         };
         if let Some(by) = self.storage.env.exec.run(lane, work).await? {

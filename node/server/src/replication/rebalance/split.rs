@@ -209,6 +209,7 @@ fn write_parts(
     for (streams, covers) in sets.into_values() {
         let summary = spool.extract(tenant, day, &source, &streams)?;
         let key = object_key(tenant, day, &summary);
+        tracing::debug!(key, source = %id, "wrote a part of a pack");
         let mut part = NewPack::of_summary(tenant, &key, PackState::Spooled, &summary, Vec::new());
         // Expired streams stay in the file, so that it does not depend on the time of the split.
         part.streams.retain(|stream| !expiry.retention.is_expired(tenant, &stream.labels, day, now));
