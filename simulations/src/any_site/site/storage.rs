@@ -21,8 +21,8 @@ use crate::store::FaultyStore;
 
 /// How often the cold store is examined.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-/// How often a line may be written to the cold store without a reason: once, and after two compactions.
-const COLD_WRITES_MAX: usize = 3;
+/// How often a line in the cold store may be rewritten without a reason.
+const COLD_REWRITES_MAX: usize = 2;
 /// What a rate limit may count for a file besides its bytes.
 const FILE_OVERHEAD_BYTES: u64 = 64 << 10;
 /// How much of a limit copies may fill.
@@ -55,6 +55,10 @@ pub(super) struct Storage {
     pub(super) cold_lines: BTreeSet<LineId>,
     /// The files in the cold store that have held each line.
     cold_writes: BTreeMap<LineId, BTreeSet<String>>,
+    /// When each line was first seen in the cold store.
+    cold_since: BTreeMap<LineId, Duration>,
+    /// When each pack was first seen anywhere, by its hash.
+    created_at: BTreeMap<String, Duration>,
     foreign_files: Vec<(Place, String)>,
 }
 
@@ -67,6 +71,7 @@ impl Storage {
     pub(super) fn allow_rewrites(&mut self) {
         self.cold_lines.clear();
         self.cold_writes.clear();
+        self.cold_since.clear();
     }
 }
 
@@ -361,16 +366,21 @@ impl Site {
     }
 
     fn watch_cold_store(&mut self, cold: Place) {
-        let Storage { census, cold_lines, cold_writes, .. } = &mut self.storage;
+        let now = self.now();
+        let Storage { census, cold_lines, cold_writes, cold_since, created_at, .. } = &mut self.storage;
         let mut download = None;
 
         for (place, name, file) in census.files() {
+            let hash = hash_of(name);
+            created_at.entry(hash.to_owned()).or_insert(now);
+
             if place == cold {
-                let old = file.lines.iter().filter(|line| **line < self.model.old_lines);
-                old.for_each(|line| cold_writes.entry(*line).or_default().extend([name.clone()]));
+                for line in file.lines.iter().filter(|line| **line < self.model.old_lines) {
+                    cold_writes.entry(*line).or_default().insert(name.clone());
+                    cold_since.entry(*line).or_insert(now);
+                }
             } else if file.lines.iter().any(|line| cold_lines.contains(line)) {
                 // A file with another name is the result of a compaction.
-                let hash = name.rsplit(['/', '@']).next().unwrap_or_default();
                 let is_copy = cold_writes.values().flatten().any(|cold| cold.ends_with(hash));
                 let is_old = cold_writes.get(&file.lines[0]).is_some_and(|names| names.len() == 1);
                 download = download
@@ -379,10 +389,18 @@ impl Site {
             }
         }
 
-        let rewritten = cold_writes.iter().find(|(_, names)| names.len() > COLD_WRITES_MAX);
-        let rewrite = rewritten
-            .map(|(line, names)| format!("line {line} was written to the cold store {} times", names.len()));
+        // After a fault, replicas can have a line in different packs. Moving those rewrites nothing.
+        let rewrite = cold_writes.iter().find_map(|(line, names)| {
+            let count = names.iter().filter(|name| created_at[hash_of(name)] > cold_since[line]).count();
+            (count > COLD_REWRITES_MAX)
+                .then(|| format!("line {line} was rewritten {count} times in the cold store: {names:?}"))
+        });
         download.iter().for_each(|description| self.violate(NoSurplusCopies, description));
         rewrite.iter().for_each(|description| self.violate(Amplification, description));
     }
+}
+
+/// The last part of a file's name, which a pack has in any store and in the spool.
+fn hash_of(name: &str) -> &str {
+    name.rsplit(['/', '@']).next().unwrap_or_default()
 }
