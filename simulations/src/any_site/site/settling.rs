@@ -194,12 +194,19 @@ impl Site {
         Ok(unfounded.map(|problem| (NoFalseAlarm, format!("`doctor` reports: {problem}"))))
     }
 
-    /// The only node with a zone, if it stores every line although an equal share would be at most three quarters.
+    /// The only node with a zone, if it stores every line although neither an equal share nor its weight gives it more than
+    /// three quarters.
     fn node_filled_by_zones(&mut self) -> Option<usize> {
         let members = self.members();
         let labeled = members.iter().filter(|host| self.hosts[**host].settings.contains_key("cluster.zone"));
         let [&host] = Vec::from_iter(labeled)[..] else { return None };
-        if self.replicas() < 2 || 4 * self.replicas() > 3 * members.len() {
+        let weight =
+            |host: usize| self.layout.weights.iter().cycle().nth(host).map_or(1, |weight| *weight as usize);
+        let total: usize = members.iter().copied().map(weight).sum();
+        if self.replicas() < 2
+            || 4 * self.replicas() > 3 * members.len()
+            || 4 * self.replicas() * weight(host) > 3 * total
+        {
             return None;
         }
 
