@@ -10,10 +10,10 @@ use super::clients::encoded;
 use super::faults::MOUNT_NOTICED;
 use super::hosts::{IMAGE, RESTART, TIMEOUT, name};
 use super::{Site, note};
-use crate::any_site::census::LineId;
+use crate::any_site::census::{LineId, Place};
 use crate::any_site::model::{Deleted, Loss};
 use crate::any_site::plan::Step;
-use crate::any_site::process::Command;
+use crate::any_site::process::{Command, share_of};
 use crate::any_site::settings::TRANSFER_RATE;
 use crate::invariant::Invariant::Maintenance;
 
@@ -122,6 +122,23 @@ impl Site {
         self.model.may_warn |= members().filter(|host| host.has_lost_state).count() >= self.replicas();
         if members().all(|host| host.has_lost_state || host.is_dead || !host.has_joined) {
             self.model.forget_everything();
+            self.forget_previous_stores();
+        }
+    }
+
+    /// Only the nodes' disks record the stores that are no longer configured, so a reinstalled site cannot know them.
+    fn forget_previous_stores(&mut self) {
+        let configured: Vec<usize> = ["chunk_store", "cold.store"]
+            .iter()
+            .filter_map(|key| share_of(self.settings.get(*key)?))
+            .collect();
+        let is_previous = |place: &Place| matches!(place, Place::Share(share) if !configured.contains(share));
+
+        for (id, places) in self.take_census().copies() {
+            self.model.may_warn |= places.iter().any(is_previous);
+            if places.iter().all(is_previous) {
+                self.model.lines[id].loss = Loss::Silent;
+            }
         }
     }
 
