@@ -295,6 +295,8 @@ mutations! {
     ReadsOnlyReplicas,
     /// The columns that are built in the background lack the first line of each block.
     SkipsFirstLineOfColumns,
+    /// A node without an index does not warn after it has scanned a mount point instead of the shared store.
+    TrustsEmptyMountPoint,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -213,6 +213,7 @@ sites! {
     lost_and_found,
     missed_late_lines,
     missed_leave,
+    new_disks_without_share,
     outdated_memos,
     partial_ring,
     previous_store_left,

@@ -170,6 +170,7 @@ impl Compactor {
             deletes: deletes.clone(),
             partial: Default::default(),
             foreign: Default::default(),
+            found_nothing: Default::default(),
             worker: background.rebuild_indexes.clone(),
             reported: Default::default(),
             metrics: metrics.clone(),

@@ -47,6 +47,7 @@ impl Reconciler {
         )
         .await?;
         lock(&self.unmergeable).clear();
+        self.rebuilder.recheck_empty_store().await?;
 
         // The outage of the cold store must not hide the recent packs of nodes that are gone.
         let Storage { index, store, ownership, .. } = &*self.storage;

@@ -11,6 +11,7 @@
 //! ones.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -96,6 +97,8 @@ pub(crate) struct Rebuilder {
     pub(crate) partial: Mutex<BTreeMap<Day, BTreeSet<String>>>,
     /// Packs that contain none of this node's streams.
     pub(crate) foreign: Mutex<ForeignPacks>,
+    /// Whether the index and the stores were empty at the start, and no scan has confirmed that.
+    pub(crate) found_nothing: AtomicBool,
     /// The worker that rebuilds the days whose index was lost.
     pub(crate) worker: Arc<Worker>,
     /// The worker whose rate limit applies to reading packs.
@@ -219,11 +222,12 @@ impl Rebuilder {
         let awaits_tier = has_tiers && (index.is_unsure() || index.is_search_due());
         self.storage.index.set_unsure(known.is_empty() || awaits_tier);
         let stored = self.stored_days().await;
-        if stored.is_err() && has_tiers && known.is_empty() {
+        if stored.is_err() && (has_tiers || self.is_store_shared()) && known.is_empty() {
             // After a flush and a restart, the index would look complete.
             self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
         }
         let stored = stored?;
+        self.found_nothing.fetch_or(stored.is_empty(), Ordering::Relaxed);
         let missing: Vec<Day> = stored.difference(&known).copied().collect();
         let (index, days) = (self.storage.index.clone(), missing.clone());
         let mark =
@@ -233,12 +237,30 @@ impl Rebuilder {
         Ok(missing)
     }
 
+    /// Makes queries warn until the next scan if a store that was empty at the start has packs now, or cannot be listed. It may
+    /// have been a mount point, and pack sync does not find the packs whose replicas have all lost their disks.
+    pub(crate) async fn recheck_empty_store(&self) -> anyhow::Result<()> {
+        let is_due = self.found_nothing.swap(false, Ordering::Relaxed)
+            && self.is_store_shared()
+            && !planted::is(Mutation::TrustsEmptyMountPoint);
+
+        if is_due && !listing::days(&self.storage.store.primary()).await.is_ok_and(|days| days.is_empty()) {
+            let index = self.storage.index.clone();
+            self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether other nodes write to this node's chunk store.
+    fn is_store_shared(&self) -> bool {
+        self.storage.ownership.reach().is_some() && !self.storage.ownership.has_own_store()
+    }
+
     /// Indexes the stored packs of a day that are missing from the index, and logs it.
     pub(crate) async fn index_stored_packs(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let found = self.storage.alone(self.reconcile_day(day)).await?;
-        let ownership = &self.storage.ownership;
         // A scan of a shared store can find another node's pack before that node has announced it.
-        let is_shared = ownership.reach().is_some() && !ownership.has_own_store();
+        let is_shared = self.is_store_shared();
 
         match found.added.len() {
             0 => {}
