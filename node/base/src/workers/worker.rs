@@ -100,6 +100,7 @@ pub struct Worker {
     pace: Mutex<Pace>,
     paused: watch::Sender<bool>,
     woken: Notify,
+    retried: Notify,
     run_sender: mpsc::Sender<RunRequest>,
     run_receiver: Mutex<Option<mpsc::Receiver<RunRequest>>>,
     is_requested: AtomicBool,
@@ -123,6 +124,7 @@ impl Worker {
             pace: Mutex::default(),
             paused: watch::Sender::new(false),
             woken: Notify::new(),
+            retried: Notify::new(),
             run_sender,
             run_receiver: Mutex::new(Some(run_receiver)),
             is_requested: AtomicBool::new(false),
@@ -200,6 +202,12 @@ impl Worker {
         self.woken.notify_one();
     }
 
+    /// Like [`Self::wake`], but also ends the wait after a failure, whose cause may be gone.
+    #[doc(hidden)]
+    pub fn retry(&self) {
+        self.retried.notify_one();
+    }
+
     /// Requests a round and waits until it ends.
     ///
     /// # Errors
@@ -230,6 +238,7 @@ impl Worker {
                 ask = run_receiver.recv() => ask,
                 // After a failure, an immediate retry would most likely fail too.
                 () = self.woken.notified(), if !failed => None,
+                () = self.retried.notified() => None,
                 () = sleep_until(next) => None,
             };
             if self.is_paused() {
@@ -286,9 +295,25 @@ fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Report, State};
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use super::{Report, Rhythm, State, Worker};
     use crate::telemetry::metrics::Metrics;
     use crate::workers::Workers;
+
+    #[tokio::test]
+    async fn only_a_retry_ends_the_wait_after_a_failure() {
+        let worker = Workers::new(Metrics::new()).add("w", "works");
+        let mut rounds =
+            pin!(worker.keep(Rhythm::every(Duration::from_secs(3600)), async || anyhow::bail!("no store")));
+
+        for (signal, expected) in [(Worker::wake as fn(&Worker), 1), (Worker::wake, 1), (Worker::retry, 2)] {
+            signal(&worker);
+            tokio::time::timeout(Duration::ZERO, &mut rounds).await.unwrap_err();
+            assert_eq!(worker.report().rounds, expected);
+        }
+    }
 
     #[tokio::test]
     async fn a_failed_round_is_remembered_and_the_next_one_can_succeed() {

@@ -43,7 +43,7 @@ impl Background {
     /// Requests a scan of the chunk store.
     pub(crate) fn request_store_scan(&self) {
         if let Some(worker) = self.workers.get("reconcile") {
-            worker.wake();
+            worker.retry();
         }
     }
 }

@@ -148,7 +148,7 @@ impl Mover {
                 Err(error) => self.report(UNAVAILABLE, tier, &error),
                 // Retention may have skipped the store.
                 Ok(()) if problems.clear(UNAVAILABLE, tier.name()) => {
-                    self.expiry.rebuilder.reconciling.wake()
+                    self.expiry.rebuilder.reconciling.retry()
                 }
                 Ok(()) => {}
             }

@@ -300,7 +300,7 @@ impl Drain<'_> {
         self.transfers.record(forget).await?;
         self.tier.retire();
         self.transfers.storage.report(store, None);
-        self.rebuilder.reconciling.wake();
+        self.rebuilder.reconciling.retry();
         tracing::info!(store, "{reason}");
         Ok(())
     }

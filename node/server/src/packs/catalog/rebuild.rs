@@ -112,7 +112,7 @@ impl Rebuilder {
     /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
     pub(crate) async fn rebuild_indexes(&self) -> anyhow::Result<()> {
         if self.storage.set_changed(false) && !planted::is(Mutation::IgnoresLateMounts) {
-            self.reconciling.wake();
+            self.reconciling.retry();
             self.note_missing_days().await?;
         }
 
