@@ -188,8 +188,7 @@ impl Cluster {
         tracing::info!(cluster = settings.cluster, name = %settings.id, %advertise, "started as a cluster node");
         let dir = env.data_dir.clone();
         let last_ring = env.exec.run(Lane::Disk, move || LastRing::load(dir)).await;
-        let keeps_absent =
-            has_own_store && !home.tokens().is_empty() && !planted::is(Mutation::DropsAbsentNodes);
+        let keeps_absent = !home.tokens().is_empty() && !planted::is(Mutation::DropsAbsentNodes);
         let absent =
             last_ring.peers().filter(|peer| keeps_absent && home.others().contains(&peer.id)).collect();
 

@@ -181,10 +181,6 @@ impl Cluster {
 
     /// Saves the places of the other nodes, if a smaller ring would make nodes copy packs.
     pub(super) async fn save_ring(&self) {
-        if !self.has_own_store {
-            return;
-        }
-
         let mut others: Vec<Peer> =
             lock(&self.absent).members().filter(|peer| peer.id != *self.me()).cloned().collect();
         if others.len() < self.replication_factor {
