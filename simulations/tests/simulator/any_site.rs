@@ -206,6 +206,7 @@ sites! {
     first_zone_label,
     full_replica,
     hung_share,
+    join_during_move,
     joining_node_alone,
     late_boot_copies,
     late_cold_mount,

@@ -90,6 +90,7 @@ impl Drain<'_> {
             Box::pin(self.transfer(&lacking, false)).await?;
             self.ensure_found(&absent).await?;
             self.await_other_copies().await?;
+            packs.extend(self.copied_for_others(&packs).await?);
         }
 
         packs.retain(is_stored);
@@ -115,6 +116,21 @@ impl Drain<'_> {
             .filter(|pack| present.get(&pack.record.object_key) != Some(&pack.record.bytes))
             .cloned()
             .collect())
+    }
+
+    /// The copied packs whose streams this node no longer has. A node that has joined since does not know the previous store,
+    /// so it cannot delete them there.
+    async fn copied_for_others(&self, own: &[IndexedPack]) -> Result<Vec<IndexedPack>> {
+        let ids = |packs: &[IndexedPack]| packs.iter().map(|pack| pack.id).collect::<BTreeSet<_>>();
+        let own = ids(own);
+        let (mut packs, _) = self.indexed(true).await?;
+        packs.retain(|pack| !own.contains(&pack.id) && !planted::is(Mutation::LeavesPreviousStore));
+
+        if !packs.is_empty() {
+            let lacking = ids(&self.without_copy(&packs).await?);
+            packs.retain(|pack| !lacking.contains(&pack.id));
+        }
+        Ok(packs)
     }
 
     /// Whether an operator has copied the packs, or has only renamed the store. The original may be meant to stay.
