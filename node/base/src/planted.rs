@@ -297,6 +297,8 @@ mutations! {
     SkipsFirstLineOfColumns,
     /// A node without an index does not warn after it has scanned a mount point instead of the shared store.
     TrustsEmptyMountPoint,
+    /// A node that has moved packs to the cold store does not ask whether others have replaced them.
+    MovesOutdatedPacks,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -215,6 +215,7 @@ sites! {
     missed_late_lines,
     missed_leave,
     new_disks_without_share,
+    outdated_cold_packs,
     outdated_memos,
     partial_ring,
     previous_store_left,

@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use anyhow::{Context, Result, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::chunk_store::{ChunkStore, Tier};
 use grapevine_storage::index::Day;
@@ -158,6 +159,11 @@ impl ColdDays {
                         return Ok(());
                     }
                     damaged += usize::from(!transfers.move_pack(pack, Place::Primary, cold).await?);
+                }
+
+                // This node gets no announcements about the packs that it had not released yet when the day became cold.
+                if storage.ownership.has_own_store() && !planted::is(Mutation::MovesOutdatedPacks) {
+                    storage.ownership.on_awaited(day);
                 }
                 tracing::info!(
                     %day,
