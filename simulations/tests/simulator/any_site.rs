@@ -125,6 +125,25 @@ fn a_change_of_the_ring_rewrites_no_cold_day() {
 }
 
 #[test]
+fn restored_cold_packs_are_merged_with_their_newer_versions() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'backup' },
+           { action = 'replace-disk', length = '1s', nodes = [0] },
+           { action = 'store-unmounted', length = '2m', nodes = [0], value = 'cold' },
+           { action = 'replace-disk', length = '1s', nodes = [1], wait = '1m20s' },
+           { action = 'switched-off', length = '2d8h', wait = '5s' },
+           { action = 'restore', wait = '1m20s' },
+         ]
+         layout = { nodes = 4, old_days = 3, tenants = 2, cold_store = true }
+         config.'cluster.strict_quorum' = 'true'",
+    );
+
+    assert_holds(&search(site.path(), ""), 4038..4039);
+}
+
+#[test]
 fn a_loss_without_a_warning_is_detected() {
     let site = file(
         "steps = [{ action = 'replace-disk', nodes = [0, 1], length = '1s' }]

@@ -18,7 +18,7 @@ use grapevine_storage::stream::StreamId;
 use super::{Batch, Candidate, MERGED_BYTES_MAX, PackCompaction, runs};
 use crate::packs::ownership::PackRole;
 
-/// Pairs of packs that contain the same pushes, each with the first stream in which they do.
+/// Pairs of packs that contain the same pushes, each with the last stream in which they do.
 pub(super) type Pairs = BTreeMap<[PackId; 2], StreamId>;
 /// The replacements of packs that no longer exist.
 type Replacements = BTreeMap<PackId, Vec<PackId>>;
@@ -32,10 +32,14 @@ impl PackCompaction {
         packs: &[Candidate],
         roles: &BTreeMap<PackId, PackRole>,
     ) -> Vec<Batch> {
-        let is_cold = self.storage.store.is_cold(day) && !planted::is(Mutation::KeepsColdCopies);
+        // A cold pack is never split, so duplicates of different replica sets would stay. Their primaries take turns, because
+        // concurrent results would be duplicates again. The one with the last stream of all never waits.
+        if self.storage.store.is_cold(day) && !planted::is(Mutation::KeepsColdCopies) {
+            let usable = pairs.into_iter().filter(|(pair, _)| pair.iter().all(|id| roles.contains_key(id)));
+            return batches(packs, usable, |last| self.storage.ownership.packs(last));
+        }
 
-        // A cold pack is never split, so duplicates of different replica sets would stay.
-        let group = |id: &PackId| roles.get(id).and_then(|role| if is_cold { Some(0) } else { role.group });
+        let group = |id: &PackId| roles.get(id)?.group;
         let ours = pairs.into_iter().filter(|([one, other], stream)| {
             match group(one).filter(|_| group(one) == group(other)) {
                 None => false,
@@ -44,7 +48,7 @@ impl PackCompaction {
                 Some(_) => roles[one].is_primary,
             }
         });
-        batches(packs, ours.map(|(pair, _)| pair))
+        batches(packs, ours, |_| true)
     }
 }
 
@@ -65,18 +69,28 @@ pub(crate) fn covers_of(index: &DayIndex, packs: &[PackId]) -> Result<(i64, Vec<
 
 /// A restore also produces duplicates, and so do nodes that split a pack under different rings. They may have no covers, so
 /// the chunks are compared too.
-pub(super) fn duplicate_pairs(index: &DayIndex, live: &BTreeSet<PackId>) -> Result<Pairs, IndexError> {
+pub(super) fn duplicate_pairs(
+    index: &DayIndex,
+    live: &BTreeSet<PackId>,
+    with_restored: bool,
+) -> Result<Pairs, IndexError> {
     let mut gone = Replacements::new();
     for (id, by) in index.gone()? {
         gone.entry(id).or_default().extend(by);
     }
     let equal = index.read(|snapshot| snapshot.packs_with_equal_chunks())?;
-    Ok(equal.into_iter().chain(pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live)).collect())
+    let restored = if with_restored && live.len() > 1 { restored_pairs(index)? } else { Pairs::new() };
+
+    let mut all = pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live);
+    for (pair, stream) in equal.into_iter().chain(restored) {
+        all.entry(pair).and_modify(|last| *last = stream.max(*last)).or_insert(stream);
+    }
+    Ok(all)
 }
 
 /// Finds restored packs whose chunks may have been merged into larger ones since the backup. Unlike the packs of late lines,
 /// they have no covers. Only cold days need this, because other packs are split and then compacted with their replica set.
-pub(super) fn restored_pairs(index: &DayIndex) -> Result<Pairs, IndexError> {
+fn restored_pairs(index: &DayIndex) -> Result<Pairs, IndexError> {
     index.read(|snapshot| {
         let mut pairs = Pairs::new();
         for ([inner, outer], stream) in snapshot.packs_with_enclosed_chunks()? {
@@ -102,7 +116,7 @@ fn pairs(covers: Vec<KnownCover>, gone: &Replacements, live: &BTreeSet<PackId>) 
         let mut before: Vec<(PackId, PushSet)> = Vec::with_capacity(packs.len());
         for (pack, pushes) in packs {
             for (other, _) in before.iter().filter(|(_, others)| others.intersects(&pushes)) {
-                pairs.entry([*other, pack]).or_insert(stream);
+                pairs.insert([*other, pack], stream);
             }
             before.push((pack, pushes));
         }
@@ -123,19 +137,29 @@ fn successors(pack: PackId, gone: &Replacements, live: &BTreeSet<PackId>) -> BTr
     seen
 }
 
-/// Groups the uploaded packs that are connected by duplicate pairs into batches.
-fn batches(packs: &[Candidate], pairs: impl Iterator<Item = [PackId; 2]>) -> Vec<Batch> {
-    let mut groups: Vec<BTreeSet<PackId>> = Vec::new();
-    for pair in pairs {
-        let (joined, apart): (Vec<_>, Vec<_>) =
-            groups.into_iter().partition(|group| pair.iter().any(|pack| group.contains(pack)));
-        groups = apart;
-        groups.push(joined.into_iter().flatten().chain(pair).collect());
+/// Groups the uploaded packs that are connected by duplicate pairs into batches. `is_ours` gets the last stream of a group.
+fn batches(
+    packs: &[Candidate],
+    pairs: impl Iterator<Item = ([PackId; 2], StreamId)>,
+    is_ours: impl Fn(StreamId) -> bool,
+) -> Vec<Batch> {
+    let mut groups: Vec<(BTreeSet<PackId>, StreamId)> = Vec::new();
+    for (pair, mut last) in pairs {
+        let mut joined = BTreeSet::from(pair);
+        for (group, stream) in
+            groups.extract_if(.., |(group, _)| pair.iter().any(|pack| group.contains(pack)))
+        {
+            joined.extend(group);
+            last = last.max(stream);
+        }
+        groups.push((joined, last));
     }
+    groups.retain(|(_, last)| is_ours(*last));
+
     let is_ready = |pack: &&Candidate| pack.record.state == PackState::Shipped;
     let of =
         |group: BTreeSet<PackId>| packs.iter().filter(is_ready).filter(move |pack| group.contains(&pack.id));
-    groups.into_iter().flat_map(|group| runs(of(group).cloned().collect(), MERGED_BYTES_MAX)).collect()
+    groups.into_iter().flat_map(|(group, _)| runs(of(group).cloned().collect(), MERGED_BYTES_MAX)).collect()
 }
 
 #[cfg(test)]
@@ -169,9 +193,9 @@ mod tests {
     }
 
     #[test]
-    fn packs_that_cover_the_same_push_are_paired_under_their_first_shared_stream() {
+    fn packs_that_cover_the_same_push_are_paired_under_their_last_shared_stream() {
         check(&[(1, 1, &[1, 2]), (2, 1, &[3]), (3, 2, &[1, 2])], &[], &[]);
-        check(&[(1, 7, &[1, 2]), (2, 7, &[2, 3]), (1, 8, &[9]), (2, 8, &[9])], &[], &[([1, 2], 7)]);
+        check(&[(1, 7, &[1, 2]), (2, 7, &[2, 3]), (1, 8, &[9]), (2, 8, &[9])], &[], &[([1, 2], 8)]);
         let all_three: &[_] = &[([1, 2], 1), ([1, 3], 1), ([2, 3], 1)];
         check(&[(1, 1, &[5]), (2, 1, &[5]), (3, 1, &[4, 5])], &[], all_three);
     }
@@ -188,10 +212,21 @@ mod tests {
     }
 
     #[test]
+    fn connected_packs_are_left_to_the_primary_of_their_last_stream() {
+        let packs: Vec<_> = (1..=4).map(|id| pack(id, "t", 1)).collect();
+        let pairs = [([1, 2], 7), ([3, 4], 9), ([2, 3], 8)]
+            .map(|(pair, stream)| (pair.map(PackId), StreamId(stream)));
+        let compacted = |own| batches(&packs, pairs.into_iter(), |last| last.0 == own).concat().len();
+
+        assert_eq!([7, 8, 9].map(compacted), [0, 0, 4]);
+    }
+
+    #[test]
     fn connected_duplicate_packs_are_compacted_together_once_uploaded() {
         let mut packs: Vec<_> = (1..=6).map(|id| pack(id, "t", 1)).collect();
         let ids = |packs: &[_], pairs: &[[u128; 2]]| {
-            let found = batches(packs, pairs.iter().map(|pair| pair.map(PackId))).into_iter();
+            let found = batches(packs, pairs.iter().map(|pair| (pair.map(PackId), StreamId(0))), |_| true)
+                .into_iter();
             found.map(|batch| batch.iter().map(|pack| pack.id.0).collect()).collect::<Vec<Vec<_>>>()
         };
         assert_eq!(ids(&packs, &[[1, 4], [2, 3], [3, 4], [5, 6]]), [vec![1, 2, 3, 4], vec![5, 6]]);

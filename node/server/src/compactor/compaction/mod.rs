@@ -331,11 +331,8 @@ impl PackCompaction {
         let read = move || {
             let mut packs = candidates(&index, sees_all)?;
             let excluded = packs.extract_if(.., |pack| unmergeable.contains(&pack.id)).count();
-            let mut pairs =
-                duplicate_packs::duplicate_pairs(&index, &packs.iter().map(|pack| pack.id).collect())?;
-            if is_cold_in_cluster && packs.len() > 1 {
-                pairs.extend(duplicate_packs::restored_pairs(&index)?);
-            }
+            let live = packs.iter().map(|pack| pack.id).collect();
+            let pairs = duplicate_packs::duplicate_pairs(&index, &live, is_cold_in_cluster)?;
             Ok::<_, IndexError>((packs, pairs, excluded))
         };
         let (mut packs, pairs, excluded) = self.storage.env.exec.run(Lane::Disk, read).await?;
