@@ -243,6 +243,7 @@ sites! {
     replicas_down,
     restart_rewrites,
     restore_drill,
+    restore_fills_disk,
     restore_hides_loss,
     rewrite_equals_source,
     unmounted_chunk_store,

@@ -23,6 +23,7 @@ mod manifest_cache;
 mod merge;
 mod plan;
 mod prune;
+mod redundant;
 mod restore;
 mod revived;
 pub mod source;

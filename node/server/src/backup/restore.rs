@@ -29,6 +29,7 @@ use super::copy::{Fault, Origin, ReadFailures, Writer, check};
 use super::manifest::pack_object;
 use super::merge::{MergeReport, merge_state};
 use super::plan::RestorePlan;
+use super::redundant::replace_again;
 use super::revived::DayBefore;
 use super::status::{RESTORE_MARKER, Status};
 use super::trim::trim;
@@ -310,8 +311,9 @@ async fn index_packs(
     let mut revived = REVIVED_PACKS.read(env).await.ok().flatten().unwrap_or_default();
     for day in days {
         let current = index.clone();
-        let tombstones = env.exec.run(Lane::Disk, move || current.day(day).ok()??.gone().ok()).await;
-        revived.extend(tombstones.into_iter().flatten().map(|(id, _)| (day.0, id.0)));
+        let tombstones =
+            env.exec.run(Lane::Disk, move || current.day(day).ok()??.gone().ok()).await.unwrap_or_default();
+        revived.extend(tombstones.iter().map(|(id, _)| (day.0, id.0)));
 
         let (old, new) = (index.clone(), index.clone());
         let before = match others_keep_indexes {
@@ -322,6 +324,10 @@ async fn index_packs(
         let unreadable = keeper.rebuild_day(day).await?.unreadable.into_iter();
         let unreadable = unreadable.filter(|(key, _)| lost.binary_search(key).is_err());
         report.missing.extend(unreadable.map(|(key, why)| format!("pack `{key}` cannot be indexed: {why}")));
+        if !tombstones.is_empty() && !planted::is(Mutation::EvictsForCopies) {
+            Box::pin(replace_again(env, store, index.clone(), day, tombstones)).await?;
+        }
+
         if let Some(before) = before
             && env.exec.run(Lane::Disk, move || before.has_revived_streams(&new, day)).await?
         {
