@@ -166,8 +166,9 @@ impl Site {
             self.request_all("POST /stores/claim")?;
             return Ok(Some((Recovery, "the node does not own its stores".to_owned())));
         }
-        self.storage.has_waiting_copies =
-            self.storage.has_new_shares && !self.storage.limits.is_empty() && reports("wait for room");
+        self.storage.has_waiting_copies = self.storage.has_new_shares
+            && !self.storage.limits.is_empty()
+            && (reports("wait for room") || (reports("too full to split") && self.has_file_without_room()));
         if let Some(full) = self.node_filled_by_zones().filter(|_| !reports("zones")) {
             self.violate(
                 Maintenance,
@@ -229,6 +230,19 @@ impl Site {
         let census = self.take_census();
 
         limits.into_iter().any(|(host, limit)| census.bytes_since(host, 0) * 100 >= limit * 92)
+    }
+
+    /// Whether a disk would reach its limit with the parts of one of its files, and the quarter that a split reserves.
+    fn has_file_without_room(&mut self) -> bool {
+        let limits = self.storage.limits.clone();
+        let census = self.take_census();
+
+        limits.into_iter().any(|(host, limit)| {
+            let room = limit.saturating_sub(census.bytes_since(host, 0));
+            census
+                .files()
+                .any(|(place, _, file)| place == Place::Disk(host) && file.bytes + file.bytes / 4 >= room)
+        })
     }
 
     /// Runs the workers now instead of waiting for their next rounds. Their errors show in the stored data.
