@@ -514,3 +514,27 @@ async fn a_run_reads_an_old_manifest_only_when_it_expires() {
     }
     assert_eq!(lines(&place.restore_new(At::Latest).await.0).await, ["1"]);
 }
+
+#[tokio::test]
+async fn a_restore_keeps_the_sources_of_a_compacted_pack_only_if_that_is_damaged() {
+    for (is_damaged, expected) in [(false, 1), (true, 3)] {
+        let target = BackupTarget::new();
+        let bed = node().await;
+        fill(&bed, &["one", "two"]).await;
+        let sources = own_packs(&bed);
+        target.take(&bed).await;
+
+        bed.set_clock(NOW + DAY);
+        bed.node.housekeeper.compact().await.unwrap();
+        bed.flush().await;
+        own_packs(&bed)
+            .iter()
+            .filter(|path| is_damaged && !sources.contains(path))
+            .for_each(|path| flip(path));
+
+        let (bed, _) = target.restore_into(bed, At::Latest).await;
+        let day = bed.node.index.day(Day::of(NOW)).unwrap().unwrap();
+        assert_eq!(day.overview().unwrap().packs, expected);
+        assert_eq!(lines(&bed).await, ["one", "two"]);
+    }
+}
