@@ -114,6 +114,31 @@ fn a_shared_store_is_scanned_while_the_cold_store_is_unavailable() {
 }
 
 #[test]
+fn a_restore_after_a_join_evicts_nothing() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'join', wait = '20s' },
+           { action = 'outage', length = '45s', nodes = [0, 2], value = 'never', wait = '5s' },
+           { action = 'restore', wait = '20s' },
+         ]
+         [layout]
+         disk_limit = 'retention_percent'
+         foreign_files = true
+         nodes = 3
+         old_days = 3
+         zones = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.strict_quorum' = 'true'
+         'cluster.transfer_rate_max' = '10KB'
+         'limits.retention_period' = '4d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 5535..5536);
+}
+
+#[test]
 fn a_change_of_the_ring_rewrites_no_cold_day() {
     let site = file(
         "steps = [{ action = 'store-unmounted', length = '2m', nodes = [4], value = 'cold' }, { action = 'join' }]

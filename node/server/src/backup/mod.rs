@@ -29,6 +29,7 @@ mod revived;
 pub mod source;
 mod state;
 pub mod status;
+mod stored_lines;
 #[cfg(test)]
 mod tests;
 mod trim;

@@ -3,19 +3,15 @@
 //! Compaction would remove them too, but needs room for a third copy. A disk that they have filled would evict a day instead.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_ingest::ingester::seal::with_sealer;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId};
-use grapevine_storage::pack::{Level, PackReader, merge};
 
-use super::copy::{Origin, check};
+use super::stored_lines::StoredLines;
 use crate::packs::catalog::replacements::Sources;
 
 /// An indexed pack, and the indexed packs that it had replaced before the restore.
@@ -37,20 +33,16 @@ pub(super) async fn replace_again(
     let index = day.clone();
     let found = env.exec.run(Lane::Disk, move || replacements(&index, &tombstones)).await?;
 
-    for Replacement { id, key, sources } in found {
-        let paths: Option<Vec<PathBuf>> =
-            [&key].into_iter().chain(sources.values()).map(|key| store.local_file(key)).collect();
-        let Some(paths) = paths else { continue };
-        if check(env, Origin::Object(store, &key), &key).await.is_err() {
-            continue;
-        }
-
+    for Replacement { id, key, mut sources } in found {
+        let stored = StoredLines::read(env, store, vec![key]).await;
+        let store = store.clone();
         let index = day.clone();
         let now = env.clock.now();
-        let replace = move || match first_has_all_lines(&paths) {
-            Ok(true) => index.set_gone(&Vec::from_iter(sources.into_keys()), Some(id), now),
-            // The packs stay indexed, and the scrub reports any damage.
-            Ok(false) | Err(_) => Ok(()),
+
+        // Retention or a delete request may have left lines out of the replacement.
+        let replace = move || {
+            sources.retain(|_, key| store.local_file(key).is_some_and(|path| stored.has_pack(&path)));
+            index.set_gone(&Vec::from_iter(sources.into_keys()), Some(id), now)
         };
         env.exec.run(Lane::Disk, replace).await?;
     }
@@ -72,19 +64,4 @@ fn replacements(
         Replacement { id, key, sources }
     });
     Ok(with_sources.filter(|pack| !pack.sources.is_empty()).collect())
-}
-
-/// Merges the packs without storing the result. Retention or a delete request may have removed lines from the first.
-fn first_has_all_lines(paths: &[PathBuf]) -> Result<bool> {
-    let open = |path: &PathBuf| Ok(PackReader::open(File::open(path)?)?);
-    let packs = paths.iter().map(open).collect::<Result<Vec<_>>>()?;
-    let (merged, _) =
-        with_sealer(Level::default(), |sealer| merge(&packs, |_| true, std::io::sink(), sealer))?;
-
-    let [before, after] = [packs[0].directory()?, merged.directory].map(|directory| {
-        directory
-            .chunks()
-            .fold((0, 0), |(count, xor), chunk| (count + chunk.digest.count, xor ^ chunk.digest.xor))
-    });
-    Ok(before == after)
 }

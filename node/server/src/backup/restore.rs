@@ -32,7 +32,7 @@ use super::plan::RestorePlan;
 use super::redundant::replace_again;
 use super::revived::DayBefore;
 use super::status::{RESTORE_MARKER, Status};
-use super::trim::trim;
+use super::trim::Trimmer;
 use crate::compactor::Compactor;
 use crate::metadata::nodes::CLUSTER_RESTORE;
 use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
@@ -215,6 +215,7 @@ async fn restore_packs(
     };
 
     let own = listing::sizes(store).await?;
+    let mut trimmer = share.map(|share| Trimmer::new(env, store, share, &own));
     let (mut lost, mut failures) = (Vec::new(), ReadFailures::default());
     for (key, lines) in &plan.packs {
         let is_present = own.contains_key(key);
@@ -227,8 +228,8 @@ async fn restore_packs(
         failures.record(copied.as_ref().err())?;
         match copied {
             Ok(mut pack) => {
-                if let Some(share) = share.filter(|_| !is_present && !is_cold(key)) {
-                    let trimmed = Box::pin(trim(env, store, key, share)).await;
+                if let Some(trimmer) = trimmer.as_mut().filter(|_| !is_present && !is_cold(key)) {
+                    let trimmed = Box::pin(trimmer.trim(key)).await;
                     pack.lines =
                         trimmed.with_context(|| format!("trim the pack `{key}`"))?.unwrap_or(pack.lines);
                 }

@@ -1,11 +1,14 @@
-//! Removes the streams of other nodes from a restored pack.
+//! Removes the streams of other nodes from a restored pack, and those that this node already has.
 //!
 //! Under a different ring nearly every pack has some streams of every node, so whole packs would fill each disk with
 //! the whole backup. Rebalancing later splits the trimmed packs into parts that are identical on all replicas.
 
+use std::collections::BTreeMap;
 use std::fs::File;
+use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -13,44 +16,84 @@ use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::records::object_key;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::chunk_store::ChunkStore;
-use grapevine_storage::index::{NewPack, PackState};
 use grapevine_storage::pack::PackReader;
 
-/// Replaces a verified pack in a local store with its streams in `share`. Returns the number of their lines, or `None`
-/// if the pack stays as it is.
-pub(super) async fn trim(
-    env: &Env,
-    store: &ChunkStore,
-    key: &str,
-    share: &TokenRangeSet,
-) -> Result<Option<u64>> {
-    let Some(path) = store.local_path(key) else { return Ok(None) };
-    let open = move || {
-        let source = PackReader::open(File::open(path)?)?;
-        anyhow::Ok((source.directory()?.streams, source))
-    };
-    let (mut streams, source) = env.exec.run(Lane::Disk, open).await?;
-    if streams.iter().all(|stream| share.holds(stream.id)) {
-        return Ok(None);
+use super::stored_lines::StoredLines;
+
+/// Trims the packs of one restore, in the order of their keys.
+pub(super) struct Trimmer<'a> {
+    env: &'a Env,
+    store: &'a ChunkStore,
+    share: &'a TokenRangeSet,
+    /// The packs that the node had before the restore, with their sizes.
+    existing: &'a BTreeMap<String, u64>,
+    /// The folder of the current tenant and day, and the lines of its existing packs.
+    current: (String, Arc<StoredLines>),
+}
+
+impl<'a> Trimmer<'a> {
+    pub(super) fn new(
+        env: &'a Env,
+        store: &'a ChunkStore,
+        share: &'a TokenRangeSet,
+        existing: &'a BTreeMap<String, u64>,
+    ) -> Self {
+        Trimmer { env, store, share, existing, current: Default::default() }
     }
-    streams.retain(|stream| share.holds(stream.id));
-    let mut lines = 0;
-    if !streams.is_empty() {
+
+    /// Replaces a new, verified pack in a local store with the streams that the node needs. Returns the number of lines in
+    /// its share, or `None` if the pack stays as it is.
+    pub(super) async fn trim(&mut self, key: &str) -> Result<Option<u64>> {
+        assert!(!self.existing.contains_key(key), "a pack must not be compared with itself");
+        let Trimmer { env, store, .. } = *self;
+        let Some(path) = store.local_path(key) else { return Ok(None) };
         let name = PackName::parse(key).context("invalid pack name")?;
-        let (tenant, day, dir) = (name.tenant.to_owned(), name.day, env.data_dir.join("spool"));
-        let extract = move || {
-            let spool = Spool::open(&dir)?;
-            let summary = spool.extract(&tenant, day, &source, &streams)?;
-            let key = object_key(&tenant, day, &summary);
-            let part = NewPack::of_summary(&tenant, &key, PackState::Spooled, &summary, Vec::new());
-            anyhow::Ok((spool.path(&key), part.record))
+
+        let stored = self.stored_lines(&format!("{}/{}/", name.tenant, name.day)).await;
+        let share = self.share.clone();
+        let select = move || {
+            let source = PackReader::open(File::open(path)?)?;
+            let mut streams = source.directory()?.streams;
+            let count = streams.len();
+
+            streams.retain(|stream| share.holds(stream.id));
+            let lines: u64 =
+                streams.iter().flat_map(|stream| &stream.chunks).map(|chunk| chunk.digest.count).sum();
+            streams.retain(|stream| !stored.has_stream(&source, stream));
+            anyhow::Ok((streams.len() < count).then_some((source, streams, lines)))
         };
-        let (spooled, part) = env.exec.run(Lane::Disk, extract).await?;
-        store.put_file(&part.object_key, &spooled).await?;
-        env.exec.run(Lane::Disk, move || std::fs::remove_file(spooled)).await?;
-        lines = part.entries;
+        let Some((source, streams, lines)) = env.exec.run(Lane::Disk, select).await? else { return Ok(None) };
+
+        if !streams.is_empty() {
+            let tenant = name.tenant.to_owned();
+            let day = name.day;
+            let dir = env.data_dir.join("spool");
+            let extract = move || {
+                let spool = Spool::open(&dir)?;
+                let key = object_key(&tenant, day, &spool.extract(&tenant, day, &source, &streams)?);
+                anyhow::Ok((spool.path(&key), key))
+            };
+
+            let (spooled, part) = env.exec.run(Lane::Disk, extract).await?;
+            store.put_file(&part, &spooled).await?;
+            env.exec.run(Lane::Disk, move || std::fs::remove_file(spooled)).await?;
+        }
+
+        #[expect(clippy::disallowed_methods, reason = "the restore has just written this file")]
+        store.delete(key).await?;
+        Ok(Some(lines))
     }
-    #[expect(clippy::disallowed_methods, reason = "the restore has just written this file")]
-    store.delete(key).await?;
-    Ok(Some(lines))
+
+    async fn stored_lines(&mut self, folder: &str) -> Arc<StoredLines> {
+        if self.current.0 != folder && !planted::is(Mutation::EvictsForCopies) {
+            let keys: Vec<String> = self
+                .existing
+                .range(folder.to_owned()..)
+                .map(|(key, _)| key.clone())
+                .take_while(|key| key.starts_with(folder))
+                .collect();
+            self.current = (folder.to_owned(), Arc::new(StoredLines::read(self.env, self.store, keys).await));
+        }
+        self.current.1.clone()
+    }
 }
