@@ -238,6 +238,7 @@ sites! {
     cold_copies,
     cold_days_downloaded,
     cold_days_evicted,
+    cold_days_mount_point,
     cold_days_taken_over,
     cold_days_wrong_clock,
     cold_parts,

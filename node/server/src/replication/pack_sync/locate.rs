@@ -18,6 +18,7 @@ use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::methods::{HOT_PACK, PACK, PACK_TOMBSTONE};
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::membership::Peer;
+use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
@@ -36,6 +37,9 @@ const HAS_TOMBSTONE: Rpc<String, bool> = Rpc::new(PACK_TOMBSTONE);
 
 /// How long a node may take to report whether it has a tombstone for a pack.
 const TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(3);
+
+const OTHER_COLD_STORE: &str =
+    "this node cannot reach the cold store of the other nodes; mount it, or check `cold.store`";
 
 /// A pack cannot be indexed until this node reaches the cold store again.
 #[derive(Debug, thiserror::Error)]
@@ -83,10 +87,7 @@ impl PackLocator {
             Err(error) if is_archived(&error) => return Err(error),
             stored => stored.is_ok(),
         };
-        ensure!(
-            old_day.is_none() || !self.awaits_cold_store(object_key, has_responded),
-            "this node cannot reach the cold store of the other nodes; mount it, or check `cold.store`"
-        );
+        ensure!(old_day.is_none() || !self.awaits_cold_store(object_key, has_responded), OTHER_COLD_STORE);
 
         if !has_responded
             && may_be_in_tier
@@ -99,6 +100,18 @@ impl PackLocator {
                 is_fetched => ensure!(is_fetched?, OnlyInColdStore),
             }
         }
+
+        // One of the two nodes sees a mount point. A rebuild would not find the pack either, so the sync must wait.
+        if let Some((day, from)) = old_day.zip(from)
+            && self.has_other_cold_store(from, day)
+            && !self.is_spooled(object_key).await
+        {
+            match self.fetch_pack(HOT_PACK, object_key, from).await {
+                Err(error) if is_unsupported(&error) => {}
+                is_fetched => ensure!(is_fetched?, OTHER_COLD_STORE),
+            }
+        }
+
         if self.fetch_from_any(object_key, from).await? {
             return Ok(Some((self.summary(object_key, None).await??, PackState::Spooled)));
         }
@@ -145,6 +158,17 @@ impl PackLocator {
         let is_same_store = theirs.iter().flatten().any(|(id, _)| own.is_some_and(|(own, _)| own == id));
         let is_unknown = theirs.is_empty() && !members.has_older_release;
         is_unknown || (is_cold && !(is_same_store && has_responded))
+    }
+
+    /// Whether a day is cold for the node at an address, in a store with another marker than this node sees.
+    fn has_other_cold_store(&self, address: SocketAddr, day: Day) -> bool {
+        let placement = self.owners.placement();
+        let members = self.owners.placements.members();
+        let cold_of = |node: &NodeId| members.records.get(node)?.stores.cold.as_ref();
+        let theirs = placement.peer_at(address).and_then(|peer| cold_of(&peer.id));
+
+        cold_of(placement.me()).zip(theirs).is_some_and(|((own, _), (id, last))| own != id && day.0 <= *last)
+            && !planted::is(Mutation::DownloadsColdDays)
     }
 
     /// The summary of a pack in the chunk store, or `None` if the object is missing or invalid.
