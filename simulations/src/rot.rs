@@ -184,6 +184,7 @@ fn target_of(file: &Path) -> Option<Target> {
         [.., "lock.mdb" | "lock" | "wal.active"] => None,
         ["wal", name] if name.starts_with("directory-") => None,
         ["wal", ..] => Some(Target::Wal),
+        ["packs", ..] => Some(Target::Pack),
         ["spool", ..] => Some(Target::Spool),
         ["index", _, _] => Some(Target::Index),
         ["index", _, _, _] => Some(Target::Sidecar),
@@ -219,6 +220,7 @@ mod tests {
             (Target::Spool, "spool/fake/2023-11-14/a.gz"),
             (Target::Index, "index/2023-11-14/data.mdb"),
             (Target::Sidecar, "index/2023-11-14/sliced/a"),
+            (Target::Pack, "packs/fake/2023-11-14/0000-ffff/a.gz"),
             (Target::State, "cluster/member.json"),
         ];
         for (target, _) in files {
