@@ -136,6 +136,12 @@ fn wrong_credentials_are_told_clearly_and_lose_nothing() {
     assert_eq!(pushed.warnings.len(), 1);
     WORKLOAD.check(0, &pushed.all(), 0, LINES, LINES);
     node.kill();
+
+    // The index has a day now, but the store has still not been scanned.
+    let node = store.store_with_secret(serve(&dir), "not the secret").start();
+    assert_eq!(node.lines(&forward(r#"{stream="0"}"#, START, END)).warnings, pushed.warnings);
+    node.kill();
+
     let node = store.store_of(serve(&dir)).start();
     node.flush();
     assert_eq!(spooled(&dir), 0);

@@ -63,8 +63,7 @@ fn incomplete(index: &Index, days: &[Day]) -> Result<Vec<String>, IndexError> {
              may be incomplete"
                 .to_owned(),
         );
-    }
-    if index.is_search_due() {
+    } else if index.is_search_due() {
         warnings.push(
             "the last nodes that indexed some packs may have left the cluster, and the chunk store has not \
              been scanned yet; results may be incomplete"

@@ -200,7 +200,7 @@ impl Rebuilder {
                     "a day was missing from the index; it was rebuilt from its packs"
                 );
             }
-            Ok::<_, anyhow::Error>(())
+            self.finish_first_scan().await
         };
         match tokio::time::timeout(PREPARE_MAX, rebuild).await {
             Ok(Ok(())) => {}
@@ -213,16 +213,30 @@ impl Rebuilder {
         }
     }
 
+    /// On a single node, makes up for the scan that an outage prevented at an earlier start.
+    async fn finish_first_scan(&self) -> anyhow::Result<()> {
+        let index = self.storage.index.clone();
+        if !index.is_search_due() || !self.storage.ownership.sees_all() {
+            return Ok(());
+        }
+
+        let searches = index.searches_wanted();
+        let matching = self.matching_days().await?;
+        for day in self.stored_days().await?.difference(&matching) {
+            unless_archived(self.reconcile_day(*day).await)?;
+        }
+        Ok(self.storage.env.exec.run(Lane::Disk, move || index.finish_search(searches)).await?)
+    }
+
     /// Marks all stored days that are missing from the index as incomplete, before the first of them is
     /// scanned.
     pub(crate) async fn note_missing_days(&self) -> anyhow::Result<Vec<Day>> {
         let known: BTreeSet<Day> = self.storage.days().await?.into_iter().collect();
-        // An index that has some days has scanned the chunk store before, unless a tier has prevented that.
-        let (index, has_tiers) = (self.storage.index.clone(), !self.storage.store.tiers().is_empty());
-        let awaits_tier = has_tiers && (index.is_unsure() || index.is_search_due());
-        self.storage.index.set_unsure(known.is_empty() || awaits_tier);
+        // An index that has some days has scanned the stores before, unless an outage has prevented that.
+        let index = self.storage.index.clone();
+        index.set_unsure(known.is_empty() || index.is_unsure() || index.is_search_due());
         let stored = self.stored_days().await;
-        if stored.is_err() && (has_tiers || self.is_store_shared()) && known.is_empty() {
+        if stored.is_err() && known.is_empty() {
             // After a flush and a restart, the index would look complete.
             self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
         }
