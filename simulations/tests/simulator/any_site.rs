@@ -169,6 +169,34 @@ fn restored_cold_packs_are_merged_with_their_newer_versions() {
 }
 
 #[test]
+fn a_replica_keeps_an_unreadable_pack_that_a_former_replica_has_released() {
+    let site = file(
+        "steps = [
+           { action = 'shutdown', length = '45s', nodes = [0] },
+           { action = 'late-lines', wait = '5s' },
+           { action = 'join', wait = '20s' },
+           { action = 'power-cut', length = '2m', nodes = [1], wait = '2m' },
+           { action = 'outage', length = '10s', nodes = [0], wait = '20s' },
+           { action = 'read-error', length = '2m', nodes = [1], wait = '20s' },
+         ]
+         [layout]
+         disk_limit = 'size_max'
+         nodes = 2
+         old_days = 2
+         weights = [50, 100]
+         zones = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '2'
+         'cluster.write_acks' = '1'
+         'disk.background_columns' = 'true'
+         'head.age_max' = '30s'",
+    );
+
+    assert_holds(&search(site.path(), ""), 6121..6122);
+}
+
+#[test]
 fn a_loss_without_a_warning_is_detected() {
     let site = file(
         "steps = [{ action = 'replace-disk', nodes = [0, 1], length = '1s' }]

@@ -1,7 +1,7 @@
 //! Repairs a damaged or missing pack of which the other nodes have only parts left.
 //!
 //! A repair needs a copy with the same name. If another node has split or released its copy, this node instead syncs the
-//! day with all nodes, which brings it the parts of its own streams, and then drops the pack.
+//! day with all nodes, which brings it the parts of its own streams, and drops the pack once those have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -13,11 +13,11 @@ use grapevine_cluster::rpc::methods::MOVED_PACKS;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_storage::index::{Day, IndexError, PackId};
+use grapevine_storage::index::{ChunkRecord, Day, DayIndex, IndexError, PackId, TimeRange};
 use tokio::time::Instant;
 
 use crate::packs::removal;
-use crate::packs::storage::Storage;
+use crate::packs::storage::{Storage, streams_of};
 use crate::replication::pack_sync::PackSync;
 use crate::replication::placement::Placement;
 
@@ -90,7 +90,13 @@ impl MovedPacks {
         for peer in placement.live_peers() {
             self.sync.sync_packs(peer, day).await?;
         }
-        if self.is_complete(placement) {
+
+        let of_day = index.clone();
+        let ring = placement.clone();
+        let ids = self.storage.env.exec.run(Lane::Disk, move || dispensable(&of_day, &ids, &ring)).await?;
+        packs.retain(|id, _| ids.contains(&PackId(*id)));
+
+        if !packs.is_empty() && self.is_complete(placement) {
             let (env, now, keys) =
                 (&self.storage.env, self.storage.env.clock.now(), Vec::from_iter(packs.values().cloned()));
             // A pack that is too damaged to be indexed has a file, but no record.
@@ -104,6 +110,41 @@ impl MovedPacks {
         }
         Ok(())
     }
+}
+
+/// Those of the damaged packs whose lines this node has in other packs, or does not need. A pack also counts as moved on a
+/// former replica that has released it whole, in which case no parts exist.
+fn dispensable(day: &DayIndex, damaged: &[PackId], placement: &Placement) -> Result<Vec<PackId>, IndexError> {
+    let mut found = Vec::new();
+    for &id in damaged {
+        let (record, streams) = day.read(|snapshot| Ok((snapshot.pack(id)?, streams_of(snapshot, id)?)))?;
+        let tenant = record.map(|record| record.tenant).unwrap_or_default();
+
+        let mut has_parts = true;
+        for stream in streams.iter().filter(|stream| placement.kept().holds(**stream)) {
+            let chunks = day.read(|snapshot| snapshot.chunks_of(&tenant, *stream, TimeRange::ALL))?;
+            let (lost, intact): (Vec<_>, Vec<_>) =
+                chunks.into_iter().partition(|chunk| damaged.contains(&chunk.pack));
+            has_parts &=
+                lost.iter().filter(|chunk| chunk.pack == id).all(|chunk| may_be_among(chunk, &intact));
+        }
+
+        // A delete request makes the parts smaller than their source.
+        if has_parts || (placement.is_mixed(&streams) && day.was_erased(&tenant)?) {
+            found.push(id);
+        }
+    }
+    Ok(found)
+}
+
+/// Whether other chunks span the time of one, and have at least as many lines. The lines of a damaged chunk cannot be compared.
+fn may_be_among(chunk: &ChunkRecord, others: &[ChunkRecord]) -> bool {
+    let overlapping =
+        || others.iter().filter(|other| other.first_ts <= chunk.last_ts && chunk.first_ts <= other.last_ts);
+
+    overlapping().any(|other| other.first_ts <= chunk.first_ts)
+        && overlapping().any(|other| other.last_ts >= chunk.last_ts)
+        && overlapping().map(|other| other.digest.count).sum::<u64>() >= chunk.digest.count
 }
 
 impl Handler for MovedPacks {
