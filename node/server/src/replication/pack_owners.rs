@@ -185,7 +185,7 @@ impl Ownership for PackOwners {
     }
 
     fn on_replaced(&self, day: Day, by: PackId) {
-        self.announcing.on_packed(day, by);
+        self.announcing.on_replaced(day, by);
     }
 
     fn is_unannounced(&self, day: Day, pack: PackId) -> bool {

@@ -38,6 +38,8 @@ struct Waiting {
     acknowledged_by: BTreeSet<NodeId>,
     /// The nodes that needed the pack at the last attempt. A node that gains its streams later finds it through pack sync.
     recipients: Option<BTreeSet<NodeId>>,
+    /// Whether the pack has replaced others since the last attempt began.
+    is_outdated: bool,
 }
 
 impl Pending {
@@ -49,6 +51,14 @@ impl Pending {
         while packs.len() > PENDING_MAX {
             packs.pop_first();
         }
+    }
+
+    /// The same for the result of a rewrite. It can equal a pack that is being announced, which now replaces more.
+    pub(crate) fn on_replaced(&self, day: Day, by: PackId) {
+        lock(&self.packs).entry((day, by)).and_modify(|waiting| {
+            *waiting = Waiting { not_before: waiting.not_before, is_outdated: true, ..Waiting::default() };
+        });
+        self.on_packed(day, by);
     }
 
     /// Makes the announcement of an uploaded pack due. Packs that came from other nodes are not queued, and are
@@ -84,9 +94,11 @@ impl Pending {
         std::mem::take(&mut *lock(&self.queued_days))
     }
 
-    /// The announcements that are due, each with the nodes that have acknowledged it.
+    /// Begins an attempt. Returns the announcements that are due, each with the nodes that have acknowledged it.
     pub(crate) fn due(&self, now: Instant) -> Vec<((Day, PackId), BTreeSet<NodeId>)> {
-        let packs = lock(&self.packs);
+        let mut packs = lock(&self.packs);
+        packs.values_mut().for_each(|waiting| waiting.is_outdated = false);
+
         let due = packs.iter().filter(|(_, waiting)| waiting.not_before.is_none_or(|at| at <= now));
         due.map(|(key, waiting)| (*key, waiting.acknowledged_by.clone())).collect()
     }
@@ -113,7 +125,7 @@ impl Pending {
         recipients: BTreeSet<NodeId>,
     ) {
         let mut packs = lock(&self.packs);
-        let Some(waiting) = packs.get_mut(&pack) else { return };
+        let Some(waiting) = packs.get_mut(&pack).filter(|waiting| !waiting.is_outdated) else { return };
         waiting.acknowledged_by.extend(told);
         waiting.not_before.take_if(|_| is_shipped);
         if waiting.recipients.insert(recipients).is_subset(&waiting.acknowledged_by)
@@ -192,6 +204,21 @@ mod tests {
         pending.on_shipped(PACK.0, PACK.1);
         assert_eq!(pending.due(Instant::now()).len(), 1);
         acknowledge_all(&pending, false);
+        assert!(pending.is_empty());
+    }
+
+    #[test]
+    fn a_pack_that_replaces_another_during_its_announcement_is_announced_again() {
+        let pending = Pending::default();
+        pending.on_replaced(PACK.0, PACK.1);
+        pending.on_shipped(PACK.0, PACK.1);
+        let first = pending.due(Instant::now());
+
+        pending.on_replaced(PACK.0, PACK.1);
+        acknowledge_all(&pending, true);
+        assert_eq!(pending.due(Instant::now()), first);
+
+        acknowledge_all(&pending, true);
         assert!(pending.is_empty());
     }
 
