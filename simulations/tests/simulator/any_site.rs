@@ -197,6 +197,28 @@ fn a_replica_keeps_an_unreadable_pack_that_a_former_replica_has_released() {
 }
 
 #[test]
+fn a_restore_evicts_nothing_for_copies_that_wait_for_room() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'restore-drill', wait = '20s' },
+           { action = 'replace-disk', length = '1s', nodes = [0] },
+           { action = 'restore' },
+         ]
+         [layout]
+         disk_limit = 'retention_percent'
+         foreign_files = true
+         nodes = 9
+         old_days = 2
+         room_percent = 8
+         [config]
+         'cluster.write_acks' = '1'",
+    );
+
+    assert_holds(&search(site.path(), ""), 5539..5540);
+}
+
+#[test]
 fn a_loss_without_a_warning_is_detected() {
     let site = file(
         "steps = [{ action = 'replace-disk', nodes = [0, 1], length = '1s' }]

@@ -134,7 +134,7 @@ pub async fn restore(
             )),
             None => None,
         };
-    let lost = Box::pin(restore_packs(env, (store, cold), place, &plan, share, &mut report)).await?;
+    let lost = Box::pin(restore_packs(env, config, (store, cold), place, &plan, share, &mut report)).await?;
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
     let days = days.into_values().flatten().collect();
@@ -198,6 +198,7 @@ async fn skip_lost_stores(store: &ChunkStore, report: &mut RestoreReport) {
 /// cut another part from them, and cold packs are never split.
 async fn restore_packs(
     env: &Env,
+    config: &Config,
     (store, cold): (&ChunkStore, Option<(ChunkStore, Day)>),
     place: &ChunkStore,
     plan: &RestorePlan,
@@ -215,7 +216,10 @@ async fn restore_packs(
     };
 
     let own = listing::sizes(store).await?;
-    let mut trimmer = share.map(|share| Trimmer::new(env, store, share, &own));
+    let mut trimmer = match share {
+        Some(share) => Some(Trimmer::new(env, &config.disk, store, share, &own).await?),
+        None => None,
+    };
     let (mut lost, mut failures) = (Vec::new(), ReadFailures::default());
     for (key, lines) in &plan.packs {
         let is_present = own.contains_key(key);
@@ -243,6 +247,13 @@ async fn restore_packs(
                 lost.push(key.clone());
             }
         }
+    }
+
+    if let Some(lines @ 1..) = trimmer.map(|trimmer| trimmer.lines_without_room) {
+        report.missing.push(format!(
+            "this node has no room for its copies of {lines} lines, which other nodes may have; to restore them, free disk \
+             space or raise the limits in `[disk]`, and run the restore again"
+        ));
     }
     Ok(lost)
 }

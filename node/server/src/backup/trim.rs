@@ -1,4 +1,4 @@
-//! Removes the streams of other nodes from a restored pack, and those that this node already has.
+//! Removes the streams of other nodes from a restored pack, those that this node already has, and copies without room.
 //!
 //! Under a different ring nearly every pack has some streams of every node, so whole packs would fill each disk with
 //! the whole backup. Rebalancing later splits the trimmed packs into parts that are identical on all replicas.
@@ -8,6 +8,7 @@ use std::fs::File;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use grapevine_base::config::sections::server::Disk;
 use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
@@ -16,9 +17,12 @@ use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::records::object_key;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::chunk_store::ChunkStore;
-use grapevine_storage::pack::PackReader;
+use grapevine_storage::pack::{PackReader, StreamEntry};
 
 use super::stored_lines::StoredLines;
+use crate::metadata::nodes::WaitingCopies;
+use crate::packs::room;
+use crate::replication::pack_sync::share;
 
 /// Trims the packs of one restore, in the order of their keys.
 pub(super) struct Trimmer<'a> {
@@ -29,16 +33,36 @@ pub(super) struct Trimmer<'a> {
     existing: &'a BTreeMap<String, u64>,
     /// The folder of the current tenant and day, and the lines of its existing packs.
     current: (String, Arc<StoredLines>),
+    /// The copies for which the node had no room when it last ran, and the bytes that are left for them.
+    waiting: WaitingCopies,
+    room: u64,
+    /// The lines of those that still do not fit.
+    pub(super) lines_without_room: u64,
 }
 
 impl<'a> Trimmer<'a> {
-    pub(super) fn new(
+    pub(super) async fn new(
         env: &'a Env,
+        disk: &Disk,
         store: &'a ChunkStore,
         share: &'a TokenRangeSet,
         existing: &'a BTreeMap<String, u64>,
-    ) -> Self {
-        Trimmer { env, store, share, existing, current: Default::default() }
+    ) -> Result<Self> {
+        let waiting = share::FILE.read(env).await.ok().flatten().unwrap_or_default().waiting();
+        let measured = (env.clone(), store.clone());
+        let usage = env.exec.run(Lane::Disk, move || room::store_usage(&measured.0, &measured.1)).await?;
+        let room = room::for_copies(disk, usage, existing.values().sum(), store.tiers().is_empty());
+
+        Ok(Trimmer {
+            env,
+            store,
+            share,
+            existing,
+            current: Default::default(),
+            waiting,
+            room,
+            lines_without_room: 0,
+        })
     }
 
     /// Replaces a new, verified pack in a local store with the streams that the node needs. Returns the number of lines in
@@ -57,12 +81,23 @@ impl<'a> Trimmer<'a> {
             let count = streams.len();
 
             streams.retain(|stream| share.holds(stream.id));
-            let lines: u64 =
-                streams.iter().flat_map(|stream| &stream.chunks).map(|chunk| chunk.digest.count).sum();
+            let lines = lines_of(&streams);
             streams.retain(|stream| !stored.has_stream(&source, stream));
-            anyhow::Ok((streams.len() < count).then_some((source, streams, lines)))
+            anyhow::Ok((source, streams, count, lines))
         };
-        let Some((source, streams, lines)) = env.exec.run(Lane::Disk, select).await? else { return Ok(None) };
+        let (source, mut streams, count, mut lines) = env.exec.run(Lane::Disk, select).await?;
+
+        if self.waiting.days.contains(&name.day.0) && bytes_of(&streams) > self.room {
+            let ranges = self.waiting.ranges();
+            let left_out =
+                lines_of(&Vec::from_iter(streams.extract_if(.., |stream| ranges.holds(stream.id))));
+            self.lines_without_room += left_out;
+            lines -= left_out;
+        }
+        self.room = self.room.saturating_sub(bytes_of(&streams));
+        if streams.len() == count {
+            return Ok(None);
+        }
 
         if !streams.is_empty() {
             let tenant = name.tenant.to_owned();
@@ -96,4 +131,19 @@ impl<'a> Trimmer<'a> {
         }
         self.current.1.clone()
     }
+}
+
+fn lines_of(streams: &[StreamEntry]) -> u64 {
+    streams.iter().flat_map(|stream| &stream.chunks).map(|chunk| chunk.digest.count).sum()
+}
+
+/// The compressed text, with a quarter more for columns, filters and the index.
+fn bytes_of(streams: &[StreamEntry]) -> u64 {
+    let text: u64 = streams
+        .iter()
+        .flat_map(|stream| &stream.chunks)
+        .map(|chunk| chunk.file_range().end - chunk.start)
+        .sum();
+
+    text + text / 4
 }

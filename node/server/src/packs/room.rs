@@ -32,7 +32,7 @@ pub(crate) fn percent_of(total: u64, percent: impl Into<u64>) -> u64 {
 }
 
 /// The bytes that copies may take. With tiers, `evicts` is false, because days move instead.
-fn for_copies(disk: &Disk, usage: Usage, pack_bytes: u64, evicts: bool) -> u64 {
+pub(crate) fn for_copies(disk: &Disk, usage: Usage, pack_bytes: u64, evicts: bool) -> u64 {
     let limits = [
         (percent_of(usage.total, disk.refuse_percent), usage.used, true),
         (percent_of(usage.total, disk.retention_percent), usage.used, evicts),

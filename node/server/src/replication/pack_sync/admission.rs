@@ -11,7 +11,6 @@ use grapevine_base::planted;
 use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_base::state_file::StateFile;
 use grapevine_cluster::rpc::capabilities::lacks_method;
 use grapevine_cluster::rpc::methods::PACK_SIZE;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
@@ -22,12 +21,11 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, Index, PackId, TokenRanges};
 use tokio::time::Instant;
 
-use super::share::Share;
+use super::share::{FILE, Share};
 use crate::packs::room;
 use crate::replication::placement::Placement;
 use crate::replication::replicas::ReplicaState;
 
-const FILE: StateFile<Share> = StateFile::json("cluster/share.json", 4 << 20);
 /// The request is a day, a pack and token ranges. The response is the size of the pack, and whether it has streams there.
 const SIZE: Rpc<SizeRequest, Option<(u64, bool)>> = Rpc::new(PACK_SIZE);
 type SizeRequest = (i32, u128, TokenRanges);
@@ -75,9 +73,9 @@ impl Admission {
         }
 
         let saved = FILE.load(&self.env).await.unwrap_or_else(|error| {
-tracing::warn!(%error, "failed to read `{}`; pack sync finds the missing copies again", FILE.name);
-None
-});
+            tracing::warn!(%error, "failed to read `{}`; pack sync finds the missing copies again", FILE.name);
+            None
+        });
         let stored = self.owners.cluster.stored_ranges_at_start();
         let own = if stored.is_empty() && !started_empty { &TokenRangeSet::all() } else { stored };
         *self.share() = saved.clone().unwrap_or_else(|| Share::new(own));

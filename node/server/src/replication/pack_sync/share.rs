@@ -5,11 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_base::state_file::StateFile;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::index::{Day, TokenRanges};
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::nodes::WaitingCopies;
+
+pub(crate) const FILE: StateFile<Share> = StateFile::json("cluster/share.json", 4 << 20);
 
 /// What a node lacks, and which ranges are its own.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
