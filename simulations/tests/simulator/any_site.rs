@@ -306,6 +306,7 @@ sites! {
     late_boot_copies,
     late_cold_mount,
     late_lines,
+    lines_on_former_replica,
     lost_and_found,
     missed_late_lines,
     missed_leave,

@@ -218,7 +218,7 @@ impl<'q> FanOut<'q> {
             let fault = match outcome {
                 Ok((part, notes)) => {
                     let is_partial = was_pressed || !notes.warnings.is_empty();
-                    let lacking = spread.lacking_ranges(&node, &share).filter(|_| is_partial);
+                    let lacking = is_partial.then(|| spread.lacking_ranges(&node, &share)).flatten();
                     partial.extend(lacking.map(|ranges| (node.clone(), ranges)));
 
                     self.notes.explain.extend(explain::of_reader(&node, &share, &notes));

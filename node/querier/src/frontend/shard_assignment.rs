@@ -136,14 +136,23 @@ impl ShardAssigner {
         self.lagging.get(node) == Some(&Lag::Current)
     }
 
-    /// The part of its shard of which a node is known to lack lines that other nodes have.
+    /// The part of its shard of which a node may lack lines that other nodes have, for example because it is no replica.
     pub(super) fn lacking_ranges(&self, node: &NodeId, share: &TokenRangeSet) -> Option<TokenRangeSet> {
         if self.is_last_resort(node) {
             return Some(share.clone());
         }
 
-        let (_, waiting) = self.waiting.iter().find(|(other, _)| other == node)?;
-        Some(waiting.and(share)).filter(|ranges| !ranges.is_empty())
+        let ranges = self
+            .ring
+            .owned_ranges(self.replicas)
+            .filter(|(_, owners)| !owners.contains(node))
+            .map(|(range, _)| range);
+        let foreign = TokenRangeSet::of(ranges);
+        let waiting =
+            self.waiting.iter().filter(|(other, _)| other == node).flat_map(|(_, ranges)| ranges.arcs());
+
+        let lacking = TokenRangeSet::of_arcs(&Vec::from_iter(waiting.chain(foreign.arcs())));
+        Some(lacking.and(share)).filter(|ranges| !ranges.is_empty())
     }
 
     /// Gives each running node those of the ranges that other nodes have read only in part.

@@ -54,8 +54,9 @@ impl UnservedRanges {
     pub(super) async fn index(&self, share: &TokenRangeSet, range: TimeRange, deadline: Instant) {
         let owners = &self.locator.owners;
         let placement = owners.placement();
-        let wanted = share.and(placement.unserved()).without(placement.kept());
-        if wanted.is_empty()
+        // A query may ask this node for the other unserved ranges next, so each pack is read once for all of them.
+        let wanted = placement.unserved().without(placement.kept());
+        if wanted.and(share).is_empty()
             || !owners.placements.is_up_to_date()
             || planted::is(Mutation::IgnoresUnservedRanges)
         {
