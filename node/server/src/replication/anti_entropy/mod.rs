@@ -418,6 +418,8 @@ pub(crate) struct WalPushes {
     pub pushes: Vec<(PushId, Bytes)>,
     /// Whether the size limit was reached.
     pub is_cut: bool,
+    /// The wanted fragments that were not read. Unless they have been flushed, their records are damaged.
+    pub unread: BTreeMap<PushId, BTreeSet<HeadKey>>,
 }
 
 impl WalPushes {
@@ -427,7 +429,7 @@ impl WalPushes {
         let (sent, rest) = self.pushes.split_at(messages);
         let rest: BTreeSet<PushId> = rest.iter().map(|(push, _)| *push).collect();
         let sent = sent.iter().map(|(push, _)| *push);
-        sent.filter(move |push| !self.is_cut && !rest.contains(push))
+        sent.filter(move |push| !self.is_cut && !rest.contains(push) && !self.unread.contains_key(push))
     }
 }
 
@@ -437,7 +439,7 @@ pub(crate) fn read_from_wal(
     wanted: &BTreeMap<PushId, BTreeSet<HeadKey>>,
     cache: &StreamCache,
 ) -> Result<WalPushes, wal::WalError> {
-    let mut found = WalPushes::default();
+    let mut found = WalPushes { unread: wanted.clone(), ..WalPushes::default() };
     let mut bytes = 0;
     log.scan(&wanted.keys().copied().collect(), |record| {
         let Ok(kept) = Kept::decode(&record) else { return true };
@@ -445,7 +447,8 @@ pub(crate) fn read_from_wal(
         let streams: BTreeSet<StreamId> =
             places.iter().filter(|key| *key.tenant == *kept.tenant).map(|key| key.id).collect();
         match cut(&kept, &streams, cache) {
-            Ok(Some(body)) => {
+            Ok(Some((body, read))) => {
+                found.unread.entry(kept.push).and_modify(|keys| keys.retain(|key| !read.contains(&key.id)));
                 bytes += body.len();
                 found.pushes.push((kept.push, body));
             }
@@ -457,19 +460,27 @@ pub(crate) fn read_from_wal(
         found.is_cut = bytes >= REPAIR_BYTES_MAX;
         !found.is_cut
     })?;
+
+    found.unread.retain(|_, keys| !keys.is_empty());
     Ok(found)
 }
 
-fn cut(kept: &Kept<'_>, streams: &BTreeSet<StreamId>, cache: &StreamCache) -> Result<Option<Bytes>, String> {
+/// Encodes those of the streams that a record has, and also returns their IDs.
+fn cut(
+    kept: &Kept<'_>,
+    streams: &BTreeSet<StreamId>,
+    cache: &StreamCache,
+) -> Result<Option<(Bytes, BTreeSet<StreamId>)>, String> {
     let batch = kept.batch(cache)?;
-    let has = batch.streams().iter().filter(|stream| streams.contains(&stream.id())).count();
+    let read: Vec<StreamId> =
+        batch.streams().iter().map(|stream| stream.id()).filter(|id| streams.contains(id)).collect();
     let message = Replicate { push: kept.push, tenant: kept.tenant.to_owned(), whole_by: None };
-    let encoded = match has {
+    let encoded = match read.len() {
         0 => return Ok(None),
-        _ if has == batch.streams().len() => message.encode(&[kept.payload]),
+        count if count == batch.streams().len() => message.encode(&[kept.payload]),
         _ => message.encode(&batch.encode_streams(|id| streams.contains(&id)).parts()),
     };
-    encoded.map(Some).map_err(|error| error.to_string())
+    encoded.map(|body| Some((body, BTreeSet::from_iter(read)))).map_err(|error| error.to_string())
 }
 
 /// Responds to comparisons, and receives confirmations.
@@ -537,7 +548,7 @@ mod tests {
         let push = |sequence| PushId { origin: 1, sequence };
         let pushes = [1, 2, 1, 3].map(|n| (push(n), Bytes::new())).to_vec();
         let check = |is_cut, messages, whole: &[u64]| {
-            let found = WalPushes { pushes: pushes.clone(), is_cut };
+            let found = WalPushes { pushes: pushes.clone(), is_cut, ..WalPushes::default() };
             let found: Vec<u64> = found.complete_after(messages).map(|push| push.sequence).collect();
             assert_eq!(found, whole, "{messages}");
         };

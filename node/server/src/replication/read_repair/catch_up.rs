@@ -214,7 +214,7 @@ impl CatchUp {
                 })?;
             }
         }
-        ensure!(!is_cut, "too much data to fetch from the node");
+        ensure!(!is_cut, "the node has too much data to send, or its write-ahead log is damaged");
         let mut caught_up = lock(&self.owners.caught_up);
         if caught_up.advance_to(holder, said) {
             caught_up.add(placement.ring().hash(), holder, pushes.into_iter().map(run_of));
@@ -288,17 +288,23 @@ impl Handler for CatchUpHandler {
                 }
             };
             let found = self.env.exec.run(Lane::Disk, look).await;
-            let WalPushes { pushes, is_cut } =
+            let WalPushes { pushes, is_cut, unread } =
                 found.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))?;
             for (_, body) in pushes {
                 reply.send(body).await?;
             }
+
+            let is_held = |push: PushId, key: &HeadKey| {
+                self.ingester.heads().get(key).is_some_and(|head| head.holds(push))
+            };
+            let is_damaged = unread.iter().any(|(push, keys)| keys.iter().any(|key| is_held(*push, key)));
+
             // This comes after the WAL was read, because entries that were flushed until then may have been
             // missing from it.
             let mut days = self.ingester.covered().days_since(turn);
             days.extend(self.owners.handoffs.has_unindexed_since(turn).then_some(NO_DAY));
             let days = days.into_iter().map(|day| day.0).collect();
-            Ok(reply.send(encode(&CatchUpSummary { days, is_cut })?).await?)
+            Ok(reply.send(encode(&CatchUpSummary { days, is_cut: is_cut || is_damaged })?).await?)
         })
     }
 }

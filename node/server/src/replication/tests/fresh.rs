@@ -86,6 +86,27 @@ async fn pushes_of_an_earlier_incarnation_are_reported_as_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_whose_wal_record_is_damaged_is_reported_as_missing() {
+    let trio = Trio::new(true).await;
+    trio.pause_repair();
+    trio.push_to_one(1, 0).await;
+
+    for file in std::fs::read_dir(trio.bed(1).dir.path().join("wal")).unwrap() {
+        let path = file.unwrap().path();
+        let mut bytes = std::fs::read(&path).unwrap();
+        if let Some(at) = bytes.windows(4).position(|text| text == b"fake") {
+            bytes[at] ^= 1;
+            std::fs::write(path, bytes).unwrap();
+        }
+    }
+
+    let UnconfirmedSet { unconfirmed, .. } = trio.unconfirmed_without(1, 0).await;
+    let warnings = trio.fresh(0).catch_up(&TokenRangeSet::all(), &unconfirmed, Instant::now() + SOON).await;
+    assert_eq!(in_heads(&trio.bed(0).node), 0);
+    assert_eq!(warnings, ["results may be missing recent entries that node `n1` holds"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_repair_fetches_hundreds_of_pushes() {
     let trio = Trio::new(true).await;
     let holder = trio.bed(1).node.cluster.as_ref().unwrap();
