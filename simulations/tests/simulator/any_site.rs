@@ -292,6 +292,7 @@ sites! {
     cold_days_taken_over,
     cold_days_wrong_clock,
     cold_parts,
+    compaction_undoes_deletion,
     deleted_lines_return,
     deleted_pack,
     eviction_after_late_boot,

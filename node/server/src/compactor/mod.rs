@@ -192,6 +192,7 @@ impl Compactor {
         let merger = Arc::new(PackCompaction {
             storage: storage.clone(),
             retention: retention.clone(),
+            deletes: deletes.clone(),
             disk: disk.clone(),
             judged,
             unmergeable: unmergeable.clone(),

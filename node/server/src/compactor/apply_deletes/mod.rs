@@ -455,7 +455,7 @@ impl Deleter {
                 }
                 return Ok::<_, anyhow::Error>((!holds_any).then_some((id, false)));
             };
-            let summary = with_unused_id(&index, &spool, &record.tenant, summary)?;
+            let summary = with_unused_id(&index, &spool, &record.tenant, summary, &[])?;
             let key = object_key(&record.tenant, day, &summary);
             if is_disk_full && std::fs::metadata(spool.path(&key))?.len() > record.bytes / 2 {
                 removal::discard(&spool, &key)?;

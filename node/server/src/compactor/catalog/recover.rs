@@ -131,7 +131,7 @@ impl Restorer {
         batch.sort_by_key(|pack| (pack.record.first_ts, pack.id));
         let (spool, deletes) = (self.storage.spool.clone(), self.deletes.clone());
         self.merger
-            .merge_into(day, batch, move |index, merged| {
+            .merge_into(day, batch, false, move |index, merged| {
                 let tenant = &lost.record.tenant;
                 // A node that joined after a delete request was processed has no record of it in its index, so check
                 // the requests too.

@@ -19,11 +19,14 @@ use grapevine_base::runtime::budget::Background;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
+use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::packs::group_bloom;
 use grapevine_ingest::ingester::packs::records::object_key;
 use grapevine_ingest::ingester::packs::spool::SpoolError;
 use grapevine_storage::chunk_store::StoreError;
-use grapevine_storage::index::{Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState};
+use grapevine_storage::index::{
+    Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState, TimeRange,
+};
 use grapevine_storage::pack::merge::MergeError;
 use grapevine_storage::pack::writer::WriteError;
 use grapevine_storage::pack::{Level, PackReader};
@@ -209,6 +212,7 @@ pub(crate) struct Merged {
 pub(crate) struct PackCompaction {
     pub(crate) storage: Arc<Storage>,
     pub(crate) retention: Arc<Retention>,
+    pub(crate) deletes: Arc<Deletes>,
     /// How full the disk is.
     pub(crate) disk: Arc<DiskGate>,
     /// The expiry results for packs that also contain other nodes' streams.
@@ -392,7 +396,17 @@ impl PackCompaction {
 
     async fn merge(&self, day: Day, batch: Batch) -> anyhow::Result<()> {
         let (count, now) = (batch.len() as u64, self.storage.env.clock.now());
-        self.merge_into(day, batch, move |index, Merged { old, pack, shared }| {
+        let needs_new_id =
+            batch.iter().any(|pack| has_expired_streams(pack) || self.may_be_rewritten_elsewhere(pack));
+
+        self.merge_into(day, batch, needs_new_id, move |index, Merged { old, pack, shared }| {
+            // The result is a source that another node has replaced meanwhile. Its file is already marked for deletion.
+            let is_outdated =
+                old.contains(&pack.id) && index.read(|snapshot| snapshot.pack(pack.id))?.is_none();
+            if is_outdated && !planted::is(Mutation::ReusesPackIds) {
+                return Ok(false);
+            }
+
             index.put_pack(old, pack, shared, now)?;
             Ok(true)
         })
@@ -401,17 +415,25 @@ impl PackCompaction {
         Ok(())
     }
 
-    /// Compacts a batch into one durable pack in the spool, and announces it if `commit` reports that it was indexed.
+    /// Whether another node may have applied a delete request to a pack, without this one knowing yet.
+    fn may_be_rewritten_elsewhere(&self, pack: &Candidate) -> bool {
+        let range = TimeRange { first: pack.record.first_ts, last: pack.record.last_ts };
+        !self.storage.ownership.sees_all() && !self.deletes.overlapping(&pack.record.tenant, range).is_empty()
+    }
+
+    /// Compacts a batch into one durable pack in the spool, and announces it if `commit` reports that it was indexed. With
+    /// `needs_new_id`, that pack differs from its sources and from all replaced packs.
     pub(crate) async fn merge_into(
         &self,
         day: Day,
         batch: Batch,
+        needs_new_id: bool,
         commit: impl FnOnce(&DayIndex, &Merged) -> anyhow::Result<bool> + Send + 'static,
     ) -> anyhow::Result<()> {
         let chunks: usize = batch.iter().map(|pack| pack.record.chunks as usize).sum();
         let _memory = self.storage.env.exec.budget().reserve(Background::Compaction, memory_bytes(chunks));
         let mut copies = Vec::new();
-        let merged = self.merge_copies(day, batch, commit, &mut copies).await;
+        let merged = self.merge_copies(day, batch, needs_new_id, commit, &mut copies).await;
         let removed = self.storage.remove_copies(copies).await;
         merged.and(removed).with_context(|| format!("failed to compact packs of {day}"))
     }
@@ -421,6 +443,7 @@ impl PackCompaction {
         &self,
         day: Day,
         batch: Batch,
+        needs_new_id: bool,
         commit: impl FnOnce(&DayIndex, &Merged) -> anyhow::Result<bool> + Send + 'static,
         copies: &mut Vec<PathBuf>,
     ) -> anyhow::Result<()> {
@@ -450,13 +473,13 @@ impl PackCompaction {
                 }
             }
             let mut summary = spool.merge(tenant, day, &readers, |id| keep.contains(&id), level)?;
-            if batch.iter().any(has_expired_streams) {
-                summary = with_unused_id(&index, &spool, tenant, summary)?;
+            let old: Vec<PackId> = batch.iter().map(|pack| pack.id).collect();
+            if needs_new_id {
+                summary = with_unused_id(&index, &spool, tenant, summary, &old)?;
             }
             let key = object_key(tenant, day, &summary);
             let shared = group_bloom::filters(&spool, &key, &summary);
             let mut pack = NewPack::of_summary(tenant, &key, PackState::Spooled, &summary, Vec::new());
-            let old: Vec<PackId> = batch.iter().map(|pack| pack.id).collect();
             pack.covers = duplicate_packs::covers_of(&index, &old)?;
             let id = pack.id;
             tracing::debug!(key, sources = ?Vec::from_iter(old.iter().map(PackId::to_string)), "compacted packs");
