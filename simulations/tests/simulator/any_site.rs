@@ -269,6 +269,26 @@ fn results_warn_about_copies_that_wait_for_room() {
     assert_detects(&search(site.path(), ""), 1..2, "hides-waiting-copies", "Completeness");
 }
 
+#[test]
+fn a_delete_request_reaches_a_store_that_is_mounted_after_it_was_processed() {
+    let site = file(
+        "steps = [
+           { action = 'change-store', value = 'own' },
+           { action = 'store-unmounted', length = '2m', value = 'cold', wait = '5s' },
+           { action = 'replace-disk', length = '1s', nodes = [0], wait = '5s' },
+           { action = 'delete-lines', wait = '20s' },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 1
+         old_days = 2
+         [config]
+         'disk.background_columns' = 'true'",
+    );
+
+    assert_holds(&search(site.path(), ""), 7021..7022);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

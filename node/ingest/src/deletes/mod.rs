@@ -88,6 +88,8 @@ pub struct Deletes {
     me: String,
     /// How long after a request is processed a replica may still resend its lines, in nanoseconds.
     late: i64,
+    /// The requests that this process has confirmed.
+    confirmed: Mutex<BTreeSet<Name>>,
     /// The start time of this process, if the node had no data then.
     began_empty: OnceLock<i64>,
     /// The days of which the node had data when this process started.
@@ -166,6 +168,7 @@ impl Deletes {
             me,
             late,
             began_empty,
+            confirmed: Mutex::default(),
             days_at_start: OnceLock::new(),
             state,
             progress,
@@ -263,8 +266,38 @@ impl Deletes {
             Ok(())
         })
         .await?;
-        self.progress.lock().expect(POISON).remove(&(tenant.to_owned(), id.to_owned()));
+
+        let name = (tenant.to_owned(), id.to_owned());
+        self.progress.lock().expect(POISON).remove(&name);
+        self.confirmed.lock().expect(POISON).insert(name);
         Ok(())
+    }
+
+    /// Processes the requests again that this process has confirmed without these days, because their store was not mounted.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    #[doc(hidden)]
+    pub async fn reopen_for(&self, days: &[Day]) -> Result<(), DeleteError> {
+        let now = self.env.clock.now();
+        let confirmed = self.confirmed.lock().expect(POISON).clone();
+
+        self.change(|requests| {
+            for (name, request) in requests {
+                if confirmed.contains(name) && self.covers_any(request, days, now) {
+                    request.reopen(now);
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Whether a request covers one of these days, and retention has not removed that day.
+    fn covers_any(&self, request: &DeleteRequest, days: &[Day], now: i64) -> bool {
+        let covered = Day::of(request.start)..=Day::of(request.end);
+        days.iter()
+            .any(|day| covered.contains(day) && !self.retention.is_day_expired(&request.tenant, *day, now))
     }
 
     /// A tenant's requests, in order of creation.
@@ -374,11 +407,8 @@ impl Deletes {
         let now = self.env.clock.now();
 
         for (name, request) in requests {
-            let covered = Day::of(request.start)..=Day::of(request.end);
-            let has_data = days.iter().any(|day| {
-                covered.contains(day) && !self.retention.is_day_expired(&request.tenant, *day, now)
-            });
-            if has_data && request.reopen_if_reverted(&self.me, own.get(name), now) {
+            if self.covers_any(request, days, now) && request.reopen_if_reverted(&self.me, own.get(name), now)
+            {
                 tracing::info!(
                     tenant = request.tenant,
                     id = request.id,

@@ -78,9 +78,14 @@ impl DeleteRequest {
         let is_reverted =
             self.processed.contains_key(&key) && own.is_none_or(|own| !own.processed.contains_key(&key));
         if is_reverted {
-            self.processed.insert(format!("#{}", self.round().saturating_add(1)), now);
+            self.reopen(now);
         }
         is_reverted
+    }
+
+    /// Begins a new round, which every node must confirm.
+    pub(super) fn reopen(&mut self, now: i64) {
+        self.processed.insert(format!("#{}", self.round().saturating_add(1)), now);
     }
 
     /// When the last of these nodes processed it, or `None` if one has not yet.

@@ -243,6 +243,11 @@ impl Rebuilder {
         let stored = stored?;
         self.found_nothing.fetch_or(stored.is_empty(), Ordering::Relaxed);
         let missing: Vec<Day> = stored.difference(&known).copied().collect();
+        // In a cluster, a request stays active for late packs, and a missing day may have only the streams of other nodes.
+        if !missing.is_empty() && self.storage.ownership.sees_all() {
+            Box::pin(self.deletes.reopen_for(&missing)).await?;
+        }
+
         let (index, days) = (self.storage.index.clone(), missing.clone());
         let mark =
             move || days.into_iter().try_for_each(|day| index.day_or_create(day)?.set_incomplete(true));
