@@ -6,6 +6,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+/// How often a read is tried. Each attempt on a bad sector can take many seconds.
+const READ_ATTEMPTS: usize = 3;
+
 /// Creates a directory and any missing parents, and makes each new name durable.
 ///
 /// # Errors
@@ -45,13 +48,25 @@ pub fn start_writeback(file: &File) {
 /// # Errors
 /// The file cannot be read.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
-    let file = match File::open(path) {
+    let mut file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file?,
+        file => file?.take(bytes_max),
     };
+
     let mut content = Vec::new();
-    file.take(bytes_max).read_to_end(&mut content)?;
+    retry_read(|| file.read_to_end(&mut content).map(drop))?;
     Ok(Some(content))
+}
+
+/// Repeats a read after an I/O error, so that a brief failure of a cable or a controller does not count as damage.
+pub(crate) fn retry_read(mut read: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    for _ in 1..READ_ATTEMPTS {
+        match read() {
+            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {}
+            outcome => return outcome,
+        }
+    }
+    read()
 }
 
 /// Atomically replaces a small file, making it readable only by its owner. The content is written under a temporary

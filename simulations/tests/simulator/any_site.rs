@@ -289,6 +289,27 @@ fn a_delete_request_reaches_a_store_that_is_mounted_after_it_was_processed() {
     assert_holds(&search(site.path(), ""), 7021..7022);
 }
 
+#[test]
+fn a_brief_read_error_is_not_reported_as_lost_data() {
+    let site = file(
+        "steps = [
+           { action = 'read-error', length = '2m', nodes = [0], wait = '5s' },
+           { action = 'outage', length = '10s', nodes = [0], wait = '20s' },
+           { action = 'shutdown', length = '2m', nodes = [0], wait = '1m20s' },
+           { action = 'power-cut', length = '45s', nodes = [0], wait = '45s' },
+           { action = 'power-cut', length = '45s', nodes = [0], wait = '5s' },
+           { action = 'outage', length = '2m', nodes = [0], wait = '1m20s' },
+         ]
+         [layout]
+         disk_limit = 'retention_percent'
+         nodes = 1
+         old_days = 3
+         room_percent = 8",
+    );
+
+    assert_holds(&search(site.path(), ""), 7411..7412);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

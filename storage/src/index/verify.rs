@@ -17,6 +17,7 @@ use std::path::Path;
 use super::IndexError;
 use super::checksum::{self, Checksum, KeyHash};
 use super::table::{self, TABLES};
+use crate::durable::retry_read;
 
 const MAGIC: u32 = 0xBEEF_C0DE;
 const DATA_VERSION: u32 = 1;
@@ -367,7 +368,9 @@ impl Walk<'_> {
 
     fn read(&self, number: u64, offset: usize, length: usize) -> Result<Vec<u8>, Fault> {
         let mut bytes = vec![0; length];
-        let read = self.file.read_exact_at(&mut bytes, number * self.page_bytes as u64 + offset as u64);
+        let read = retry_read(|| {
+            self.file.read_exact_at(&mut bytes, number * self.page_bytes as u64 + offset as u64)
+        });
         read.map(|()| bytes).map_err(|error| format!("page {number} cannot be read: {error}"))
     }
 
@@ -461,7 +464,11 @@ fn read_meta_pages(file: &File) -> Result<(MetaPage, MetaPage), Fault> {
 
 fn read_meta_page(file: &File, offset: u64) -> Result<MetaPage, Fault> {
     let mut meta = [0; META_BYTES];
-    file.read_exact_at(&mut meta, offset).map_err(|_| "it ends within its first two pages".to_owned())?;
+    retry_read(|| file.read_exact_at(&mut meta, offset)).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => "it ends within its first two pages".to_owned(),
+        _ => format!("its meta page at `{offset}` cannot be read: {error}"),
+    })?;
+
     let (kind, magic, version) = (u16_at(&meta, 10), u32_at(&meta, 16), u32_at(&meta, 20));
     if kind != META || magic != MAGIC || version != DATA_VERSION {
         return Err(format!("its meta page at `{offset}` is not in the format of LMDB 0.9"));
