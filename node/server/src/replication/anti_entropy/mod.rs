@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use grapevine_base::planted::{self, Bug, Mutation};
+use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -269,11 +269,6 @@ impl AntiEntropy {
         let (own, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
             packed.into_iter().partition(|(key, _)| placement.keeps(placement.me(), key.id));
         self.release(others, StoredAt::InPacks).await;
-
-        // Right after a start, the ring is too small, and this node would copy the packs of others.
-        if !self.owners.placements.knows_others() && !planted::is(Mutation::SyncsInPartialRing) {
-            return;
-        }
 
         let days: BTreeSet<Day> = own.keys().map(|key| key.day).collect();
         for day in days {

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::planted;
-use grapevine_base::planted::Bug;
+use grapevine_base::planted::{Bug, Mutation};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::workers::worker::{Rhythm, Worker};
@@ -336,6 +336,12 @@ impl PackSync {
     /// The node is unreachable, or a pack cannot be fetched. Progress so far is kept.
     #[compile_once]
     pub(crate) async fn sync_packs(&self, peer: &Peer, day: Day) -> Result<()> {
+        // Right after a start, the ring is too small, and this node would copy the packs of others.
+        ensure!(
+            self.owners.placements.knows_others() || planted::is(Mutation::SyncsInPartialRing),
+            "this node has not seen all nodes since it started"
+        );
+
         let mut is_repeated = false;
         while self.apply_list(peer, day, is_repeated).await? {
             ensure!(!is_repeated, "the node keeps requesting the list of moved packs");
