@@ -137,6 +137,10 @@ impl Rebalancer {
         let obstacle = if has_work { self.reporter.obstacle(&placement).await? } else { None };
         self.set_blocked(obstacle.clone());
         if obstacle.is_some() {
+            // While nodes are absent, these packs may have the only reachable copies of their streams.
+            for (index, layout) in survey.iter().filter(|_| owners.placements.divides_packs(&placement)) {
+                self.splitter.complete_index(index, &layout.partly_indexed).await?;
+            }
             return recovered;
         }
         // Releasing comes first, because it makes room for splitting.
