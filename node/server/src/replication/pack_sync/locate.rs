@@ -95,10 +95,7 @@ impl PackLocator {
             && !self.is_spooled(object_key).await
         {
             let from = from.ok_or(OnlyInColdStore)?;
-            match self.fetch_pack(HOT_PACK, object_key, from).await {
-                Err(error) if is_unsupported(&error) => {}
-                is_fetched => ensure!(is_fetched?, OnlyInColdStore),
-            }
+            ensure!(!self.is_only_cold(object_key, from).await?, OnlyInColdStore);
         }
 
         // One of the two nodes sees a mount point. A rebuild would not find the pack either, so the sync must wait.
@@ -106,10 +103,7 @@ impl PackLocator {
             && self.has_other_cold_store(from, day)
             && !self.is_spooled(object_key).await
         {
-            match self.fetch_pack(HOT_PACK, object_key, from).await {
-                Err(error) if is_unsupported(&error) => {}
-                is_fetched => ensure!(is_fetched?, OTHER_COLD_STORE),
-            }
+            ensure!(!self.is_only_cold(object_key, from).await?, OTHER_COLD_STORE);
         }
 
         if self.fetch_from_any(object_key, from).await? {
@@ -118,6 +112,14 @@ impl PackLocator {
         // Check the store again: the pack may have been uploaded, and removed from its node's spool, since the first
         // check.
         Ok(self.stored(&self.store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
+    }
+
+    /// Fetches a pack unless the node has it only in the cold store, and returns whether that is so. Release 0.3.0 cannot say.
+    async fn is_only_cold(&self, object_key: &str, from: SocketAddr) -> Result<bool> {
+        match self.fetch_pack(HOT_PACK, object_key, from).await {
+            Err(error) if is_unsupported(&error) => Ok(false),
+            is_fetched => Ok(!is_fetched?),
+        }
     }
 
     pub(super) async fn is_spooled(&self, object_key: &str) -> bool {
