@@ -27,7 +27,7 @@ mod versions;
 use std::future::Future;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -59,6 +59,11 @@ use crate::durable;
 const LEAST_RATE: u64 = 4 << 10;
 /// After a read has timed out, the next ones fail at once for this long, so that a query waits only once.
 const READ_PAUSE_MS: u64 = 5000;
+/// In an outage, an attempt that takes this long to fail counts as a timeout.
+const SLOW_FAILURE_MS: u64 = 1000;
+/// The requests for which queries wait. In an outage they are not retried, because a query makes some for each day.
+const READ: &str = "read";
+const LOOK_UP: &str = "look up";
 /// The maximum number of objects in one listing. A prefix covers one tenant's day, which has far fewer.
 pub const MAX_LISTED: usize = 1_000_000;
 /// The maximum total size of the ranges in one request.
@@ -115,6 +120,8 @@ struct Inner {
     marker: Mutex<Option<&'static str>>,
     /// Until when reads fail at once, in milliseconds since `origin`.
     reads_paused_until: AtomicU64,
+    /// Whether the last request has found the store unavailable.
+    is_down: AtomicBool,
 }
 
 impl std::fmt::Debug for Inner {
@@ -219,6 +226,7 @@ impl ChunkStore {
         let unfinished = Mutex::default();
         let inner = Inner {
             reads_paused_until: AtomicU64::default(),
+            is_down: AtomicBool::default(),
             store,
             bucket,
             unfinished,
@@ -286,14 +294,16 @@ impl ChunkStore {
         if now() < paused_until.load(Ordering::Relaxed) {
             let source = "it does not respond".into();
             return Err(StoreError {
-                action: "read",
+                action: READ,
                 key: key.to_owned(),
                 kind: ErrorKind::Unavailable,
                 source,
             });
         }
 
-        let read = self.attempts("read", key, || async {
+        let began = now();
+        let was_down = self.inner.is_down.load(Ordering::Relaxed);
+        let read = self.attempts(READ, key, || async {
             let location = self.key(key)?;
             check_ranges(ranges)?;
             // Stores reject empty ranges.
@@ -307,7 +317,9 @@ impl ChunkStore {
             Ok(ranges.iter().map(part).map(Option::unwrap_or_default).collect())
         });
         read.await.inspect_err(|error| {
-            if error.source.is::<Elapsed>() {
+            let is_slow =
+                was_down && error.kind == ErrorKind::Unavailable && now() - began >= SLOW_FAILURE_MS;
+            if is_slow || error.source.is::<Elapsed>() {
                 paused_until.store(now() + READ_PAUSE_MS, Ordering::Relaxed);
             }
         })
@@ -320,7 +332,7 @@ impl ChunkStore {
     }
 
     async fn own_head(&self, key: &str) -> Result<StoredObject, StoreError> {
-        self.attempts("look up", key, || async {
+        self.attempts(LOOK_UP, key, || async {
             Ok(StoredObject { key: key.to_owned(), bytes: self.size(&self.key(key)?).await? })
         })
         .await
@@ -536,6 +548,9 @@ impl ChunkStore {
         attempt: impl Fn() -> F,
     ) -> Result<T, StoreError> {
         let mut backoff = Backoff::new(self.inner.options.backoff, self.inner.origin.elapsed());
+        let is_down = &self.inner.is_down;
+        let may_retry = !(is_down.load(Ordering::Relaxed) && matches!(action, READ | LOOK_UP));
+
         loop {
             let tried = match self.is_mounted().await {
                 true => match attempt().await {
@@ -550,14 +565,18 @@ impl ChunkStore {
                 )),
             };
             let (kind, source) = match tried {
-                Ok(done) => return Ok(done),
+                Ok(done) => {
+                    is_down.store(false, Ordering::Relaxed);
+                    return Ok(done);
+                }
                 Err(failure) => failure,
             };
-            let wait = match kind.is_retryable() && !source.is::<EmptyStore>() {
+            let wait = match may_retry && kind.is_retryable() && !source.is::<EmptyStore>() {
                 true => backoff.on_failure(self.inner.origin.elapsed(), self.random()),
                 false => None,
             };
             let Some(wait) = wait else {
+                is_down.store(kind == ErrorKind::Unavailable, Ordering::Relaxed);
                 return Err(StoreError { action, key: key.to_owned(), kind, source });
             };
             tracing::debug!(action, key, error = %source, ?wait, "chunk store request failed; retrying");

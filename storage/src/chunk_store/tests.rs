@@ -184,6 +184,23 @@ async fn lasting_outage_is_reported_after_the_agreed_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reads_are_not_retried_during_an_outage_but_again_after_it() {
+    let (store, failing) = flaky();
+    let spool = tempfile::tempdir().unwrap();
+    store.put_file("a", &file(&spool, b"x")).await.unwrap();
+    failing.failures.store(i64::MAX, Ordering::Relaxed);
+    store.get_range("a", 0..1).await.unwrap_err();
+
+    failing.failures.store(3, Ordering::Relaxed);
+    assert_eq!(store.get_range("a", 0..1).await.unwrap_err().kind, ErrorKind::Unavailable);
+
+    for failures in [0, 3] {
+        failing.failures.store(failures, Ordering::Relaxed);
+        assert_eq!(store.get_range("a", 0..1).await.unwrap(), "x");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn request_that_hangs_counts_as_failed() {
     let (store, failing) = flaky();
     failing.hangs.store(1, Ordering::Relaxed);
