@@ -310,6 +310,30 @@ fn a_brief_read_error_is_not_reported_as_lost_data() {
     assert_holds(&search(site.path(), ""), 7411..7412);
 }
 
+#[test]
+fn a_pack_in_the_spool_of_one_replica_is_read_during_an_outage_of_the_store() {
+    let site = file(
+        "steps = [
+           { action = 'store-unmounted', length = '2m', nodes = [5], value = 'chunk' },
+           { action = 'join', wait = '20s' },
+           { action = 'delete-lines' },
+           { action = 'store-unmounted', length = '2m', value = 'chunk' },
+           { action = 'join' },
+         ]
+         [layout]
+         foreign_files = true
+         nodes = 5
+         old_days = 2
+         shared_store = true
+         weights = [50, 200, 50, 200, 50]
+         zones = 2
+         [config]
+         'cluster.replication_factor' = '2'",
+    );
+
+    assert_holds(&search(site.path(), ""), 7490..7491);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

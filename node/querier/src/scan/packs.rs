@@ -268,12 +268,18 @@ impl Packs {
                 return Ok(sources.into_iter().flatten().collect());
             }
         }
-        let stored = self.fetch_ranges(chunk, ranges).await.inspect_err(|error| {
+
+        let stored = match (self.fetch_ranges(chunk, ranges.clone()).await, &self.fallback) {
             // The object is missing or too short. Other errors concern the store, which no repair can help.
-            if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) {
+            (Err(error), _) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) => {
                 self.on_failure(chunk);
+                return Err(error);
             }
-        })?;
+            (Err(error), Some(fallback)) if !error.is_archived() => {
+                Box::pin(fallback.read_in_outage(wanted, &ranges)).await.ok_or(error)?
+            }
+            (stored, _) => stored?,
+        };
         Ok(sources.into_iter().zip(stored).map(|(source, stored)| source.unwrap_or(stored)).collect())
     }
 

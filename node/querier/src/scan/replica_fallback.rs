@@ -1,6 +1,7 @@
-//! Reads the chunks of a damaged pack from other nodes until the pack is repaired.
+//! Reads the chunks of a pack from other nodes while it is damaged, or while this node cannot reach its store.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -65,10 +66,30 @@ impl Fallback {
         wanted: &[(&PackedChunk, Wanted)],
         ranges: &[Vec<Range<u64>>],
     ) -> Vec<Option<ChunkSource>> {
+        wanted.iter().take(1).for_each(|(chunk, _)| self.add(&chunk.record.object_key));
+        self.read_from(self.replicas.sources(), wanted, ranges).await
+    }
+
+    /// Reads all these chunks of one pack from a node that has a copy, or that can still reach the store.
+    pub(crate) async fn read_in_outage(
+        &self,
+        wanted: &[(&PackedChunk, Wanted)],
+        ranges: &[Vec<Range<u64>>],
+    ) -> Option<Vec<ChunkSource>> {
+        let reader = self.replicas.find_reader(&wanted.first()?.0.record.object_key).await?;
+        self.read_from(vec![reader], wanted, ranges).await.into_iter().collect()
+    }
+
+    async fn read_from(
+        &self,
+        nodes: Vec<SocketAddr>,
+        wanted: &[(&PackedChunk, Wanted)],
+        ranges: &[Vec<Range<u64>>],
+    ) -> Vec<Option<ChunkSource>> {
         let mut sources = vec![None; wanted.len()];
         let Some(record) = wanted.first().map(|(chunk, _)| chunk.record.clone()) else { return sources };
-        self.add(&record.object_key);
-        for from in self.replicas.sources() {
+
+        for from in nodes {
             let missing: Vec<usize> = (0..wanted.len()).filter(|n| sources[*n].is_none()).collect();
             if missing.is_empty() {
                 break;

@@ -27,6 +27,12 @@ pub trait Replicas: Send + Sync + fmt::Debug {
     /// The nodes that may have their own copy of a pack and respond to [`Self::read_ranges`].
     fn sources(&self) -> Vec<SocketAddr>;
 
+    /// Finds a node that can read a pack while this one cannot reach its store.
+    #[doc(hidden)]
+    async fn find_reader(&self, _key: &str) -> Option<SocketAddr> {
+        None
+    }
+
     /// Reads ranges of a pack from one node. The caller must verify the bytes.
     async fn read_ranges(&self, from: SocketAddr, key: &str, ranges: &[Range<u64>]) -> Option<Vec<Bytes>>;
 

@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -43,6 +45,8 @@ const LATER_PIECE_MAX: Duration = Duration::from_secs(60);
 const RESEND_MAX: Duration = Duration::from_secs(35);
 /// How long queries do not read from a node after it failed to respond.
 const SKIP_FOR: Duration = Duration::from_secs(30);
+/// How long a query waits to hear whether another node can read a pack. The store may hang for that node too.
+const PROBE_MAX: Duration = Duration::from_secs(1);
 /// With a shared chunk store, nodes send the same damaged object. The search ends after this many.
 const SHARED_DAMAGED_COPIES_MAX: usize = 2;
 
@@ -75,6 +79,19 @@ struct Request<'a> {
 }
 
 impl Recovery {
+    /// The live nodes that have not failed to serve ranges lately.
+    fn responsive_peers(&self) -> Vec<SocketAddr> {
+        let placement = self.placements.now();
+        let mut failed = lock(&self.failed);
+        failed.retain(|_, at| at.elapsed() < SKIP_FOR);
+
+        placement
+            .live_peers()
+            .map(|peer| peer.address)
+            .filter(|address| !failed.contains_key(address))
+            .collect()
+    }
+
     /// Downloads a pack into the file `path`, and moves it into the spool if it is intact.
     async fn download(&self, request: Request<'_>, from: SocketAddr, path: PathBuf) -> Result<Download> {
         let expected = PackName::parse(request.key).context("invalid pack name")?.content_hash;
@@ -146,10 +163,25 @@ impl Replicas for Recovery {
     }
 
     fn sources(&self) -> Vec<SocketAddr> {
-        let (placement, mut failed) = (self.placements.now(), lock(&self.failed));
-        failed.retain(|_, at| at.elapsed() < SKIP_FOR);
-        let addresses = placement.live_peers().map(|peer| peer.address);
-        addresses.filter(|address| !self.shared_store && !failed.contains_key(address)).collect()
+        if self.shared_store { Vec::new() } else { self.responsive_peers() }
+    }
+
+    async fn find_reader(&self, key: &str) -> Option<SocketAddr> {
+        let probe = |from: SocketAddr| async move {
+            let first_byte =
+                timeout(PROBE_MAX, self.read_ranges(from, key, std::slice::from_ref(&(0..1)))).await;
+            if first_byte.is_err() {
+                lock(&self.failed).insert(from, Instant::now());
+            }
+            first_byte.ok().flatten().map(|_| from)
+        };
+
+        let mut probes: FuturesUnordered<_> = self.responsive_peers().into_iter().map(probe).collect();
+        loop {
+            if let Some(reader) = probes.next().await? {
+                return Some(reader);
+            }
+        }
     }
 
     async fn read_ranges(&self, from: SocketAddr, key: &str, ranges: &[Range<u64>]) -> Option<Vec<Bytes>> {

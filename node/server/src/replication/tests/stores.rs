@@ -82,3 +82,17 @@ async fn a_shared_store_is_emptied_only_after_the_last_node_has_left_it() {
         assert_eq!(text(&own(bed)).lines().count(), STREAMS);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cold_days_are_complete_while_one_node_reaches_the_cold_store() {
+    let cold = Share::new();
+    let trio = Trio::with(false, &[("cold.store", cold.name())]).await;
+    fill(&trio).await;
+    trio.nodes.iter().flatten().for_each(|bed| bed.set_clock(NOW + 10 * DAY));
+    move_everywhere(&trio).await;
+
+    for n in 0..2 {
+        trio.bed(n).node.store.cold().unwrap().suspend(Some("it is not mounted".to_owned()));
+    }
+    assert_eq!(query(trio.bed(0), NOW).await, (STREAMS, String::new()));
+}
