@@ -142,6 +142,10 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         self.catch_up(share, unconfirmed, deadline).await
     }
 
+    /// Waits for the seconds after a start in which this node can serve nothing, but not beyond the deadline.
+    #[doc(hidden)]
+    async fn await_start(&self, _deadline: Instant) {}
+
     /// The nodes that have stopped cleanly, and hold no acknowledged entry that the others lack.
     async fn stopped(&self, _: Instant) -> Vec<NodeId> {
         Vec::new()

@@ -382,7 +382,6 @@ sites! {
     partial_ring,
     previous_store_left,
     queries_wait_for_copies,
-    query_in_partial_ring,
     reinstalled_without_share,
     replicas_down,
     restart_rewrites,

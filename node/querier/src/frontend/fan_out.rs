@@ -99,6 +99,8 @@ impl<'q> FanOut<'q> {
     /// Starts a query over a time range: takes one snapshot of the cluster and collects the unconfirmed pushes.
     pub(crate) async fn begin(querier: &'q Querier, asker: &QueryContext, range: TimeRange) -> Self {
         let deadline = Instant::now() + asker.timeout;
+        querier.freshness().await_start(deadline - asker.timeout / 2).await;
+
         let neighbours = querier.neighbours.get().cloned();
         // Check this before taking the view, because nodes may appear in between.
         let is_cut_off = neighbours.as_ref().is_some_and(|neighbours| neighbours.is_cut_off());

@@ -49,6 +49,9 @@ use super::replicas::ReplicaState;
 /// Maximum number of additional rounds. More than one is needed only if an unannounced pack is compacted during a
 /// round.
 const EXTRA_ROUNDS_MAX: usize = 3;
+/// Until how long after the start a query waits for the delete requests of the other nodes, and how often it checks.
+const START_WAIT_MAX: Duration = Duration::from_secs(15);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a query waits for a node's list. After that, the result has a warning that names the node.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a node that is catching up.
@@ -146,6 +149,18 @@ impl ReadRepair for ClusterReadRepair {
         warnings.extend(self.0.unconfirmed_collector.foreign_shard_warning(share));
         warnings.extend(self.0.owners.lost_replicas_warning());
         warnings
+    }
+
+    async fn await_start(&self, deadline: Instant) {
+        let placements = &self.0.owners.placements;
+        let end = deadline.min(placements.since + START_WAIT_MAX);
+
+        while Instant::now() < end
+            && !placements.knows_delete_requests()
+            && self.unreadable(&TokenRangeSet::all()).is_some()
+        {
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+        }
     }
 
     async fn stopped(&self, deadline: Instant) -> Vec<NodeId> {

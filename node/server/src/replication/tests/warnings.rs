@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{NOW, Trio, in_heads};
+use super::{NOW, STREAMS, Trio, in_heads};
+use crate::stores::tests::query;
 use crate::testbed::SECOND;
 
 /// The kinds and subjects that each type of response has.
@@ -55,4 +56,20 @@ async fn the_subject_of_unreadable_data_is_the_node_that_reports_it() {
     for found in details(&trio).await {
         assert!(found.contains(&json!(["incomplete", "n1"])), "{found:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_query_after_a_start_without_the_other_nodes_has_the_lines() {
+    let mut trio = Trio::new(false).await;
+    trio.push(0, 0).await;
+    trio.until("replication", |node| in_heads(node) == STREAMS as u64).await;
+    let [first, ..] = [trio.stop(0).await, trio.stop(1).await, trio.stop(2).await];
+    trio.start(0, first).await;
+
+    let (lines, warnings) = query(trio.bed(0), NOW - SECOND).await;
+    assert_eq!(lines, STREAMS, "{warnings}");
+    assert!(
+        warnings.contains("`n1` is unreachable") && !warnings.contains("`n0` is unreachable"),
+        "{warnings}"
+    );
 }
