@@ -30,6 +30,8 @@ const REPAIR_RESPONSE_TIMEOUT: Duration = Duration::from_secs(REPAIR_TIMEOUT.as_
 /// How long to wait for a push that another node is just delivering.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// How long gossip may take to report a stopped node as down.
+const STOP_NOTICED_MAX: Duration = Duration::from_secs(20);
 /// Descriptions of the requests, for error messages.
 const REPAIR_ACTION: &str = "repair the other replicas";
 const FLUSH_ACTION: &str = "flush its heads";
@@ -46,6 +48,8 @@ pub(crate) struct Flusher {
 impl Flusher {
     /// See [`super::Replication::flush_everywhere`].
     pub(crate) async fn flush_everywhere(&self) -> Result<()> {
+        await_stopped_nodes(&self.owners).await;
+
         let (own, others) = tokio::join!(
             self.anti_entropy.repair_all(REPAIR_TIMEOUT),
             self.call_all(SETTLE, REPAIR_RESPONSE_TIMEOUT, REPAIR_ACTION)
@@ -138,7 +142,24 @@ pub(crate) struct RepairHandler(pub(crate) Arc<AntiEntropy>);
 
 impl Handler for RepairHandler {
     fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move { done(self.0.repair_all(REPAIR_TIMEOUT).await, reply).await })
+        Box::pin(async move {
+            await_stopped_nodes(&self.0.owners).await;
+            done(self.0.repair_all(REPAIR_TIMEOUT).await, reply).await
+        })
+    }
+}
+
+/// Waits until the nodes that have stopped cleanly count as down. Only then do other nodes flush their streams.
+async fn await_stopped_nodes(owners: &ReplicaState) {
+    let give_up = Instant::now() + STOP_NOTICED_MAX;
+    let is_any_live = || {
+        let placement = owners.placement();
+        let stopped = owners.cluster.stopped().held(placement.view());
+        placement.live_peers().any(|peer| stopped.contains_key(&peer.id))
+    };
+
+    while is_any_live() && Instant::now() < give_up {
+        sleep(RETRY_DELAY).await;
     }
 }
 

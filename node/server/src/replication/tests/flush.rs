@@ -55,3 +55,15 @@ async fn a_replica_that_rejects_repair_is_named_in_the_error() {
     let error = replication.anti_entropy.repair_all(Duration::ZERO).await.unwrap_err().to_string();
     assert_eq!(error, "timed out sending missing pushes to `n2`");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flush_right_after_a_clean_stop_includes_the_streams_of_that_node() {
+    let mut trio = Trio::new(true).await;
+    trio.bed(2).node.replication.as_ref().unwrap().clean_stop.prepare().await.unwrap();
+    trio.stop(2).await;
+    trio.push(0, 1).await;
+
+    let (status, text) = trio.bed(0).call("POST", "/flush", None).await;
+    assert_eq!(status.as_u16(), 204, "{text}");
+    trio.until("all lines are in packs", |node| in_packs(node) == STREAMS as u64).await;
+}
