@@ -120,6 +120,29 @@ fn an_outage_of_the_store_fills_the_disk_not_memory_and_is_made_up_for() {
 }
 
 #[test]
+fn compacted_packs_stay_in_the_bucket_until_their_replacement_is_uploaded() {
+    let Some(store) = S3::start() else { return };
+    let dir = TempDir::new().unwrap();
+    let node = store.store_of(serve(&dir).set("housekeeping.delete_after", "0")).start();
+    let control =
+        |action: &str| drop(node.send(Request::post(format!("/workers/{action}"), "")).unwrap().expect(200));
+
+    control("merge/pause");
+    for batch in 0..2 {
+        push(&node, batch);
+        node.flush();
+    }
+
+    ["ship/pause", "merge/resume", "merge/run", "retention/run"].into_iter().for_each(control);
+    assert!(spooled(&dir) > 0);
+    assert_eq!(packs(&store.bucket()).len(), 2);
+
+    ["ship/resume", "ship/run", "retention/run"].into_iter().for_each(control);
+    assert_eq!(packs(&store.bucket()).len(), 1);
+    check(&node, 0..2);
+}
+
+#[test]
 fn wrong_credentials_are_told_clearly_and_lose_nothing() {
     let Some(store) = S3::start() else { return };
     let dir = TempDir::new().unwrap();

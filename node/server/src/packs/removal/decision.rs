@@ -5,7 +5,7 @@
 //! | `Expired`, `Erased` | delete | delete | delete | keep |
 //! | `Evicted` | delete | delete | keep | keep |
 //! | `Replaced`, by a pack in the same store | delete | delete | delete | keep |
-//! | `Replaced`, by a pack on this node's disk | delete | delete | wait | keep |
+//! | `Replaced`, by a pack on this node's disk | delete | wait | wait | keep |
 //! | `Released` | delete | keep | keep | keep |
 //! | `Invalid`, for a week | delete | delete | delete | keep |
 //! | `Invalid`, for less | wait | wait | wait | keep |
@@ -89,7 +89,7 @@ pub(super) fn decide(status: Status, location: Location, reason: Reason) -> Deci
         (Reason::Evicted, Location::Cold) | (Reason::Released, Location::Shared | Location::Cold) => {
             Decision::Keep
         }
-        (Reason::Replaced { is_successor_local: true }, Location::Cold) => Decision::Wait,
+        (Reason::Replaced { is_successor_local: true }, Location::Shared | Location::Cold) => Decision::Wait,
         (Reason::Invalid { age }, _) if age < INVALID_GRACE => Decision::Wait,
         _ => Decision::Delete,
     }
@@ -107,7 +107,7 @@ mod tests {
             (Reason::Erased, [Delete; 3], Keep),
             (Reason::Evicted, [Delete, Delete, Keep], Keep),
             (Reason::Replaced { is_successor_local: false }, [Delete; 3], Keep),
-            (Reason::Replaced { is_successor_local: true }, [Delete, Delete, Wait], Keep),
+            (Reason::Replaced { is_successor_local: true }, [Delete, Wait, Wait], Keep),
             (Reason::Released, [Delete, Keep, Keep], Keep),
             (Reason::Invalid { age: INVALID_GRACE }, [Delete; 3], Keep),
             (Reason::Invalid { age: INVALID_GRACE - 1 }, [Wait; 3], Keep),

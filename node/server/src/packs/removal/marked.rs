@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_storage::index::{DayIndex, IndexError, PackId, Whereabouts};
+use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, PackState, Whereabouts};
 
 use super::decision::{Decision, Location, Reason};
 use super::{PackKey, Remover, has, unless_away};
@@ -40,8 +40,8 @@ pub(crate) fn mark_objects(index: &DayIndex, keys: &[String], now: i64) -> Resul
 /// What the index says about a pack that has left it.
 struct Evidence {
     reason: Reason,
-    /// The key of the pack that has its lines.
-    successor: Option<String>,
+    /// The pack that has its lines.
+    successor: Option<PackRecord>,
 }
 
 impl Remover<'_> {
@@ -95,13 +95,19 @@ impl Remover<'_> {
         }
 
         let mut reason = evidence.reason;
+        // A full directory may need the room of this pack for its successor.
+        let is_in_bucket = matches!(place, Place::Primary) && !self.storage.store.is_directory();
+        if is_in_bucket && evidence.successor.as_ref().is_some_and(|pack| pack.state == PackState::Spooled) {
+            reason = Reason::Replaced { is_successor_local: true };
+        }
+
         if let Some(successor) = &evidence.successor
             && self.location(place) == Location::Cold
             && self.storage.ownership.has_own_store()
         {
             let cold = self.storage.owned(place).await?;
             reason = Reason::Replaced {
-                is_successor_local: has(&cold, pack.key).await? && !has(&cold, successor).await?,
+                is_successor_local: has(&cold, pack.key).await? && !has(&cold, &successor.object_key).await?,
             };
         }
         self.delete(pack, place, reason).await
@@ -132,7 +138,7 @@ fn evidence_of(
         let tenant = key.split('/').next().unwrap_or_default();
         let (reason, successor) = match found {
             _ if moved.contains_key(id) && !index.is_gone(*id)? => (Reason::Released, None),
-            Whereabouts::In(_, successor) => (replaced, Some(successor.object_key)),
+            Whereabouts::In(_, successor) => (replaced, Some(successor)),
             Whereabouts::Deleted if index.was_erased(tenant)? => (Reason::Erased, None),
             Whereabouts::Deleted => (Reason::Expired, None),
             _ => (replaced, None),
