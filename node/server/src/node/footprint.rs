@@ -11,6 +11,8 @@ use grapevine_storage::index::{Day, Index, IndexError};
 
 /// What a pack takes besides its bytes: a folder, and half a block on average.
 const PACK_OVERHEAD: Footprint = Footprint { bytes: 4096 + 2048, inodes: 2 };
+/// The folder of a tenant's day.
+const DAY_OVERHEAD: Footprint = Footprint { bytes: 4096, inodes: 1 };
 /// The unit of `st_blocks`.
 const SECTOR_BYTES: u64 = 512;
 
@@ -25,16 +27,25 @@ impl Footprint {
         Footprint { bytes: self.bytes + other.bytes, inodes: self.inodes + other.inodes }
     }
 
-    /// What is free until pushes are rejected.
+    fn times(self, count: u64) -> Self {
+        Footprint { bytes: self.bytes * count, inodes: self.inodes * count }
+    }
+
+    /// What is free until pushes are rejected. Flushes need a reserve of inodes as they do of bytes.
     pub(super) fn free(exec: &Exec, directory: &Path, refuse_percent: u8) -> io::Result<Self> {
         let usage = Usage::of(exec, directory, 0)?;
         let bytes = (usage.total / 100 * u64::from(refuse_percent)).saturating_sub(usage.used);
 
         // File systems that allocate inodes on demand report none.
         let disk = rustix::fs::statvfs(directory)?;
+        let reserve = disk.f_files / 100 * u64::from(100_u8.saturating_sub(refuse_percent));
         Ok(Footprint {
             bytes,
-            inodes: if disk.f_files == 0 || exec.is_inline() { u64::MAX } else { disk.f_favail },
+            inodes: if disk.f_files == 0 || exec.is_inline() {
+                u64::MAX
+            } else {
+                disk.f_favail.saturating_sub(reserve)
+            },
         })
     }
 
@@ -54,10 +65,9 @@ pub(super) fn of_days(index: &Index, index_dir: Option<&Path>) -> Result<Vec<(Da
     for day in index.days()? {
         let Some(open) = index.day(day)? else { continue };
         let overview = open.overview()?;
-        let packs = Footprint {
-            bytes: overview.pack_bytes + overview.packs * PACK_OVERHEAD.bytes,
-            inodes: overview.packs * PACK_OVERHEAD.inodes,
-        };
+        let packs = Footprint { bytes: overview.pack_bytes, inodes: 0 }
+            .plus(PACK_OVERHEAD.times(overview.packs))
+            .plus(DAY_OVERHEAD.times(overview.tenants.len() as u64));
 
         days.push((day, index_dir.map_or(packs, |dir| packs.plus(of_tree(&dir.join(day.to_string()))))));
     }
@@ -82,7 +92,21 @@ fn of_tree(path: &Path) -> Footprint {
 
 #[cfg(test)]
 mod tests {
-    use super::{Day, Footprint, of_tree};
+    use super::{Day, Footprint, of_days, of_tree};
+    use crate::testbed::{SECOND, Testbed};
+
+    #[tokio::test]
+    async fn the_inodes_of_a_day_equal_those_in_the_store() {
+        let now = 1_795_694_400 * SECOND;
+        let bed = Box::pin(Testbed::new(now, &[])).await;
+        bed.push(&[(&[("app", "a")], now, "line".to_owned(), Vec::new())]).await;
+        bed.flush().await;
+
+        let [(day, counted)] = of_days(&bed.node.index, None).unwrap()[..] else {
+            panic!("expected one day")
+        };
+        assert_eq!(counted.inodes, of_tree(&bed.dir.path().join(format!("packs/fake/{day}"))).inodes);
+    }
 
     #[test]
     fn holes_and_cached_columns_take_inodes_but_no_space() {

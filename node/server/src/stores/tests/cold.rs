@@ -177,8 +177,8 @@ async fn capacity_and_load_count_cold_days_separately() {
         .unwrap();
     let index_kib: u64 = String::from_utf8(du.stdout).unwrap().split('\t').next().unwrap().parse().unwrap();
     let [day]: [u64; 1] = serde_json::from_value(response[0]["growth"]["days"].clone()).unwrap();
-    // The pack has a folder, and fills its last block by half.
-    assert_eq!((day - local[0]).div_ceil(1024), index_kib + 4 + 2);
+    // The day and the pack have a folder each, and the pack fills its last block by half.
+    assert_eq!((day - local[0]).div_ceil(1024), index_kib + 2 * 4 + 2);
     assert_eq!(response[0]["growth"]["kept"], 8);
     assert_eq!(response[0]["cold_store"]["bytes"], size(&packs(&cold.path)[0]));
 }
