@@ -133,6 +133,7 @@ impl Site {
         self.kill(SPARE, None);
         self.cluster.disk(SPARE).wipe()?;
 
+        self.had_drill = true;
         self.start(SPARE, Command::Restore)?;
         if self.await_exit(SPARE, TIMEOUT)?.is_err() {
             return Ok(());

@@ -87,6 +87,8 @@ struct Site {
     /// The host of which the operator has an image.
     imaged: Option<usize>,
     last_backup: Option<LastBackup>,
+    /// Whether a spare host has restored it with the stores of the site.
+    had_drill: bool,
     storage: Storage,
     clients: Clients,
     model: Model,
@@ -131,6 +133,7 @@ impl Site {
             time_switched_off: 0,
             imaged: None,
             last_backup: None,
+            had_drill: false,
             storage: Storage::default(),
             clients: Clients::default(),
             model: Model::default(),

@@ -283,7 +283,7 @@ impl Site {
         });
 
         let worst = problems.min_by_key(|(invariant, _)| HARMLESS.contains(invariant));
-        if matches!(worst, Some((Deletion | Retention, _))) {
+        if matches!(worst, Some((Deletion | Retention, _))) || (worst.is_some() && self.had_drill) {
             // A file that another host has put back is found by the next scan, which is hours away.
             self.request_all("POST /workers/reconcile/run")?;
         }

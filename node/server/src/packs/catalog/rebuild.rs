@@ -377,12 +377,7 @@ impl Rebuilder {
         let index = self.storage.open(day).await?;
         let DayDiff { unknown, missing, replaced, obsolete, .. } = self.compared(day, None).await?;
         if let Some(index) = index.clone().filter(|_| missing.is_empty() && !obsolete.is_empty()) {
-            let now = self.storage.env.clock.now();
-            self.storage
-                .env
-                .exec
-                .run(Lane::Disk, move || returned::mark_obsolete(&index, obsolete, now))
-                .await?;
+            Box::pin(returned::mark_obsolete(&self.storage, index, obsolete)).await?;
         }
 
         let mut found = ReconcileReport { missing, replaced, ..ReconcileReport::default() };

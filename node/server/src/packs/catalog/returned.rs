@@ -1,8 +1,8 @@
-//! Applies processed delete requests to packs that turn up in a store, for example from an old backup.
+//! Applies processed delete requests and past compactions to packs that turn up in a store, for example from an old backup.
 //!
 //! Lines that were pushed after a request was processed must stay, so it is applied only to packs from outside.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use anyhow::Result;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::deletes::matcher::{Deletion, Eraser};
+use grapevine_ingest::ingester::damage::verify::{Condition, verify_object};
 use grapevine_ingest::ingester::packs::group_bloom;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::records::object_key;
@@ -22,7 +23,7 @@ use grapevine_storage::pack::{Level, PackReader, matches_any_entry};
 use grapevine_storage::stream::StreamId;
 
 use crate::packs::removal;
-use crate::packs::storage::Storage;
+use crate::packs::storage::{Place, Storage};
 
 /// Indexes a pack without its deleted lines, and marks the original for deletion. Returns false if it has none, or if a node
 /// may have written it after the request.
@@ -93,22 +94,64 @@ fn rewrite(
     Ok(true)
 }
 
-/// Marks the files of replaced and deleted packs that are back in a store, if they may hold deleted lines. The caller has
-/// found no pack of the day missing, so they are no last copies.
-pub(super) fn mark_obsolete(index: &DayIndex, keys: Vec<String>, now: i64) -> Result<(), IndexError> {
+/// The files of replaced and deleted packs that are back in a store.
+#[derive(Default)]
+struct Obsolete {
+    with_deleted_lines: Vec<String>,
+    /// The others, by the ID and the key of the uploaded pack that has their lines.
+    compacted: BTreeMap<(PackId, String), Vec<String>>,
+}
+
+/// Marks such files if they may hold deleted lines, or if a restore on another host may have left them and their successor is
+/// intact. The caller has found no pack of the day missing, so they are no last copies.
+pub(super) async fn mark_obsolete(storage: &Storage, index: Arc<DayIndex>, keys: Vec<String>) -> Result<()> {
+    let Storage { env, store, ownership, .. } = storage;
+    let day = index.clone();
+    let Obsolete { with_deleted_lines: mut keys, compacted } =
+        env.exec.run(Lane::Disk, move || unmarked(&day, keys)).await?;
+
+    let is_shared = storage.shared_name(Place::Primary).is_some() && ownership.is_informed();
+    for ((id, successor), sources) in compacted {
+        if is_shared
+            && ownership.maintains(&successor)
+            && matches!(
+                verify_object(&env.exec, store, (&successor, id.0), None).await,
+                Ok(Condition::Intact)
+            )
+        {
+            keys.extend(sources);
+        }
+    }
+
+    if !keys.is_empty() {
+        let now = env.clock.now();
+        env.exec.run(Lane::Disk, move || removal::mark_objects(&index, &keys, now)).await?;
+    }
+    Ok(())
+}
+
+fn unmarked(index: &DayIndex, keys: Vec<String>) -> Result<Obsolete, IndexError> {
+    let mut found = Obsolete::default();
     if index.is_incomplete()? || !index.lost()?.is_empty() {
-        return Ok(());
+        return Ok(found);
     }
 
     let marked: BTreeSet<String> = index.marked_for_deletion()?.into_iter().map(|(key, _)| key).collect();
-    let mut obsolete = Vec::new();
-    for key in keys.into_iter().filter(|key| !marked.contains(key) && PackName::is_own(key)) {
-        let Some(name) = PackName::parse(&key) else { continue };
-        if index.was_erased(name.tenant)?
-            && index.whereabouts(&[PackId(name.content_hash)])? != [Whereabouts::Absent]
-        {
-            obsolete.push(key);
+    let keys = keys.iter().filter(|key| !marked.contains(*key) && PackName::is_own(key));
+    let names: Vec<_> = keys.filter_map(|key| Some((key, PackName::parse(key)?))).collect();
+    let ids: Vec<PackId> = names.iter().map(|(_, name)| PackId(name.content_hash)).collect();
+
+    for ((key, name), whereabouts) in names.into_iter().zip(index.whereabouts(&ids)?) {
+        match whereabouts {
+            Whereabouts::Absent => {}
+            _ if index.was_erased(name.tenant)? => found.with_deleted_lines.push(key.clone()),
+            Whereabouts::In(id, successor)
+                if successor.state == PackState::Shipped && successor.object_key != *key =>
+            {
+                found.compacted.entry((id, successor.object_key)).or_default().push(key.clone());
+            }
+            _ => {}
         }
     }
-    if obsolete.is_empty() { Ok(()) } else { removal::mark_objects(index, &obsolete, now) }
+    Ok(found)
 }
