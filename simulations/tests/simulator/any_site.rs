@@ -334,6 +334,29 @@ fn a_pack_in_the_spool_of_one_replica_is_read_during_an_outage_of_the_store() {
     assert_holds(&search(site.path(), ""), 7490..7491);
 }
 
+#[test]
+fn the_packs_that_a_drill_puts_back_are_deleted_again() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'shutdown', length = '10s', nodes = [0], wait = '20s' },
+           { action = 'late-lines', wait = '20s' },
+           { action = 'pause', length = '2m', nodes = [1], wait = '5s' },
+           { action = 'restore-drill' },
+         ]
+         [layout]
+         lost_and_found = true
+         nodes = 3
+         old_days = 3
+         shared_store = true
+         [config]
+         'cluster.replication_factor' = '2'
+         'disk.read_cache_percent' = '5'",
+    );
+
+    assert_holds(&search(site.path(), ""), 7569..7570);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

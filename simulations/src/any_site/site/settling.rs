@@ -313,6 +313,8 @@ impl Site {
     /// Checks that a settled site writes no file, not even while a node restarts, and that it survives a power cut.
     pub(super) fn check_final_state(&mut self) -> Result<()> {
         if !self.model.may_warn && !self.lacks_room() {
+            // A node that was suspended may have accepted pushes for which the clients no longer waited.
+            self.request(self.members()[0], "POST /flush").map(drop)?;
             self.await_no_problem(Self::unrest)?;
 
             let before = self.take_census().clone();
