@@ -14,6 +14,10 @@ use anyhow::{Context, Result, bail};
 
 use crate::trace;
 
+/// Makes glibc keep freed memory, which saves time in a process that ends soon anyway.
+const ALLOCATOR_SETTINGS: &str = "glibc.malloc.tcache_count=2000:glibc.malloc.trim_threshold=268435456:\
+    glibc.malloc.mmap_threshold=33554432:glibc.malloc.top_pad=16777216";
+
 /// The exit code of a run that violated an invariant.
 pub const EXIT_BROKEN: u8 = 1;
 
@@ -184,6 +188,7 @@ impl Hunt {
 
     fn process(&self, seed: u64, skip: &[usize], trace: Option<&PathBuf>) -> Result<Output> {
         let mut command = Command::new(&self.program);
+        command.env("GLIBC_TUNABLES", ALLOCATOR_SETTINGS);
         command.arg("run").args(&self.arguments).args(["--seed", &seed.to_string()]);
         if !skip.is_empty() {
             let skip: Vec<String> = skip.iter().map(usize::to_string).collect();
