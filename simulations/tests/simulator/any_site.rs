@@ -357,6 +357,30 @@ fn the_packs_that_a_drill_puts_back_are_deleted_again() {
     assert_holds(&search(site.path(), ""), 7569..7570);
 }
 
+#[test]
+fn a_node_without_room_evicts_nothing_while_replaced_nodes_rejoin() {
+    let site = file(
+        "steps = [
+           { action = 'join', wait = '20s' },
+           { action = 'replace-disk', length = '45s', nodes = [1, 2], wait = '5s' },
+           { action = 'leave', nodes = [1], wait = '5s' },
+         ]
+         [layout]
+         disk_limit = 'retention_percent'
+         foreign_files = true
+         nodes = 3
+         old_days = 3
+         room_percent = 8
+         weights = [50, 100, 100]
+         [config]
+         'cluster.strict_quorum' = 'true'
+         'disk.read_cache_percent' = '5'
+         'limits.retention_period' = '4d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 7649..7650);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::planted;
 use grapevine_base::planted::Mutation;
@@ -136,7 +136,10 @@ impl Admission {
 
         let placement = self.owners.placement();
         let complete = self.share().complete(day);
-        if complete.covers(placement.kept()) {
+        // A node with a new disk is in no ring for a moment. In the smaller ring, the others also list the parts of packs that
+        // this node has not split yet.
+        let is_ring_short = placement.live_peers().any(|peer| peer.profile.tokens.is_empty());
+        if complete.covers(placement.kept()) && !is_ring_short {
             return Ok(true);
         }
 
@@ -151,6 +154,10 @@ impl Admission {
                     let (bytes, is_own) =
                         response?.context("the node has replaced a pack since it made its list")?;
                     if is_own {
+                        ensure!(
+                            !is_ring_short || self.reserve(bytes, room),
+                            "the disk is nearly full, so the pack waits until all nodes are in the ring"
+                        );
                         return Ok(true);
                     }
                     if !self.reserve(bytes, room) {
