@@ -39,7 +39,7 @@ use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::packs::claims::inherit_if_used;
 use crate::packs::listing;
 use crate::packs::ownership::Everything;
-use crate::packs::room::{REVIVED_PACKS, retain_revived};
+use crate::packs::room::{self, REVIVED_PACKS, retain_revived};
 use crate::packs::storage::Storage;
 
 const NOT_THE_OWNER: &str = "another node has used the configured stores, so this one will delete nothing there; \
@@ -349,15 +349,27 @@ async fn index_packs(
             ));
         }
     }
+
+    let measured = (env.clone(), store.clone(), config.disk.clone());
     let record = move || {
         for key in &lost {
             let Some(name) = PackName::parse(key) else { continue };
             index.day_or_create(name.day)?.note_lost(PackId(name.content_hash), key)?;
         }
-        retain_revived(&index, &mut revived).map(|_| revived)
+
+        let (env, store, disk) = measured;
+        let duplicate_bytes = retain_revived(&index, &mut revived)?;
+        anyhow::Ok((revived, room::excess(&env, &index, &store, &disk)?.saturating_sub(duplicate_bytes)))
     };
 
-    let revived = env.exec.run(Lane::Disk, record).await?;
+    let (revived, excess) = env.exec.run(Lane::Disk, record).await?;
+
+    if excess > 0 {
+        report.warnings.push(format!(
+            "the node is {excess} bytes above `disk.size_max` or `disk.retention_percent`, so it will evict its oldest days; \
+             to keep them, raise that limit or free disk space before you start it"
+        ));
+    }
     if !revived.is_empty() {
         REVIVED_PACKS.write(env, revived).await.context("record the restored duplicates")?;
     }

@@ -48,14 +48,33 @@ pub(crate) fn for_copies(disk: &Disk, usage: Usage, pack_bytes: u64, evicts: boo
 
 /// Measures the room for copies on a node's own disk. It blocks.
 pub(crate) fn measure(env: &Env, index: &Index, store: &ChunkStore, disk: &Disk) -> Result<u64> {
-    let mut pack_bytes = 0;
+    Ok(for_copies(disk, store_usage(env, store)?, limited_bytes(index, disk)?, store.tiers().is_empty()))
+}
+
+/// By how many bytes the packs in a directory exceed a limit at which days are evicted. It blocks.
+pub(crate) fn excess(env: &Env, index: &Index, store: &ChunkStore, disk: &Disk) -> Result<u64> {
+    if !store.is_directory() || !store.tiers().is_empty() {
+        return Ok(0);
+    }
+
+    let usage = store_usage(env, store)?;
+    let over_disk = match disk.retention_percent {
+        0 => 0,
+        percent => usage.used.saturating_sub(percent_of(usage.total, percent)),
+    };
+    Ok(over_disk.max(limited_bytes(index, disk)?.saturating_sub(disk.size_max.0)))
+}
+
+/// The bytes that count toward `disk.size_max`, if that is set.
+fn limited_bytes(index: &Index, disk: &Disk) -> Result<u64, IndexError> {
+    let mut bytes = 0;
     if disk.size_max.0 > 0 {
         for day in index.days()? {
             let Some(day) = index.day(day)? else { continue };
-            pack_bytes += day.overview()?.pack_bytes;
+            bytes += day.overview()?.pack_bytes;
         }
     }
-    Ok(for_copies(disk, store_usage(env, store)?, pack_bytes, store.tiers().is_empty()))
+    Ok(bytes)
 }
 
 /// The usage of the disk that holds the packs. It blocks.

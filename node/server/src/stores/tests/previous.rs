@@ -132,3 +132,14 @@ async fn a_second_copy_of_an_uploaded_pack_leaves_the_spool() {
     assert!(!copy.exists());
     assert_complete(&bed).await;
 }
+
+#[tokio::test]
+async fn a_restore_warns_if_the_node_will_evict_days() {
+    let backup = Share::new();
+    backup.back_up(&filled(&[]).await).await.unwrap();
+
+    for (limit, warns) in [("100", true), ("1MB", false)] {
+        let (_bed, report) = backup.restore(Testbed::new(NOW, &[("disk.size_max", limit)]).await).await;
+        assert_eq!(report.warnings.concat().contains("will evict"), warns, "{report:?}");
+    }
+}
