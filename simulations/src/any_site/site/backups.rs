@@ -75,6 +75,7 @@ impl Site {
         for &host in &members {
             self.start(host, Command::Restore)?;
             is_complete &= self.await_exit(host, TIMEOUT)?.is_ok();
+            self.enlarge_overfull_disk(host);
         }
 
         if is_complete {

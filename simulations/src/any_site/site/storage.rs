@@ -16,6 +16,7 @@ use crate::any_site::census::{Census, Copies, LineId, Place};
 use crate::any_site::model::{DAY, Loss};
 use crate::any_site::plan::{DiskLimit, NODES_MAX};
 use crate::any_site::process::{share_of, share_url};
+use crate::disk::DISK_BYTES;
 use crate::invariant::Invariant::{Amplification, ForeignFiles, NoSurplusCopies};
 use crate::store::FaultyStore;
 
@@ -302,6 +303,19 @@ impl Site {
         self.hosts[host].settings.insert(key.to_owned(), value.to_string());
         let reload = self.hosts[host].process.clone().reload(self.load_config(host)?);
         self.response(self.call(host, reload.boxed_local()))?.map(drop)
+    }
+
+    /// Gives a stopped node a large disk, as a restore advises, if its share has outgrown its limit since a loss.
+    pub(super) fn enlarge_overfull_disk(&mut self, host: usize) {
+        let used = self.take_census().bytes_since(host, 0);
+        let is_overfull = self.storage.limits.get(&host).is_some_and(|limit| used > *limit);
+
+        if is_overfull && self.storage.has_new_shares && self.model.may_warn {
+            note(Some(host), "the operator makes room for the restored days");
+            self.storage.limits.remove(&host);
+            self.hosts[host].settings.remove("disk.size_max");
+            *lock(&self.hosts[host].process.usage) = (0, DISK_BYTES);
+        }
     }
 
     /// How long it takes to copy the data of the fullest place twice.
