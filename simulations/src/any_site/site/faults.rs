@@ -109,6 +109,8 @@ impl Site {
                 Action::WrongClock => {
                     let skew = if step.value == "ahead" { 400 * DAY } else { -400 * DAY };
                     self.cluster.set_skew(host, self.time_switched_off + skew);
+                    self.were_clocks_behind |=
+                        skew < 0 && self.members().iter().all(|member| hosts.contains(member));
                 }
                 Action::Clone => self.start_clone(host)?,
                 _ => {}

@@ -84,6 +84,8 @@ struct Site {
     unknown_share_at: Option<Duration>,
     /// The time that was skipped while all nodes were off, in nanoseconds.
     time_switched_off: i64,
+    /// Whether all clocks have been behind at once. A young site accepts that time, so its correction is a jump.
+    were_clocks_behind: bool,
     /// The host of which the operator has an image.
     imaged: Option<usize>,
     last_backup: Option<LastBackup>,
@@ -131,6 +133,7 @@ impl Site {
             restored_at: None,
             unknown_share_at: None,
             time_switched_off: 0,
+            were_clocks_behind: false,
             imaged: None,
             last_backup: None,
             had_drill: false,

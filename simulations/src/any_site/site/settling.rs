@@ -109,7 +109,7 @@ impl Site {
         if let Some(failure) = self.request_all("GET /ready")? {
             return Ok(Some((Recovery, failure)));
         }
-        if self.time_switched_off > 0 {
+        if self.time_switched_off > 0 || self.were_clocks_behind {
             self.request_all("POST /clock/confirm")?;
         }
 
