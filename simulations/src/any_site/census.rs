@@ -75,6 +75,17 @@ impl Census {
         copies
     }
 
+    /// Whether a line is in a pack that only unreachable shares have, and that may have replaced its reachable ones.
+    pub(super) fn may_be_superseded(&self, line: LineId, reachable: &BTreeSet<Place>) -> bool {
+        let files = self.files().filter(|(_, _, file)| file.lines.contains(&line));
+        let (near, far): (Vec<_>, Vec<_>) = files.partition(|(place, ..)| reachable.contains(place));
+        let is_near = |name: &str| near.iter().any(|(_, other, _)| hash_of(other) == hash_of(name));
+
+        // The reachable packs must have been uploaded. Otherwise they are the newer ones.
+        let on_shares = || far.iter().filter(|(place, ..)| matches!(place, Place::Share(_)));
+        on_shares().any(|(_, name, _)| is_near(name)) && on_shares().any(|(_, name, _)| !is_near(name))
+    }
+
     /// The size of the files on a disk that have the line `first` or a later one.
     pub(super) fn bytes_since(&self, host: usize, first: LineId) -> u64 {
         let files = self.0.get(&Place::Disk(host)).into_iter().flat_map(BTreeMap::values);
@@ -89,4 +100,9 @@ fn decompress(bytes: &[u8]) -> File {
         text.clear();
     }
     File { bytes: bytes.len() as u64, lines: text.lines().filter_map(line_id).collect() }
+}
+
+/// The last part of a file's name, which a pack has in any store and in the spool.
+pub(super) fn hash_of(name: &str) -> &str {
+    name.rsplit(['/', '@']).next().unwrap_or_default()
 }

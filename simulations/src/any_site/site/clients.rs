@@ -14,7 +14,7 @@ use crate::any_site::census::{LineId, line_id};
 use crate::any_site::model::{DAY, Line, Loss, Observation, Situation};
 use crate::any_site::plan::Action;
 use crate::invariant::Invariant::{
-    self, Completeness, Deletion, NoDuplicates, NoFalseAlarm, NoInventedLines, PushAvailability,
+    self, Availability, Completeness, Deletion, NoDuplicates, NoFalseAlarm, NoInventedLines, PushAvailability,
 };
 
 /// The streams of all tenants. More streams reach more replica sets, and make a run slower.
@@ -221,6 +221,10 @@ impl Site {
     ) -> Vec<(Invariant, String)> {
         let copies = self.take_census().copies();
         let mut violations = self.model.judge(seen, situation, &copies);
+        let census = self.take_census();
+        violations.retain(|(invariant, id)| {
+            *invariant != Availability || !census.may_be_superseded(*id, &situation.reachable)
+        });
         violations.sort_by_key(|(invariant, _)| *invariant as usize);
 
         let describe = |same: &[(Invariant, LineId)]| {

@@ -12,7 +12,7 @@ use grapevine_storage::index::Day;
 
 use super::faults::ADAPTATION;
 use super::{Site, note};
-use crate::any_site::census::{Census, Copies, LineId, Place};
+use crate::any_site::census::{Census, Copies, LineId, Place, hash_of};
 use crate::any_site::model::{DAY, Loss};
 use crate::any_site::plan::{DiskLimit, NODES_MAX};
 use crate::any_site::process::{share_of, share_url};
@@ -424,9 +424,4 @@ impl Site {
         download.iter().for_each(|description| self.violate(NoSurplusCopies, description));
         rewrite.iter().for_each(|description| self.violate(Amplification, description));
     }
-}
-
-/// The last part of a file's name, which a pack has in any store and in the spool.
-fn hash_of(name: &str) -> &str {
-    name.rsplit(['/', '@']).next().unwrap_or_default()
 }
