@@ -381,6 +381,30 @@ fn a_node_without_room_evicts_nothing_while_replaced_nodes_rejoin() {
     assert_holds(&search(site.path(), ""), 7649..7650);
 }
 
+#[test]
+fn moves_continue_soon_after_a_replaced_node_has_mounted_the_cold_store() {
+    let site = file(
+        "steps = [
+           { action = 'store-unmounted', length = '45s', nodes = [2], value = 'cold' },
+           { action = 'late-lines' },
+           { action = 'join', wait = '20s' },
+           { action = 'store-unmounted', length = '2m', value = 'cold' },
+           { action = 'replace-disk', length = '45s', nodes = [2], wait = '1m20s' },
+         ]
+         [layout]
+         cold_store = true
+         foreign_files = true
+         nodes = 3
+         old_days = 3
+         tenants = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '2'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8042..8043);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

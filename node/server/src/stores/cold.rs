@@ -49,6 +49,20 @@ impl ColdDays {
         Some((lock(&self.id).clone()?, tier.last_day()?.0))
     }
 
+    /// Whether another node sees another marker. One of the two may see a mount point, on which the share can appear at any time.
+    pub(super) fn differs_from_others(&self, transfers: &Transfers) -> bool {
+        let Some((placements, id)) = transfers.placements.as_ref().zip(lock(&self.id).clone()) else {
+            return false;
+        };
+        placements
+            .members()
+            .records
+            .values()
+            .filter_map(|record| record.stores.cold.as_ref())
+            .any(|(other, _)| *other != id)
+            && !planted::is(Mutation::MovesOutdatedPacks)
+    }
+
     /// Checks that the store is reachable, and is the one that it was.
     pub(super) async fn probe(&self, tier: &Tier, transfers: &Transfers) -> Result<()> {
         let (store, storage) = (tier.open().await?, &transfers.storage);

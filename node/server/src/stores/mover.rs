@@ -120,7 +120,7 @@ impl Mover {
             let mut due = Instant::now();
             while !storage.store.tiers().is_empty() {
                 sleep(INTERVAL).await;
-                let is_due = Instant::now() >= due;
+                let is_due = Instant::now() >= due || self.cold.differs_from_others(&self.transfers);
                 due = if is_due { Instant::now() + PROBE_INTERVAL } else { due };
                 Box::pin(self.check(&config(), is_due)).await;
             }
