@@ -405,6 +405,32 @@ fn moves_continue_soon_after_a_replaced_node_has_mounted_the_cold_store() {
     assert_holds(&search(site.path(), ""), 8042..8043);
 }
 
+#[test]
+fn a_node_that_starts_behind_a_partition_scans_the_shared_store_while_the_cold_one_hangs() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'store-hangs', length = '2m', value = 'cold' },
+           { action = 'partition', length = '2m', nodes = [2] },
+           { action = 'power-cut', length = '2m', nodes = [0, 3], wait = '20s' },
+           { action = 'shutdown', length = '2m', nodes = [0, 3], wait = '5s' },
+           { action = 'outage', length = '10s', nodes = [0], wait = '10s' },
+           { action = 'migrate', value = '2', wait = '1m20s' },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 4
+         old_days = 2
+         shared_store = true
+         tenants = 2
+         zones = 3
+         [config]
+         'disk.read_cache_percent' = '5'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8083..8084);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -1,6 +1,7 @@
 //! Reconciles the index with the chunk store and the spool: indexes stored packs that the index does not
 //! contain, and starts the recovery of indexed packs that are no longer stored.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub(crate) struct Reconciler {
     pub(crate) unmergeable: Arc<Unmergeable>,
     /// Days with packs that are missing from the chunk store.
     pub(crate) rescan_days: Mutex<RescanSchedule>,
+    /// Whether a scan has begun since the start. The first one finds what unreachable nodes wrote while this one was down.
+    pub(crate) has_scanned: AtomicBool,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) reconciling: Arc<Worker>,
     /// The worker that checks whether missing packs have been restored.
@@ -51,10 +54,13 @@ impl Reconciler {
 
         // The outage of the cold store must not hide the recent packs of nodes that are gone.
         let Storage { index, store, ownership, .. } = &*self.storage;
-        let needs_cold_store = store.cold().is_some() && index.is_search_due() && !ownership.has_own_store();
+        let is_due =
+            index.is_search_due() || !(ownership.sees_all() || self.has_scanned.load(Ordering::Relaxed));
+        let needs_cold_store = store.cold().is_some() && is_due && !ownership.has_own_store();
         if needs_cold_store && store.folders("").await.is_err() {
             self.rebuilder.index_without_tiers().await?;
         }
+        self.has_scanned.store(true, Ordering::Relaxed);
 
         if self.storage.index.is_unsure() {
             self.rebuilder.note_missing_days().await?;
