@@ -431,6 +431,30 @@ fn a_node_that_starts_behind_a_partition_scans_the_shared_store_while_the_cold_o
     assert_holds(&search(site.path(), ""), 8083..8084);
 }
 
+#[test]
+fn a_node_that_misses_a_cold_pack_asks_for_its_replacement() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'replace-disk', length = '1s', nodes = [4], wait = '1m20s' },
+           { action = 'delete-lines' },
+           { action = 'migrate', value = '2', wait = '5s' },
+           { action = 'backup' },
+           { action = 'restore', wait = '5s' },
+         ]
+         [layout]
+         cold_store = true
+         disk_limit = 'size_max'
+         nodes = 6
+         old_days = 2
+         [config]
+         'disk.background_columns' = 'true'
+         'limits.retention_period' = '3d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8162..8163);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

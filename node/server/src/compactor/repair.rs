@@ -134,6 +134,7 @@ impl Repairer {
             Verdict::Damaged { reason, .. } if is_new && reason == Condition::Missing.reason() => {
                 // The worker `missing` logs the error, after it has also looked for the pack's sources.
                 tracing::info!(key, "a pack is missing and no replica sent a copy; retrying");
+                self.storage.ownership.on_missing([key.to_owned()].into());
             }
             Verdict::Damaged { reason, is_conclusive: true } if is_new => {
                 tracing::error!(key, reason, "a pack is damaged and no replica has an intact copy");

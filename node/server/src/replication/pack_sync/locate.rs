@@ -262,23 +262,25 @@ impl PackLocator {
     }
 
     /// Fetches the packs that are missing from this node's chunk store from other nodes. The uploader then stores them
-    /// again.
+    /// again. Returns whether all were found.
     ///
     /// # Errors
     /// A node did not respond. The remaining packs are queued again.
-    pub(crate) async fn fetch_missing(&self) -> Result<()> {
+    pub(crate) async fn fetch_missing(&self) -> Result<bool> {
         let mut sought = self.announcing.take_missing_packs();
+        let mut has_all = true;
+
         while let Some(key) = sought.pop_first() {
             match self.fetch_from_any(&key, None).await {
                 Ok(true) => self.on_found(&key).await?,
-                Ok(false) => {}
+                Ok(false) => has_all = false,
                 Err(error) => {
                     self.announcing.seek(sought.into_iter().chain([key]));
                     return Err(error);
                 }
             }
         }
-        Ok(())
+        Ok(has_all)
     }
 
     /// Schedules the upload of a pack that was missing from the chunk store and is now in the spool.

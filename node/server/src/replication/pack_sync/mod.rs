@@ -138,7 +138,8 @@ impl PackSync {
 
     /// Runs one check; `last` is the time of the last complete sync.
     async fn sync_once(&self, last: &Mutex<Instant>) -> Result<()> {
-        self.locator.fetch_missing().await?;
+        // A pack that no node has may have been replaced, which only a sync reveals.
+        let lacks_pack = !self.locator.fetch_missing().await? && !planted::is(Mutation::MovesOutdatedPacks);
         let placement = self.owners.placement();
         let is_placed = placement.ring().member(placement.me()).is_some_and(|me| !me.tokens.is_empty());
         // A node that has just started is alone in its ring, and would reindex every pack for all streams.
@@ -158,7 +159,8 @@ impl PackSync {
             synced.ring != Some(hash) || !synced.covers(kept)
         };
         self.admission.follow(&placement).await;
-        let is_due = lock(last).elapsed() >= SYNC_INTERVAL || self.admission.is_retry_due(&placement);
+        let is_due =
+            lacks_pack || lock(last).elapsed() >= SYNC_INTERVAL || self.admission.is_retry_due(&placement);
         if !is_new && !is_due && !self.worker.is_requested() {
             return self.sync_with_new_peers().await;
         }
