@@ -252,10 +252,10 @@ async fn a_returning_replica_is_repaired_from_heads_and_packs() {
         assert!(reports.iter().all(|report| report.bytes_per_s == Some(64 << 20)), "{reports:?}");
         reports.iter().map(|report| report.bytes).sum::<u64>()
     };
-    assert!(
-        moved("repair") > 0 && moved("learn") > 0,
-        "what is sent again and read of packs counts for their rates"
-    );
+    trio.until("resent pushes and read packs count for their rates", |_| {
+        moved("repair") > 0 && moved("learn") > 0
+    })
+    .await;
     for n in 0..3 {
         trio.bed(n).flush().await;
     }
