@@ -8,6 +8,7 @@ pub(crate) mod tls;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use grapevine_base::config::Config;
@@ -44,6 +45,7 @@ pub(crate) struct Testbed {
     /// The node.
     pub(crate) node: Arc<Node>,
     pub(crate) clock: Arc<TestClock>,
+    routes: OnceLock<Router>,
     working: JoinSet<()>,
     flags: Vec<(String, String)>,
     pub(crate) dir: TempDir,
@@ -87,7 +89,7 @@ impl Testbed {
         crate::stores::open::record_stores(&config, &|_| None).unwrap();
         let (node, loops) = Node::open(env, config, store).await.unwrap();
         let working = begin(&node, loops, Rounds::OnDemand).await;
-        Testbed { node, clock, working, flags, dir }
+        Testbed { node, clock, routes: OnceLock::new(), working, flags, dir }
     }
 
     /// Stops the node as a power cut would, and starts it again over the same folder.
@@ -99,13 +101,18 @@ impl Testbed {
 
     /// Stops the node as a power cut would; what it leaves behind and what it was told.
     pub(crate) async fn stop(self) -> (TempDir, Vec<(String, String)>) {
-        let Testbed { node, mut working, flags, dir, .. } = self;
+        let Testbed { node, routes, mut working, flags, dir, .. } = self;
         if let Some(cluster) = &node.cluster {
             cluster.stop().await;
         }
         working.shutdown().await;
-        drop(node);
+        drop((routes, node));
         (dir, flags)
+    }
+
+    /// The node's routes. Building them takes far longer than a request.
+    fn routes(&self) -> Router {
+        self.routes.get_or_init(|| router(self.node.clone())).clone()
     }
 
     /// Moves the clock.
@@ -142,7 +149,7 @@ impl Testbed {
         let request = Request::builder().extension(assets()).method(method).uri(uri);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let body = Body::from(body.to_owned());
-        let response = router(self.node.clone()).oneshot(request.body(body).unwrap()).await.unwrap();
+        let response = self.routes().oneshot(request.body(body).unwrap()).await.unwrap();
         let status = response.status();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         (status, String::from_utf8_lossy(&body).into_owned())
@@ -151,7 +158,7 @@ impl Testbed {
     /// One header of the answer to a `GET`.
     pub(crate) async fn header(&self, uri: &str, name: &str) -> Option<String> {
         let request = Request::builder().extension(assets()).uri(uri).body(Body::empty()).unwrap();
-        let response = router(self.node.clone()).oneshot(request).await.unwrap();
+        let response = self.routes().oneshot(request).await.unwrap();
         response.headers().get(name).map(|value| value.to_str().unwrap().to_owned())
     }
 
