@@ -455,6 +455,30 @@ fn a_node_that_misses_a_cold_pack_asks_for_its_replacement() {
     assert_holds(&search(site.path(), ""), 8162..8163);
 }
 
+#[test]
+fn nodes_of_one_zone_that_drop_out_in_turn_cause_no_warning() {
+    let site = file(
+        "steps = [
+           { action = 'shutdown', length = '2m', nodes = [2], wait = '5s' },
+           { action = 'clone', length = '45s', nodes = [1], wait = '1m20s' },
+           { action = 'outage', length = '2m', nodes = [0, 2], wait = '2m' },
+           { action = 'power-cut', length = '2m', nodes = [0, 2], wait = '2m' },
+           { action = 'shutdown', length = '10s', nodes = [2] },
+           { action = 'crash', length = '45s', nodes = [0, 2], wait = '20s' },
+         ]
+         [layout]
+         nodes = 3
+         old_days = 3
+         tenants = 2
+         zones = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '2'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8643..8644);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -121,6 +121,7 @@ impl Node {
                 }
                 if is_synced && has_own_packs && has_all_ranges && !placement.kept().is_empty() {
                     record.set_ranges(placement.kept());
+                    records.describe_share(record, &members, &placement);
                     // A leaving node keeps its copies until the others have room for them.
                     let is_known = record.copies.is_some() && !planted::is(Mutation::IgnoresLeavingCopies);
                     if record.lost_days.is_empty() && !(is_known && placement.is_any_leaving()) {

@@ -15,6 +15,7 @@ use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::index::{Day, TimeRange};
 
+use super::placement::Placement;
 use super::{Placements, Replication};
 use crate::compactor::disk_eviction::ClusterEviction;
 use crate::metadata::nodes::members::Members;
@@ -219,6 +220,18 @@ impl NodeRecords {
         };
         record.evicted_days.retain(|day| members.has_older_release || !is_repaired(day));
         record.acknowledged_days.retain(|day| record.evicted_days.contains(day));
+    }
+
+    /// Records which token ranges this node stores for other nodes. Its pack sync must be complete.
+    pub(crate) fn describe_share(&self, record: &mut NodeRecord, members: &Members, placement: &Placement) {
+        let share = lock(&self.placements().share);
+        let absent = members.forgotten.iter().filter(|node| placement.ring().member(node).is_none());
+
+        record.stands_in_for = absent.map(ToString::to_string).collect();
+        record.temporary_ranges = match record.stands_in_for.is_empty() || share.own().is_empty() {
+            true => Vec::new(),
+            false => placement.kept().without(&share.own()).arcs(),
+        };
     }
 
     /// Updates the members after the records or the membership have changed.

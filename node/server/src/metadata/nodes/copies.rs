@@ -17,6 +17,8 @@ use super::{NodeRecord, WaitingCopies};
 struct Lack {
     lost: bool,
     current: bool,
+    /// Whether `current` leaves out the ranges in which the node only stands in for others.
+    without_temporary: bool,
 }
 
 type Lacking = BTreeMap<NodeId, Lack>;
@@ -126,9 +128,20 @@ impl Members {
                 .get(node)
                 .is_some_and(|record| record.copies >= Some(self.replication_factor) && !record.is_syncing)
         };
-        let lacking = nodes.iter().map(|node| (node.clone(), Lack { lost: false, current: true }));
+        let overlap_except = |absent: &BTreeSet<String>, without_temporary: bool| {
+            let present = nodes.iter().filter(|node| !absent.contains(node.as_str()));
+            let lack = Lack { lost: false, current: true, without_temporary };
+            self.includes_all_replicas(present.map(|node| (node.clone(), lack)).collect())
+        };
+        let mut substitutes = nodes
+            .iter()
+            .filter_map(|node| self.records.get(node))
+            .filter(|record| !record.temporary_ranges.is_empty());
 
-        !nodes.iter().all(was_replicated) || self.includes_all_replicas(lacking.collect())
+        // A node and its substitute are not two replicas of a range. Each former ring is therefore checked separately.
+        !nodes.iter().all(was_replicated)
+            || overlap_except(&BTreeSet::new(), true)
+            || substitutes.any(|record| overlap_except(&record.stands_in_for, false))
     }
 
     /// Whether a live member is still fetching token ranges that it has taken over.
@@ -158,7 +171,8 @@ impl Members {
                 ranges.extend(&record.lost_ranges);
                 copies = copies.min(record.copies.unwrap_or(copies));
             }
-            lacking.push(TokenRangeSet::of_arcs(&ranges));
+            let excluded = if lack.without_temporary { &record.temporary_ranges[..] } else { &[] };
+            lacking.push(TokenRangeSet::of_arcs(&ranges).without(&TokenRangeSet::of_arcs(excluded)));
         }
         deepest_overlap(lacking) >= copies.max(1)
     }
@@ -181,7 +195,7 @@ impl Members {
             let lost = record.lost_days.contains(&day);
             let current = record.evicted_days.contains(&day)
                 || self.forgotten.contains(node) && record.stored_days.contains(&day);
-            (lost || current).then(|| (node.clone(), Lack { lost, current }))
+            (lost || current).then(|| (node.clone(), Lack { lost, current, ..Lack::default() }))
         };
         self.all().filter_map(lack).collect()
     }
@@ -269,6 +283,24 @@ mod tests {
                 "{subset:b}"
             );
         }
+    }
+
+    #[test]
+    fn a_forgotten_node_and_its_substitute_count_as_one_replica() {
+        let mut members = nine();
+        members.records.values_mut().for_each(|record| record.copies = Some(3));
+
+        // Token 2 belongs to the nodes 0, 1 and 2.
+        let substitute = members.records.get_mut(&name(5)).unwrap();
+        substitute.ranges = Some(vec![(2, 2), (5, 7)]);
+        substitute.temporary_ranges = vec![(2, 2)];
+        substitute.stands_in_for = ["n0".to_owned()].into();
+        let is_lost =
+            |nodes: &[u64]| members.may_have_had_all_copies(&nodes.iter().copied().map(name).collect());
+
+        assert!(!is_lost(&[0, 1, 5]));
+        assert!(is_lost(&[0, 1, 2]));
+        assert!(is_lost(&[1, 2, 5]), "node 0 has returned without the newer lines");
     }
 
     #[test]

@@ -52,6 +52,12 @@ pub(crate) struct NodeRecord {
     pub(crate) stored_days: BTreeSet<i32>,
     /// The token ranges that it stores, or `None` if they may be any. They only grow while it has evicted days.
     pub(crate) ranges: Option<Vec<(u64, u64)>>,
+    /// Those of them that it has taken over since all nodes were last present.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) temporary_ranges: Vec<(u64, u64)>,
+    /// The forgotten nodes that were missing from the ring which gave it these ranges.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) stands_in_for: BTreeSet<String>,
     /// Whether it has yet to fetch the packs of some of its token ranges.
     pub(crate) is_syncing: bool,
     #[serde(skip_serializing_if = "WaitingCopies::is_empty")]
