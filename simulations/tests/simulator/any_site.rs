@@ -479,6 +479,32 @@ fn nodes_of_one_zone_that_drop_out_in_turn_cause_no_warning() {
     assert_holds(&search(site.path(), ""), 8643..8644);
 }
 
+#[test]
+fn a_lost_disk_is_no_loss_while_a_former_replica_has_its_packs() {
+    let site = file(
+        "steps = [
+           { action = 'leave', nodes = [1], wait = '5s' },
+           { action = 'join', wait = '1m20s' },
+           { action = 'change-setting', nodes = [0], value = 'cluster.zone=zone0', wait = '20s' },
+           { action = 'replace-disk', length = '1s', nodes = [2], wait = '5s' },
+         ]
+         [layout]
+         disk_limit = 'size_max'
+         foreign_files = true
+         nodes = 3
+         old_days = 3
+         room_percent = 40
+         tenants = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '2'
+         'disk.read_cache_percent' = '5'
+         'limits.retention_period' = '4d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8096..8097);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -227,6 +227,7 @@ impl NodeRecords {
         let share = lock(&self.placements().share);
         let absent = members.forgotten.iter().filter(|node| placement.ring().member(node).is_none());
 
+        record.former_ranges = share.former().and(&members.waiting_ranges()).arcs();
         record.stands_in_for = absent.map(ToString::to_string).collect();
         record.temporary_ranges = match record.stands_in_for.is_empty() || share.own().is_empty() {
             true => Vec::new(),

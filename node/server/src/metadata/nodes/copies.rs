@@ -57,11 +57,22 @@ impl Members {
             || self.records.values().any(|record| !record.lost_days.is_empty());
         let waiting = self.records.values().filter(|record| !is_counted && !record.waiting.is_empty());
 
-        wanted
-            .saturating_sub(deepest_overlap(
-                waiting.map(|record| record.waiting.ranges().and(ranges)).collect(),
-            ))
-            .max(1)
+        let mut lacking: Vec<TokenRangeSet> =
+            waiting.map(|record| record.waiting.ranges().and(ranges)).collect();
+
+        // A former replica is one more copy, which lacks all other ranges.
+        let former = self.records.values().filter(|record| !record.former_ranges.is_empty());
+        let possible = wanted + former.clone().count();
+        lacking.extend(former.map(|record| ranges.without(&TokenRangeSet::of_arcs(&record.former_ranges))));
+
+        possible.saturating_sub(deepest_overlap(lacking)).min(wanted).max(1)
+    }
+
+    /// The token ranges in which any copies wait for room.
+    pub(crate) fn waiting_ranges(&self) -> TokenRangeSet {
+        TokenRangeSet::of_arcs(&Vec::from_iter(
+            self.records.values().flat_map(|record| &record.waiting.ranges).copied(),
+        ))
     }
 
     /// The nodes that lack days of a range which are still stored, starting with the one that has evicted the latest day.
@@ -166,6 +177,7 @@ impl Members {
             let mut ranges: Vec<(u64, u64)> = Vec::new();
             if lack.current {
                 ranges.extend(record.ranges_or_all());
+                ranges.extend(&record.former_ranges);
             }
             if lack.lost {
                 ranges.extend(&record.lost_ranges);
@@ -301,6 +313,23 @@ mod tests {
         assert!(!is_lost(&[0, 1, 5]));
         assert!(is_lost(&[0, 1, 2]));
         assert!(is_lost(&[1, 2, 5]), "node 0 has returned without the newer lines");
+    }
+
+    #[test]
+    fn a_former_replica_counts_in_place_of_one_that_waits_for_room() {
+        let mut members = nine();
+        let waiting = &mut members.records.get_mut(&name(0)).unwrap().waiting;
+        waiting.days = [0].into();
+        waiting.ranges = vec![(1, 2)];
+        members.records.get_mut(&name(5)).unwrap().former_ranges = vec![(2, 2)];
+
+        assert_eq!(members.copies_within(&TokenRangeSet::of_arcs(&[(2, 4)])), 3);
+        assert_eq!(members.copies_within(&TokenRangeSet::of_arcs(&[(1, 3)])), 2);
+
+        for (n, has_copy) in [(1, true), (2, true), (5, false)] {
+            members.records.get_mut(&name(n)).unwrap().on_empty_disk();
+            assert_eq!(members.has_copy_of(0), has_copy, "{n}");
+        }
     }
 
     #[test]

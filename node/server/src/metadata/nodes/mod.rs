@@ -58,6 +58,9 @@ pub(crate) struct NodeRecord {
     /// The forgotten nodes that were missing from the ring which gave it these ranges.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) stands_in_for: BTreeSet<String>,
+    /// The ranges of other nodes whose packs it keeps until a new replica has room for them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) former_ranges: Vec<(u64, u64)>,
     /// Whether it has yet to fetch the packs of some of its token ranges.
     pub(crate) is_syncing: bool,
     #[serde(skip_serializing_if = "WaitingCopies::is_empty")]
@@ -104,10 +107,13 @@ impl NodeRecord {
             self.lost_ranges.clear();
         }
         if !self.stored_days.is_empty() {
-            self.lost_ranges =
-                TokenRangeSet::of_arcs(&[&self.lost_ranges, self.ranges_or_all()].concat()).arcs();
+            self.lost_ranges = TokenRangeSet::of_arcs(
+                &[&self.lost_ranges, self.ranges_or_all(), &self.former_ranges].concat(),
+            )
+            .arcs();
             self.lost_days.append(&mut self.stored_days);
         }
+        self.former_ranges.clear();
     }
 
     /// Records that the node has synchronized these token ranges.

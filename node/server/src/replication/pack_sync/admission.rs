@@ -225,6 +225,14 @@ impl Admission {
         }
     }
 
+    /// Forgets the former ranges that their new replicas have fetched. The other nodes must have seen the current ring.
+    pub(super) fn finish_handoffs(&self) {
+        let members = self.owners.placements.members();
+        if !members.is_syncing() {
+            self.share().limit_former(&members.waiting_ranges());
+        }
+    }
+
     /// Updates the node's own ranges, and the file.
     pub(super) async fn follow(&self, placement: &Placement) {
         if self.owners.cluster.has_own_store() {

@@ -175,6 +175,9 @@ impl PackSync {
             return Ok(());
         }
         self.admission.finish_retry(&placement);
+        if !is_new && lock(last).elapsed() >= SYNC_INTERVAL {
+            self.admission.finish_handoffs();
+        }
         // This must happen before the node serves queries, so that they warn about packs that may be in no index.
         self.last_holders
             .on_synced_with(placement.ring().members().iter().map(|member| member.id.clone()).collect())

@@ -19,6 +19,9 @@ pub(crate) const FILE: StateFile<Share> = StateFile::json("cluster/share.json", 
 #[serde(default)]
 pub(crate) struct Share {
     own: TokenRanges,
+    /// The ranges that were its own, and of which it still has every pack that a new replica lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    former: TokenRanges,
     /// The days with copies that wait, each with the room that the smallest needs.
     waiting: BTreeMap<i32, u64>,
     /// The ranges of those copies.
@@ -38,6 +41,15 @@ impl Share {
 
     pub(crate) fn own(&self) -> TokenRangeSet {
         TokenRangeSet::of_arcs(&self.own)
+    }
+
+    pub(crate) fn former(&self) -> TokenRangeSet {
+        TokenRangeSet::of_arcs(&self.former)
+    }
+
+    /// Forgets the former ranges outside these.
+    pub(crate) fn limit_former(&mut self, ranges: &TokenRangeSet) {
+        self.former = self.former().and(ranges).arcs();
     }
 
     pub(crate) fn waiting(&self) -> WaitingCopies {
@@ -66,6 +78,11 @@ impl Share {
 
     /// Follows the ring after a complete sync of the `kept` ranges. They are the node's own if all nodes are present.
     pub(super) fn follow(&mut self, kept: &TokenRangeSet, is_lasting: bool) {
+        if self.evicted.is_empty() {
+            self.former.extend(self.own().without(&self.waiting().ranges()).arcs());
+        }
+        self.former = self.former().without(kept).arcs();
+
         self.own = if is_lasting { kept.arcs() } else { self.own().and(kept).arcs() };
         self.waiting_ranges = TokenRangeSet::of_arcs(&self.waiting_ranges).and(kept).arcs();
         self.normalize();
@@ -97,6 +114,7 @@ impl Share {
         let total = self.evicted.entry(day.0).or_default();
         *total = total.saturating_add(bytes);
         self.waiting.remove(&day.0);
+        self.former.clear();
         self.normalize();
     }
 

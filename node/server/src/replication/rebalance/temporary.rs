@@ -46,6 +46,8 @@ impl Releaser {
                     continue;
                 }
 
+                self.sync.admission.share().limit_former(&TokenRangeSet::of([]));
+
                 // Queries must know of the gap before it exists.
                 if streams.iter().any(|stream| placement.kept().holds(*stream)) {
                     self.sync.admission.share().defer(index.day(), record.bytes, placement.kept());
