@@ -505,6 +505,30 @@ fn a_lost_disk_is_no_loss_while_a_former_replica_has_its_packs() {
     assert_holds(&search(site.path(), ""), 8096..8097);
 }
 
+#[test]
+fn new_disks_serve_the_cold_days_while_the_chunk_store_is_not_mounted() {
+    let site = file(
+        "steps = [
+           { action = 'burst', wait = '1m20s' },
+           { action = 'store-unmounted', length = '2m', value = 'chunk' },
+           { action = 'replace-disk', length = '1s', nodes = [0, 2], wait = '1m20s' },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 4
+         old_days = 3
+         shared_store = true
+         tenants = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '2'
+         'cluster.transfer_rate_max' = '10KB'
+         'limits.retention_period' = '4d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8634..8635);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

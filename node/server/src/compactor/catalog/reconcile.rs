@@ -14,7 +14,7 @@ use super::recover::Restorer;
 use super::rescan_schedule::RescanSchedule;
 use crate::compactor::compaction::Unmergeable;
 use crate::packs::catalog::rebuild::{Rebuilder, unless_archived};
-use crate::packs::storage::Storage;
+use crate::packs::storage::{Place, Storage};
 
 /// How often to check whether this node has joined the ring or finished pack sync.
 const READY_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub(crate) struct Reconciler {
     pub(crate) unmergeable: Arc<Unmergeable>,
     /// Days with packs that are missing from the chunk store.
     pub(crate) rescan_days: Mutex<RescanSchedule>,
-    /// Whether a scan has begun since the start. The first one finds what unreachable nodes wrote while this one was down.
+    /// Whether the chunk store was scanned since the start. That finds what unreachable nodes wrote while this one was down.
     pub(crate) has_scanned: AtomicBool,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) reconciling: Arc<Worker>,
@@ -52,16 +52,15 @@ impl Reconciler {
         lock(&self.unmergeable).clear();
         self.rebuilder.recheck_empty_store().await?;
 
-        // The outage of the cold store must not hide the recent packs of nodes that are gone.
-        let Storage { index, store, ownership, .. } = &*self.storage;
-        let is_due =
-            index.is_search_due() || !(ownership.sees_all() || self.has_scanned.load(Ordering::Relaxed));
-        let needs_cold_store = store.cold().is_some() && is_due && !ownership.has_own_store();
-        if needs_cold_store && store.folders("").await.is_err() {
-            self.rebuilder.index_without_tiers().await?;
+        let scanned = Box::pin(self.scan_all_stores()).await;
+        match scanned {
+            Ok(()) => self.has_scanned.store(true, Ordering::Relaxed),
+            Err(_) => Box::pin(self.index_reachable_stores()).await?,
         }
-        self.has_scanned.store(true, Ordering::Relaxed);
+        scanned
+    }
 
+    async fn scan_all_stores(&self) -> anyhow::Result<()> {
         if self.storage.index.is_unsure() {
             self.rebuilder.note_missing_days().await?;
         }
@@ -100,6 +99,23 @@ impl Reconciler {
         }
         self.publish_missing(&lock(&self.rescan_days));
         Ok(())
+    }
+
+    /// The outage of one store must not hide the packs in the others, whose replicas may be gone or have new disks.
+    async fn index_reachable_stores(&self) -> anyhow::Result<()> {
+        let Storage { index, store, ownership, .. } = &*self.storage;
+        let is_due =
+            index.is_search_due() || !(ownership.sees_all() || self.has_scanned.load(Ordering::Relaxed));
+        if !is_due || store.cold().is_none() || ownership.has_own_store() || store.folders("").await.is_ok() {
+            return Ok(());
+        }
+
+        let recent = self.rebuilder.index_one_store(Place::Primary).await;
+        self.has_scanned.fetch_or(recent.is_ok(), Ordering::Relaxed);
+        if let Some(cold) = store.cold().filter(|_| recent.is_err()) {
+            self.rebuilder.index_one_store(Place::Behind(cold)).await?;
+        }
+        recent
     }
 
     /// Waits until this node knows which packs other nodes have replaced. Until then, it would report them as missing.

@@ -37,9 +37,9 @@ use grapevine_storage::stream::StreamId;
 use super::returned;
 use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::packs::catalog::foreign::ForeignPacks;
-use crate::packs::catalog::pack_footer::tail_bytes;
+use crate::packs::catalog::pack_footer::{FooterReader, tail_bytes};
 use crate::packs::catalog::tombstones::Tombstones;
-use crate::packs::storage::{DamagedInput, Memo, Storage, fingerprint};
+use crate::packs::storage::{DamagedInput, Memo, Place, Storage, fingerprint};
 use crate::packs::{listing, removal};
 
 /// Maximum number of pack footers that are read concurrently.
@@ -289,10 +289,13 @@ impl Rebuilder {
         Ok(found)
     }
 
-    /// Indexes the unknown packs of the chunk store alone. Queries still warn until the tiers have been scanned too.
+    /// Indexes the unknown packs of one store. Queries still warn until all stores have been scanned together.
     #[compile_once]
-    pub(crate) async fn index_without_tiers(&self) -> anyhow::Result<()> {
-        for (key, bytes) in listing::sizes(&self.storage.store.primary()).await? {
+    pub(crate) async fn index_one_store(&self, place: Place<'_>) -> anyhow::Result<()> {
+        let reader =
+            FooterReader { store: self.storage.readable(place).await?, ..self.storage.footer_reader() };
+
+        for (key, bytes) in listing::sizes(&reader.store).await? {
             let Some((day, id)) = PackName::parse(&key).map(|name| (name.day, PackId(name.content_hash)))
             else {
                 continue;
@@ -306,7 +309,7 @@ impl Rebuilder {
             let status = move || index.day(day)?.map_or(Ok(PackStatus::Unknown), |day| day.pack_status(id));
             let stored = StoredPack { key, bytes: Some(bytes) };
             if self.storage.env.exec.run(Lane::Disk, status).await? == PackStatus::Unknown
-                && let Ok(Ok(summary)) = self.summary(&stored).await
+                && let Ok(Ok(summary)) = reader.summary(&stored.key, stored.bytes).await
                 && self.add(day, &stored, summary).await?
             {
                 // Other nodes may have a tombstone for it.
