@@ -529,6 +529,29 @@ fn new_disks_serve_the_cold_days_while_the_chunk_store_is_not_mounted() {
     assert_holds(&search(site.path(), ""), 8634..8635);
 }
 
+#[test]
+fn a_lost_disk_is_no_loss_after_the_lines_of_a_dead_node_were_copied_again() {
+    let site = file(
+        "steps = [
+           { action = 'outage', length = '45s', nodes = [0], value = 'never', wait = '45s' },
+           { action = 'change-setting', nodes = [1], value = 'cluster.weight=300' },
+           { action = 'join', wait = '1m20s' },
+           { action = 'replace-disk', length = '1s', nodes = [1], wait = '1m20s' },
+           { action = 'store-hangs', length = '45s', nodes = [1], value = 'cold', wait = '1m20s' },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 2
+         old_days = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'disk.background_columns' = 'true'
+         'limits.retention_period' = '3d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8787..8788);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -224,15 +224,32 @@ impl NodeRecords {
 
     /// Records which token ranges this node stores for other nodes. Its pack sync must be complete.
     pub(crate) fn describe_share(&self, record: &mut NodeRecord, members: &Members, placement: &Placement) {
-        let share = lock(&self.placements().share);
-        let absent = members.forgotten.iter().filter(|node| placement.ring().member(node).is_none());
+        let has_asked_all = self.placements().is_up_to_date()
+            && !placement.is_any_away()
+            && !self.placements().awaits_nodes();
+        let absent = members
+            .forgotten
+            .iter()
+            .filter(|node| placement.ring().member(node).is_none())
+            .map(ToString::to_string);
+        record.stands_in_for =
+            absent.filter(|node| has_asked_all || record.stands_in_for.contains(node)).collect();
 
+        let replaced = if members.has_replaced_forgotten() { &members.forgotten } else { &members.replaced };
+        record.replaced =
+            replaced.iter().filter_map(|node| Some((node.to_string(), self.published_at(node)?))).collect();
+
+        let share = lock(&self.placements().share);
         record.former_ranges = share.former().and(&members.waiting_ranges()).arcs();
-        record.stands_in_for = absent.map(ToString::to_string).collect();
         record.temporary_ranges = match record.stands_in_for.is_empty() || share.own().is_empty() {
             true => Vec::new(),
             false => placement.kept().without(&share.own()).arcs(),
         };
+    }
+
+    /// The time of a node's last record. It changes when a forgotten node returns.
+    fn published_at(&self, node: &NodeId) -> Option<i64> {
+        self.store.known().get(&StoredRecord::key(node)).map(|record| record.at)
     }
 
     /// Updates the members after the records or the membership have changed.
@@ -307,7 +324,17 @@ impl NodeRecords {
         stored.retain(|name, last| {
             last.lacks_days() && !acknowledged.contains(&(name.to_string(), last.incarnation))
         });
-        Members { forgotten, departed: stored, ..members }
+
+        let is_replaced = |node: &&NodeId| {
+            self.published_at(node).is_some_and(|at| {
+                members.records.values().any(|record| record.replaced.get(node.as_str()) == Some(&at))
+            })
+        };
+
+        // A node without room releases its copies for the forgotten nodes first.
+        let has_all_copies = members.records.values().all(|record| record.waiting.is_empty());
+        let replaced = forgotten.iter().filter(|node| has_all_copies && is_replaced(node)).cloned().collect();
+        Members { forgotten, replaced, departed: stored, ..members }
     }
 }
 

@@ -51,8 +51,15 @@ impl Members {
     /// The lowest number of copies that a line in these ranges has. A copy that waits in place of a lost or forgotten one is
     /// already counted as missing there.
     pub(crate) fn copies_within(&self, ranges: &TokenRangeSet) -> usize {
-        let wanted = self.replication_factor.min(self.size);
-        let is_counted = !self.forgotten.is_empty()
+        let is_new = |node: &NodeId| {
+            self.is_in_ring(node)
+                && self.records.get(node).is_none_or(|record| record.is_syncing && record.ranges.is_none())
+        };
+        let without_copies =
+            self.records.keys().chain(&self.unconfirmed).filter(|node| is_new(node)).collect::<BTreeSet<_>>();
+        let wanted = self.replication_factor.min(self.size.saturating_sub(without_copies.len()));
+
+        let is_counted = self.forgotten != self.replaced
             || !self.unconfirmed.is_empty()
             || self.records.values().any(|record| !record.lost_days.is_empty());
         let waiting = self.records.values().filter(|record| !is_counted && !record.waiting.is_empty());
@@ -134,6 +141,7 @@ impl Members {
 
     /// Whether these nodes may have had all copies of some token range.
     pub(crate) fn may_have_had_all_copies(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let nodes = nodes - &self.replaced;
         let was_replicated = |node: &NodeId| {
             self.records
                 .get(node)
@@ -153,6 +161,34 @@ impl Members {
         !nodes.iter().all(was_replicated)
             || overlap_except(&BTreeSet::new(), true)
             || substitutes.any(|record| overlap_except(&record.stands_in_for, false))
+    }
+
+    /// Whether every line of the forgotten nodes had another copy, and is on its new replicas now.
+    pub(crate) fn has_replaced_forgotten(&self) -> bool {
+        let is_done = |record: &NodeRecord| {
+            record.waiting.is_empty()
+                && self.forgotten.iter().all(|node| record.stands_in_for.contains(node.as_str()))
+        };
+        let is_settled = |(node, record): (&NodeId, &NodeRecord)| {
+            self.replaced.contains(node)
+                || (!record.is_syncing && !record.lacks_days() && (!self.is_in_ring(node) || is_done(record)))
+        };
+        if self.forgotten == self.replaced
+            || self.has_older_release
+            || !self.unconfirmed.is_empty()
+            || !self.all().all(is_settled)
+        {
+            return false;
+        }
+
+        let mut copies = self.replication_factor;
+        let mut lacking = Vec::new();
+        for node in self.forgotten.difference(&self.replaced) {
+            let Some(record) = self.records.get(node) else { return false };
+            copies = copies.min(record.copies.unwrap_or(0));
+            lacking.push(TokenRangeSet::of_arcs(&[record.ranges_or_all(), &record.former_ranges].concat()));
+        }
+        deepest_overlap(lacking) < copies
     }
 
     /// Whether a live member is still fetching token ranges that it has taken over.
@@ -206,7 +242,9 @@ impl Members {
         let lack = |(node, record): (&NodeId, &NodeRecord)| {
             let lost = record.lost_days.contains(&day);
             let current = record.evicted_days.contains(&day)
-                || self.forgotten.contains(node) && record.stored_days.contains(&day);
+                || self.forgotten.contains(node)
+                    && !self.replaced.contains(node)
+                    && record.stored_days.contains(&day);
             (lost || current).then(|| (node.clone(), Lack { lost, current, ..Lack::default() }))
         };
         self.all().filter_map(lack).collect()
@@ -330,6 +368,36 @@ mod tests {
             members.records.get_mut(&name(n)).unwrap().on_empty_disk();
             assert_eq!(members.has_copy_of(0), has_copy, "{n}");
         }
+    }
+
+    #[test]
+    fn forgotten_nodes_are_replaced_only_if_a_copy_was_left_and_all_members_have_theirs() {
+        let is_replaced = |count: u64, change: fn(&mut NodeRecord)| {
+            let mut members = Members { forgotten: (0..count).map(name).collect(), ..nine() };
+            for record in members.records.values_mut() {
+                record.copies = Some(3);
+                record.stands_in_for = members.forgotten.iter().map(ToString::to_string).collect();
+            }
+            change(members.records.get_mut(&name(5)).unwrap());
+            members.has_replaced_forgotten()
+        };
+
+        assert!(is_replaced(2, |_| ()));
+        assert!(!is_replaced(3, |_| ()));
+        assert!(!is_replaced(2, |record| record.stands_in_for.clear()));
+        assert!(!is_replaced(2, |record| record.is_syncing = true));
+        assert!(!is_replaced(2, |record| record.waiting.days = [0].into()));
+        assert!(!is_replaced(2, NodeRecord::on_empty_disk));
+    }
+
+    #[test]
+    fn a_joining_node_is_no_copy_before_its_first_sync() {
+        let mut members = Members { size: 2, ..nine() };
+        members.records.retain(|node, _| *node <= name(1));
+        assert_eq!(members.copies_within(&TokenRangeSet::all()), 2);
+
+        members.records.insert(name(1), NodeRecord { is_syncing: true, ..NodeRecord::default() });
+        assert_eq!(members.copies_within(&TokenRangeSet::all()), 1);
     }
 
     #[test]

@@ -20,6 +20,8 @@ pub(crate) struct Members {
     pub(crate) has_older_release: bool,
     /// The nodes that have dropped out of the ring. They may only be cut off, so they are in `records` until they are dismissed.
     pub(crate) forgotten: BTreeSet<NodeId>,
+    /// Those of them whose lines the members have copied again, so that a later loss does not add to theirs.
+    pub(crate) replaced: BTreeSet<NodeId>,
     /// The former members that lacked days. The nodes that took over from them may lack those days without knowing it.
     pub(crate) departed: BTreeMap<NodeId, NodeRecord>,
     /// The number of nodes in the ring.

@@ -55,7 +55,7 @@ pub(crate) struct NodeRecord {
     /// Those of them that it has taken over since all nodes were last present.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) temporary_ranges: Vec<(u64, u64)>,
-    /// The forgotten nodes that were missing from the ring which gave it these ranges.
+    /// The forgotten nodes without which it has completed a sync with all other members.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) stands_in_for: BTreeSet<String>,
     /// The ranges of other nodes whose packs it keeps until a new replica has room for them.
@@ -80,6 +80,9 @@ pub(crate) struct NodeRecord {
     pub(crate) copies: Option<usize>,
     /// The members and forgotten nodes that it knows. Nodes that join later learn of the forgotten ones here.
     pub(crate) roster: BTreeSet<String>,
+    /// The forgotten nodes whose lines the members have copied again, each with the time of its last record.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) replaced: BTreeMap<String, i64>,
     /// The former members whose losses an operator has acknowledged on this node, each with its last incarnation.
     pub(crate) acknowledged: BTreeMap<String, u64>,
     /// The content of [`CLUSTER_RESTORE`].
