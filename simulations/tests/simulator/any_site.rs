@@ -552,6 +552,29 @@ fn a_lost_disk_is_no_loss_after_the_lines_of_a_dead_node_were_copied_again() {
     assert_holds(&search(site.path(), ""), 8787..8788);
 }
 
+#[test]
+fn the_transfer_rate_does_not_limit_a_query_for_the_packs_of_absent_replicas() {
+    let site = file(
+        "steps = [
+           { action = 'shutdown', length = '2m', nodes = [0, 2, 3], wait = '1m20s' },
+           { action = 'read-error', length = '2m', nodes = [0, 2], wait = '1m20s' },
+         ]
+         [layout]
+         foreign_files = true
+         nodes = 4
+         old_days = 2
+         shared_store = true
+         zones = 2
+         [config]
+         'cluster.replication_factor' = '2'
+         'cluster.transfer_rate_max' = '10KB'
+         'disk.read_cache_percent' = '5'
+         'limits.retention_period' = '3d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8928..8929);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -299,6 +299,11 @@ impl PackLocator {
         Ok(())
     }
 
+    /// Reads summaries without a rate limit.
+    pub(crate) fn footer_reader(&self) -> FooterReader {
+        FooterReader { exec: self.env.exec.clone(), spool: self.spool.clone(), store: self.store.clone() }
+    }
+
     /// Reads a pack's summary within the rate limit of pack sync; `bytes` is as for
     /// [`FooterReader::summary`]. The inner error means that the object is not a valid pack.
     pub(crate) async fn summary(
@@ -306,9 +311,7 @@ impl PackLocator {
         object_key: &str,
         bytes: Option<u64>,
     ) -> Result<Result<PackSummary, PackError>> {
-        let (exec, spool, store) = (self.env.exec.clone(), self.spool.clone(), self.store.clone());
-        let tails = FooterReader { exec, spool, store };
-        let summary = tails.summary(object_key, bytes).await?;
+        let summary = self.footer_reader().summary(object_key, bytes).await?;
         self.worker.spend(tail_bytes(&summary)).await;
         Ok(summary)
     }

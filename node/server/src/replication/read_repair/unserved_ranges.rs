@@ -128,7 +128,7 @@ impl UnservedRanges {
         let Some(name) = PackName::parse(&object.key).filter(is_due) else { return Ok(()) };
 
         // Damage is left to the replicas.
-        if let Ok(summary) = self.locator.summary(&object.key, Some(object.bytes)).await? {
+        if let Ok(summary) = self.locator.footer_reader().summary(&object.key, Some(object.bytes)).await? {
             let pack =
                 NewPack::of_summary(name.tenant, &object.key, PackState::Shipped, &summary, Vec::new());
             if pack.streams.iter().any(|stream| ranges.holds(stream.id)) {
