@@ -575,6 +575,30 @@ fn the_transfer_rate_does_not_limit_a_query_for_the_packs_of_absent_replicas() {
     assert_holds(&search(site.path(), ""), 8928..8929);
 }
 
+#[test]
+fn expired_packs_that_return_to_a_shared_store_are_deleted_again() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'change-setting', value = 'limits.retention_period=1d', wait = '20s' },
+           { action = 'leave', nodes = [0], wait = '1m20s' },
+           { action = 'restore-drill' },
+         ]
+         [layout]
+         foreign_files = true
+         nodes = 5
+         old_days = 3
+         shared_store = true
+         tenants = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'head.age_max' = '30s'
+         'limits.retention_period' = '4d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 8915..8916);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -696,12 +696,10 @@ impl Rebuilder {
     }
 
     /// A pack that contains only other nodes' streams is not indexed, unless this node must hand its file off.
-    /// In a tier, it is indexed only so that retention deletes what expired while the tier was unavailable.
+    /// In other stores, it is indexed only so that retention deletes what an outage, a crash or a restore has left of a day.
     fn indexes_foreign(&self, tenant: &str, day: Day) -> bool {
-        match self.storage.store.may_be_in_tier(day) {
-            true => self.retention.is_day_expired(tenant, day, self.storage.env.clock.now()),
-            false => self.storage.ownership.has_own_store(),
-        }
+        (self.storage.ownership.has_own_store() && !self.storage.store.may_be_in_tier(day))
+            || self.retention.is_day_expired(tenant, day, self.storage.env.clock.now())
     }
 
     /// The keys of the packs in the spool.
