@@ -21,6 +21,7 @@ mod legacy;
 mod manifest;
 mod manifest_cache;
 mod merge;
+mod missing;
 mod plan;
 mod prune;
 mod redundant;

@@ -28,6 +28,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
 use super::manifest::pack_object;
 use super::merge::{MergeReport, merge_state};
+use super::missing;
 use super::plan::RestorePlan;
 use super::redundant::replace_again;
 use super::revived::DayBefore;
@@ -321,6 +322,8 @@ async fn index_packs(
     let (disk, workers) = (Arc::new(DiskGate::default()), Workers::new(metrics.clone()));
     let keeper = Compactor::over(storage, config, retention, Arc::new(deletes), disk, &workers, metrics);
     let mut revived = REVIVED_PACKS.read(env).await.ok().flatten().unwrap_or_default();
+    let stored = Arc::new(BTreeSet::from_iter(listing::sizes(store).await?.into_keys()));
+    let mut unrestored = Vec::new();
     for day in days {
         let current = index.clone();
         let tombstones =
@@ -332,6 +335,17 @@ async fn index_packs(
             true => env.exec.run(Lane::Disk, move || DayBefore::read(&old, day)).await,
             false => None,
         };
+
+        // A damaged index is a common reason for a restore, and must not prevent it.
+        let former = index.clone();
+        let stored = stored.clone();
+        let share = plan.share.clone().unwrap_or_else(TokenRangeSet::all);
+        let missing = env
+            .exec
+            .run(Lane::Disk, move || missing::find(&former, day, &stored, &share))
+            .await
+            .unwrap_or_default();
+
         // The old index would ignore a restored pack that it remembers as expired or compacted.
         let unreadable = keeper.rebuild_day(day).await?.unreadable.into_iter();
         let unreadable = unreadable.filter(|(key, _)| lost.binary_search(key).is_err());
@@ -339,6 +353,9 @@ async fn index_packs(
         if !tombstones.is_empty() && !planted::is(Mutation::EvictsForCopies) {
             Box::pin(replace_again(env, store, index.clone(), day, tombstones)).await?;
         }
+
+        let rebuilt = index.clone();
+        unrestored.extend(env.exec.run(Lane::Disk, move || missing::record(&rebuilt, day, missing)).await?);
 
         if let Some(before) = before
             && env.exec.run(Lane::Disk, move || before.has_revived_streams(&new, day)).await?
@@ -348,6 +365,15 @@ async fn index_packs(
                  stop all nodes, run the restore with --whole-cluster on each, and only then start them"
             ));
         }
+    }
+
+    unrestored.retain(|key| lost.binary_search(key).is_err());
+    if let Some(key) = unrestored.first() {
+        report.warnings.push(format!(
+            "the node has lost packs that are not in the backup, such as `{key}` ({} in all); queries of their days \
+             warn until they are back",
+            unrestored.len()
+        ));
     }
 
     let measured = (env.clone(), store.clone(), config.disk.clone());

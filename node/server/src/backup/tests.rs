@@ -538,3 +538,32 @@ async fn a_restore_keeps_the_sources_of_a_compacted_pack_only_if_that_is_damaged
         assert_eq!(lines(&bed).await, ["one", "two"]);
     }
 }
+
+#[tokio::test]
+async fn a_lost_pack_stays_reported_after_a_restore_unless_its_lines_are_back() {
+    for newer in [&[][..], &["three"]] {
+        let target = BackupTarget::new();
+        let mut bed = node().await;
+        fill(&bed, &["one", "two"]).await;
+        target.take(&bed).await;
+
+        fill(&bed, newer).await;
+        bed.set_clock(NOW + DAY);
+        bed.node.housekeeper.compact().await.unwrap();
+        bed.flush().await;
+        bed.lose_packs();
+
+        for _ in 0..2 {
+            let report;
+            (bed, report) = target.restore_into(bed, At::Latest).await;
+            assert_eq!(
+                report.warnings.concat().contains("not in the backup"),
+                !newer.is_empty(),
+                "{report:?}"
+            );
+            assert_eq!(warnings(&bed).await.is_empty(), newer.is_empty());
+        }
+
+        assert_eq!(lines(&bed).await, ["one", "two"]);
+    }
+}

@@ -2,6 +2,7 @@
 
 pub(crate) mod decision;
 mod foreign;
+pub(crate) mod missing_chunks;
 pub mod pack_footer;
 pub mod rebuild;
 pub mod replaced;

@@ -13,9 +13,10 @@ use grapevine_cluster::rpc::methods::MOVED_PACKS;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
-use grapevine_storage::index::{ChunkRecord, Day, DayIndex, IndexError, PackId, TimeRange};
+use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, TimeRange};
 use tokio::time::Instant;
 
+use crate::packs::catalog::missing_chunks::may_be_among;
 use crate::packs::removal;
 use crate::packs::storage::{Storage, streams_of};
 use crate::replication::pack_sync::PackSync;
@@ -135,16 +136,6 @@ fn dispensable(day: &DayIndex, damaged: &[PackId], placement: &Placement) -> Res
         }
     }
     Ok(found)
-}
-
-/// Whether other chunks span the time of one, and have at least as many lines. The lines of a damaged chunk cannot be compared.
-fn may_be_among(chunk: &ChunkRecord, others: &[ChunkRecord]) -> bool {
-    let overlapping =
-        || others.iter().filter(|other| other.first_ts <= chunk.last_ts && chunk.first_ts <= other.last_ts);
-
-    overlapping().any(|other| other.first_ts <= chunk.first_ts)
-        && overlapping().any(|other| other.last_ts >= chunk.last_ts)
-        && overlapping().map(|other| other.digest.count).sum::<u64>() >= chunk.digest.count
 }
 
 impl Handler for MovedPacks {
