@@ -599,6 +599,34 @@ fn expired_packs_that_return_to_a_shared_store_are_deleted_again() {
     assert_holds(&search(site.path(), ""), 8915..8916);
 }
 
+#[test]
+fn queries_find_the_shared_packs_whose_replicas_all_have_new_disks() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'replace-disk', length = '1s', nodes = [4], wait = '5s' },
+           { action = 'restore-drill', wait = '20s' },
+           { action = 'store-unmounted', length = '2m', nodes = [5], value = 'cold' },
+           { action = 'replace-disk', length = '1s', nodes = [2, 5], wait = '5s' },
+           { action = 'restore', wait = '1m20s' },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 7
+         old_days = 3
+         shared_store = true
+         tenants = 2
+         zones = 3
+         [config]
+         'cluster.replication_factor' = '1'
+         'cluster.strict_quorum' = 'true'
+         'cluster.transfer_rate_max' = '10KB'
+         'cluster.write_acks' = '1'",
+    );
+
+    assert_holds(&search(site.path(), ""), 9147..9148);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -1,9 +1,10 @@
 //! Records which nodes were in the cluster when this node last completed pack sync. If as many of them have
-//! gone as a range has replicas, some packs may be in no index any more, and only a scan of the chunk store
-//! can find them.
+//! gone or have new disks as a range has replicas, some packs may be in no index any more, and only a scan of
+//! the chunk store can find them.
 //!
 //! The list is stored in a file, because nodes can go while this node is down.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -13,20 +14,42 @@ use grapevine_base::state_file::StateFile;
 use grapevine_storage::index::Index;
 
 use super::synced_ranges::Members;
+use crate::packs::storage::fingerprint;
 use crate::replication::background::Background;
+use crate::replication::placement::Placement;
 use crate::replication::replicas::ReplicaState;
 
-/// One name per line. An invalid name is skipped, because no node can have it.
+/// One item per line. Release 0.3.0 skips those that are more than a name.
 const FILE: StateFile<Members> = StateFile {
     name: "cluster/heirs",
     bytes_max: 1 << 20,
-    decode: |text| Ok(String::from_utf8_lossy(text).lines().filter_map(|name| name.parse().ok()).collect()),
+    decode: |text| {
+        Ok(String::from_utf8_lossy(text)
+            .lines()
+            .filter(|line| !line.trim().is_empty())
+            .map(str::to_owned)
+            .collect())
+    },
     encode: |members| Ok(members.iter().flat_map(|name| format!("{name}\n").into_bytes()).collect()),
 };
 
-/// Whether all replicas of some range may be among the nodes that are gone.
-fn may_lack_holders(former: &Members, now: &Members, replicas: usize) -> bool {
-    former.difference(now).count() >= replicas
+/// A node that returns with a new disk is in no ring for a moment, which others can miss. After that, it has other tokens or does
+/// not serve reads, until it has scanned the store for its former ranges itself.
+fn describe(placement: &Placement) -> Members {
+    let mut items = Members::new();
+    for member in placement.ring().members() {
+        let name = &member.id;
+        items.insert(name.to_string());
+        items.insert(format!("{name} tokens={:016x}", fingerprint(BTreeSet::from_iter(&member.tokens))));
+        items.extend(placement.serves_reads(name).then(|| format!("{name} serving")));
+    }
+    items
+}
+
+/// The number of nodes that are gone, optionally with those that may have new disks.
+fn count_gone(former: &Members, now: &Members, with_new_disks: bool) -> usize {
+    let outdated = former.difference(now).filter(|item| with_new_disks || !item.contains(' '));
+    BTreeSet::from_iter(outdated.map(|item| item.split(' ').next())).len()
 }
 
 /// Tracks the nodes that were in the cluster at the last complete pack sync.
@@ -40,9 +63,9 @@ pub(crate) struct LastHolders {
 }
 
 impl LastHolders {
-    /// Records that pack sync with these nodes is complete. If any former node is gone, the chunk store is
+    /// Records that pack sync with all nodes is complete. If any former node is gone, the chunk store is
     /// scanned. If too many are gone, queries warn until that scan has finished.
-    pub(crate) async fn on_synced_with(&self, members: Members) -> Result<()> {
+    pub(crate) async fn on_synced(&self, placement: &Placement) -> Result<()> {
         if self.owners.cluster.is_cut_off() {
             // A node that has just started has seen no other node yet, and its queries warn.
             return Ok(());
@@ -52,9 +75,12 @@ impl LastHolders {
             Some(former) => former,
             None => self.former_holders().await?,
         };
-        let replicas = self.owners.cluster.replication_factor();
-        if may_lack_holders(&former, &members, replicas) {
-            let (gone, index) = (former.difference(&members).count(), self.index.clone());
+
+        // In a smaller ring, this node has all streams, and the others stop serving reads at every restart.
+        let members = describe(placement);
+        let gone = count_gone(&former, &members, placement.has_several_replica_sets());
+        if gone >= self.owners.cluster.replication_factor() {
+            let index = self.index.clone();
             tracing::info!(
                 gone,
                 "the last nodes that indexed some packs may have left the cluster; scanning the chunk store"
@@ -62,11 +88,17 @@ impl LastHolders {
             self.env.exec.run(Lane::Disk, move || index.want_search()).await?;
         }
         if former != members {
-            FILE.write(&self.env, members.clone()).await.context("failed to save the list of nodes")?;
+            match FILE.write(&self.env, members.clone()).await {
+                // A full disk must not stop pack sync while the ring has the same nodes.
+                Err(error) if count_gone(&members, &former, false) == 0 => {
+                    tracing::debug!(%error, "failed to update `{}`", FILE.name)
+                }
+                written => written.context("failed to save the list of nodes")?,
+            }
         }
-        let is_any_gone = former.difference(&members).next().is_some();
+
         lock(&self.owners.placements.synced).last_holders = Some(members);
-        if is_any_gone {
+        if gone > 0 {
             self.background.request_store_scan();
         }
         Ok(())
@@ -91,19 +123,27 @@ impl LastHolders {
 
 #[cfg(test)]
 mod tests {
-    use super::{FILE, Members, may_lack_holders};
+    use super::{FILE, Members, count_gone};
 
     fn members(names: &[&str]) -> Members {
         names.iter().map(|name| name.parse().unwrap()).collect()
     }
 
     #[test]
-    fn a_range_may_be_lost_once_as_many_nodes_are_gone_as_it_had_replicas() {
+    fn each_node_that_is_gone_or_has_a_new_disk_counts_once() {
         let former = members(&["a", "b", "c", "d", "e"]);
-        assert!(!may_lack_holders(&former, &members(&["a", "b", "c"]), 3));
-        assert!(may_lack_holders(&former, &members(&["a", "b"]), 3));
-        assert!(may_lack_holders(&former, &members(&["a", "f", "g", "h", "i"]), 3), "however many have come");
-        assert!(!may_lack_holders(&members(&[]), &former, 1), "nobody was there before");
+        assert_eq!(count_gone(&former, &members(&["a", "b", "c"]), true), 2);
+        assert_eq!(
+            count_gone(&former, &members(&["a", "f", "g", "h", "i"]), true),
+            4,
+            "however many have come"
+        );
+        assert_eq!(count_gone(&members(&[]), &former, true), 0, "nobody was there before");
+
+        let serving = members(&["a", "a tokens=1", "a serving"]);
+        assert_eq!(count_gone(&serving, &members(&["a", "a tokens=2"]), true), 1);
+        assert_eq!(count_gone(&serving, &members(&["a", "a tokens=1"]), false), 0);
+        assert_eq!(count_gone(&members(&["a"]), &serving, true), 0, "the file is from release 0.3.0");
     }
 
     #[test]

@@ -162,7 +162,8 @@ impl PackSync {
         let is_due =
             lacks_pack || lock(last).elapsed() >= SYNC_INTERVAL || self.admission.is_retry_due(&placement);
         if !is_new && !is_due && !self.worker.is_requested() {
-            return self.sync_with_new_peers().await;
+            self.sync_with_new_peers().await?;
+            return self.last_holders.on_synced(&placement).await;
         }
 
         let _retry = self.retrying.lock().await;
@@ -179,9 +180,7 @@ impl PackSync {
             self.admission.finish_handoffs();
         }
         // This must happen before the node serves queries, so that they warn about packs that may be in no index.
-        self.last_holders
-            .on_synced_with(placement.ring().members().iter().map(|member| member.id.clone()).collect())
-            .await?;
+        self.last_holders.on_synced(&placement).await?;
         *lock(last) = Instant::now();
         let (is_complete, has_stored) = {
             let mut synced = lock(&self.owners.placements.synced);

@@ -10,8 +10,8 @@ use grapevine_gossip::ring::{NodeId, RingHash};
 use grapevine_storage::index::Day;
 use tokio::time::Instant;
 
-/// The nodes of the last complete pack sync; none before the first one.
-pub(crate) type Members = BTreeSet<NodeId>;
+/// Describes the nodes of the last complete pack sync. Each item begins with the name of a node.
+pub(crate) type Members = BTreeSet<String>;
 
 /// How many syncs of queries are remembered.
 const QUERY_SYNCS_MAX: usize = 256;

@@ -207,7 +207,7 @@ async fn queries_warn_until_the_store_is_scanned_if_all_holders_of_packs_may_be_
     let names = std::fs::read_to_string(&heirs).unwrap();
     // The checksum is encoded as whitespace.
     let names = names.trim_end();
-    assert_eq!(names.lines().count(), 3, "{names}");
+    assert_eq!(names.lines().filter(|line| !line.contains(' ')).count(), 3, "{names}");
     // As many nodes as the replication factor left while this node was down.
     std::fs::write(&heirs, format!("{names}\nx1\nx2\nx3\n")).unwrap();
     trio.start(2, (dir, flags)).await;
