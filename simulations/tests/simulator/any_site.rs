@@ -627,6 +627,35 @@ fn queries_find_the_shared_packs_whose_replicas_all_have_new_disks() {
     assert_holds(&search(site.path(), ""), 9147..9148);
 }
 
+#[test]
+fn a_restore_keeps_the_tombstones_that_a_reverted_node_needs() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'take-image', nodes = [2] },
+           { action = 'store-unmounted', length = '2m', nodes = [3], value = 'chunk' },
+           { action = 'join', wait = '20s' },
+           { action = 'delete-lines', wait = '20s' },
+           { action = 'switched-off', length = '2d8h', wait = '20s' },
+           { action = 'backup' },
+           { action = 'restore', wait = '20s' },
+           { action = 'revert', nodes = [2], wait = '20s' },
+         ]
+         [layout]
+         foreign_files = true
+         nodes = 3
+         old_days = 3
+         shared_store = true
+         zones = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '2'
+         'disk.read_cache_percent' = '5'",
+    );
+
+    assert_holds(&search(site.path(), ""), 9150..9151);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -74,6 +74,8 @@ pub struct RestorePlan {
     pub(super) share: Option<TokenRangeSet>,
     /// What the snapshots of cluster nodes hold of each day.
     pub(super) days: RestoredDays,
+    /// Whether the snapshots are the latest of all nodes, as they are by default.
+    pub(super) is_latest: bool,
     /// Whether the restored node belongs to a cluster.
     pub(super) is_member: bool,
     /// Whether all nodes of that cluster are stopped and restored together.
@@ -87,7 +89,7 @@ pub struct RestorePlan {
 #[compile_once]
 pub async fn plan_restore(env: &Env, place: &ChunkStore, options: &RestoreOptions) -> Result<RestorePlan> {
     let catalog = Catalog::read(place).await?;
-    let mut plan = RestorePlan::default();
+    let mut plan = RestorePlan { is_latest: options.at == At::Latest, ..RestorePlan::default() };
     if options.at == At::All {
         let objects = place.list(PACKS).await?;
         plan.packs

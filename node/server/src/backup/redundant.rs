@@ -2,14 +2,14 @@
 //!
 //! Compaction would remove them too, but needs room for a third copy. A disk that they have filled would evict a day instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::Result;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_storage::chunk_store::ChunkStore;
-use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId};
+use grapevine_storage::index::{Day, DayIndex, Index, IndexError, PackId, PackStatus};
 
 use super::stored_lines::StoredLines;
 use crate::packs::catalog::replacements::Sources;
@@ -47,6 +47,24 @@ pub(super) async fn replace_again(
         env.exec.run(Lane::Disk, replace).await?;
     }
     Ok(())
+}
+
+/// Restores those of a day's former `tombstones` whose packs are neither indexed nor `wanted`. A node with an older index
+/// would otherwise report these packs as lost. No other node may be about to restore them. It blocks.
+pub(super) fn keep_tombstones(
+    day: &DayIndex,
+    tombstones: &[(PackId, Option<PackId>)],
+    wanted: &BTreeSet<PackId>,
+    now: i64,
+) -> Result<(), IndexError> {
+    let mut by_successor: BTreeMap<Option<PackId>, Vec<PackId>> = BTreeMap::new();
+    for (id, successor) in tombstones {
+        if !wanted.contains(id) && day.pack_status(*id)? == PackStatus::Unknown {
+            by_successor.entry(*successor).or_default().push(*id);
+        }
+    }
+
+    by_successor.into_iter().try_for_each(|(successor, ids)| day.set_gone(&ids, successor, now))
 }
 
 fn replacements(

@@ -30,7 +30,7 @@ use super::manifest::pack_object;
 use super::merge::{MergeReport, merge_state};
 use super::missing;
 use super::plan::RestorePlan;
-use super::redundant::replace_again;
+use super::redundant::{keep_tombstones, replace_again};
 use super::revived::DayBefore;
 use super::status::{RESTORE_MARKER, Status};
 use super::trim::Trimmer;
@@ -139,16 +139,7 @@ pub async fn restore(
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
     let days = days.into_values().flatten().collect();
-    Box::pin(index_packs(
-        env,
-        config,
-        store,
-        retention,
-        (days, lost),
-        plan.is_member && !plan.is_whole_cluster,
-        &mut report,
-    ))
-    .await?;
+    Box::pin(index_packs(env, config, store, retention, (days, lost), &plan, &mut report)).await?;
     if plan.is_member && plan.is_whole_cluster {
         let restored = if report.is_complete() {
             plan.days.clone()
@@ -304,7 +295,7 @@ async fn index_packs(
     store: &ChunkStore,
     retention: Arc<Retention>,
     (days, lost): (BTreeSet<Day>, Vec<String>),
-    others_keep_indexes: bool,
+    plan: &RestorePlan,
     report: &mut RestoreReport,
 ) -> Result<()> {
     let dir = env.data_dir.clone();
@@ -324,6 +315,12 @@ async fn index_packs(
     let mut revived = REVIVED_PACKS.read(env).await.ok().flatten().unwrap_or_default();
     let stored = Arc::new(BTreeSet::from_iter(listing::sizes(store).await?.into_keys()));
     let mut unrestored = Vec::new();
+
+    // With their own disks or other snapshots, the other nodes may restore packs that this one does not.
+    let keeps_tombstones = plan.is_member && plan.is_latest && !config.server.chunk_store.is_empty();
+    let planned = plan.packs.keys().filter_map(|key| PackName::parse(key));
+    let planned = Arc::new(BTreeSet::from_iter(planned.map(|name| PackId(name.content_hash))));
+
     for day in days {
         let current = index.clone();
         let tombstones =
@@ -331,7 +328,7 @@ async fn index_packs(
         revived.extend(tombstones.iter().map(|(id, _)| (day.0, id.0)));
 
         let (old, new) = (index.clone(), index.clone());
-        let before = match others_keep_indexes {
+        let before = match plan.is_member && !plan.is_whole_cluster {
             true => env.exec.run(Lane::Disk, move || DayBefore::read(&old, day)).await,
             false => None,
         };
@@ -351,7 +348,17 @@ async fn index_packs(
         let unreadable = unreadable.filter(|(key, _)| lost.binary_search(key).is_err());
         report.missing.extend(unreadable.map(|(key, why)| format!("pack `{key}` cannot be indexed: {why}")));
         if !tombstones.is_empty() && !planted::is(Mutation::EvictsForCopies) {
-            Box::pin(replace_again(env, store, index.clone(), day, tombstones)).await?;
+            Box::pin(replace_again(env, store, index.clone(), day, tombstones.clone())).await?;
+        }
+        if keeps_tombstones {
+            let rebuilt = index.clone();
+            let planned = planned.clone();
+            let now = env.clock.now();
+            env.exec
+                .run(Lane::Disk, move || {
+                    keep_tombstones(&*rebuilt.day_or_create(day)?, &tombstones, &planned, now)
+                })
+                .await?;
         }
 
         let rebuilt = index.clone();
