@@ -89,6 +89,8 @@ impl Site {
         self.storage.has_moved = true;
         self.clients.are_active = true;
         self.restored_at = Some(self.now());
+        self.is_image_unrestored = true;
+        self.undone_restore = None;
         members.iter().try_for_each(|host| self.start(*host, Command::Serve))
     }
 

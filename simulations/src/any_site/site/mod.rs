@@ -88,6 +88,10 @@ struct Site {
     were_clocks_behind: bool,
     /// The host of which the operator has an image.
     imaged: Option<usize>,
+    /// Whether the cluster has been restored since that image was taken.
+    is_image_unrestored: bool,
+    /// The warning that is true after a revert to such an image, which undoes the restore of its node.
+    undone_restore: Option<String>,
     last_backup: Option<LastBackup>,
     /// Whether a spare host has restored it with the stores of the site.
     had_drill: bool,
@@ -135,6 +139,8 @@ impl Site {
             time_switched_off: 0,
             were_clocks_behind: false,
             imaged: None,
+            is_image_unrestored: false,
+            undone_restore: None,
             last_backup: None,
             had_drill: false,
             storage: Storage::default(),

@@ -283,6 +283,7 @@ impl Site {
 
     pub(super) fn take_image(&mut self, host: usize) -> Result<()> {
         self.imaged = Some(host);
+        self.is_image_unrestored = false;
         Ok(self.cluster.disk(IMAGE).copy_from(self.cluster.disk(host))?)
     }
 
@@ -296,6 +297,8 @@ impl Site {
             Ok(site.cluster.disk(host).copy_from(site.cluster.disk(IMAGE))?)
         })?;
         self.record_lost_state(&[host]);
+        self.undone_restore =
+            self.is_image_unrestored.then(|| format!("was restored without `{}`", name(host)));
         Ok(())
     }
 }

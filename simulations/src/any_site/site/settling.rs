@@ -144,6 +144,7 @@ impl Site {
                 let may_lack_room = self.storage.has_new_shares && !self.storage.limits.is_empty();
                 let is_true = |warning: &String| {
                     (may_lack_room && warning.contains("has no room"))
+                        || self.undone_restore.as_ref().is_some_and(|text| warning.contains(text))
                         || (self.storage.was_full_since(seen.sent)
                             && warning.contains("is still catching up"))
                 };
@@ -189,6 +190,7 @@ impl Site {
             TRUE_FINDINGS.iter().any(|part| problem.contains(part))
                 || (has_unequal_zones && problem.contains("the zones give"))
                 || (has_unequal_limits && problem.starts_with("`disk.") && problem.contains("differs"))
+                || self.undone_restore.as_ref().is_some_and(|text| problem.contains(text))
                 || (is_small && problem.contains("replication_factor"))
         };
         let unfounded = findings.into_iter().map(|finding| finding.problem).find(|problem| !is_true(problem));
