@@ -33,8 +33,6 @@ injected_bugs! {
         in "all-power-lost --minutes 0.5";
     index_before_spool_sync: "indexes-unsynced-batch" violates JustifiedWarnings
         in "lone-node --minutes 0.7 --faults power,store --events 12";
-    ack_before_replication: "answers-unheld" violates Completeness
-        in "three-nodes --faults power,pause --events 30 --minutes 1";
     skipped_anti_entropy_repair: "forgets-repairs" violates Completeness
         in "three-nodes";
     day_omitted_from_pack_sync: "forgets-a-day" violates Completeness

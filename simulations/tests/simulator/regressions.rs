@@ -35,6 +35,7 @@ regressions! {
     disk_error_during_compaction { abandons_compactions violates Amplification }
     disk_error_during_rebuild { blames_packs_for_index_errors violates Recovery }
     equal_lines { claims_locally violates Completeness, keeps_one_history violates NoDuplicates }
+    failed_writes { answers_unheld violates Completeness }
     fallback_write { trusts_fallback_writes violates Completeness }
     last_node { silences_minority violates AlertLatency }
     many_small_packs { caches_across_packs violates Completeness }
