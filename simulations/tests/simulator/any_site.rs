@@ -656,6 +656,27 @@ fn a_restore_keeps_the_tombstones_that_a_reverted_node_needs() {
     assert_holds(&search(site.path(), ""), 9150..9151);
 }
 
+#[test]
+fn a_compaction_is_retried_after_a_read_error() {
+    let site = file(
+        "steps = [
+           { action = 'change-store', value = 'own', wait = '1m20s' },
+           { action = 'read-error', length = '45s', nodes = [0], wait = '5s' },
+           { action = 'late-lines' },
+         ]
+         [layout]
+         foreign_files = true
+         nodes = 1
+         old_days = 2
+         tenants = 2
+         [config]
+         'disk.background_columns' = 'true'
+         'disk.read_cache_percent' = '5'",
+    );
+
+    assert_holds(&search(site.path(), ""), 9362..9363);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

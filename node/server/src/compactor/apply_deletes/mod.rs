@@ -35,7 +35,7 @@ use grapevine_storage::stream::StreamId;
 
 use self::clean_days::CleanDays;
 pub use self::progress::Progress;
-use super::compaction::{Unmergeable, is_transient};
+use super::compaction::{Unmergeable, is_retryable};
 use crate::packs::removal;
 use crate::packs::rewrite::with_unused_id;
 use crate::packs::storage::{Storage, streams_of};
@@ -322,7 +322,7 @@ impl Deleter {
         let looked = looked.inspect_err(|error| {
             if error.is::<TooLittleGain>() {
                 lock(&self.postponed).extend(attempts);
-            } else if !is_transient(error) {
+            } else if !is_retryable(error) {
                 lock(&self.unmergeable).push(id);
                 // Another node may have rewritten it in the cold store.
                 self.storage.ownership.on_awaited(day);

@@ -22,7 +22,7 @@ use grapevine_storage::index::{
     Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState, RecoveryAttempt,
 };
 
-use crate::compactor::compaction::{Batch, Candidate, Merged, PackCompaction, is_transient};
+use crate::compactor::compaction::{Batch, Candidate, Merged, PackCompaction, is_retryable};
 use crate::packs::catalog::decision::{Action, Observation, decide};
 use crate::packs::catalog::replacements::replaced_by;
 use crate::packs::removal;
@@ -79,7 +79,7 @@ impl Restorer {
             let key = lost.record.object_key.clone();
             let (id, tried) = (lost.id, lost.tried(None));
             match self.rebuild_from_sources(day, lost).await {
-                Err(error) if !is_transient(&error) => {
+                Err(error) if !is_retryable(&error) => {
                     let error = format!("{error:#}");
                     tracing::error!(key, error, "failed to rebuild a missing pack from its source packs");
                     let index = index.clone();

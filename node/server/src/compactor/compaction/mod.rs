@@ -257,7 +257,7 @@ impl PackCompaction {
                 drop(turn);
                 match merged {
                     // The next round retries.
-                    Err(error) if is_transient(&error) && !planted::is(Mutation::AbandonsCompactions) => {
+                    Err(error) if is_retryable(&error) && !planted::is(Mutation::AbandonsCompactions) => {
                         return Err(error);
                     }
                     Err(error) => {
@@ -490,6 +490,12 @@ impl PackCompaction {
         }
         Ok(())
     }
+}
+
+/// Whether a failed rewrite may succeed later. Its sources have just been verified, so a read error is transient too.
+pub(crate) fn is_retryable(error: &anyhow::Error) -> bool {
+    let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+    is_transient(error) || io_errors.any(|error| error.raw_os_error().is_some())
 }
 
 /// Whether an error is transient: caused by the chunk store, the local disk or the index rather than by a pack's
