@@ -79,7 +79,10 @@ impl LastHolders {
         // In a smaller ring, this node has all streams, and the others stop serving reads at every restart.
         let members = describe(placement);
         let gone = count_gone(&former, &members, placement.has_several_replica_sets());
-        if gone >= self.owners.cluster.replication_factor() {
+
+        // Nodes that fail together are forgotten one after the other, and those that are down took no part in the sync.
+        let down = placement.ring().members().iter().filter(|member| !placement.is_live(&member.id)).count();
+        if gone > 0 && gone + down >= self.owners.cluster.replication_factor() {
             let index = self.index.clone();
             tracing::info!(
                 gone,

@@ -223,6 +223,21 @@ async fn queries_warn_until_the_store_is_scanned_if_all_holders_of_packs_may_be_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_store_is_scanned_if_some_holders_of_packs_are_gone_and_the_others_are_down() {
+    let mut trio = packed(true).await;
+    let (dir, flags) = trio.stop(2).await;
+    let _down = trio.stop(1).await;
+    trio.until("both count as down", |node| node.replication.as_ref().unwrap().living() == 1).await;
+
+    let heirs = dir.path().join("cluster/heirs");
+    let names = std::fs::read_to_string(&heirs).unwrap();
+    std::fs::write(&heirs, format!("{}\nx1\nx2\n", names.trim_end())).unwrap();
+    trio.start(2, (dir, flags)).await;
+
+    trio.until("a scan is due", |_| trio.bed(2).node.index.is_search_due()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_cannot_index_packs_shows_as_an_error_of_the_announce_worker() {
     let trio = Trio::new(false).await;
     trio.push(0, 1).await;
