@@ -189,11 +189,6 @@ impl Placement {
         self.view.peer(member).is_some_and(|peer| peer.profile.state == State::Active)
     }
 
-    /// Whether a node is on the ring that queries use.
-    pub(crate) fn serves_reads(&self, member: &NodeId) -> bool {
-        self.reading.member(member).is_some()
-    }
-
     /// The node at an address. Gossip may also remember a node that had the address before.
     pub fn peer_at(&self, address: SocketAddr) -> Option<&Peer> {
         let mut peers = self.view.peers().values().filter(|peer| peer.address == address);

@@ -41,7 +41,7 @@ fn describe(placement: &Placement) -> Members {
         let name = &member.id;
         items.insert(name.to_string());
         items.insert(format!("{name} tokens={:016x}", fingerprint(BTreeSet::from_iter(&member.tokens))));
-        items.extend(placement.serves_reads(name).then(|| format!("{name} serving")));
+        items.extend(placement.is_active(name).then(|| format!("{name} serving")));
     }
     items
 }
