@@ -299,6 +299,8 @@ mutations! {
     TrustsEmptyMountPoint,
     /// A node that has moved packs to the cold store does not ask whether others have replaced them.
     MovesOutdatedPacks,
+    /// A new node does not warn about the absent nodes that the other members expect.
+    IgnoresAwaitedNodes,
 }
 
 /// A [`Bug`] or a [`Mutation`].

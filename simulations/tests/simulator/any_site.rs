@@ -691,6 +691,7 @@ macro_rules! sites {
 
 sites! {
     fixed_faults:
+    absent_node_unknown,
     backup_hides_loss,
     blocked_leave,
     cold_copies,

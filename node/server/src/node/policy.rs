@@ -101,6 +101,7 @@ impl Node {
                 self.ruler.describe(record);
                 record.stores = self.mover.describe();
                 record.roster = cluster.roster().iter().map(ToString::to_string).collect();
+                record.awaited = placements.late_nodes().iter().map(ToString::to_string).collect();
                 record.waiting = placements.waiting();
                 record.evicted_days.extend(lock(&placements.share).evicted_days());
                 record.has_left = state == Some(State::Left);

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
+use grapevine_cluster::rpc::capabilities::publishes_record;
+use grapevine_gossip::membership::Peer;
+use grapevine_gossip::ring::NodeId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -96,6 +99,20 @@ impl Placements {
     /// Whether nodes from before the start are missing, so that the ring will change again when they boot.
     pub(crate) fn awaits_nodes(&self) -> bool {
         !self.cluster.unheard().is_empty()
+    }
+
+    /// Those nodes, once the wait for them at the start has ended.
+    pub(crate) fn late_nodes(&self) -> Vec<NodeId> {
+        if self.knows_others() { self.cluster.unheard() } else { Vec::new() }
+    }
+
+    /// Whether this node is joining, and has yet to learn from the other nodes which members are absent.
+    pub(crate) fn awaits_records(&self) -> bool {
+        let placement = self.now();
+        let members = self.members();
+        let is_unknown = |peer: &Peer| publishes_record(peer) && !members.records.contains_key(&peer.id);
+
+        !placement.is_active(placement.me()) && placement.live_peers().any(is_unknown)
     }
 
     pub(crate) fn members(&self) -> Arc<Members> {

@@ -89,6 +89,20 @@ impl Members {
         }
     }
 
+    /// The nodes outside this node's ring that a running member still expects to boot.
+    pub(crate) fn awaited_by_others(&self) -> impl Iterator<Item = &NodeId> {
+        let is_running = |node: &NodeId| !self.unconfirmed.contains(node) && !self.forgotten.contains(node);
+        let has_left = |node: &NodeId| self.records.get(node).is_some_and(|record| record.has_left);
+
+        self.forgotten.difference(&self.replaced).filter(move |absent| {
+            !has_left(absent)
+                && self
+                    .records
+                    .iter()
+                    .any(|(node, record)| is_running(node) && record.awaited.contains(absent.as_str()))
+        })
+    }
+
     /// The nodes that were left out of a restore of the whole cluster.
     pub(crate) fn unrestored(&self) -> Vec<&str> {
         let is_awaited = |(node, record): &(&NodeId, &NodeRecord)| {

@@ -80,6 +80,9 @@ pub(crate) struct NodeRecord {
     pub(crate) copies: Option<usize>,
     /// The members and forgotten nodes that it knows. Nodes that join later learn of the forgotten ones here.
     pub(crate) roster: BTreeSet<String>,
+    /// The former members that it has not seen since its start, and still expects. Gossip does not tell a new node of them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) awaited: BTreeSet<String>,
     /// The forgotten nodes whose lines the members have copied again, each with the time of its last record.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) replaced: BTreeMap<String, i64>,

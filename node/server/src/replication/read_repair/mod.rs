@@ -5,6 +5,7 @@
 //! those that a replica missed. The replica usually has most of them by the time it reads, and fetches the
 //! rest. It rejects a subquery for token ranges whose pack sync has not finished, unless no replica is better.
 
+mod absent_nodes;
 pub(super) mod catch_up;
 pub(super) mod handoff;
 pub(super) mod single_flight;
@@ -49,7 +50,7 @@ use super::replicas::ReplicaState;
 /// Maximum number of additional rounds. More than one is needed only if an unannounced pack is compacted during a
 /// round.
 const EXTRA_ROUNDS_MAX: usize = 3;
-/// Until how long after the start a query waits for the delete requests of the other nodes, and how often it checks.
+/// Until how long after the start a query waits for the metadata of the other nodes, and how often it checks.
 const START_WAIT_MAX: Duration = Duration::from_secs(15);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a query waits for a node's list. After that, the result has a warning that names the node.
@@ -155,10 +156,10 @@ impl ReadRepair for ClusterReadRepair {
         let placements = &self.0.owners.placements;
         let end = deadline.min(placements.since + START_WAIT_MAX);
 
-        while Instant::now() < end
-            && !placements.knows_delete_requests()
-            && self.unreadable(&TokenRangeSet::all()).is_some()
-        {
+        let lacks_deletes =
+            || !placements.knows_delete_requests() && self.unreadable(&TokenRangeSet::all()).is_some();
+
+        while Instant::now() < end && (lacks_deletes() || placements.awaits_records()) {
             tokio::time::sleep(START_POLL_INTERVAL).await;
         }
     }
@@ -264,7 +265,7 @@ impl UnconfirmedCollector {
             readers: readers.iter().map(|(reader, share)| (reader.to_string(), share.arcs())).collect(),
             most: UNCONFIRMED_MAX as u32 + 1,
         };
-        let mut warnings = Warnings::default();
+        let mut warnings = absent_nodes::warnings(&self.owners, range);
         let peers = placement.live_or_unplaced_peers().collect();
         let (own, theirs) = self.collect(message, peers, deadline, &mut warnings).await;
         let theirs = join_all(theirs.into_iter().map(|(peer, answer)| async move {
