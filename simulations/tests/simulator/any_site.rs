@@ -677,6 +677,30 @@ fn a_compaction_is_retried_after_a_read_error() {
     assert_holds(&search(site.path(), ""), 9362..9363);
 }
 
+#[test]
+fn a_node_that_has_its_whole_share_needs_no_room_for_more() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'restore-drill' },
+           { action = 'restore', wait = '5s' },
+         ]
+         [layout]
+         disk_limit = 'retention_percent'
+         foreign_files = true
+         nodes = 5
+         old_days = 2
+         room_percent = 40
+         weights = [200, 50, 100, 50, 50]
+         zones = 2
+         [config]
+         'cluster.replication_factor' = '2'
+         'disk.background_columns' = 'true'",
+    );
+
+    assert_holds(&search(site.path(), ""), 13060..13061);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -46,6 +46,7 @@ impl StorageReporter {
             rebalance: self.rebalance.status(),
             fetched_bytes: sync.bytes,
             largest_stream: None,
+            has_whole_share: self.replication.has_whole_share(),
             room: self.replication.room_for_copies().await.ok(),
         };
         if with_stream && self.replication.placement().has_several_replica_sets() {

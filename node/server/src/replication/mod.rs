@@ -141,6 +141,12 @@ impl Replication {
         synced.without(&placements.waiting().ranges())
     }
 
+    /// Whether this node has all packs of its token ranges, on all days.
+    pub(crate) fn has_whole_share(&self) -> bool {
+        self.synced_ranges().covers(self.placement().kept())
+            && lock(&self.owners.placements.share).evicted_days().next().is_none()
+    }
+
     /// Sets the limits below which copies must stay.
     pub(crate) fn set_disk_limits(&self, limits: &Disk) {
         self.pack_sync.admission.set_limits(limits.clone());

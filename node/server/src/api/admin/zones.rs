@@ -37,7 +37,8 @@ pub(super) fn findings(ring: &Report, reports: &StorageReports) -> Vec<Finding> 
 
         let needed = ((total * member.owned / owned) as u64).saturating_sub(stored);
         let consequence = match reports.get(&member.name) {
-            Some(report) if report.room.is_some_and(|room| room < needed) => {
+            // The estimate assumes streams of equal size.
+            Some(report) if !report.has_whole_share && report.room.is_some_and(|room| room < needed) => {
                 format!("and it has no room for {} more", size(needed))
             }
             _ if is_partly_labeled => "because only some nodes have a zone".to_owned(),
