@@ -31,7 +31,7 @@ pub(super) struct Fault {
     pub(super) action: Action,
     hosts: Vec<usize>,
     share: Option<usize>,
-    /// The hosts that started while the share was not mounted. They see an empty directory instead of errors.
+    /// The hosts that started during the fault. If a share is not mounted, they see an empty directory instead of errors.
     started: BTreeSet<usize>,
     /// Whether it makes requests fail or slow at random, so that no single one must succeed.
     is_erratic: bool,
@@ -259,7 +259,8 @@ impl Site {
         for host in self.members() {
             let is_away = !self.cluster.is_up(host)
                 || self.has_fault(host, Action::Pause)
-                || self.has_fault(host, Action::Partition);
+                || self.has_fault(host, Action::Partition)
+                || self.rejects_certificates(host);
             let since = self.hosts[host].away_since.unwrap_or(now);
 
             self.hosts[host].away_since = is_away.then_some(since);
@@ -267,6 +268,20 @@ impl Site {
                 self.forgotten_at = Some(now);
             }
         }
+    }
+
+    /// Whether a node's clock is so far from another one's that they cannot connect, and a restart has closed their connection.
+    fn rejects_certificates(&self, host: usize) -> bool {
+        let mut faults = self
+            .faults
+            .iter()
+            .filter(|fault| fault.action == Action::WrongClock && fault.hosts.contains(&host));
+
+        faults.any(|fault| {
+            let mut others = self.members().into_iter().filter(|other| !fault.hosts.contains(other));
+
+            others.any(|other| fault.started.contains(&other) || fault.started.contains(&host))
+        })
     }
 
     /// Gives a new process its view of the shares.
