@@ -301,6 +301,8 @@ mutations! {
     MovesOutdatedPacks,
     /// A new node does not warn about the absent nodes that the other members expect.
     IgnoresAwaitedNodes,
+    /// A replica never compacts the duplicate packs that its primary lacks.
+    LeavesDuplicatesToPrimary,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -728,6 +728,7 @@ sites! {
     compaction_undoes_deletion,
     deleted_lines_return,
     deleted_pack,
+    duplicates_on_replica,
     eviction_after_late_boot,
     eviction_after_leave,
     eviction_after_restore,

@@ -195,6 +195,7 @@ impl Compactor {
             deletes: deletes.clone(),
             disk: disk.clone(),
             judged,
+            overdue: Default::default(),
             unmergeable: unmergeable.clone(),
             metrics: metrics.clone(),
             worker: background.merge.clone(),

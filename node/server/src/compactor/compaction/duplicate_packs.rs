@@ -11,12 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_base::planted;
 use grapevine_base::planted::Mutation;
-use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState};
+use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState, holds};
 use grapevine_storage::push_id::PushSet;
 use grapevine_storage::stream::StreamId;
 
 use super::{Batch, Candidate, MERGED_BYTES_MAX, PackCompaction, runs};
 use crate::packs::ownership::PackRole;
+use crate::packs::storage::fingerprint;
 
 /// Pairs of packs that contain the same pushes, each with the last stream in which they do.
 pub(super) type Pairs = BTreeMap<[PackId; 2], StreamId>;
@@ -40,15 +41,28 @@ impl PackCompaction {
         }
 
         let group = |id: &PackId| roles.get(id)?.group;
-        let ours = pairs.into_iter().filter(|([one, other], stream)| {
-            match group(one).filter(|_| group(one) == group(other)) {
-                None => false,
-                Some(0) => self.storage.ownership.packs(*stream),
+        let ownership = &self.storage.ownership;
+        let in_one_group =
+            pairs.into_iter().filter(|([one, other], _)| group(one).is_some() && group(one) == group(other));
+        let (mut ours, theirs): (Pairs, Pairs) =
+            in_one_group.partition(|([one, _], stream)| match group(one) {
+                Some(0) => ownership.packs(*stream),
                 // All packs of a replica set have the same primary.
-                Some(_) => roles[one].is_primary,
-            }
-        });
-        batches(packs, ours, |_| true)
+                _ => roles[one].is_primary,
+            });
+
+        let reach = ownership.reach().unwrap_or_default();
+        let waiting: Pairs = theirs
+            .into_iter()
+            .filter(|(_, stream)| ownership.has_own_store() && holds(&reach, stream.token()))
+            .collect();
+        self.overdue
+            .observe(day, (!waiting.is_empty()).then(|| fingerprint((&waiting, ownership.version()))));
+        if self.overdue.is_due(day) == Some(true) && !planted::is(Mutation::LeavesDuplicatesToPrimary) {
+            ours.extend(waiting);
+        }
+
+        batches(packs, ours.into_iter(), |_| true)
     }
 }
 

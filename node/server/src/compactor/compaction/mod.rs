@@ -5,6 +5,7 @@
 //! deduplicated.
 
 pub(crate) mod duplicate_packs;
+mod overdue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -218,6 +219,7 @@ pub(crate) struct PackCompaction {
     /// The expiry results for packs that also contain other nodes' streams.
     pub(crate) judged: Arc<ExpiryCache>,
     pub(crate) unmergeable: Arc<Unmergeable>,
+    pub(crate) overdue: overdue::OverdueDuplicates,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) worker: Arc<Worker>,
 }
@@ -322,6 +324,7 @@ impl PackCompaction {
             self.storage.ownership.version()?,
             self.storage.env.exec.budget().background_bytes(),
             self.judged.fingerprint(day),
+            self.overdue.is_due(day),
             &*lock(&self.unmergeable),
         )))
     }
@@ -352,6 +355,7 @@ impl PackCompaction {
         // A pack without indexed streams takes part only after its expiry check, and can change the plan for the others.
         let is_known = packs.iter().all(|pack| !pack.streams.is_empty());
         if is_clean && is_known && self.plan_groups(day, packs.clone(), steady_group).is_empty() {
+            self.overdue.observe(day, None);
             return Ok(None);
         }
 
