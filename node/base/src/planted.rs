@@ -303,6 +303,8 @@ mutations! {
     IgnoresAwaitedNodes,
     /// A replica never compacts the duplicate packs that its primary lacks.
     LeavesDuplicatesToPrimary,
+    /// A node without room fetches the parts of a pack that it has whole.
+    FetchesOwnParts,
 }
 
 /// A [`Bug`] or a [`Mutation`].

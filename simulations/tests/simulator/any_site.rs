@@ -732,6 +732,7 @@ sites! {
     eviction_after_late_boot,
     eviction_after_leave,
     eviction_after_restore,
+    eviction_for_own_parts,
     fallback_copies,
     first_zone_label,
     full_replica,

@@ -151,6 +151,9 @@ pub const MATCH_RETRIES: Method = first(107);
 pub const DELETED_PACKS: Method = first(108);
 /// Counts the messages, labels and fields of one period of a comparison.
 pub const COUNT_CHANGES: Method = first(109);
+/// Returns a digest of the entries of each stream in a pack.
+#[doc(hidden)]
+pub const STREAM_DIGESTS: Method = first(110);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -174,6 +177,7 @@ const ADDED: &[Method] = &[
     COUNT_CHANGES,
     MATCH_RETRIES,
     DELETED_PACKS,
+    STREAM_DIGESTS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use grapevine_cluster::rpc::methods::{
     ANNOUNCE, ANNOUNCE_BATCH, CATCH_UP, COMPARE, DAY_DIGESTS, DELETED_PACKS, FLUSH, HOT_PACK, LEAVE_ACK,
     PACK, PACK_LIST, PACK_RANGES, PACK_SETS, PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE,
-    SMALL_PACKS, STAND_BY, STOP_PROMISE, UNCONFIRMED, UNCONFIRMED_TIMED,
+    SMALL_PACKS, STAND_BY, STOP_PROMISE, STREAM_DIGESTS, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -30,6 +30,7 @@ use super::pack_sync::locate::{self, PackLocator};
 use super::pack_sync::pending::Pending;
 use super::pack_sync::reindex_ranges::RangeReindexer;
 use super::pack_sync::small_packs::SmallPacksHandler;
+use super::pack_sync::stream_digests::StreamDigests;
 use super::pack_sync::{self, PackSync, transfer};
 use super::read_repair::catch_up::{CatchUp, CatchUpHandler};
 use super::read_repair::single_flight::SingleFlight;
@@ -76,8 +77,20 @@ impl Replication {
             damaged: Mutex::default(),
             worker: background.learn.clone(),
         });
-        let admission =
-            Arc::new(Admission::new(env.clone(), owners.clone(), index.clone(), locator.store.clone()));
+        let layout = Arc::new(Layout { store: Some(locator.store.clone()), ..Layout::default() });
+        let stream_digests = StreamDigests {
+            env: env.clone(),
+            owners: owners.clone(),
+            index: index.clone(),
+            layout: layout.clone(),
+        };
+        let admission = Arc::new(Admission::new(
+            env.clone(),
+            owners.clone(),
+            index.clone(),
+            locator.store.clone(),
+            stream_digests.clone(),
+        ));
         let applier = Arc::new(AnnouncementApplier {
             admission: admission.clone(),
             env: env.clone(),
@@ -103,7 +116,7 @@ impl Replication {
                 background: background.clone(),
             },
             announcing: announcing.clone(),
-            layout: Arc::new(Layout { store: Some(locator.store.clone()), ..Layout::default() }),
+            layout,
             retrying: tokio::sync::Mutex::default(),
             recording: tokio::sync::Mutex::default(),
             turn: tokio::sync::Mutex::default(),
@@ -166,6 +179,7 @@ impl Replication {
         methods.register(&[SMALL_PACKS], Arc::new(SmallPacksHandler(locator.clone())));
         methods.register(&[PACK, HOT_PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
         methods.register(&[PACK_SIZE], admission);
+        methods.register(&[STREAM_DIGESTS], Arc::new(stream_digests));
         methods.register(&[PACK_RANGES], Arc::new(ranges));
         methods.register(&[PACK_TOMBSTONE], Arc::new(locate::TombstoneHandler(locator)));
         methods.register(

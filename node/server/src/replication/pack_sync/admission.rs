@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::planted;
 use grapevine_base::planted::Mutation;
@@ -16,12 +16,13 @@ use grapevine_cluster::rpc::methods::PACK_SIZE;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
-use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
+use grapevine_gossip::rpc::{CallError, Handler, Reply, Request, Served};
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, Index, PackId, TokenRanges};
 use tokio::time::Instant;
 
 use super::share::{FILE, Share};
+use super::stream_digests::StreamDigests;
 use crate::packs::room;
 use crate::replication::placement::Placement;
 use crate::replication::replicas::ReplicaState;
@@ -43,6 +44,7 @@ pub(crate) struct Admission {
     owners: Arc<ReplicaState>,
     index: Arc<Index>,
     store: ChunkStore,
+    digests: StreamDigests,
     limits: Mutex<Disk>,
     /// The room that the last measurement found, less the packs admitted since, and the time of the last change.
     room: Mutex<Option<(u64, Instant)>>,
@@ -53,12 +55,19 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    pub(crate) fn new(env: Env, owners: Arc<ReplicaState>, index: Arc<Index>, store: ChunkStore) -> Self {
+    pub(crate) fn new(
+        env: Env,
+        owners: Arc<ReplicaState>,
+        index: Arc<Index>,
+        store: ChunkStore,
+        digests: StreamDigests,
+    ) -> Self {
         Admission {
             env,
             owners,
             index,
             store,
+            digests,
             limits: Mutex::default(),
             room: Mutex::default(),
             was_inconclusive: AtomicBool::new(false),
@@ -125,7 +134,7 @@ impl Admission {
         Ok(room)
     }
 
-    /// Whether to fetch a pack that another node has listed. If not, its day is recorded as incomplete.
+    /// Whether to fetch a pack that another node has listed. If lines are left out, their day is recorded as incomplete.
     pub(super) async fn admits(self: &Arc<Self>, day: Day, pack: PackId, from: SocketAddr) -> Result<bool> {
         if !self.owners.cluster.has_own_store() {
             return Ok(true);
@@ -136,39 +145,61 @@ impl Admission {
 
         let placement = self.owners.placement();
         let complete = self.share().complete(day);
-        // A node with a new disk is in no ring for a moment. In the smaller ring, the others also list the parts of packs that
-        // this node has not split yet.
-        let is_ring_short = placement.live_peers().any(|peer| peer.profile.tokens.is_empty());
-        if complete.covers(placement.kept()) && !is_ring_short {
+        let has_only_own = complete.covers(placement.kept());
+        let room = self.room().await?;
+
+        let request = (day.0, pack.0, complete.and(placement.kept()).arcs());
+        let (bytes, is_own) = match self.size_if_scarce(room, &request, from).await {
+            Ok(Some(described)) => described,
+            Err(error) if !has_only_own || error.is::<CallError>() => return Err(error),
+            // Without its size, the pack counts as fitting.
+            _ => (0, has_only_own),
+        };
+        if bytes == 0 || self.reserve(bytes, room) {
+            if !is_own {
+                self.share().on_admitted(day);
+            }
             return Ok(true);
         }
 
-        let room = self.room().await?;
-        if room < AMPLE_BYTES {
-            let request = (day.0, pack.0, complete.and(placement.kept()).arcs());
-            match SIZE.call(self.owners.cluster.peers(), from, &request, Instant::now() + CALL_TIMEOUT).await
-            {
-                // Release 0.3.0 cannot say what the pack holds.
-                Err(error) if lacks_method(&error) => {}
-                response => {
-                    let (bytes, is_own) =
-                        response?.context("the node has replaced a pack since it made its list")?;
-                    if is_own {
-                        ensure!(
-                            !is_ring_short || self.reserve(bytes, room),
-                            "the disk is nearly full, so the pack waits until all nodes are in the ring"
-                        );
-                        return Ok(true);
-                    }
-                    if !self.reserve(bytes, room) {
-                        self.share().defer(day, bytes, placement.kept());
-                        return Ok(false);
-                    }
-                }
+        if is_own {
+            // Only lines that the node lacks are worth an eviction.
+            let differing = self.digests.differing(day, pack, from).await?;
+            let Some(mut streams) = differing.filter(|_| !planted::is(Mutation::FetchesOwnParts)) else {
+                return Ok(true);
+            };
+
+            streams.retain(|stream| placement.kept().holds(*stream));
+            if streams.is_empty() {
+                return Ok(false);
             }
+            if streams.iter().any(|stream| complete.holds(*stream)) {
+                return Ok(true);
+            }
+        } else if has_only_own {
+            // The node is a fallback replica, and has no range in which the pack could wait.
+            return Ok(true);
         }
-        self.share().on_admitted(day);
-        Ok(true)
+
+        self.share().defer(day, bytes, placement.kept());
+        Ok(false)
+    }
+
+    /// Requests the size of a pack, unless any pack fits or the node runs release 0.3.0.
+    async fn size_if_scarce(
+        &self,
+        room: u64,
+        request: &SizeRequest,
+        from: SocketAddr,
+    ) -> Result<Option<(u64, bool)>> {
+        if room >= AMPLE_BYTES {
+            return Ok(None);
+        }
+
+        match SIZE.call(self.owners.cluster.peers(), from, request, Instant::now() + CALL_TIMEOUT).await {
+            Err(error) if lacks_method(&error) => Ok(None),
+            response => response?.context("the node has replaced a pack since it made its list").map(Some),
+        }
     }
 
     /// Whether a pack was announced to this node only because one of its replicas is down.

@@ -17,6 +17,7 @@ pub mod pending;
 pub(super) mod reindex_ranges;
 pub(crate) mod share;
 pub(super) mod small_packs;
+pub(super) mod stream_digests;
 pub(super) mod synced_ranges;
 pub(super) mod transfer;
 mod withholding;
