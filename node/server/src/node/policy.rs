@@ -127,6 +127,7 @@ impl Node {
                     let is_known = record.copies.is_some() && !planted::is(Mutation::IgnoresLeavingCopies);
                     if record.lost_days.is_empty() && !(is_known && placement.is_any_leaving()) {
                         record.copies = Some(members.copies_within(placement.kept()));
+                        record.shortfall = members.shortfall();
                     }
                 }
             };

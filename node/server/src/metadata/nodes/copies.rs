@@ -8,9 +8,10 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::index::{Day, TimeRange};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::members::Members;
-use super::{NodeRecord, WaitingCopies};
+use super::{NodeRecord, Shortfall, WaitingCopies};
 
 /// Which of its token ranges a node lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,13 +52,7 @@ impl Members {
     /// The lowest number of copies that a line in these ranges has. A copy that waits in place of a lost or forgotten one is
     /// already counted as missing there.
     pub(crate) fn copies_within(&self, ranges: &TokenRangeSet) -> usize {
-        let is_new = |node: &NodeId| {
-            self.is_in_ring(node)
-                && self.records.get(node).is_none_or(|record| record.is_syncing && record.ranges.is_none())
-        };
-        let without_copies =
-            self.records.keys().chain(&self.unconfirmed).filter(|node| is_new(node)).collect::<BTreeSet<_>>();
-        let wanted = self.replication_factor.min(self.size.saturating_sub(without_copies.len()));
+        let wanted = self.wanted_copies();
 
         let is_counted = self.forgotten != self.replaced
             || !self.unconfirmed.is_empty()
@@ -73,6 +68,42 @@ impl Members {
         lacking.extend(former.map(|record| ranges.without(&TokenRangeSet::of_arcs(&record.former_ranges))));
 
         possible.saturating_sub(deepest_overlap(lacking)).min(wanted).max(1)
+    }
+
+    /// The number of copies if all nodes have room. A joining node has none before its first sync.
+    fn wanted_copies(&self) -> usize {
+        let is_new = |node: &NodeId| {
+            self.is_in_ring(node)
+                && self.records.get(node).is_none_or(|record| record.is_syncing && record.ranges.is_none())
+        };
+        let without_copies =
+            self.records.keys().chain(&self.unconfirmed).filter(|node| is_new(node)).collect::<BTreeSet<_>>();
+
+        self.replication_factor.min(self.size.saturating_sub(without_copies.len()))
+    }
+
+    /// The nodes whose copies wait for room, if there are any.
+    pub(crate) fn shortfall(&self) -> Option<Shortfall> {
+        let waiting = self.records.iter().filter(|(_, record)| !record.waiting.is_empty());
+        let nodes: BTreeMap<String, u64> =
+            waiting.map(|(node, record)| (node.to_string(), hash(record.ranges_or_all()))).collect();
+
+        (!nodes.is_empty()).then(|| Shortfall { wanted: self.wanted_copies(), nodes })
+    }
+
+    /// The number of copies that a node has recorded. It includes the waiting ones if their nodes are counted as lost.
+    fn recorded_copies(&self, record: &NodeRecord, lacking: &Lacking) -> Option<usize> {
+        let is_counted = |(name, ranges): (&String, &u64)| {
+            let node = lacking.iter().find(|(node, lack)| lack.lost && node.as_str() == name);
+
+            node.and_then(|(node, _)| self.records.get(node))
+                .is_some_and(|lost| hash(&lost.lost_ranges) == *ranges)
+        };
+
+        match &record.shortfall {
+            Some(shortfall) if shortfall.nodes.iter().all(is_counted) => Some(shortfall.wanted),
+            _ => record.copies,
+        }
     }
 
     /// The token ranges in which any copies wait for room.
@@ -217,7 +248,7 @@ impl Members {
             }
             if lack.lost {
                 ranges.extend(&record.lost_ranges);
-                copies = copies.min(record.copies.unwrap_or(copies));
+                copies = copies.min(self.recorded_copies(record, nodes).unwrap_or(copies));
             }
             let excluded = if lack.without_temporary { &record.temporary_ranges[..] } else { &[] };
             lacking.push(TokenRangeSet::of_arcs(&ranges).without(&TokenRangeSet::of_arcs(excluded)));
@@ -253,6 +284,12 @@ impl Members {
     fn all(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
         self.records.iter().chain(&self.departed)
     }
+}
+
+fn hash(ranges: &[(u64, u64)]) -> u64 {
+    let tokens = TokenRangeSet::of_arcs(ranges).arcs().into_iter().flat_map(<[u64; 2]>::from);
+
+    xxh3_64(&Vec::from_iter(tokens.flat_map(u64::to_le_bytes)))
 }
 
 fn within(days: &BTreeSet<i32>, range: TimeRange) -> impl Iterator<Item = i32> {
@@ -367,6 +404,27 @@ mod tests {
         for (n, has_copy) in [(1, true), (2, true), (5, false)] {
             members.records.get_mut(&name(n)).unwrap().on_empty_disk();
             assert_eq!(members.has_copy_of(0), has_copy, "{n}");
+        }
+    }
+
+    #[test]
+    fn a_lost_replica_that_waited_for_room_is_subtracted_once() {
+        for (lost, has_copy) in [(&[0, 1][..], true), (&[1, 2], false), (&[0, 1, 2], false)] {
+            let mut members = nine();
+            let waiting = &mut members.records.get_mut(&name(0)).unwrap().waiting;
+            waiting.days = [0].into();
+            waiting.ranges = vec![(2, 2)];
+            let copies = members.copies_within(&TokenRangeSet::all());
+            let shortfall = members.shortfall();
+
+            for n in lost {
+                let record = members.records.get_mut(&name(*n)).unwrap();
+                record.copies = Some(copies);
+                record.shortfall.clone_from(&shortfall);
+                record.on_empty_disk();
+            }
+
+            assert_eq!(members.has_copy_of(0), has_copy, "{lost:?}");
         }
     }
 

@@ -78,6 +78,9 @@ pub(crate) struct NodeRecord {
     pub(crate) lost_ranges: Vec<(u64, u64)>,
     /// The number of copies of each line, which is lower in a small ring. It does not change while the node has lost days.
     pub(crate) copies: Option<usize>,
+    /// Why that number is low, if copies wait for room.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shortfall: Option<Shortfall>,
     /// The members and forgotten nodes that it knows. Nodes that join later learn of the forgotten ones here.
     pub(crate) roster: BTreeSet<String>,
     /// The former members that it has not seen since its start, and still expects. Gossip does not tell a new node of them.
@@ -131,6 +134,16 @@ impl NodeRecord {
             _ => Some(ranges.arcs()),
         };
     }
+}
+
+/// The nodes without room that a number of copies leaves out. Their lost disks must not be subtracted again.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Shortfall {
+    /// The number of copies with them.
+    wanted: usize,
+    /// Each with a hash of its token ranges.
+    nodes: BTreeMap<String, u64>,
 }
 
 /// The copies that a node should have, but has no room for.
