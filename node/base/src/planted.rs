@@ -305,6 +305,8 @@ mutations! {
     LeavesDuplicatesToPrimary,
     /// A node without room fetches the parts of a pack that it has whole.
     FetchesOwnParts,
+    /// A node that was suspended syncs only the most recent days.
+    SkipsSyncAfterPause,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -750,6 +750,7 @@ sites! {
     outdated_cold_packs,
     outdated_memos,
     partial_ring,
+    paused_and_forgotten,
     previous_store_left,
     queries_wait_for_copies,
     reinstalled_without_share,

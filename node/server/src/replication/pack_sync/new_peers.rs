@@ -55,6 +55,8 @@ impl PackSync {
 
     /// The nodes with whose latest incarnation these days are not synced.
     fn unsynced_peers(&self, unconfirmed: &[Unconfirmed], days: &RangeInclusive<Day>) -> Result<Vec<Peer>> {
+        lock(&self.owners.placements.synced).on_uptime(self.owners.cluster.awake_for());
+
         let placement = self.owners.placement();
         let view = placement.view();
         let known = |id| view.peer(id).map_or(0, |peer| peer.incarnation);

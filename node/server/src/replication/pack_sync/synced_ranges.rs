@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use grapevine_base::planted;
+use grapevine_base::planted::Mutation;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::limits::CALL_TIMEOUT_MAX;
 use grapevine_gossip::membership::Peer;
@@ -15,6 +18,8 @@ pub(crate) type Members = BTreeSet<String>;
 
 /// How many syncs of queries are remembered.
 const QUERY_SYNCS_MAX: usize = 256;
+/// No node is forgotten during a shorter pause, because gossip takes longer to detect it.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// The token ranges for which pack sync is complete, so that this node can serve queries for them.
 #[derive(Debug)]
@@ -36,6 +41,8 @@ pub(crate) struct SyncedRanges {
     pub(crate) syncing: TokenRangeSet,
     /// The ranges that the node kept at each recent release of packs, and when it last released packs outside them.
     releases: Vec<(TokenRangeSet, Instant)>,
+    /// When the node last looked for a pause.
+    checked_at: Instant,
 }
 
 impl SyncedRanges {
@@ -50,6 +57,7 @@ impl SyncedRanges {
             stored,
             syncing: TokenRangeSet::of([]),
             releases: Vec::new(),
+            checked_at: Instant::now(),
         }
     }
 
@@ -103,6 +111,16 @@ impl SyncedRanges {
     pub(super) fn retain_peers(&mut self, is_live: impl Fn(&NodeId, u64) -> bool) {
         self.peers.retain(|id, incarnation| is_live(id, *incarnation));
         self.days.retain(|(id, incarnation, _)| is_live(id, *incarnation));
+    }
+
+    /// Forgets all syncs if this node was paused. It has seen no node go down, but the others may have forgotten it and
+    /// dropped its announcements.
+    pub(super) fn on_uptime(&mut self, awake_for: Duration) {
+        let since_check = std::mem::replace(&mut self.checked_at, Instant::now()).elapsed();
+
+        if since_check.saturating_sub(awake_for) >= PAUSE_MIN && !planted::is(Mutation::SkipsSyncAfterPause) {
+            self.retain_peers(|_, _| false);
+        }
     }
 
     /// Whether no live node is synced.
