@@ -751,6 +751,7 @@ sites! {
     outdated_memos,
     partial_ring,
     paused_and_forgotten,
+    previous_store_copied_by_join,
     previous_store_left,
     queries_wait_for_copies,
     reinstalled_without_share,

@@ -1,5 +1,6 @@
 //! Holds the current stream placement, and updates it when the membership view changes.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub struct Placements {
     pub(crate) synced: Mutex<SyncedRanges>,
     /// Its own token ranges, and the copies for which it has no room.
     pub(crate) share: Mutex<Share>,
+    /// Whether a node that does not know a previous store has fetched packs from there through this one.
+    pub(crate) has_served_previous_store: AtomicBool,
     /// The records of the members.
     pub(crate) members: watch::Sender<Arc<Members>>,
 }
@@ -45,6 +48,7 @@ impl Placements {
             cluster,
             members: watch::Sender::default(),
             share: Mutex::default(),
+            has_served_previous_store: AtomicBool::new(false),
             since: Instant::now(),
             latest: Mutex::new(Arc::new(latest)),
         }

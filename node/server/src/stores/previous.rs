@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::Ordering;
 
 use anyhow::{Result, bail, ensure};
 use grapevine_base::config::Config;
@@ -153,7 +154,13 @@ impl Drain<'_> {
     fn is_drained_by_others(&self) -> bool {
         let Some(placements) = &self.transfers.placements else { return false };
 
-        placements.members().records.values().any(|record| record.stores.draining.contains(self.tier.name()))
+        let has_begun = placements
+            .members()
+            .records
+            .values()
+            .any(|record| record.stores.draining.contains(self.tier.name()));
+
+        (has_begun || placements.has_served_previous_store.load(Ordering::Relaxed))
             && !planted::is(Mutation::LeavesPreviousStore)
     }
 

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -154,12 +155,28 @@ impl PackLocator {
                 Err(error) if error.kind == ErrorKind::NotFound => continue,
                 stored => stored.map_err(failed)?.bytes,
             };
+            if self.is_from_previous_store(object_key).await {
+                self.owners.placements.has_served_previous_store.store(true, Ordering::Relaxed);
+            }
+
             for piece in pieces(from..bytes) {
                 reply.send(store.get_range(object_key, piece).await.map_err(failed)?).await?;
             }
             break;
         }
         Ok(())
+    }
+
+    /// Whether a stored pack has yet to move out of a previous shared store.
+    async fn is_from_previous_store(&self, object_key: &str) -> bool {
+        self.store.tiers().iter().any(|tier| tier.role() == TierRole::PreviousShared)
+            && PackName::parse(object_key).is_some_and(|name| !self.store.is_cold(name.day))
+            && self
+                .store
+                .primary()
+                .head(object_key)
+                .await
+                .is_err_and(|error| error.kind == ErrorKind::NotFound)
     }
 
     /// The local files that may hold a pack. Only pack names are accepted, so that no other file on the disk can be read.
