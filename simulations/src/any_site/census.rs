@@ -33,6 +33,9 @@ pub(super) struct Census(pub(super) BTreeMap<Place, BTreeMap<String, File>>);
 /// The place of each copy of a line.
 pub(super) type Copies = BTreeMap<LineId, Vec<Place>>;
 
+/// The hashes of all packs that each share has ever had.
+pub(super) type Uploads = BTreeSet<(Place, String)>;
+
 pub(super) fn line_id(text: &str) -> Option<LineId> {
     text.strip_prefix("line=")?.split(' ').next()?.parse().ok()
 }
@@ -76,14 +79,21 @@ impl Census {
     }
 
     /// Whether a line is in a pack that only unreachable shares have, and that may have replaced its reachable ones.
-    pub(super) fn may_be_superseded(&self, line: LineId, reachable: &BTreeSet<Place>) -> bool {
+    pub(super) fn may_be_superseded(
+        &self,
+        line: LineId,
+        reachable: &BTreeSet<Place>,
+        uploads: &Uploads,
+    ) -> bool {
         let files = self.files().filter(|(_, _, file)| file.lines.contains(&line));
         let (near, far): (Vec<_>, Vec<_>) = files.partition(|(place, ..)| reachable.contains(place));
-        let is_near = |name: &str| near.iter().any(|(_, other, _)| hash_of(other) == hash_of(name));
+        let near: BTreeSet<&str> = near.into_iter().map(|(_, name, _)| hash_of(name)).collect();
 
         // The reachable packs must have been uploaded. Otherwise they are the newer ones.
-        let on_shares = || far.iter().filter(|(place, ..)| matches!(place, Place::Share(_)));
-        on_shares().any(|(_, name, _)| is_near(name)) && on_shares().any(|(_, name, _)| !is_near(name))
+        uploads.iter().any(|(share, hash)| !reachable.contains(share) && near.contains(hash.as_str()))
+            && far
+                .iter()
+                .any(|(place, name, _)| matches!(place, Place::Share(_)) && !near.contains(hash_of(name)))
     }
 
     /// The size of the files on a disk that have the line `first` or a later one.

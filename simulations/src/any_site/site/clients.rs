@@ -221,9 +221,8 @@ impl Site {
     ) -> Vec<(Invariant, String)> {
         let copies = self.take_census().copies();
         let mut violations = self.model.judge(seen, situation, &copies);
-        let census = self.take_census();
         violations.retain(|(invariant, id)| {
-            *invariant != Availability || !census.may_be_superseded(*id, &situation.reachable)
+            *invariant != Availability || !self.storage.may_be_superseded(*id, &situation.reachable)
         });
         violations.sort_by_key(|(invariant, _)| *invariant as usize);
 

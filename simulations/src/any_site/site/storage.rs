@@ -12,7 +12,7 @@ use grapevine_storage::index::Day;
 
 use super::faults::ADAPTATION;
 use super::{Site, note};
-use crate::any_site::census::{Census, Copies, LineId, Place, hash_of};
+use crate::any_site::census::{Census, Copies, LineId, Place, Uploads, hash_of};
 use crate::any_site::model::{DAY, Loss};
 use crate::any_site::plan::{DiskLimit, NODES_MAX};
 use crate::any_site::process::{share_of, share_url};
@@ -34,6 +34,7 @@ const FOREIGN_TEXT: &[u8] = b"Grapevine did not write this.\n";
 pub(super) struct Storage {
     pub(super) shares: Vec<FaultyStore>,
     census: Census,
+    uploads: Uploads,
     /// The number of changes of each place when it was last read.
     versions: BTreeMap<Place, u64>,
     next_watch: Duration,
@@ -68,6 +69,11 @@ impl Storage {
         self.full_at.is_some_and(|at| time < at + ADAPTATION)
     }
 
+    /// See [`Census::may_be_superseded`].
+    pub(super) fn may_be_superseded(&self, line: LineId, reachable: &BTreeSet<Place>) -> bool {
+        self.census.may_be_superseded(line, reachable, &self.uploads)
+    }
+
     /// Records that the operator has given the nodes a reason to rewrite cold days.
     pub(super) fn allow_rewrites(&mut self) {
         self.cold_lines.clear();
@@ -97,7 +103,7 @@ impl Site {
     }
 
     pub(super) fn take_census(&mut self) -> &Census {
-        let Storage { census, versions, shares, .. } = &mut self.storage;
+        let Storage { census, versions, shares, uploads, .. } = &mut self.storage;
         let mut has_changed = |place: Place, version: u64| versions.insert(place, version) != Some(version);
 
         for host in 0..NODES_MAX {
@@ -109,8 +115,10 @@ impl Site {
             }
         }
         for (number, share) in shares.iter().enumerate() {
-            if has_changed(Place::Share(number), share.changes()) {
+            let place = Place::Share(number);
+            if has_changed(place, share.changes()) {
                 census.read_share(number, share);
+                uploads.extend(census.0[&place].keys().map(|name| (place, hash_of(name).to_owned())));
             }
         }
         census
