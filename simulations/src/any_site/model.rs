@@ -39,6 +39,8 @@ pub(super) struct Line {
     pub(super) time: i64,
     /// When its push was acknowledged.
     pub(super) acknowledged: Option<Duration>,
+    /// The host that acknowledged it.
+    pub(super) accepted_by: usize,
     /// On how many disks it must be until it has settled.
     pub(super) promised_copies: usize,
     /// Whether it was flushed while the site was healthy, so that it must be in a gzip file.

@@ -159,6 +159,7 @@ impl Site {
         let now = self.now();
         for line in &mut self.model.lines[lines] {
             line.acknowledged = Some(now);
+            line.accepted_by = call.host;
             if may_be_alone {
                 line.promised_copies = line.promised_copies.min(1);
             }
@@ -222,7 +223,11 @@ impl Site {
         let copies = self.take_census().copies();
         let mut violations = self.model.judge(seen, situation, &copies);
         violations.retain(|(invariant, id)| {
-            *invariant != Availability || !self.storage.may_be_superseded(*id, &situation.reachable)
+            let places = copies.get(id).map_or(&[][..], Vec::as_slice);
+
+            *invariant != Availability
+                || !(self.storage.may_be_superseded(*id, &situation.reachable)
+                    || self.is_flushed_behind_partition(*id, places, host))
         });
         violations.sort_by_key(|(invariant, _)| *invariant as usize);
 

@@ -8,7 +8,7 @@ use grapevine_base::runtime::exec::lock;
 
 use super::hosts::{HOSTS, RESTART, SPARE};
 use super::{Site, note};
-use crate::any_site::census::Place;
+use crate::any_site::census::{LineId, Place};
 use crate::any_site::model::{DAY, Loss, Situation};
 use crate::any_site::plan::{Action, Step};
 use crate::any_site::process::{Command, share_of};
@@ -35,6 +35,7 @@ pub(super) struct Fault {
     started: BTreeSet<usize>,
     /// Whether it makes requests fail or slow at random, so that no single one must succeed.
     is_erratic: bool,
+    since: Duration,
     pub(super) until: Duration,
 }
 
@@ -133,6 +134,7 @@ impl Site {
             share,
             started: BTreeSet::new(),
             is_erratic,
+            since: self.now(),
             until,
         });
         self.changed_at = self.now();
@@ -324,6 +326,18 @@ impl Site {
 
     pub(super) fn has_fault(&self, host: usize, action: Action) -> bool {
         self.faults.iter().any(|fault| fault.action == action && fault.hosts.contains(&host))
+    }
+
+    /// Whether the other side of a partition has accepted a line, and has stored it in a share without a way to announce it.
+    pub(super) fn is_flushed_behind_partition(&self, id: LineId, places: &[Place], host: usize) -> bool {
+        let line = &self.model.lines[id];
+        let mut partitions = self
+            .faults
+            .iter()
+            .filter(|fault| fault.action == Action::Partition && line.acknowledged > Some(fault.since));
+
+        places.iter().any(|place| matches!(place, Place::Share(_)))
+            && partitions.any(|fault| fault.hosts.contains(&host) != fault.hosts.contains(&line.accepted_by))
     }
 
     /// Whether all nodes run, and have had time to recover from the last fault.
