@@ -701,6 +701,30 @@ fn a_node_that_has_its_whole_share_needs_no_room_for_more() {
     assert_holds(&search(site.path(), ""), 13060..13061);
 }
 
+#[test]
+fn announcements_do_not_wait_for_the_transfers_of_a_join() {
+    let site = file(
+        "steps = [
+           { action = 'join', wait = '20s' },
+           { action = 'partition', length = '2m', nodes = [1, 2] },
+           { action = 'join' },
+         ]
+         [layout]
+         nodes = 3
+         old_days = 3
+         shared_store = true
+         weights = [200, 100, 200]
+         zones = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.transfer_rate_max' = '10KB'
+         'head.age_max' = '30s'
+         'limits.retention_period' = '4d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 15874..15875);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

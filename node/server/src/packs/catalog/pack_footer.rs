@@ -21,8 +21,11 @@ const RECOVERY_READ_BYTES: u64 = 16 << 20;
 /// How many bytes were read to get a pack's summary, or to find that it is invalid. The first read covers most
 /// directories, and all of a small pack.
 pub fn tail_bytes(summary: &Result<PackSummary, PackError>) -> u64 {
-    let Ok(summary) = summary else { return FOOTER_READ_BYTES };
+    summary.as_ref().map_or(FOOTER_READ_BYTES, summary_bytes)
+}
 
+/// The same for a valid pack.
+pub(crate) fn summary_bytes(summary: &PackSummary) -> u64 {
     u64::from(summary.footer.directory_bytes).max(FOOTER_READ_BYTES).min(summary.length)
 }
 

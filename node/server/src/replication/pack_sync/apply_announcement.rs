@@ -47,6 +47,16 @@ pub(super) struct Unapplied {
     pub(super) failed: BTreeMap<String, anyhow::Error>,
 }
 
+/// How this node has learned of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Source<'a> {
+    /// The packs are new, and those that they replace are deleted soon. Their summaries do not wait for the rate limit.
+    Announcement,
+    /// A pack list, with the packs that were known when it was requested. They are not indexed again, because this node has
+    /// split or released them since.
+    List(&'a BTreeSet<u128>),
+}
+
 /// Applies pack announcements.
 #[derive(Debug)]
 pub(crate) struct AnnouncementApplier {
@@ -60,20 +70,19 @@ pub(crate) struct AnnouncementApplier {
 }
 
 impl AnnouncementApplier {
-    /// Indexes announced packs, fetching them if necessary, and releases the entries that they cover. The packs in `skipped`
-    /// were known when their list was requested. They are not indexed again, because this node has split or released them since.
+    /// Indexes announced packs, fetching them if necessary, and releases the entries that they cover.
     #[compile_once]
     pub(super) async fn apply(
         &self,
         batch: Vec<Announce>,
         from: SocketAddr,
-        skipped: &BTreeSet<u128>,
+        source: Source<'_>,
     ) -> Unapplied {
         let mut unapplied = Unapplied::default();
         let mut needed: BTreeMap<Day, Vec<AnnouncedPack>> = BTreeMap::new();
 
         for announce in batch {
-            match self.select(&announce, from, skipped).await {
+            match self.select(&announce, from, source).await {
                 Ok(Some((pack, Action::Index))) => needed.entry(pack.day).or_default().push(pack),
                 Ok(Some((pack, _))) => self.index_batch(vec![(pack, Content::Known)], &mut unapplied).await,
                 Ok(None) => {}
@@ -83,7 +92,7 @@ impl AnnouncementApplier {
 
         for packs in needed.into_values() {
             let remaining = self.apply_small(packs, from, &mut unapplied).await;
-            self.apply_remaining(remaining, from, &mut unapplied).await;
+            self.apply_remaining(remaining, from, source, &mut unapplied).await;
         }
         unapplied
     }
@@ -93,7 +102,7 @@ impl AnnouncementApplier {
         &self,
         announce: &Announce,
         from: SocketAddr,
-        skipped: &BTreeSet<u128>,
+        source: Source<'_>,
     ) -> Result<Option<(AnnouncedPack, Action)>> {
         let name = PackName::parse(&announce.object_key).context("invalid pack name")?;
         let covers = announce
@@ -114,7 +123,7 @@ impl AnnouncementApplier {
             self.env.exec.run(Lane::Disk, move || pack.decide(&index).map(|action| (pack, action))).await?;
 
         let is_left_out = action == Action::Index
-            && (skipped.contains(&pack.id.0)
+            && (matches!(source, Source::List(known) if known.contains(&pack.id.0))
                 || (self.is_copy(&pack).await? && !self.wants_copy(&pack, from).await?));
         Ok((!is_left_out).then_some((pack, action)))
     }
@@ -163,7 +172,13 @@ impl AnnouncementApplier {
     }
 
     /// Finds each pack in a store or on any node.
-    async fn apply_remaining(&self, packs: Vec<AnnouncedPack>, from: SocketAddr, unapplied: &mut Unapplied) {
+    async fn apply_remaining(
+        &self,
+        packs: Vec<AnnouncedPack>,
+        from: SocketAddr,
+        source: Source<'_>,
+        unapplied: &mut Unapplied,
+    ) {
         let mut batch = Vec::new();
         let mut chunks = 0;
         let mut began = Instant::now();
@@ -171,6 +186,10 @@ impl AnnouncementApplier {
         for pack in packs {
             match self.locator.find_pack(&pack.key, Some(from)).await {
                 Ok(Some((summary, state))) => {
+                    if matches!(source, Source::List(_)) {
+                        self.locator.throttle(&summary).await;
+                    }
+
                     let records = NewPack::of_summary(&pack.tenant, &pack.key, state, &summary, Vec::new());
                     chunks += records.record.chunks;
                     batch.push((pack, Content::Stored(Box::new(records))));
@@ -248,7 +267,7 @@ impl AnnouncementApplier {
 
     /// Returns the reason for each pack that the announcing node must retry.
     async fn on_announced(&self, batch: Vec<Announce>, from: SocketAddr) -> BTreeMap<String, String> {
-        let Unapplied { nowhere, failed } = self.apply(batch, from, &BTreeSet::new()).await;
+        let Unapplied { nowhere, failed } = self.apply(batch, from, Source::Announcement).await;
         let nowhere = nowhere
             .into_iter()
             .map(|key| (key, anyhow!("the pack is neither in the chunk store nor on any node")));

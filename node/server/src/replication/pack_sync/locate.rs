@@ -25,11 +25,11 @@ use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 use grapevine_storage::index::{Day, Index, IndexError, PackId, PackState};
-use grapevine_storage::pack::{PackError, PackSummary};
+use grapevine_storage::pack::PackSummary;
 use tokio::time::Instant;
 
 use super::pending::Pending;
-use crate::packs::catalog::pack_footer::{FooterReader, tail_bytes};
+use crate::packs::catalog::pack_footer::{FooterReader, summary_bytes};
 use crate::packs::catalog::rebuild::is_archived;
 use crate::replication::replicas::ReplicaState;
 
@@ -107,7 +107,7 @@ impl PackLocator {
         }
 
         if self.fetch_from_any(object_key, from).await? {
-            return Ok(Some((self.summary(object_key, None).await??, PackState::Spooled)));
+            return Ok(Some((self.footer_reader().summary(object_key, None).await??, PackState::Spooled)));
         }
         // Check the store again: the pack may have been uploaded, and removed from its node's spool, since the first
         // check.
@@ -179,7 +179,7 @@ impl PackLocator {
             Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
             stored => stored?.bytes,
         };
-        Ok(self.summary(object_key, Some(bytes)).await?.ok())
+        Ok(self.footer_reader().summary(object_key, Some(bytes)).await?.ok())
     }
 
     /// Fetches a pack into the spool from any live node, unless it is already there. Returns whether a copy
@@ -299,21 +299,14 @@ impl PackLocator {
         Ok(())
     }
 
-    /// Reads summaries without a rate limit.
+    /// Reads summaries.
     pub(crate) fn footer_reader(&self) -> FooterReader {
         FooterReader { exec: self.env.exec.clone(), spool: self.spool.clone(), store: self.store.clone() }
     }
 
-    /// Reads a pack's summary within the rate limit of pack sync; `bytes` is as for
-    /// [`FooterReader::summary`]. The inner error means that the object is not a valid pack.
-    pub(crate) async fn summary(
-        &self,
-        object_key: &str,
-        bytes: Option<u64>,
-    ) -> Result<Result<PackSummary, PackError>> {
-        let summary = self.footer_reader().summary(object_key, bytes).await?;
-        self.worker.spend(tail_bytes(&summary)).await;
-        Ok(summary)
+    /// Counts a summary toward the rate limit of pack sync.
+    pub(super) async fn throttle(&self, summary: &PackSummary) {
+        self.worker.spend(summary_bytes(summary)).await;
     }
 }
 

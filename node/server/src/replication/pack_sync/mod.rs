@@ -45,7 +45,7 @@ use tokio::time::Instant;
 
 use self::admission::Admission;
 use self::announce::{covers_of, digest_of};
-use self::apply_announcement::{AnnouncementApplier, Unapplied};
+use self::apply_announcement::{AnnouncementApplier, Source, Unapplied};
 use self::digests::{DayDigests, RECENT_DAYS};
 use self::last_holders::LastHolders;
 use self::layout::Layout;
@@ -441,7 +441,8 @@ impl PackSync {
         was_known: &BTreeSet<u128>,
         may_repeat: bool,
     ) -> Result<bool> {
-        let Unapplied { nowhere, mut failed } = self.applier.apply(batch, peer.address, was_known).await;
+        let Unapplied { nowhere, mut failed } =
+            self.applier.apply(batch, peer.address, Source::List(was_known)).await;
         let mut outcome = failed.pop_first().map_or(Ok(()), |(_, error)| Err(error));
 
         // The node may have split a pack since it made the list.

@@ -118,6 +118,8 @@ impl RangeReindexer {
             }
         }
         let Some((summary, _)) = found else { return Ok(()) };
+        self.locator.throttle(&summary).await;
+
         let mut pack = NewPack::of_summary(&record.tenant, key, record.state, &summary, Vec::new());
         pack.keep_within(within);
         // The day's token ranges are recorded after the last pack.
