@@ -231,7 +231,8 @@ impl AnnouncementApplier {
         if !self.owners.cluster.has_own_store() || is_cold || covers.iter().any(is_in_head) {
             return Ok(false);
         }
-        if replaces.is_empty() {
+        // A node that lacks a part of the day may have only the smallest source.
+        if replaces.is_empty() || self.admission.share().lacks(day) {
             return Ok(true);
         }
 
