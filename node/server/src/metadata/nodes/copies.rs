@@ -101,6 +101,8 @@ impl Members {
         };
 
         match &record.shortfall {
+            // The number is from before the first loss.
+            _ if record.has_lost_again => record.copies.min(Some(self.replication_factor)),
             Some(shortfall) if shortfall.nodes.iter().all(is_counted) => Some(shortfall.wanted),
             _ => record.copies,
         }
@@ -237,7 +239,8 @@ impl Members {
 
     /// Whether as many of these nodes lack one token as it had copies.
     fn share_a_token(&self, nodes: &Lacking) -> bool {
-        let (unknown, mut copies) = (NodeRecord::default(), self.replication_factor);
+        let unknown = NodeRecord::default();
+        let mut copies = usize::MAX;
         let mut lacking = Vec::new();
         for (node, lack) in nodes {
             let record = self.records.get(node).or(self.departed.get(node)).unwrap_or(&unknown);
@@ -245,10 +248,11 @@ impl Members {
             if lack.current {
                 ranges.extend(record.ranges_or_all());
                 ranges.extend(&record.former_ranges);
+                copies = copies.min(self.replication_factor);
             }
             if lack.lost {
                 ranges.extend(&record.lost_ranges);
-                copies = copies.min(self.recorded_copies(record, nodes).unwrap_or(copies));
+                copies = copies.min(self.recorded_copies(record, nodes).unwrap_or(self.replication_factor));
             }
             let excluded = if lack.without_temporary { &record.temporary_ranges[..] } else { &[] };
             lacking.push(TokenRangeSet::of_arcs(&ranges).without(&TokenRangeSet::of_arcs(excluded)));
@@ -426,6 +430,32 @@ mod tests {
 
             assert_eq!(members.has_copy_of(0), has_copy, "{lost:?}");
         }
+    }
+
+    #[test]
+    fn a_loss_is_judged_by_the_replication_factor_of_its_time() {
+        for (copies, has_copy) in [([3, 3], true), ([3, 2], false)] {
+            let mut members = Members { replication_factor: 2, ..nine() };
+            for (record, copies) in members.records.values_mut().zip(copies) {
+                record.copies = Some(copies);
+                record.on_empty_disk();
+            }
+
+            assert_eq!(members.has_copy_of(0), has_copy, "{copies:?}");
+        }
+    }
+
+    #[test]
+    fn a_second_loss_is_judged_by_the_current_replication_factor() {
+        let mut members = Members { replication_factor: 2, ..nine() };
+        for record in members.records.values_mut().take(2) {
+            record.copies = Some(3);
+            record.on_empty_disk();
+            record.stored_days = [1].into();
+            record.on_empty_disk();
+        }
+
+        assert!(!members.has_copy_of(1));
     }
 
     #[test]

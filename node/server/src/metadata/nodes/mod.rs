@@ -76,6 +76,8 @@ pub(crate) struct NodeRecord {
     pub(crate) backed_up_lines: Option<BTreeMap<i32, u64>>,
     /// The token ranges that the lost disk had.
     pub(crate) lost_ranges: Vec<(u64, u64)>,
+    /// Whether it still had lost days when it lost that disk.
+    pub(crate) has_lost_again: bool,
     /// The number of copies of each line, which is lower in a small ring. It does not change while the node has lost days.
     pub(crate) copies: Option<usize>,
     /// Why that number is low, if copies wait for room.
@@ -120,6 +122,7 @@ impl NodeRecord {
                 &[&self.lost_ranges, self.ranges_or_all(), &self.former_ranges].concat(),
             )
             .arcs();
+            self.has_lost_again = !self.lost_days.is_empty();
             self.lost_days.append(&mut self.stored_days);
         }
         self.former_ranges.clear();
