@@ -162,7 +162,13 @@ impl Site {
             Err(error) => return Ok(Some((Recovery, format!("`doctor` fails: {error:#}")))),
         };
         let reports = |text: &str| findings.iter().any(|finding| finding.problem.contains(text));
-        if !self.is_cluster() && self.hosts[host].has_lost_state && reports("grapevine store claim") {
+        // The finding about a failed backup repeats its error, also after the cause has ended.
+        let needs_claim =
+            |problem: &str| problem.contains("grapevine store claim") && !problem.contains("last backup");
+        if !self.is_cluster()
+            && self.hosts[host].has_lost_state
+            && findings.iter().any(|finding| needs_claim(&finding.problem))
+        {
             note(Some(host), "the operator claims the stores for the reinstalled node");
             self.request_all("POST /stores/claim")?;
             return Ok(Some((Recovery, "the node does not own its stores".to_owned())));
