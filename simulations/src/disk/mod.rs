@@ -352,10 +352,12 @@ fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
         fs::read_dir(from)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
     names.sort();
 
-    // Closing LMDB's lock file would release the locks of the original, which runs in this process too.
-    for name in names.iter().filter(|name| *name != "lock.mdb") {
+    for name in &names {
         if from.join(name).is_dir() {
             copy_folder(&from.join(name), &to.join(name))?;
+        } else if name == "lock.mdb" {
+            // Closing LMDB's lock file would release the locks of the original, which runs in this process too.
+            fs::write(to.join(name), vec![0; from.join(name).metadata()?.len() as usize])?;
         } else {
             fs::copy(from.join(name), to.join(name))?;
         }
