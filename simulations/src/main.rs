@@ -3,6 +3,7 @@
 mod injection;
 
 use std::ffi::OsString;
+use std::io::{self, Write as _};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -282,7 +283,7 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
 
     println!("{}", headline(&one.what, one.seed, &one.skip));
     let shown = one.log.as_ref().map(EnvFilter::try_new).transpose().context("invalid --log")?;
-    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_timer(TimeAndHost);
+    let layer = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_timer(TimeAndHost);
     let shown = shown.map(|filter| layer.with_filter(filter));
     tracing_subscriber::registry().with(shown).with(Listener.with_filter(LevelFilter::WARN)).init();
     watch_panics();
@@ -306,8 +307,12 @@ impl FormatTime for TimeAndHost {
 
 fn explain(one: &One, html: Option<PathBuf>) -> Result<ExitCode> {
     let (outcome, ended) = run_one(one)?;
-    print!("{}", outcome.timeline.told(&outcome.names, true));
-    println!("{}{}", outcome.report, outcome.summary());
+    print_text(&format!(
+        "{}{}{}\n",
+        outcome.timeline.told(&outcome.names, true),
+        outcome.report,
+        outcome.summary()
+    ))?;
     if let Some(path) = html {
         let about = match one.what.sites()? {
             Some(_) => any_site::ABOUT.to_owned(),
@@ -322,18 +327,26 @@ fn explain(one: &One, html: Option<PathBuf>) -> Result<ExitCode> {
 fn list(scenario: Option<&str>, seed: u64) -> Result<ExitCode> {
     if let Some(name) = scenario {
         match Source::open(name, None, None)? {
-            Some(source) => print!("{}", source.plan(seed)),
-            None => print!("{}", text_of(name)?),
+            Some(source) => print_text(&source.plan(seed).to_string())?,
+            None => print_text(&text_of(name)?)?,
         }
         return Ok(ExitCode::SUCCESS);
     }
 
-    println!("{:34} {}", any_site::NAME, any_site::ABOUT);
+    print_text(&format!("{:34} {}\n", any_site::NAME, any_site::ABOUT))?;
     for shipped in built_in() {
         let scenario = Scenario::load(shipped.name, &Options::default())?;
-        println!("{:34} {}", shipped.name, scenario.about);
+        print_text(&format!("{:34} {}\n", shipped.name, scenario.about))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints output whose reader, such as `head`, may stop early.
+fn print_text(text: &str) -> io::Result<()> {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written,
+    }
 }
 
 fn measure_scale(members: &[usize], seed: u64, svg: Option<PathBuf>) -> Result<ExitCode> {

@@ -65,6 +65,17 @@ fn a_search_uses_a_configuration_file_and_names_what_it_ignores() {
 }
 
 #[test]
+fn a_closed_pipe_ends_a_listing_without_an_error() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_grapevine-sim")).arg("list").stdout(writer).output().unwrap();
+
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
 fn options_that_do_not_apply_are_rejected() {
     for (arguments, expected) in [
         (&["run", "any-site", "--minutes=1"][..], "do not apply to sites"),
