@@ -736,6 +736,32 @@ fn announcements_do_not_wait_for_the_transfers_of_a_join() {
     assert_holds(&search(site.path(), ""), 15874..15875);
 }
 
+#[test]
+fn the_only_survivor_of_a_power_cut_warns_until_it_has_scanned_the_store() {
+    let site = file(
+        "steps = [
+           { action = 'store-unmounted', length = '2m', value = 'chunk', wait = '20s' },
+           { action = 'store-unmounted', length = '2m', nodes = [0], value = 'cold' },
+           { action = 'power-cut', length = '2m', nodes = [0], value = 'never', wait = '2m' },
+         ]
+         [layout]
+         cold_store = true
+         foreign_files = true
+         nodes = 2
+         old_days = 2
+         shared_store = true
+         tenants = 2
+         zones = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '1'
+         'cluster.write_acks' = '1'
+         'disk.background_columns' = 'true'",
+    );
+
+    assert_holds(&search(site.path(), ""), 20046..20047);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

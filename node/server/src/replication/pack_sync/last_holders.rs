@@ -66,8 +66,8 @@ impl LastHolders {
     /// Records that pack sync with all nodes is complete. If any former node is gone, the chunk store is
     /// scanned. If too many are gone, queries warn until that scan has finished.
     pub(crate) async fn on_synced(&self, placement: &Placement) -> Result<()> {
-        if self.owners.cluster.is_cut_off() {
-            // A node that has just started has seen no other node yet, and its queries warn.
+        if self.owners.cluster.is_cut_off() && self.owners.placements.awaits_nodes() {
+            // A node that has just started has seen no other node yet, and its queries warn until it stops waiting.
             return Ok(());
         }
         let former = lock(&self.owners.placements.synced).last_holders.clone();
