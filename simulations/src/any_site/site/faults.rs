@@ -110,8 +110,7 @@ impl Site {
                 Action::WrongClock => {
                     let skew = if step.value == "ahead" { 400 * DAY } else { -400 * DAY };
                     self.cluster.set_skew(host, self.time_switched_off + skew);
-                    self.were_clocks_behind |=
-                        skew < 0 && self.members().iter().all(|member| hosts.contains(member));
+                    self.clocks_set_back.extend((skew < 0).then_some(host));
                 }
                 Action::Clone => self.start_clone(host)?,
                 _ => {}
@@ -196,6 +195,7 @@ impl Site {
 
         self.exhaust_threads();
         self.track_absences();
+        self.track_clocks();
         if self.is_calm() {
             self.model.confirm_deletions();
         }
@@ -254,6 +254,14 @@ impl Site {
             }
             self.model.may_warn = true;
         }
+    }
+
+    fn track_clocks(&mut self) {
+        let cannot_vouch =
+            |host: &usize| self.clocks_set_back.contains(host) || self.hosts[*host].has_lost_state;
+
+        self.were_clocks_behind |=
+            !self.clocks_set_back.is_empty() && self.members().iter().all(cannot_vouch);
     }
 
     fn track_absences(&mut self) {

@@ -8,7 +8,7 @@ mod operator;
 mod settling;
 mod storage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -84,7 +84,9 @@ struct Site {
     unknown_share_at: Option<Duration>,
     /// The time that was skipped while all nodes were off, in nanoseconds.
     time_switched_off: i64,
-    /// Whether all clocks have been behind at once. A young site accepts that time, so its correction is a jump.
+    /// The hosts whose clocks have been behind. A young node accepts that time, so its correction is a jump.
+    clocks_set_back: BTreeSet<usize>,
+    /// Whether no node was left that could vouch for the right time.
     were_clocks_behind: bool,
     /// The host of which the operator has an image.
     imaged: Option<usize>,
@@ -137,6 +139,7 @@ impl Site {
             restored_at: None,
             unknown_share_at: None,
             time_switched_off: 0,
+            clocks_set_back: BTreeSet::new(),
             were_clocks_behind: false,
             imaged: None,
             is_image_unrestored: false,
