@@ -13,6 +13,7 @@ use super::hosts::{TIMEOUT, name};
 use super::{Site, note};
 use crate::any_site::census::{Census, Place};
 use crate::any_site::model::{DAY, Deleted, Loss, Situation};
+use crate::any_site::plan::DiskLimit;
 use crate::any_site::process::share_of;
 use crate::invariant::Invariant::{
     self, Deletion, Maintenance, NoFalseAlarm, NoSurplusCopies, Quiet, Recovery, Replication, Retention,
@@ -192,11 +193,14 @@ impl Site {
         let eviction = |config: &Config| (config.disk.size_max.0, config.disk.retention_percent);
         let has_unequal_limits = !self.config().server.chunk_store.is_empty()
             && self.configs().any(|config| eviction(config) != eviction(self.config()));
+        // The smallest sidecars take several percent of such a disk, and stop ten percent below its limit.
+        let has_tiny_disks = !self.storage.limits.is_empty() && self.layout.disk_limit != DiskLimit::SizeMax;
         let is_true = |problem: &str| {
             TRUE_FINDINGS.iter().any(|part| problem.contains(part))
                 || (has_unequal_zones && problem.contains("the zones give"))
                 || (has_unequal_limits && problem.starts_with("`disk.") && problem.contains("differs"))
                 || self.undone_restore.as_ref().is_some_and(|text| problem.contains(text))
+                || (has_tiny_disks && problem.contains("too full for the search indexes"))
                 || (is_small && problem.contains("replication_factor"))
         };
         let unfounded = findings.into_iter().map(|finding| finding.problem).find(|problem| !is_true(problem));
