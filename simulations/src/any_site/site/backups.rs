@@ -137,6 +137,11 @@ impl Site {
         self.cluster.disk(SPARE).wipe()?;
 
         self.had_drill = true;
+
+        // The files of expired lines come from the backup, and not from the cold store.
+        let copies = self.take_census().copies();
+        self.storage.cold_lines.retain(|line| copies.contains_key(line));
+
         self.start(SPARE, Command::Restore)?;
         if self.await_exit(SPARE, TIMEOUT)?.is_err() {
             return Ok(());
