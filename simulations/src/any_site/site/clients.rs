@@ -113,7 +113,7 @@ impl Site {
     /// Pushes one line to each of these streams, in one request for each tenant.
     fn push(&mut self, streams: Range<usize>, days_ago: u64, padding: usize) {
         let tenants = self.layout.tenants;
-        let write_acks = self.config().cluster.write_acks.min(self.replicas());
+        let write_acks = self.copies_of_push();
 
         for tenant in 0..tenants {
             let first = self.model.lines.len();
@@ -141,6 +141,13 @@ impl Site {
         }
     }
 
+    /// On how many disks a push must be. Without a strict quorum, one is enough while nodes may seem to be down.
+    fn copies_of_push(&self) -> usize {
+        let cluster = &self.config().cluster;
+
+        if self.is_calm() || cluster.strict_quorum { cluster.write_acks.min(self.replicas()) } else { 1 }
+    }
+
     fn on_pushed(&mut self, call: &Call, lines: Range<LineId>, response: &Response) {
         if let Err(error) = response {
             if self.model.lines[lines.start].time >= self.model.expired_before {
@@ -149,7 +156,7 @@ impl Site {
             return;
         }
 
-        let may_be_alone = !self.is_calm() && !self.config().cluster.strict_quorum;
+        let copies = self.copies_of_push();
         // While its original is down, a clone acts as the node. The operator discards its disk later.
         let may_be_on_clone = self.cluster.is_up(SPARE)
             && self
@@ -160,9 +167,7 @@ impl Site {
         for line in &mut self.model.lines[lines] {
             line.acknowledged = Some(now);
             line.accepted_by = call.host;
-            if may_be_alone {
-                line.promised_copies = line.promised_copies.min(1);
-            }
+            line.promised_copies = line.promised_copies.min(copies);
             if may_be_on_clone && line.promised_copies <= 1 {
                 line.loss = Loss::Silent;
             }
