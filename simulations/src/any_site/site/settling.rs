@@ -295,6 +295,11 @@ impl Site {
         });
 
         let worst = problems.min_by_key(|(invariant, _)| HARMLESS.contains(invariant));
+        if worst.is_some() && self.storage.has_new_shares && !self.storage.limits.is_empty() {
+            // A node that has just started reports a lack of room only after its first attempt to move packs.
+            self.doctor_problem(self.members()[0])?;
+        }
+
         if matches!(worst, Some((Deletion | Retention, _))) || (worst.is_some() && self.had_drill) {
             // A file that another host has put back is found by the next scan, which is hours away.
             self.request_all("POST /workers/reconcile/run")?;
