@@ -366,8 +366,11 @@ impl Site {
             is_connected && !self.has_fault(*other, Action::Pause)
         };
         let nodes: Vec<usize> = self.running().into_iter().filter(is_reachable).collect();
+        // If all replicas of a stream are away, another node must write to its index before it can read their packs.
+        let cannot_index = self.members().len() - nodes.len() >= self.replicas()
+            && nodes.iter().any(|node| self.has_fault(*node, Action::DiskFull));
         let shares = (0..self.storage.shares.len())
-            .filter(|share| self.faults.iter().all(|fault| fault.share != Some(*share)));
+            .filter(|share| !cannot_index && self.faults.iter().all(|fault| fault.share != Some(*share)));
 
         let is_serving = nodes.contains(&host) && self.hosts[host].has_joined;
         Situation {
