@@ -246,11 +246,7 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
 
 fn main() -> ExitCode {
     let done = match Cli::parse().command {
-        Task::Run(one) => run_one(&one).map(|(outcome, ended)| {
-            print!("{}", outcome.timeline.told(&outcome.names, false));
-            println!("{}{}", outcome.report, outcome.summary());
-            ended
-        }),
+        Task::Run(one) => run_and_print(&one, false).map(|(_, ended)| ended),
         Task::Explain { one, html } => explain(&one, html),
         Task::List { scenario, seed } => list(scenario.as_deref(), seed),
         Task::Replay(one) => replay(&one),
@@ -281,7 +277,7 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
         }
     };
 
-    println!("{}", headline(&one.what, one.seed, &one.skip));
+    print_text(&format!("{}\n", headline(&one.what, one.seed, &one.skip)))?;
     let shown = one.log.as_ref().map(EnvFilter::try_new).transpose().context("invalid --log")?;
     let layer = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_timer(TimeAndHost);
     let shown = shown.map(|filter| layer.with_filter(filter));
@@ -305,14 +301,18 @@ impl FormatTime for TimeAndHost {
     }
 }
 
-fn explain(one: &One, html: Option<PathBuf>) -> Result<ExitCode> {
+/// Prints the timeline and the result of a run, optionally with the routine events.
+fn run_and_print(one: &One, all_events: bool) -> Result<(Outcome, ExitCode)> {
     let (outcome, ended) = run_one(one)?;
-    print_text(&format!(
-        "{}{}{}\n",
-        outcome.timeline.told(&outcome.names, true),
-        outcome.report,
-        outcome.summary()
-    ))?;
+    let events = outcome.timeline.told(&outcome.names, all_events);
+
+    print_text(&format!("{events}{}{}\n", outcome.report, outcome.summary()))?;
+    Ok((outcome, ended))
+}
+
+fn explain(one: &One, html: Option<PathBuf>) -> Result<ExitCode> {
+    let (outcome, ended) = run_and_print(one, true)?;
+
     if let Some(path) = html {
         let about = match one.what.sites()? {
             Some(_) => any_site::ABOUT.to_owned(),

@@ -65,14 +65,21 @@ fn a_search_uses_a_configuration_file_and_names_what_it_ignores() {
 }
 
 #[test]
-fn a_closed_pipe_ends_a_listing_without_an_error() {
-    let (reader, writer) = std::io::pipe().unwrap();
-    drop(reader);
+fn a_closed_pipe_is_no_error() {
+    let site = file("layout = {}");
 
-    let output =
-        Command::new(env!("CARGO_BIN_EXE_grapevine-sim")).arg("list").stdout(writer).output().unwrap();
+    for arguments in [&["list"][..], &["run", path(&site)], &["explain", path(&site)]] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
 
-    assert!(output.status.success(), "{output:?}");
+        let output = Command::new(env!("CARGO_BIN_EXE_grapevine-sim"))
+            .args(arguments)
+            .stdout(writer)
+            .output()
+            .unwrap();
+
+        assert!(output.status.success(), "{output:?}");
+    }
 }
 
 #[test]
