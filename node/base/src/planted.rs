@@ -307,6 +307,8 @@ mutations! {
     FetchesOwnParts,
     /// A node that was suspended syncs only the most recent days.
     SkipsSyncAfterPause,
+    /// A node does not look for the pack that has replaced a missing one behind a partition.
+    IgnoresUnknownReplacements,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -793,6 +793,7 @@ sites! {
     cold_days_taken_over,
     cold_days_wrong_clock,
     cold_parts,
+    compaction_behind_partition,
     compaction_undoes_deletion,
     deleted_lines_return,
     deleted_pack,

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use grapevine_base::planted::{self, Bug};
+use grapevine_base::runtime::exec::Lane;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_storage::index::Day;
 use tokio::time::Instant;
 
 use super::{Subquery, SubqueryContext};
@@ -28,6 +31,7 @@ impl Querier {
         let (mut reads, mut failed, mut awaited) = (0, BTreeSet::new(), BTreeSet::new());
         loop {
             let (failures, mut attempt) = (damage.query_failures(), notes.clone());
+            let began = self.index.moment();
             let found = question.read(self, piece, &mut attempt).await?;
             reads += 1;
             // This includes failures of concurrent queries, which cost an unnecessary read at worst.
@@ -43,12 +47,26 @@ impl Querier {
                     continue;
                 }
                 keys.retain(|key| awaited.insert(key.clone()));
-                if damage.wait_for_repair(&keys, deadline.min(Instant::now() + WAIT_MAX)).await {
+                // A repair that fails may still have indexed another pack with the same lines.
+                if damage.wait_for_repair(&keys, deadline.min(Instant::now() + WAIT_MAX)).await
+                    || self.has_changed_day(&keys, began).await
+                {
                     continue;
                 }
             }
             *notes = attempt;
             return Ok(found);
         }
+    }
+
+    /// Whether the index of the day of one of these packs was written after a moment.
+    async fn has_changed_day(&self, keys: &[String], moment: u64) -> bool {
+        let days: BTreeSet<Day> = keys.iter().filter_map(|key| Some(PackName::parse(key)?.day)).collect();
+        let index = self.index.clone();
+        let look = move || {
+            days.into_iter().any(|day| matches!(index.day(day), Ok(Some(day)) if day.revision() > moment))
+        };
+
+        self.env.exec.run(Lane::Disk, look).await
     }
 }

@@ -3,7 +3,7 @@
 //! A repair puts a verified copy into the spool, where queries read it at once. The uploader then replaces the object in
 //! the chunk store. The damaged copy is not touched before that, since it may hold the only readable chunks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -70,6 +70,7 @@ impl Repairer {
         let damage = &self.storage.damage;
         self.queue_retries().await;
         let mut done = 0;
+        let mut scanned = BTreeSet::new();
         while let Some((key, left)) = damage.next_suspect().filter(|_| !self.worker.is_paused()) {
             self.worker.progress(done, done + left as u64);
             let versions = self.versions_of(&key).await;
@@ -77,6 +78,11 @@ impl Repairer {
                 tracing::info!(key, error = format!("{error:#}"), "failed to verify a pack; retrying");
                 Verdict::Unknown
             });
+
+            if matches!(&verdict, Verdict::Damaged { reason, .. } if *reason == Condition::Missing.reason()) {
+                Box::pin(self.index_replacements(&key, &mut scanned)).await;
+            }
+
             lock(&self.versions).insert(key.clone(), versions);
             self.record(&key, verdict);
             // Only now: the uploader skips a pack that the registry lists as damaged.
@@ -90,6 +96,28 @@ impl Repairer {
             tracing::warn!(%error, "failed to save the list of damaged data to the disk; retrying");
         }
         Ok(())
+    }
+
+    /// Scans the day of a missing pack, unless it is in `scanned`. A node behind a partition may have compacted the pack in a
+    /// shared store. Queries then find its lines again, and warn until that node can confirm the replacement.
+    async fn index_replacements(&self, key: &str, scanned: &mut BTreeSet<Day>) {
+        let Storage { store, ownership, damage, .. } = &*self.storage;
+        let Some(PackName { day, .. }) = PackName::parse(key) else { return };
+
+        let is_shared = !ownership.has_own_store() || store.is_cold(day);
+        let is_accepted = damage.damaged_pack(key).is_some_and(|pack| pack.acknowledged);
+        if !is_shared
+            || is_accepted
+            || !ownership.has_absent_nodes()
+            || !scanned.insert(day)
+            || planted::is(Mutation::IgnoresUnknownReplacements)
+        {
+            return;
+        }
+
+        if let Err(error) = self.rebuilder.index_stored_packs(day).await {
+            tracing::info!(%day, error = format!("{error:#}"), "failed to scan the day of a missing pack; retrying");
+        }
     }
 
     /// Queues the damaged packs whose retry is due, or for which something has changed.

@@ -85,6 +85,12 @@ pub trait Ownership: Send + Sync + fmt::Debug {
         Some(false)
     }
 
+    /// Whether a node is unreachable or forgotten, so that it may change a shared store without announcing it.
+    #[doc(hidden)]
+    fn has_absent_nodes(&self) -> bool {
+        false
+    }
+
     /// Called when a pack has replaced other packs.
     fn on_replaced(&self, day: Day, by: PackId);
 

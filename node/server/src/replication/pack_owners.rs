@@ -184,6 +184,12 @@ impl Ownership for PackOwners {
         (is_marked || (members.is_complete && self.is_settled())).then_some(is_marked)
     }
 
+    fn has_absent_nodes(&self) -> bool {
+        let members = self.placement.members();
+
+        !members.unconfirmed.is_empty() || !members.forgotten.is_empty()
+    }
+
     fn on_replaced(&self, day: Day, by: PackId) {
         self.announcing.on_replaced(day, by);
     }
