@@ -769,6 +769,29 @@ fn the_only_survivor_of_a_power_cut_warns_until_it_has_scanned_the_store() {
     assert_holds(&search(site.path(), ""), 20046..20047);
 }
 
+#[test]
+fn packs_stay_in_a_previous_store_if_they_would_cause_an_eviction() {
+    let site = file(
+        "steps = [
+           { action = 'change-store', value = 'no-cold', wait = '5s' },
+           { action = 'rot', nodes = [0], value = 'pack', wait = '20s' },
+         ]
+         [layout]
+         cold_store = true
+         disk_limit = 'retention_percent'
+         foreign_files = true
+         nodes = 1
+         old_days = 2
+         room_percent = 8
+         tenants = 2
+         [config]
+         'disk.background_columns' = 'true'
+         'disk.read_cache_percent' = '5'",
+    );
+
+    assert_holds(&search(site.path(), ""), 21011..21012);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -143,7 +143,7 @@ impl ColdDays {
         for (done, &(day, _)) in days.iter().enumerate().take_while(|(_, (day, _))| *day < today) {
             let local_bytes: u64 = days[done..].iter().map(|(_, bytes)| bytes).sum();
             let is_too_large = (1..local_bytes).contains(&config.disk.size_max.0);
-            if worker.is_paused() || day > last && !is_too_large && !transfers.is_filling(config).await? {
+            if worker.is_paused() || day > last && !is_too_large && transfers.room(config).await? > 0 {
                 break;
             }
             tier.extend_to(day);

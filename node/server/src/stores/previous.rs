@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::planted;
 use grapevine_base::planted::Mutation;
@@ -266,6 +266,8 @@ impl Drain<'_> {
         let (mut done, mut damaged) = (0_u64, 0_usize);
         let days: Vec<&[IndexedPack]> =
             packs.chunk_by(|one, next| one.index.day() == next.index.day()).collect();
+        let mut room = u64::MAX;
+
         for of_day in days {
             let day = of_day[0].index.day();
             let cold = storage.store.cold().filter(|_| storage.store.is_cold(day));
@@ -276,11 +278,19 @@ impl Drain<'_> {
             for pack in of_day {
                 worker.progress(done, packs.len() as u64);
                 ensure!(!worker.is_paused(), "the worker `move` is paused");
-                let needs_room = cold.is_none() && self.transfers.is_filling(self.config).await?;
-                ensure!(
-                    !needs_room || storage.store.primary().head(&pack.record.object_key).await.is_ok(),
-                    "the disk of the chunk store is too full for the remaining packs"
-                );
+
+                if cold.is_none()
+                    && storage.store.is_directory()
+                    && storage.store.primary().head(&pack.record.object_key).await.is_err()
+                {
+                    // A file system may count the last copies late. A move within one disk frees as much as it takes.
+                    let measured = self.transfers.room(self.config).await?;
+                    let left = if deletes { measured } else { room.min(measured) };
+                    room = left.checked_sub(pack.record.bytes).context(
+                        "the remaining packs wait for room, because the disk of the chunk store is too full",
+                    )?;
+                }
+
                 let is_intact = match deletes {
                     true => self.transfers.move_pack(pack, source, target).await?,
                     false => self.transfers.copy(pack, source, target).await?,

@@ -19,6 +19,7 @@ use crate::metadata::nodes::StoreUse;
 use crate::metadata::nodes::members::Members;
 use crate::packs::handoff;
 use crate::packs::handoff::IndexedPack;
+use crate::packs::room::percent_of;
 use crate::packs::storage::{Place, Storage};
 use crate::replication::Placements;
 
@@ -77,10 +78,10 @@ impl Transfers {
         Ok(!destination.is_source_damaged)
     }
 
-    /// Whether the disk of the chunk store is close to its first limit.
-    pub(super) async fn is_filling(&self, config: &Config) -> Result<bool> {
-        let (exec, disk) = (self.storage.env.exec.clone(), &config.disk);
-        let Some(object) = self.storage.store.primary().local_path("object") else { return Ok(false) };
+    /// The bytes that the disk of the chunk store can take before it is close to its first limit.
+    pub(super) async fn room(&self, config: &Config) -> Result<u64> {
+        let Some(object) = self.storage.store.primary().local_path("object") else { return Ok(u64::MAX) };
+        let exec = self.storage.env.exec.clone();
         let measure = move || Usage::of(&exec, object.parent().unwrap_or(&object), 0);
         let usage = self
             .storage
@@ -89,8 +90,15 @@ impl Transfers {
             .run(Lane::Disk, measure)
             .await
             .context("failed to measure the disk of the chunk store")?;
+
+        // Some network file systems report no size.
+        if usage.total == 0 {
+            return Ok(u64::MAX);
+        }
+
+        let disk = &config.disk;
         let limit = if disk.retention_percent > 0 { disk.retention_percent } else { disk.refuse_percent };
-        Ok(usage.ratio() * 100.0 >= f64::from(limit.saturating_sub(HEADROOM_PERCENT)))
+        Ok(percent_of(usage.total, limit.saturating_sub(HEADROOM_PERCENT)).saturating_sub(usage.used))
     }
 
     /// Waits until no node has an objection. That is given how the node uses its stores, and whether it is up.
