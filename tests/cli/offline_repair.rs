@@ -115,6 +115,28 @@ fn an_index_is_rebuilt_by_command_and_holds_what_it_held() {
 }
 
 #[test]
+fn commands_do_not_take_a_mount_point_for_an_empty_chunk_store() {
+    let dir = TempDir::new().unwrap();
+    let [data, store, away, backup] =
+        ["data", "store", "away", "backup"].map(|name| dir.path().join(name).display().to_string());
+    std::fs::create_dir(&store).unwrap();
+
+    let node = Serve::on(Path::new(&data)).set("chunk_store", &store).start();
+    node.push(Form::Protobuf, &[WORKLOAD.push(0, 0..LINES)]);
+    node.send(Request::post("/workers/retention/run", "")).unwrap().expect(200);
+    assert!(node.stop().success());
+
+    std::fs::rename(&store, &away).unwrap();
+    std::fs::create_dir(&store).unwrap();
+    for command in [&["index", "rebuild"][..], &["fsck"], &["backup", &backup]] {
+        check(&[command, &["--data-dir", &data]].concat(), 1, "seems not to be mounted");
+    }
+
+    std::fs::rename(&away, &store).unwrap();
+    check(&["fsck", "--data-dir", &data], 0, "1 pack checked");
+}
+
+#[test]
 fn nothing_is_mended_under_a_running_node() {
     let dir = TempDir::new().unwrap();
     let data = dir.path().to_str().unwrap();

@@ -4,6 +4,7 @@
 //! take any `@cluster` for that of another cluster. The marker also shows that the store is mounted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -257,6 +258,15 @@ impl Claims {
         }
         Ok(())
     }
+}
+
+/// Like [`Claims::guard`], for a command that runs outside the node. It blocks.
+pub(crate) fn guard_from_outside(data_dir: &Path, name: &str, store: &ChunkStore) {
+    // The node reports an unreadable file, and writes it again.
+    let recorded = FILE.read_blocking(data_dir).ok().flatten().unwrap_or_default();
+
+    // The store also accepts the marker of a cluster.
+    store.expect_marker(recorded.marked.contains(name).then_some(NODE_MARKER));
 }
 
 async fn owner_of(store: &ChunkStore) -> Result<Owner> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::server::ChunkStore as StoreConfig;
 use grapevine_base::config::{Config, ConfigError};
@@ -18,6 +18,7 @@ use super::cold::lacks_marker;
 use super::known::{Address, KNOWN, KnownStores};
 use super::origin;
 use crate::backup::source::Settings;
+use crate::packs::claims::guard_from_outside;
 
 /// How long the chunk store may take to respond to a request, or stall while it transfers an object.
 const STORE_ATTEMPT: Duration = Duration::from_secs(30);
@@ -90,6 +91,25 @@ pub fn open_simulated(
 
     let tiers = known.tiers().map(|(address, role)| Ok(Tier::new(address.name(dir), role, store(address)?)));
     Ok(store(&known.current[0])?.with_tiers(tiers.collect::<Result<_>>()?))
+}
+
+/// Keeps a command from taking an empty mount point for the chunk store that the node has used.
+///
+/// # Errors
+/// The chunk store is empty although the node has claimed it, or it cannot be listed.
+pub async fn ensure_mounted(
+    config: &Config,
+    store: &ChunkStore,
+    variable: impl Fn(&str) -> Option<String>,
+) -> Result<()> {
+    let dir = &config.server.data_dir;
+    let name = known_stores(config, &variable)?.current[0].name(dir);
+    guard_from_outside(dir, &name, store);
+
+    match store.primary().folders("").await {
+        Ok(_) => Ok(()),
+        Err(error) => bail!("the chunk store `{name}` cannot be used: {}", error.reason()),
+    }
 }
 
 fn lacks_files(directory: &Path) -> Option<String> {

@@ -18,6 +18,7 @@ use grapevine_server::compactor::Compactor;
 use grapevine_server::node::open_store;
 use grapevine_server::packs::ownership::Everything;
 use grapevine_server::packs::storage::Storage;
+use grapevine_server::stores::open::ensure_mounted;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Index, IndexOptions};
 
@@ -64,6 +65,8 @@ pub(crate) async fn open(args: &ConfigArgs) -> Result<Stopped> {
     let mut env = Env::system(dir.clone());
     GuardedClock::install(&mut env).await;
     let store = open_store(config, env.seed, |name| node.variable(name))?;
+    ensure_mounted(config, &store, |name| node.variable(name)).await?;
+
     let index = Arc::new(Index::open(&dir.join("index"), IndexOptions::default())?);
     let spool = Spool::open(&dir.join("spool"))?;
     let limits = Arc::new(config.tenant_limits());

@@ -15,6 +15,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_server::backup::source::{Settings, is_data_dir};
 use grapevine_server::backup::status::Status;
 use grapevine_server::backup::{BackupOptions, BackupReport, ClusterInfo, RunningNode, back_up};
+use grapevine_server::stores::open::ensure_mounted;
 use tokio::time::{Instant, sleep};
 
 use self::inspect::InspectCommand;
@@ -116,6 +117,8 @@ async fn take_snapshot(
     }
     let store = stores::chunk_store(node, &env, IfAbsent::Fail)?;
     let place = stores::backup(node, &env, place, IfAbsent::Create)?;
+    ensure_mounted(&node.config, &store, |name| node.variable(name)).await?;
+
     let mut options = BackupOptions::new(&rustix::system::uname().nodename().to_string_lossy(), args.keep.0);
     options.data_dir =
         env.data_dir.canonicalize().context("resolve the data directory")?.display().to_string();
