@@ -137,6 +137,18 @@ fn commands_do_not_take_a_mount_point_for_an_empty_chunk_store() {
 }
 
 #[test]
+fn a_rebuild_names_the_packs_that_it_drops() {
+    let dir = TempDir::new().unwrap();
+    let data = dir.path().to_str().unwrap();
+    let pack = packed(dir.path());
+    std::fs::remove_file(&pack).unwrap();
+
+    let key = &pack[data.len() + "/packs/".len()..];
+    check(&["index", "rebuild", "--data-dir", data], 5, &format!("dropped `{key}`"));
+    check(&["index", "rebuild", "--data-dir", data], 0, "");
+}
+
+#[test]
 fn nothing_is_mended_under_a_running_node() {
     let dir = TempDir::new().unwrap();
     let data = dir.path().to_str().unwrap();

@@ -1,8 +1,10 @@
 //! `grapevine index rebuild`: rebuilds the index of a stopped node from its packs.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use grapevine_storage::index::{Day, NotADay};
+use grapevine_storage::index::{Day, Index, NotADay};
 
 use super::offline::open;
 use crate::cli::exit::Exit;
@@ -57,14 +59,30 @@ async fn rebuild(args: RebuildArgs) -> Result<Exit> {
     };
     let mut exit = Exit::Done;
     for day in days {
+        // A cluster node also has outdated records of other nodes' packs, and learns of missing ones from them.
+        let mut missing = if stopped.is_member { BTreeSet::new() } else { indexed_keys(&stopped.index, day) };
+
         // The tombstones stay, so that packs that were deleted or replaced are not indexed again.
         stopped.index.clear_day(day)?;
         let found = stopped.keeper.reconcile_day(day).await?;
         tell(format_args!("{day}: {}", counted(found.added.len(), "pack")));
         for (key, why) in found.unreadable {
             tell(format_args!("  skipped `{key}`: {why}"));
+            missing.remove(&key);
+            exit = Exit::Incomplete;
+        }
+
+        for key in missing.difference(&indexed_keys(&stopped.index, day)) {
+            tell(format_args!("  dropped `{key}`: it is in no store, and queries no longer warn about it"));
             exit = Exit::Incomplete;
         }
     }
     Ok(exit)
+}
+
+/// The keys of a day's packs. An index that is missing or damaged has none.
+fn indexed_keys(index: &Index, day: Day) -> BTreeSet<String> {
+    let packs = index.day(day).ok().flatten().and_then(|day| day.read(|snapshot| snapshot.packs()).ok());
+
+    packs.into_iter().flatten().map(|(_, record)| record.object_key).collect()
 }
