@@ -75,6 +75,7 @@ impl StoreError {
             Some(answer) => {
                 answer.code().map_or_else(|| format!("HTTP status {}", answer.status), str::to_owned)
             }
+            None if source.is::<tokio::time::error::Elapsed>() => "it does not respond".to_owned(),
             None => std::iter::successors(Some(source), |error| error.source())
                 .last()
                 .unwrap_or(source)

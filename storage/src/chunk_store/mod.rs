@@ -552,17 +552,14 @@ impl ChunkStore {
         let may_retry = !(is_down.load(Ordering::Relaxed) && matches!(action, READ | LOOK_UP));
 
         loop {
-            let tried = match self.is_mounted().await {
-                true => match attempt().await {
+            let tried = match self.ensure_mounted().await {
+                Ok(()) => match attempt().await {
                     Err(failure) if failure.0 == ErrorKind::NotFound => {
                         self.ensure_not_empty().await.and(Err(failure))
                     }
                     tried => tried,
                 },
-                false => Err((
-                    ErrorKind::Unavailable,
-                    "its file system is no longer mounted, or does not respond".into(),
-                )),
+                Err(failure) => Err(failure),
             };
             let (kind, source) = match tried {
                 Ok(done) => {
@@ -584,15 +581,18 @@ impl ChunkStore {
         }
     }
 
-    /// Whether the directory's file system is still mounted. An empty mount point must not be interpreted as the loss
+    /// Fails unless the directory's file system is still mounted. An empty mount point must not be interpreted as the loss
     /// of all objects.
-    async fn is_mounted(&self) -> bool {
+    async fn ensure_mounted(&self) -> Result<(), Failure> {
         let Some(Directory::Real { mount: Some(mount), threads, .. }) = &self.inner.directory else {
-            return true;
+            return Ok(());
         };
         let mount = mount.clone();
-        let look = threads.run_blocking(move || directory::is_mount(&mount));
-        matches!(timeout(self.inner.options.attempt_timeout, look).await, Ok(Ok(true)))
+
+        match self.bounded(threads.run_blocking(move || directory::is_mount(&mount))).await? {
+            true => Ok(()),
+            false => Err((ErrorKind::Unavailable, "its file system is no longer mounted".into())),
+        }
     }
 
     async fn bounded<T>(

@@ -250,6 +250,31 @@ async fn directory_whose_share_is_not_mounted_any_more_has_lost_nothing() {
     assert_eq!(store.put_file("t/a.gz", &spooled).await.unwrap_err().kind, ErrorKind::Unavailable);
 }
 
+#[tokio::test]
+async fn a_mount_point_that_hangs_pauses_reads_as_a_hung_read_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = LocalFileSystem::new_with_prefix(dir.path()).unwrap();
+    let threads = super::Threads::default();
+
+    let mut blockers = Vec::new();
+    for _ in 0..super::threads::THREADS_MAX {
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let (start, started) = tokio::sync::oneshot::channel();
+        let threads = threads.clone();
+        tokio::spawn(async move { threads.run_blocking(move || (start.send(()), released.recv())).await });
+        started.await.unwrap();
+        blockers.push(release);
+    }
+
+    let root = dir.path().to_owned();
+    let directory = Directory::Real { files: files.clone(), mount: Some(root.clone()), root, threads };
+    let options = StoreOptions { backoff: ONCE, attempt_timeout: Duration::from_millis(10), seed: 0 };
+    let store = ChunkStore::new(Arc::new(files), None, "", Some(directory), options);
+
+    assert_eq!(store.get_range("a", 0..1).await.unwrap_err().reason(), "it does not respond");
+    assert_ne!(store.inner.reads_paused_until.load(Ordering::Relaxed), 0);
+}
+
 /// 8 MiB in 84 s is 100 KB/s. The link fails during the third part, for longer than one put retries.
 #[tokio::test(start_paused = true)]
 async fn thin_line_carries_a_large_object_and_no_part_of_it_twice() {
