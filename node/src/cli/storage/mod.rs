@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod damage;
 pub mod fsck;
+mod hung_share;
 pub mod index;
 pub(super) mod lock;
 mod offline;

@@ -22,6 +22,7 @@ use grapevine_server::stores::open::ensure_mounted;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Index, IndexOptions};
 
+use super::hung_share::ensure_responds;
 use super::lock::lock;
 use super::owner::Owner;
 use crate::cli::server::config_sources::ConfigArgs;
@@ -64,6 +65,7 @@ pub(crate) async fn open(args: &ConfigArgs) -> Result<Stopped> {
     let (_owner, _lock) = (Owner::of(&dir), lock(&dir)?);
     let mut env = Env::system(dir.clone());
     GuardedClock::install(&mut env).await;
+    ensure_responds(config)?;
     let store = open_store(config, env.seed, |name| node.variable(name))?;
     ensure_mounted(config, &store, |name| node.variable(name)).await?;
 

@@ -12,6 +12,7 @@ use grapevine_storage::chunk_store::{ChunkStore, StoreLocation};
 
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::server::service::Place;
+use crate::cli::storage::hung_share::ensure_responds;
 
 /// The most lines that are printed of one list of problems.
 const PRINTED_MAX: usize = 100;
@@ -29,6 +30,8 @@ pub(crate) fn usage(message: String) -> anyhow::Error {
 
 /// The node's chunk store.
 pub(crate) fn chunk_store(node: &Place, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
+    ensure_responds(&node.config)?;
+
     let open = |()| open_store(&node.config, env.seed, |name| node.variable(name));
     prepare(&node.config, if_absent).and_then(open).context("open the node's chunk store")
 }
@@ -37,6 +40,8 @@ pub(crate) fn chunk_store(node: &Place, env: &Env, if_absent: IfAbsent) -> Resul
 pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) -> Result<ChunkStore> {
     let mut config = node.config.clone();
     config.server.chunk_store = absolute(place)?;
+    ensure_responds(&config)?;
+
     // Expiry deletes below `packs/`, which must therefore never be the node's own packs.
     let location = config.chunk_store()?;
     let is_shared = |own: &StoreLocation| match (&location, own) {
