@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::FromRef;
+use axum::http::StatusCode;
 use grapevine_base::config::Config;
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::sections::server::{HasTenancy, Tenancy};
@@ -21,6 +22,7 @@ use grapevine_storage::index::Index;
 use serde_json::{Value as Json, json};
 use tokio::sync::watch;
 
+use super::codec::error::ApiError;
 use super::codec::respond::with_warnings;
 use crate::metadata::dashboards::Dashboards;
 use crate::metadata::formats::CustomFormats;
@@ -83,6 +85,20 @@ impl QueryService {
             fields.into_iter().for_each(|(name, value)| body[name] = value);
         }
         with_warnings(body, warnings)
+    }
+
+    /// Like [`Self::with_warnings`], for a route whose clients may ignore warnings.
+    pub(super) fn warn_unless_strict(&self, body: Json, warnings: &[String]) -> Result<Json, ApiError> {
+        self.check_strict(warnings)?;
+        Ok(self.with_warnings(body, warnings))
+    }
+
+    /// Fails with status 500 if there are warnings in strict mode.
+    pub(super) fn check_strict(&self, warnings: &[String]) -> Result<(), ApiError> {
+        match self.strict && !warnings.is_empty() {
+            true => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, warnings.join("; "))),
+            false => Ok(()),
+        }
     }
 }
 

@@ -78,7 +78,16 @@ pub async fn run(args: CapacityArgs) -> Result<Exit> {
     let nodes: Vec<NodeCapacity> = client.get("/capacity", &[]).await?;
     let cold_store = nodes.first().and_then(|node| node.cold_store.clone());
     let members: Vec<Member> = nodes.into_iter().map(|node| node.member).collect();
-    let shares = shares(&client, &args).await?;
+
+    let shares = match shares(&client, &args).await {
+        // In strict mode, the volumes are unavailable while a node is.
+        Err(error) if members.iter().any(|member| member.error.is_some()) => {
+            eprintln!("grapevine: the volumes by label are missing: {error:#}");
+            Vec::new()
+        }
+        shares => shares?,
+    };
+
     let rows = members.iter().filter_map(|member| Some(row(&member.name, member.growth.as_ref()?, &shares)));
     let mut rows: Vec<Row> = rows.map(|row| Row { cold_store: cold_store.clone(), ..row }).collect();
     let mut balance = String::new();

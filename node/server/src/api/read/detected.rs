@@ -41,7 +41,7 @@ pub async fn fields(
     let Fields { found, limit, warnings } = find(&service, &tenants, &params, Limited::Fields).await?;
     let fields: Vec<Json> = found.iter().map(|(name, field)| field_body(name, field)).collect();
     let body = if fields.is_empty() { json!({}) } else { json!({"fields": fields, "limit": limit}) };
-    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &warnings)).await)
+    Ok(respond(&service.env.exec, &headers, &service.warn_unless_strict(body, &warnings)?).await)
 }
 
 /// `/loki/api/v1/detected_field/{name}/values`
@@ -57,7 +57,7 @@ pub async fn field_values(
     let values: Vec<String> = values.into_iter().take(limit as usize).collect();
     hold_tree(values.len(), values.iter().map(|value| json_bytes_of(value.as_bytes())).sum())?;
     let body = if values.is_empty() { json!({}) } else { json!({"values": values, "limit": limit}) };
-    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &warnings)).await)
+    Ok(respond(&service.env.exec, &headers, &service.warn_unless_strict(body, &warnings)?).await)
 }
 
 /// The detected fields, the requested limit, and any warnings about partial results.
@@ -146,7 +146,7 @@ pub async fn labels(
     let shown = first.chain(others).map(|(name, values)| json!({"label": name, "cardinality": values.len()}));
     let shown: Vec<Json> = shown.collect();
     let body = if shown.is_empty() { json!({}) } else { json!({"detectedLabels": shown}) };
-    let body = service.with_warnings(body, &warnings);
+    let body = service.warn_unless_strict(body, &warnings)?;
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 

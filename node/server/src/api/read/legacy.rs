@@ -57,8 +57,8 @@ pub async fn query(
         Value::Lines(lines) => streams(lines),
         Value::Numbers(_) => Vec::new(),
     };
-    let body =
-        service.with_warnings(json!({"streams": streams, "stats": stats(&answer.stats)}), &answer.warnings);
+    let body = service
+        .warn_unless_strict(json!({"streams": streams, "stats": stats(&answer.stats)}), &answer.warnings)?;
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 

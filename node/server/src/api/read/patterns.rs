@@ -61,7 +61,7 @@ pub async fn patterns(
     Ok(respond(
         &service.env.exec,
         &headers,
-        &service.with_warnings(body(&answer, lines_min), &answer.warnings),
+        &service.warn_unless_strict(body(&answer, lines_min), &answer.warnings)?,
     )
     .await)
 }

@@ -253,7 +253,7 @@ async fn names_response(
         true => json!({"status": "success"}),
         false => json!({"status": "success", "data": names.found}),
     };
-    let body = service.with_warnings(body, &names.warnings);
+    let body = service.warn_unless_strict(body, &names.warnings)?;
     Ok(respond(&service.env.exec, headers, &body).await)
 }
 
@@ -269,6 +269,8 @@ pub async fn series(
     let LabelResult { found, warnings } =
         service.querier.series(&asker(&service, &tenants), &groups, range).await?;
     hold_text(found.iter().map(|labels| labels_json_bytes(labels.iter())).sum())?;
+    service.check_strict(&warnings)?;
+
     let details = service.querier.describe_warnings(&warnings);
     let body = SeriesBody { data: found, status: "success", warnings, details };
     Ok(respond(&service.env.exec, &headers, &body).await)

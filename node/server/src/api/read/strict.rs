@@ -1,6 +1,5 @@
 //! The `strict` setting, which rejects Grapevine's query extensions and turns partial results into errors.
 
-use axum::http::StatusCode;
 use grapevine_querier::response::result::QueryResult;
 
 use crate::api::codec::error::ApiError;
@@ -30,10 +29,7 @@ pub fn check_params(service: impl Into<QueryService>, params: &Params) -> Result
 /// # Errors
 /// 500 if the node is strict and the result is partial.
 pub fn check_answer(service: impl Into<QueryService>, answer: &QueryResult) -> Result<(), ApiError> {
-    match service.into().strict && !answer.warnings.is_empty() {
-        true => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, answer.warnings.join("; "))),
-        false => Ok(()),
-    }
+    service.into().check_strict(&answer.warnings)
 }
 
 #[cfg(test)]
@@ -77,6 +73,36 @@ mod tests {
             let (status, body) = damaged(&[("strict", "true")]).await.call("GET", &uri, None).await;
             assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
             assert!(body.starts_with("failed to read chunk 0 of pack `fake/"), "{body}");
+        }
+    }
+
+    #[tokio::test]
+    async fn every_route_of_loki_fails_instead_of_warning() {
+        let routes = [
+            "/loki/api/v1/labels",
+            "/loki/api/v1/label/app/values",
+            "/loki/api/v1/series",
+            "/loki/api/v1/index/stats",
+            "/loki/api/v1/index/shards",
+            "/loki/api/v1/index/volume",
+            "/loki/api/v1/index/volume_range",
+            "/loki/api/v1/patterns",
+            "/loki/api/v1/detected_labels",
+            "/loki/api/v1/detected_fields",
+            "/loki/api/v1/detected_field/a/values",
+            "/api/prom/query",
+        ];
+        let params =
+            [("query", r#"{app="a"}"#), ("match[]", r#"{app="a"}"#), ("targetBytesPerShard", "1000")];
+
+        for (strict, expected) in [("false", StatusCode::OK), ("true", StatusCode::INTERNAL_SERVER_ERROR)] {
+            let bed = Testbed::new(NOW, &[("strict", strict)]).await;
+            bed.node.index.set_unsure(true);
+
+            for route in routes {
+                let (status, body) = bed.call("GET", &with_params(route, &params), None).await;
+                assert!(status == expected && body.contains("may be incomplete"), "{route}: {status} {body}");
+            }
         }
     }
 }

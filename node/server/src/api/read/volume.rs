@@ -65,7 +65,7 @@ pub async fn stats(
     params: Params,
 ) -> Result<Response> {
     let totals = totals(&service, &tenants, &params).await?;
-    let body = service.with_warnings(stats_of(&totals.found), &totals.warnings);
+    let body = service.warn_unless_strict(stats_of(&totals.found), &totals.warnings)?;
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 
@@ -83,7 +83,7 @@ pub async fn shards(
     }
     let totals = totals(&service, &tenants, &params).await?;
     let shard = json!({"bounds": {"min": 0, "max": u64::MAX}, "stats": stats_of(&totals.found)});
-    let body = service.with_warnings(json!({"shards": [shard], "statistics": {}}), &totals.warnings);
+    let body = service.warn_unless_strict(json!({"shards": [shard], "statistics": {}}), &totals.warnings)?;
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 
@@ -145,7 +145,7 @@ pub async fn instant(
     let LabelResult { found, warnings } =
         service.querier.count(&asker(&service, &tenants), &volume_params.selector, range, volumes).await?;
     let body = volume_response(largest(found, volume_params.limit)?, &[bounds.end]);
-    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &warnings)).await)
+    Ok(respond(&service.env.exec, &headers, &service.warn_unless_strict(body, &warnings)?).await)
 }
 
 /// `/loki/api/v1/index/volume_range`
@@ -164,7 +164,7 @@ pub async fn range(
     let LabelResult { found, warnings } =
         service.querier.count(&asker(&service, &tenants), &volume_params.selector, range, volumes).await?;
     let body = volume_response(largest(found, volume_params.limit)?, &ends);
-    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &warnings)).await)
+    Ok(respond(&service.env.exec, &headers, &service.warn_unless_strict(body, &warnings)?).await)
 }
 
 /// The largest groups. The query is charged for their response.
