@@ -309,6 +309,8 @@ mutations! {
     SkipsSyncAfterPause,
     /// A node does not look for the pack that has replaced a missing one behind a partition.
     IgnoresUnknownReplacements,
+    /// A delete request does not wait for the WAL segments that have its flushed lines.
+    KeepsDeletedLinesInWal,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -40,6 +40,18 @@ pub(super) fn line_id(text: &str) -> Option<LineId> {
     text.strip_prefix("line=")?.split(' ').next()?.parse().ok()
 }
 
+/// The lines that `grep` finds in a node's WAL.
+pub(super) fn lines_in_wal(data_dir: &Path) -> Vec<LineId> {
+    let mut lines = Vec::new();
+
+    for (path, _) in files_below(&data_dir.join("wal")) {
+        let bytes = std::fs::read(path).unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
+        lines.extend(text.match_indices("line=").filter_map(|(at, _)| line_id(&text[at..])));
+    }
+    lines
+}
+
 impl Census {
     pub(super) fn read_disk(&mut self, host: usize, data_dir: &Path) {
         let files = ["packs", "spool"].into_iter().flat_map(|folder| files_below(&data_dir.join(folder)));

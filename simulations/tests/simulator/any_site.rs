@@ -818,6 +818,7 @@ sites! {
     cold_parts,
     compaction_behind_partition,
     compaction_undoes_deletion,
+    deleted_lines_in_wal,
     deleted_lines_return,
     deleted_pack,
     duplicates_on_replica,

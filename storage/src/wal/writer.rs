@@ -265,6 +265,18 @@ impl Writer {
         self.next_segment.0.checked_sub(1).map(SegmentNumber)
     }
 
+    /// The segments that may have entries of an inclusive time range. That is assumed of all those of earlier writers.
+    #[doc(hidden)]
+    pub fn segments_within(&self, first: i64, last: i64) -> BTreeSet<SegmentNumber> {
+        let sealed = self.sealed.iter().map(|segment| segment.guard.number());
+        let overlaps = |number: &SegmentNumber| {
+            let times = self.markers.get(number).and_then(|marker| marker.timestamps);
+            times.is_none_or(|(from, to)| from <= last && first <= to)
+        };
+
+        sealed.chain(self.active.iter().map(|active| active.guard.number())).filter(overlaps).collect()
+    }
+
     /// Records the new length of the segments that were just synced. A failure only leaves a marker out of date.
     fn advance_markers(&mut self) {
         let is_unsynced = |number| self.unsynced.iter().any(|(unsynced, _)| *unsynced == number);

@@ -198,6 +198,11 @@ impl Log {
         self.size()
     }
 
+    /// See [`Writer::segments_within`].
+    pub(super) fn segments_within(&self, first: i64, last: i64) -> Vec<u64> {
+        self.writer.segments_within(first, last).into_iter().map(|number| number.0).collect()
+    }
+
     /// Returns the size of the WAL, and updates its metric.
     pub fn size(&self) -> LogSize {
         let bytes = self.writer.bytes();

@@ -269,6 +269,16 @@ impl Ingester {
             .await;
     }
 
+    /// The numbers of the WAL segments that may have entries of an inclusive time range, flushed or not, oldest first.
+    #[doc(hidden)]
+    pub async fn wal_segments_within(&self, first: i64, last: i64) -> Vec<u64> {
+        let log = self.log.clone();
+        self.env
+            .exec
+            .run(Lane::Log, move || grapevine_base::runtime::exec::lock(&log).segments_within(first, last))
+            .await
+    }
+
     /// The directory of the WAL.
     pub fn wal_dir(&self) -> PathBuf {
         self.env.data_dir.join(WAL_DIR)

@@ -164,6 +164,7 @@ impl Site {
             self.clients.are_active = true;
             self.take(step)?;
             self.pass(step.wait.0)?;
+            self.check_processed_deletions()?;
         }
 
         self.settle()?;

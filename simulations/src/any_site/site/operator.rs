@@ -10,12 +10,12 @@ use super::clients::encoded;
 use super::faults::MOUNT_NOTICED;
 use super::hosts::{IMAGE, RESTART, TIMEOUT, name};
 use super::{Site, note};
-use crate::any_site::census::{LineId, Place};
+use crate::any_site::census::{LineId, Place, lines_in_wal};
 use crate::any_site::model::{Deleted, Loss};
 use crate::any_site::plan::Step;
 use crate::any_site::process::{Command, share_of};
 use crate::any_site::settings::TRANSFER_RATE;
-use crate::invariant::Invariant::Maintenance;
+use crate::invariant::Invariant::{Deletion, Maintenance};
 
 /// How long a restored node needs after its start to tell the others.
 const RESTORE_PUBLISHED: Duration = Duration::from_secs(15);
@@ -247,6 +247,37 @@ impl Site {
             Err(error) => self.command_failed(was_calm, &format!("the delete request failed: {error:#}")),
         }
         Ok(())
+    }
+
+    /// Checks that no WAL has a deleted line, if all requests of its tenant are called processed.
+    pub(super) fn check_processed_deletions(&mut self) -> Result<()> {
+        if !self.is_calm() || self.model.lines.iter().all(|line| line.deleted != Deleted::Confirmed) {
+            return Ok(());
+        }
+
+        for host in self.members() {
+            let Some(id) = self.deleted_line_in_wal(host) else { continue };
+            let call = self.send(host, "GET /loki/api/v1/delete", self.model.lines[id].tenant, String::new());
+            let Ok(text) = self.response(call)? else { continue };
+
+            let requests: Vec<serde_json::Value> = serde_json::from_str(&text)?;
+            if requests.iter().all(|request| request["status"] == "processed")
+                && self.deleted_line_in_wal(host) == Some(id)
+            {
+                self.violate(
+                    Deletion,
+                    &format!("line {id} is in the WAL of {} after its request was processed", name(host)),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn deleted_line_in_wal(&self, host: usize) -> Option<LineId> {
+        let is_deleted =
+            |id: &LineId| self.model.lines.get(*id).is_some_and(|line| line.deleted == Deleted::Confirmed);
+
+        lines_in_wal(&self.cluster.disk(host).data_dir()).into_iter().find(is_deleted)
     }
 
     fn mark_deleted(&mut self, ids: &[LineId], state: Deleted) {

@@ -3,7 +3,7 @@
 //! Processing starts when the request can no longer be cancelled. Heads with matching entries are flushed
 //! first. Then every pack of the affected days is scanned, and a pack with matching entries is replaced as in
 //! a compaction: the new pack is durable before one transaction swaps it in, and the old object is deleted
-//! after a grace period. A request is complete when no pack or head contains a matching entry and the
+//! after a grace period. A request is complete when no pack, head or WAL segment has a matching entry and the
 //! replaced objects are deleted, so that even an index rebuild cannot bring an entry back. Processing can
 //! restart at any point; the recorded progress only avoids repeated scans.
 //!
@@ -12,6 +12,7 @@
 
 mod clean_days;
 pub mod progress;
+mod wal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use grapevine_base::disk::{DiskGate, Watermark};
+use grapevine_base::planted::{self, Mutation};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
@@ -171,7 +173,7 @@ impl Deleter {
     async fn apply_batch(&self, batch: Batch, ingester: &Ingester, budget: &mut u64) -> anyhow::Result<()> {
         let mut rounds = vec![Round::default(); batch.requests.len()];
         let mut outcome = Ok(());
-        if !batch.in_heads(ingester).is_empty() {
+        if self.needs_flush(&batch, ingester).await {
             // Flush all heads, so that the text is removed from the WAL too.
             outcome = ingester.flush_all().await.context("failed to flush the entries to be deleted");
             // Deleting packs may be what makes room for the flush.
@@ -180,6 +182,7 @@ impl Deleter {
             batch.in_heads(ingester).into_iter().for_each(|n| rounds[n].is_pending = true);
         }
         for (request, round) in batch.requests.iter().zip(&mut rounds) {
+            round.is_pending |= self.may_be_in_wal(request, ingester).await;
             round.is_pending |= Box::pin(self.may_have_unindexed_packs(Day::of(request.start))).await;
         }
         for day in self.storage.days().await?.into_iter().filter(|day| batch.overlaps_day(*day)) {
@@ -201,6 +204,31 @@ impl Deleter {
             }
         }
         outcome
+    }
+
+    /// Whether a round must begin with a flush, which also closes and deletes WAL segments.
+    async fn needs_flush(&self, batch: &Batch, ingester: &Ingester) -> bool {
+        let in_heads = batch.in_heads(ingester);
+        let is_cluster = !self.storage.ownership.sees_all();
+        let mut needs_flush = !in_heads.is_empty();
+        if planted::is(Mutation::KeepsDeletedLinesInWal) {
+            return needs_flush;
+        }
+
+        for (n, request) in batch.requests.iter().enumerate() {
+            let segments = ingester.wal_segments_within(request.start, request.end).await;
+            let mut erasing = lock(&self.erasing);
+            let progress = erasing.entry(request.name()).or_default();
+
+            needs_flush |= progress.wal.begin_round(&segments, in_heads.contains(&n), is_cluster);
+        }
+        needs_flush
+    }
+
+    async fn may_be_in_wal(&self, request: &DeleteRequest, ingester: &Ingester) -> bool {
+        let segments = ingester.wal_segments_within(request.start, request.end).await;
+
+        lock(&self.erasing).get(&request.name()).is_some_and(|progress| progress.wal.is_pending(&segments))
     }
 
     /// Whether a store may have packs of this day or a later one that the index does not list.

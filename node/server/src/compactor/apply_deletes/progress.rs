@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_storage::index::PackId;
 
+use super::wal::WalProgress;
+
 /// How long a replica waits for the primary before it rewrites its own copy, in nanoseconds. The primary may never get the pack,
 /// if that was split from one that it has already rewritten.
 const PRIMARY_WAIT_NS: i64 = 120_000_000_000;
@@ -17,6 +19,7 @@ pub struct Progress {
     pub(crate) of_others: BTreeMap<PackId, i64>,
     /// The time since which no pack has had matching entries, in nanoseconds.
     pub(crate) since: Option<i64>,
+    pub(super) wal: WalProgress,
 }
 
 impl Progress {
