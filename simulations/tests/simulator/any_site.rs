@@ -792,6 +792,28 @@ fn packs_stay_in_a_previous_store_if_they_would_cause_an_eviction() {
     assert_holds(&search(site.path(), ""), 21011..21012);
 }
 
+#[test]
+fn a_chunk_store_that_is_mounted_late_is_indexed_during_an_outage_of_the_cold_store() {
+    let site = file(
+        "steps = [
+           { action = 'store-unmounted', length = '2m', value = 'chunk' },
+           { action = 'replace-disk', length = '1s', nodes = [0] },
+           { action = 'late-lines', wait = '1m20s' },
+           { action = 'store-out', length = '2m', value = 'cold' },
+           { action = 'store-unmounted', length = '2m', value = 'cold' },
+           { action = 'change-store', value = 'own' },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 1
+         old_days = 2
+         shared_store = true
+         tenants = 2",
+    );
+
+    assert_holds(&search(site.path(), ""), 21245..21246);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

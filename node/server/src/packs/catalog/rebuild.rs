@@ -112,8 +112,7 @@ impl Rebuilder {
     /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
     pub(crate) async fn rebuild_indexes(&self) -> anyhow::Result<()> {
         if self.storage.set_changed(false) && !planted::is(Mutation::IgnoresLateMounts) {
-            self.reconciling.retry();
-            self.note_missing_days().await?;
+            self.on_changed_store().await?;
         }
 
         let index = self.storage.index.clone();
@@ -148,6 +147,18 @@ impl Rebuilder {
             }
         }
         Ok(outcome?)
+    }
+
+    /// Has the stores scanned, because another volume may have taken the place of one.
+    async fn on_changed_store(&self) -> anyhow::Result<()> {
+        self.reconciling.retry();
+        let Err(error) = self.note_missing_days().await else { return Ok(()) };
+
+        // Queries warn until all stores can be listed, and the reachable ones are indexed meanwhile.
+        let index = self.storage.index.clone();
+        self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
+        self.reconciling.retry();
+        Err(error)
     }
 
     /// Counts the days that were set aside, and reports those whose tombstones are lost. `days` are all days, sorted.
