@@ -814,6 +814,35 @@ fn a_chunk_store_that_is_mounted_late_is_indexed_during_an_outage_of_the_cold_st
     assert_holds(&search(site.path(), ""), 21245..21246);
 }
 
+#[test]
+fn a_node_keeps_a_previous_store_that_it_has_never_seen_mounted() {
+    let site = file(
+        "steps = [
+           { action = 'join', wait = '20s' },
+           { action = 'store-unmounted', length = '2m', value = 'chunk', wait = '5s' },
+           { action = 'store-unmounted', length = '2m', nodes = [3], value = 'chunk' },
+           { action = 'replace-disk', length = '45s', nodes = [2], wait = '5s' },
+           { action = 'change-store', value = 'shared', wait = '20s' },
+           { action = 'late-lines', wait = '1m20s' },
+         ]
+         [layout]
+         nodes = 5
+         old_days = 3
+         shared_store = true
+         tenants = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '1'
+         'cluster.transfer_rate_max' = '10KB'
+         'cluster.write_acks' = '1'
+         'disk.background_columns' = 'true'
+         'disk.read_cache_percent' = '5'
+         'head.age_max' = '30s'",
+    );
+
+    assert_holds(&search(site.path(), ""), 21579..21580);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::planted;
 use grapevine_base::planted::Mutation;
-use grapevine_base::runtime::exec::lock;
+use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::chunk_store::{ChunkStore, Tier, TierRole};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -55,12 +55,33 @@ pub(super) struct Drain<'a> {
 impl Drain<'_> {
     /// Succeeds only if the store is no longer needed.
     pub(super) async fn run(&self) -> Result<()> {
+        Box::pin(self.ensure_seen()).await?;
+
         for _ in 0..PASSES_MAX {
             if let Some(reason) = Box::pin(self.pass()).await? {
                 return self.retire(reason).await;
             }
         }
         bail!("packs keep arriving there")
+    }
+
+    /// Fails while only other nodes have seen the marker of the store. This one may have scanned nothing but a mount point.
+    async fn ensure_seen(&self) -> Result<()> {
+        let storage = &self.transfers.storage;
+        let name = self.tier.name();
+        if storage.ownership.is_marked_for_others(name) != Some(true)
+            || storage.marked_stores().contains(name)
+        {
+            return Ok(());
+        }
+
+        let seen = storage.owned(Place::Behind(self.tier)).await;
+        if seen.is_err() && !storage.index.is_search_due() {
+            let index = storage.index.clone();
+            storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
+            self.rebuilder.reconciling.retry();
+        }
+        seen.map(drop)
     }
 
     /// Moves the packs that are known now. Returns why the store is no longer needed, if that is so.
