@@ -843,6 +843,30 @@ fn a_node_keeps_a_previous_store_that_it_has_never_seen_mounted() {
     assert_holds(&search(site.path(), ""), 21579..21580);
 }
 
+#[test]
+fn a_joining_node_warns_if_a_ring_smaller_than_the_replication_factor_drops_out() {
+    let site = file(
+        "steps = [
+           { action = 'join', wait = '5s' },
+           { action = 'replace-disk', length = '45s', nodes = [0] },
+           { action = 'outage', length = '45s', nodes = [0, 1], wait = '1m20s' },
+           { action = 'change-setting', nodes = [1], value = 'cluster.weight=300' },
+           { action = 'leave', nodes = [0], wait = '1m20s' },
+           { action = 'partition', length = '10s', nodes = [1], value = 'one-way', wait = '20s' },
+         ]
+         [layout]
+         disk_limit = 'retention_percent'
+         nodes = 2
+         old_days = 2
+         tenants = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.transfer_rate_max' = '10KB'",
+    );
+
+    assert_holds(&search(site.path(), ""), 21437..21438);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -76,8 +76,9 @@ impl ReplicaState {
                 || members.records.get(node).is_some_and(|record| !record.stored_days.is_empty())
         });
         let names: Vec<String> = lost.iter().map(|name| format!("`{name}`")).collect();
-        let may_be_lost = names.len() >= self.cluster.replication_factor()
-            && (members.may_have_had_all_copies(&lost) || planted::is(Mutation::CountsForgottenNodes));
+        let may_be_lost = members.depends_on(&lost)
+            || (planted::is(Mutation::CountsForgottenNodes)
+                && names.len() >= self.cluster.replication_factor());
         may_be_lost.then(|| {
             format!(
                 "the nodes {} dropped out of the ring; results may be missing entries that only they stored \

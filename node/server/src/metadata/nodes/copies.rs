@@ -74,7 +74,10 @@ impl Members {
     fn wanted_copies(&self) -> usize {
         let is_new = |node: &NodeId| {
             self.is_in_ring(node)
-                && self.records.get(node).is_none_or(|record| record.is_syncing && record.ranges.is_none())
+                && self.records.get(node).is_none_or(|record| {
+                    record.ranges.is_none()
+                        && (record.is_syncing || !record.has_shared_store && record.stored_days.is_empty())
+                })
         };
         let without_copies =
             self.records.keys().chain(&self.unconfirmed).filter(|node| is_new(node)).collect::<BTreeSet<_>>();
@@ -172,8 +175,24 @@ impl Members {
         !self.includes_all_replicas(lacking)
     }
 
+    /// Whether some streams may have no copy outside these absent nodes.
+    pub(crate) fn depends_on(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        if nodes.len() >= self.replication_factor {
+            return self.may_have_had_all_copies(nodes);
+        }
+
+        // A ring with fewer nodes than replicas has fewer copies, also until a joining node has fetched its own.
+        nodes.difference(&self.replaced).filter_map(|node| self.records.get(node)).any(|record| {
+            let counted = nodes.iter().filter(|node| !record.stands_in_for.contains(node.as_str())).count();
+
+            record.shortfall.is_none()
+                && !record.stored_days.is_empty()
+                && record.copies.is_some_and(|copies| counted >= copies)
+        })
+    }
+
     /// Whether these nodes may have had all copies of some token range.
-    pub(crate) fn may_have_had_all_copies(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    fn may_have_had_all_copies(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let nodes = nodes - &self.replaced;
         let was_replicated = |node: &NodeId| {
             self.records

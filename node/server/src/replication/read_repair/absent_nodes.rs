@@ -28,9 +28,7 @@ pub(super) fn warnings(replicas: &ReplicaState, range: TimeRange) -> Warnings {
 
     absent.into_iter().for_each(|node| warnings.add_unreachable(node));
 
-    let had_all_copies = replicas.cluster.has_own_store()
-        && members.forgotten.len() >= members.replication_factor
-        && members.may_have_had_all_copies(&members.forgotten);
+    let had_all_copies = replicas.cluster.has_own_store() && members.depends_on(&members.forgotten);
     if had_all_copies || members.loss_warning(range).is_some() {
         warnings.add(
             "the absent nodes may have all copies of some streams; results may be missing them".to_owned(),
