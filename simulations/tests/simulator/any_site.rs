@@ -867,6 +867,29 @@ fn a_joining_node_warns_if_a_ring_smaller_than_the_replication_factor_drops_out(
     assert_holds(&search(site.path(), ""), 21437..21438);
 }
 
+#[test]
+fn a_forgotten_node_is_not_subtracted_from_the_copies_that_remained_without_it() {
+    let site = file(
+        "steps = [
+           { action = 'outage', length = '10s', nodes = [1], value = 'never', wait = '1m20s' },
+           { action = 'shutdown', length = '10s', nodes = [1, 2], wait = '20s' },
+           { action = 'power-cut', length = '10s', nodes = [2], value = 'never', wait = '20s' },
+           { action = 'rotate-key' },
+           { action = 'change-store', value = 'cold', wait = '20s' },
+           { action = 'power-cut', length = '2m', nodes = [2], wait = '2m' },
+         ]
+         [layout]
+         nodes = 3
+         old_days = 3
+         zones = 2
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.transfer_rate_max' = '10KB'",
+    );
+
+    assert_holds(&search(site.path(), ""), 21411..21412);
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {

@@ -94,7 +94,7 @@ impl Members {
         (!nodes.is_empty()).then(|| Shortfall { wanted: self.wanted_copies(), nodes })
     }
 
-    /// The number of copies that a node has recorded. It includes the waiting ones if their nodes are counted as lost.
+    /// The number of copies that a node has recorded. It includes waiting and forgotten nodes if they are counted as lost.
     fn recorded_copies(&self, record: &NodeRecord, lacking: &Lacking) -> Option<usize> {
         let is_counted = |(name, ranges): (&String, &u64)| {
             let node = lacking.iter().find(|(node, lack)| lack.lost && node.as_str() == name);
@@ -107,7 +107,12 @@ impl Members {
             // The number is from before the first loss.
             _ if record.has_lost_again => record.copies.min(Some(self.replication_factor)),
             Some(shortfall) if shortfall.nodes.iter().all(is_counted) => Some(shortfall.wanted),
-            _ => record.copies,
+            Some(_) => record.copies,
+            None => {
+                let uncounted =
+                    lacking.keys().filter(|node| record.absent_at_loss.contains(node.as_str())).count();
+                record.copies.map(|copies| (copies + uncounted).min(self.replication_factor).max(copies))
+            }
         }
     }
 

@@ -76,6 +76,9 @@ pub(crate) struct NodeRecord {
     pub(crate) backed_up_lines: Option<BTreeMap<i32, u64>>,
     /// The token ranges that the lost disk had.
     pub(crate) lost_ranges: Vec<(u64, u64)>,
+    /// The nodes that were already forgotten then, so that `copies` does not include them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) absent_at_loss: BTreeSet<String>,
     /// Whether it still had lost days when it lost that disk.
     pub(crate) has_lost_again: bool,
     /// The number of copies of each line, which is lower in a small ring. It does not change while the node has lost days.
@@ -116,6 +119,7 @@ impl NodeRecord {
     pub(crate) fn on_empty_disk(&mut self) {
         if self.lost_days.is_empty() {
             self.lost_ranges.clear();
+            self.absent_at_loss.clone_from(&self.stands_in_for);
         }
         if !self.stored_days.is_empty() {
             self.lost_ranges = TokenRangeSet::of_arcs(
