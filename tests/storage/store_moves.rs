@@ -58,6 +58,7 @@ fn old_days_move_to_a_bucket_with_a_private_ca_and_back() {
     let node = cold(trusting()).start();
     let error = run_move(&node).unwrap_err();
     assert!(error.contains("permissions"), "{error}");
+    assert_eq!(node.run(&["capacity"]).status.code(), Some(5));
     set_secret(SECRET);
     check(&node, (0, 1));
     let capacity = String::from_utf8(node.run(&["capacity"]).stdout).unwrap();

@@ -69,7 +69,7 @@ struct Row {
     cold_store: Option<ColdStore>,
 }
 
-/// Runs `grapevine capacity`. Exits with code 5 if a node does not respond.
+/// Runs `grapevine capacity`. Exits with code 5 if a node or the cold store does not respond.
 ///
 /// # Errors
 /// The node cannot be reached.
@@ -111,6 +111,10 @@ pub async fn run(args: CapacityArgs) -> Result<Exit> {
     let mut exit = Exit::Done;
     for (name, error) in silent {
         eprintln!("grapevine: {name} did not respond and is missing from the forecast: {error}");
+        exit = Exit::Incomplete;
+    }
+    if let Some(ColdStore { name, bytes: None }) = cold_store {
+        eprintln!("grapevine: the size of the cold store {name} is missing");
         exit = Exit::Incomplete;
     }
     Ok(exit)
