@@ -242,6 +242,7 @@ impl Compactor {
                 deletes,
                 disk,
                 unmergeable: unmergeable.clone(),
+                cluster: None,
                 erasing: Default::default(),
                 clean_days: Default::default(),
                 postponed: Default::default(),
@@ -291,6 +292,15 @@ impl Compactor {
     /// Coordinates evictions with the other nodes.
     pub(crate) fn with_cluster_eviction(mut self, cluster: Option<Arc<dyn ClusterEviction>>) -> Self {
         self.disk_space.cluster = cluster;
+        self
+    }
+
+    /// Asks the other nodes for cancellations before a delete request is processed.
+    pub(crate) fn with_cluster_deletes(
+        mut self,
+        cluster: Option<Arc<dyn apply_deletes::ClusterDeletes>>,
+    ) -> Self {
+        self.deleter.cluster = cluster;
         self
     }
 

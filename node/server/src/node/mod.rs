@@ -341,6 +341,7 @@ impl Node {
         );
         let housekeeper = housekeeper
             .with_columns(querier.column_prebuilder(limits.clone()), &config)
+            .with_cluster_deletes(replication.clone().map(|replication| replication as _))
             .with_cluster_eviction(records.clone().map(|records| records as _));
         let housekeeper = Arc::new(housekeeper.with_clock_check(clock.clone(), cluster.clone(), &config));
         let access = open_access(&env, &config, &metrics).await?;

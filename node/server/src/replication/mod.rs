@@ -74,6 +74,7 @@ use self::read_repair::UnconfirmedCollector;
 use self::read_repair::catch_up::CatchUp;
 use self::replicas::ReplicaState;
 use self::write::coordinator::WriteCoordinator;
+use crate::compactor::apply_deletes::ClusterDeletes;
 use crate::metadata::rules::Rules;
 use crate::metadata::rules::alerts::KnownAlerts;
 use crate::metadata::rules::kept::Name as RuleName;
@@ -224,6 +225,11 @@ impl Replication {
         self.exchange.tell_delete(tenant, id).await;
     }
 
+    /// The same for a cancellation. Returns whether so many nodes have it that no node can start to process the request.
+    pub(crate) async fn send_cancellation(&self, tenant: &str, id: &str) -> bool {
+        self.exchange.tell_delete(tenant, id).await
+    }
+
     /// Sends changed or deleted rule groups to all live nodes.
     pub async fn tell_rules(&self, names: &[RuleName]) {
         self.exchange.send_entries(&*self.exchange.rules, names).await;
@@ -309,6 +315,13 @@ impl Replication {
     /// its WAL keeps everything.
     pub async fn hand_over(&self, most: Duration, told: impl FnMut(&str)) -> Result<()> {
         self.departure.hand_over(most, told).await
+    }
+}
+
+#[async_trait::async_trait]
+impl ClusterDeletes for Replication {
+    async fn sync_with_majority(&self) -> bool {
+        self.exchange.sync_deletes().await
     }
 }
 

@@ -279,7 +279,12 @@ pub async fn cancel(
             return Err(DeleteError::Unknown.into());
         }
         service.deletes.cancel(&tenant, id, force).await?;
-        notify_peers(&service, &tenant, id).await;
+
+        if let Some(replication) = &service.replication && !replication.send_cancellation(&tenant, id).await {
+            let text = "fewer than half of the nodes have stored the cancellation; the others may delete the lines unless they \
+                        reach this node before the cancel period ends\n";
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        }
         Ok(StatusCode::NO_CONTENT)
     })
     .await

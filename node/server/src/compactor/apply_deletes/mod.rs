@@ -120,11 +120,21 @@ impl Batch {
 #[error("the disk is above `disk.read_only_percent`, so only packs that shrink by half are rewritten")]
 struct TooLittleGain;
 
+/// The delete requests of the other nodes.
+#[async_trait::async_trait]
+pub(crate) trait ClusterDeletes: Send + Sync + std::fmt::Debug {
+    /// Exchanges them with the live nodes. Returns whether so many took part that this node knows every acknowledged
+    /// cancellation.
+    async fn sync_with_majority(&self) -> bool;
+}
+
 /// Processes delete requests.
 #[derive(Debug)]
 pub(crate) struct Deleter {
     pub(crate) storage: Arc<Storage>,
     pub(crate) deletes: Arc<Deletes>,
+    /// `None` on a standalone node.
+    pub(crate) cluster: Option<Arc<dyn ClusterDeletes>>,
     /// How full the disk is.
     pub(crate) disk: Arc<DiskGate>,
     pub(crate) unmergeable: Arc<Unmergeable>,
@@ -143,7 +153,10 @@ impl Deleter {
         if !self.is_disk_full() {
             lock(&self.postponed).clear();
         }
-        let due = self.deletes.due();
+        let Some(due) = self.uncancelled().await else {
+            tracing::info!("delete requests wait until more than half of the nodes are reachable");
+            return Ok(());
+        };
         self.clean_days.begin_round(&self.storage.env, &due).await;
 
         let mut by_tenant: BTreeMap<String, Vec<DeleteRequest>> = BTreeMap::new();
@@ -164,6 +177,21 @@ impl Deleter {
 
         self.clean_days.save(&self.storage.env).await;
         outcome
+    }
+
+    /// The requests that are due, or `None` if one of them may have been cancelled on nodes that this one cannot reach.
+    async fn uncancelled(&self) -> Option<Vec<DeleteRequest>> {
+        let due = self.deletes.due();
+        let may_be_cancelled = due.iter().any(|request| request.processed.is_empty());
+        let Some(cluster) = self.cluster.as_ref().filter(|_| may_be_cancelled) else { return Some(due) };
+
+        // A request that becomes due during the exchange waits for the next one.
+        let names: BTreeSet<_> = due.iter().map(DeleteRequest::name).collect();
+        let is_informed = cluster.sync_with_majority().await;
+
+        is_informed.then(|| {
+            self.deletes.due().into_iter().filter(|request| names.contains(&request.name())).collect()
+        })
     }
 
     fn is_disk_full(&self) -> bool {

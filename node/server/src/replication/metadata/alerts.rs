@@ -50,6 +50,11 @@ impl ReplicatedSet for KnownAlerts {
 impl MetadataSync {
     /// Syncs alert state or rule groups with all live nodes. Returns whether at least half of the cluster took part.
     pub(crate) async fn sync_with_live<C: ReplicatedSet>(&self, set: &C) -> bool {
+        self.count_synced(set).await.is_some_and(|nodes| self.owners.placements.are_half(nodes))
+    }
+
+    /// Syncs a set with all live nodes. Returns how many took part, including this one, unless this process was paused.
+    pub(super) async fn count_synced<C: ReplicatedSet>(&self, set: &C) -> Option<usize> {
         let (placement, cluster, began) = (self.owners.placement(), &self.owners.cluster, Instant::now());
         let swaps = placement.live_peers().map(|peer| async move {
             let sync_set = timeout(SYNC_TIMEOUT, self.sync_set(set, peer));
@@ -62,7 +67,7 @@ impl MetadataSync {
         });
         let others: usize = join_all(swaps).await.into_iter().sum();
         // Responses that arrived before this process was paused are stale.
-        self.owners.placements.are_half(others + 1) && began.elapsed() <= cluster.awake_for()
+        (began.elapsed() <= cluster.awake_for()).then_some(others + 1)
     }
 
     /// See [`crate::replication::Replication::tell_alerts`].

@@ -37,9 +37,26 @@ impl ReplicatedSet for Deletes {
 }
 
 impl MetadataSync {
-    /// See [`crate::replication::Replication::tell_delete`].
-    pub(crate) async fn tell_delete(&self, tenant: &str, id: &str) {
-        self.broadcast::<Deletes>(self.deletes.find(tenant, id).into_iter().collect()).await;
+    /// Sends a new or cancelled request to all live nodes. Returns whether at least half of all nodes have it.
+    pub(crate) async fn tell_delete(&self, tenant: &str, id: &str) -> bool {
+        let others = self.broadcast::<Deletes>(self.deletes.find(tenant, id).into_iter().collect()).await;
+
+        2 * (others + 1) >= self.node_count()
+    }
+
+    /// Syncs the requests with all live nodes. Returns whether more than half of all nodes took part, so that one of them is
+    /// among any half that has stored a cancellation.
+    pub(crate) async fn sync_deletes(&self) -> bool {
+        self.count_synced(&*self.deletes).await.is_some_and(|nodes| 2 * nodes > self.node_count())
+    }
+
+    /// Forgotten nodes count, because they may be running behind a partition.
+    fn node_count(&self) -> usize {
+        let cluster = &self.owners.cluster;
+        let members = self.owners.placements.members();
+
+        // The records are not loaded right after a start.
+        (cluster.size() + cluster.forgotten().len()).max(members.size + members.forgotten.len())
     }
 
     /// Updates the list of nodes that must process delete requests. A returning node may have entries that all others

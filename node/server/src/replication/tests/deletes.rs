@@ -307,3 +307,25 @@ async fn a_replica_rewrites_its_own_copy_if_the_primary_does_not() {
         assert_eq!(in_packs(&bed.node) == STREAMS as u64, is_done);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_minority_neither_deletes_lines_nor_confirms_a_cancellation() {
+    let mut trio = Trio::new(false).await;
+    trio.push(0, 1).await;
+    trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.until("each index knows all lines", |node| in_packs(node) == STREAMS as u64).await;
+    trio.request().await;
+
+    let id = id_of(trio.bed(0)).await;
+    let _stopped = [trio.stop(0).await, trio.stop(1).await];
+
+    let node = trio.bed(2).node.clone();
+    trio.bed(2).set_clock(NOW + 25 * HOUR);
+    assert_eq!(node.deletes.due().len(), 1);
+    node.housekeeper.erase(&node.ingester).await.unwrap();
+    assert_eq!(in_packs(&node), STREAMS as u64);
+
+    let uri = with_params(PATH, &[("request_id", &id), ("force", "true")]);
+    let (status, body) = trio.bed(2).call("DELETE", &uri, None).await;
+    assert!(status == StatusCode::SERVICE_UNAVAILABLE && body.contains("fewer than half"), "{body}");
+}
