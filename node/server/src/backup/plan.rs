@@ -76,6 +76,8 @@ pub struct RestorePlan {
     pub(super) days: RestoredDays,
     /// Whether the snapshots are the latest of all nodes, as they are by default.
     pub(super) is_latest: bool,
+    /// Describes the tenant and the days to which the restore is limited. It is empty for a full restore.
+    pub(super) scope: String,
     /// Whether the restored node belongs to a cluster.
     pub(super) is_member: bool,
     /// Whether all nodes of that cluster are stopped and restored together.
@@ -188,6 +190,8 @@ impl RestorePlan {
         }
         self.earlier_days.retain(|(tenant, day)| is_wanted(tenant, *day));
         (self.state_of, self.continues) = (BTreeSet::new(), None);
+        self.scope = format!("{} {} {}\n", days.start().0, days.end().0, tenant.unwrap_or_default());
+
         ensure!(
             !self.packs.is_empty(),
             "the chosen snapshots have no logs of that tenant and those days; --all searches every snapshot"

@@ -1,6 +1,8 @@
 //! Restores the state files and packs of a plan into a stopped node, and indexes the packs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -88,14 +90,12 @@ pub async fn restore(
 ) -> Result<RestoreReport> {
     let (dir, marker) = (env.data_dir.clone(), env.data_dir.join(RESTORE_MARKER));
     let begin = {
-        let (dir, marker) = (dir.clone(), marker.clone());
-        move || {
-            durable::create_dir_all(&dir)?;
-            std::fs::File::create(marker)?.sync_all()?;
-            durable::sync_dir(&dir)
-        }
+        let dir = dir.clone();
+        let scope = plan.scope.clone();
+        move || write_marker(&dir, &scope)
     };
-    env.exec.run(Lane::Disk, begin).await.with_context(|| format!("create `{}`", marker.display()))?;
+    let ends_warning =
+        env.exec.run(Lane::Disk, begin).await.with_context(|| format!("create `{}`", marker.display()))?;
 
     if let Some(confirmed) = plan.chosen.iter().filter_map(|snapshot| snapshot.confirmed_time).max() {
         grapevine_base::clock::restore_time(env, confirmed).await.context("restore the confirmed time")?;
@@ -150,6 +150,13 @@ pub async fn restore(
         CLUSTER_RESTORE.write(env, env.seed).await.context("record the restore of the cluster")?;
     }
 
+    if !ends_warning {
+        report
+            .warnings
+            .push("an earlier restore did not finish, so queries warn until a full restore has".to_owned());
+        return Ok(report);
+    }
+
     let finish = move || {
         if let Some(snapshot) = plan.continues {
             Status { snapshot: Some(snapshot), ..Status::read(&dir) }.write(&dir)?;
@@ -159,6 +166,22 @@ pub async fn restore(
     };
     env.exec.run(Lane::Disk, finish).await.context("finish the restore")?;
     Ok(report)
+}
+
+/// Records that a restore of this scope has begun. Returns whether it includes the one that was interrupted, if any. It blocks.
+fn write_marker(dir: &Path, scope: &str) -> std::io::Result<bool> {
+    let marker = dir.join(RESTORE_MARKER);
+    let earlier = durable::read(&marker, 4096)?;
+    let needed = if earlier.is_none_or(|earlier| earlier == scope.as_bytes()) { scope } else { "" };
+
+    // A write that is interrupted leaves another text, which stands for a full restore.
+    durable::create_dir_all(dir)?;
+    let mut file = std::fs::File::create(marker)?;
+    file.write_all(needed.as_bytes())?;
+    file.sync_all()?;
+    durable::sync_dir(dir)?;
+
+    Ok(needed == scope)
 }
 
 /// Returns whether the configured stores belong to another node, and records that.
@@ -407,4 +430,20 @@ async fn index_packs(
         REVIVED_PACKS.write(env, revived).await.context("record the restored duplicates")?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_same_or_a_full_restore_completes_an_interrupted_one() {
+        for (scopes, expected) in [
+            (["a", "a", ""], [true; 3]),
+            (["", "a", "a"], [true, false, false]),
+            (["a", "b", ""], [true, false, true]),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+
+            assert_eq!(scopes.map(|scope| super::write_marker(dir.path(), scope).unwrap()), expected);
+        }
+    }
 }
