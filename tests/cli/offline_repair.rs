@@ -134,6 +134,10 @@ fn commands_do_not_take_a_mount_point_for_an_empty_chunk_store() {
 
     std::fs::rename(&away, &store).unwrap();
     check(&["fsck", "--data-dir", &data], 0, "1 pack checked");
+
+    check(&["backup", &backup, "--data-dir", &data], 0, "is complete");
+    std::fs::rename(&store, &away).unwrap();
+    check(&["restore", &backup, "--data-dir", &data], 0, "mount it and restore again");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use grapevine_base::config::sections::server::ChunkStore as Location;
 use grapevine_base::runtime::env::Env;
 use grapevine_server::backup::source::Settings;
 use grapevine_server::backup::{self, At, RestoreOptions, RestorePlan};
+use grapevine_server::stores::open::ensure_mounted;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Day;
 use jiff::tz::TimeZone;
@@ -142,6 +143,15 @@ async fn restore(node: &Place, env: &Env, place: &ChunkStore, plan: RestorePlan)
     };
     let cold = &Extension::of(&node.config).cold.store;
     let _cold_owner = Owner::of(Path::new(cold.strip_prefix("file://").unwrap_or(cold)));
+
+    // A restore is also the remedy for a store that has lost everything, so only a separate client is guarded.
+    let guarded = stores::chunk_store(node, env, IfAbsent::Create)?;
+    if let Err(error) = ensure_mounted(&node.config, &guarded, |name| node.variable(name)).await {
+        eprintln!(
+            "warning: {error}\nwarning: continuing; if the store was not mounted, mount it and restore again"
+        );
+    }
+
     let store = stores::chunk_store(node, env, IfAbsent::Create)?;
     tell(format_args!("restoring {} into `{destination}`", plan.snapshots.join(", ")));
     let report = Box::pin(backup::restore(env, &node.config, &store, place, plan)).await;
