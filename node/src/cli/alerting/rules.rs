@@ -93,12 +93,19 @@ pub async fn run(args: RulesArgs) -> Result<Exit> {
     let answer: Answer = Client::new(&client)?.ask(&path, text).await?;
     let report = report(&answer, &since, Destination::stdout());
     io::stdout().write_all(report.as_bytes()).context("write to standard output")?;
+    Ok(exit_code(&answer))
+}
+
+fn exit_code(answer: &Answer) -> Exit {
     let is_well = |rule: &Tried| rule.error.is_empty() && rule.doubts.is_empty();
-    Ok(if answer.complaints.is_empty() && answer.rules.iter().all(is_well) {
-        Exit::Done
-    } else {
+
+    if !answer.complaints.is_empty() || !answer.rules.iter().all(is_well) {
         Exit::Failed
-    })
+    } else if answer.rules.iter().any(|rule| rule.incomplete) {
+        Exit::Incomplete
+    } else {
+        Exit::Done
+    }
 }
 
 /// The text that is printed.
@@ -150,7 +157,19 @@ fn report(answer: &Answer, since: &str, destination: Destination) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, Destination, report};
+    use super::{Answer, Destination, Exit, exit_code, report};
+
+    #[test]
+    fn a_backtest_on_partial_results_does_not_succeed() {
+        for (incomplete, expected) in [(false, Exit::Done), (true, Exit::Incomplete)] {
+            let answer = serde_json::json!({"rules": [{
+                "group": "g", "alert": "A", "record": "", "error": "", "doubts": [], "times": 0, "fired": [],
+                "incomplete": incomplete,
+            }]});
+
+            assert_eq!(exit_code(&serde_json::from_value(answer).unwrap()), expected);
+        }
+    }
 
     #[test]
     fn a_report_says_when_with_which_lines_and_what_to_mend() {
