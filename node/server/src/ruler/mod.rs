@@ -34,6 +34,7 @@ pub mod identity;
 mod late;
 pub mod notifications;
 mod query;
+mod recorded_gaps;
 mod recording;
 mod remote_write;
 mod scheduler;

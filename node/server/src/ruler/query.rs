@@ -89,7 +89,10 @@ impl Ruler {
     ) -> Result<Vec<Recorded>, EvaluationError> {
         let asked_at = at.saturating_sub(group.query_offset.unwrap_or(0));
         let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let (mut samples, warnings, missing) = self.samples(&asker, expr, asked_at).await?;
+
+        // Recording rules that refer to each other would otherwise stay partial forever.
+        let gaps = if rule.alert.is_empty() { Vec::new() } else { self.recorded_gaps(&name.tenant, expr) };
+        let (mut samples, warnings, missing) = self.samples(&asker, expr, asked_at, gaps).await?;
 
         if let Some(since) = self.absences.update((&name.tenant, &rule.expr), &missing, asked_at) {
             self.note_returned_site(&name.tenant, since.saturating_sub(self.interval(group)), asked_at);
@@ -180,12 +183,13 @@ impl Ruler {
         }
     }
 
-    /// The result of an expression at a time, and its warnings.
+    /// The result of an expression at a time, and its warnings after the given ones.
     async fn samples(
         &self,
         asker: &QueryContext,
         expr: &Expr,
         at: i64,
+        mut warnings: Vec<String>,
     ) -> Result<(Vec<Sample>, Vec<String>, Missing), EvaluationError> {
         let querier = self.querier(asker).with_site_warnings();
         let answer = Client::Ruler.scope(querier.numbers(asker, expr, &Steps::instant(at))).await;
@@ -207,8 +211,9 @@ impl Ruler {
             Value::Numbers(QueryValue::Matrix(_)) | Value::Lines(_) => Vec::new(),
         };
         let mut missing = Missing::default();
-        missing.add(&querier, &answer.warnings);
-        Ok((samples, answer.warnings, missing))
+        warnings.extend(answer.warnings);
+        missing.add(&querier, &warnings);
+        Ok((samples, warnings, missing))
     }
 
     /// The most recent lines of an alert. Returns `None` if they are unavailable; the alert is then sent without them.

@@ -533,6 +533,33 @@ async fn recorded_series_are_queried_by_name_and_excluded_from_other_queries() {
 }
 
 #[tokio::test]
+async fn an_alert_keeps_firing_while_the_source_of_its_recorded_series_is_partial() {
+    let site = Site::new().await;
+    site.line(NOW - SECOND, "failed").await;
+    site.rules(
+        "- record: a:lines\n  expr: 'sum(count_over_time({job=\"j\"} |= \"failed\" [1h]))'\n\
+         - record: a:twice\n  expr: a:lines * 2\n\
+         - alert: Any\n  expr: a:twice > 1\n",
+    )
+    .await;
+    site.go_to(NOW).await;
+    assert_eq!(site.rule("Any").await["state"], "firing");
+
+    site.bed.flush().await;
+    site.bed.lose_packs();
+    for minutes in [1, 7, 13] {
+        site.go_to(NOW + minutes * MINUTE).await;
+    }
+    let rule = site.rule("Any").await;
+    assert_eq!((&rule["state"], &rule["health"]), (&json!("firing"), &json!("unknown")), "{rule}");
+
+    for minutes in [70, 71] {
+        site.go_to(NOW + minutes * MINUTE).await;
+    }
+    assert_eq!(site.rule("Any").await["health"], "ok");
+}
+
+#[tokio::test]
 async fn silences_are_managed_through_the_alertmanager_api_and_suppress_notifications() {
     let site = Site::new().await;
     site.rules(&FAILED.replace("  for: 1m\n", "")).await;
