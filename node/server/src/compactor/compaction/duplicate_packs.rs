@@ -36,8 +36,15 @@ impl PackCompaction {
         // A cold pack is never split, so duplicates of different replica sets would stay. Their primaries take turns, because
         // concurrent results would be duplicates again. The one with the last stream of all never waits.
         if self.storage.store.is_cold(day) && !planted::is(Mutation::KeepsColdCopies) {
-            let usable = pairs.into_iter().filter(|(pair, _)| pair.iter().all(|id| roles.contains_key(id)));
-            return batches(packs, usable, |last| self.storage.ownership.packs(last));
+            let usable: Pairs =
+                pairs.into_iter().filter(|(pair, _)| pair.iter().all(|id| roles.contains_key(id))).collect();
+            let ours = batches(packs, usable.clone().into_iter(), |last| self.storage.ownership.packs(last));
+
+            return if ours.is_empty() {
+                batches(packs, self.overdue_pairs(day, usable).into_iter(), |_| true)
+            } else {
+                ours
+            };
         }
 
         let group = |id: &PackId| roles.get(id)?.group;
@@ -51,18 +58,21 @@ impl PackCompaction {
                 _ => roles[one].is_primary,
             });
 
-        let reach = ownership.reach().unwrap_or_default();
-        let waiting: Pairs = theirs
-            .into_iter()
-            .filter(|(_, stream)| ownership.has_own_store() && holds(&reach, stream.token()))
-            .collect();
-        self.overdue
-            .observe(day, (!waiting.is_empty()).then(|| fingerprint((&waiting, ownership.version()))));
-        if self.overdue.is_due(day) == Some(true) && !planted::is(Mutation::LeavesDuplicatesToPrimary) {
-            ours.extend(waiting);
-        }
-
+        ours.extend(self.overdue_pairs(day, if ownership.has_own_store() { theirs } else { Pairs::new() }));
         batches(packs, ours.into_iter(), |_| true)
+    }
+
+    /// Those of the pairs in this node's streams, once other nodes have left them unchanged for too long.
+    fn overdue_pairs(&self, day: Day, mut pairs: Pairs) -> Pairs {
+        let ownership = &self.storage.ownership;
+        let reach = ownership.reach().unwrap_or_default();
+
+        pairs.retain(|_, stream| holds(&reach, stream.token()));
+        self.overdue.observe(day, (!pairs.is_empty()).then(|| fingerprint((&pairs, ownership.version()))));
+
+        let is_due =
+            self.overdue.is_due(day) == Some(true) && !planted::is(Mutation::LeavesDuplicatesToPrimary);
+        if is_due { pairs } else { Pairs::new() }
     }
 }
 
