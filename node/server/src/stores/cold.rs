@@ -16,6 +16,7 @@ use grapevine_storage::chunk_store::{ChunkStore, Tier};
 use grapevine_storage::index::Day;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::known::KnownStores;
 use super::transfer::Transfers;
 use crate::compactor::disk_eviction::sizes;
 use crate::metadata::nodes::StoreUse;
@@ -27,6 +28,14 @@ use crate::packs::{listing, marker};
 const MARKER: &str = "@cold";
 const MARKER_GONE: &str = "its object `@cold` is gone, so it seems not to be mounted; if its data is lost, \
     create that object with any text";
+
+const MARKER_REPLACED: &str = "it has no packs and a new object `@cold`, so it seems not to be mounted; if its data is lost, \
+                               write any other text to that object";
+
+/// Whether a node has written a marker, and not an operator.
+fn is_generated(id: &str) -> bool {
+    id.len() == 16 && id.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
 
 /// Returns why a directory is not the cold store that it was.
 pub(super) fn lacks_marker(directory: &Path) -> Option<String> {
@@ -75,7 +84,16 @@ impl ColdDays {
             id = marker::read(&store, MARKER).await?;
         }
         let id = id.context("it does not keep what is written to it")?;
-        transfers.record(|known| tier.name().clone_into(&mut known.marked)).await?;
+        let mark = |known: &mut KnownStores| {
+            known.used_id.take_if(|_| known.marked != tier.name());
+            tier.name().clone_into(&mut known.marked);
+        };
+        let used_id = transfers.record(mark).await?.used_id;
+
+        // A node with a new disk writes a marker to an empty mount point, which other nodes may see too.
+        if used_id.is_some_and(|used| used != id) && is_generated(&id) {
+            ensure!(!listing::days(&store).await?.is_empty(), MARKER_REPLACED);
+        }
 
         // A share that is mounted after the start hides the marker that this node wrote to the mount point.
         let has_changed = lock(&self.id).as_ref().is_some_and(|before| *before != id);
@@ -128,6 +146,11 @@ impl ColdDays {
             }
         };
         transfers.await_others(objection).await?;
+
+        // Moving days is what frees a full disk, so it must not depend on this write.
+        if let Err(error) = transfers.record(|known| known.used_id.clone_from(&id)).await {
+            tracing::debug!(%error, "failed to record the ID of the cold store; retrying");
+        }
         Ok(Place::Behind(tier))
     }
 

@@ -25,6 +25,9 @@ pub(super) struct KnownStores {
     pub(super) unused: BTreeSet<String>,
     /// The name of the cold store, once its marker has been seen.
     pub(super) marked: String,
+    /// The ID in that marker when this node last moved packs there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) used_id: Option<String>,
 }
 
 /// Where a store is.

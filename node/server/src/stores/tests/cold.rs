@@ -270,3 +270,18 @@ async fn each_deleted_file_is_counted_once_with_its_reason() {
     bed.node.housekeeper.expire().await.unwrap();
     assert_eq!(deleted(&bed), r#"{reason="expired"} 1"#);
 }
+
+#[tokio::test]
+async fn nothing_moves_to_a_mount_point_that_a_new_node_has_marked() {
+    let (bed, cold) = tiered(&[]).await;
+    bed.push(&[(&[("app", "a")], NOW - 12 * DAY, "late".to_owned(), Vec::new())]).await;
+    bed.flush().await;
+    cold.unmount();
+
+    for (marker, moved) in [("0123456789abcdef", 0), ("accepted", 1)] {
+        std::fs::write(cold.path.join("@cold"), marker).unwrap();
+
+        assert_eq!(run_move(&bed).await.is_ok(), moved > 0);
+        assert_eq!(counts(&bed, &cold).1, moved);
+    }
+}
