@@ -890,6 +890,34 @@ fn a_forgotten_node_is_not_subtracted_from_the_copies_that_remained_without_it()
     assert_holds(&search(site.path(), ""), 21411..21412);
 }
 
+#[test]
+fn overdue_cold_duplicates_are_compacted() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'take-image', nodes = [0] },
+           { action = 'join', wait = '20s' },
+           { action = 'delete-lines' },
+           { action = 'join', wait = '20s' },
+           { action = 'switched-off', length = '8h', wait = '1m20s' },
+           { action = 'restore', wait = '20s' },
+           { action = 'revert', nodes = [0] },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 4
+         old_days = 3
+         [config]
+         'cluster.forget_after' = '30s'",
+    );
+
+    assert_detects(&search(site.path(), ""), 21634..21635, "leaves-duplicates-to-primary", "NoSurplusCopies");
+
+    // The site also has a known fault; see ANY-SITE.md.
+    let (_, output) = simulate(&["run", path(&site), "--seed=21634"]);
+    assert!(output.lines().any(|line| line.ends_with(" violated=Amplification")), "{output}");
+}
+
 /// Defines a module with a test for each site file in the folder of the same name.
 macro_rules! sites {
     ($folder:ident: $($name:ident,)+) => {
