@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::ops::Range;
+use std::process::Command;
 
 use grapevine_simulations::hunt::{Hunt, Verdict};
 
@@ -10,6 +11,12 @@ pub(crate) fn search(scenario: impl AsRef<OsStr>, options: &str) -> Hunt {
     let mut arguments = vec![scenario.as_ref().to_owned()];
     arguments.extend(options.split_whitespace().map(Into::into));
     Hunt { program: env!("CARGO_BIN_EXE_grapevine-sim").into(), arguments, twice: false, jobs: 1 }
+}
+
+/// Runs the simulator, and returns its exit code and all its output.
+pub(crate) fn simulate(arguments: &[&str]) -> (i32, String) {
+    let output = Command::new(env!("CARGO_BIN_EXE_grapevine-sim")).args(arguments).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
 /// Asserts that no seed violates an invariant.

@@ -9,6 +9,7 @@ mod browser;
 mod tools;
 
 mod any_site;
+mod fixed_faults;
 mod fleets;
 mod harness;
 mod index;
