@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::planted;
 use grapevine_base::planted::Mutation;
-use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::runtime::exec::lock;
 use grapevine_storage::chunk_store::{ChunkStore, Tier, TierRole};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -77,8 +77,7 @@ impl Drain<'_> {
 
         let seen = storage.owned(Place::Behind(self.tier)).await;
         if seen.is_err() && !storage.index.is_search_due() {
-            let index = storage.index.clone();
-            storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
+            self.rebuilder.require_scan().await?;
             self.rebuilder.reconciling.retry();
         }
         seen.map(drop)

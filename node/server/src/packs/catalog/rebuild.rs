@@ -155,10 +155,16 @@ impl Rebuilder {
         let Err(error) = self.note_missing_days().await else { return Ok(()) };
 
         // Queries warn until all stores can be listed, and the reachable ones are indexed meanwhile.
-        let index = self.storage.index.clone();
-        self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
+        self.require_scan().await?;
         self.reconciling.retry();
         Err(error)
+    }
+
+    /// Records durably that the stores may have packs that are not indexed. Queries warn until the next reconciliation.
+    pub(crate) async fn require_scan(&self) -> anyhow::Result<()> {
+        let index = self.storage.index.clone();
+
+        Ok(self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?)
     }
 
     /// Counts the days that were set aside, and reports those whose tombstones are lost. `days` are all days, sorted.
@@ -244,12 +250,12 @@ impl Rebuilder {
     pub(crate) async fn note_missing_days(&self) -> anyhow::Result<Vec<Day>> {
         let known: BTreeSet<Day> = self.storage.days().await?.into_iter().collect();
         // An index that has some days has scanned the stores before, unless an outage has prevented that.
-        let index = self.storage.index.clone();
+        let index = &self.storage.index;
         index.set_unsure(known.is_empty() || index.is_unsure() || index.is_search_due());
         let stored = self.stored_days().await;
         if stored.is_err() && known.is_empty() {
             // After a flush and a restart, the index would look complete.
-            self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
+            self.require_scan().await?;
         }
         let stored = stored?;
         self.found_nothing.fetch_or(stored.is_empty(), Ordering::Relaxed);
@@ -275,8 +281,7 @@ impl Rebuilder {
             && !planted::is(Mutation::TrustsEmptyMountPoint);
 
         if is_due && !listing::days(&self.storage.store.primary()).await.is_ok_and(|days| days.is_empty()) {
-            let index = self.storage.index.clone();
-            self.storage.env.exec.run(Lane::Disk, move || index.want_search()).await?;
+            self.require_scan().await?;
         }
         Ok(())
     }
