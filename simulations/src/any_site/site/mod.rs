@@ -2,6 +2,7 @@
 
 mod backups;
 mod clients;
+mod deletions;
 mod faults;
 mod hosts;
 mod operator;
