@@ -311,6 +311,8 @@ mutations! {
     IgnoresUnknownReplacements,
     /// A delete request does not wait for the WAL segments that have its flushed lines.
     KeepsDeletedLinesInWal,
+    /// A node applies a delete request although the nodes that it cannot reach may have cancelled it.
+    DeletesWithoutMajority,
 }
 
 /// A [`Bug`] or a [`Mutation`].

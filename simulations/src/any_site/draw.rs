@@ -212,12 +212,14 @@ fn step(random: &mut Random, action: Action, plan: &Plan) -> Step {
     };
 
     match action {
+        // The nodes that miss a cancellation need time to act on the request.
+        DeleteLines if step.value == "cancelled" && step.length >= Period::seconds(120) => {}
+        DeleteLines => step = Step { wait: step.wait, ..Step::new(action) },
         Join
         | Backup
         | Restore
         | RestoreDrill
         | Settle
-        | DeleteLines
         | LateLines
         | Burst
         | ChangeStore

@@ -25,6 +25,8 @@ pub(super) enum Loss {
 pub(super) enum Deleted {
     #[default]
     No,
+    /// The request was cancelled, but nodes that do not know that yet hide the line.
+    Cancelled,
     /// The request failed, or a fault may have destroyed it.
     Maybe,
     /// At least one node has the request.
@@ -183,7 +185,7 @@ impl Model {
             if !line.is_settled && line.promised_copies == 0 {
                 line.loss = Loss::Silent;
             }
-            if line.deleted == Deleted::Accepted && wals > 0 {
+            if matches!(line.deleted, Deleted::Accepted | Deleted::Cancelled) && wals > 0 {
                 line.deleted = Deleted::Maybe;
             }
             self.may_warn |= line.loss == Loss::Known || (line.is_settled && line.loss == Loss::Silent);
@@ -207,8 +209,13 @@ impl Model {
 
     /// Records that all nodes have been connected for long enough to exchange their delete requests.
     pub(super) fn confirm_deletions(&mut self) {
-        let accepted = self.lines.iter_mut().filter(|line| line.deleted == Deleted::Accepted);
-        accepted.for_each(|line| line.deleted = Deleted::Confirmed);
+        for line in &mut self.lines {
+            line.deleted = match line.deleted {
+                Deleted::Accepted => Deleted::Confirmed,
+                Deleted::Cancelled => Deleted::No,
+                other => other,
+            };
+        }
     }
 
     /// Records that the site is healthy, and has flushed.

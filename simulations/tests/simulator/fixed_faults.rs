@@ -44,6 +44,7 @@ sites! {
     late_lines,
     lines_on_former_replica,
     lost_and_found,
+    missed_cancellation,
     missed_late_lines,
     missed_leave,
     new_disks_without_share,

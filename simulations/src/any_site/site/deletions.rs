@@ -1,17 +1,83 @@
 //! Delete requests, and the check that a processed one has left nothing in a WAL.
 
 use anyhow::Result;
+use serde::Deserialize;
 
 use super::Site;
 use super::clients::encoded;
 use super::hosts::{RESTART, TIMEOUT, name};
 use crate::any_site::census::{LineId, lines_in_wal};
 use crate::any_site::model::Deleted;
+use crate::any_site::plan::{Action, Step};
 use crate::invariant::Invariant::Deletion;
 
+const PATH: &str = "/loki/api/v1/delete";
+
+struct Request {
+    tenant: usize,
+    lines: Vec<LineId>,
+    query: String,
+    /// The end of its time range, in seconds since 1970.
+    end: i64,
+}
+
+/// A request as a node lists it.
+#[derive(Deserialize)]
+struct Listed {
+    request_id: String,
+    query: String,
+    status: String,
+}
+
 impl Site {
-    /// Requests the deletion of a fifth of one tenant's lines.
     pub(super) fn delete_lines(&mut self) -> Result<()> {
+        let request = self.draw_deletion();
+        self.mark_deleted(&request.lines, Deleted::Maybe);
+
+        let host = self.any_node();
+        if self.submit(host, &request)? {
+            // Queries that began before the request may still return the lines.
+            self.pass_until(TIMEOUT, &mut |site| site.clients.are_idle())?;
+            self.mark_deleted(&request.lines, Deleted::Accepted);
+            self.pass(3 * RESTART)?;
+            self.run_maintenance()?;
+        }
+        Ok(())
+    }
+
+    /// Submits a request, cuts off the nodes of the step, and cancels the request.
+    pub(super) fn cancel_deletion(&mut self, step: &Step, hosts: Vec<usize>) -> Result<()> {
+        let request = self.draw_deletion();
+        let mut kept = request.lines.clone();
+        kept.retain(|id| self.model.lines[*id].deleted <= Deleted::Cancelled);
+        self.mark_deleted(&request.lines, Deleted::Maybe);
+
+        let host = self.any_node();
+        let Some(earlier) = self.delete_requests(host, request.tenant)? else { return Ok(()) };
+        if !self.submit(host, &request)? {
+            return Ok(());
+        }
+
+        let listed = self.delete_requests(host, request.tenant)?.unwrap_or_default();
+        let is_new = |listed: &&Listed| {
+            listed.query == request.query && earlier.iter().all(|old| old.request_id != listed.request_id)
+        };
+        let Some(Listed { request_id, .. }) = listed.iter().find(is_new) else { return Ok(()) };
+
+        if self.is_cluster() && !step.length.is_zero() {
+            self.begin_fault(&Step { length: step.length, ..Step::new(Action::Partition) }, hosts)?;
+        }
+
+        let line = format!("DELETE {PATH}?request_id={request_id}");
+        if self.response(self.send(host, &line, request.tenant, String::new()))?.is_ok() {
+            self.pass_until(TIMEOUT, &mut |site| site.clients.are_idle())?;
+            kept.iter().for_each(|id| self.model.lines[*id].deleted = Deleted::Cancelled);
+        }
+        Ok(())
+    }
+
+    /// Chooses a fifth of one tenant's lines.
+    fn draw_deletion(&mut self) -> Request {
         let first = self.random.below(5) as usize;
         let tenant = self.model.lines[first].tenant;
         let chosen = (first..self.model.lines.len()).step_by(5);
@@ -20,28 +86,31 @@ impl Site {
             let line = &self.model.lines[*id];
             line.tenant == tenant && line.acknowledged.is_some() && line.time < end * 1_000_000_000
         };
-        let ids: Vec<LineId> = chosen.filter(is_covered).collect();
+        let lines: Vec<LineId> = chosen.filter(is_covered).collect();
 
-        let numbers = Vec::from_iter(ids.iter().map(LineId::to_string)).join("|");
-        let query = encoded(&format!(r#"{{app="mill"}} |~ "^line=({numbers}) ""#));
+        let numbers = Vec::from_iter(lines.iter().map(LineId::to_string)).join("|");
+        Request { tenant, lines, query: format!(r#"{{app="mill"}} |~ "^line=({numbers}) ""#), end }
+    }
+
+    /// Returns whether the node has accepted the request.
+    fn submit(&mut self, host: usize, request: &Request) -> Result<bool> {
         let start = self.model.lines[0].time / 1_000_000_000 - 1;
-        let request = format!("POST /loki/api/v1/delete?query={query}&start={start}&end={end}");
+        let line = format!("POST {PATH}?query={}&start={start}&end={}", encoded(&request.query), request.end);
 
         self.storage.allow_rewrites();
-        self.mark_deleted(&ids, Deleted::Maybe);
         let was_calm = self.is_calm();
-        let host = self.any_node();
-        match self.response(self.send(host, &request, tenant, String::new()))? {
-            Ok(_) => {
-                // Queries that began before the request may still return the lines.
-                self.pass_until(TIMEOUT, &mut |site| site.clients.are_idle())?;
-                self.mark_deleted(&ids, Deleted::Accepted);
-                self.pass(3 * RESTART)?;
-                self.run_maintenance()?;
-            }
-            Err(error) => self.command_failed(was_calm, &format!("the delete request failed: {error:#}")),
+        let response = self.response(self.send(host, &line, request.tenant, String::new()))?;
+        if let Err(error) = &response {
+            self.command_failed(was_calm, &format!("the delete request failed: {error:#}"));
         }
-        Ok(())
+        Ok(response.is_ok())
+    }
+
+    /// The requests of a tenant, or `None` if the node does not list them.
+    fn delete_requests(&mut self, host: usize, tenant: usize) -> Result<Option<Vec<Listed>>> {
+        let response = self.response(self.send(host, &format!("GET {PATH}"), tenant, String::new()))?;
+
+        Ok(response.ok().map(|text| serde_json::from_str(&text)).transpose()?)
     }
 
     /// Checks that no WAL has a deleted line, if all requests of its tenant are called processed.
@@ -52,11 +121,9 @@ impl Site {
 
         for host in self.members() {
             let Some(id) = self.deleted_line_in_wal(host) else { continue };
-            let call = self.send(host, "GET /loki/api/v1/delete", self.model.lines[id].tenant, String::new());
-            let Ok(text) = self.response(call)? else { continue };
+            let Some(requests) = self.delete_requests(host, self.model.lines[id].tenant)? else { continue };
 
-            let requests: Vec<serde_json::Value> = serde_json::from_str(&text)?;
-            if requests.iter().all(|request| request["status"] == "processed")
+            if requests.iter().all(|request| request.status == "processed")
                 && self.deleted_line_in_wal(host) == Some(id)
             {
                 self.violate(

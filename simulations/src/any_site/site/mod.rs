@@ -182,6 +182,7 @@ impl Site {
             Action::ReplaceDisk => self.replace_disks(&hosts, step.length.0),
             Action::ChangeSetting => self.change_setting(step, &hosts),
             Action::ChangeStore => self.change_store(&step.value),
+            Action::DeleteLines if step.value == "cancelled" => self.cancel_deletion(step, hosts),
             Action::DeleteLines => self.delete_lines(),
             Action::Backup => self.back_up(),
             Action::Restore => self.restore(),

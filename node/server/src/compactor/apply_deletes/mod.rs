@@ -187,7 +187,7 @@ impl Deleter {
 
         // A request that becomes due during the exchange waits for the next one.
         let names: BTreeSet<_> = due.iter().map(DeleteRequest::name).collect();
-        let is_informed = cluster.sync_with_majority().await;
+        let is_informed = cluster.sync_with_majority().await || planted::is(Mutation::DeletesWithoutMajority);
 
         is_informed.then(|| {
             self.deletes.due().into_iter().filter(|request| names.contains(&request.name())).collect()
