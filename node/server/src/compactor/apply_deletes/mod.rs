@@ -153,11 +153,8 @@ impl Deleter {
         if !self.is_disk_full() {
             lock(&self.postponed).clear();
         }
-        let Some(due) = self.uncancelled().await else {
-            tracing::info!("delete requests wait until more than half of the nodes are reachable");
-            return Ok(());
-        };
-        self.clean_days.begin_round(&self.storage.env, &due).await;
+        self.clean_days.begin_round(&self.storage.env, &self.deletes.due()).await;
+        let due = self.uncancelled().await;
 
         let mut by_tenant: BTreeMap<String, Vec<DeleteRequest>> = BTreeMap::new();
         for request in due {
@@ -179,19 +176,25 @@ impl Deleter {
         outcome
     }
 
-    /// The requests that are due, or `None` if one of them may have been cancelled on nodes that this one cannot reach.
-    async fn uncancelled(&self) -> Option<Vec<DeleteRequest>> {
+    /// The requests that are due, except those that may have been cancelled on nodes that this one cannot reach.
+    async fn uncancelled(&self) -> Vec<DeleteRequest> {
         let due = self.deletes.due();
         let may_be_cancelled = due.iter().any(|request| request.processed.is_empty());
-        let Some(cluster) = self.cluster.as_ref().filter(|_| may_be_cancelled) else { return Some(due) };
+        let Some(cluster) = self.cluster.as_ref().filter(|_| may_be_cancelled) else { return due };
 
         // A request that becomes due during the exchange waits for the next one.
         let names: BTreeSet<_> = due.iter().map(DeleteRequest::name).collect();
         let is_informed = cluster.sync_with_majority().await || planted::is(Mutation::DeletesWithoutMajority);
 
-        is_informed.then(|| {
-            self.deletes.due().into_iter().filter(|request| names.contains(&request.name())).collect()
-        })
+        if !is_informed {
+            tracing::info!("new delete requests wait until more than half of the nodes are reachable");
+        }
+
+        let mut due = self.deletes.due();
+        due.retain(|request| {
+            !request.processed.is_empty() || (is_informed && names.contains(&request.name()))
+        });
+        due
     }
 
     fn is_disk_full(&self) -> bool {

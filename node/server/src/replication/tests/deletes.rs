@@ -329,3 +329,27 @@ async fn a_minority_neither_deletes_lines_nor_confirms_a_cancellation() {
     let (status, body) = trio.bed(2).call("DELETE", &uri, None).await;
     assert!(status == StatusCode::SERVICE_UNAVAILABLE && body.contains("fewer than half"), "{body}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_minority_continues_a_request_that_another_node_has_processed() {
+    let mut trio = Trio::new(false).await;
+    trio.push(0, 1).await;
+    trio.push(0, 2).await;
+    trio.bed(0).node.replication.as_ref().unwrap().flush_everywhere().await.unwrap();
+    trio.until("each index knows all lines", |node| in_packs(node) == 2 * STREAMS as u64).await;
+    trio.request().await;
+    let _stopped = [trio.stop(0).await, trio.stop(1).await];
+
+    let deletes = trio.bed(2).node.deletes.clone();
+    let mut known = deletes.known();
+    known.values_mut().for_each(|request| request.processed.extend([("n0".to_owned(), NOW + 25 * HOUR)]));
+    deletes.learn(known).await.unwrap();
+    deletes.create("fake", r#"{app=~".+"}"#, 0, NOW + SECOND).await.unwrap();
+
+    let mut now = NOW + 25 * HOUR;
+    trio.run_deletes_until(&mut now, "only the first request is applied", |node| {
+        in_packs(node) == STREAMS as u64
+    })
+    .await;
+    assert_eq!(deletes.due().len(), 2);
+}
