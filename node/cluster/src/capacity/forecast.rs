@@ -37,6 +37,10 @@ pub fn days_left(growth: &Growth, parts: &[Part]) -> Option<u32> {
         let old = kept(part).map_or(0, |kept| days.len().saturating_sub(kept));
         room += part.share * days[..old].iter().sum::<f64>();
     }
+    if room <= 0.0 {
+        return Some(0);
+    }
+
     for ahead in 1..=AHEAD_MAX {
         let comes = rate.after(f64::from(ahead));
         days.push(comes);
@@ -138,6 +142,14 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_full_disk_has_no_day_left_unless_retention_frees_it() {
+        let growth = Growth { room: Some(0), days: vec![10; 60], kept: None };
+
+        assert_eq!(days_left(&growth, &ALL), Some(0));
+        assert_eq!(days_left(&growth, &[Part { share: 1.0, kept: Some(30) }]), None);
     }
 
     #[test]
