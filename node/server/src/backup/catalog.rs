@@ -138,7 +138,7 @@ impl Catalog {
     }
 
     fn add(&mut self, name: Option<ManifestName>, manifest: Manifest) {
-        let Manifest { snapshot, packs, orphans } = manifest;
+        let Manifest { snapshot, packs, orphans, .. } = manifest;
         let mut days: BTreeMap<&str, BTreeSet<Day>> = BTreeMap::new();
         for pack in packs.keys().filter_map(|key| PackName::parse(key)) {
             days.entry(pack.tenant).or_default().insert(pack.day);

@@ -175,10 +175,10 @@ pub async fn back_up(
         ..Snapshot::default()
     };
     let state = run.copy_state(&mut snapshot).await?;
-    let packs = Box::pin(run.copy_packs(node)).await?;
+    let manifest = Box::pin(run.copy_packs(node)).await?;
     snapshot.ranges = run.ranges.as_ref().map(TokenRangeSet::arcs);
     snapshot.moved_lines = Box::pin(run.moved_lines(&snapshot.node)).await?;
-    let manifest = Box::pin(run.commit(Manifest { snapshot, packs, ..Manifest::default() }, &state)).await?;
+    let manifest = Box::pin(run.commit(Manifest { snapshot, ..manifest }, &state)).await?;
     run.write_legacy_files(&manifest, state).await?;
 
     let Run { writer, catalog, mut report, is_syncing, .. } = run;
@@ -384,8 +384,8 @@ impl Run<'_> {
         Ok(files)
     }
 
-    /// Copies packs until the backup holds all that the node had at one moment, and returns those.
-    async fn copy_packs(&mut self, node: Option<&dyn RunningNode>) -> Result<BTreeMap<String, Pack>> {
+    /// Copies packs until the backup holds all that the node had at one moment. Returns a manifest with only the packs.
+    async fn copy_packs(&mut self, node: Option<&dyn RunningNode>) -> Result<Manifest> {
         let (mut pass, mut absent_before) = (0, BTreeSet::new());
         loop {
             pass += 1;
@@ -481,7 +481,7 @@ impl Run<'_> {
             if planted::is(Bug::SkipsPackInBackup) {
                 packs.pop_last();
             }
-            return Ok(packs);
+            return Ok(Manifest { packs, lost_packs: absent, ..Manifest::default() });
         }
     }
 
@@ -559,6 +559,7 @@ impl Run<'_> {
             if self.secure(&key, None).await?.is_none() {
                 manifest.packs.remove(&key);
                 self.report.missing.push(format!("pack `{key}` was deleted from the backup during this run"));
+                manifest.lost_packs.insert(key);
             }
         }
         if self.report.missing.len() > missing_before {

@@ -24,6 +24,9 @@ pub(super) struct Manifest {
     pub(super) packs: BTreeMap<String, Pack>,
     /// Objects of the backup that no snapshot named, such as those of an interrupted run. They expire with this snapshot.
     pub(super) orphans: BTreeSet<String>,
+    /// The keys of the node's packs of which neither the node nor the backup had a good copy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) lost_packs: BTreeSet<String>,
 }
 
 /// The part of a manifest that does not grow with the number of packs.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{ChunkRecord, Day, Index, IndexError, PackId, PackStatus, TimeRange};
 use grapevine_storage::stream::StreamId;
 
@@ -18,14 +19,22 @@ pub(super) struct MissingPack {
 }
 
 /// The packs of a day's former index whose keys are not among the `stored` ones. Only the streams in the node's `share`
-/// count, because it is not told when other packs are deleted. It blocks.
+/// count, because it is not told when other packs are deleted. Without an index of the day, they are the packs that were
+/// `lost_before` the backup. It blocks.
 pub(super) fn find(
     index: &Index,
     day: Day,
     stored: &BTreeSet<String>,
     share: &TokenRangeSet,
+    lost_before: BTreeSet<String>,
 ) -> Result<Vec<MissingPack>, IndexError> {
-    let Some(day) = index.day(day)? else { return Ok(Vec::new()) };
+    let Some(day) = index.day(day)? else {
+        let named = |key: String| {
+            Some(MissingPack { id: PackId(PackName::parse(&key)?.content_hash), key, contents: None })
+        };
+        return Ok(lost_before.into_iter().filter_map(named).collect());
+    };
+
     let mut missing =
         Vec::from_iter(day.lost()?.into_iter().map(|(id, key)| MissingPack { id, key, contents: None }));
 

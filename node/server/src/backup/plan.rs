@@ -63,6 +63,8 @@ pub struct RestorePlan {
     pub(super) state_of: BTreeSet<String>,
     /// The packs, with the number of their lines where it is known.
     pub(super) packs: BTreeMap<String, Option<u64>>,
+    /// The keys of the packs that could not be backed up, by day.
+    pub(super) lost_packs: BTreeMap<Day, BTreeSet<String>>,
     /// What the chosen snapshots do not hold.
     pub(super) missing: Vec<String>,
     pub(super) warnings: Vec<String>,
@@ -184,7 +186,12 @@ impl RestorePlan {
     #[doc(hidden)]
     pub fn limit(&mut self, tenant: Option<&str>, days: RangeInclusive<Day>) -> Result<()> {
         let is_wanted = |of: &str, day: Day| tenant.is_none_or(|tenant| tenant == of) && days.contains(&day);
-        self.packs.retain(|key, _| PackName::parse(key).is_some_and(|name| is_wanted(name.tenant, name.day)));
+        let is_wanted_pack =
+            |key: &String| PackName::parse(key).is_some_and(|name| is_wanted(name.tenant, name.day));
+
+        self.packs.retain(|key, _| is_wanted_pack(key));
+        self.lost_packs.values_mut().for_each(|keys| keys.retain(is_wanted_pack));
+        self.lost_packs.retain(|_, keys| !keys.is_empty());
         for lines in self.days.lines.values_mut() {
             lines.retain(|day, _| tenant.is_none() && days.contains(&Day(*day)));
         }
@@ -242,6 +249,11 @@ impl RestorePlan {
         for entry in entries {
             let manifest = entry.manifest(place).await?;
             self.count_days(&manifest);
+            for key in manifest.lost_packs {
+                if let Some(name) = PackName::parse(&key) {
+                    self.lost_packs.entry(name.day).or_default().insert(key);
+                }
+            }
             self.packs.extend(manifest.packs.into_iter().map(|(key, pack)| (key, Some(pack.lines))));
             let id = manifest.snapshot.id();
             self.missing.extend(

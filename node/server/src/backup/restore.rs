@@ -138,7 +138,7 @@ pub async fn restore(
     let lost = Box::pin(restore_packs(env, config, (store, cold), place, &plan, share, &mut report)).await?;
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
-    let days = days.into_values().flatten().collect();
+    let days = days.into_values().flatten().chain(plan.lost_packs.keys().copied()).collect();
     Box::pin(index_packs(env, config, store, retention, (days, lost), &plan, &mut report)).await?;
     if plan.is_member && plan.is_whole_cluster {
         let restored = if report.is_complete() {
@@ -359,10 +359,12 @@ async fn index_packs(
         // A damaged index is a common reason for a restore, and must not prevent it.
         let former = index.clone();
         let stored = stored.clone();
+        let mut lost_before = plan.lost_packs.get(&day).cloned().unwrap_or_default();
+        lost_before.retain(|key| !plan.packs.contains_key(key));
         let share = plan.share.clone().unwrap_or_else(TokenRangeSet::all);
         let missing = env
             .exec
-            .run(Lane::Disk, move || missing::find(&former, day, &stored, &share))
+            .run(Lane::Disk, move || missing::find(&former, day, &stored, &share, lost_before))
             .await
             .unwrap_or_default();
 

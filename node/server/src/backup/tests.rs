@@ -567,3 +567,19 @@ async fn a_lost_pack_stays_reported_after_a_restore_unless_its_lines_are_back() 
         assert_eq!(lines(&bed).await, ["one", "two"]);
     }
 }
+
+#[tokio::test]
+async fn a_new_node_warns_about_the_packs_that_its_snapshot_lacked() {
+    let target = BackupTarget::new();
+    let bed = node().await;
+    fill(&bed, &["only line of its day"]).await;
+    bed.lose_packs();
+
+    bed.set_clock(NOW + DAY);
+    fill(&bed, &["kept"]).await;
+    target.take(&bed).await;
+
+    let (restored, report) = target.restore_new(At::Latest).await;
+    assert!(report.warnings.concat().contains("not in the backup"), "{report:?}");
+    assert!(warnings(&restored).await.contains("pack `fake/2023-11-14/"));
+}
