@@ -215,6 +215,20 @@ async fn a_partial_result_changes_no_alert_and_raises_its_own() {
 }
 
 #[tokio::test]
+async fn the_list_of_alerts_includes_the_alert_about_partial_results() {
+    let site = Site::new().await;
+    site.rules(&FAILED.replace("[5m]", "[1h]")).await;
+    site.line(NOW - SECOND, "failed").await;
+    site.bed.flush().await;
+    site.bed.lose_packs();
+
+    site.go_to(NOW).await;
+    site.go_to(NOW + 6 * MINUTE).await;
+    let listed = site.bed.get("/prometheus/api/v1/alerts", &[]).await;
+    assert_eq!(listed["data"]["alerts"][0]["labels"]["alertname"], "RuleCannotTell", "{listed}");
+}
+
+#[tokio::test]
 async fn late_lines_fire_one_alert_with_their_original_time() {
     let site = Site::new().await;
     site.rules(&FAILED.replace("  for: 1m\n", "")).await;

@@ -423,13 +423,19 @@ pub async fn prometheus_alerts(State(service): State<RuleService>, tenants: Tena
             );
         };
         let groups = rule_access::groups(&service, tenant, None);
+        let now = service.env.clock.now();
+
         let alerts = service.ruler.alerts().look(|facts| {
-            alerts_json(
-                groups
+            let states =
+                || groups.iter().filter_map(|listed| Some((listed, facts.group(&key(tenant, listed))?)));
+            let built_in = Vec::from_iter(states().flat_map(|(listed, state)| {
+                state
+                    .rules
                     .iter()
-                    .filter_map(|listed| facts.group(&key(tenant, listed)))
-                    .flat_map(GroupState::alerts),
-            )
+                    .filter_map(|rule| rule.complaint((&listed.namespace, &listed.group.name), now))
+            }));
+
+            alerts_json(states().flat_map(|(_, state)| state.alerts()).chain(&built_in))
         });
         success(StatusCode::OK, &json!({"alerts": alerts}))
     })
