@@ -911,3 +911,26 @@ fn overdue_cold_duplicates_are_compacted() {
     let (_, output) = simulate(&["run", path(&site), "--seed=21634"]);
     assert!(output.lines().any(|line| line.ends_with(" violated=Amplification")), "{output}");
 }
+
+#[test]
+fn a_join_behind_a_partition_does_not_override_a_cancellation() {
+    let site = file(
+        "steps = [
+           { action = 'delete-lines', length = '2m', nodes = [0, 2], value = 'cancelled', wait = '20s' },
+           { action = 'join', wait = '1m20s' },
+           { action = 'switched-off', length = '8h', value = 'settled', wait = '5s' },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 4
+         old_days = 2
+         shared_store = true
+         zones = 2
+         [config]
+         'cluster.replication_factor' = '2'
+         'cluster.write_acks' = '1'
+         'head.age_max' = '30s'",
+    );
+
+    assert_holds(&search(site.path(), ""), 31116..31117);
+}

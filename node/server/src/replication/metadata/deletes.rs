@@ -47,7 +47,14 @@ impl MetadataSync {
     /// Syncs the requests with all live nodes. Returns whether more than half of all nodes took part, so that one of them is
     /// among any half that has stored a cancellation.
     pub(crate) async fn sync_deletes(&self) -> bool {
-        self.count_synced(&*self.deletes).await.is_some_and(|nodes| 2 * nodes > self.node_count())
+        let Some(synced) = self.count_synced(&*self.deletes).await else { return false };
+        let size = self.node_count();
+
+        // Nodes that have joined this side of a partition do not count on the other side, so they must not make a majority.
+        let members = self.owners.placements.members();
+        let known_sizes = members.records.values().map(|record| record.roster.len()).filter(|size| *size > 0);
+
+        2 * size.saturating_sub(synced) < known_sizes.fold(size, usize::min)
     }
 
     /// Forgotten nodes count, because they may be running behind a partition.
