@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::process::Command;
 
 use grapevine_simulations::hunt::{Hunt, Verdict};
+use tempfile::NamedTempFile;
 
 /// A seed search with one job. `scenario` is a name or a path, and `options` are separated by spaces.
 pub(crate) fn search(scenario: impl AsRef<OsStr>, options: &str) -> Hunt {
@@ -49,4 +50,15 @@ pub(crate) fn assert_detects(search: &Hunt, seeds: Range<u64>, bug: &str, invari
         }
     }
     panic!("`{bug}` did not violate {invariant} in any seed");
+}
+
+/// A temporary site file.
+pub(crate) fn file(text: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    file
+}
+
+pub(crate) fn path(file: &NamedTempFile) -> &str {
+    file.path().to_str().unwrap()
 }

@@ -9,6 +9,7 @@ mod browser;
 mod tools;
 
 mod any_site;
+mod any_site_search;
 mod fixed_faults;
 mod fleets;
 mod harness;
