@@ -839,3 +839,23 @@ fn a_join_behind_a_partition_does_not_override_a_cancellation() {
 
     assert_holds(&search(site.path(), ""), 31116..31117);
 }
+
+fn assert_stops_cleanly(fault: &str) {
+    let site = file(&format!(
+        "steps = [
+           {{ action = '{fault}', length = '90s', value = 'chunk', wait = '10s' }},
+           {{ action = 'stop', length = '20s', nodes = [2] }},
+         ]
+         layout = {{ nodes = 3, shared_store = true, tenants = 2 }}"
+    ));
+    let (code, output) =
+        simulate(&["explain", path(&site), "--seed=1", "--log=grapevine_server::replication=info"]);
+
+    // Every run ends with one more restart.
+    assert_eq!((code, output.matches("queries stay complete").count()), (0, 2), "{output}");
+}
+
+#[test]
+fn a_node_stops_cleanly_while_the_shared_store_hangs() {
+    assert_stops_cleanly("store-hangs");
+}

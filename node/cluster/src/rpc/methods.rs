@@ -154,6 +154,9 @@ pub const COUNT_CHANGES: Method = first(109);
 /// Returns a digest of the entries of each stream in a pack.
 #[doc(hidden)]
 pub const STREAM_DIGESTS: Method = first(110);
+/// Like [`PACK`], but reads only the spool.
+#[doc(hidden)]
+pub const SPOOLED_PACK: Method = first(111);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -178,6 +181,7 @@ const ADDED: &[Method] = &[
     MATCH_RETRIES,
     DELETED_PACKS,
     STREAM_DIGESTS,
+    SPOOLED_PACK,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

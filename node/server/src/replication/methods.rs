@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use grapevine_cluster::rpc::methods::{
     ANNOUNCE, ANNOUNCE_BATCH, CATCH_UP, COMPARE, DAY_DIGESTS, DELETED_PACKS, FLUSH, HOT_PACK, LEAVE_ACK,
     PACK, PACK_LIST, PACK_RANGES, PACK_SETS, PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE,
-    SMALL_PACKS, STAND_BY, STOP_PROMISE, STREAM_DIGESTS, UNCONFIRMED, UNCONFIRMED_TIMED,
+    SMALL_PACKS, SPOOLED_PACK, STAND_BY, STOP_PROMISE, STREAM_DIGESTS, UNCONFIRMED, UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
@@ -74,6 +74,7 @@ impl Replication {
             announcing: announcing.clone(),
             metrics: metrics.clone(),
             fetching: tokio::sync::Mutex::default(),
+            prefers_spool: false.into(),
             damaged: Mutex::default(),
             worker: background.learn.clone(),
         });
@@ -177,7 +178,8 @@ impl Replication {
         methods.register(&[FLUSH], Arc::new(flush::FlushHandler(ingester.clone())));
         methods.register(&[SETTLE], Arc::new(flush::RepairHandler(anti_entropy.clone())));
         methods.register(&[SMALL_PACKS], Arc::new(SmallPacksHandler(locator.clone())));
-        methods.register(&[PACK, HOT_PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
+        methods
+            .register(&[PACK, HOT_PACK, SPOOLED_PACK], Arc::new(transfer::FetchPackHandler(locator.clone())));
         methods.register(&[PACK_SIZE], admission);
         methods.register(&[STREAM_DIGESTS], Arc::new(stream_digests));
         methods.register(&[PACK_RANGES], Arc::new(ranges));

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
-use grapevine_cluster::rpc::methods::{HOT_PACK, PACK, PACK_TOMBSTONE};
+use grapevine_cluster::rpc::methods::{HOT_PACK, PACK, PACK_TOMBSTONE, SPOOLED_PACK};
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
@@ -26,7 +27,7 @@ use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind};
 use grapevine_storage::index::{Day, Index, IndexError, PackId, PackState};
 use grapevine_storage::pack::PackSummary;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::pending::Pending;
 use crate::packs::catalog::pack_footer::{FooterReader, summary_bytes};
@@ -37,6 +38,9 @@ const HAS_TOMBSTONE: Rpc<String, bool> = Rpc::new(PACK_TOMBSTONE);
 
 /// How long a node may take to report whether it has a tombstone for a pack.
 const TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the lookup of a pack may take before the spool of its node is tried. A query waits one second for new packs.
+const LOOKUP_WAIT: Duration = Duration::from_millis(500);
 
 const OTHER_COLD_STORE: &str =
     "this node cannot reach the cold store of the other nodes; mount it, or check `cold.store`";
@@ -60,6 +64,8 @@ pub(crate) struct PackLocator {
     pub(crate) metrics: Arc<Metrics>,
     /// Held while a pack is being fetched.
     pub(crate) fetching: tokio::sync::Mutex<()>,
+    /// Whether the last pack came from a spool because the store did not respond.
+    pub(crate) prefers_spool: AtomicBool,
     /// The packs of which another node has sent a damaged copy since the last complete sync.
     pub(crate) damaged: Mutex<BTreeSet<String>>,
     /// The worker whose rate limit applies to reading packs.
@@ -82,8 +88,8 @@ impl PackLocator {
         let old_day = self.old_day(object_key);
         let may_be_in_tier = old_day.is_some_and(|day| self.store.may_be_in_tier(day));
         let store = if may_be_in_tier { self.store.clone() } else { self.store.primary() };
-        let has_responded = match self.stored(&store, object_key).await {
-            Ok(Some(summary)) => return Ok(Some((summary, PackState::Shipped))),
+        let has_responded = match Box::pin(self.stored_or_spooled(&store, object_key, from)).await {
+            Ok(Some(found)) => return Ok(Some(found)),
             Err(error) if is_archived(&error) => return Err(error),
             stored => stored.is_ok(),
         };
@@ -112,6 +118,34 @@ impl PackLocator {
         // Check the store again: the pack may have been uploaded, and removed from its node's spool, since the first
         // check.
         Ok(self.stored(&self.store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
+    }
+
+    /// Looks a pack up in a store. If a shared store hangs, `from` has not uploaded its new packs, and sends them instead.
+    async fn stored_or_spooled(
+        &self,
+        store: &ChunkStore,
+        object_key: &str,
+        from: Option<SocketAddr>,
+    ) -> Result<Option<(PackSummary, PackState)>> {
+        let mut lookup = Box::pin(async {
+            Ok(self.stored(store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
+        });
+        let Some(from) = from.filter(|_| !self.owners.cluster.has_own_store()) else { return lookup.await };
+
+        if !self.prefers_spool.load(Ordering::Relaxed)
+            && let Ok(found) = timeout(LOOKUP_WAIT, &mut lookup).await
+        {
+            return found;
+        }
+
+        // Release 0.3.0 rejects the request. After any failure, the store decides.
+        let is_fetched = self.fetch_pack(SPOOLED_PACK, object_key, from).await.unwrap_or(false);
+        self.prefers_spool.store(is_fetched, Ordering::Relaxed);
+        if !is_fetched {
+            return lookup.await;
+        }
+
+        Ok(Some((self.footer_reader().summary(object_key, None).await??, PackState::Spooled)))
     }
 
     /// Fetches a pack unless the node has it only in the cold store, and returns whether that is so. Release 0.3.0 cannot say.

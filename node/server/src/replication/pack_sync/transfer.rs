@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::message::{decode, encode};
-use grapevine_cluster::rpc::methods::HOT_PACK;
+use grapevine_cluster::rpc::methods::{HOT_PACK, SPOOLED_PACK};
 use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError, TierRole};
@@ -125,6 +125,9 @@ impl PackLocator {
 
     /// The stores in which a request looks for a pack, in the order in which packs move.
     async fn stores_for(&self, method: Method) -> Result<Vec<ChunkStore>, StoreError> {
+        if method == SPOOLED_PACK {
+            return Ok(Vec::new());
+        }
         if method != HOT_PACK {
             return Ok(vec![self.store.clone()]);
         }
@@ -179,7 +182,8 @@ impl PackLocator {
                 .is_err_and(|error| error.kind == ErrorKind::NotFound)
     }
 
-    /// The local files that may hold a pack. Only pack names are accepted, so that no other file on the disk can be read.
+    /// The local files that may hold a pack, starting with the spool. Only pack names are accepted, so that no other file on
+    /// the disk can be read.
     pub(super) fn pack_paths(&self, object_key: &str) -> Result<Vec<PathBuf>, Refusal> {
         if PackName::parse(object_key).is_none() || object_key.contains("..") {
             return Err(Refusal::new(RefusalCode::Invalid, format!("invalid pack name `{object_key}`")));
@@ -203,7 +207,11 @@ impl Handler for FetchPackHandler {
         Box::pin(async move {
             let FetchPackRequest { object_key, from } = decode(&request.body)?;
             let exec = &self.0.env.exec;
-            let paths = self.0.pack_paths(&object_key)?;
+            let mut paths = self.0.pack_paths(&object_key)?;
+            if request.method == SPOOLED_PACK {
+                paths.truncate(1);
+            }
+
             let open = move || paths.into_iter().find_map(|path| File::open(path).ok());
             let Some(mut file) = exec.run(Lane::Disk, open).await else {
                 return self.0.send_stored(request.method, &object_key, from, reply).await;
