@@ -859,3 +859,8 @@ fn assert_stops_cleanly(fault: &str) {
 fn a_node_stops_cleanly_while_the_shared_store_hangs() {
     assert_stops_cleanly("store-hangs");
 }
+
+#[test]
+fn a_node_stops_cleanly_while_the_shared_store_fails() {
+    assert_stops_cleanly("store-out");
+}

@@ -39,6 +39,10 @@ impl CleanStop {
         let period = self.owners.cluster.stopped().period().context("cluster.stop_promise is off")?;
         let (placement, stopped) = (self.owners.placement(), self.promises.held().into_keys().collect());
         let peers = self.successors(&placement, &stopped)?;
+        if !self.announcing.is_empty() {
+            self.announcing.announce_now();
+        }
+
         let hand_over = async {
             self.promises.close(&peers).await?;
             self.anti_entropy.repair_except(HANDOVER_MAX, || BTreeSet::clone(&stopped)).await?;

@@ -70,6 +70,14 @@ impl Pending {
         }
     }
 
+    /// Makes all announcements due, including those that wait for an upload.
+    pub(crate) fn announce_now(&self) {
+        for waiting in lock(&self.packs).values_mut() {
+            waiting.not_before = waiting.not_before.map(|_| Instant::now());
+        }
+        self.wake.notify_one();
+    }
+
     /// Queues the announcement of a pack that was deleted without a replacement.
     pub(crate) fn on_deleted(&self, day: Day, pack: PackId) {
         let mut deleted = lock(&self.deleted);
