@@ -318,15 +318,18 @@ impl Deleter {
             }
             outcome = outcome.and(erased.map(drop));
         }
-        // Do this last, so that the list includes the packs that were just replaced.
+
+        // Do this last, so that the lists include the packs that were just replaced, and their replacements.
         let tenant = batch.tenant.clone();
-        let given_up = self.storage.env.exec.run(Lane::Disk, move || given_up(&index, &tenant)).await?;
+        let read = move || anyhow::Ok((given_up(&index, &tenant)?, day_packs(&index, &tenant)?));
+        let (given_up, current) = self.storage.env.exec.run(Lane::Disk, read).await?;
+
         let times = day.timestamps();
         for n in batch.overlapping(*times.start(), *times.end()) {
             rounds[n].is_pending |= known.is_incomplete;
             rounds[n].given_up.extend(&given_up);
 
-            let packs = known.within(&batch.deletions[n]);
+            let packs = current.within(&batch.deletions[n]);
             if packs.iter().all(|id| self.is_clean(batch, n, *id)) {
                 self.clean_days.insert(&batch.requests[n], day, &packs);
             }

@@ -299,3 +299,19 @@ async fn after_a_restart_a_delete_request_scans_only_the_days_that_have_changed(
     let bed = Testbed::open_over(dir, NOW + 25 * 3600 * SECOND, flags, Some(store)).await;
     assert_eq!(delete_round(&bed, &counting).await, 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_restart_a_delete_request_does_not_scan_the_packs_that_it_has_rewritten() {
+    let (bed, counting) = with_days(1).await;
+    bed.push(&["kept", "secret"].map(|line| (&[("app", "a")][..], NOW - 2, line.to_owned(), Vec::new())))
+        .await;
+    bed.flush().await;
+    bed.node.deletes.create("fake", r#"{app="a"} |= "secret""#, 0, NOW).await.unwrap();
+    assert_ne!(delete_round(&bed, &counting).await, 0);
+    bed.flush().await;
+
+    let store = bed.node.store.clone();
+    let (dir, flags) = bed.stop().await;
+    let bed = Testbed::open_over(dir, NOW + 25 * 3600 * SECOND, flags, Some(store)).await;
+    assert_eq!(delete_round(&bed, &counting).await, 0);
+}
