@@ -864,3 +864,27 @@ fn a_node_stops_cleanly_while_the_shared_store_hangs() {
 fn a_node_stops_cleanly_while_the_shared_store_fails() {
     assert_stops_cleanly("store-out");
 }
+
+#[test]
+fn expired_packs_do_not_stay_in_a_previous_store() {
+    let site = file(
+        "steps = [
+           { action = 'backup' },
+           { action = 'stop', length = '45s', nodes = [0] },
+           { action = 'late-lines' },
+           { action = 'change-setting', value = 'limits.retention_period=1d', wait = '5s' },
+           { action = 'store-unmounted', length = '10s', nodes = [0], value = 'cold', wait = '5s' },
+           { action = 'change-store', value = 'no-cold', wait = '1m20s' },
+           { action = 'restore' },
+         ]
+         [layout]
+         cold_store = true
+         nodes = 1
+         old_days = 2
+         tenants = 2
+         [config]
+         'disk.read_cache_percent' = '5'",
+    );
+
+    assert_holds(&search(site.path(), ""), 22629..22630);
+}

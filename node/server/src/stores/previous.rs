@@ -255,8 +255,12 @@ impl Drain<'_> {
             is_complete &= !self.rebuilder.is_incomplete(Some(index.clone())).await?;
             let (all, own) =
                 (self.transfers.packs_of(index).await?, self.rebuilder.uploaded_keys(day).await?);
-            packs
-                .extend(all.into_iter().filter(|pack| with_foreign || own.contains(&pack.record.object_key)));
+            // An expired pack has no indexed streams. If it stayed behind, retention would never delete it.
+            let is_expired =
+                |tenant: &str| self.rebuilder.retention.is_day_expired(tenant, day, storage.env.clock.now());
+            packs.extend(all.into_iter().filter(|IndexedPack { record, .. }| {
+                with_foreign || own.contains(&record.object_key) || is_expired(&record.tenant)
+            }));
         }
         Ok((packs, is_complete))
     }
