@@ -313,6 +313,8 @@ mutations! {
     KeepsDeletedLinesInWal,
     /// A node applies a delete request although the nodes that it cannot reach may have cancelled it.
     DeletesWithoutMajority,
+    /// A replica looks a new pack up in the shared store before anything else, however long that takes.
+    WaitsForHungStore,
 }
 
 /// A [`Bug`] or a [`Mutation`].

@@ -35,6 +35,7 @@ sites! {
     eviction_for_own_parts,
     fallback_copies,
     first_zone_label,
+    flush_during_hung_store,
     full_replica,
     hung_share,
     join_during_move,

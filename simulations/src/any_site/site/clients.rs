@@ -190,7 +190,8 @@ impl Site {
     pub(super) fn query(&mut self, host: usize, tenant: usize, is_recent: bool) -> (Call, Observation) {
         let now = self.wall_time();
         let oldest = self.model.lines.first().map_or(now, |line| line.time);
-        let from = if is_recent { now } else { oldest } - DAY / 24;
+        let from =
+            if is_recent { self.store_outage_start().unwrap_or(now - DAY / 24) } else { oldest - DAY / 24 };
 
         let range = format!("start={from}&end={}&limit=1000000", now + DAY / 24);
         let line = format!("GET /loki/api/v1/query_range?query={}&{range}", encoded(QUERY));
@@ -209,6 +210,13 @@ impl Site {
         let situation = self.situation(host, seen.sent);
         for (invariant, description) in self.judge(host, seen, &situation) {
             self.violate(invariant, &description);
+        }
+
+        if !seen.warnings.is_empty() && self.store_outage_start() == Some(seen.from) {
+            self.violate(
+                NoFalseAlarm,
+                &format!("{} warns about lines that need no store: {:?}", name(host), seen.warnings),
+            );
         }
 
         if situation.is_steady && !seen.warnings.is_empty() && self.is_outage_absorbed(seen.sent) {

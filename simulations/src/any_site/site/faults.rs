@@ -13,6 +13,7 @@ use crate::any_site::model::{DAY, Loss, Situation};
 use crate::any_site::plan::{Action, Step};
 use crate::any_site::process::{Command, share_of};
 use crate::canary::Canary;
+use crate::det;
 use crate::effects::Effect;
 use crate::net::Weather;
 use crate::scenario::format::Target;
@@ -35,6 +36,8 @@ pub(super) struct Fault {
     started: BTreeSet<usize>,
     /// Whether it makes requests fail or slow at random, so that no single one must succeed.
     is_erratic: bool,
+    /// Whether the site had recovered from all earlier faults when it began.
+    began_calm: bool,
     since: Duration,
     pub(super) until: Duration,
 }
@@ -133,6 +136,7 @@ impl Site {
             share,
             started: BTreeSet::new(),
             is_erratic,
+            began_calm: self.is_calm(),
             since: self.now(),
             until,
         });
@@ -346,6 +350,24 @@ impl Site {
 
         places.iter().any(|place| matches!(place, Place::Share(_)))
             && partitions.any(|fault| fault.hosts.contains(&host) != fault.hosts.contains(&line.accepted_by))
+    }
+
+    /// The wall time since which a share has been unavailable to all nodes, if nothing else is wrong with the site. Later
+    /// lines are still on the nodes.
+    pub(super) fn store_outage_start(&self) -> Option<i64> {
+        let [fault] = &self.faults[..] else { return None };
+        let is_total = fault.share.is_some()
+            && !fault.is_erratic
+            && self.members().iter().all(|host| fault.hosts.contains(host));
+        let is_alone = fault.began_calm
+            && fault.since == self.changed_at
+            && !self.storage.has_moved
+            && !self.model.may_warn;
+
+        // A node can go down at the same instant, which leaves `changed_at` as it is.
+        let has_same_nodes = fault.started.is_empty() && self.running() == self.members();
+
+        (is_total && is_alone && has_same_nodes).then(|| det::wall_nanos(fault.since, self.time_switched_off))
     }
 
     /// Whether all nodes run, and have had time to recover from the last fault.

@@ -130,7 +130,11 @@ impl PackLocator {
         let mut lookup = Box::pin(async {
             Ok(self.stored(store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
         });
-        let Some(from) = from.filter(|_| !self.owners.cluster.has_own_store()) else { return lookup.await };
+        let Some(from) = from
+            .filter(|_| !self.owners.cluster.has_own_store() && !planted::is(Mutation::WaitsForHungStore))
+        else {
+            return lookup.await;
+        };
 
         if !self.prefers_spool.load(Ordering::Relaxed)
             && let Ok(found) = timeout(LOOKUP_WAIT, &mut lookup).await
