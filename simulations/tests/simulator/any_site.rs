@@ -888,3 +888,27 @@ fn expired_packs_do_not_stay_in_a_previous_store() {
 
     assert_holds(&search(site.path(), ""), 22629..22630);
 }
+
+#[test]
+fn a_recent_query_does_not_wait_for_the_read_repair_of_a_cold_day() {
+    let site = file(
+        "steps = [
+           { action = 'store-hangs', length = '90s', value = 'cold', wait = '20s' },
+           { action = 'late-lines' },
+         ]
+         [layout]
+         cold_store = true
+         foreign_files = true
+         nodes = 3
+         old_days = 3
+         weights = [200, 50, 100]
+         zones = 2
+         [config]
+         'cluster.replication_factor' = '2'
+         'disk.background_columns' = 'true'
+         'head.age_max' = '30s'
+         'limits.retention_period' = '4d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 920_029..920_030);
+}

@@ -168,16 +168,15 @@ impl CatchUp {
     /// Syncs a holder's packs of a day, or waits for another sync that began after this call.
     async fn sync_day_with(&self, holder: &NodeId, day: Day) -> Result<()> {
         let asked = Instant::now();
-        let fetching = self.fetching.from(holder);
-        let _turn = fetching.turn.lock().await;
-        if lock(&fetching.synced).get(&day).is_some_and(|began| *began >= asked) {
+        let mut last_sync = self.fetching.of_packs(holder, day).lock_owned().await;
+        if *last_sync >= Some(asked) {
             return Ok(());
         }
         let began = Instant::now();
         let placement = self.owners.placement();
         let peer = placement.view().peer(holder).context("the node is no longer in the cluster")?;
         self.sync_packs(peer, day).await?;
-        lock(&fetching.synced).insert(day, began);
+        *last_sync = Some(began);
         Ok(())
     }
 
@@ -189,8 +188,7 @@ impl CatchUp {
         mut pushes: Vec<PushId>,
         deadline: Instant,
     ) -> Result<()> {
-        let fetching = self.fetching.from(holder);
-        let _turn = timeout_at(deadline, fetching.turn.lock())
+        let _turn = timeout_at(deadline, self.fetching.of_pushes(holder).lock_owned())
             .await
             .context("timed out waiting for other fetches from the node")?;
         pushes.retain(|push| !lock(&self.owners.caught_up).has(holder, *push));
