@@ -912,3 +912,28 @@ fn a_recent_query_does_not_wait_for_the_read_repair_of_a_cold_day() {
 
     assert_holds(&search(site.path(), ""), 920_029..920_030);
 }
+
+#[test]
+fn a_cold_store_that_two_nodes_have_claimed_causes_no_warning_in_an_outage_of_the_chunk_store() {
+    let site = file(
+        "steps = [
+           { action = 'store-out', length = '90s', value = 'chunk', wait = '20s' },
+         ]
+         [layout]
+         cold_store = true
+         foreign_files = true
+         nodes = 2
+         old_days = 2
+         shared_store = true
+         weights = [50, 50]
+         [config]
+         'cluster.forget_after' = '30s'
+         'cluster.replication_factor' = '2'
+         'cluster.strict_quorum' = 'true'
+         'cluster.transfer_rate_max' = '10KB'
+         'disk.background_columns' = 'true'
+         'head.age_max' = '30s'",
+    );
+
+    assert_holds(&search(site.path(), ""), 920_045..920_046);
+}

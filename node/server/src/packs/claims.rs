@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -71,8 +70,8 @@ pub(crate) struct Claims {
     stamps: Mutex<BTreeMap<String, String>>,
     /// Held while the file is written.
     saving: tokio::sync::Mutex<()>,
-    /// Whether the owner of a store has changed, so that it may have other packs too.
-    pub(super) has_changed: AtomicBool,
+    /// The stores whose owners have changed, so that they may have other packs too.
+    pub(super) changed: Mutex<BTreeSet<String>>,
 }
 
 impl Claims {
@@ -100,7 +99,7 @@ impl Claims {
             checked: Mutex::default(),
             stamps: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
-            has_changed: AtomicBool::new(false),
+            changed: Mutex::default(),
         })
     }
 
@@ -138,7 +137,7 @@ impl Claims {
         let (mut owner, stamped) = read_markers(store).await?;
         stamped.into_iter().for_each(|text| self.on_stamp(name, text));
         if before.is_some_and(|(before, _)| before != owner) && owner != self.me() {
-            self.has_changed.store(true, Ordering::Relaxed);
+            lock(&self.changed).insert(name.to_owned());
         }
 
         let verdict = self.judge(name, &owner);
@@ -179,7 +178,7 @@ impl Claims {
             ORIGIN.write(&self.env, Origin { inherited: BTreeSet::new(), ..origin }).await?;
         }
         lock(&self.inherited).clear();
-        self.has_changed.store(true, Ordering::Relaxed);
+        lock(&self.changed).extend(stores.iter().map(|(name, _)| (*name).to_owned()));
         Ok(())
     }
 
@@ -189,7 +188,7 @@ impl Claims {
 
     fn on_stamp(&self, name: &str, text: String) {
         if lock(&self.stamps).insert(name.to_owned(), text.clone()).is_some_and(|before| before != text) {
-            self.has_changed.store(true, Ordering::Relaxed);
+            lock(&self.changed).insert(name.to_owned());
         }
     }
 

@@ -101,7 +101,7 @@ impl ColdDays {
             tier.extend_to(listing::days(&store).await?.pop_last().unwrap_or(Day(i32::MIN)));
         }
         if has_changed {
-            storage.set_changed(true);
+            storage.mark_changed(tier.name());
         }
         *lock(&self.id) = Some(id);
         Ok(())

@@ -111,8 +111,9 @@ pub(crate) struct Rebuilder {
 impl Rebuilder {
     /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
     pub(crate) async fn rebuild_indexes(&self) -> anyhow::Result<()> {
-        if self.storage.set_changed(false) && !planted::is(Mutation::IgnoresLateMounts) {
-            self.on_changed_store().await?;
+        let changed = self.storage.take_changed();
+        if !changed.is_empty() && !planted::is(Mutation::IgnoresLateMounts) {
+            self.on_changed_store(&changed).await?;
         }
 
         let index = self.storage.index.clone();
@@ -150,9 +151,20 @@ impl Rebuilder {
     }
 
     /// Has the stores scanned, because another volume may have taken the place of one.
-    async fn on_changed_store(&self) -> anyhow::Result<()> {
+    async fn on_changed_store(&self, names: &BTreeSet<String>) -> anyhow::Result<()> {
         self.reconciling.retry();
         let Err(error) = self.note_missing_days().await else { return Ok(()) };
+
+        // The outage of a store that has not changed hides nothing. New days need a warning while they are indexed.
+        if let Some(cold) = self.storage.store.cold().filter(|cold| names.iter().eq([cold.name()]))
+            && let Ok(store) = cold.available().await
+            && let Ok(stored) = listing::days(&store).await
+            && self.storage.days().await.is_ok_and(|known| stored.is_subset(&BTreeSet::from_iter(known)))
+            && self.storage.ownership.is_settled()
+            && self.index_unknown_packs(Place::Behind(cold), true).await.is_ok()
+        {
+            return Err(error);
+        }
 
         // Queries warn until all stores can be listed, and the reachable ones are indexed meanwhile.
         self.require_scan().await?;
@@ -306,8 +318,13 @@ impl Rebuilder {
     }
 
     /// Indexes the unknown packs of one store. Queries still warn until all stores have been scanned together.
-    #[compile_once]
     pub(crate) async fn index_one_store(&self, place: Place<'_>) -> anyhow::Result<()> {
+        self.index_unknown_packs(place, false).await
+    }
+
+    /// `holds_turn` says whether the caller already excludes the other maintenance workers.
+    #[compile_once]
+    async fn index_unknown_packs(&self, place: Place<'_>, holds_turn: bool) -> anyhow::Result<()> {
         let reader =
             FooterReader { store: self.storage.readable(place).await?, ..self.storage.footer_reader() };
 
@@ -320,7 +337,7 @@ impl Rebuilder {
                 continue;
             }
 
-            let _turn = self.storage.turn.lock().await;
+            let _turn = if holds_turn { None } else { Some(self.storage.turn.lock().await) };
             let index = self.storage.index.clone();
             let status = move || index.day(day)?.map_or(Ok(PackStatus::Unknown), |day| day.pack_status(id));
             let stored = StoredPack { key, bytes: Some(bytes) };

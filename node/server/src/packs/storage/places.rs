@@ -1,9 +1,9 @@
 //! The stores of a node, and whether it may delete in them.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use anyhow::Result;
+use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_storage::chunk_store::{ChunkStore, StoreError, Tier, TierRole};
 
@@ -110,9 +110,16 @@ impl Storage {
         self.claims.as_ref().map(Claims::marked).unwrap_or_default()
     }
 
-    /// Sets whether another volume may have taken the place of a store, and returns the previous value.
-    pub(crate) fn set_changed(&self, has_changed: bool) -> bool {
-        self.claims.as_ref().is_some_and(|claims| claims.has_changed.swap(has_changed, Ordering::Relaxed))
+    /// Records that another volume may have taken the place of a store.
+    pub(crate) fn mark_changed(&self, name: &str) {
+        if let Some(claims) = &self.claims {
+            lock(&claims.changed).insert(name.to_owned());
+        }
+    }
+
+    /// Removes and returns the names of those stores.
+    pub(crate) fn take_changed(&self) -> BTreeSet<String> {
+        self.claims.as_ref().map(|claims| std::mem::take(&mut *lock(&claims.changed))).unwrap_or_default()
     }
 
     /// Updates the problems of a store from the result of its check.
@@ -121,7 +128,7 @@ impl Storage {
         let Some(error) = error else {
             problems.clear(NOT_OWNED, name);
             if problems.clear(EMPTY, name) {
-                self.set_changed(true);
+                self.mark_changed(name);
             }
             return;
         };
