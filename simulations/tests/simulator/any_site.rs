@@ -937,3 +937,32 @@ fn a_cold_store_that_two_nodes_have_claimed_causes_no_warning_in_an_outage_of_th
 
     assert_holds(&search(site.path(), ""), 920_045..920_046);
 }
+
+#[test]
+fn queries_warn_if_a_reverted_node_brings_back_a_part_of_an_evicted_day() {
+    let site = file(
+        "steps = [
+           { action = 'take-image', nodes = [0] },
+           { action = 'delete-lines', wait = '5s' },
+           { action = 'burst', wait = '20s' },
+           { action = 'switched-off', length = '8h', value = 'settled', wait = '20s' },
+           { action = 'revert', nodes = [0] },
+           { action = 'revert', nodes = [0] },
+         ]
+         [layout]
+         disk_limit = 'size_max'
+         foreign_files = true
+         nodes = 4
+         old_days = 3
+         room_percent = 8
+         [config]
+         'cluster.replication_factor' = '2'
+         'cluster.transfer_rate_max' = '10KB'
+         'disk.background_columns' = 'true'
+         'disk.read_cache_percent' = '5'
+         'head.age_max' = '30s'
+         'limits.retention_period' = '4d'",
+    );
+
+    assert_holds(&search(site.path(), ""), 22688..22689);
+}

@@ -219,6 +219,7 @@ impl Node {
         let own = members.records.get(cluster.me());
         let is_affected = own
             .is_some_and(|own| !own.lost_days.is_empty() || own.evicted_days != own.acknowledged_days)
+            || own.is_some_and(|own| !members.returned_days(own, TimeRange::ALL).is_empty())
             || !members.departed.is_empty();
         let unrestored =
             members.restore_warning().filter(|_| own.is_some_and(|own| !own.awaited_restores.is_empty()));

@@ -23,6 +23,9 @@ use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::metadata::nodes::{CLUSTER_RESTORE, NodeRecord, StoredRecord};
 use crate::metadata::saved::Store;
 
+/// How many evicted days a record remembers after they are gone. The return of an older one causes no warning.
+const GONE_DAYS_MAX: usize = 400;
+
 /// This node's access to the records of all nodes.
 #[derive(Debug)]
 pub(crate) struct NodeRecords {
@@ -81,6 +84,7 @@ impl NodeRecords {
                     restored.repairs(me.as_str(), record, *day) || planted::is(Mutation::RestoreClearsLosses)
                 };
                 record.lost_days = record.lost_days.iter().copied().filter(|day| !is_repaired(day)).collect();
+                record.gone_days.retain(|day| !restored.has_whole_day(*day));
             }
         })
         .await
@@ -152,6 +156,7 @@ impl NodeRecords {
         self.publish(|record| {
             record.lost_days.clear();
             record.awaited_restores.clear();
+            record.gone_days.retain(|day| !members.is_stored(*day));
             record
                 .acknowledged
                 .extend(members.departed.iter().map(|(node, last)| (node.to_string(), last.incarnation)));
@@ -213,6 +218,10 @@ impl NodeRecords {
         };
         let mut share = lock(&self.placements().share);
         share.forget_evicted(is_gone);
+        record.gone_days.extend(record.evicted_days.iter().filter(|day| is_gone(**day)));
+        while record.gone_days.len() > GONE_DAYS_MAX {
+            record.gone_days.pop_first();
+        }
         let is_repaired = |day: &i32| {
             let is_accepted = record.acknowledged_days.contains(day) && members.unconfirmed.is_empty();
             let is_fetched = record.stored_days.contains(day) && !share.lacks(Day(*day));

@@ -146,10 +146,19 @@ impl Members {
             .collect();
         // If all replicas have evicted a day, a node that takes their ranges over lacks it too.
         days.retain(|day| self.is_stored(*day) && (is_evicted_here(day) || !self.is_replicated(*day)));
+        days.extend(self.records.values().flat_map(|record| self.returned_days(record, range)));
+
         Some(format!(
             "some nodes have evicted {} to free disk space; results may be missing entries of that time",
             describe(&days)?
         ))
+    }
+
+    /// The days of a range that a node has seen gone from all nodes, and of which some node has lines again.
+    pub(crate) fn returned_days(&self, record: &NodeRecord, range: TimeRange) -> Vec<i32> {
+        let is_stored = |day: &i32| self.records.values().any(|other| other.stored_days.contains(day));
+
+        within(&record.gone_days, range).filter(is_stored).collect()
     }
 
     /// Warns about the days of a range that were on lost disks, if so many nodes lack them that no copy may be left.

@@ -69,6 +69,9 @@ pub(crate) struct NodeRecord {
     pub(crate) evicted_days: BTreeSet<i32>,
     /// Those of them whose loss an operator has acknowledged.
     pub(crate) acknowledged_days: BTreeSet<i32>,
+    /// The latest evicted days of which no node had anything left. An old disk or late lines can bring back a part of one.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) gone_days: BTreeSet<i32>,
     /// The days that it had before it returned with an empty disk, until other replicas are sure to have restored them.
     pub(crate) lost_days: BTreeSet<i32>,
     /// The lines of each day at the last backup, without the days that have grown since. `None` before the first backup.

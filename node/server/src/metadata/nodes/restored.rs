@@ -28,8 +28,13 @@ impl RestoredDays {
             (Some(before), Some(restored)) => {
                 before.get(&day).is_some_and(|lines| restored.get(&day) >= Some(lines))
             }
-            _ => day < self.taken_on && self.lines.values().any(|days| days.contains_key(&day)),
+            _ => self.has_whole_day(day),
         }
+    }
+
+    /// Whether the snapshots have a day, and were taken after its end.
+    pub(crate) fn has_whole_day(&self, day: i32) -> bool {
+        day < self.taken_on && self.lines.values().any(|days| days.contains_key(&day))
     }
 }
 
