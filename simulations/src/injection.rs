@@ -1,42 +1,40 @@
-//! The values of the executable's option `--canary`. The released enum [`Canary`] cannot grow to hold a [`Mutation`].
+//! The values of the executable's option `--canary`. The released enum [`Canary`] cannot grow, so later bugs are names.
 
 use std::fmt;
 use std::str::FromStr;
 
-use grapevine_base::planted::Mutation;
 use grapevine_simulations::canary::Canary;
+
+/// One row for each name that the nodes pass to `planted::is`, followed by what the bug does.
+const NAMED: &str = include_str!("injected_bugs.txt");
 
 /// A bug to inject.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Injection {
     Canary(Canary),
-    Mutation(Mutation),
+    Named(&'static str),
 }
 
 impl Injection {
     fn all() -> impl Iterator<Item = Self> {
-        Canary::all().map(Self::Canary).chain(Mutation::ALL.iter().copied().map(Self::Mutation))
+        let names = NAMED.lines().filter_map(|row| row.split_whitespace().next());
+
+        Canary::all().map(Self::Canary).chain(names.map(Self::Named))
     }
 
     pub(crate) fn canary(self) -> Option<Canary> {
         match self {
             Self::Canary(canary) => Some(canary),
-            Self::Mutation(_) => None,
+            Self::Named(_) => None,
         }
     }
 }
 
 impl fmt::Display for Injection {
-    /// Writes the variant name in kebab case.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Canary(canary) => write!(f, "{canary}"),
-            Self::Mutation(mutation) => {
-                format!("{mutation:?}").char_indices().try_for_each(|(at, letter)| {
-                    let dash = if at > 0 && letter.is_ascii_uppercase() { "-" } else { "" };
-                    write!(f, "{dash}{}", letter.to_ascii_lowercase())
-                })
-            }
+            Self::Named(name) => f.write_str(name),
         }
     }
 }

@@ -283,8 +283,8 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
     let shown = shown.map(|filter| layer.with_filter(filter));
     tracing_subscriber::registry().with(shown).with(Listener.with_filter(LevelFilter::WARN)).init();
     watch_panics();
-    if let Some(Injection::Mutation(mutation)) = one.what.canary {
-        planted::inject(mutation);
+    if let Some(Injection::Named(name)) = one.what.canary {
+        planted::inject(name);
     }
     let outcome = simulate()?;
     let held = outcome.violations.is_empty();

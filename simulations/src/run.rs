@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 
 use crate::agent::Machine;
 use crate::alerts::Alerts;
@@ -305,7 +305,7 @@ impl Run {
             due,
             members,
             weight: None,
-            is_canary: options.canary.is_some() || Mutation::ALL.iter().copied().any(planted::is),
+            is_canary: options.canary.is_some() || planted::is_any(),
             look_at,
             watch,
             copies: Copies::default(),

@@ -4,10 +4,13 @@
 //! They are compiled only with the feature `planted-bugs`, which only the simulator enables. In other builds
 //! `is` returns `false` and the compiler removes the code. No setting, flag or environment variable enables
 //! them.
+//!
+//! A new bug is a call such as `planted::is("skips-fsync")`, and a row in `simulations/src/injected_bugs.txt`. This file does
+//! not list the names, because a change here rebuilds most of the workspace.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A bug that can be injected. This enum is released and cannot grow, so new bugs belong in [`Mutation`].
+/// A bug that can be injected. This enum is released and cannot grow, so a new bug is only a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Bug {
@@ -159,179 +162,28 @@ impl Bug {
 
 const _: () = assert!(Bug::HidesAbsentSites as usize == Bug::ALL.len(), "the last bug is the last of all");
 
-/// Defines [`Mutation`] and the list of its variants.
-macro_rules! mutations {
-    ($($(#[$doc:meta])+ $name:ident,)+) => {
-        /// A bug that can be injected, in addition to those of [`Bug`].
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
-        pub enum Mutation {
-            $($(#[$doc])+ $name,)+
-        }
-
-        impl Mutation {
-            /// All mutations.
-            pub const ALL: &[Mutation] = &[$(Mutation::$name),+];
-        }
-    };
-}
-
-mutations! {
-    /// A replica reads without the packs whose announcements it has missed.
-    IgnoresUnannouncedPacks,
-    /// A replica reads before it has synced the packs of a node that has returned.
-    ReadsBeforePackSync,
-    /// A replica learns only through gossip that another node has restarted, and not from its responses.
-    IgnoresRestarts,
-    /// Read repair fetches a push from only one node, which may not have all of its streams.
-    AsksOneHolder,
-    /// A replica that gets another node's part of a push assumes that it has its own part too.
-    TrustsFallbackWrites,
-    /// A decommissioned node keeps its tokens, and so accepts pushes before it has rejoined.
-    KeepsTokensAfterLeaving,
-    /// A node that shuts down keeps running for as long as its connections take to close.
-    ClosesWithoutTimeout,
-    /// A node of a cluster assumes that its index has all streams.
-    AssumesFullIndex,
-    /// A node that has not seen the others yet assumes that its index has all streams.
-    AssumesFullIndexAtStart,
-    /// Packs count as unreadable after a transient error during their compaction.
-    AbandonsCompactions,
-    /// Concurrent compactions of the same packs give different results, which can replace each other.
-    AllowsReplacementCycles,
-    /// A pack counts as damaged if the index fails while the pack is added.
-    BlamesPacksForIndexErrors,
-    /// Packs are reported as missing although their streams have moved to other nodes.
-    ExpectsMovedPacks,
-    /// Packs are reported as missing before pack sync has shown whether they were replaced.
-    ReportsMissingPacksEarly,
-    /// A node releases packs without confirmations from their replicas.
-    ReleasesEarly,
-    /// A node keeps the packs of other replica sets.
-    NeverReleases,
-    /// A replica also scans the chunks that another replica has scanned for it.
-    ScansSharedChunksTwice,
-    /// A node applies its own retention although other nodes have a longer one.
-    FollowsOwnRetention,
-    /// Queries read from a node that has evicted their days, and do not warn.
-    IgnoresEvictions,
-    /// Fewer than half of the nodes never evaluate rules.
-    SilencesMinority,
-    /// Queries do not warn after all replicas have returned with empty disks.
-    IgnoresLostDisks,
-    /// A pack with a damaged footer is neither indexed nor repaired without another copy.
-    NeedsIntactFooters,
-    /// A node claims timestamps from its own ledger instead of the stream's.
-    ClaimsLocally,
-    /// Only one node records a request, so its retry is not recognized while that node is down.
-    KeepsOneHistory,
-    /// A pack is deleted from its store before its copy in another store is verified.
-    DeletesBeforeVerifying,
-    /// Retention and eviction delete every file in the folders of a day.
-    DeletesForeignFiles,
-    /// Every folder in the root of a store is taken for a tenant's.
-    ListsForeignFolders,
-    /// A node deletes in a store that another node has claimed.
-    IgnoresStoreOwner,
-    /// An empty mount point is taken for the store.
-    WritesToMountPoint,
-    /// A store that appears after the start is not scanned.
-    IgnoresLateMounts,
-    /// Copies are fetched whatever the limits of the disk, and days are evicted to make room for them.
-    EvictsForCopies,
-    /// A replica serves a day without a warning, although its copies still wait for room.
-    HidesWaitingCopies,
-    /// `doctor` does not report zones that give a node far more than its share.
-    HidesZoneImbalance,
-    /// A reverted node believes the other nodes that it has processed a delete request.
-    TrustsOwnConfirmation,
-    /// A backup ignores the days that the cluster has lost.
-    HidesLossInBackup,
-    /// Any restore of the cluster ends the warnings about lost days.
-    RestoreClearsLosses,
-    /// Each node of a restored cluster moves its own cut of a pack to the cold store.
-    KeepsColdCopies,
-    /// A late line is compacted with all small packs of its cold day.
-    RewritesColdDays,
-    /// A node that cannot reach the cold store fetches its packs through the other nodes.
-    DownloadsColdDays,
-    /// A rewrite may produce a pack that its source has replaced.
-    ReusesPackIds,
-    /// Each request to a hung share takes another thread.
-    UnlimitedStoreThreads,
-    /// A replica serves no query until it has fetched the packs of all its new token ranges.
-    WaitsForCopies,
-    /// Queries warn about forgotten nodes although every token range had another replica.
-    CountsForgottenNodes,
-    /// A node compacts the packs of a restarting node with its own.
-    CompactsInheritedPacks,
-    /// Pack sync skips an old day that both nodes have, whatever their digests are.
-    TrustsAnyDigest,
-    /// What a worker remembers about a day stays valid when the ring, the time or a setting changes.
-    IgnoresMemoInputs,
-    /// A batch of packs is indexed before the directory of the spool is synced.
-    IndexesUnsyncedBatch,
-    /// After a start, the nodes that have not booted yet lose their token ranges at once.
-    DropsAbsentNodes,
-    /// A node that has missed a decommission reports that node as forgotten.
-    ReportsDepartedNodes,
-    /// Anti-entropy fetches packs right after a start, while the ring lacks the absent nodes.
-    SyncsInPartialRing,
-    /// A cold pack is left out of the list for a node that has split it.
-    WithholdsColdPacks,
-    /// The copies on a node that is leaving do not count.
-    IgnoresLeavingCopies,
-    /// The deletion of a whole pack is not announced.
-    HidesDeletedPacks,
-    /// The copies of other nodes are taken for those of an operator, so the previous store is not emptied.
-    LeavesPreviousStore,
-    /// A fallback replica fetches the rewritten packs of the node that it stands in for.
-    CopiesRewritesToFallbacks,
-    /// The packs in a shared or cold store are not read while all their replicas are down.
-    IgnoresUnservedRanges,
-    /// A comparison drops the warnings of its subqueries.
-    HidesComparisonWarnings,
-    /// A query reads only one replica of a token range, even if that one is known to lack lines.
-    ReadsOnlyReplicas,
-    /// The columns that are built in the background lack the first line of each block.
-    SkipsFirstLineOfColumns,
-    /// A node without an index does not warn after it has scanned a mount point instead of the shared store.
-    TrustsEmptyMountPoint,
-    /// A node that has moved packs to the cold store does not ask whether others have replaced them.
-    MovesOutdatedPacks,
-    /// A new node does not warn about the absent nodes that the other members expect.
-    IgnoresAwaitedNodes,
-    /// A replica never compacts the duplicate packs that its primary lacks.
-    LeavesDuplicatesToPrimary,
-    /// A node without room fetches the parts of a pack that it has whole.
-    FetchesOwnParts,
-    /// A node that was suspended syncs only the most recent days.
-    SkipsSyncAfterPause,
-    /// A node does not look for the pack that has replaced a missing one behind a partition.
-    IgnoresUnknownReplacements,
-    /// A delete request does not wait for the WAL segments that have its flushed lines.
-    KeepsDeletedLinesInWal,
-    /// A node applies a delete request although the nodes that it cannot reach may have cancelled it.
-    DeletesWithoutMajority,
-    /// A replica looks a new pack up in the shared store before anything else, however long that takes.
-    WaitsForHungStore,
-}
-
-/// A [`Bug`] or a [`Mutation`].
+/// A [`Bug`], or the name of any other bug.
 pub trait Injectable: Copy {
-    /// A number that identifies it among both, and is never 0.
-    fn code(self) -> usize;
+    /// Its identity among both kinds.
+    fn identity(self) -> Identity;
+}
+
+/// Identifies an injected bug.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Identity {
+    Released(Bug),
+    Named(&'static str),
 }
 
 impl Injectable for Bug {
-    fn code(self) -> usize {
-        self as usize
+    fn identity(self) -> Identity {
+        Identity::Released(self)
     }
 }
 
-impl Injectable for Mutation {
-    fn code(self) -> usize {
-        Bug::ALL.len() + 1 + self as usize
+impl Injectable for &'static str {
+    fn identity(self) -> Identity {
+        Identity::Named(self)
     }
 }
 
@@ -360,7 +212,10 @@ pub fn lower_limits() {
 }
 
 #[cfg(feature = "planted-bugs")]
-static PLANTED: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(0);
+static PLANTED: std::sync::RwLock<Option<Identity>> = std::sync::RwLock::new(None);
+
+/// Lets [`is`] skip the lock in runs without a bug.
+static IS_ANY_PLANTED: AtomicBool = AtomicBool::new(false);
 
 /// Injects a bug into all nodes of this process.
 #[cfg(feature = "planted-bugs")]
@@ -368,16 +223,22 @@ pub fn plant(bug: Bug) {
     inject(bug);
 }
 
-/// Like [`plant`], but also accepts a [`Mutation`].
+/// Like [`plant`], but also accepts a name.
 #[cfg(feature = "planted-bugs")]
 pub fn inject(bug: impl Injectable) {
-    PLANTED.store(bug.code(), Ordering::Relaxed);
+    *PLANTED.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(bug.identity());
+    IS_ANY_PLANTED.store(true, Ordering::Relaxed);
+}
+
+/// Whether any bug is injected.
+pub fn is_any() -> bool {
+    IS_ANY_PLANTED.load(Ordering::Relaxed)
 }
 
 /// Whether a bug is injected.
 #[cfg(feature = "planted-bugs")]
 pub fn is(bug: impl Injectable) -> bool {
-    PLANTED.load(Ordering::Relaxed) == bug.code()
+    is_any() && PLANTED.read().is_ok_and(|planted| *planted == Some(bug.identity()))
 }
 
 /// Whether a bug is injected, which is never the case in this build.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use grapevine_base::planted::{self, Bug, Mutation};
+use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::membership::{Membership, Peer, Settings, State, View};
@@ -154,7 +154,7 @@ impl Cluster {
         // Save tokens immediately, or a restarted node would pick new ones. A node that has left discards its tokens,
         // or on its return it would accept pushes before the other nodes know of it.
         let tokens = match me.state {
-            State::Left if !planted::is(Mutation::KeepsTokensAfterLeaving) => Some(Vec::new()),
+            State::Left if !planted::is("keeps-tokens-after-leaving") => Some(Vec::new()),
             _ => Some(me.tokens).filter(|tokens| !tokens.is_empty()),
         };
         self.save_state(tokens, others, there, left).await;

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use anyhow::Context;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::limits::{DeletionMode, TenantLimits};
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file::StateFile;
@@ -400,8 +400,7 @@ impl Deletes {
     /// Has all nodes process those requests again that this node confirmed with a disk that it no longer has. Its packs may
     /// have the deleted lines, and the other nodes will fetch them.
     fn reopen_after_revert(&self, requests: &mut Requests, own: &Requests) {
-        let Some(days) = self.days_at_start.get().filter(|_| !planted::is(Mutation::TrustsOwnConfirmation))
-        else {
+        let Some(days) = self.days_at_start.get().filter(|_| !planted::is("trusts-own-confirmation")) else {
             return;
         };
         let now = self.env.clock.now();

@@ -25,7 +25,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_gossip::membership::State;
@@ -139,7 +139,7 @@ impl Run<'_> {
 
     fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
         for warning in warnings {
-            if !self.result.warnings.contains(&warning) && !planted::is(Mutation::HidesComparisonWarnings) {
+            if !self.result.warnings.contains(&warning) && !planted::is("hides-comparison-warnings") {
                 self.result.warnings.push(warning);
             }
         }

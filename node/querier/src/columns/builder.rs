@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_logql::columns::{BlockFields, Extracted, Extractor, is_structured};
 use grapevine_storage::columns::{Codec, ValuesBuilder, encode_bundle, encode_timestamps};
 use grapevine_storage::pack::column::Column;
@@ -123,7 +123,7 @@ impl BlockBuilder {
         for (row, line) in self.lines.iter().enumerate() {
             pairs.clear();
             pairs.extend(self.metadata.pairs(row));
-            let is_skipped = planted::is(Mutation::SkipsFirstLineOfColumns) && is_bundle && row == 0;
+            let is_skipped = planted::is("skips-first-line-of-columns") && is_bundle && row == 0;
             fields.read(if is_skipped { 0..0 } else { line.clone() }, &pairs);
         }
 

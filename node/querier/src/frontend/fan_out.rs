@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use grapevine_base::planted::{self, Bug, Mutation};
+use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::budget;
 use grapevine_cluster::failures::liveness::Liveness;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -194,7 +194,7 @@ impl<'q> FanOut<'q> {
 
                 // A joining node is not on the ring yet, but has new pushes and the packs that it has synced.
                 let is_joining = view.peer(&me).is_some_and(|own| own.profile.state == State::Joining);
-                if is_joining && spread.is_live(&me) && !planted::is(Mutation::WaitsForCopies) {
+                if is_joining && spread.is_live(&me) && !planted::is("waits-for-copies") {
                     readers.push((me.clone(), orphaned));
                 }
             }
@@ -262,7 +262,7 @@ impl<'q> FanOut<'q> {
 
         // Fallback replicas and former ones may have what a reader lacks. The result has a warning already, so their failures
         // add nothing, and they get only half of the remaining time.
-        if Q::MAY_OVERLAP && !partial.is_empty() && !planted::is(Mutation::ReadsOnlyReplicas) {
+        if Q::MAY_OVERLAP && !partial.is_empty() && !planted::is("reads-only-replicas") {
             let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             for (node, share) in spread.assign_to_others(&partial) {
                 let address = address(&node).filter(|_| node != me);

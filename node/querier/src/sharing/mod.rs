@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_cluster::rpc::message::encode;
 use grapevine_cluster::rpc::methods;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -187,7 +187,7 @@ impl<'a, Q: Subquery, J: Job> SharedScan<'a, Q, J> {
         }
         drop(calls);
         for (node, found, stats) in responses {
-            if !planted::is(Mutation::ScansSharedChunksTwice) {
+            if !planted::is("scans-shared-chunks-twice") {
                 assignments.remove(&node);
             }
             self.helped.entry(node).or_default().merge(&stats);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use grapevine_base::config::sections::server::Disk;
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -120,7 +120,7 @@ impl<'a> Trimmer<'a> {
     }
 
     async fn stored_lines(&mut self, folder: &str) -> Arc<StoredLines> {
-        if self.current.0 != folder && !planted::is(Mutation::EvictsForCopies) {
+        if self.current.0 != folder && !planted::is("evicts-for-copies") {
             let keys: Vec<String> = self
                 .existing
                 .range(folder.to_owned()..)

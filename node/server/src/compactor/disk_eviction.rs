@@ -17,7 +17,6 @@ use grapevine_base::config::latest::Latest;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{DiskGate, Usage, Watermark, watermark};
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::{DATA_DIR_LOST, Problem};
@@ -136,7 +135,7 @@ impl DiskSpace {
         let over_size = if limits.size_max.0 > 0 { pack_bytes.saturating_sub(limits.size_max.0) } else { 0 };
         let excess = over_disk.max(over_size);
 
-        if excess == 0 || planted::is(Mutation::EvictsForCopies) {
+        if excess == 0 || planted::is("evicts-for-copies") {
             return Ok(excess > 0);
         }
 
@@ -168,8 +167,8 @@ impl DiskSpace {
         let storage = self.storage.clone();
         let measure = move || {
             let usage = room::store_usage(&storage.env, &storage.store)?;
-            let is_over = usage.used > room::percent_of(usage.total, percent)
-                && !planted::is(Mutation::EvictsForCopies);
+            let is_over =
+                usage.used > room::percent_of(usage.total, percent) && !planted::is("evicts-for-copies");
             anyhow::Ok((usage, if is_over { room::transient_bytes(&storage)? } else { 0 }))
         };
         let (usage, transient) = self.storage.env.exec.run(Lane::Disk, measure).await?;

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Bug, Mutation};
+use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::{Rhythm, Worker};
@@ -110,7 +110,7 @@ impl Repairer {
             || is_accepted
             || !ownership.has_absent_nodes()
             || !scanned.insert(day)
-            || planted::is(Mutation::IgnoresUnknownReplacements)
+            || planted::is("ignores-unknown-replacements")
         {
             return;
         }
@@ -217,7 +217,7 @@ impl Repairer {
             return Ok(self.on_intact(id));
         }
         if let Some(record) =
-            record.filter(|_| condition == Condition::Corrupted && !planted::is(Mutation::NeedsIntactFooters))
+            record.filter(|_| condition == Condition::Corrupted && !planted::is("needs-intact-footers"))
             && matches!(Box::pin(repair_footer(&self.storage, id, &record)).await, Ok(true))
         {
             self.schedule_upload(key, day, id).await?;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_cluster::Cluster;
@@ -56,8 +56,7 @@ impl LocalHistory {
         tenant: &str,
         request: &mut Request,
     ) {
-        let Some(cluster) =
-            replication.map(Replication::cluster).filter(|_| !planted::is(Mutation::ClaimsLocally))
+        let Some(cluster) = replication.map(Replication::cluster).filter(|_| !planted::is("claims-locally"))
         else {
             let decisions = self.decide(request.clone()).await;
             request.adopt(decisions);
@@ -75,7 +74,7 @@ impl LocalHistory {
         let seed = xxh3_64(tenant.as_bytes());
         nodes.retain(|peer| peer.live);
         nodes.sort_by_key(|peer| xxh3_64_with_seed(peer.id.as_str().as_bytes(), seed));
-        nodes.truncate(if planted::is(Mutation::KeepsOneHistory) { 1 } else { COPIES });
+        nodes.truncate(if planted::is("keeps-one-history") { 1 } else { COPIES });
 
         let mut first = None;
         for node in nodes {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::disk::Gate;
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::SettingLabel;
 use grapevine_base::telemetry::problems::Problem;
@@ -124,7 +124,7 @@ impl Node {
                     record.set_ranges(placement.kept());
                     records.describe_share(record, &members, &placement);
                     // A leaving node keeps its copies until the others have room for them.
-                    let is_known = record.copies.is_some() && !planted::is(Mutation::IgnoresLeavingCopies);
+                    let is_known = record.copies.is_some() && !planted::is("ignores-leaving-copies");
                     if record.lost_days.is_empty() && !(is_known && placement.is_any_leaving()) {
                         record.copies = Some(members.copies_within(placement.kept()));
                         record.shortfall = members.shortfall();
@@ -156,7 +156,7 @@ impl Node {
 
             let members = records.placements().members();
             let retention = match members.is_complete && *is_synced.borrow_and_update() {
-                _ if planted::is(Mutation::FollowsOwnRetention) => Vec::new(),
+                _ if planted::is("follows-own-retention") => Vec::new(),
                 true => members.of_others(cluster.me(), |record| &record.settings.retention),
                 false => vec![RetentionSettings::default()],
             };

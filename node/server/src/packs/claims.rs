@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::state_file::StateFile;
@@ -111,7 +110,7 @@ impl Claims {
     /// Makes a store unavailable while it is empty, if this node or another one has seen a marker in it.
     pub(super) fn guard(&self, name: &str, store: &ChunkStore, is_marked_for_others: bool) {
         if (is_marked_for_others || lock(&self.recorded).marked.contains(name))
-            && !planted::is(Mutation::WritesToMountPoint)
+            && !planted::is("writes-to-mount-point")
         {
             store.expect_marker(Some(if self.cluster.is_some() { CLUSTER_MARKER } else { NODE_MARKER }));
         }
@@ -198,7 +197,7 @@ impl Claims {
 
     fn judge(&self, name: &str, owner: &Owner) -> Result<()> {
         let reason = match owner {
-            _ if planted::is(Mutation::IgnoresStoreOwner) => return Ok(()),
+            _ if planted::is("ignores-store-owner") => return Ok(()),
             Owner::Cluster(other) if Some(other) != self.cluster.as_ref() => {
                 format!("belongs to the cluster {other:?}")
             }

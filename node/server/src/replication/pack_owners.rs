@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_gossip::ring::NodeId;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, PackId, TokenRanges};
@@ -47,8 +47,7 @@ pub(crate) fn pack_primary<'a>(placement: &'a Placement, object_key: &str) -> Op
 fn inherited_group(placement: &Placement, object_key: &str) -> Option<u64> {
     let stream = first_stream(object_key)?;
     let first = placement.owners(stream).next()?;
-    let is_inherited =
-        placement.primary(stream) != Some(first) && !planted::is(Mutation::CompactsInheritedPacks);
+    let is_inherited = placement.primary(stream) != Some(first) && !planted::is("compacts-inherited-packs");
 
     is_inherited.then(|| fingerprint(first.as_str()))
 }
@@ -113,9 +112,8 @@ impl Ownership for PackOwners {
     /// Never: the current size of the cluster says nothing about its size when a pack was indexed. A node
     /// that has just started has seen few others, and would consider packs of their streams empty.
     fn sees_all(&self) -> bool {
-        planted::is(Mutation::AssumesFullIndex)
-            || planted::is(Mutation::AssumesFullIndexAtStart)
-                && self.placement.now().ring().members().len() <= 1
+        planted::is("assumes-full-index")
+            || planted::is("assumes-full-index-at-start") && self.placement.now().ring().members().len() <= 1
     }
 
     /// The other nodes must have been seen, too. Alone in its ring, a node would consider every pack its own.
@@ -126,8 +124,7 @@ impl Ownership for PackOwners {
     }
 
     fn is_informed(&self) -> bool {
-        self.is_settled()
-            && (self.placement.is_up_to_date() || planted::is(Mutation::ReportsMissingPacksEarly))
+        self.is_settled() && (self.placement.is_up_to_date() || planted::is("reports-missing-packs-early"))
     }
 
     fn reach(&self) -> Option<TokenRanges> {
@@ -166,7 +163,7 @@ impl Ownership for PackOwners {
         }
 
         let first = placement.owners(first_stream(object_key)?).next()?;
-        Some(if planted::is(Mutation::CompactsInheritedPacks) { 0 } else { fingerprint(first.as_str()) })
+        Some(if planted::is("compacts-inherited-packs") { 0 } else { fingerprint(first.as_str()) })
     }
 
     fn steady_version(&self) -> Option<u64> {
@@ -199,7 +196,7 @@ impl Ownership for PackOwners {
     }
 
     fn on_deleted(&self, day: Day, pack: PackId) {
-        if !planted::is(Mutation::HidesDeletedPacks) {
+        if !planted::is("hides-deleted-packs") {
             self.announcing.on_deleted(day, pack);
         }
     }

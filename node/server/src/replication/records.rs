@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::rpc::capabilities::publishes_record;
@@ -81,7 +80,7 @@ impl NodeRecords {
                 record.awaited_restores =
                     others.map(|(node, record)| (node.to_string(), record.restore_id)).collect();
                 let is_repaired = |day: &i32| {
-                    restored.repairs(me.as_str(), record, *day) || planted::is(Mutation::RestoreClearsLosses)
+                    restored.repairs(me.as_str(), record, *day) || planted::is("restore-clears-losses")
                 };
                 record.lost_days = record.lost_days.iter().copied().filter(|day| !is_repaired(day)).collect();
                 record.gone_days.retain(|day| !restored.has_whole_day(*day));
@@ -102,7 +101,7 @@ impl NodeRecords {
             members.restore_warning(),
             self.replication.owners.lost_replicas_warning(),
         ];
-        losses.into_iter().flatten().filter(|_| !planted::is(Mutation::HidesLossInBackup)).collect()
+        losses.into_iter().flatten().filter(|_| !planted::is("hides-loss-in-backup")).collect()
     }
 
     /// Exchanges the records with all live nodes.
@@ -185,7 +184,7 @@ impl NodeRecords {
     pub(crate) async fn dismiss_departed(&self) {
         let cluster = &self.replication.owners.cluster;
         // Without another node, a record may predate the return of its node.
-        if !lock(&self.placements().synced).has_metadata || planted::is(Mutation::ReportsDepartedNodes) {
+        if !lock(&self.placements().synced).has_metadata || planted::is("reports-departed-nodes") {
             return;
         }
 

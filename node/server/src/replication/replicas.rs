@@ -4,7 +4,6 @@
 use std::sync::{Arc, Mutex};
 
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
 use grapevine_gossip::ring::{NodeId, RingHash};
@@ -77,8 +76,7 @@ impl ReplicaState {
         });
         let names: Vec<String> = lost.iter().map(|name| format!("`{name}`")).collect();
         let may_be_lost = members.depends_on(&lost)
-            || (planted::is(Mutation::CountsForgottenNodes)
-                && names.len() >= self.cluster.replication_factor());
+            || (planted::is("counts-forgotten-nodes") && names.len() >= self.cluster.replication_factor());
         may_be_lost.then(|| {
             format!(
                 "the nodes {} dropped out of the ring; results may be missing entries that only they stored \

@@ -53,7 +53,7 @@ use std::time::Duration;
 use grapevine_base::config::latest::{Latest, TooOften};
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::sections::rules::Rules as RulesConfig;
-use grapevine_base::planted::{self, Bug, Mutation};
+use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
@@ -351,9 +351,7 @@ impl Ruler {
         let is_minority = !placements.are_half(members.filter(|peer| placement.is_live(&peer.id)).count());
         let mut since = lock(&self.minority_since);
         *since = is_minority.then(|| since.unwrap_or_else(Instant::now));
-        since.map(
-            |since| if planted::is(Mutation::SilencesMinority) { Duration::ZERO } else { since.elapsed() },
-        )
+        since.map(|since| if planted::is("silences-minority") { Duration::ZERO } else { since.elapsed() })
     }
 
     async fn keep_saving(&self) {

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use anyhow::{Context, Result, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::chunk_store::{ChunkStore, Tier};
 use grapevine_storage::index::Day;
@@ -69,7 +69,7 @@ impl ColdDays {
             .values()
             .filter_map(|record| record.stores.cold.as_ref())
             .any(|(other, _)| *other != id)
-            && !planted::is(Mutation::MovesOutdatedPacks)
+            && !planted::is("moves-outdated-packs")
     }
 
     /// Checks that the store is reachable, and is the one that it was.
@@ -199,7 +199,7 @@ impl ColdDays {
                 }
 
                 // This node gets no announcements about the packs that it had not released yet when the day became cold.
-                if storage.ownership.has_own_store() && !planted::is(Mutation::MovesOutdatedPacks) {
+                if storage.ownership.has_own_store() && !planted::is("moves-outdated-packs") {
                     storage.ownership.on_awaited(day);
                 }
                 tracing::info!(

@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_object};
@@ -100,7 +99,7 @@ impl Destination for OtherStore<'_> {
 
     async fn verify(&mut self, batch: &mut Vec<IndexedPack>) -> Result<()> {
         for pack in batch.iter() {
-            if !self.uploaded.contains(&pack.id) || planted::is(Mutation::DeletesBeforeVerifying) {
+            if !self.uploaded.contains(&pack.id) || planted::is("deletes-before-verifying") {
                 continue;
             }
             let key = &pack.record.object_key;

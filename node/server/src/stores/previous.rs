@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::lock;
 use grapevine_storage::chunk_store::{ChunkStore, Tier, TierRole};
 use xxhash_rust::xxh3::xxh3_64;
@@ -145,7 +144,7 @@ impl Drain<'_> {
         let ids = |packs: &[IndexedPack]| packs.iter().map(|pack| pack.id).collect::<BTreeSet<_>>();
         let own = ids(own);
         let (mut packs, _) = self.indexed(true).await?;
-        packs.retain(|pack| !own.contains(&pack.id) && !planted::is(Mutation::LeavesPreviousStore));
+        packs.retain(|pack| !own.contains(&pack.id) && !planted::is("leaves-previous-store"));
 
         if !packs.is_empty() {
             let lacking = ids(&self.without_copy(&packs).await?);
@@ -181,7 +180,7 @@ impl Drain<'_> {
             .any(|record| record.stores.draining.contains(self.tier.name()));
 
         (has_begun || placements.has_served_previous_store.load(Ordering::Relaxed))
-            && !planted::is(Mutation::LeavesPreviousStore)
+            && !planted::is("leaves-previous-store")
     }
 
     /// Fails if days to which `disk.size_max` did not apply, in a bucket or in the cold store, would be evicted after the move.
@@ -190,7 +189,7 @@ impl Drain<'_> {
         let was_limited =
             source.is_directory() && self.transfers.record(|_| {}).await?.marked != self.tier.name();
         let is_limited = store.is_directory() && store.cold().is_none();
-        if was_limited || !is_limited || planted::is(Mutation::EvictsForCopies) {
+        if was_limited || !is_limited || planted::is("evicts-for-copies") {
             return Ok(());
         }
 

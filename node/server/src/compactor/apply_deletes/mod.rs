@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use grapevine_base::disk::{DiskGate, Watermark};
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
@@ -184,7 +184,7 @@ impl Deleter {
 
         // A request that becomes due during the exchange waits for the next one.
         let names: BTreeSet<_> = due.iter().map(DeleteRequest::name).collect();
-        let is_informed = cluster.sync_with_majority().await || planted::is(Mutation::DeletesWithoutMajority);
+        let is_informed = cluster.sync_with_majority().await || planted::is("deletes-without-majority");
 
         if !is_informed {
             tracing::info!("new delete requests wait until more than half of the nodes are reachable");
@@ -242,7 +242,7 @@ impl Deleter {
         let in_heads = batch.in_heads(ingester);
         let is_cluster = !self.storage.ownership.sees_all();
         let mut needs_flush = !in_heads.is_empty();
-        if planted::is(Mutation::KeepsDeletedLinesInWal) {
+        if planted::is("keeps-deleted-lines-in-wal") {
             return needs_flush;
         }
 

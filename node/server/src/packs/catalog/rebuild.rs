@@ -18,7 +18,7 @@ use std::time::Duration;
 use anyhow::Context;
 use futures_util::future::join_all;
 use grapevine_base::config::limits::retention::Retention;
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
@@ -112,7 +112,7 @@ impl Rebuilder {
     /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
     pub(crate) async fn rebuild_indexes(&self) -> anyhow::Result<()> {
         let changed = self.storage.take_changed();
-        if !changed.is_empty() && !planted::is(Mutation::IgnoresLateMounts) {
+        if !changed.is_empty() && !planted::is("ignores-late-mounts") {
             self.on_changed_store(&changed).await?;
         }
 
@@ -290,7 +290,7 @@ impl Rebuilder {
     pub(crate) async fn recheck_empty_store(&self) -> anyhow::Result<()> {
         let is_due = self.found_nothing.swap(false, Ordering::Relaxed)
             && self.is_store_shared()
-            && !planted::is(Mutation::TrustsEmptyMountPoint);
+            && !planted::is("trusts-empty-mount-point");
 
         if is_due && !listing::days(&self.storage.store.primary()).await.is_ok_and(|days| days.is_empty()) {
             self.require_scan().await?;
@@ -439,7 +439,7 @@ impl Rebuilder {
                 };
                 let is_damaged = summary.is_err();
                 if let Some(bytes) =
-                    stored.bytes.filter(|_| is_damaged && !planted::is(Mutation::NeedsIntactFooters))
+                    stored.bytes.filter(|_| is_damaged && !planted::is("needs-intact-footers"))
                     && let Ok(Some(recovered)) =
                         self.storage.footer_reader().recover(&stored.key, bytes).await
                 {
@@ -457,7 +457,7 @@ impl Rebuilder {
                         Err(error)
                             if error.downcast_ref().is_some_and(is_caused_by_pack)
                                 || error.is::<DamagedInput>()
-                                || planted::is(Mutation::BlamesPacksForIndexErrors) =>
+                                || planted::is("blames-packs-for-index-errors") =>
                         {
                             found.unreadable.push((stored.key, format!("{error:#}")));
                         }
@@ -669,7 +669,7 @@ impl Rebuilder {
     /// streams have moved to other nodes are left out, because this node is not notified when they are replaced.
     pub(crate) async fn uploaded_keys(&self, day: Day) -> anyhow::Result<BTreeSet<String>> {
         let Some(index) = self.storage.open(day).await? else { return Ok(BTreeSet::new()) };
-        let reach = self.storage.ownership.reach().filter(|_| !planted::is(Mutation::ExpectsMovedPacks));
+        let reach = self.storage.ownership.reach().filter(|_| !planted::is("expects-moved-packs"));
         let is_ours = move |stream: StreamId| reach.as_ref().is_none_or(|arcs| holds(arcs, stream.token()));
         let look = move || {
             index.read(|snapshot| {

@@ -12,7 +12,6 @@ mod stale_packs;
 
 use anyhow::Result;
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::RemovalLabel;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
@@ -131,7 +130,7 @@ impl<'a> Remover<'a> {
         for object in listing::objects_of(&store, day).await? {
             match PackKey::listed(&object.key) {
                 Some(pack) if of(pack.name.tenant) => self.delete(pack, place, reason).await.map(drop)?,
-                None if planted::is(Mutation::DeletesForeignFiles) => store.delete(&object.key).await?,
+                None if planted::is("deletes-foreign-files") => store.delete(&object.key).await?,
                 _ => {}
             }
         }

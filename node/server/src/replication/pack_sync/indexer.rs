@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use grapevine_base::planted::{self, Bug, Mutation};
+use grapevine_base::planted::{self, Bug};
 use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::ingester::packs::records::marks;
 use grapevine_ingest::ingester::packs::spool::Spool;
@@ -52,7 +52,7 @@ impl AnnouncedPack {
         let mut wins_cycle = false;
         if let Some(day) = day
             && status == PackStatus::Replaced
-            && !planted::is(Mutation::AllowsReplacementCycles)
+            && !planted::is("allows-replacement-cycles")
         {
             (self.replaces, wins_cycle) =
                 break_cycle(&day.gone()?, self.id, std::mem::take(&mut self.replaces));

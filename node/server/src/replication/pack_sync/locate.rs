@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -130,8 +129,8 @@ impl PackLocator {
         let mut lookup = Box::pin(async {
             Ok(self.stored(store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
         });
-        let Some(from) = from
-            .filter(|_| !self.owners.cluster.has_own_store() && !planted::is(Mutation::WaitsForHungStore))
+        let Some(from) =
+            from.filter(|_| !self.owners.cluster.has_own_store() && !planted::is("waits-for-hung-store"))
         else {
             return lookup.await;
         };
@@ -168,7 +167,7 @@ impl PackLocator {
 
     async fn is_cold_store_down(&self) -> bool {
         match self.store.cold() {
-            Some(cold) => cold.available().await.is_err() && !planted::is(Mutation::DownloadsColdDays),
+            Some(cold) => cold.available().await.is_err() && !planted::is("downloads-cold-days"),
             None => false,
         }
     }
@@ -177,7 +176,7 @@ impl PackLocator {
     pub(super) fn old_day(&self, object_key: &str) -> Option<Day> {
         let yesterday = Day(Day::of(self.env.clock.now()).0 - 1);
         // This node's clock may be behind.
-        let is_cold = |day: Day| self.store.is_cold(day) && !planted::is(Mutation::DownloadsColdDays);
+        let is_cold = |day: Day| self.store.is_cold(day) && !planted::is("downloads-cold-days");
 
         PackName::parse(object_key).map(|name| name.day).filter(|day| *day < yesterday || is_cold(*day))
     }
@@ -186,7 +185,7 @@ impl PackLocator {
     pub(super) fn awaits_cold_store(&self, object_key: &str, has_responded: bool) -> bool {
         let cluster = &self.owners.cluster;
         let is_new = !self.owners.placement().is_active(cluster.me()) && !cluster.is_resuming();
-        if !is_new || self.store.cold().is_none() || planted::is(Mutation::DownloadsColdDays) {
+        if !is_new || self.store.cold().is_none() || planted::is("downloads-cold-days") {
             return false;
         }
 
@@ -208,7 +207,7 @@ impl PackLocator {
         let theirs = placement.peer_at(address).and_then(|peer| cold_of(&peer.id));
 
         cold_of(placement.me()).zip(theirs).is_some_and(|((own, _), (id, last))| own != id && day.0 <= *last)
-            && !planted::is(Mutation::DownloadsColdDays)
+            && !planted::is("downloads-cold-days")
     }
 
     /// The summary of a pack in the chunk store, or `None` if the object is missing or invalid.

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::planted;
-use grapevine_base::planted::{Bug, Mutation};
+use grapevine_base::planted::Bug;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::workers::worker::{Rhythm, Worker};
@@ -140,7 +140,7 @@ impl PackSync {
     /// Runs one check; `last` is the time of the last complete sync.
     async fn sync_once(&self, last: &Mutex<Instant>) -> Result<()> {
         // A pack that no node has may have been replaced, which only a sync reveals.
-        let lacks_pack = !self.locator.fetch_missing().await? && !planted::is(Mutation::MovesOutdatedPacks);
+        let lacks_pack = !self.locator.fetch_missing().await? && !planted::is("moves-outdated-packs");
         let placement = self.owners.placement();
         let is_placed = placement.ring().member(placement.me()).is_some_and(|me| !me.tokens.is_empty());
         // A node that has just started is alone in its ring, and would reindex every pack for all streams.
@@ -343,7 +343,7 @@ impl PackSync {
     pub(crate) async fn sync_packs(&self, peer: &Peer, day: Day) -> Result<()> {
         // Right after a start, the ring is too small, and this node would copy the packs of others.
         ensure!(
-            self.owners.placements.knows_others() || planted::is(Mutation::SyncsInPartialRing),
+            self.owners.placements.knows_others() || planted::is("syncs-in-partial-ring"),
             "this node has not seen all nodes since it started"
         );
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Context, Result};
 use grapevine_base::planted;
-use grapevine_base::planted::{Bug, Mutation};
+use grapevine_base::planted::Bug;
 use grapevine_base::runtime::exec::lock;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
@@ -34,7 +34,7 @@ impl PackSync {
         days: RangeInclusive<Day>,
     ) -> Result<()> {
         if self.unsynced_peers(unconfirmed, &days)?.is_empty()
-            || planted::is(Mutation::ReadsBeforePackSync)
+            || planted::is("reads-before-pack-sync")
             || planted::is(Bug::ReadsUnlearnt)
         {
             return Ok(());
@@ -66,7 +66,7 @@ impl PackSync {
             unconfirmed.iter().filter(|doubt| doubt.holder != *placement.me())
         {
             if let UnconfirmedItem::Before(Moment { life, .. }) = *doubt
-                && !planted::is(Mutation::IgnoresRestarts)
+                && !planted::is("ignores-restarts")
             {
                 let latest = lives.entry(holder).or_insert_with(|| known(holder));
                 *latest = life.max(*latest);

@@ -4,7 +4,6 @@
 //! nodes that have booted, so a node with a new disk learns of the others from the records of the members.
 
 use grapevine_base::planted;
-use grapevine_base::planted::Mutation;
 use grapevine_querier::response::warnings::Warnings;
 use grapevine_storage::index::TimeRange;
 
@@ -12,7 +11,7 @@ use crate::replication::replicas::ReplicaState;
 
 pub(super) fn warnings(replicas: &ReplicaState, range: TimeRange) -> Warnings {
     let mut warnings = Warnings::default();
-    if planted::is(Mutation::IgnoresAwaitedNodes) {
+    if planted::is("ignores-awaited-nodes") {
         return warnings;
     }
 

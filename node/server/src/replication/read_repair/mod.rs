@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use grapevine_base::planted::{self, Bug, Mutation};
+use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::capabilities::lacks_method;
@@ -174,8 +174,7 @@ impl ReadRepair for ClusterReadRepair {
 
     fn unsynced_warning(&self) -> Option<String> {
         let me = self.0.owners.cluster.me();
-        let may_serve =
-            self.0.owners.placements.knows_delete_requests() && !planted::is(Mutation::WaitsForCopies);
+        let may_serve = self.0.owners.placements.knows_delete_requests() && !planted::is("waits-for-copies");
 
         may_serve.then(|| format!("node `{me}` has not finished pack sync; results may be missing entries"))
     }
@@ -196,7 +195,7 @@ impl ReadRepair for ClusterReadRepair {
     }
 
     fn evicted_by(&self, range: TimeRange) -> Vec<NodeId> {
-        if planted::is(Mutation::IgnoresEvictions) {
+        if planted::is("ignores-evictions") {
             return Vec::new();
         }
         self.0.owners.placements.members().evicted_by(range)
@@ -208,7 +207,7 @@ impl ReadRepair for ClusterReadRepair {
 
     fn missing_copies(&self, share: &TokenRangeSet, range: TimeRange) -> Option<String> {
         let waiting = self.0.owners.placements.waiting();
-        let days = waiting.describe(range).filter(|_| !planted::is(Mutation::HidesWaitingCopies))?;
+        let days = waiting.describe(range).filter(|_| !planted::is("hides-waiting-copies"))?;
         let me = self.0.owners.cluster.me();
 
         let warning =
@@ -220,9 +219,9 @@ impl ReadRepair for ClusterReadRepair {
         let members = self.0.owners.placements.members();
         let evicted = members.eviction_warning(Some(self.0.owners.cluster.me()), range);
         evicted
-            .filter(|_| !planted::is(Mutation::IgnoresEvictions))
+            .filter(|_| !planted::is("ignores-evictions"))
             .into_iter()
-            .chain(members.loss_warning(range).filter(|_| !planted::is(Mutation::IgnoresLostDisks)))
+            .chain(members.loss_warning(range).filter(|_| !planted::is("ignores-lost-disks")))
             .chain(members.restore_warning())
             .collect()
     }
@@ -304,7 +303,7 @@ impl UnconfirmedCollector {
         }
         let packs =
             packs.into_iter().map(|(holder, day)| Unconfirmed { doubt: UnconfirmedItem::Packs(day), holder });
-        if planted::is(Mutation::AsksOneHolder) {
+        if planted::is("asks-one-holder") {
             known = BTreeMap::from_iter(known).into_iter().collect();
         }
         let pushes = known.into_iter().map(|(doubt, holder)| Unconfirmed { doubt, holder });

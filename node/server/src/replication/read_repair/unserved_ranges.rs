@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use grapevine_base::planted::{self, Mutation};
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
@@ -58,7 +58,7 @@ impl UnservedRanges {
         let wanted = placement.unserved().without(placement.kept());
         if wanted.and(share).is_empty()
             || !owners.placements.is_up_to_date()
-            || planted::is(Mutation::IgnoresUnservedRanges)
+            || planted::is("ignores-unserved-ranges")
         {
             return;
         }
