@@ -15,6 +15,9 @@
 //! - `syntax: KIND -- REASON`: only parse it here.
 //! - `not run: REASON`: skip it.
 //!
+//! A comment `<!-- setup: COMMAND -->` on a line of its own runs a command that readers do not see. Use it for everything that
+//! only the test needs, because readers copy the blocks to their servers.
+//!
 //! Paths below `/etc` and `/var` are moved to a temporary directory, and addresses become that of the test's node.
 //! The `operator` module runs the commands that need a booted machine.
 
@@ -41,6 +44,8 @@ struct Page {
 
 /// A fenced block and the marker comment before it.
 struct Block {
+    /// The hidden commands that run before it.
+    setup: String,
     mark: String,
     language: String,
     text: String,
@@ -81,16 +86,25 @@ pub fn commands(topic: &str, with: &str) -> String {
 
 fn blocks(text: &str) -> Vec<Block> {
     let mut lines = text.lines();
-    let (mut blocks, mut mark) = (Vec::new(), String::new());
+    let mut blocks = Vec::new();
+    let mut mark = String::new();
+    let mut setup = String::new();
+
     while let Some(line) = lines.next() {
         if let Some(comment) = line.strip_prefix("<!-- ").and_then(|rest| rest.strip_suffix(" -->")) {
-            mark = comment.to_owned();
+            match comment.strip_prefix("setup: ") {
+                Some(command) => setup += &format!("{command}\n"),
+                None => mark = comment.to_owned(),
+            }
         } else if let Some(language) = line.strip_prefix("```") {
             let text: Vec<&str> = lines.by_ref().take_while(|line| *line != "```").collect();
             let mark = std::mem::take(&mut mark);
-            blocks.push(Block { mark, language: language.to_owned(), text: text.join("\n") + "\n" });
+            let setup = std::mem::take(&mut setup);
+            blocks.push(Block { setup, mark, language: language.to_owned(), text: text.join("\n") + "\n" });
         }
     }
+
+    assert_eq!(setup, "", "no block follows these commands");
     blocks
 }
 
@@ -219,17 +233,21 @@ fn missing_line<'a>(expected: &'a str, printed: &str) -> Option<&'a str> {
 /// Handles each block of a page as its marker says, and returns the output.
 fn follow(page: &Page) -> String {
     let (mut sandbox, mut printed) = (Sandbox::new(), String::new());
-    for (index, Block { mark, text, .. }) in page.blocks.iter().enumerate() {
+    for (index, Block { setup, mark, text, .. }) in page.blocks.iter().enumerate() {
         let action = mark.split(" -- ").next().unwrap();
+        if action == "run: node stopped" {
+            sandbox.node = None;
+        }
+        if !setup.is_empty() {
+            sandbox.shell(&[], setup);
+        }
+
         match action.split_once(": ").unwrap_or((action, "")) {
             ("run", "") => {
                 sandbox.start_node(SERVE);
                 printed += &sandbox.shell(&[], text);
             }
-            ("run", "node stopped") => {
-                sandbox.node = None;
-                printed += &sandbox.shell(&[], text);
-            }
+            ("run", "node stopped") => printed += &sandbox.shell(&[], text),
             ("run", "until printed") => printed += &sandbox.repeat_until(text, &page.blocks[index + 1].text),
             ("printed", "") => {
                 assert_eq!(missing_line(text, &printed), None, "{}: it is not in\n{printed}", page.name);
@@ -294,6 +312,23 @@ fn every_block_says_what_becomes_of_it() {
             assert!(!language.is_empty(), "{}: name the language of:\n{}", page.name, block.text);
         }
     }
+}
+
+#[test]
+fn no_example_deletes_files_or_overwrites_a_configuration_for_the_sake_of_its_test() {
+    for page in pages() {
+        for block in page.blocks.iter().filter(|block| block.mark.starts_with("run")) {
+            let deletes = block.text.split_whitespace().any(|word| word == "rm");
+            assert!(!deletes && !block.text.contains("> grapevine.toml"), "{}:\n{}", page.name, block.text);
+        }
+    }
+}
+
+#[test]
+fn a_setup_command_runs_before_its_block() {
+    let text = "<!-- setup: echo prepared > file -->\n<!-- run: node stopped -->\n```sh\ncat file\n```\n";
+
+    assert_eq!(follow(&Page { name: String::new(), blocks: blocks(text) }), "prepared\n");
 }
 
 #[test]

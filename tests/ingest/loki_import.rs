@@ -337,7 +337,7 @@ limits_config:
     loki.store.chunk(&chunk("fake", "db", 9));
     let nowhere = Client::new(proxy(Arc::default()).trim_start_matches("http://"));
     let text = loki.import(&nowhere, &["--settings"], 0, &["not adopted: server.http_listen_address"]);
-    let file = loki.dir.path().join("grapevine.toml");
+    let file = loki.dir.path().join("from-loki.toml");
     write(&file, &text);
     printed(&Command::new(GRAPEVINE).env_clear().args(["config", "check"]).arg(&file).output().unwrap());
     let node = loki.serve().with(format!("--config={}", file.display())).start();
