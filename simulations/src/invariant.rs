@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use clap::ValueEnum;
+
 /// A property that runs are checked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Invariant {
     /// A result without a warning has every acknowledged line.
     Completeness,
@@ -98,6 +100,68 @@ pub(crate) enum Invariant {
     LogMessages,
     /// The run exercised what its scenario checks.
     Coverage,
+}
+
+impl Invariant {
+    /// The invariants that the output of a run names as violated.
+    pub(crate) fn named_in(output: &str) -> impl Iterator<Item = Invariant> {
+        Self::value_variants()
+            .iter()
+            .copied()
+            .filter(move |invariant| output.contains(&invariant.to_string()))
+    }
+
+    /// Whether a violation means that data is lost or revived, or that a result is wrong without a warning.
+    pub(crate) fn guards_data(self) -> bool {
+        match self {
+            Self::Completeness
+            | Self::NoDuplicates
+            | Self::NoInventedLines
+            | Self::Order
+            | Self::MetricResults
+            | Self::Durability
+            | Self::ForeignFiles
+            | Self::Deletion
+            | Self::LossReporting
+            | Self::Quorum
+            | Self::DurableCopies
+            | Self::Retention
+            | Self::Backups
+            | Self::SavedState
+            | Self::DashboardEdits
+            | Self::TailCompleteness
+            | Self::AgentCompleteness
+            | Self::AlertDelivery
+            | Self::Forwarding => true,
+            Self::JustifiedWarnings
+            | Self::NoFalseAlarm
+            | Self::Availability
+            | Self::PushAvailability
+            | Self::Quiet
+            | Self::Maintenance
+            | Self::QueryLatency
+            | Self::PushLatency
+            | Self::Recovery
+            | Self::Membership
+            | Self::Replication
+            | Self::NoSurplusCopies
+            | Self::Repair
+            | Self::Amplification
+            | Self::SizeLimits
+            | Self::MemoryRelease
+            | Self::KeyRotation
+            | Self::TailNoDuplicates
+            | Self::AgentNoDuplicates
+            | Self::AlertNoDuplicates
+            | Self::AlertLatency
+            | Self::AlertTimers
+            | Self::RuleEvaluation
+            | Self::NoCrashes
+            | Self::NoLoopback
+            | Self::LogMessages
+            | Self::Coverage => false,
+        }
+    }
 }
 
 impl fmt::Display for Invariant {

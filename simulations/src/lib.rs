@@ -28,6 +28,8 @@ pub mod net;
 pub mod page;
 mod pods;
 pub mod random;
+#[doc(hidden)]
+pub mod rates;
 pub mod report;
 pub mod rot;
 pub mod run;

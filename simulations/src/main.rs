@@ -7,15 +7,18 @@ use std::io::{self, Write as _};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use grapevine_base::planted;
+use grapevine_base::runtime::exec::lock;
 use grapevine_simulations::any_site::{self, Search, Source};
 use grapevine_simulations::host::watch_panics;
 use grapevine_simulations::hunt::{EXIT_BROKEN, Hunt, Verdict};
 use grapevine_simulations::logs::Listener;
+use grapevine_simulations::rates::{EXIT_FAILED, Rates};
 use grapevine_simulations::report::Outcome;
 use grapevine_simulations::scenario::format::Kind;
 use grapevine_simulations::scenario::{Options, Scenario, built_in, text_of};
@@ -28,9 +31,6 @@ use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 use self::injection::Injection;
-
-/// The exit code if the simulator itself failed, or two runs of a seed differed.
-const EXIT_FAILED: u8 = 3;
 
 /// Deterministic simulator: runs real Grapevine nodes in one process and injects faults.
 #[derive(Debug, Parser)]
@@ -63,7 +63,8 @@ enum Task {
     /// Run a seed twice in separate processes, and compare all events.
     Replay(One),
     /// Search a range of seeds for a failure. The first failing seed is minimized by removing faults, and the
-    /// command that replays it is printed.
+    /// command that replays it is printed. Exits with 1 if data is lost, revived or silently wrong, with 4 after other
+    /// violations, and with 3 if the simulator fails.
     Hunt(SeedSearch),
     /// Repeat one seed, and cut the power of the first node before a different disk operation each time. Other
     /// faults are injected only on request.
@@ -425,8 +426,15 @@ fn hunt(options: SeedSearch) -> Result<ExitCode> {
         options.expect.is_empty() && options.output.is_none(),
         "--expect and --output apply only to sites"
     );
-    let found = hunt.run(seeds.clone(), all, &|seed, verdict| println!("seed {seed}: {verdict}"))?;
-    let Some((seed, verdict)) = found.first() else {
+    let rates: Mutex<Rates> = Mutex::default();
+    let found = hunt.run(seeds.clone(), all, &|seed, verdict| {
+        println!("seed {seed}: {verdict}");
+        lock(&rates).add(seed, verdict);
+    })?;
+    let rates = lock(&rates);
+    print!("{rates}");
+
+    let Some((seed, _)) = found.first() else {
         println!("all seeds held");
         return Ok(ExitCode::SUCCESS);
     };
@@ -437,7 +445,7 @@ fn hunt(options: SeedSearch) -> Result<ExitCode> {
         println!("minimizing: removing those of the {events} faults that the failure does not need");
         println!("{}", headline(what, *seed, &hunt.shrink(*seed, events)?));
     }
-    Ok(code(verdict))
+    Ok(rates.exit_code().into())
 }
 
 fn search_sites(source: Source, hunt: Hunt, options: SeedSearch) -> Result<ExitCode> {
@@ -445,7 +453,10 @@ fn search_sites(source: Source, hunt: Hunt, options: SeedSearch) -> Result<ExitC
     let search =
         Search { source, hunt: Hunt { arguments, ..hunt }, expected: options.expect.into_iter().collect() };
 
-    let Some((seed, verdict)) = search.run(options.seeds, options.all)? else {
+    let (rates, failure) = search.run(options.seeds, options.all)?;
+    print!("{rates}");
+
+    let Some((seed, verdict)) = failure else {
         println!("all seeds held{}", if search.expected.is_empty() { "" } else { ", except as expected" });
         return Ok(ExitCode::SUCCESS);
     };
@@ -459,5 +470,5 @@ fn search_sites(source: Source, hunt: Hunt, options: SeedSearch) -> Result<ExitC
             std::fs::write(&path, file).with_context(|| format!("failed to write `{}`", path.display()))?;
         }
     }
-    Ok(code(&verdict))
+    Ok(rates.exit_code().into())
 }

@@ -1,6 +1,6 @@
 //! The seed search for sites: runs plans in their own processes, sums up their violations, and shrinks a failure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Mutex;
@@ -15,6 +15,8 @@ use super::plan::{NODES_MAX, Plan};
 use super::settings::{self, OwnConfig};
 use super::shrink::shrink;
 use crate::hunt::{Hunt, Verdict};
+use crate::invariant::Invariant;
+use crate::rates::Rates;
 use crate::scenario::text_of;
 
 /// A pair counts as possible if one of this many plans has it.
@@ -83,39 +85,33 @@ pub struct Search {
 }
 
 impl Search {
-    /// Runs seeds until one fails, or all of them, and prints the results. Returns the first failure.
+    /// Runs seeds until one fails, or all of them, and prints the results. Returns the rates and the first failure.
     ///
     /// # Errors
     /// Fails if a process cannot be started.
-    pub fn run(&self, seeds: Range<u64>, all: bool) -> Result<Option<(u64, Verdict)>> {
-        let results: Mutex<BTreeMap<u64, BTreeSet<String>>> = Mutex::default();
+    pub fn run(&self, seeds: Range<u64>, all: bool) -> Result<(Rates, Option<(u64, Verdict)>)> {
+        let rates = Mutex::new(Rates::expecting(self.expected.clone()));
+        let done: Mutex<Vec<u64>> = Mutex::default();
         let judge = |seed: u64| -> Result<Verdict> {
             let verdict = self.judge(&self.source.plan(seed), seed)?;
             let names = violated(&verdict);
             let is_expected = !names.is_empty() && names.is_subset(&self.expected);
             let summary = format!("violated only {names:?}, as expected");
 
-            lock(&results).insert(seed, names);
+            lock(&rates).add(seed, &verdict);
+            lock(&done).push(seed);
             Ok(if is_expected { Verdict::Held(summary) } else { verdict })
         };
         let failures =
             self.hunt.each(seeds, all, &judge, &|seed, verdict| println!("seed {seed}: {verdict}"))?;
 
-        self.print_summary(&lock(&results));
-        Ok(failures.into_iter().next())
-    }
-
-    fn print_summary(&self, results: &BTreeMap<u64, BTreeSet<String>>) {
         if self.source.file.is_none() {
             let possible = Pairs::of((0..PLANS_FOR_ALL_PAIRS).map(|seed| self.source.plan(seed)));
-            print!("{}", Pairs::of(results.keys().map(|seed| self.source.plan(*seed))).report(&possible));
+            print!("{}", Pairs::of(lock(&done).iter().map(|seed| self.source.plan(*seed))).report(&possible));
         }
 
-        for name in BTreeSet::from_iter(results.values().flatten()) {
-            let failing = results.iter().filter(|(_, names)| names.contains(name));
-            let seeds: Vec<String> = failing.map(|(seed, _)| seed.to_string()).collect();
-            println!("{name} is violated in {} of {} seeds: {}", seeds.len(), results.len(), seeds.join(" "));
-        }
+        let rates = std::mem::take(&mut *lock(&rates));
+        Ok((rates, failures.into_iter().next()))
     }
 
     /// Returns a short site file that violates the same invariant as a failing seed, or `None` if that seed failed
@@ -151,9 +147,9 @@ impl Search {
     }
 }
 
-/// The names of the violated invariants, which end the summary of a run.
+/// The names of the violated invariants.
 fn violated(verdict: &Verdict) -> BTreeSet<String> {
     let Verdict::Broken(output) = verdict else { return BTreeSet::new() };
-    let names = output.rsplit_once(" violated=").unwrap_or_default().1;
-    names.trim_end().split_terminator(',').map(str::to_owned).collect()
+
+    Invariant::named_in(output).map(|invariant| format!("{invariant:?}")).collect()
 }

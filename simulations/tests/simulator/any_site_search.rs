@@ -47,6 +47,28 @@ fn a_search_uses_a_configuration_file_and_names_what_it_ignores() {
 }
 
 #[test]
+fn a_search_reports_rates_and_tells_losses_from_false_alarms_by_its_exit_code() {
+    for (bug, expected, invariant) in [("syncs-lie", 1, "Completeness"), ("puts-lie", 4, "JustifiedWarnings")]
+    {
+        let faults = if bug == "syncs-lie" { "--events=3" } else { "--events=0" };
+        let (code, output) = simulate(&[
+            "hunt",
+            "lone-node",
+            "--minutes=0.2",
+            "--faults=power",
+            faults,
+            "--seeds=0..2",
+            "--all",
+            "--canary",
+            bug,
+        ]);
+
+        assert_eq!(code, expected, "{output}");
+        assert!(output.contains(&format!("\n  {invariant} is violated in ")), "{output}");
+    }
+}
+
+#[test]
 fn a_closed_pipe_is_no_error() {
     let site = file("layout = {}");
 
