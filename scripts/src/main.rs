@@ -25,9 +25,11 @@ usage: cargo xtask COMMAND
                       run the unit tests and the end-to-end tests that need only the binary; it needs no root,
                       --optimized uses the build of `check`, and a FILTER selects tests by a part of their name
   check [--install] [--seeds N] [--skip-quick] [FILTER...]
-                      check formatting, lints, docs, the Rust API and house rules, and run all tests; --install first
-                      installs the test dependencies, --seeds also runs N simulation seeds twice each, --skip-quick
-                      leaves out what `test` runs, and with a FILTER only the matching tests run
+                      check formatting, lints, docs, the Rust API and house rules, and run all tests but the long ones;
+                      --install first installs the test dependencies, --seeds also runs N simulation seeds twice each,
+                      --skip-quick leaves out what `test` runs, and with a FILTER only the matching tests run
+  check --long [FILTER...]
+                      run what `check` leaves out: the searches for injected bugs, more replays, and 20 more seeds
   lint                run only the checks of `check` that run no Rust test
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
   advisories          download the RustSec database, and check the dependencies for known vulnerabilities

@@ -17,11 +17,15 @@ use self::timings::Timings;
 use crate::run::{command, run, target_dir, tools_dir};
 use crate::tools;
 
+/// The number of seeds that `--long` searches by default.
+const LONG_SEEDS: u64 = 20;
+
 /// The arguments of `cargo xtask check`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Options<'a> {
     install: bool,
     skip_quick: bool,
+    long: bool,
     seeds: Option<u64>,
     /// Parts of test names. With any, only the matching tests run.
     filters: Vec<&'a str>,
@@ -34,6 +38,7 @@ impl<'a> Options<'a> {
             match argument {
                 "--install" => options.install = true,
                 "--skip-quick" => options.skip_quick = true,
+                "--long" => options.long = true,
                 "--seeds" => {
                     let seeds = arguments.next().and_then(|seeds| seeds.parse().ok());
                     options.seeds = Some(seeds.context("`--seeds` needs a number")?);
@@ -43,6 +48,22 @@ impl<'a> Options<'a> {
             }
         }
         Ok(options)
+    }
+
+    fn level(&self) -> Level {
+        if self.long {
+            Level::Long
+        } else if self.skip_quick {
+            Level::Remaining
+        } else if self.filters.is_empty() {
+            Level::Regular
+        } else {
+            Level::All
+        }
+    }
+
+    fn seeds(&self) -> Option<u64> {
+        self.seeds.or((self.long && self.filters.is_empty()).then_some(LONG_SEEDS))
     }
 }
 
@@ -69,10 +90,10 @@ pub(crate) fn test(arguments: &[&str]) -> Result<()> {
     })
 }
 
-/// Runs all checks. They continue after a failure, so that one long run reports everything.
+/// Runs the regular checks, or the long ones. They continue after a failure, so that one run reports everything.
 pub(crate) fn check(arguments: &[&str]) -> Result<()> {
     let options = Options::parse(arguments)?;
-    let level = if options.skip_quick { Level::Remaining } else { Level::All };
+    let level = options.level();
 
     Timings::report(|timings| {
         timings.step("install the test runner", tools::install_nextest)?;
@@ -82,7 +103,7 @@ pub(crate) fn check(arguments: &[&str]) -> Result<()> {
         )?;
 
         concurrently(
-            || test_product(timings, level, &options.filters),
+            || if options.long { Ok(()) } else { test_product(timings, level, &options.filters) },
             || simulate_and_lint(timings, level, &options),
         )?;
         ensure!(timings.has_tests(), "no test matches {:?}", options.filters);
@@ -98,9 +119,11 @@ fn test_product(timings: &Timings, level: Level, filters: &[&str]) -> Result<()>
 fn simulate_and_lint(timings: &Timings, level: Level, options: &Options<'_>) -> Result<()> {
     let simulate = || {
         timings.step("simulator tests", || Suite::Simulator.run(level, &options.filters, timings))?;
-        options.seeds.map_or(Ok(()), |seeds| timings.step("seed search", || search_seeds(seeds)))
+        options.seeds().map_or(Ok(()), |seeds| timings.step("seed search", || search_seeds(seeds)))
     };
-    concurrently(simulate, || if options.filters.is_empty() { run_linters(timings) } else { Ok(()) })
+    let has_linters = options.filters.is_empty() && !options.long;
+
+    concurrently(simulate, || if has_linters { run_linters(timings) } else { Ok(()) })
 }
 
 /// Runs the checks that run no Rust test.
@@ -154,7 +177,7 @@ pub(crate) fn fleet(machines: &str, old: Option<&str>) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Options, concurrently};
+    use super::{Level, Options, concurrently};
 
     #[test]
     fn a_failure_of_either_concurrent_step_fails_the_check() {
@@ -167,8 +190,23 @@ mod tests {
     }
 
     #[test]
+    fn long_tests_run_on_request_or_by_name() {
+        for (arguments, level, seeds) in [
+            (&[][..], Level::Regular, None),
+            (&["--skip-quick"], Level::Remaining, None),
+            (&["--long"], Level::Long, Some(20)),
+            (&["--long", "cold"], Level::Long, None),
+            (&["cold"], Level::All, None),
+        ] {
+            let options = Options::parse(arguments).unwrap();
+            assert_eq!((options.level(), options.seeds()), (level, seeds), "{arguments:?}");
+        }
+    }
+
+    #[test]
     fn options_are_accepted_in_any_order_and_mistakes_are_rejected() {
-        let expected = Options { install: true, skip_quick: false, seeds: Some(20), filters: vec!["backup"] };
+        let expected =
+            Options { install: true, seeds: Some(20), filters: vec!["backup"], ..Options::default() };
         assert_eq!(Options::parse(&["--seeds", "20", "backup", "--install"]).unwrap(), expected);
         for arguments in [&["--seeds"][..], &["--seeds", "many"], &["--instal"]] {
             assert!(Options::parse(arguments).is_err(), "{arguments:?}");

@@ -16,8 +16,12 @@ use crate::tools;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Level {
     Quick,
-    /// Those that are not quick.
+    /// Those that are neither quick nor long.
     Remaining,
+    /// All but the long ones.
+    Regular,
+    /// The simulator's tests in modules named `long`.
+    Long,
     All,
 }
 
@@ -52,6 +56,10 @@ impl Build {
         let mut list =
             Suite::Product.nextest(&["list", "--list-type=binaries-only", "--message-format=json"]);
 
+        if level == Level::Long {
+            list.arg("--test=simulator");
+        }
+
         run(list.args(self.arguments()).stdout(File::create(level.binaries())?))
     }
 }
@@ -68,12 +76,16 @@ impl Suite {
     /// The filterset of `cargo nextest`.
     fn filterset(self, level: Level) -> String {
         let simulator = "package(grapevine-simulations)";
+        let long = "test(/(^|::)long::/)";
 
         match (self, level) {
-            (Suite::Simulator, _) => simulator.to_owned(),
+            (Suite::Simulator, Level::Quick) | (Suite::Product, Level::Long) => "none()".to_owned(),
+            (Suite::Simulator, Level::Remaining | Level::Regular) => format!("{simulator} and not {long}"),
+            (Suite::Simulator, Level::Long) => format!("{simulator} and {long}"),
+            (Suite::Simulator, Level::All) => simulator.to_owned(),
             (Suite::Product, Level::Quick) => format!("not {simulator} and ({})", quick::filterset()),
             (Suite::Product, Level::Remaining) => format!("not {simulator} and not ({})", quick::filterset()),
-            (Suite::Product, Level::All) => format!("not {simulator}"),
+            (Suite::Product, Level::Regular | Level::All) => format!("not {simulator}"),
         }
     }
 

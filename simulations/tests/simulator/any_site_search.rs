@@ -5,11 +5,8 @@ use std::process::Command;
 use crate::harness::{assert_detects, assert_holds, file, path, search, simulate};
 
 #[test]
-fn drawn_sites_replay_and_hold() {
-    let (code, output) = simulate(&["hunt", "any-site", "--seeds=0..8", "--twice", "--all", "--jobs=1"]);
-
-    assert_eq!(code, 0, "{output}");
-    assert!(output.contains("pairs of features and actions are not yet combined"), "{output}");
+fn a_drawn_site_holds() {
+    assert_holds(&search("any-site", ""), 0..1);
 }
 
 #[test]

@@ -8,15 +8,15 @@ mod browser;
 #[path = "../../../tests/harness/tools.rs"]
 mod tools;
 
-mod any_site;
 mod any_site_search;
 mod bug_names;
 mod fixed_faults;
 mod fleets;
 mod harness;
 mod index;
-mod injected_bugs;
 mod lone_node;
+mod long;
+mod lost_lines;
 mod page;
 mod readme;
 mod regressions;

@@ -2,28 +2,32 @@
 
 use grapevine_simulations::hunt::Hunt;
 
-use crate::harness::{assert_detects, assert_holds_and_replays, search};
+use crate::harness::{assert_holds, search};
 
 fn scenario(name: &str) -> Hunt {
     let file = name.replace('_', "-");
     search(format!("{}/tests/simulator/regressions/{file}.toml", env!("CARGO_MANIFEST_DIR")), "")
 }
 
-/// Defines a module for each scenario, with one test without a bug and one for each injected bug.
+/// Defines a module for each scenario, with one long test without a bug and one for each injected bug.
 macro_rules! regressions {
     ($($name:ident { $($bug:ident violates $invariant:ident),* })+) => {$(
         mod $name {
-            #[test]
-            fn holds() {
-                super::assert_holds_and_replays(&super::scenario(stringify!($name)), 0..1);
-            }
-            $(
+            mod long {
+                use crate::regressions::scenario;
+
                 #[test]
-                fn $bug() {
-                    let (search, bug) = (super::scenario(stringify!($name)), stringify!($bug).replace('_', "-"));
-                    super::assert_detects(&search, 0..8, &bug, stringify!($invariant));
+                fn holds() {
+                    crate::harness::assert_holds_and_replays(&scenario(stringify!($name)), 0..1);
                 }
-            )*
+                $(
+                    #[test]
+                    fn $bug() {
+                        let bug = stringify!($bug).replace('_', "-");
+                        crate::harness::assert_detects(&scenario(stringify!($name)), 0..8, &bug, stringify!($invariant));
+                    }
+                )*
+            }
         }
     )+};
 }
@@ -50,4 +54,29 @@ regressions! {
     // No injected bug proves that these scenarios reach their bugs.
     packet_loss {}
     query_before_pack_sync {}
+}
+
+/// Defines a test that CI runs for each of these scenarios.
+macro_rules! lost_lines {
+    ($($name:ident,)+) => {$(
+        #[test]
+        fn $name() {
+            assert_holds(&scenario(stringify!($name)), 0..1);
+        }
+    )+};
+}
+
+lost_lines! {
+    concurrent_compactions,
+    equal_lines,
+    failed_writes,
+    fallback_write,
+    many_small_packs,
+    missed_announcements,
+    partial_index,
+    push_split_across_nodes,
+    rejoin_behind_partition,
+    restart_during_pause,
+    query_before_pack_sync,
+    packet_loss,
 }

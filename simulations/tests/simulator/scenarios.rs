@@ -1,18 +1,29 @@
 //! Runs the built-in scenarios. All invariants must hold, and two runs of a seed must have identical events.
 
-use grapevine_simulations::scenario::text_of;
-use tempfile::NamedTempFile;
+use crate::harness::{assert_holds, search};
 
-use crate::harness::{assert_holds, assert_holds_and_replays, search};
-
-/// Defines a test for each scenario, with the scenario's name and the given seeds.
+/// Defines a test for the first seed of each scenario, and a long test for all its seeds and their replays.
 macro_rules! scenarios {
-    ($($name:ident: $seeds:expr,)+) => {$(
-        #[test]
-        fn $name() {
-            assert_holds_and_replays(&search(stringify!($name).replace('_', "-"), ""), $seeds);
+    ($($name:ident: $seeds:expr,)+) => {
+        $(
+            #[test]
+            fn $name() {
+                let first = ($seeds).start;
+                assert_holds(&search(stringify!($name).replace('_', "-"), ""), first..first + 1);
+            }
+        )+
+
+        mod long {
+            use crate::harness::{assert_holds_and_replays, search};
+
+            $(
+                #[test]
+                fn $name() {
+                    assert_holds_and_replays(&search(stringify!($name).replace('_', "-"), ""), $seeds);
+                }
+            )+
         }
-    )+};
+    };
 }
 
 scenarios! {
@@ -58,72 +69,6 @@ scenarios! {
     two_flaky_shops_and_a_head_office: 2..3,
     fleet: 0..2,
     month_offline: 0..2,
-}
-
-/// Writes a copy of a built-in scenario with some settings changed.
-fn modified(scenario: &str, settings: &[(&str, &str)]) -> NamedTempFile {
-    let mut text = text_of(scenario).unwrap();
-    for (key, value) in settings {
-        // Use the last match, because the workload also has a setting named `quiet`.
-        let at = text.rfind(&format!("\n{key} = ")).unwrap() + 1;
-        let end = at + text[at..].find('\n').unwrap();
-        text.replace_range(at..end, &format!("{key} = {value}"));
-    }
-    let file = NamedTempFile::new().unwrap();
-    std::fs::write(&file, text).unwrap();
-    file
-}
-
-#[test]
-fn three_nodes_without_clients() {
-    let file = modified("three-nodes", &[("streams", "0")]);
-    assert_holds_and_replays(&search(file.path(), ""), 0..4);
-}
-
-#[test]
-fn three_nodes_without_faults() {
-    assert_holds_and_replays(&search("three-nodes", "--minutes 0.2 --events 0"), 0..2);
-}
-
-/// The source packs of a compaction are deleted after 15 minutes, or after 30 if the responsible node missed it.
-#[test]
-fn three_nodes_eventually_store_each_line_once() {
-    let file = modified("three-nodes", &[("quiet", "\"35m\"")]);
-    assert_holds_and_replays(&search(file.path(), "--minutes 0.5 --events 0"), 0..2);
-}
-
-/// Runs a variant of `three-nodes` in which the nodes flush every few seconds.
-fn assert_variant_holds(settings: &[(&str, &str)]) {
-    let file = modified("three-nodes", &[&[("age_max", "\"4s\""), ("quiet", "\"4m\"")], settings].concat());
-    assert_holds_and_replays(&search(file.path(), ""), 10..11);
-}
-
-#[test]
-fn three_nodes_without_replication() {
-    assert_variant_holds(&[("replication_factor", "1"), ("write_acks", "1")]);
-}
-
-#[test]
-fn two_nodes_with_frequent_faults() {
-    assert_variant_holds(&[
-        ("count", "2"),
-        ("replication_factor", "2"),
-        ("write_acks", "1"),
-        ("per_minute", "25"),
-    ]);
-}
-
-#[test]
-fn seven_nodes_with_frequent_faults() {
-    assert_variant_holds(&[("count", "7"), ("per_minute", "25"), ("quiet", "\"5m\"")]);
-}
-
-/// Cuts the node off at each step of its join.
-#[test]
-fn cut_off_while_joining() {
-    for ms in (500..5000).step_by(400) {
-        println!("the partition begins at {ms} ms");
-        let file = modified("cut-off-while-joining", &[("at", &format!("\"{ms}ms\""))]);
-        assert_holds(&search(file.path(), ""), 0..4);
-    }
+    cut_off_while_joining: 0..1,
+    lone_node: 0..1,
 }
