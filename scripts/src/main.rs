@@ -3,6 +3,7 @@
 mod api;
 #[cfg(feature = "nodes")]
 mod bench;
+mod cached;
 mod check;
 #[cfg(feature = "nodes")]
 mod cluster;
@@ -30,6 +31,7 @@ usage: cargo xtask COMMAND
                       --skip-quick leaves out what `test` runs, and with a FILTER only the matching tests run
   check --long [FILTER...]
                       run what `check` leaves out: the searches for injected bugs, more replays, and 20 more seeds
+  cached COMMAND...   run a command in a copy of this checkout that keeps its build in ~/.cache/grapevine, as CI does
   lint                run only the checks of `check` that run no Rust test
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
   advisories          download the RustSec database, and check the dependencies for known vulnerabilities
@@ -100,6 +102,7 @@ fn main() -> ExitCode {
     let done = match words.as_slice() {
         ["test", filters @ ..] => check::test(filters),
         ["check", options @ ..] => check::check(options),
+        ["cached", program, arguments @ ..] => cached::run_in_copy(program, arguments),
         ["lint"] => check::lint(),
         ["sim", arguments @ ..] => check::sim(arguments),
         ["advisories"] => check::lint::advisories(),

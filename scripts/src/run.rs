@@ -22,6 +22,13 @@ pub(crate) fn tools_dir() -> PathBuf {
     target_dir().join("tools")
 }
 
+/// The directory that all checkouts of a user share.
+pub(crate) fn cache_dir() -> Option<PathBuf> {
+    let configured = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
+
+    Some(configured.or_else(|| Some(std::env::home_dir()?.join(".cache")))?.join("grapevine"))
+}
+
 /// Waits for a lock that all `cargo xtask` commands in this checkout share. Dropping the file releases it.
 pub(crate) fn lock(name: &str) -> Result<File> {
     let path = target_dir().join(format!("{name}.lock"));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use crate::run::{command, lock, present, run, tools_dir};
+use crate::run::{cache_dir, command, lock, present, run, tools_dir};
 
 /// The programs that the tests run, each with the Debian package that provides it.
 const PACKAGES: &[(&str, &str)] = &[
@@ -122,17 +122,13 @@ pub(crate) fn install() -> Result<()> {
 fn create_tools_dir() -> Result<PathBuf> {
     let _lock = lock("tools")?;
     let tools = tools_dir();
-    let cache = std::env::var_os("XDG_CACHE_HOME")
-        .map(PathBuf::from)
-        .or_else(|| Some(std::env::home_dir()?.join(".cache")));
     // Other versions of the tools get another directory.
     let versions = (NODE_PACKAGES, KUBERNETES, S3_SERVER, CARGO_DENY, NEXTEST);
-    let name =
-        format!("grapevine/tools-{:016x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(versions));
+    let name = format!("tools-{:016x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(versions));
     if tools.is_symlink() && !tools.canonicalize().is_ok_and(|linked| linked.ends_with(&name)) {
         std::fs::remove_file(&tools)?;
     }
-    match cache.map(|cache| cache.join(name)) {
+    match cache_dir().map(|cache| cache.join(name)) {
         Some(cached) if !tools.exists() && std::fs::create_dir_all(&cached).is_ok() => {
             symlink(cached, &tools)?
         }
