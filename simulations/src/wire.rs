@@ -111,6 +111,9 @@ impl Client {
     }
 }
 
+/// In the target of a request, this precedes an idempotency key.
+pub(crate) const KEY_MARK: char = '#';
+
 fn encode_request(number: u64, method: &str, target: &str, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(body.len() + target.len() + 32);
     bytes.put_u64_le(number);
@@ -130,12 +133,13 @@ fn decode_request(mut bytes: Bytes) -> Option<(u64, Request<Body>)> {
     };
     let (method, target) = (part()?, part()?);
     let (method, kind) = method.split_once(' ').unwrap_or((&method, "application/json"));
-    let request = Request::builder()
-        .method(method)
-        .uri(target)
-        .header(header::CONTENT_TYPE, kind)
-        .body(Body::from(bytes));
-    Some((number, request.ok()?))
+    let (target, key) = target.split_once(KEY_MARK).unwrap_or((&target, ""));
+
+    let mut request = Request::builder().method(method).uri(target).header(header::CONTENT_TYPE, kind);
+    if !key.is_empty() {
+        request = request.header("idempotency-key", key);
+    }
+    Some((number, request.body(Body::from(bytes)).ok()?))
 }
 
 async fn encode_response(number: u64, response: Response<Body>) -> Vec<u8> {

@@ -8,8 +8,9 @@ use tokio::time::sleep;
 use super::{Clients, Phase};
 use crate::invariant::Invariant::{Completeness, Coverage, NoDuplicates};
 use crate::random::Random;
-use crate::wire::Client;
+use crate::wire::{Client, KEY_MARK};
 
+const PATH: &str = "/ingest/jsonl";
 const SECOND: i64 = 1_000_000_000;
 /// Each second has this many lines of each kind.
 const LINES: u64 = 12;
@@ -26,21 +27,25 @@ impl Clients {
         let mut random = Random::of_part(self.lines.seed, "equal lines");
         let mut sent = 0;
         while self.phase() == Phase::Faults {
-            let time = self.true_time() / SECOND * 1000 + random.pick(&[0, 7]);
-            let line = |message: &str| format!("{}\n", json!({"time": time, "message": message}));
+            let second = self.true_time() / SECOND * 1000;
+            let line = |time: i64, message: &str| format!("{}\n", json!({"time": time, "message": message}));
+            let time = second + random.pick(&[0, 7]);
+            let flood = line(time, "flood").repeat(3);
+            let probe = ["gateway", "dns", "nas"].map(|host| line(second, &format!("probe {host}"))).concat();
             for _ in 0..LINES / 3 {
-                self.must(client, &mut random, "/ingest/jsonl", line("flood").repeat(3).as_bytes(), 204)
-                    .await;
+                self.must(client, &mut random, PATH, flood.as_bytes(), 204).await;
+                self.must(client, &mut random, PATH, probe.as_bytes(), 204).await;
             }
 
             let queue =
-                Vec::from_iter((sent..sent + LINES).map(|n| line("denied") + &line(&format!("session {n}"))));
+                Vec::from_iter((sent..sent + LINES).map(|n| line(second + 7, &format!("session {n}"))));
             self.send_queue(client, &mut random, &queue).await;
+            self.send_with_key(client, &mut random, &line(second, "denied").repeat(LINES as usize)).await;
             sent += LINES;
         }
 
-        // A retry of a request with only equal lines is stored again.
-        for (text, most) in [("flood", u64::MAX), ("denied", sent), ("session", sent)] {
+        // Without a key, a retry of equal lines or of a whole second is stored again.
+        for (text, most) in [("flood", u64::MAX), ("probe", u64::MAX), ("denied", sent), ("session", sent)] {
             match self.count_json_lines(client, &mut random, text).await {
                 Some(count) if (sent..=most).contains(&count) => {}
                 Some(count) => {
@@ -56,14 +61,25 @@ impl Clients {
     async fn send_queue(&self, client: &Client, random: &mut Random, mut queue: &[String]) {
         let mut is_lost = true;
         while !queue.is_empty() {
-            let (batch, rest) = queue.split_at(queue.len().min(random.within(2..=6) as usize));
-            self.must(client, random, "/ingest/jsonl", batch.concat().as_bytes(), 204).await;
+            // A request with a single line is never taken for a retry.
+            let size = random.within(2..=6) as usize;
+            let (batch, rest) = queue.split_at(if size + 2 > queue.len() { queue.len() } else { size });
+            self.must(client, random, PATH, batch.concat().as_bytes(), 204).await;
             if is_lost {
                 sleep(Duration::from_secs(1)).await;
             } else {
                 queue = rest;
             }
             is_lost = random.permille(500);
+        }
+    }
+
+    /// Sends a request with a key, whose response is lost twice.
+    async fn send_with_key(&self, client: &Client, random: &mut Random, body: &str) {
+        let target = format!("{PATH}{KEY_MARK}{}", random.next());
+
+        for _ in 0..3 {
+            self.must(client, random, &target, body.as_bytes(), 204).await;
         }
     }
 

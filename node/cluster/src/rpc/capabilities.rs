@@ -57,11 +57,6 @@ pub fn lacks_log_formats(version: &str) -> bool {
     ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release))
 }
 
-/// Whether a node records the pushes that it receives with [`methods::MATCH_RETRIES`].
-pub fn records_requests(peer: &Peer) -> bool {
-    !lacks_log_formats(&peer.profile.build)
-}
-
 /// Whether a call failed because the node does not have the method.
 pub fn lacks_method(error: &CallError) -> bool {
     matches!(error, CallError::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownMethod)

@@ -145,8 +145,7 @@ pub const RING_MEMBERS: Method = first(104);
 pub const HOT_PACK: Method = first(105);
 /// Syncs custom log formats.
 pub const FORMATS: Method = first(106);
-/// Compares the lines of a request with recent requests, so that retried lines get their earlier timestamps.
-pub const MATCH_RETRIES: Method = first(107);
+// Release 0.4.0 used method 107.
 /// Announces packs that were deleted without a replacement.
 pub const DELETED_PACKS: Method = first(108);
 /// Counts the messages, labels and fields of one period of a comparison.
@@ -157,6 +156,9 @@ pub const STREAM_DIGESTS: Method = first(110);
 /// Like [`PACK`], but reads only the spool.
 #[doc(hidden)]
 pub const SPOOLED_PACK: Method = first(111);
+/// Records the timestamps of the lines of a request with an idempotency key, and returns those of its first attempt.
+#[doc(hidden)]
+pub const FIRST_TIMES: Method = first(112);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -178,10 +180,10 @@ const ADDED: &[Method] = &[
     HOT_PACK,
     FORMATS,
     COUNT_CHANGES,
-    MATCH_RETRIES,
     DELETED_PACKS,
     STREAM_DIGESTS,
     SPOOLED_PACK,
+    FIRST_TIMES,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

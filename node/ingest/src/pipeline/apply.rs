@@ -130,7 +130,7 @@ impl Pipeline {
                 match slot {
                     Ok(slot) => {
                         // Lines that the stages have made equal would be deduplicated.
-                        if origin.identity == Identity::Entries
+                        if !matches!(origin.identity, Identity::Unique(_))
                             && (output.labels != labels || is_changed(&input, &output))
                         {
                             let texts = input

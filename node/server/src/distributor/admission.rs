@@ -9,7 +9,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::pipeline::apply::Report;
 use grapevine_ingest::push::batch::PushBatch;
-use grapevine_ingest::push::batch::origin::{Fitting, Origin};
+use grapevine_ingest::push::batch::origin::{Fitting, Identity, Origin};
 use grapevine_ingest::push::checks::admit::{
     admit, admit_streams, drop_excess, drop_expired, drop_forbidden, drop_labeled, drop_late, refund, size,
 };
@@ -18,16 +18,20 @@ use grapevine_ingest::push::checks::rejection::{Ignored, Reason};
 use grapevine_ingest::push::checks::validate::{Outcome, validate};
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::receipt::{Tracker, Verdict};
-use grapevine_ingest::push::repeats::Claims;
-use grapevine_ingest::push::repeats::request::SentLines;
+use grapevine_ingest::push::repeats::merged::Fingerprints;
+use grapevine_ingest::push::repeats::{self, Claims};
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::AUDIT_LABEL;
 
+use super::retries::Key;
 use super::{Distributor, Rates};
 use crate::metadata::rules::late::Spans;
 
 /// The maximum number of errors about late entries or rate-limited streams in one response.
 const IGNORED_SHOWN_MAX: usize = 10;
+
+/// The name of Loki's protocol in metrics.
+pub(super) const LOKI: &str = "loki";
 
 /// What one tenant stores of a push.
 pub(super) struct Part {
@@ -37,12 +41,14 @@ pub(super) struct Part {
     pub(super) errors: Vec<PushError>,
     pub(super) late: Spans,
     pub(super) claims: Claims,
+    pub(super) fingerprints: Fingerprints,
 }
 
 /// A push after the pipeline and the limits of its tenants.
 pub(super) struct Admitted {
     pub(super) parts: Vec<(String, Part)>,
-    pub(super) sent: SentLines,
+    pub(super) key: Option<Key>,
+    pub(super) protocol: &'static str,
     pub(super) error: Option<PushError>,
     pub(super) report: Report,
     pub(super) verdicts: Vec<Verdict>,
@@ -62,12 +68,19 @@ impl Distributor {
         mut tracker: Tracker,
     ) -> Result<Admitted, PushError> {
         let mut origin = std::mem::take(&mut *batch.origin);
-        let mut sent = SentLines::new(&batch, &mut origin, pipeline.is_some(), rand::random);
+        let key = origin.key().map(|hash| Key { hash, is_private: pipeline.is_some() });
+        if matches!(origin.identity, Identity::Request(_)) {
+            origin.attempt = rand::random();
+        }
+
         tracker.start(&batch);
         let (batches, mut report) = match (pipeline, batch) {
             (Some(pipeline), batch) => pipeline.apply(&batch, &mut origin, context)?,
             (None, batch) => (vec![(context.tenant.to_owned(), batch)], Report::default()),
         };
+        origin.has_unproven_lines =
+            batches.iter().any(|(_, batch)| repeats::has_unproven_lines(batch, &origin));
+
         let (mut parts, mut errors, mut rejected) = (Vec::new(), Vec::new(), 0);
         for (violation, entries) in &report.rejected {
             tracker.mark(&entries.ordinals, Verdict::Invalid);
@@ -86,7 +99,7 @@ impl Distributor {
                 Ok(mut part) => {
                     rejected += entries.saturating_sub(part.batch.entry_count());
                     errors.append(&mut part.errors);
-                    sent.record_admitted(&part.batch);
+                    part.fingerprints = Fingerprints::of(&part.batch);
                     part.claims = Claims::separate(&mut part.batch, &origin);
                     parts.push((tenant, part));
                 }
@@ -127,7 +140,16 @@ impl Distributor {
         if origin.fitting != Fitting::MetadataAndLines {
             report.losses.append(&mut origin.losses);
         }
-        Ok(Admitted { parts, sent, error, report, verdicts: tracker.finish(), losses: origin.losses })
+        let protocol = origin.protocol.unwrap_or(LOKI);
+        Ok(Admitted {
+            parts,
+            key,
+            protocol,
+            error,
+            report,
+            verdicts: tracker.finish(),
+            losses: origin.losses,
+        })
     }
 
     /// Applies one tenant's limits, and counts what they reject.
@@ -200,7 +222,14 @@ impl Distributor {
         }
 
         let late = self.late.get().map(|late| late.find(tenant, &batch, now)).unwrap_or_default();
-        Ok(Part { claims: Claims::default(), batch, outcome, errors, late })
+        Ok(Part {
+            claims: Claims::default(),
+            fingerprints: Fingerprints::default(),
+            batch,
+            outcome,
+            errors,
+            late,
+        })
     }
 
     /// Returns what a part was charged. Otherwise two limits could take turns rejecting its retries forever.

@@ -24,14 +24,39 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of claims in a message, and under one lock of the ledger.
 const BATCH_MAX: usize = 16_384;
 
+/// How far the clocks of senders may be ahead, in nanoseconds. It is the default of `limits.creation_grace_period`.
+const SENDER_LEAD: i64 = 600 * 1_000_000_000;
+
 /// This node's ledger.
 #[derive(Debug)]
 pub(super) struct LocalLedger {
-    pub(super) exec: Exec,
-    pub(super) ledger: Arc<Mutex<Ledger>>,
+    exec: Exec,
+    ledger: Arc<Mutex<Ledger>>,
+    /// The hash of the ring at the latest claim, and the timestamp up to which a former ledger may have granted claims.
+    ring: Mutex<Option<(u64, i64)>>,
 }
 
 impl LocalLedger {
+    pub(super) fn new(exec: Exec) -> Self {
+        LocalLedger { exec, ledger: Arc::default(), ring: Mutex::default() }
+    }
+
+    /// Records that the claims from before this start are lost.
+    pub(super) fn forget_before(&self, now: i64) {
+        lock(&self.ledger).forgotten_until = now.saturating_add(SENDER_LEAD);
+    }
+
+    /// The timestamp up to which the ledger of a stream may have been on another node.
+    fn moved_until(&self, ring: u64, now: i64) -> i64 {
+        let mut known = lock(&self.ring);
+        let (last, until) = known.get_or_insert((ring, i64::MIN));
+
+        if std::mem::replace(last, ring) != ring {
+            *until = now.saturating_add(SENDER_LEAD);
+        }
+        *until
+    }
+
     async fn grant(&self, claims: Vec<Claim>) -> Vec<u32> {
         let ledger = self.ledger.clone();
         let grant = move || {
@@ -46,6 +71,7 @@ impl LocalLedger {
         &self,
         replication: Option<&Replication>,
         claims: &[(StreamId, Claim)],
+        now: i64,
     ) -> Vec<u32> {
         let placement = replication.filter(|_| !planted::is("claims-locally")).map(Replication::placement);
         let (mut by_node, mut start): (BTreeMap<Option<&NodeId>, Vec<usize>>, usize) = (BTreeMap::new(), 0);
@@ -56,10 +82,14 @@ impl LocalLedger {
             by_node.entry(other).or_default().extend(start..start + of_stream.len());
             start += of_stream.len();
         }
+
+        let moved_until =
+            placement.as_ref().map_or(i64::MIN, |ring| self.moved_until(ring.identity().0, now));
         let mut calls = Vec::new();
         for (node, positions) in &by_node {
             for positions in positions.chunks(BATCH_MAX) {
-                let batch: Vec<Claim> = positions.iter().map(|at| claims[*at].1).collect();
+                let mut batch: Vec<Claim> = positions.iter().map(|at| claims[*at].1).collect();
+                batch.iter_mut().for_each(|claim| claim.distrust_until(moved_until));
                 calls.push(async move {
                     let granted = match replication.zip(*node) {
                         Some((replication, node)) => {

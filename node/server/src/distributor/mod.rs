@@ -20,7 +20,7 @@ pub use grapevine_base::disk::Gate;
 use grapevine_base::policy;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_base::telemetry::metrics::{Discard, LossLabel, Metrics, PipelineDrop, Tenant};
+use grapevine_base::telemetry::metrics::{Discard, LossLabel, Metrics, PipelineDrop, ProtocolLabel, Tenant};
 use grapevine_cluster::rpc::methods;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::log::AppendError;
@@ -35,16 +35,16 @@ use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::formats::lines::{self, StreamLines};
 use grapevine_ingest::push::labeling::stream_cache::{Naming, StreamCache};
 use grapevine_ingest::push::receipt::{Receipt, Tracker};
-use grapevine_ingest::push::repeats::request::SentLines;
+use grapevine_ingest::push::repeats::merged::RecentLines;
 use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
 use grapevine_ingest::tenant::{AUDIT_TENANT, check_name};
 use grapevine_macros::compile_once;
 use grapevine_storage::stream::StreamId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use self::admission::{Admitted, Part};
+use self::admission::{Admitted, LOKI, Part};
 use self::claims::LocalLedger;
-use self::retries::LocalHistory;
+use self::retries::{Key, LocalKeys};
 use crate::metadata::rules::late::LateLines;
 use crate::replication::Replication;
 
@@ -69,7 +69,8 @@ pub struct Distributor {
     late: OnceLock<Arc<LateLines>>,
     stored: Stored,
     ledger: Arc<LocalLedger>,
-    history: Arc<LocalHistory>,
+    keys: Arc<LocalKeys>,
+    recent: Mutex<RecentLines>,
     /// `cluster.write_acks`, if a strict quorum requires more than the one copy that a node without a cluster can store.
     unreachable_quorum: OnceLock<usize>,
     /// Whether streams with the label of the audit trail are rejected.
@@ -136,8 +137,9 @@ impl Distributor {
         let (cache, rates, in_flight) = (Arc::default(), Mutex::default(), InFlight::new(in_flight_bytes));
         let late = OnceLock::new();
         Distributor {
-            ledger: Arc::new(LocalLedger { exec: env.exec.clone(), ledger: Arc::default() }),
-            history: Arc::new(LocalHistory::new(&env)),
+            ledger: Arc::new(LocalLedger::new(env.exec.clone())),
+            keys: Arc::new(LocalKeys::new(&env)),
+            recent: Mutex::default(),
             decoding: Semaphore::new(2 * env.exec.parallelism()),
             env,
             limits,
@@ -160,10 +162,12 @@ impl Distributor {
 
     /// Starts granting claims on timestamps. A node that had data has forgotten those from before its start.
     pub(crate) fn open_ledger(&self, started_empty: bool) {
-        lock(&self.ledger.ledger).forgotten_until = if started_empty { 0 } else { self.env.clock.now() };
+        if !started_empty {
+            self.ledger.forget_before(self.env.clock.now());
+        }
         if let Some(replication) = &self.replication {
             replication.cluster().methods().register(&[methods::CLAIM_TIMES], self.ledger.clone());
-            replication.cluster().methods().register(&[methods::MATCH_RETRIES], self.history.clone());
+            replication.cluster().methods().register(&[methods::FIRST_TIMES], self.keys.clone());
         }
     }
 
@@ -217,10 +221,10 @@ impl Distributor {
         headers: PushHeaders,
         body: Bytes,
     ) -> Result<(), PushError> {
-        self.push_with_key(None, endpoint, tenant, headers, body).await
+        self.push_with_key(None, endpoint, tenant, headers, body).await.map(drop)
     }
 
-    /// Like `push`. The lines of a retry with the same idempotency key get the same timestamps.
+    /// Like `push`. The lines of a retry with the same idempotency key get the same timestamps. Returns the number of lines.
     pub(crate) async fn push_with_key(
         self: &Arc<Self>,
         key: Option<String>,
@@ -228,7 +232,7 @@ impl Distributor {
         tenant: String,
         headers: PushHeaders,
         body: Bytes,
-    ) -> Result<(), PushError> {
+    ) -> Result<u32, PushError> {
         let decode = move |context: &Context<'_>| {
             let headers = Headers {
                 content_type: headers.content_type.as_deref(),
@@ -238,9 +242,12 @@ impl Distributor {
             let mut batch = decode(endpoint, headers, &body, context)?;
             // In Loki's protocol, equal entries are one event anyway.
             batch.origin.set_key(key.as_deref().filter(|_| endpoint == Endpoint::Otlp), &body);
-            Ok((batch, ()))
+            let lines = batch.entry_count() as u32;
+            Ok((batch, lines))
         };
-        self.enter(tenant, self.pipeline(), Tracker::off(), decode).await?.into_result()
+
+        let receipt = self.enter(tenant, self.pipeline(), Tracker::off(), decode).await?;
+        receipt.error.map_or(Ok(receipt.decoded), Err)
     }
 
     /// Like `push`, with an idempotency key. A push that was recently stored in full is not stored again.
@@ -258,9 +265,13 @@ impl Distributor {
     ) -> Result<(), PushError> {
         let (whose, all) = (tenant.clone(), body.clone());
         let (name, key) = self.env.exec.run(Lane::Decode, move || (Name::new(&whose, &key, &all), key)).await;
-        if !self.stored.has(name) {
-            self.push_with_key(Some(key), endpoint, tenant, headers, body).await?;
-            self.stored.note(name);
+        match self.stored.lines(name) {
+            Some(lines) => {
+                self.count_retries(if endpoint == Endpoint::Otlp { "otlp" } else { LOKI }, lines.into())
+            }
+            None => self
+                .stored
+                .note_lines(name, self.push_with_key(Some(key), endpoint, tenant, headers, body).await?),
         }
         Ok(())
     }
@@ -379,50 +390,59 @@ impl Distributor {
             })
         };
         let turn = self.decoding.acquire().await;
-        let (Admitted { mut parts, sent, error, report, verdicts, losses }, decoded) =
+        let (Admitted { mut parts, key, protocol, error, report, verdicts, losses }, decoded) =
             self.env.exec.run(Lane::Decode, decode).await?;
-        let memory = parts.iter().map(|(_, part)| part.batch.memory()).sum::<usize>() + sent.memory();
+        let memory = parts.iter().map(|(_, part)| part.batch.memory() + part.fingerprints.memory()).sum();
         let _room = self.in_flight.enter(&self.in_flight.decoded, memory).await;
         drop(turn);
-        Box::pin(self.assign_timestamps(&tenant, sent, &mut parts)).await;
-        let stored = join_all(parts.into_iter().map(|(tenant, part)| self.store_part(tenant, part))).await;
+        Box::pin(self.assign_timestamps(&tenant, key, &mut parts)).await;
+        let stored =
+            join_all(parts.into_iter().map(|(tenant, part)| self.store_part(tenant, protocol, part))).await;
         stored.into_iter().collect::<Result<(), PushError>>()?;
         self.count_report(&tenant, &report);
         Ok(Receipt { decoded, verdicts, losses, error })
     }
 
     /// Moves equal events apart, and retried lines to the timestamps of their first attempt.
-    async fn assign_timestamps(&self, tenant: &str, mut sent: SentLines, parts: &mut [(String, Part)]) {
+    async fn assign_timestamps(&self, tenant: &str, key: Option<Key>, parts: &mut [(String, Part)]) {
         let replication = self.replication.as_deref();
         let mut claims = Vec::new();
         for (_, part) in parts.iter_mut() {
             if !part.claims.list.is_empty() {
                 claims.push(async move {
-                    let offsets = self.ledger.offsets(replication, &part.claims.list).await;
+                    let offsets =
+                        self.ledger.offsets(replication, &part.claims.list, self.env.clock.now()).await;
                     part.claims.apply(&mut part.batch, &offsets);
                 });
             }
         }
         join_all(claims).await;
 
-        let mut requests = sent.requests(parts.iter().map(|(_, part)| &part.batch));
-        for request in &mut requests {
-            self.history.resolve(replication, tenant, request).await;
-        }
-        if !requests.is_empty() {
-            sent.apply(&requests, parts.iter_mut().map(|(_, part)| &mut part.batch));
+        let Some(key) = key else { return };
+        for (_, part) in parts {
+            self.keys.resolve(replication.map(Replication::cluster), tenant, key, &mut part.batch).await;
         }
     }
 
-    async fn store_part(&self, tenant: String, part: Part) -> Result<(), PushError> {
+    async fn store_part(&self, tenant: String, protocol: &'static str, part: Part) -> Result<(), PushError> {
         if !part.batch.is_empty() {
+            let fingerprints = part.fingerprints.with_times(&part.batch);
             self.forward(&tenant, part.batch).await?;
+
+            let retries = lock(&self.recent).add(&fingerprints);
+            self.count_retries(protocol, retries);
             if let Some(known) = self.late.get() {
                 known.note(&tenant, part.late);
             }
         }
         self.count(&tenant, &part.outcome);
         Ok(())
+    }
+
+    fn count_retries(&self, protocol: &'static str, lines: u64) {
+        if lines > 0 {
+            self.metrics.retried_lines.get_or_create(&ProtocolLabel { protocol }).inc_by(lines);
+        }
     }
 
     fn count_report(&self, tenant: &str, report: &Report) {
@@ -519,5 +539,6 @@ mod tests {
         }
         let (_, head) = bed.node.ingester.heads().all().pop().unwrap();
         assert_eq!(head.size().open_bytes, "one\nanother\n".len() as u64);
+        assert!(bed.node.metrics.text().contains("grapevine_retried_lines_total{protocol=\"loki\"} 1\n"));
     }
 }

@@ -1,6 +1,4 @@
-//! Sends the lines of a push to the tenant's history, which two nodes keep.
-//!
-//! A history belongs to a tenant and not to a stream, because a relay's request can have one line of each of many streams.
+//! Gives the retry of a request with an idempotency key its first timestamps, which two nodes keep for each tenant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,99 +7,110 @@ use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_cluster::Cluster;
-use grapevine_cluster::rpc::capabilities::records_requests;
 use grapevine_cluster::rpc::methods;
 use grapevine_cluster::rpc::typed::Rpc;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::rpc::{self, Handler, Reply, Served};
-use grapevine_ingest::push::repeats::history_file::SavedHistory;
-use grapevine_ingest::push::repeats::request::{Decisions, Pass, Request};
+use grapevine_ingest::push::batch::PushBatch;
+use grapevine_ingest::push::repeats::key_file::KeyFile;
+use grapevine_ingest::push::repeats::keyed::{self, LineTime};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::replication::Replication;
+/// The lines of a request, and whether they are private.
+type Request = (Vec<LineTime>, bool);
 
-const MATCH_RETRIES: Rpc<Request, Decisions> = Rpc::new(methods::MATCH_RETRIES);
+const FIRST_TIMES: Rpc<Request, Vec<LineTime>> = Rpc::new(methods::FIRST_TIMES);
 /// After this time, a push goes on without the node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of nodes that record a request. Each costs a round trip.
 const COPIES: usize = 2;
+/// The number of lines in a message, and under one lock of the file.
+const BATCH_MAX: usize = 16_384;
 
-/// This node's history.
-#[derive(Debug)]
-pub(super) struct LocalHistory {
-    exec: Exec,
-    history: Arc<Mutex<SavedHistory>>,
+/// The idempotency key of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Key {
+    pub(super) hash: u64,
+    /// Whether the hash may cover a secret that the pipeline has masked. A short one could be guessed from it.
+    pub(super) is_private: bool,
 }
 
-impl LocalHistory {
+/// The keys that this node keeps.
+#[derive(Debug)]
+pub(super) struct LocalKeys {
+    exec: Exec,
+    file: Arc<Mutex<KeyFile>>,
+}
+
+impl LocalKeys {
     pub(super) fn new(env: &Env) -> Self {
-        LocalHistory {
-            exec: env.exec.clone(),
-            history: Arc::new(Mutex::new(SavedHistory::new(&env.data_dir))),
-        }
+        LocalKeys { exec: env.exec.clone(), file: Arc::new(Mutex::new(KeyFile::new(&env.data_dir))) }
     }
 
-    async fn decide(&self, request: Request) -> Decisions {
-        let mut history = self.history.clone().lock_owned().await;
-        // The file is not synced, and a push must not wait behind the work of the disk pool.
-        self.exec.run(Lane::Decode, move || history.resolve(request)).await
-    }
-
-    /// Decides the timestamps of a request. Without a reachable history, its lines keep the nanoseconds that they claimed.
-    pub(super) async fn resolve(
-        &self,
-        replication: Option<&Replication>,
-        tenant: &str,
-        request: &mut Request,
-    ) {
-        let Some(cluster) = replication.map(Replication::cluster).filter(|_| !planted::is("claims-locally"))
-        else {
-            let decisions = self.decide(request.clone()).await;
-            request.adopt(decisions);
-            return;
+    async fn look_up(&self, (mut lines, is_private): Request) -> Vec<LineTime> {
+        let mut file = self.file.clone().lock_owned().await;
+        let resolve = move || {
+            file.resolve(&mut lines, is_private);
+            lines
         };
 
-        let view = cluster.view();
-        let members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
-        let (mut nodes, older): (Vec<&Peer>, Vec<&Peer>) = members.partition(|peer| records_requests(peer));
-        if !older.is_empty() {
-            // Only the ledger knows of the lines that an older release receives.
-            request.pass = Pass::Check;
-        }
+        // The file is not synced, and a push must not wait behind the work of the disk pool.
+        self.exec.run(Lane::Decode, resolve).await
+    }
 
+    /// Moves the lines of a batch to their first timestamps. If no node knows those, the lines stay where they are.
+    pub(super) async fn resolve(
+        &self,
+        cluster: Option<&Cluster>,
+        tenant: &str,
+        key: Key,
+        batch: &mut PushBatch,
+    ) {
+        let mut resolved: Vec<LineTime> = Vec::new();
+
+        for lines in keyed::line_times(batch, key.hash).chunks(BATCH_MAX) {
+            let request = (lines.to_vec(), key.is_private);
+            resolved.extend(match cluster {
+                Some(cluster) => self.ask_keepers(cluster, tenant, request).await,
+                None => self.look_up(request).await,
+            });
+        }
+        keyed::set_times(batch, &resolved);
+    }
+
+    /// Each node gets the answer of the previous one, so that either can have missed the first attempt.
+    async fn ask_keepers(&self, cluster: &Cluster, tenant: &str, mut request: Request) -> Vec<LineTime> {
+        let view = cluster.view();
         let seed = xxh3_64(tenant.as_bytes());
-        nodes.retain(|peer| peer.live);
+        let mut nodes: Vec<&Peer> =
+            view.peers().values().filter(|peer| peer.live && peer.profile.state != State::Left).collect();
         nodes.sort_by_key(|peer| xxh3_64_with_seed(peer.id.as_str().as_bytes(), seed));
         nodes.truncate(if planted::is("keeps-one-history") { 1 } else { COPIES });
 
-        let mut first = None;
         for node in nodes {
-            let Some(decisions) = self.call(cluster, node, request).await else { continue };
-            let has_changed = request.adopt(decisions);
-            request.pass = Pass::Check;
-
-            // The first node has missed a request, for example while it was down.
-            if let Some(first) = first.replace(node).filter(|_| has_changed) {
-                request.pass = Pass::Final;
-                self.call(cluster, first, request).await;
+            if let Some(lines) =
+                self.call(cluster, node, &request).await.filter(|lines| lines.len() == request.0.len())
+            {
+                request.0 = lines;
             }
         }
+        request.0
     }
 
-    async fn call(&self, cluster: &Cluster, node: &Peer, request: &Request) -> Option<Decisions> {
+    async fn call(&self, cluster: &Cluster, node: &Peer, request: &Request) -> Option<Vec<LineTime>> {
         if node.id == *cluster.me() {
-            return Some(self.decide(request.clone()).await);
+            return Some(self.look_up(request.clone()).await);
         }
 
-        let call = MATCH_RETRIES.call(cluster.peers(), node.address, request, Instant::now() + CALL_TIMEOUT);
+        let call = FIRST_TIMES.call(cluster.peers(), node.address, request, Instant::now() + CALL_TIMEOUT);
         cluster.pulse().while_alive(node.address, call).await.ok()?.ok()
     }
 }
 
-impl Handler for LocalHistory {
+impl Handler for LocalKeys {
     fn serve<'a>(&'a self, request: rpc::Request, reply: &'a mut Reply) -> Served<'a> {
-        MATCH_RETRIES.serve(request, reply, move |request| async move { Ok(self.decide(request).await) })
+        FIRST_TIMES.serve(request, reply, move |request| async move { Ok(self.look_up(request).await) })
     }
 }

@@ -69,6 +69,16 @@ fn record(protocol: &str, line: &str, fields: &Value) -> String {
     }
 }
 
+/// Like [`record`], seven milliseconds later.
+fn record_with_fraction(protocol: &str, line: &str) -> String {
+    let time = THEN + 7_000_000;
+
+    match protocol {
+        "otlp" => record(protocol, line, &json!({})).replace(&THEN.to_string(), &time.to_string()),
+        _ => record(protocol, line, &json!({"timestamp": time / 1_000_000})),
+    }
+}
+
 /// Sends records in one request, and returns whether it succeeded.
 async fn send(bed: &Testbed, protocol: &str, records: &[String]) -> bool {
     send_with_key(bed, protocol, records, None).await
@@ -125,7 +135,7 @@ async fn with_pipeline(stages: &str) -> Testbed {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn equal_lines_are_kept_in_order_and_a_retry_adds_none_on_one_node_and_across_three() {
+async fn lines_of_a_whole_second_are_all_kept_in_order_on_one_node_and_across_three() {
     let (single, trio) = (Testbed::new(NOW, &[]).await, Trio::new(false).await);
     for beds in [[&single; 3], [0, 1, 2].map(|n| trio.bed(n))] {
         for protocol in WITH_FIELDS.into_iter().chain(["syslog"]) {
@@ -136,11 +146,8 @@ async fn equal_lines_are_kept_in_order_and_a_retry_adds_none_on_one_node_and_acr
                 assert!(
                     send(beds[n], protocol, &records).await && send(beds[n], protocol, &records[..1]).await
                 );
-                assert!(
-                    ["gelf", "syslog"].contains(&protocol)
-                        || send(beds[(n + 1) % 3], protocol, &records).await
-                );
-                expected.extend(lines.into_iter().chain(["denied"]));
+                assert!(send(beds[(n + 1) % 3], protocol, &records).await);
+                expected.extend([&lines[..], &["denied"], &lines].concat());
             }
             assert_eq!(
                 stored(beds[0], protocol, r#"| detected_level="error""#).await,
@@ -177,11 +184,16 @@ async fn a_regrouped_retry_of_lines_that_masking_makes_equal_is_stored_once() {
     let bed = with_pipeline("pipeline_stages: [mask: {patterns: [email]}]").await;
     for protocol in ["jsonl", "bulk", "hec", "otlp"] {
         let records =
-            Vec::from_iter((0..9).map(|n| record(protocol, &format!("to{n}@example.com"), &json!({}))));
+            Vec::from_iter((0..9).map(|n| record_with_fraction(protocol, &format!("to{n}@example.com"))));
         for part in [0..3, 3..6, 3..8, 3..5, 5..9] {
             assert!(send(&bed, protocol, &records[part]).await);
         }
         assert_eq!(stored(&bed, protocol, "").await.len(), 9, "{protocol}");
+    }
+
+    for protocol in ["jsonl", "elasticsearch", "splunk", "otlp"] {
+        let sample = format!("grapevine_retried_lines_total{{protocol=\"{protocol}\"}} 8\n");
+        assert!(bed.node.metrics.text().contains(&sample), "{sample}");
     }
 }
 
@@ -310,17 +322,17 @@ async fn chosen_labels_leave_room_for_other_streams_and_rejections_are_counted()
 
 #[tokio::test]
 async fn a_request_that_a_retry_would_duplicate_is_stored_whole_or_not_at_all() {
-    let bed = Testbed::new(
-        NOW,
-        &[("limits.per_stream_rate_limit", "10B"), ("limits.per_stream_rate_limit_burst", "10B")],
-    )
-    .await;
-    let records =
-        ["a", "b"].map(|host| record("jsonl", "ten bytes.", &json!({"host": host, "timestamp": null})));
-    assert!(send(&bed, "jsonl", &records[..1]).await && !send(&bed, "jsonl", &records).await);
-    bed.set_clock(NOW + SECOND);
-    assert!(send(&bed, "jsonl", &records).await);
-    assert_eq!(stored(&bed, "jsonl", "").await.len(), 3);
+    for time in [json!(null), json!(THEN / SECOND)] {
+        let limits = [("limits.per_stream_rate_limit", "10B"), ("limits.per_stream_rate_limit_burst", "10B")];
+        let bed = Testbed::new(NOW, &limits).await;
+        let records =
+            ["a", "b"].map(|host| record("jsonl", "ten bytes.", &json!({"host": host, "timestamp": time})));
+
+        assert!(send(&bed, "jsonl", &records[..1]).await && !send(&bed, "jsonl", &records).await);
+        bed.set_clock(NOW + SECOND);
+        assert!(send(&bed, "jsonl", &records).await);
+        assert_eq!(stored(&bed, "jsonl", "").await.len(), 3);
+    }
 }
 
 #[tokio::test]

@@ -177,6 +177,13 @@ pub struct MemoryRejectionLabel {
     pub reason: &'static str,
 }
 
+/// Labels of lines that were merged as retries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct ProtocolLabel {
+    /// How they were sent.
+    pub protocol: &'static str,
+}
+
 /// Labels of deleted packs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct RemovalLabel {
@@ -276,6 +283,8 @@ metrics! {
     pipeline_dropped_lines: Family<PipelineDrop, Counter> = Family::default(), "grapevine_pipeline_dropped_lines";
     /// Number of syslog and GELF messages, journal entries and lines in the ingest pipeline that were dropped or altered.
     input_losses: Family<LossLabel, Counter> = Family::default(), "grapevine_input_losses";
+    /// Number of lines that were merged as retries of one of the latest 100,000 lines that this node received, by protocol.
+    retried_lines: Family<ProtocolLabel, Counter> = Family::default(), "grapevine_retried_lines";
     /// Number of lines that this node has forwarded to its hub. A line that is sent again counts again.
     forward_lines: Counter = Counter::default(), "grapevine_forward_lines";
     /// Compressed bytes of the lines and digests that this node has sent to its hub for forwarding.

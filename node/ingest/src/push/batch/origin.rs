@@ -14,7 +14,7 @@ pub enum Identity {
     /// Entries that are equal as sent are one event, as in Loki.
     #[default]
     Entries,
-    /// The history decides which lines are retries. The number is a hash of the request.
+    /// The timestamps and the key decide which lines can be retries. The number is a hash of the request.
     Request(u64),
     /// An equal request has other events. The number is random.
     Unique(u64),
@@ -36,7 +36,13 @@ pub const CHOSEN_LABELS: [&str; 4] = ["host", "app", "channel", "service_name"];
 /// The default describes Loki's push API.
 #[derive(Debug, Default)]
 pub struct Origin {
+    /// The name of the protocol in metrics, unless it is Loki's.
+    pub protocol: Option<&'static str>,
     pub identity: Identity,
+    /// A random number, which differs in a retry.
+    pub attempt: u64,
+    /// Whether the request has lines that only a key could tell from their retry.
+    pub has_unproven_lines: bool,
     pub fitting: Fitting,
     /// Those of [`CHOSEN_LABELS`] that the sender has not asked for.
     pub chosen_labels: Vec<&'static str>,
@@ -52,8 +58,6 @@ pub struct Origin {
     pub(crate) resends_unchanged: bool,
     /// A hash of the idempotency key and the body.
     pub(crate) key: Option<u64>,
-    /// The position of each entry in the request by ordinal, if the decoder has reordered them.
-    pub(crate) positions: Vec<u32>,
     /// The JSON document of each entry by ordinal, or an empty span for a line of text.
     pub(crate) documents: Vec<Span>,
     /// For the metadata names that normalization has changed, the path that the sender wrote.
@@ -80,9 +84,16 @@ impl Origin {
             key.filter(|key| !key.is_empty()).map(|key| xxh3_64_with_seed(body, xxh3_64(key.as_bytes())));
     }
 
+    /// The hash of the idempotency key, if the request has one.
+    pub fn key(&self) -> Option<u64> {
+        self.key
+    }
+
     /// Whether the entries that were stored would be stored again when the sender retries the others.
     pub fn duplicates_on_retry(&self) -> bool {
-        !self.retries_entries && (!self.arrivals.is_empty() || matches!(self.identity, Identity::Unique(_)))
+        let is_unique = self.key.is_none() && matches!(self.identity, Identity::Unique(_));
+
+        !self.retries_entries && (is_unique || self.has_unproven_lines || !self.arrivals.is_empty())
     }
 
     pub(crate) fn count(&mut self, loss: Loss, entries: usize) {

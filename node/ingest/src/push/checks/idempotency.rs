@@ -2,7 +2,7 @@
 //!
 //! This only saves work and space. A retry that is not recognized, for example on another node, is deduplicated by queries.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use grapevine_base::runtime::exec::lock;
@@ -28,22 +28,34 @@ impl Name {
     }
 }
 
-/// The recently stored pushes, in a current and a previous generation.
+/// The recently stored pushes and their numbers of lines, in a current and a previous generation.
 #[derive(Debug, Default)]
-pub struct Stored(Mutex<[BTreeSet<Name>; 2]>);
+pub struct Stored(Mutex<[BTreeMap<Name, u32>; 2]>);
 
 impl Stored {
     /// Whether this push is known to be stored.
     pub fn has(&self, name: Name) -> bool {
-        lock(&self.0).iter().any(|names| names.contains(&name))
+        self.lines(name).is_some()
+    }
+
+    /// The number of lines of this push, if it is known to be stored.
+    #[doc(hidden)]
+    pub fn lines(&self, name: Name) -> Option<u32> {
+        lock(&self.0).iter().find_map(|names| names.get(&name).copied())
     }
 
     /// Records that the whole push is durable.
     pub fn note(&self, name: Name) {
+        self.note_lines(name, 0);
+    }
+
+    /// Like [`Self::note`], with the number of its lines.
+    #[doc(hidden)]
+    pub fn note_lines(&self, name: Name, lines: u32) {
         let [latest, before] = &mut *lock(&self.0);
         if latest.len() >= REMEMBERED_MIN {
             *before = std::mem::take(latest);
         }
-        latest.insert(name);
+        latest.insert(name, lines);
     }
 }

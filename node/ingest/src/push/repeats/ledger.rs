@@ -21,6 +21,13 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// Makes any ledger treat the claim as forgotten unless it knows its slot, because another one may have granted it.
+    pub fn distrust_until(&mut self, time: i64) {
+        if self.timestamp <= time && self.timestamp % 1_000_000 == 0 {
+            self.timestamp = 0;
+        }
+    }
+
     /// An offset that other claimants are unlikely to have, for when their claims are unknown.
     pub fn scattered_offset(&self) -> u32 {
         let room: u64 = if self.timestamp % 1_000_000 == 0 { 1_000_000 } else { 1000 };

@@ -1,17 +1,13 @@
 //! Keeps equal events apart, and retried lines together. The store merges entries with the same stream, timestamp, line
 //! and metadata, so both are a matter of timestamps, and no line is ever dropped here.
 //!
-//! 1. Within a request, a repeated entry moves to the next nanosecond. Requests that share a coarse timestamp claim their
-//!    nanoseconds from one [`Ledger`]. After this step, every line has a place of its own.
-//! 2. The tenant's [`history`] moves each retried line to the place of its first attempt. It also moves lines back to the
-//!    timestamp that was sent, if that changes no order, so that the store merges their retries even without a history.
+//! A line that may be a retry keeps its timestamp. Any other line claims a nanosecond of its own from the stream's [`Ledger`].
+//! A request with an idempotency key always claims, and [`keyed`] gives its retries the same timestamps again.
 
-mod forgotten;
-pub mod history;
-pub mod history_file;
+pub mod key_file;
+pub mod keyed;
 pub mod ledger;
-mod matching;
-pub mod request;
+pub mod merged;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +21,11 @@ use super::batch::origin::{Fitting, Identity, Origin};
 use super::batch::{PushBatch, PushEntry};
 
 const MILLISECOND: i64 = 1_000_000;
+const SECOND: i64 = 1_000_000_000;
+/// An OTLP exporter can fill two batches of this size within one tick of its clock.
+const SMALL_EXPORT_MAX: usize = 10;
+/// The nanoseconds at the start of a millisecond that are left to lines which do not claim as a group.
+const SINGLE_LINE_NANOS: u32 = 500;
 
 fn mix(one: u64, other: u64) -> u64 {
     xxh3_64_with_seed(&one.to_le_bytes(), other)
@@ -39,10 +40,106 @@ fn slot(stream: StreamId, timestamp: i64) -> u64 {
     xxh3_64_with_seed(&stream.0.to_le_bytes(), timestamp as u64)
 }
 
+/// The timestamp and the position of each entry of a stream that has that timestamp.
+type Run = [(i64, usize)];
+
+/// Whether a retry of a batch would store some of its lines again.
+pub fn has_unproven_lines(batch: &PushBatch, origin: &Origin) -> bool {
+    if origin.key.is_some() || !matches!(origin.identity, Identity::Request(_)) {
+        return false;
+    }
+
+    let is_multiple = |unit: i64| batch.entries.iter().any(|entry| entry.timestamp % unit == 0);
+    (is_multiple(SECOND) && !has_precise_record(batch, origin))
+        || (is_multiple(MILLISECOND) && Evidence::of(batch, origin).is_flood)
+}
+
+/// Whether an OTLP request has a record whose own timestamp is finer than a millisecond. An equal request is then a retry.
+fn has_precise_record(batch: &PushBatch, origin: &Origin) -> bool {
+    let is_precise = |entry: &PushEntry| {
+        entry.timestamp % MILLISECOND != 0
+            && !origin.arrivals.contains(&entry.timestamp)
+            && !origin.sent.contains_key(&entry.ordinal)
+    };
+
+    origin.resends_unchanged && batch.entries.iter().any(is_precise)
+}
+
+/// What a request as a whole says about its lines.
+struct Evidence<'a> {
+    origin: &'a Origin,
+    /// Whether all lines were sent with the same text. Such lines can recur within one millisecond.
+    has_one_text: bool,
+    /// Whether an equal request would be no sign of a retry.
+    is_flood: bool,
+    has_precise_record: bool,
+}
+
+impl<'a> Evidence<'a> {
+    fn of(batch: &PushBatch, origin: &'a Origin) -> Self {
+        let mut texts = batch.entries.iter().map(|entry| as_sent(batch, origin, entry));
+        let first = texts.next();
+        let has_one_text = texts.all(|text| Some(text) == first);
+
+        let has_one_time = batch.entries.windows(2).all(|pair| pair[0].timestamp == pair[1].timestamp);
+        let is_large_export = origin.resends_unchanged && batch.entries.len() > SMALL_EXPORT_MAX;
+        Evidence {
+            origin,
+            has_one_text,
+            is_flood: has_one_text && has_one_time && !is_large_export,
+            has_precise_record: has_precise_record(batch, origin),
+        }
+    }
+
+    fn rule(&self, batch: &PushBatch, run: &Run) -> Rule {
+        let origin = self.origin;
+        let timestamp = run[0].0;
+        let group = |claimant: u64, skip: u32| Rule::Group { claimant, skip, is_repetitive: true };
+
+        match (origin.key, origin.identity) {
+            (Some(key), _) => Rule::Group { claimant: key, skip: 0, is_repetitive: timestamp % SECOND == 0 },
+            (None, Identity::Unique(id)) if timestamp % 1000 == 0 => group(id, 0),
+            (None, Identity::Request(body)) if timestamp % SECOND == 0 => {
+                group(if self.has_precise_record { body } else { origin.attempt }, 0)
+            }
+            (None, Identity::Request(body)) if timestamp % MILLISECOND == 0 => {
+                let claimant = if self.is_flood { origin.attempt } else { body };
+                let mut texts = BTreeSet::new();
+                let has_repeats = run.len() > 1
+                    && !run.iter().all(|(_, at)| texts.insert(as_sent(batch, origin, &batch.entries[*at])));
+
+                if has_repeats {
+                    group(claimant, SINGLE_LINE_NANOS)
+                } else {
+                    Rule::Singly { claimant: self.has_one_text.then_some(claimant) }
+                }
+            }
+            _ => Rule::NoClaim,
+        }
+    }
+}
+
+/// A hash of an entry before the pipeline.
+fn as_sent(batch: &PushBatch, origin: &Origin, entry: &PushEntry) -> u64 {
+    origin.sent.get(&entry.ordinal).copied().unwrap_or_else(|| content(batch, entry))
+}
+
+/// How the entries of a run are kept apart from those of other requests.
+enum Rule {
+    /// They claim consecutive nanoseconds, which keeps their order.
+    Group { claimant: u64, skip: u32, is_repetitive: bool },
+    /// An entry claims among its equals, if it has a claimant or the pipeline has changed it.
+    Singly { claimant: Option<u64> },
+    /// Their timestamp is so precise that an equal entry is the same event.
+    NoClaim,
+}
+
 /// The claims of a batch.
 #[derive(Debug, Default)]
 pub struct Claims {
     pub list: Vec<(StreamId, Claim)>,
+    /// For each claim, the nanoseconds that are added to its offset.
+    skips: Vec<u32>,
     /// The position of each entry that moves with a claim, and that of the claim.
     entries: Vec<(u32, u32)>,
 }
@@ -51,10 +148,11 @@ impl Claims {
     /// Separates the equal entries within a batch, and returns the claims that separate them from those of other batches.
     pub fn separate(batch: &mut PushBatch, origin: &Origin) -> Self {
         let mut claims = Claims::default();
-        let (Identity::Request(claimant) | Identity::Unique(claimant)) = origin.identity else {
+        if origin.identity == Identity::Entries {
             claims.separate_changed(batch, origin);
             return claims;
-        };
+        }
+
         // A batch can list one stream several times.
         let mut streams: BTreeMap<StreamId, Vec<(i64, usize)>> = BTreeMap::new();
         for stream in &batch.streams {
@@ -63,41 +161,60 @@ impl Claims {
                 .or_default()
                 .extend(stream.entries.clone().map(|at| (batch.entries[at].timestamp, at)));
         }
-        // Messages and the pieces of split lines also keep their order in clients that sort by time.
-        let moves_each = origin.fitting == Fitting::MetadataAndLines;
-        let coarse = if moves_each { 1000 } else { MILLISECOND };
+
+        let evidence = Evidence::of(batch, origin);
         for (stream, mut entries) in streams {
             entries.sort_unstable();
-            let (mut last, mut is_claimed) = (i64::MIN, false);
-            for run in entries.chunk_by(|one, other| one.0 == other.0) {
-                let timestamp = run[0].0;
-                // A run that directly follows the previous one moves with it.
-                if timestamp > last.saturating_add(1) {
-                    is_claimed = timestamp % coarse == 0;
-                    let is_repetitive = origin.identity == Identity::Unique(claimant);
-                    claims.list.extend(is_claimed.then(|| {
-                        (
-                            stream,
-                            Claim {
-                                slot: slot(stream, timestamp),
-                                claimant,
-                                timestamp,
-                                width: 0,
-                                is_repetitive,
-                            },
-                        )
-                    }));
-                }
-                last = spread(batch, run, timestamp.max(last.saturating_add(1)), moves_each);
-                let number = claims.list.len().saturating_sub(1) as u32;
-                if let Some((_, claim)) = claims.list.last_mut().filter(|_| is_claimed) {
-                    claim.width = (last - claim.timestamp + 1) as u32;
-                    claim.is_repetitive |= claim.width > 1;
-                    claims.entries.extend(run.iter().map(|(_, at)| (*at as u32, number)));
-                }
-            }
+            claims.separate_stream(batch, stream, &entries, &evidence);
         }
         claims
+    }
+
+    fn separate_stream(
+        &mut self,
+        batch: &mut PushBatch,
+        stream: StreamId,
+        entries: &Run,
+        evidence: &Evidence<'_>,
+    ) {
+        // Messages and the pieces of split lines also keep their order in clients that sort by time.
+        let moves_each = evidence.origin.fitting == Fitting::MetadataAndLines;
+        let mut last = i64::MIN;
+        let mut group: Option<usize> = None;
+
+        for run in entries.chunk_by(|one, other| one.0 == other.0) {
+            let timestamp = run[0].0;
+            // A run that directly follows the previous one moves with it.
+            if timestamp > last.saturating_add(1) {
+                group = None;
+                match evidence.rule(batch, run) {
+                    Rule::Group { claimant, skip, is_repetitive } => {
+                        let claim = Claim {
+                            slot: slot(stream, timestamp),
+                            claimant,
+                            timestamp,
+                            width: 0,
+                            is_repetitive,
+                        };
+                        group = Some(self.add(stream, claim, skip));
+                    }
+                    Rule::Singly { claimant } => {
+                        run.iter().for_each(|(_, at)| {
+                            self.claim_singly(batch, evidence.origin, stream, *at, claimant)
+                        });
+                        continue;
+                    }
+                    Rule::NoClaim => {}
+                }
+            }
+
+            last = spread(batch, run, timestamp.max(last.saturating_add(1)), moves_each);
+            if let Some(number) = group {
+                let claim = &mut self.list[number].1;
+                claim.width = (last - claim.timestamp + 1) as u32;
+                self.entries.extend(run.iter().map(|(_, at)| (*at as u32, number as u32)));
+            }
+        }
     }
 
     /// Separates the entries that differed as sent, and that the pipeline may have made equal.
@@ -105,31 +222,70 @@ impl Claims {
         let mut within_batch = Ledger::default();
         for stream in batch.streams.iter().filter(|_| !origin.sent.is_empty()) {
             for at in stream.entries.clone() {
-                let entry @ PushEntry { timestamp, .. } = batch.entries[at];
-                let Some(&claimant) = origin.sent.get(&entry.ordinal) else { continue };
-                let slot = slot(stream.id(), timestamp) ^ content(batch, &entry);
-                let claim = Claim { slot, claimant, timestamp, width: 1, is_repetitive: false };
+                let timestamp = batch.entries[at].timestamp;
                 if timestamp % MILLISECOND == 0 {
-                    self.entries.push((at as u32, self.list.len() as u32));
-                    self.list.push((stream.id(), claim));
-                } else {
+                    self.claim_singly(batch, origin, stream.id(), at, None);
+                } else if let Some(claim) = single_claim(batch, origin, stream.id(), at, None) {
                     batch.entries[at].timestamp = timestamp.saturating_add(within_batch.claim(&claim).into());
                 }
             }
         }
     }
 
+    fn claim_singly(
+        &mut self,
+        batch: &PushBatch,
+        origin: &Origin,
+        stream: StreamId,
+        at: usize,
+        claimant: Option<u64>,
+    ) {
+        if let Some(claim) = single_claim(batch, origin, stream, at, claimant) {
+            let number = self.add(stream, claim, 0);
+            self.entries.push((at as u32, number as u32));
+        }
+    }
+
+    /// Returns the position of the new claim.
+    fn add(&mut self, stream: StreamId, claim: Claim, skip: u32) -> usize {
+        self.list.push((stream, claim));
+        self.skips.push(skip);
+        self.list.len() - 1
+    }
+
     /// Moves the entries by the offsets that were granted, one for each claim.
     pub fn apply(&self, batch: &mut PushBatch, offsets: &[u32]) {
+        assert_eq!(offsets.len(), self.list.len(), "each claim has an offset");
+
         for (at, claim) in &self.entries {
             let entry = &mut batch.entries[*at as usize];
-            entry.timestamp = entry.timestamp.saturating_add(offsets[*claim as usize].into());
+            let offset = i64::from(offsets[*claim as usize]) + i64::from(self.skips[*claim as usize]);
+            entry.timestamp = entry.timestamp.saturating_add(offset);
         }
     }
 }
 
+/// The claim of one entry among its equals. Without a claimant, only an entry that the pipeline has changed needs one.
+fn single_claim(
+    batch: &PushBatch,
+    origin: &Origin,
+    stream: StreamId,
+    at: usize,
+    claimant: Option<u64>,
+) -> Option<Claim> {
+    let entry = &batch.entries[at];
+
+    Some(Claim {
+        claimant: claimant.or_else(|| origin.sent.get(&entry.ordinal).copied())?,
+        slot: slot(stream, entry.timestamp) ^ content(batch, entry),
+        timestamp: entry.timestamp,
+        width: 1,
+        is_repetitive: claimant.is_some(),
+    })
+}
+
 /// Gives entries ascending timestamps from `time` on, so that no two equal ones share one. Returns the last.
-fn spread(batch: &mut PushBatch, run: &[(i64, usize)], mut time: i64, moves_each: bool) -> i64 {
+fn spread(batch: &mut PushBatch, run: &Run, mut time: i64, moves_each: bool) -> i64 {
     let mut seen: BTreeSet<u64> = BTreeSet::new();
     for (_, at) in run {
         if run.len() > 1 {

@@ -1,4 +1,4 @@
-//! Sends requests through the decoder, the ledger and the history, into a model of the store.
+//! Sends requests through the decoder, the ledger and the key file, into a model of the store.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +6,10 @@ use proptest::collection::vec;
 use proptest::prelude::{any, proptest};
 use tempfile::TempDir;
 
-use super::Claims;
-use super::history::LINES_MAX;
-use super::history_file::{CURRENT, SavedHistory};
+use super::key_file::{CURRENT, KeyFile};
 use super::ledger::Ledger;
-use super::request::SentLines;
+use super::merged::{Fingerprints, RecentLines};
+use super::{Claims, keyed, mix};
 use crate::push::formats::records::decode;
 use crate::push::formats::records::options::{Options, Protocol};
 use crate::push::request::Context;
@@ -19,33 +18,40 @@ use crate::push::testing::{NOW, SECOND};
 struct Node {
     dir: TempDir,
     ledger: Ledger,
-    history: SavedHistory,
-    has_pipeline: bool,
+    keys: KeyFile,
     attempts: u64,
+    recent: RecentLines,
+    sent: usize,
+    merged: u64,
     store: BTreeSet<(u128, i64, Vec<u8>)>,
 }
 
 impl Node {
     fn new() -> Self {
         let dir = TempDir::new().unwrap();
-        let history = SavedHistory::new(dir.path());
+        let keys = KeyFile::new(dir.path());
+        let recent = RecentLines::default();
         Node {
             dir,
             ledger: Ledger::default(),
-            history,
-            has_pipeline: false,
+            keys,
             attempts: 0,
+            recent,
+            sent: 0,
+            merged: 0,
             store: BTreeSet::new(),
         }
     }
 
     fn restart(&mut self) {
         self.ledger = Ledger::default();
-        self.history = SavedHistory::new(self.dir.path());
+        self.ledger.forgotten_until = NOW;
+        self.keys = KeyFile::new(self.dir.path());
     }
 
-    /// Sends events of the form `TEXT[@MILLISECOND][/HOST]`, and returns the number of lines in the store.
-    fn send(&mut self, events: &str) -> usize {
+    /// Sends a request of the form `[KEY:] TEXT[@MILLISECOND][/HOST]...`, and returns the number of lines in the store.
+    fn send(&mut self, request: &str) -> usize {
+        let (key, events) = request.split_once(':').unwrap_or(("", request));
         let document = |event: &str| {
             let (event, host) = event.split_once('/').unwrap_or((event, "gate"));
             let (text, millisecond) = event.split_once('@').unwrap_or((event, "0"));
@@ -56,145 +62,155 @@ impl Node {
         let options = Options::new(Protocol::JsonLines, &[], Default::default()).unwrap();
         let context =
             Context { tenant: "t", limits: &Default::default(), cache: &Default::default(), now: NOW };
-        let (mut batch, _) = decode(&body.into(), &options, &context).unwrap();
+        let (mut batch, _) = decode(&body.clone().into(), &options, &context).unwrap();
 
         self.attempts += 1;
         let mut origin = std::mem::take(&mut batch.origin);
-        let mut sent = SentLines::new(&batch, &mut origin, self.has_pipeline, || self.attempts);
-        sent.record_admitted(&batch);
+        origin.attempt = mix(self.attempts, 0);
+        origin.set_key(Some(key.trim()), body.as_bytes());
+
+        let fingerprints = Fingerprints::of(&batch);
         let claims = Claims::separate(&mut batch, &origin);
         let offsets = Vec::from_iter(claims.list.iter().map(|(_, claim)| self.ledger.claim(claim)));
         claims.apply(&mut batch, &offsets);
-
-        let mut requests = sent.requests([&batch].into_iter());
-        for request in &mut requests {
-            request.adopt(self.history.resolve(request.clone()));
+        if let Some(key) = origin.key() {
+            let mut lines = keyed::line_times(&batch, key);
+            self.keys.resolve(&mut lines, false);
+            keyed::set_times(&mut batch, &lines);
         }
-        sent.apply(&requests, [&mut batch].into_iter());
 
         for stream in batch.streams() {
             batch.for_each_entry(stream, |entry| {
                 self.store.insert((stream.id().0, entry.timestamp, entry.line.to_vec()));
             });
         }
+        self.sent += batch.entry_count();
+        self.merged += self.recent.add(&fingerprints.with_times(&batch));
+        assert_eq!(self.merged as usize, self.sent - self.store.len(), "every merged line is counted");
         self.store.len()
     }
 }
 
 /// Sends the requests between the bars, with and without a restart after each.
 fn check(requests: &str, expected: usize) {
-    for (restarts, has_pipeline) in [(false, false), (true, false), (true, true)] {
-        let mut node = Node { has_pipeline, ..Node::new() };
+    for restarts in [false, true] {
+        let mut node = Node::new();
         for request in requests.split('|') {
             node.send(request);
             if restarts {
                 node.restart();
             }
         }
-        assert_eq!(node.store.len(), expected, "{requests}; restarts: {restarts}, pipeline: {has_pipeline}");
+        assert_eq!(node.store.len(), expected, "{requests}; restarts: {restarts}");
     }
 }
 
 #[test]
-fn a_run_of_different_lines_is_a_retry_however_it_is_batched() {
-    check("a b | a b", 2);
-    check("a b | c d | c d e", 5);
-    check("a b c | d e a b c", 5);
-    check("a b c d e | a b | c d | e f", 6);
-    check("a b | c d | b c", 4);
-    check("a | b | c | a b c", 3);
-    check("a/1 a/2 a/3 | a/1 a/2 a/3 b/1", 4);
-    check("a b c d e f g h | a | b | b | c | d | e | f | g | h", 8);
-    check("a b c d e f g h | h c x a f y b e d g", 10);
-    check("a@1 b@2 | b@2 c@3 a@1", 3);
-    check("x x a x | x x a x x b", 6);
-}
-
-#[test]
-fn equal_lines_that_could_be_new_events_are_kept() {
+fn a_whole_second_proves_nothing() {
     check("x | x | x", 3);
-    check("x@7 x@7 | x@7 x@7", 4);
-    check("x x a | x x b", 6);
-    check("x a | x b | x", 5);
-    check("a x | x b", 4);
-    check("a b | a", 3);
-    check("a x | a x | x b", 4);
-    check("x | y | x | y", 4);
-    check("x y x y | x y x y | x y", 10);
-    check("x y z x | y z x y | z x y z", 12);
-    check("a x y b | c x y d", 8);
-    check("x@1 x@2 | x@2 x@3", 4);
-    check("x | a b | a b x", 4);
-    check("x@1 x@2 | x@3 x@4 | x@2 x@3", 6);
-    check("x@1 y@1 z@1 | x y z | x y", 8);
+    check("a b c | a b c", 6);
+    check("a b c d e f g h | a b c d e f g h i", 17);
+    check("a b@1000 | a b@1000", 4);
+    check("a b@1 | a b@1", 3);
 }
 
 #[test]
-fn a_forgotten_run_is_a_retry_and_a_forgotten_line_is_kept() {
-    let mut node = Node::new();
-    node.send("x y");
-    node.send("a b c d e f g h");
-    let before = node.send(&Vec::from_iter((0..LINES_MAX).map(|n| format!("{n}@1"))).join(" "));
-    assert_eq!(node.send("a b c d e f g h i"), before + 1);
-    assert_eq!(node.send("x z"), before + 3);
+fn different_lines_with_a_fraction_of_a_second_are_stored_once_however_they_are_batched() {
+    check("a@1 b@1 | a@1 b@1", 2);
+    check("a@1 b@1 | c@1 d@1 | c@1 d@1 e@1", 5);
+    check("a@1 b@2 | b@2 c@3 a@1", 3);
+    check("a@1/1 a@2/2 b@2/2 | b@2/2 a@1/1 c@1/1", 4);
+}
 
-    // The line of the large request is in the previous file.
-    node.restart();
-    assert_eq!(node.send("50000@1 w"), before + 5);
+#[test]
+fn a_flood_of_equal_lines_is_kept_although_it_has_a_fraction_of_a_second() {
+    check("x@7 | x@7 | x@7", 3);
+    check("x@7 x@7 | x@7 x@7", 4);
+    check("a@7 x@7 | x@7 x@7 | x@7 x@7 b@7", 7);
+    check("x@7 x@7 | x@7 b@7", 4);
+    check("x@1 x@2 | x@2 x@3", 4);
+}
+
+#[test]
+fn a_request_is_a_retry_with_the_same_key_and_new_with_another() {
+    check("1: x | 1: x | 2: x | 1: x | 2: x", 2);
+    check("1: a b c | 2: a b c d | 2: a b c d", 7);
+    check("1: x x | x | 1: x x", 3);
+    check("1: a b | 1: a c", 4);
+
+    let mut node = Node::new();
+    assert_eq!(["1: a@1 b@2", "2: a@1 b@2", "2: a@1 b@2"].map(|request| node.send(request)), [2, 4, 4]);
 }
 
 proptest! {
     #[test]
-    fn a_sender_that_loses_responses_and_regroups_stores_different_lines_once_and_loses_none(
-        events in vec((0..4_u8, 0..2_u8), 2..60),
-        attempts in vec((2..12_usize, any::<bool>(), 0..5_u8), 0..30),
-        lines_per_time in 1..80_usize,
-        has_floods: bool,
+    fn no_line_of_a_whole_second_is_lost_and_a_key_prevents_all_duplicates(
+        requests in vec((vec((0..3_u8, 0..2_u8, 0..2_u8), 1..8), any::<bool>(), 0..4_u8), 1..20),
     ) {
-        let event = |(n, (kind, host)): (usize, &(u8, u8))| {
-            let event = format!("@{}/{host}", n / lines_per_time);
-            if has_floods && *kind == 0 { vec![format!("x{event}"); 3] } else { vec![format!("{n}{event}")] }
-        };
-        let events: Vec<String> = events.iter().enumerate().flat_map(event).collect();
-
         let mut node = Node::new();
-        let mut requests = Vec::new();
-        let mut queue = &events[..];
-        for (size, is_lost, fault) in attempts {
-            if size < queue.len() {
-                requests.push(&queue[..size]);
-                node.send(&queue[..size].join(" "));
-                queue = &queue[if is_lost { 0 } else { size }..];
-            }
+        let mut expected = 0;
+
+        for (number, (events, has_key, fault)) in requests.into_iter().enumerate() {
+            let events = Vec::from_iter(events.iter().map(|(text, second, host)| format!("{text}@{second}000/{host}")));
+            let key = if has_key { format!("{number}:") } else { String::new() };
+            let request = format!("{key} {}", events.join(" "));
+
+            expected += events.len();
+            assert_eq!(node.send(&request), expected);
             if fault == 0 {
                 node.restart();
             }
+            if has_key {
+                assert_eq!(node.send(&request), expected);
+            }
         }
-        node.send(&queue.join(" "));
-
-        let equal = events.iter().filter(|event| event.starts_with('x')).count();
-        let stored_equal = node.store.iter().filter(|(_, _, line)| line == b"x").count();
-        assert!(stored_equal >= equal, "{stored_equal} of {equal}");
-        assert_eq!(node.store.len() - stored_equal, events.len() - equal, "{requests:?}");
     }
 
     #[test]
-    fn a_damaged_file_neither_doubles_different_lines_nor_hides_later_records(
-        length in 0..300_usize,
+    fn a_damaged_file_neither_loses_lines_nor_hides_later_records(
+        length in 0..100_usize,
         noise in vec(any::<u8>(), 0..40),
     ) {
         let mut node = Node::new();
-        node.send("a b");
-        node.send("c d");
+        node.send("1: a b");
+        node.send("2: c d");
 
         let path = node.dir.path().join(CURRENT);
         let mut content = std::fs::read(&path).unwrap();
         content.truncate(length);
         std::fs::write(&path, [content, noise].concat()).unwrap();
         node.restart();
-        assert_eq!(node.send("c d e"), 5);
+        assert_eq!(node.send("3: c d"), 6);
 
         node.restart();
-        assert_eq!(node.send("e f"), 7);
+        assert_eq!(node.send("3: c d"), 6);
+    }
+}
+
+#[test]
+fn a_precise_otlp_record_shows_that_an_equal_request_is_a_retry() {
+    let claimant = |nanos: i64, is_arrival: bool, attempt: u64| {
+        let time = NOW / SECOND * SECOND - SECOND;
+        let body = r#"{"message":"a"}{"message":"b"}"#;
+        let options = Options::new(Protocol::JsonLines, &[], Default::default()).unwrap();
+        let context =
+            Context { tenant: "t", limits: &Default::default(), cache: &Default::default(), now: NOW };
+        let (mut batch, _) = decode(&body.into(), &options, &context).unwrap();
+        batch.entries[0].timestamp = time;
+        batch.entries[1].timestamp = time + nanos;
+
+        let mut origin = std::mem::take(&mut batch.origin);
+        origin.attempt = attempt;
+        origin.resends_unchanged = true;
+        origin.arrivals = if is_arrival { time + 1..time + SECOND } else { 0..0 };
+        Claims::separate(&mut batch, &origin).list[0].1.claimant
+    };
+
+    for (nanos, is_arrival, is_retry) in [(7, false, true), (7, true, false), (0, false, false)] {
+        assert_eq!(
+            claimant(nanos, is_arrival, 1) == claimant(nanos, is_arrival, 2),
+            is_retry,
+            "{nanos} {is_arrival}"
+        );
     }
 }

@@ -204,6 +204,7 @@ impl Intake {
         if sender == Sender::Resends {
             // It sends the same entries again, in other batches.
             origin.identity = Identity::Entries;
+            origin.protocol = Some("journal");
         }
         let decode = move |context: &Context<'_>| Ok((batch_of(&inputs, origin, context)?, ()));
         let distributor =

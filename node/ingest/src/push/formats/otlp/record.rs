@@ -59,6 +59,7 @@ impl<'a> Mapping<'a> {
             scope: Pairs::new(),
             pending: Vec::new(),
             origin: Origin {
+                protocol: Some("otlp"),
                 fitting: Fitting::Metadata,
                 has_fields: true,
                 resends_unchanged: true,

@@ -114,6 +114,7 @@ impl<'a> Collector<'a> {
                 && options.labels.iter().any(|label| label.name == *name && !label.is_constant)
         };
         let origin = Origin {
+            protocol: Some(options.protocol.name()),
             identity: Identity::Request(xxh3_64_with_seed(body, options.hash)),
             fitting: Fitting::Metadata,
             chosen_labels: CHOSEN_LABELS.into_iter().filter(is_chosen).collect(),
@@ -343,7 +344,6 @@ impl<'a> Collector<'a> {
         }
         builder.times_are_exact();
         origin.documents = pending.iter().map(|entry| entry.document).collect();
-        origin.positions = pending.iter().map(|entry| entry.record).collect();
         origin.paths = names.paths(&builder);
         Ok((
             PushBatch { origin: Box::new(origin), ..builder.finish_any() },

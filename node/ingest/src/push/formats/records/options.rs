@@ -32,6 +32,16 @@ pub enum Protocol {
     SplunkRaw,
 }
 
+impl Protocol {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Protocol::JsonLines => "jsonl",
+            Protocol::Elasticsearch => "elasticsearch",
+            Protocol::SplunkEvents | Protocol::SplunkRaw => "splunk",
+        }
+    }
+}
+
 /// A label that records may have.
 #[derive(Debug)]
 pub(super) struct Label {

@@ -71,6 +71,7 @@ async fn store(
     let decode = move |context: &Context<'_>| {
         let body = unpack(&body, encoding.as_deref())?;
         let mut origin = Origin::of_messages(rand::random(), true);
+        origin.protocol = Some("gelf");
         origin.set_key(key.as_deref(), &body);
 
         let mut frames = Messages::new(body.into(), UNPACKED_BYTES_MAX);

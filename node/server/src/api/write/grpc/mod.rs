@@ -74,7 +74,8 @@ async fn store(service: &Service, endpoint: Endpoint, request: Request) -> Resul
         let content_type = Some("application/x-protobuf".to_owned());
         let headers = PushHeaders { content_type, content_encoding, backfill_shard: None };
         return policy::enforced(service.distributor.push_with_key(key, endpoint, tenant, headers, message))
-            .await;
+            .await
+            .map(drop);
     }
     // Unlike over HTTP, this message is not in Snappy's format by default.
     let decode = move |context: &Context<'_>| {

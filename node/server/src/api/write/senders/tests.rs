@@ -110,7 +110,7 @@ async fn winlogbeat_completes_its_setup_and_only_a_retry_of_equal_events_is_stor
         assert_eq!(call(&bed, &request, &agent, "{}").await.0, 200, "{request}");
     }
     let event = json!({
-        "@timestamp": "2023-11-14T22:13:19.000Z", "message": "An account failed to log on.", "host": {"name": "wec"},
+        "@timestamp": "2023-11-14T22:13:19.007Z", "message": "An account failed to log on.", "host": {"name": "wec"},
         "log": {"level": "information"},
         "winlog": {"channel": "Security", "computer_name": "dc1", "event_id": "4625", "event_data": {"TargetUserName": "ada"}},
     });
