@@ -31,6 +31,11 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         self.old.remove(key);
     }
 
+    /// Empties the cache, and returns what it held.
+    pub(crate) fn take(&mut self) -> Self {
+        std::mem::replace(self, Cache::new(self.weight_max))
+    }
+
     pub fn put(&mut self, key: K, value: V, weight: usize) {
         if self.young_weight + weight > self.weight_max / 2 {
             self.old = std::mem::take(&mut self.young);

@@ -30,7 +30,7 @@ use crate::select::PackedChunk;
 
 /// The size of the Bloom filter cache, which covers about 400 MB of packs. A miss costs a read of about 15 KB.
 const FILTER_CACHE_BYTES: usize = 32 << 20;
-/// The maximum number of open packs. Each holds a file descriptor, even while the node is idle.
+/// The maximum number of open packs. Each holds a file descriptor until [`Packs::close_all`].
 const FILES_MAX: usize = 48;
 
 /// Reads packs from the spool or the chunk store.
@@ -167,6 +167,16 @@ impl Packs {
     #[doc(hidden)]
     pub fn close(&self, pack: PackId) {
         lock(&self.files).remove(&pack);
+    }
+
+    /// Closes all files that no query is reading. A deleted file keeps its disk space for as long as it is open, and any
+    /// worker or node may have deleted one. It blocks.
+    #[doc(hidden)]
+    pub fn close_all(&self) {
+        let files = lock(&self.files).take();
+
+        // Freeing a large file takes time, so the lock is released first.
+        drop(files);
     }
 
     /// Like [`Self::is_remote`], for packs from this timestamp on.

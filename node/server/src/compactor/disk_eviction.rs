@@ -23,6 +23,7 @@ use grapevine_base::telemetry::problems::{DATA_DIR_LOST, Problem};
 use grapevine_base::workers::worker::Worker;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::tenant::AUDIT_TENANT;
+use grapevine_querier::scan::packs::Packs;
 use grapevine_storage::index::{Day, Index, IndexError};
 
 use super::inodes;
@@ -65,15 +66,25 @@ pub(crate) struct DiskSpace {
     pub(crate) relief: Arc<Worker>,
     /// The WAL directory as it was at the first check. While it is open, no other directory can get its inode number.
     pub(crate) wal_dir: Arc<OnceLock<File>>,
+    /// The packs that queries keep open. `None` in commands that work on a stopped node.
+    pub(crate) open_packs: Option<Arc<Packs>>,
 }
 
 impl DiskSpace {
-    /// Measures disk usage once and updates the watermark.
+    /// Closes the packs that queries have left open, measures disk usage, and updates the watermark.
     pub(crate) async fn watch_disk(&self) -> anyhow::Result<()> {
         self.check_data_dir().await?;
         let (dir, spool) = (self.storage.env.data_dir.clone(), self.metrics.spool_bytes.get().max(0) as u64);
         let exec = self.storage.env.exec.clone();
-        let usage = self.storage.env.exec.run(Lane::Disk, move || Usage::of(&exec, &dir, spool)).await?;
+        let open_packs = self.open_packs.clone();
+        let measure = move || {
+            if let Some(packs) = open_packs.filter(|_| !planted::is("keeps-deleted-packs-open")) {
+                packs.close_all();
+            }
+            Usage::of(&exec, &dir, spool)
+        };
+
+        let usage = self.storage.env.exec.run(Lane::Disk, measure).await?;
         let watermark = watermark(&self.limits, usage);
         self.metrics.disk_used.set(usage.ratio());
         self.metrics.disk_watermark.set(watermark as i64);

@@ -235,6 +235,7 @@ impl Compactor {
                 metrics: metrics.clone(),
                 relief: background.relief.clone(),
                 wal_dir: Default::default(),
+                open_packs: None,
                 cluster: None,
             },
             deleter: Deleter {
@@ -285,6 +286,7 @@ impl Compactor {
             builder.packs.read_cache(),
             config,
         );
+        self.disk_space.open_packs = Some(builder.packs.clone());
         self.slicer.columns = Some(NewPackColumns::new(builder, config));
         Compactor { column_eviction: Some(Arc::new(eviction)), ..self }
     }
