@@ -116,21 +116,34 @@ fn a_read_only_disk_is_named_and_harms_nothing() {
 }
 
 #[test]
-fn days_are_evicted_only_when_the_disk_of_the_chunk_store_is_full() {
+fn days_are_evicted_only_when_logs_fill_the_disk_of_the_chunk_store() {
     let (Some(data), Some(store)) = (SmallDisk::mount(DISK_MIB), SmallDisk::mount(DISK_MIB)) else { return };
     let serve = serve(&data).with(format!("--chunk-store=file://{}", store.path().display()));
-    let (node, workload) = (serve.set("disk.retention_percent", "50").start(), Workload { seed: 21 });
-    let client = node.client();
-    push(client, workload, 0).expect(204);
-    client.send(Request::post("/flush", "")).unwrap().expect(204);
-    for (disk, lines) in [(&data, BATCH as usize), (&store, 0)] {
-        std::fs::write(disk.path().join("other"), vec![1; 20 << 20]).unwrap();
+    let node = serve.set("disk.retention_percent", "50").start();
+    let lines_after_eviction = || {
         for worker in ["disk", "relief"] {
-            client.send(Request::post(format!("/workers/{worker}/run").as_str(), "")).unwrap().expect(200);
+            node.send(Request::post(format!("/workers/{worker}/run").as_str(), "")).unwrap().expect(200);
         }
-        assert_eq!(client.lines(&forward(r#"{stream="0"}"#, START, END)).all().len(), lines);
+        node.lines(&forward(r#"{stream="0"}"#, START, END)).all().len()
+    };
+    let is_reported = || String::from_utf8_lossy(&node.run(&["doctor"]).stdout).contains("no day is evicted");
+
+    push(&node, Workload { seed: 21 }, 0).expect(204);
+    node.flush();
+    for (disk, is_store) in [(&data, false), (&store, true)] {
+        std::fs::write(disk.path().join("other"), vec![1; 20 << 20]).unwrap();
+        assert_eq!((lines_after_eviction(), is_reported()), (BATCH as usize, is_store));
         std::fs::remove_file(disk.path().join("other")).unwrap();
     }
+
+    let usage = rustix::fs::statvfs(store.path()).unwrap();
+    let room = (usage.f_bavail - usage.f_blocks / 2) * usage.f_frsize;
+    std::fs::write(store.path().join("other"), vec![1; room as usize]).unwrap();
+    assert_eq!((lines_after_eviction(), is_reported()), (BATCH as usize, false));
+
+    node.push(Form::Protobuf, &[Push::new([("app", "a")], vec![(node.now_ns(), "new".to_owned())])]);
+    node.flush();
+    assert_eq!(lines_after_eviction(), 0);
 }
 
 #[test]

@@ -236,6 +236,7 @@ impl Compactor {
                 relief: background.relief.clone(),
                 wal_dir: Default::default(),
                 open_packs: None,
+                eviction: Default::default(),
                 cluster: None,
             },
             deleter: Deleter {
@@ -476,6 +477,11 @@ impl Compactor {
 
     pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {
         self.disk_space.evict_if_full().await
+    }
+
+    /// Has the next round of eviction begin now.
+    pub(crate) fn wake_eviction(&self) {
+        self.background.relief.wake();
     }
 
     async fn rebuild_indexes(&self) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! Keeps a node's record current, and applies the records of the other nodes, so that the cluster follows one policy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Node;
-use crate::compactor::disk_eviction::days_with_logs;
+use crate::compactor::disk_eviction::{ClusterEviction, days_with_logs};
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::{KNOWN_LOSSES, LOST_DAYS, NodeRecord, NodeSettings, WaitingCopies};
 use crate::packs::storage::Place;
@@ -147,6 +147,7 @@ impl Node {
     ) {
         let (mut views, mut stored) = (cluster.watch(), records.store.subscribe());
         let mut applied: Option<Vec<RetentionSettings>> = None;
+        let mut shared_evictions = BTreeSet::new();
         let mut saved_losses = KNOWN_LOSSES.read(&self.env).await.ok().map(Option::unwrap_or_default);
         loop {
             records.refresh();
@@ -162,6 +163,10 @@ impl Node {
             };
             if applied.as_ref() != Some(&retention) {
                 self.housekeeper.expiry().set_others(applied.insert(retention));
+            }
+            let evictions = records.shared_evictions();
+            if std::mem::replace(&mut shared_evictions, evictions) != shared_evictions {
+                self.housekeeper.wake_eviction();
             }
             self.apply_site_access(&members, cluster);
             self.housekeeper.expiry().storage.guard(Place::Primary, &self.store);

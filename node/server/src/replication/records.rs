@@ -149,6 +149,16 @@ impl NodeRecords {
         Ok(())
     }
 
+    async fn publish_shared_eviction(&self, day: Day, is_done: bool) -> Result<()> {
+        self.publish(|record| {
+            record.shared_evictions.insert(day.0, is_done);
+            while record.shared_evictions.len() > GONE_DAYS_MAX {
+                record.shared_evictions.pop_first();
+            }
+        })
+        .await
+    }
+
     /// Accepts that this node's lost and evicted days are restored or gone, which ends the warnings about them.
     pub(crate) async fn acknowledge(&self) -> Result<()> {
         let members = self.placements().members();
@@ -378,11 +388,31 @@ impl ClusterEviction for NodeRecords {
 
     async fn announce(&self, day: Day, bytes: u64) -> Result<()> {
         if !self.replication.owners.cluster.has_own_store() {
-            return Ok(());
+            return self.publish_shared_eviction(day, false).await;
         }
         lock(&self.evicted).insert(day.0);
         lock(&self.placements().share).on_evicted(day, bytes);
         self.replication.pack_sync.admission.save().await;
         self.publish(|record| record.evicted_days.extend([day.0])).await
+    }
+
+    async fn announce_end(&self, day: Day) -> Result<()> {
+        if self.replication.owners.cluster.has_own_store() {
+            return Ok(());
+        }
+        self.publish_shared_eviction(day, true).await
+    }
+
+    fn unfinished_day(&self) -> Option<Day> {
+        let members = self.placements().members();
+
+        members.records.get(self.replication.owners.cluster.me())?.unfinished_evictions().pop_first().map(Day)
+    }
+
+    fn shared_evictions(&self) -> BTreeSet<Day> {
+        let members = self.placements().members();
+        let all = members.records.values().flat_map(|record| &record.shared_evictions);
+
+        all.filter(|(_, is_done)| **is_done).map(|(day, _)| Day(*day)).collect()
     }
 }

@@ -259,7 +259,8 @@ impl Expiry {
     }
 }
 
-fn tenants(day: &DayIndex) -> Result<BTreeSet<String>, IndexError> {
+/// The tenants of a day's packs, including the missing ones.
+pub(super) fn tenants(day: &DayIndex) -> Result<BTreeSet<String>, IndexError> {
     let mut tenants: BTreeSet<String> =
         day.overview()?.tenants.iter().map(|tenant| tenant.to_string()).collect();
 

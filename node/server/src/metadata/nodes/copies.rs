@@ -147,6 +147,9 @@ impl Members {
         // If all replicas have evicted a day, a node that takes their ranges over lacks it too.
         days.retain(|day| self.is_stored(*day) && (is_evicted_here(day) || !self.is_replicated(*day)));
         days.extend(self.records.values().flat_map(|record| self.returned_days(record, range)));
+        for record in self.records.values() {
+            days.extend(within(&record.unfinished_evictions(), range));
+        }
 
         Some(format!(
             "some nodes have evicted {} to free disk space; results may be missing entries of that time",

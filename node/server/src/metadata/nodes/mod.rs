@@ -72,6 +72,9 @@ pub(crate) struct NodeRecord {
     /// The latest evicted days of which no node had anything left. An old disk or late lines can bring back a part of one.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) gone_days: BTreeSet<i32>,
+    /// The latest days that it has evicted from a shared store, each with whether all their files are deleted.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) shared_evictions: BTreeMap<i32, bool>,
     /// The days that it had before it returned with an empty disk, until other replicas are sure to have restored them.
     pub(crate) lost_days: BTreeSet<i32>,
     /// The lines of each day at the last backup, without the days that have grown since. `None` before the first backup.
@@ -112,6 +115,11 @@ pub(crate) struct NodeRecord {
 impl NodeRecord {
     pub(crate) fn lacks_days(&self) -> bool {
         !self.lost_days.is_empty() || !self.evicted_days.is_empty()
+    }
+
+    /// The days that it has begun to evict from a shared store.
+    pub(crate) fn unfinished_evictions(&self) -> BTreeSet<i32> {
+        self.shared_evictions.iter().filter(|(_, is_done)| !**is_done).map(|(day, _)| *day).collect()
     }
 
     fn ranges_or_all(&self) -> &[(u64, u64)] {

@@ -86,13 +86,14 @@ impl<'a> Remover<'a> {
     }
 
     /// Deletes the index of a day, so that no query looks for its data, and then the packs of the tenants that `of` selects.
-    /// The next scan finds the packs that a crash or an unavailable tier leaves behind.
+    /// The next scan finds the packs that a crash or an unavailable tier leaves behind. Returns the bytes of the deleted
+    /// files in the stores.
     pub(crate) async fn delete_day(
         &self,
         day: Day,
         of: &(dyn Fn(&str) -> bool + Sync),
         reason: Reason,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         assert!(matches!(reason, Reason::Expired | Reason::Evicted), "{reason:?} is no reason for a day");
         let storage = self.storage;
         storage.check_owner().await?;
@@ -113,10 +114,12 @@ impl<'a> Remover<'a> {
                 self.delete_spooled(pack, reason).await?;
             }
         }
+
+        let mut bytes = 0;
         for place in storage.places() {
-            unless_away(place, self.delete_listed(place, day, of, reason).await)?;
+            bytes += unless_away(place, self.delete_listed(place, day, of, reason).await)?.unwrap_or(0);
         }
-        Ok(())
+        Ok(bytes)
     }
 
     async fn delete_listed(
@@ -125,16 +128,21 @@ impl<'a> Remover<'a> {
         day: Day,
         of: &(dyn Fn(&str) -> bool + Sync),
         reason: Reason,
-    ) -> Result<()> {
+    ) -> Result<u64> {
         let store = self.storage.owned(place).await?;
+        let mut bytes = 0;
+
         for object in listing::objects_of(&store, day).await? {
             match PackKey::listed(&object.key) {
-                Some(pack) if of(pack.name.tenant) => self.delete(pack, place, reason).await.map(drop)?,
+                Some(pack) if of(pack.name.tenant) => {
+                    let is_deleted = self.delete(pack, place, reason).await? == Decision::Delete;
+                    bytes += if is_deleted { object.bytes } else { 0 };
+                }
                 None if planted::is("deletes-foreign-files") => store.delete(&object.key).await?,
                 _ => {}
             }
         }
-        Ok(())
+        Ok(bytes)
     }
 
     async fn delete_spooled(&self, pack: PackKey<'_>, reason: Reason) -> Result<()> {

@@ -278,6 +278,33 @@ async fn undoing_a_retention_rule_needs_a_restore_of_every_node_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_eviction_from_a_shared_store_holds_for_all_nodes_and_is_no_damage() {
+    let trio = Trio::with(true, &[("disk.size_max", "1B")]).await;
+    trio.store_lines().await;
+    trio.until("the packs", |node| in_packs(node) == STREAMS as u64).await;
+    trio.until_members("all records", |members| members.is_complete).await;
+
+    // The day is still today for the other nodes.
+    trio.evict(0).await;
+    let has_ended = |members: &Members| {
+        members.records.values().any(|record| record.shared_evictions.values().eq([&true]))
+    };
+    trio.until_members("the end of the eviction", has_ended).await;
+
+    for n in 0..3 {
+        let node = &trio.bed(n).node;
+        node.housekeeper.evict_if_full().await.unwrap();
+        assert_eq!(in_packs(node), 0);
+    }
+
+    for n in 0..3 {
+        let node = &trio.bed(n).node;
+        node.housekeeper.reconcile().await.unwrap();
+        assert_eq!((trio.result(n).await, node.metrics.missing_packs.get()), ((0, String::new()), 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_evicted_day_is_repaired_after_a_restart_with_enough_room() {
     let mut trio = with_two_copies().await;
     let lines = in_packs(&trio.bed(2).node);

@@ -1,16 +1,14 @@
 //! Enforces the disk watermarks. One worker measures disk usage and decides whether pushes are accepted.
-//! Another evicts the oldest day while usage is above the limit, and measures again after each day.
-//!
-//! Only new logs cause an eviction. Files that wait for their deletion and temporary copies do not count, and go first.
-//!
-//! Eviction spares the audit trail while it is small. Otherwise anybody who can push could erase it by filling the disk.
+//! Another evicts days while usage is above the limit; see the module `evict`.
+
+mod evict;
+mod plan;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use grapevine_base::config::latest::Latest;
@@ -21,34 +19,15 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::{DATA_DIR_LOST, Problem};
 use grapevine_base::workers::worker::Worker;
-use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_querier::scan::packs::Packs;
 use grapevine_storage::index::{Day, Index, IndexError};
 
+pub(crate) use self::evict::ClusterEviction;
+use self::evict::EvictionState;
 use super::inodes;
 use super::retention::Expiry;
-use crate::packs::removal::Remover;
-use crate::packs::removal::decision::Reason;
-use crate::packs::room;
 use crate::packs::storage::Storage;
-
-/// Days that hold only audit records are evicted when they make up more than this share of all packs. A higher value
-/// evicts more logs in favor of old audit records.
-const AUDIT_PERCENT_MAX: u64 = 10;
-
-/// Coordinates evictions with the other nodes.
-#[async_trait::async_trait]
-pub(crate) trait ClusterEviction: Send + Sync + std::fmt::Debug {
-    /// The limits in effect. In a shared chunk store, they are the highest of all nodes.
-    fn limits(&self, own: Disk) -> Disk;
-
-    /// Tells the other nodes that this one is about to evict a day.
-    async fn announce(&self, day: Day, bytes: u64) -> anyhow::Result<()>;
-
-    /// The token ranges that this node stores when all nodes are present, or `None` with a shared chunk store.
-    fn own_ranges(&self) -> Option<TokenRangeSet>;
-}
 
 /// Keeps the disk from filling up.
 #[derive(Debug)]
@@ -68,6 +47,7 @@ pub(crate) struct DiskSpace {
     pub(crate) wal_dir: Arc<OnceLock<File>>,
     /// The packs that queries keep open. `None` in commands that work on a stopped node.
     pub(crate) open_packs: Option<Arc<Packs>>,
+    pub(crate) eviction: tokio::sync::Mutex<EvictionState>,
 }
 
 impl DiskSpace {
@@ -134,102 +114,6 @@ impl DiskSpace {
         self.disk.set(Watermark::ReadOnly, description.clone());
         anyhow::bail!(description)
     }
-
-    /// Whether the lasting data exceeds a limit. If temporary copies do, it has them released.
-    async fn needs_eviction(
-        &self,
-        limits: &Disk,
-        pack_bytes: u64,
-        remover: &Remover<'_>,
-    ) -> anyhow::Result<bool> {
-        let (over_disk, is_refusing) = self.disk_excess(limits, remover).await?;
-        let over_size = if limits.size_max.0 > 0 { pack_bytes.saturating_sub(limits.size_max.0) } else { 0 };
-        let excess = over_disk.max(over_size);
-
-        if excess == 0 || planted::is("evicts-for-copies") {
-            return Ok(excess > 0);
-        }
-
-        let own =
-            self.cluster.as_ref().map_or_else(|| Some(TokenRangeSet::all()), |cluster| cluster.own_ranges());
-        let mut revived =
-            room::REVIVED_PACKS.read(&self.storage.env).await.ok().flatten().unwrap_or_default();
-        let storage = self.storage.clone();
-        let measure = move || {
-            let days = own.map(|own| room::temporary(&storage, &own)).transpose()?;
-            let copies: u64 = days.iter().flatten().map(|(_, temporary)| temporary.bytes).sum();
-            anyhow::Ok(copies + room::retain_revived(&storage.index, &mut revived)?)
-        };
-
-        // A temporary copy that no other node can confirm must not keep new logs out forever.
-        let is_needed = is_refusing || excess > self.storage.env.exec.run(Lane::Disk, measure).await?;
-        self.expiry.bytes_to_release.store(if is_needed { 0 } else { excess }, Ordering::Relaxed);
-        Ok(is_needed)
-    }
-
-    /// By how much the disk of the packs will exceed `disk.retention_percent` once the marked files are deleted, and whether it
-    /// will still be too full for pushes.
-    async fn disk_excess(&self, limits: &Disk, remover: &Remover<'_>) -> anyhow::Result<(u64, bool)> {
-        let percent = limits.retention_percent;
-        if percent == 0 {
-            return Ok((0, false));
-        }
-
-        let storage = self.storage.clone();
-        let measure = move || {
-            let usage = room::store_usage(&storage.env, &storage.store)?;
-            let is_over =
-                usage.used > room::percent_of(usage.total, percent) && !planted::is("evicts-for-copies");
-            anyhow::Ok((usage, if is_over { room::transient_bytes(&storage)? } else { 0 }))
-        };
-        let (usage, transient) = self.storage.env.exec.run(Lane::Disk, measure).await?;
-        if transient > 0 {
-            self.expiry.delete_early(remover).await?;
-        }
-
-        let over = |percent: u8| {
-            usage.used.saturating_sub(transient).saturating_sub(room::percent_of(usage.total, percent))
-        };
-        Ok((over(percent), over(limits.refuse_percent) > 0))
-    }
-
-    /// Evicts the oldest day if the disk of the chunk store is too full.
-    pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {
-        // The worker `move` makes room instead, or a part of the day would return from another store.
-        if !self.storage.store.tiers().is_empty() {
-            return Ok(());
-        }
-        let limits = self.cluster.iter().fold(Disk::clone(&self.limits), |own, cluster| cluster.limits(own));
-
-        // Evicting packs from a remote store frees no local space.
-        let is_local = self.storage.store.is_directory() || self.storage.ownership.has_own_store();
-        let is_lost = self.metrics.problems.find(DATA_DIR_LOST, "").is_some();
-        if is_lost || !is_local || (limits.retention_percent == 0 && limits.size_max.0 == 0) {
-            return Ok(());
-        }
-        let remover = Remover::lock(&self.storage).await;
-        let index = self.storage.index.clone();
-        let days = self.storage.env.exec.run(Lane::Disk, move || contents(&index)).await?;
-        let today = Day::of(self.storage.env.clock.now());
-        let is_full = self.needs_eviction(&limits, days.iter().map(|day| day.bytes).sum(), &remover).await?;
-
-        if let Some(&DayContents { day, bytes, has_audit, has_logs }) = next_eviction(&days, is_full, today) {
-            self.storage.check_owner().await?;
-            if let Some(cluster) = &self.cluster {
-                cluster.announce(day, bytes).await?;
-            }
-            tracing::warn!(%day, bytes, "disk usage is above the limit; evicting the oldest day before its retention ends");
-            let is_evicted = |tenant: &str| tenant != AUDIT_TENANT || (has_audit && !has_logs);
-            Box::pin(remover.delete_day(day, &is_evicted, Reason::Evicted)).await?;
-            if has_audit && has_logs {
-                self.expiry.rebuilder.rebuild_day(day).await?;
-            }
-            self.relief.progress(1, 1);
-            // Measure again, so that the next day is evicted only if the disk is still too full.
-            self.watch_disk().await?;
-        }
-        Ok(())
-    }
 }
 
 /// Fails if `path` no longer leads to the directory that it led to at first.
@@ -254,7 +138,10 @@ fn told(watermark: Watermark, usage: Usage, disk: &Disk) -> String {
     match watermark {
         Watermark::Free => format!("{full}: no data is evicted and no pushes are rejected"),
         Watermark::Retention => {
-            format!("{full}: the oldest days are evicted {}", until(disk.retention_percent))
+            format!(
+                "{full}: to make room for new logs, the oldest days are evicted {}",
+                until(disk.retention_percent)
+            )
         }
         Watermark::Refuse if percent < u64::from(disk.refuse_percent) => format!(
             "{} MB of packs are waiting for upload to the chunk store: pushes are rejected until they are \
@@ -310,18 +197,6 @@ fn contents(index: &Index) -> Result<Vec<DayContents>, IndexError> {
         days.push(DayContents { day, bytes: overview.pack_bytes, has_audit, has_logs });
     }
     Ok(days)
-}
-
-/// Like [`day_to_give_up`], but passes over the days that hold only audit records while those are small.
-fn next_eviction(days: &[DayContents], is_full: bool, today: Day) -> Option<&DayContents> {
-    let is_audit_only = |day: &DayContents| day.has_audit && !day.has_logs;
-    let total: u64 = days.iter().map(|day| day.bytes).sum();
-    let audit: u64 = days.iter().filter(|day| is_audit_only(day)).map(|day| day.bytes).sum();
-    let spares_audit = audit * 100 <= total * AUDIT_PERCENT_MAX;
-    let candidates = days.iter().filter(|day| !(spares_audit && is_audit_only(day)));
-    let sizes: Vec<(Day, u64)> = candidates.map(|day| (day.day, day.bytes)).collect();
-    let chosen = day_to_give_up(&sizes, is_full, 0, today)?;
-    days.iter().find(|day| day.day == chosen)
 }
 
 /// Selects the oldest day for eviction if the disk is too full or the packs exceed `size_max`. It never selects today
