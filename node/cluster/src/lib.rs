@@ -227,6 +227,18 @@ impl Cluster {
         })))
     }
 
+    /// Whether the node had a place in the ring before this start.
+    #[doc(hidden)]
+    pub fn had_tokens(&self) -> bool {
+        !self.settings.profile.tokens.is_empty()
+    }
+
+    /// Whether the node was given no other node to join, as after `grapevine cluster init`.
+    #[doc(hidden)]
+    pub fn is_founder(&self) -> bool {
+        !self.knew_others && self.discovery.is_none()
+    }
+
     /// Starts gossip in the background.
     pub fn start(self: &Arc<Self>) {
         let membership_handle = tokio::spawn(membership_task::run(

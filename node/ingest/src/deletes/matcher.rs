@@ -14,7 +14,7 @@ use grapevine_storage::scan::LineFilter;
 use grapevine_storage::skip_index::BloomFilter;
 use grapevine_storage::stream::{Labels, StreamId};
 
-use super::DeleteRequest;
+use super::request::DeleteRequest;
 
 /// Selects the lines to delete.
 #[derive(Clone, Debug)]

@@ -17,7 +17,11 @@ pub(super) const LISTED_FOR: i64 = 30 * 86_400 * 1_000_000_000;
 
 /// When a request was processed or canceled, or `None` if it is still active.
 pub(super) fn ended_at(request: &DeleteRequest, members: &BTreeSet<String>) -> Option<i64> {
-    if request.is_cancelled() { request.cancelled_at } else { request.done_at(members) }
+    if request.is_cancelled() {
+        request.cancelled_at
+    } else {
+        request.done_at(members).or(request.finished_at().filter(|_| request.has_new_lines()))
+    }
 }
 
 /// Whether a request ended too long ago to be listed.

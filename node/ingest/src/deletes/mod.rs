@@ -1,13 +1,14 @@
 //! Delete requests. They are stored durably, applied to queries immediately, and applied to packs after the cancel period.
 //!
-//! Every node stores all requests and applies them to its own data. A request is processed once all nodes have confirmed it.
-//! Its lines then stay hidden, and newly found packs are checked for them, for as long as a returning replica could bring them
-//! back. The request becomes active again if a node appears that has not confirmed it.
+//! Every node stores all requests and applies them to its own data. A request is processed once all nodes have finished it, and
+//! then has no effect on new lines. It runs again when old data returns, unless that could delete such lines; see `rounds`.
 
 pub mod file;
 pub mod matcher;
 mod memory;
+mod new_lines;
 pub mod request;
+mod rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -28,8 +29,10 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use self::matcher::Deletion;
+use self::new_lines::{Arrival, Watched};
 pub use self::request::DeleteRequest;
 use self::request::{Name, Requests, merge};
+use self::rounds::Members;
 use crate::ingester::covered;
 
 /// The maximum number of listed requests of all tenants. Each unprocessed one slows every query that it overlaps.
@@ -86,12 +89,10 @@ pub struct Deletes {
 
     /// This node's name. Empty on a standalone node.
     me: String,
-    /// How long after a request is processed a replica may still resend its lines, in nanoseconds.
-    late: i64,
     /// The requests that this process has confirmed.
     confirmed: Mutex<BTreeSet<Name>>,
-    /// The start time of this process, if the node had no data then.
-    began_empty: OnceLock<i64>,
+    /// Set if the node has joined its cluster with logs, or has started without any.
+    arrival: OnceLock<Arrival>,
     /// The days of which the node had data when this process started.
     days_at_start: OnceLock<Vec<Day>>,
     state: StateStore<State>,
@@ -102,10 +103,12 @@ pub struct Deletes {
 #[derive(Clone, Debug, Default)]
 struct State {
     requests: Requests,
-    /// The nodes that must process each request.
-    members: BTreeSet<String>,
+    members: Members,
     /// The requests that queries apply, by tenant.
     active: BTreeMap<String, Vec<ActiveDeletion>>,
+    /// The processed requests for which no matching line has arrived yet, by tenant.
+    watched: BTreeMap<String, Vec<Arc<Watched>>>,
+    held: Vec<DeleteRequest>,
 }
 
 /// Only the requests are stored.
@@ -153,31 +156,45 @@ impl Deletes {
         retention: Arc<Retention>,
         me: Option<&str>,
     ) -> anyhow::Result<Self> {
-        let late = me.map_or(0, |_| covered::MEMORY.as_nanos() as i64);
+        let members = Members {
+            names: [me.unwrap_or_default().to_owned()].into(),
+            are_known: me.is_none(),
+            patience: covered::MEMORY.as_nanos() as i64,
+        };
         let me = me.unwrap_or_default().to_owned();
         let (from, name) = (env.data_dir.join(FILE_NAME), me.clone());
         let requests = env.exec.run(Lane::Disk, move || file::read(&from, &name)).await?;
-        let state = State::of(requests, [me.clone()].into(), late, env.clock.now(), &limits);
+        let state = State::of(requests, &me, members, env.clock.now(), &limits);
         let state = state.context("failed to load the delete requests")?;
         let state = StateStore::new(&env, FILE, Durability::Required, state);
-        let (progress, began_empty) = (Mutex::default(), OnceLock::new());
         Ok(Deletes {
             env,
             limits,
             retention,
             me,
-            late,
-            began_empty,
+            arrival: OnceLock::new(),
             confirmed: Mutex::default(),
             days_at_start: OnceLock::new(),
             state,
-            progress,
+            progress: Mutex::default(),
         })
+    }
+
+    /// Brings the stored requests up to date when the node starts. A full disk only postpones that.
+    #[doc(hidden)]
+    pub async fn review(&self) {
+        self.load_arrival().await;
+
+        if self.me.is_empty()
+            && let Err(error) = self.change(|_| Ok(())).await
+        {
+            tracing::info!(%error, "failed to update the delete requests; retrying at their next change");
+        }
     }
 
     /// Records that the node has no data, so that it can skip the requests that other nodes finished earlier.
     pub fn begin_empty(&self) {
-        self.began_empty.get_or_init(|| self.env.clock.now());
+        self.arrival.get_or_init(|| Arrival { at: self.env.clock.now(), days: Vec::new() });
     }
 
     /// Records the days of which the node has data. They may be older than what the other nodes know of this one.
@@ -211,7 +228,7 @@ impl Deletes {
             processed: BTreeMap::new(),
         };
         self.compile(&request).map_err(DeleteError::Query)?;
-        let members = self.state.get().members.clone();
+        let members = self.state.get().members.names.clone();
         self.change(|requests| {
             if requests.values().filter(|request| self.is_listed(request, &members)).count() >= REQUESTS_MAX {
                 return Err(DeleteError::TooMany);
@@ -262,7 +279,11 @@ impl Deletes {
     pub async fn mark_processed(&self, tenant: &str, id: &str) -> Result<(), DeleteError> {
         let now = self.env.clock.now();
         self.change(|requests| {
-            uncancelled(requests, tenant, id)?.confirm(&self.me, now);
+            let request = uncancelled(requests, tenant, id)?;
+            request.confirm(&self.me, now);
+            if !self.me.is_empty() {
+                request.promise_verification(&self.me, now);
+            }
             Ok(())
         })
         .await?;
@@ -271,6 +292,53 @@ impl Deletes {
         self.progress.lock().expect(POISON).remove(&name);
         self.confirmed.lock().expect(POISON).insert(name);
         Ok(())
+    }
+
+    /// Whether all nodes have confirmed a request, and this one must look for its lines once more.
+    #[doc(hidden)]
+    pub fn needs_verification(&self, request: &DeleteRequest) -> bool {
+        let state = self.state.get();
+
+        state.members.are_known
+            && request.done_at(&state.members.names).is_some()
+            && !request.is_finished_by(&self.me)
+    }
+
+    /// Records that this node has done that, for the round of this record.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    #[doc(hidden)]
+    pub async fn mark_verified(&self, request: &DeleteRequest) -> Result<(), DeleteError> {
+        let mut verified = request.clone();
+        verified.verify(&self.me, self.env.clock.now());
+
+        self.change(|requests| {
+            *requests = merge(std::mem::take(requests), [(verified.name(), verified)].into());
+            Ok(())
+        })
+        .await
+    }
+
+    /// Whether a request still deletes lines, by this node's latest record.
+    #[doc(hidden)]
+    pub fn applies(&self, name: &Name) -> bool {
+        let state = self.state.get();
+
+        state
+            .requests
+            .get(name)
+            .is_some_and(|request| self.env.clock.now() < request.applies_until(&state.members))
+    }
+
+    /// Calls `on_change` after each change of the requests. It never returns.
+    #[doc(hidden)]
+    pub async fn watch(&self, on_change: &(dyn Fn() + Sync)) {
+        let mut states = self.state.subscribe();
+
+        while states.changed().await.is_ok() {
+            on_change();
+        }
     }
 
     /// Processes the requests again that this process has confirmed without these days, because their store was not mounted.
@@ -304,7 +372,7 @@ impl Deletes {
     pub fn list(&self, tenant: &str) -> Vec<DeleteRequest> {
         let state = self.state.get();
         let own = state.requests.values().filter(|request| request.tenant == tenant);
-        let own = own.filter(|request| self.is_listed(request, &state.members));
+        let own = own.filter(|request| self.is_listed(request, &state.members.names));
         let mut own: Vec<DeleteRequest> = own.cloned().collect();
         own.sort_by_key(|request| request.created_at);
         own
@@ -316,9 +384,12 @@ impl Deletes {
 
     /// The status of a request. It is processed only once every node has processed it.
     pub fn status(&self, request: &DeleteRequest) -> Status {
-        match request.done_at(&self.state.get().members) {
-            Some(_) => Status::Processed,
-            None => Status::Received,
+        let applies = self.env.clock.now() < request.applies_until(&self.state.get().members);
+
+        if applies || request.is_held() || request.is_cancelled() {
+            Status::Received
+        } else {
+            Status::Processed
         }
     }
 
@@ -332,7 +403,7 @@ impl Deletes {
         let (now, confirmed) = (self.env.clock.now(), self.env.clock.confirmed());
         let state = self.state.get();
         let is_due = |request: &&DeleteRequest| {
-            now < hides_until(request, &state.members, self.late)
+            now < request.applies_until(&state.members)
                 && confirmed.saturating_sub(request.created_at) > self.cancel_period(&request.tenant)
                 && self.limits.of(&request.tenant).deletion_mode == DeletionMode::FilterAndDelete
         };
@@ -392,6 +463,7 @@ impl Deletes {
             let own = std::mem::take(requests);
             *requests = merge(own.clone(), theirs);
             self.reopen_after_revert(requests, &own);
+            self.meet_older_requests(requests, &own);
             Ok(())
         })
         .await
@@ -423,6 +495,8 @@ impl Deletes {
         let applies = |request: &&DeleteRequest| {
             request.tenant == tenant
                 && !request.processed.is_empty()
+                && !request.is_cancelled()
+                && (request.was_finished() || !request.is_held())
                 && (Day::of(request.start)..=Day::of(request.end)).contains(&day)
         };
         self.state
@@ -439,23 +513,28 @@ impl Deletes {
     /// # Errors
     /// A previously valid request no longer compiles, or the file cannot be written.
     pub async fn set_members(&self, members: BTreeSet<String>) -> anyhow::Result<()> {
-        if self.state.get().members == members {
+        let known = self.state.get().members.clone();
+        if known.are_known && known.names == members {
             return Ok(());
         }
+
+        let members = Members { names: members, are_known: true, ..known };
         let transaction = self.state.begin().await;
         transaction
-            .commit(State::of(self.known(), members, self.late, self.env.clock.now(), &self.limits)?)
+            .commit(State::of(self.known(), &self.me, members, self.env.clock.now(), &self.limits)?)
             .await?;
         // State may have arrived before the cluster membership was known.
         Ok(self.change(|_| Ok(())).await?)
     }
 
-    /// Marks the requests that other nodes had finished before this node started empty as processed here.
-    fn take_over(&self, requests: &mut Requests, members: &BTreeSet<String>) {
-        let Some(began) = self.began_empty.get() else { return };
-        let others = members.iter().filter(|member| **member != self.me).cloned().collect();
+    /// Marks the requests as processed here that were over before this node started empty. Older releases do not record that.
+    fn take_over(&self, requests: &mut Requests, members: &Members) {
+        let Some(arrival) = self.arrival.get().filter(|arrival| arrival.days.is_empty()) else { return };
+        let others = members.names.iter().filter(|member| **member != self.me).cloned().collect();
+
         for request in requests.values_mut() {
-            let over = request.done_at(&others).filter(|at| at.saturating_add(self.late) <= *began);
+            let over =
+                request.done_at(&others).filter(|at| at.saturating_add(members.patience) <= arrival.at);
             if let Some(at) = over {
                 request.confirm(&self.me, at);
             }
@@ -484,7 +563,7 @@ impl Deletes {
     #[doc(hidden)]
     pub fn cluster_progress(&self, request: &DeleteRequest) -> u8 {
         let state = self.state.get();
-        let others = state.members.iter().filter(|member| **member != self.me);
+        let others = state.members.names.iter().filter(|member| **member != self.me);
         let done = others.clone().filter(|member| request.confirmed_at(member).is_some()).count();
         ((done * 100 + usize::from(self.progress(request))) / (others.count() + 1)) as u8
     }
@@ -509,14 +588,21 @@ impl Deletes {
         let mut requests = before.clone();
         let outcome = change(&mut requests)?;
         self.take_over(&mut requests, &members);
-        memory::forget(&mut requests, &members, &self.retention, self.env.clock.confirmed(), RECORDS_MAX);
+        requests.values_mut().for_each(|request| request.advance(&self.me, &members, now));
+        memory::forget(
+            &mut requests,
+            &members.names,
+            &self.retention,
+            self.env.clock.confirmed(),
+            RECORDS_MAX,
+        );
         if requests == before {
             return Ok(outcome);
         }
         if requests.len() > RECORDS_MAX.max(before.len()) {
             return Err(DeleteError::TooMany);
         }
-        transaction.commit(State::of(requests, members, self.late, now, &self.limits)?).await?;
+        transaction.commit(State::of(requests, &self.me, members, now, &self.limits)?).await?;
         Ok(outcome)
     }
 }
@@ -531,14 +617,6 @@ fn uncancelled<'r>(
     request.filter(|request| !request.is_cancelled()).ok_or(DeleteError::Unknown)
 }
 
-/// The time until which a request's lines are hidden and searched for, as far as is known.
-fn hides_until(request: &DeleteRequest, members: &BTreeSet<String>, late: i64) -> i64 {
-    if request.is_cancelled() {
-        return i64::MIN;
-    }
-    request.done_at(members).map_or(i64::MAX, |at| at.saturating_add(late))
-}
-
 fn compile(request: &DeleteRequest, limits: &TenantLimits) -> Result<Deletion, String> {
     Deletion::compile(request, limits.of(&request.tenant).levels())
 }
@@ -546,14 +624,21 @@ fn compile(request: &DeleteRequest, limits: &TenantLimits) -> Result<Deletion, S
 impl State {
     fn of(
         requests: Requests,
-        members: BTreeSet<String>,
-        late: i64,
+        me: &str,
+        members: Members,
         now: i64,
         limits: &TenantLimits,
     ) -> anyhow::Result<Self> {
         let mut active: BTreeMap<String, Vec<ActiveDeletion>> = BTreeMap::new();
+        let mut watched: BTreeMap<String, Vec<Arc<Watched>>> = BTreeMap::new();
         for request in requests.values() {
-            let until = hides_until(request, &members, late);
+            // Another node may already report it as processed.
+            let may_be_over = request.was_finished() || request.is_finished_by(me);
+            if may_be_over && !request.has_new_lines() && !request.is_cancelled() {
+                watched.entry(request.tenant.clone()).or_default().push(Watched::new(request.clone()));
+            }
+
+            let until = request.applies_until(&members);
             if until <= now {
                 continue;
             }
@@ -563,7 +648,9 @@ impl State {
             let hiding = ActiveDeletion { deletion: Arc::new(deletion), until };
             active.entry(request.tenant.clone()).or_default().push(hiding);
         }
-        Ok(State { requests, members, active })
+
+        let held = requests.values().filter(|request| request.is_held()).cloned().collect();
+        Ok(State { requests, members, active, watched, held })
     }
 }
 

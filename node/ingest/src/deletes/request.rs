@@ -5,6 +5,7 @@
 //!
 //! A request is processed in rounds. A node whose disk is older than its own confirmation begins a new one, which all nodes must
 //! confirm. Round N is recorded in `processed` as `#N`, and a confirmation of it as `NAME#N`, so older releases pass both on.
+//! The module `rounds` adds further keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,14 +47,14 @@ impl DeleteRequest {
 
     /// Whether it is canceled. A cancellation has no effect once any node has processed the request.
     pub fn is_cancelled(&self) -> bool {
-        self.cancelled_at.is_some() && self.processed.is_empty()
+        self.cancelled_at.is_some() && (self.processed.is_empty() || self.is_withdrawn())
     }
 
-    fn round(&self) -> u32 {
+    pub(super) fn round(&self) -> u32 {
         self.processed.keys().filter_map(|key| key.strip_prefix('#')?.parse().ok()).max().unwrap_or(0)
     }
 
-    fn confirmation_key(&self, member: &str) -> String {
+    pub(super) fn confirmation_key(&self, member: &str) -> String {
         match self.round() {
             0 => member.to_owned(),
             // A standalone node has no name, and must not look like the beginning of the round.

@@ -76,29 +76,126 @@ async fn two() -> [Bed; 2] {
     beds
 }
 
-#[tokio::test]
-async fn lines_stay_hidden_until_no_node_can_restore_them() {
+/// Has all nodes confirm and verify a request.
+async fn process(beds: &[&Bed], id: &str) {
+    for is_verification in [false, true] {
+        for bed in beds {
+            let request = bed.deletes.find("t", id).unwrap();
+            assert_eq!(bed.deletes.needs_verification(&request), is_verification);
+            assert!(bed.hides() && bed.deletes.status(&request) == Status::Received);
+
+            match is_verification {
+                false => bed.deletes.mark_processed("t", id).await.unwrap(),
+                true => bed.deletes.mark_verified(&request).await.unwrap(),
+            }
+            for other in beds {
+                bed.sync_to(other).await;
+            }
+        }
+    }
+}
+
+/// Two nodes that have processed a request, and its ID.
+async fn two_with_processed_request() -> ([Bed; 2], String) {
     let [m, n] = two().await;
     let id = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     m.sync_to(&n).await;
-    assert!(n.hides() && n.deletes.digest() == m.deletes.digest());
+
+    process(&[&m, &n], &id).await;
+    ([m, n], id)
+}
+
+fn is_held(bed: &Bed) -> bool {
+    !bed.deletes.held(|_, _| true).is_empty()
+}
+
+#[tokio::test]
+async fn a_request_has_no_effect_once_all_nodes_have_verified_it() {
+    let (beds, id) = two_with_processed_request().await;
+
+    for bed in &beds {
+        bed.set_time(LISTED_FOR);
+        assert_eq!(bed.deletes.status(&bed.deletes.find("t", &id).unwrap()), Status::Processed);
+        assert!(!bed.hides() && bed.deletes.due().is_empty());
+    }
+    assert_eq!(beds[0].deletes.digest(), beds[1].deletes.digest());
+}
+
+#[tokio::test]
+async fn a_node_that_was_rolled_back_delays_a_request_only_for_a_time() {
+    let [m, n] = two().await;
+    let id = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     m.deletes.mark_processed("t", &id).await.unwrap();
-    let request = m.deletes.find("t", &id).unwrap();
-    assert_eq!(m.deletes.status(&request), Status::Received, "the other has not carried it out");
-    assert_eq!(m.deletes.cluster_progress(&request), 50);
-    n.clock.0.store(100, Ordering::Relaxed);
+    assert_eq!(m.deletes.cluster_progress(&m.deletes.find("t", &id).unwrap()), 50);
+
+    m.sync_to(&n).await;
     n.deletes.mark_processed("t", &id).await.unwrap();
-    n.sync_to(&m).await;
-    let request = m.deletes.find("t", &id).unwrap();
-    assert_eq!(m.deletes.status(&request), Status::Processed);
-    let end = 100 + covered::MEMORY.as_nanos() as i64;
-    m.clock.0.store(end - 1, Ordering::Relaxed);
-    assert!(m.hides());
-    m.clock.0.store(end, Ordering::Relaxed);
-    assert!(!m.hides());
-    let three = ["m", "n", "o"].map(str::to_owned);
-    m.deletes.set_members(three.into()).await.unwrap();
-    assert!(m.hides(), "one that has come back may have lines");
+    n.deletes.mark_verified(&n.deletes.find("t", &id).unwrap()).await.unwrap();
+    for (time, hides) in [(-1, true), (0, false)] {
+        n.set_time(covered::MEMORY.as_nanos() as i64 + time);
+        assert_eq!(n.hides(), hides);
+    }
+}
+
+#[tokio::test]
+async fn a_forgotten_node_makes_a_request_run_again_unless_new_lines_have_arrived() {
+    for has_new_lines in [false, true] {
+        let ([m, _], id) = two_with_processed_request().await;
+        let o = Bed::new(Some("o")).await;
+        if has_new_lines {
+            m.deletes.note_new_lines(&[("t".to_owned(), id.clone())]).await.unwrap();
+        }
+
+        m.deletes.set_members(["m", "n", "o"].map(str::to_owned).into()).await.unwrap();
+        assert_eq!(m.hides(), !has_new_lines);
+        m.sync_to(&o).await;
+        o.sync_to(&m).await;
+        for bed in [&m, &o] {
+            bed.set_time(LISTED_FOR);
+            assert_eq!((bed.hides(), bed.deletes.due().is_empty()), (!has_new_lines, has_new_lines));
+            assert_eq!(is_held(bed), has_new_lines);
+        }
+
+        m.deletes.give_up_held().await.unwrap();
+        m.sync_to(&o).await;
+        o.sync_to(&m).await;
+        assert!(!is_held(&m) && !is_held(&o) && m.hides() != has_new_lines);
+    }
+}
+
+#[tokio::test]
+async fn no_request_of_a_cluster_applies_to_the_logs_that_a_node_brings() {
+    let ([m, _], processed) = two_with_processed_request().await;
+    let pending = m.deletes.create("t", QUERY, 0, 8).await.unwrap();
+
+    let o = Bed::new(Some("o")).await;
+    o.deletes.begin_with(vec![Day(0)]);
+    o.deletes.enter_cluster(false).await.unwrap();
+    m.sync_to(&o).await;
+    o.sync_to(&m).await;
+    assert!(!m.hides() && !o.hides());
+    assert!(matches!(&m.deletes.held(|_, _| true)[..], [text] if text.contains(&pending)));
+
+    m.deletes.give_up_held().await.unwrap();
+    assert_eq!(Vec::from_iter(m.deletes.list("t").into_iter().map(|request| request.id)), [processed]);
+}
+
+#[tokio::test]
+async fn only_a_founder_takes_its_requests_into_a_cluster_and_none_runs_again() {
+    for is_founder in [false, true] {
+        let alone = Bed::new(None).await;
+        let id = alone.deletes.create("t", QUERY, 0, 9).await.unwrap();
+        let Deletes { env, limits, retention, .. } = &alone.deletes;
+        let open =
+            async || Deletes::open(env.clone(), limits.clone(), retention.clone(), Some("m")).await.unwrap();
+        assert_eq!(open().await.enter_cluster(is_founder).await.is_ok(), is_founder);
+
+        alone.deletes.mark_processed("t", &id).await.unwrap();
+        let member = open().await;
+        member.enter_cluster(is_founder).await.unwrap();
+        assert!(member.overlapping("t", TimeRange::ALL).is_empty());
+        assert_eq!(member.known().len(), usize::from(is_founder));
+    }
 }
 
 #[tokio::test]
@@ -140,7 +237,7 @@ async fn a_returning_node_must_process_requests_however_long_it_was_down() {
     let [m, n] = two().await;
     let id = m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     m.deletes.set_members(["m".to_owned()].into()).await.unwrap();
-    m.deletes.mark_processed("t", &id).await.unwrap();
+    process(&[&m], &id).await;
     assert!(
         m.deletes.concern("t", Day(0)) && !m.deletes.concern("t", Day(1)) && !m.deletes.concern("u", Day(0))
     );
@@ -182,7 +279,7 @@ async fn a_node_that_started_empty_skips_requests_that_had_already_finished() {
     m.set_time(late);
     let pending = m.deletes.create("t", QUERY, 0, 8).await.unwrap();
     let three: std::collections::BTreeSet<_> = ["m", "n", "o"].map(str::to_owned).into();
-    for (began, takes_over) in [(late - 1, false), (late, true)] {
+    for began in [1, late] {
         let o = Bed::new(Some("o")).await;
         o.set_time(began);
         o.deletes.begin_empty();
@@ -191,13 +288,12 @@ async fn a_node_that_started_empty_skips_requests_that_had_already_finished() {
         m.sync_to(&o).await;
         o.deletes.set_members(three.clone()).await.unwrap();
         let is_done = |id| o.deletes.is_done_here(&o.deletes.find("t", id).unwrap());
-        assert_eq!((is_done(&over), is_done(&pending)), (takes_over, false));
-        if takes_over {
-            o.sync_to(&m).await;
-            m.deletes.set_members(three.clone()).await.unwrap();
-            let due: Vec<String> = m.deletes.due().into_iter().map(|request| request.id).collect();
-            assert!(!due.contains(&over), "it does not become active again");
-        }
+        assert_eq!((is_done(&over), is_done(&pending)), (true, false));
+
+        o.sync_to(&m).await;
+        m.deletes.set_members(three.clone()).await.unwrap();
+        let due: Vec<String> = m.deletes.due().into_iter().map(|request| request.id).collect();
+        assert!(!due.contains(&over), "it does not become active again");
     }
 }
 

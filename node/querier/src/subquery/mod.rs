@@ -191,6 +191,13 @@ impl Querier {
         {
             notes.warnings.add(problem.description);
         }
+        let is_read = |tenant: &str, held: TimeRange| {
+            piece.asker.tenants.iter().any(|read| **read == *tenant)
+                && held.first <= range.last
+                && range.first <= held.last
+        };
+        self.deletes.held(is_read).into_iter().for_each(|text| notes.warnings.add(text));
+
         // Check after the read, so that days that it found corrupt are reported as incomplete.
         let index = self.index.clone();
         let (asker, share) = (piece.asker.clone(), piece.share.clone());

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ingest::deletes;
-use grapevine_ingest::deletes::request::Requests;
+use grapevine_ingest::deletes::request::{DeleteRequest, Name, Requests};
 use grapevine_ruler::facts::{Facts, Key, What};
 use grapevine_ruler::lww;
 use grapevine_storage::chunk_store::ChunkStore;
@@ -41,6 +41,8 @@ pub(super) struct MergeReport {
     pub(super) restored: Vec<String>,
     pub(super) missing: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// The requests that must be applied to the packs of the backup, and to no others.
+    pub(super) to_apply: Vec<DeleteRequest>,
 }
 
 /// The state of all chosen snapshots.
@@ -53,6 +55,8 @@ struct BackedUp {
     formats: Entries<SavedFormat>,
     sites: Entries<Registration>,
     requests: Requests,
+    /// For each request, the number of snapshots that were taken after matching lines were pushed again.
+    with_new_lines: BTreeMap<Name, usize>,
     facts: Facts,
 }
 
@@ -80,9 +84,20 @@ pub(super) async fn merge_state(
             }
         }
     }
-    let BackedUp { groups, groups_from_files, searches, dashboards, formats, sites, requests, facts } =
-        backed_up;
-    merge_requests(env, requests, days, &mut report).await.context("restore the delete requests")?;
+    let BackedUp {
+        groups,
+        groups_from_files,
+        searches,
+        dashboards,
+        formats,
+        sites,
+        requests,
+        with_new_lines,
+        facts,
+    } = backed_up;
+    merge_requests(env, requests, &with_new_lines, plan, days, &mut report)
+        .await
+        .context("restore the delete requests")?;
     merge_groups(env, groups, groups_from_files, &mut report).await.context("restore the rule groups")?;
     merge_saved(env, SEARCHES, searches, &mut report).await.context("restore the saved searches")?;
     merge_saved(env, DASHBOARDS, dashboards, &mut report).await.context("restore the dashboards")?;
@@ -125,6 +140,9 @@ impl BackedUp {
             SITES => read_saved(env, &mut self.sites).await?,
             DELETES => {
                 let requests = env.exec.run(Lane::Disk, move || deletes::file::read(&path, "")).await?;
+                for request in requests.values().filter(|request| request.has_new_lines()) {
+                    *self.with_new_lines.entry(request.name()).or_default() += 1;
+                }
                 self.requests = deletes::request::merge(std::mem::take(&mut self.requests), requests);
             }
             _ => {
@@ -152,10 +170,13 @@ async fn set_aside(env: &Env, name: &str, error: anyhow::Error, report: &mut Mer
     Ok(env.exec.run(Lane::Disk, move || fs::rename(path, aside)).await?)
 }
 
-/// Restored packs may be older than a request that was already processed, so such a request is processed again.
+/// Restored packs may be older than a request that was already processed, so such a request is processed again. If it
+/// has new lines to spare, it is applied to the restored packs instead, or held if those are from both times.
 async fn merge_requests(
     env: &Env,
     backed_up: Requests,
+    with_new_lines: &BTreeMap<Name, usize>,
+    plan: &RestorePlan,
     days: &BTreeMap<&str, BTreeSet<Day>>,
     report: &mut MergeReport,
 ) -> Result<()> {
@@ -170,13 +191,20 @@ async fn merge_requests(
         .filter(|request| !request.is_cancelled() && !own.contains_key(&request.name()))
         .count();
     let mut merged = deletes::request::merge(own.clone(), backed_up);
-    for request in merged.values_mut().filter(|request| !request.processed.is_empty()) {
+    // A snapshot whose requests cannot be read may be from either time.
+    let is_dated = !plan.has_all_snapshots && report.missing.is_empty();
+    for request in merged.values_mut() {
         let covered = Day::of(request.start)..=Day::of(request.end);
-        if days.get(request.tenant.as_str()).is_some_and(|days| days.iter().any(|day| covered.contains(day)))
-        {
-            request.processed.clear();
-            request.cancelled_at = None;
+        let is_covered = days
+            .get(request.tenant.as_str())
+            .is_some_and(|days| days.iter().any(|day| covered.contains(day)));
+        let newer = with_new_lines.get(&request.name()).copied().unwrap_or(0);
+        let is_decided = request.has_new_lines() && is_dated && [0, plan.chosen.len()].contains(&newer);
+
+        if is_covered && is_decided && newer == 0 && request.was_finished() {
+            report.to_apply.push(request.clone());
         }
+        request.on_restore(!is_covered || is_decided, env.clock.now());
     }
     report.count(added, "delete requests");
     if merged != own {

@@ -16,6 +16,7 @@
 mod catalog;
 mod copy;
 mod create;
+mod erase;
 mod history;
 mod legacy;
 mod manifest;

@@ -78,6 +78,8 @@ pub struct RestorePlan {
     pub(super) days: RestoredDays,
     /// Whether the snapshots are the latest of all nodes, as they are by default.
     pub(super) is_latest: bool,
+    /// Whether it also has the packs of snapshots that were not chosen.
+    pub(super) has_all_snapshots: bool,
     /// Describes the tenant and the days to which the restore is limited. It is empty for a full restore.
     pub(super) scope: String,
     /// Whether the restored node belongs to a cluster.
@@ -95,6 +97,7 @@ pub async fn plan_restore(env: &Env, place: &ChunkStore, options: &RestoreOption
     let catalog = Catalog::read(place).await?;
     let mut plan = RestorePlan { is_latest: options.at == At::Latest, ..RestorePlan::default() };
     if options.at == At::All {
+        plan.has_all_snapshots = true;
         let objects = place.list(PACKS).await?;
         plan.packs
             .extend(objects.iter().filter_map(|object| Some((pack_key(&object.key)?.to_owned(), None))));

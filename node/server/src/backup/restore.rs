@@ -27,6 +27,7 @@ use grapevine_storage::index::{Day, Index, IndexOptions, PackId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
+use super::erase::{Erasure, Remainder};
 use super::manifest::pack_object;
 use super::merge::{MergeReport, merge_state};
 use super::missing;
@@ -105,7 +106,8 @@ pub async fn restore(
         days.entry(name.tenant).or_default().insert(name.day);
     }
     // Delete requests come first, so that no restored line is visible without them.
-    let MergeReport { restored, missing, warnings } = Box::pin(merge_state(env, place, &plan, &days)).await?;
+    let MergeReport { restored, missing, warnings, to_apply } =
+        Box::pin(merge_state(env, place, &plan, &days)).await?;
     let mut report = RestoreReport {
         packs: plan.packs.len(),
         state: restored,
@@ -133,7 +135,10 @@ pub async fn restore(
         )),
         None => None,
     };
-    let lost = Box::pin(restore_packs(env, config, (store, cold), place, &plan, share, &mut report)).await?;
+    let erasure = Erasure::new(config, &to_apply)?;
+    let lost =
+        Box::pin(restore_packs(env, config, (store, cold), (place, &erasure), &plan, share, &mut report))
+            .await?;
     let retention = Arc::new(Retention::new(&config.tenant_limits())?);
     warn_about_days(env, &retention, &plan, &days, &mut report);
     let days = days.into_values().flatten().chain(plan.lost_packs.keys().copied()).collect();
@@ -213,7 +218,7 @@ async fn restore_packs(
     env: &Env,
     config: &Config,
     (store, cold): (&ChunkStore, Option<(ChunkStore, Day)>),
-    place: &ChunkStore,
+    (place, erasure): (&ChunkStore, &Erasure),
     plan: &RestorePlan,
     share: Option<&TokenRangeSet>,
     report: &mut RestoreReport,
@@ -235,13 +240,23 @@ async fn restore_packs(
     };
     let (mut lost, mut failures) = (Vec::new(), ReadFailures::default());
     for (key, lines) in &plan.packs {
+        let object = pack_object(key);
+        let remainder = Box::pin(erasure.apply(env, place, key)).await?;
+        let (key, lines, source) = match &remainder {
+            Remainder::All => (key, lines, Origin::Object(place, &object)),
+            Remainder::Nothing => continue,
+            Remainder::Part(key, path) => (key, &None, Origin::File(path)),
+        };
+
         let is_present = own.contains_key(key);
         if is_present && check(env, Origin::Object(store, key), key).await.is_ok() {
             report.lines = report.lines.saturating_add(lines.unwrap_or(0));
+            remainder.remove_file(env).await?;
             continue;
         }
         let writer = cold_writer.as_ref().filter(|_| !is_present && is_cold(key)).unwrap_or(&writer);
-        let copied = writer.copy_pack(Origin::Object(place, &pack_object(key)), key, key, *lines).await?;
+        let copied = writer.copy_pack(source, key, key, *lines).await?;
+        remainder.remove_file(env).await?;
         failures.record(copied.as_ref().err())?;
         match copied {
             Ok(mut pack) => {

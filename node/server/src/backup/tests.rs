@@ -393,6 +393,29 @@ async fn lines_that_were_deleted_on_request_stay_deleted_after_restoring_an_earl
 }
 
 #[tokio::test]
+async fn a_restore_brings_no_deleted_line_back_and_spares_those_that_were_imported_again() {
+    for has_later_snapshot in [false, true] {
+        let (bed, place) = (node().await, BackupTarget::new());
+        fill(&bed, &["card 1", "fine"]).await;
+        place.take(&bed).await;
+        bed.node.deletes.create("fake", r#"{app="a"} |= "card""#, NOW - DAY, NOW).await.unwrap();
+        bed.set_clock(NOW + 2 * DAY);
+        process_delete_request(&bed).await;
+
+        bed.push(&[(&[("app", "a")], NOW - SECOND, "card 2".to_owned(), Vec::new())]).await;
+        bed.flush().await;
+        if has_later_snapshot {
+            place.take(&bed).await;
+        }
+        let (bed, _) = place.restore_into(bed, At::Latest).await;
+        process_delete_request(&bed).await;
+
+        assert_eq!(lines(&bed).await, ["card 2", "fine"]);
+        assert_eq!(warnings(&bed).await, "");
+    }
+}
+
+#[tokio::test]
 async fn a_node_warns_in_every_query_until_an_interrupted_restore_is_finished() {
     let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1"]).await;

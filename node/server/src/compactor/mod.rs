@@ -378,6 +378,7 @@ impl Compactor {
                 ingester.wake_shipper();
                 erased
             }),
+            self.deleter.watch_requests(),
             background.merge.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
                 let merged = self.compact().await;
                 ingester.wake_shipper();

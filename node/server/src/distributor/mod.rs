@@ -22,6 +22,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::{Discard, LossLabel, Metrics, PipelineDrop, ProtocolLabel, Tenant};
 use grapevine_cluster::rpc::methods;
+use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::log::AppendError;
 use grapevine_ingest::pipeline::PipelineFile;
@@ -76,6 +77,7 @@ pub struct Distributor {
     /// Whether streams with the label of the audit trail are rejected.
     is_audit_label_reserved: AtomicBool,
     pipeline: Option<PipelineFile>,
+    deletes: Option<Arc<Deletes>>,
     /// Logs the lines that the pipeline could not process as intended.
     warnings: Warnings,
 }
@@ -156,6 +158,7 @@ impl Distributor {
             unreachable_quorum: OnceLock::new(),
             is_audit_label_reserved: AtomicBool::new(false),
             pipeline: None,
+            deletes: None,
             warnings: Warnings::default(),
         }
     }
@@ -174,6 +177,11 @@ impl Distributor {
     /// Sets the ingest pipeline.
     pub(crate) fn with_pipeline(self, pipeline: Option<PipelineFile>) -> Self {
         Distributor { pipeline, ..self }
+    }
+
+    /// Protects new lines from the processed requests among these.
+    pub(crate) fn with_deletes(self, deletes: Arc<Deletes>) -> Self {
+        Distributor { deletes: Some(deletes), ..self }
     }
 
     /// The ingest pipeline, if one is configured.
@@ -350,8 +358,33 @@ impl Distributor {
         }
     }
 
+    /// Tells all nodes if a batch has lines that a processed delete request would delete if it ran again.
+    async fn protect_from_deletes(&self, tenant: &str, batch: PushBatch) -> Result<PushBatch, PushError> {
+        let Some(deletes) = &self.deletes else { return Ok(batch) };
+        let reached = deletes.reached_by(tenant, &batch);
+        if reached.is_empty() {
+            return Ok(batch);
+        }
+
+        let matcher = deletes.clone();
+        let (names, batch) =
+            self.env.exec.run(Lane::Decode, move || (matcher.matching(&reached, &batch), batch)).await;
+        if names.is_empty() {
+            return Ok(batch);
+        }
+
+        let noted = Box::pin(deletes.note_new_lines(&names)).await;
+        noted.map_err(|error| PushError::new(ErrorCode::Unavailable, error.to_string()))?;
+        if let Some(replication) = &self.replication {
+            join_all(names.iter().map(|(tenant, id)| replication.tell_delete(tenant, id))).await;
+        }
+        Ok(batch)
+    }
+
     /// Makes a batch durable on its replicas.
     async fn forward(&self, tenant: &str, batch: PushBatch) -> Result<(), PushError> {
+        let batch = self.protect_from_deletes(tenant, batch).await?;
+
         match &self.replication {
             Some(replication) => replication.push(tenant.into(), batch).await?,
             None => {

@@ -63,8 +63,10 @@ use crate::distributor::Distributor;
 use crate::listeners::syslog::intake::{Intake, NodeParts};
 use crate::metadata::dashboards::Dashboards;
 use crate::metadata::formats::CustomFormats;
+use crate::metadata::nodes::StoredRecord;
 use crate::metadata::rules::Rules;
 use crate::metadata::rules::alerts::KnownAlerts;
+use crate::metadata::saved::Entry;
 use crate::metadata::searches::Searches;
 use crate::packs::catalog::rebuild;
 use crate::packs::listing;
@@ -198,6 +200,7 @@ impl Node {
         // Open the cluster first, so that its errors are reported before a long WAL replay.
         let cluster = Cluster::open(&env, &config).await?;
         let mut unfinished = UnfinishedStart(cluster.clone());
+        let has_run_alone = has_run_alone(&env, cluster.as_deref()).await;
         let (index, spool) = open_index_and_spool(&env).await?;
         let announcing = Arc::new(Pending::default());
         let placements = cluster.clone().map(|cluster| Arc::new(Placements::new(cluster)));
@@ -227,13 +230,18 @@ impl Node {
         let retention = Arc::new(Retention::new(&limits)?.confirmed_by(env.clock.clone()));
         let deletes = Deletes::open(env.clone(), limits.clone(), retention.clone(), me).await?;
         let deletes = Arc::new(deletes);
-        // A standalone node has no other nodes that could have processed requests earlier.
         let days = local_days(&env, &config, &index, &ingester, &store).await?;
         let started_empty = days.is_empty();
-        if started_empty && cluster.is_some() {
-            deletes.begin_empty();
-        }
         deletes.begin_with(days);
+        Box::pin(deletes.review()).await;
+        if let Some(cluster) = &cluster {
+            if has_run_alone {
+                Box::pin(deletes.enter_cluster(cluster.is_founder())).await?;
+            }
+            if started_empty {
+                deletes.begin_empty();
+            }
+        }
         let rules = Arc::new(Rules::open(env.clone(), limits.clone()).await?);
         let searches = Arc::new(Searches::open(env.clone()).await?);
         let dashboards = Arc::new(Dashboards::open(env.clone()).await?);
@@ -275,7 +283,7 @@ impl Node {
             disk.clone(),
             head.inflight_size_max.0,
         );
-        let distributor = Arc::new(distributor.with_pipeline(pipeline));
+        let distributor = Arc::new(distributor.with_pipeline(pipeline).with_deletes(deletes.clone()));
         distributor.apply_strict_quorum(&config.cluster);
         distributor.open_ledger(started_empty);
         let replicas = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
@@ -536,6 +544,19 @@ async fn local_days(
         days = listing::days(&store.primary()).await?;
     }
     Ok(days.into_iter().collect())
+}
+
+/// Whether this is the first start in a cluster of a node that has run before. It must be called before the WAL is opened.
+async fn has_run_alone(env: &Env, cluster: Option<&Cluster>) -> bool {
+    if cluster.is_none_or(Cluster::had_tokens) {
+        return false;
+    }
+
+    // A node that has left its cluster has no tokens either, but it has the records of the other nodes.
+    let dir = env.data_dir.clone();
+    env.exec
+        .run(Lane::Disk, move || dir.join("wal").exists() && !dir.join(StoredRecord::FILE_NAME).exists())
+        .await
 }
 
 /// Decides which packs the node compacts, rewrites and deletes. A configured chunk store is assumed to be shared.

@@ -49,7 +49,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::token_ranges::TokenRangeSet;
-use grapevine_ingest::deletes::Deletes;
+use grapevine_ingest::deletes::{DeleteRequest, Deletes};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_ingest::push::batch::PushBatch;
@@ -322,6 +322,14 @@ impl Replication {
 impl ClusterDeletes for Replication {
     async fn sync_with_majority(&self) -> bool {
         self.exchange.sync_deletes().await
+    }
+
+    async fn publish(&self, request: &DeleteRequest) {
+        self.exchange.tell_delete(&request.tenant, &request.id).await;
+    }
+
+    async fn is_unfinished(&self, request: &DeleteRequest) -> bool {
+        self.exchange.is_unfinished(request).await
     }
 }
 

@@ -6,12 +6,14 @@ use axum::extract::{FromRef, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::damage::{Damage, DamageReport};
 use serde::{Deserialize, Serialize};
 
 use crate::api::codec::error::ApiError;
 use crate::api::state::ApiState;
 use crate::metadata::nodes::LOST_DAYS;
+use crate::replication::Replication;
 use crate::replication::records::NodeRecords;
 
 /// The node's registry of damage.
@@ -20,6 +22,8 @@ pub(crate) struct Registry {
     damage: Arc<Damage>,
     metrics: Arc<Metrics>,
     records: Option<Arc<NodeRecords>>,
+    deletes: Arc<Deletes>,
+    replication: Option<Arc<Replication>>,
 }
 
 impl FromRef<ApiState> for Registry {
@@ -28,6 +32,8 @@ impl FromRef<ApiState> for Registry {
             damage: state.0.damage.clone(),
             metrics: state.0.metrics.clone(),
             records: state.0.records.clone(),
+            deletes: state.0.deletes.clone(),
+            replication: state.0.replication.clone(),
         }
     }
 }
@@ -35,6 +41,16 @@ impl FromRef<ApiState> for Registry {
 impl Registry {
     fn lost_days(&self) -> Option<String> {
         Some(self.metrics.problems.find(LOST_DAYS, "")?.description)
+    }
+
+    async fn give_up_held_deletes(&self) -> anyhow::Result<()> {
+        for (tenant, id) in self.deletes.give_up_held().await? {
+            tracing::info!(tenant, id, "an operator gave up a held delete request");
+            if let Some(replication) = &self.replication {
+                replication.tell_delete(&tenant, &id).await;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -66,6 +82,7 @@ pub(crate) async fn acknowledge(State(registry): State<Registry>) -> Result<Resp
     if let Some(records) = &registry.records {
         saved = saved.and(Box::pin(records.acknowledge()).await);
     }
+    saved = saved.and(Box::pin(registry.give_up_held_deletes()).await);
     saved.map_err(|error| ApiError::internal(format!("failed to save the acknowledgement: {error}\n")))?;
     respond(&DamageResponse { report: registry.damage.report(), lost_days })
 }

@@ -8,7 +8,7 @@
 //! restart at any point; the recorded progress only avoids repeated scans.
 //!
 //! In a cluster, each node rewrites the packs of which it is the primary, and waits for the other nodes to
-//! rewrite theirs. Packs that appear later are scanned for as long as the request is due.
+//! rewrite theirs. Packs that appear later are scanned until all nodes have verified that none is left.
 
 mod clean_days;
 pub mod progress;
@@ -25,6 +25,7 @@ use grapevine_base::disk::{DiskGate, Watermark};
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::deletes::matcher::{Deletion, Eraser};
 use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes};
@@ -51,6 +52,9 @@ const BYTES_PER_ROUND: u64 = 1 << 30;
 const PACK_COST_MIN: u64 = 2 << 20;
 /// How long a new pack has for its announcement. Without it, the request takes until the replicas have flushed.
 const ANNOUNCEMENT_WAIT: Duration = Duration::from_secs(1);
+
+/// The kind of problem of a request that waits for an operator.
+const HELD_REQUEST: &str = "held_delete_request";
 
 /// The compiled requests of one tenant.
 struct Batch {
@@ -126,6 +130,13 @@ pub(crate) trait ClusterDeletes: Send + Sync + std::fmt::Debug {
     /// Exchanges them with the live nodes. Returns whether so many took part that this node knows every acknowledged
     /// cancellation.
     async fn sync_with_majority(&self) -> bool;
+
+    /// Sends this node's record of a request to the live nodes.
+    async fn publish(&self, request: &DeleteRequest);
+
+    /// Whether no node can have reported a request as processed yet, because this one or another that responds has not
+    /// finished it.
+    async fn is_unfinished(&self, request: &DeleteRequest) -> bool;
 }
 
 /// Processes delete requests.
@@ -155,6 +166,7 @@ impl Deleter {
         }
         self.clean_days.begin_round(&self.storage.env, &self.deletes.due()).await;
         let due = self.uncancelled().await;
+        self.report_held();
 
         let mut by_tenant: BTreeMap<String, Vec<DeleteRequest>> = BTreeMap::new();
         for request in due {
@@ -197,6 +209,43 @@ impl Deleter {
         due
     }
 
+    /// Begins a round whenever other nodes wait for this one to verify a request. It never returns.
+    pub(crate) async fn watch_requests(&self) {
+        let on_change = || {
+            self.report_held();
+            if self.deletes.due().iter().any(|request| self.deletes.needs_verification(request)) {
+                self.worker.wake();
+            }
+        };
+
+        self.deletes.watch(&on_change).await;
+    }
+
+    fn report_held(&self) {
+        let fix =
+            "grapevine damage acknowledge # gives it up; then send a new request for any lines that must go";
+        let held = self.deletes.held(|_, _| true).into_iter();
+
+        self.metrics.problems.replace(
+            HELD_REQUEST,
+            held.map(|text| (text.clone(), Problem { description: text, fix: fix.to_owned() })),
+        );
+    }
+
+    /// Whether these requests apply to a pack that is already stored. It may have lines that were pushed after one was processed.
+    async fn still_apply(&self, batch: &Batch, requests: &[usize]) -> bool {
+        for request in requests.iter().map(|n| &batch.requests[*n]) {
+            let is_unfinished = match &self.cluster {
+                Some(cluster) => cluster.is_unfinished(request).await,
+                None => true,
+            };
+            if !is_unfinished || !self.deletes.applies(&request.name()) {
+                return false;
+            }
+        }
+        true
+    }
+
     fn is_disk_full(&self) -> bool {
         self.disk.watermark() >= Watermark::ReadOnly
     }
@@ -220,21 +269,35 @@ impl Deleter {
             outcome = outcome.and(self.apply_to_day(day, &batch, &mut rounds, budget).await);
         }
         for (request, round) in batch.requests.iter().zip(rounds) {
-            if self.deletes.is_done_here(request) {
-                continue;
-            }
-            self.deletes.note_progress(request, round.clean, round.packs);
-            if self.is_done(request, &round) {
-                match self.deletes.mark_processed(&request.tenant, &request.id).await {
-                    // The request was cancelled by force at the last moment.
-                    Err(DeleteError::Unknown) => continue,
-                    marked => marked?,
-                }
-                self.metrics.deletes_processed.inc();
-                tracing::info!(tenant = request.tenant, id = request.id, "processed a delete request");
-            }
+            Box::pin(self.finish_round(request, &round)).await?;
         }
         outcome
+    }
+
+    /// Confirms or verifies a request if a round has found nothing of it. `request` is the record from before that round.
+    async fn finish_round(&self, request: &DeleteRequest, round: &Round) -> anyhow::Result<()> {
+        if !self.deletes.is_done_here(request) {
+            self.deletes.note_progress(request, round.clean, round.packs);
+            if !self.is_done(request, round) {
+                return Ok(());
+            }
+            match self.deletes.mark_processed(&request.tenant, &request.id).await {
+                // The request was cancelled by force at the last moment.
+                Err(DeleteError::Unknown) => return Ok(()),
+                marked => marked?,
+            }
+            self.metrics.deletes_processed.inc();
+            tracing::info!(tenant = request.tenant, id = request.id, "processed a delete request");
+        } else if self.is_done(request, round) && self.deletes.needs_verification(request) {
+            self.deletes.mark_verified(request).await?;
+        } else {
+            return Ok(());
+        }
+
+        if let Some(cluster) = &self.cluster {
+            cluster.publish(request).await;
+        }
+        Ok(())
     }
 
     /// Whether a round must begin with a flush, which also closes and deletes WAL segments.
@@ -367,6 +430,9 @@ impl Deleter {
         let waits = record.state != PackState::Shipped || lock(&self.unmergeable).contains(&id);
         let attempts: BTreeSet<_> = left.iter().map(|n| (id, batch.requests[*n].id.clone())).collect();
         if *budget == 0 || waits || attempts.is_subset(&lock(&self.postponed)) {
+            return Ok(false);
+        }
+        if is_primary && !Box::pin(self.still_apply(batch, &left)).await {
             return Ok(false);
         }
         *budget = budget.saturating_sub(record.bytes.max(PACK_COST_MIN));

@@ -2,11 +2,13 @@
 
 use anyhow::Result;
 use grapevine_cluster::rpc::methods::DELETES;
+use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
 use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::deletes::request::{DeleteRequest, Name, news};
+use tokio::time::timeout;
 
-use super::{MetadataSync, ReplicatedSet};
+use super::{MetadataSync, ReplicatedSet, SEND_TIMEOUT};
 use crate::replication::placement::Placement;
 
 impl ReplicatedSet for Deletes {
@@ -55,6 +57,27 @@ impl MetadataSync {
         let known_sizes = members.records.values().map(|record| record.roster.len()).filter(|size| *size > 0);
 
         2 * size.saturating_sub(synced) < known_sizes.fold(size, usize::min)
+    }
+
+    /// Whether this node has not finished a request, or another one has just said so of itself.
+    pub(crate) async fn is_unfinished(&self, request: &DeleteRequest) -> bool {
+        let is_finished_by = |node: &NodeId| {
+            self.deletes
+                .find(&request.tenant, &request.id)
+                .is_none_or(|latest| latest.is_finished_by(node.as_str()))
+        };
+        let placement = self.owners.placement();
+        if !is_finished_by(placement.me()) {
+            return true;
+        }
+
+        for peer in placement.live_peers().filter(|peer| !is_finished_by(&peer.id)) {
+            let sync = timeout(SEND_TIMEOUT, self.sync_set(&*self.deletes, peer));
+            if matches!(sync.await, Ok(Ok(()))) && !is_finished_by(&peer.id) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Forgotten nodes count, because they may be running behind a partition.

@@ -180,17 +180,9 @@ async fn deleted_lines_are_in_no_pack_and_a_long_absent_node_does_not_restore_th
     trio.start_at(now, 2, left).await;
     trio.until("who was away hears of it", |node| statuses(node).len() == 1).await;
     assert_eq!(trio.found().await, [(0, STREAMS); 3]);
-    let is_settled = |node: &Node| is_done_here(node) && in_heads(node) == 0;
+    let is_settled = |node: &Node| statuses(node) == [Status::Processed] && in_heads(node) == 0;
     trio.run_deletes_until(&mut now, "all have carried it out", is_settled).await;
-    trio.sync_all(0).await;
-    trio.until("it is done", |node| statuses(node) == [Status::Processed]).await;
     assert!(!trio.stores("line 1 of") && trio.stores("line 2 of"));
-    assert!(
-        trio.nodes.iter().flatten().all(|bed| !bed.node.deletes.due().is_empty()),
-        "late entries may come"
-    );
-    now += 7 * HOUR;
-    trio.nodes.iter().flatten().for_each(|bed| bed.set_clock(now));
     let is_over = |trio: &Trio| trio.nodes.iter().flatten().all(|bed| bed.node.deletes.due().is_empty());
     assert!(is_over(&trio));
     assert_eq!(trio.found().await, [(0, STREAMS); 3], "nothing hides them any more: they are gone");
@@ -199,6 +191,27 @@ async fn deleted_lines_are_in_no_pack_and_a_long_absent_node_does_not_restore_th
     assert_eq!(statuses(&trio.bed(joiner).node), [Status::Processed]);
     trio.sync_all(0).await;
     assert!(is_over(&trio));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lines_that_are_pushed_after_a_request_was_processed_stay() {
+    for is_shared in [false, true] {
+        let mut trio = Trio::new(is_shared).await;
+        let is_processed = |node: &Node| statuses(node) == [Status::Processed];
+        let mut now = NOW + 25 * HOUR;
+        trio.push(0, 1).await;
+        trio.request().await;
+        trio.run_deletes_until(&mut now, "the request", is_processed).await;
+
+        trio.push(0, 1).await;
+        trio.join_at(now).await;
+        let end = now + HOUR;
+        trio.run_deletes_until(&mut now, "an hour", |node| node.env.clock.now() >= end && is_processed(node))
+            .await;
+
+        assert_eq!(trio.found().await, [(STREAMS, 0); 4]);
+        assert!(trio.nodes.iter().flatten().all(|bed| bed.node.deletes.list("fake")[0].has_new_lines()));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
