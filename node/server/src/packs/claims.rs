@@ -1,7 +1,8 @@
 //! Records in each store outside the data directory who owns it, so that nobody else deletes there.
 //!
 //! A cluster writes its name to `@cluster`. A single node writes a random ID to `@owner`, because release 0.3.0 would
-//! take any `@cluster` for that of another cluster. The marker also shows that the store is mounted.
+//! take any `@cluster` for that of another cluster. The marker also shows that the store is mounted. Its
+//! stamp (`packs/stamps`) tells the owner from a copy with the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,15 +18,21 @@ use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::ChunkStore;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
+use tokio::time::{Instant, sleep};
 
 use super::origin::{ORIGIN, Origin};
+use super::stamps::{self, Stamps};
 use super::{listing, marker};
 
 const CLUSTER_MARKER: &str = "@cluster";
 const NODE_MARKER: &str = "@owner";
 /// How long the markers of a store are relied on.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a single node writes a new stamp, besides at each start.
+const RESTAMP_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// How long a node waits to hear of a new stamp from the node that wrote it.
+const GOSSIP_WAIT: Duration = Duration::from_secs(5);
+const GOSSIP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const FILE: StateFile<Recorded> = StateFile::json("stores.claims", 1 << 20);
 
@@ -36,7 +43,13 @@ struct Recorded {
     id: String,
     /// The names of the stores in which this node has seen a marker.
     marked: BTreeSet<String>,
+    stamps: Stamps,
+    /// Whether the data directory is newer than stamps, so that a marker without one is not from its past.
+    is_new: bool,
 }
+
+/// Says whether another node has published a store or a stamp as marked, or `None` while that is unknown.
+pub(super) type Others<'a> = &'a (dyn Fn(&str) -> Option<bool> + Sync);
 
 /// What the markers of a store say.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +57,8 @@ enum Owner {
     Nobody,
     Cluster(String),
     Node(String),
+    /// Someone with this node's ID or cluster key, and an unknown stamp.
+    Namesake,
 }
 
 /// Why a node may only read a store.
@@ -66,7 +81,11 @@ pub(crate) struct Claims {
     /// The owner of each store at the last check, and the time of that check.
     checked: Mutex<BTreeMap<String, (Owner, i64)>>,
     /// The last `@cluster` of each store, with its stamp. A new cluster may have written it to a mount point.
-    stamps: Mutex<BTreeMap<String, String>>,
+    cluster_markers: Mutex<BTreeMap<String, String>>,
+    /// Identifies the stamps that this process writes.
+    series: u64,
+    /// When this process last tried to write the marker of each store.
+    stamped_at: Mutex<BTreeMap<String, i64>>,
     /// Held while the file is written.
     saving: tokio::sync::Mutex<()>,
     /// The stores whose owners have changed, so that they may have other packs too.
@@ -74,18 +93,28 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// `stores` has the names of the stores in use.
+    /// `stores` has the names of the stores in use. `is_empty` says that the node has no indexed day.
     pub(crate) async fn open(
         env: &Env,
         spool: Spool,
         cluster: Option<&str>,
         stores: &[&str],
+        is_empty: bool,
     ) -> Result<Self> {
         let loaded = FILE
             .load(env)
             .await
             .inspect_err(|error| tracing::warn!(%error, "failed to read `stores.claims`"));
-        let mut recorded = loaded.ok().flatten().unwrap_or_default();
+        let mut recorded = match loaded.ok().flatten() {
+            Some(recorded) => recorded,
+            None => {
+                let first = Recorded { is_new: is_empty, ..Recorded::default() };
+                if let Err(error) = FILE.write(env, first.clone()).await {
+                    tracing::warn!(%error, "failed to write `stores.claims`");
+                }
+                first
+            }
+        };
         recorded.marked.retain(|name| stores.contains(&name.as_str()));
         let origin = ORIGIN.read(env).await.context("failed to read `stores.origin`")?;
 
@@ -96,15 +125,19 @@ impl Claims {
             recorded: recorded.into(),
             inherited: origin.map(|origin| origin.inherited).unwrap_or_default().into(),
             checked: Mutex::default(),
-            stamps: Mutex::default(),
+            cluster_markers: Mutex::default(),
+            series: rand::random(),
+            stamped_at: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
             changed: Mutex::default(),
         })
     }
 
-    /// The stores in which this node has seen a marker.
+    /// The stores in which this node has seen a marker, and the stamps of its cluster.
     pub(crate) fn marked(&self) -> BTreeSet<String> {
-        lock(&self.recorded).marked.clone()
+        let recorded = lock(&self.recorded);
+
+        recorded.marked.iter().cloned().chain(recorded.stamps.latest()).collect()
     }
 
     /// Makes a store unavailable while it is empty, if this node or another one has seen a marker in it.
@@ -116,36 +149,32 @@ impl Claims {
         }
     }
 
-    /// Fails unless this node may delete in a store, and claims one without an owner. `is_marked_for_others` is `None`
-    /// until the other nodes have said whether they know the store.
+    /// Fails unless this node may delete in a store, and claims one without an owner.
     #[compile_once]
-    pub(super) async fn check(
-        &self,
-        name: &str,
-        store: &ChunkStore,
-        is_marked_for_others: Option<bool>,
-    ) -> Result<()> {
+    pub(super) async fn check(&self, name: &str, store: &ChunkStore, others: Others<'_>) -> Result<()> {
         let now = self.env.clock.now();
+        let is_within = |interval: Duration, at: i64| Duration::from_nanos(now.abs_diff(at)) < interval;
         let before = lock(&self.checked).get(name).cloned();
-        let is_recent = |at: i64| Duration::from_nanos(now.abs_diff(at)) < RECHECK_INTERVAL;
-        if before.as_ref().is_some_and(|(owner, at)| is_recent(*at) && *owner == self.me()) {
+        if before.as_ref().is_some_and(|(owner, at)| is_within(RECHECK_INTERVAL, *at) && *owner == self.me())
+        {
             return self.judge(name, &self.me());
         }
 
+        let before = before.map(|(owner, _)| owner);
+        let is_marked_for_others = others(name);
         self.guard(name, store, is_marked_for_others == Some(true));
-        let (mut owner, stamped) = read_markers(store).await?;
-        stamped.into_iter().for_each(|text| self.on_stamp(name, text));
-        if before.is_some_and(|(before, _)| before != owner) && owner != self.me() {
+        let mut owner = self.identify_owner(name, store, others, before != Some(Owner::Namesake)).await?;
+        if before.is_some_and(|before| before != owner) && owner != self.me() {
             lock(&self.changed).insert(name.to_owned());
         }
 
         let verdict = self.judge(name, &owner);
-        if verdict.is_ok() && owner != self.me() && is_marked_for_others.is_some() {
-            match self.write_marker(store, &owner).await {
-                Ok(()) => {
-                    self.cluster_marker().into_iter().for_each(|text| self.on_stamp(name, text));
-                    owner = self.me();
-                }
+        let is_stamped = self.cluster.is_some()
+            || planted::is("keeps-one-stamp")
+            || lock(&self.stamped_at).get(name).is_some_and(|at| is_within(RESTAMP_INTERVAL, *at));
+        if verdict.is_ok() && (owner != self.me() || !is_stamped) && is_marked_for_others.is_some() {
+            match self.write_marker(name, store, &owner).await {
+                Ok(()) => owner = self.me(),
                 // Retention must also work in a full store. A later check claims it.
                 Err(error) => {
                     tracing::info!(store = name, error = format!("{error:#}"), "failed to claim a store")
@@ -156,16 +185,72 @@ impl Claims {
         verdict
     }
 
+    /// Reads the markers of a store, and checks the stamp if they name this node or its cluster.
+    async fn identify_owner(
+        &self,
+        name: &str,
+        store: &ChunkStore,
+        others: Others<'_>,
+        waits: bool,
+    ) -> Result<Owner> {
+        let (owner, text) = read_markers(store).await?;
+        let stamp = marker::stamp(&text);
+        let is_known = stamp.is_some_and(|stamp| lock(&self.recorded).stamps.contains(stamp));
+        if matches!(owner, Owner::Cluster(_)) {
+            self.on_cluster_marker(name, text);
+        }
+
+        let is_own = match &owner {
+            _ if is_known || planted::is("trusts-owner-name") => true,
+            Owner::Node(id) if *id == lock(&self.recorded).id => stamp.is_none(),
+            Owner::Cluster(_) if owner == self.me() => {
+                self.is_vouched_for(name, stamp, others, waits).await?
+            }
+            _ => return Ok(owner),
+        };
+        Ok(if is_own { owner } else { Owner::Namesake })
+    }
+
+    /// Whether a node of this cluster knows the marker of a store as its own.
+    async fn is_vouched_for(
+        &self,
+        name: &str,
+        stamp: Option<u64>,
+        others: Others<'_>,
+        waits: bool,
+    ) -> Result<bool> {
+        let Recorded { is_new, marked, .. } = lock(&self.recorded).clone();
+        if stamp.is_none() && (!is_new || marked.contains(name)) {
+            return Ok(true);
+        }
+
+        let published = stamp.map_or_else(|| name.to_owned(), stamps::published);
+        let deadline = Instant::now() + GOSSIP_WAIT;
+        while waits && others(&published) != Some(true) && Instant::now() < deadline {
+            sleep(GOSSIP_POLL_INTERVAL).await;
+        }
+
+        let is_own = others(&published).with_context(|| {
+            format!("the other nodes have not said yet whether they own the store `{name}`")
+        })?;
+        if let Some(stamp) = stamp.filter(|_| is_own)
+            && let Err(error) = self.record(&|recorded| recorded.stamps.insert(stamp)).await
+        {
+            tracing::info!(error = format!("{error:#}"), "failed to record a store; retrying");
+        }
+        Ok(is_own)
+    }
+
     /// Takes these stores from whoever owns them, on the operator's word. Empty ones are accepted as they are.
     pub(super) async fn take_over(&self, stores: &[(&str, ChunkStore)]) -> Result<()> {
-        // The original of a copied data directory has the same ID, and must lose its right.
+        // The original of a copied data directory has the same ID, and release 0.4.0 does not check stamps.
         if !lock(&self.inherited).is_empty() {
             self.record(&|recorded| recorded.id.clear()).await?;
         }
 
         for (name, store) in stores {
             store.expect_marker(None);
-            let written = async { self.write_marker(store, &owner_of(store).await?).await }.await;
+            let written = async { self.write_marker(name, store, &owner_of(store).await?).await }.await;
             self.guard(name, store, false);
             written.with_context(|| format!("failed to claim the store `{name}`"))?;
 
@@ -181,12 +266,9 @@ impl Claims {
         Ok(())
     }
 
-    fn cluster_marker(&self) -> Option<String> {
-        self.cluster.as_ref().map(|name| marker::stamped(name, xxh3_64(&self.env.seed.to_le_bytes())))
-    }
-
-    fn on_stamp(&self, name: &str, text: String) {
-        if lock(&self.stamps).insert(name.to_owned(), text.clone()).is_some_and(|before| before != text) {
+    fn on_cluster_marker(&self, name: &str, text: String) {
+        let before = lock(&self.cluster_markers).insert(name.to_owned(), text.clone());
+        if before.is_some_and(|before| before != text) {
             lock(&self.changed).insert(name.to_owned());
         }
     }
@@ -206,17 +288,28 @@ impl Claims {
             _ if lock(&self.inherited).contains(name) => {
                 "belongs to the node from which this one was copied or restored".to_owned()
             }
+            Owner::Namesake if self.cluster.is_some() => {
+                "belongs to another cluster with the same key".to_owned()
+            }
+            Owner::Namesake => "belongs to another copy of this node".to_owned(),
             _ => return Ok(()),
         };
         Err(NotOwned { store: name.to_owned(), reason }.into())
     }
 
-    async fn write_marker(&self, store: &ChunkStore, former: &Owner) -> Result<()> {
-        let (key, text) = match self.cluster_marker() {
-            Some(text) => (CLUSTER_MARKER, text),
-            None => (NODE_MARKER, self.durable_id().await?),
+    async fn write_marker(&self, name: &str, store: &ChunkStore, former: &Owner) -> Result<()> {
+        lock(&self.stamped_at).insert(name.to_owned(), self.env.clock.now());
+        let stamp = lock(&self.recorded).stamps.next(self.series);
+        self.record(&|recorded| recorded.stamps.insert(stamp)).await?;
+
+        let (key, text) = match &self.cluster {
+            Some(cluster) => (CLUSTER_MARKER, marker::stamped(cluster, stamp)),
+            None => (NODE_MARKER, marker::stamped(&self.durable_id().await?, stamp)),
         };
-        marker::write(store, key, text, &self.spool, &self.env.exec).await?;
+        marker::write(store, key, text.clone(), &self.spool, &self.env.exec).await?;
+        if self.cluster.is_some() {
+            self.on_cluster_marker(name, text);
+        }
 
         match (former, &self.cluster) {
             (Owner::Node(_), Some(_)) => marker::delete(store, NODE_MARKER).await,
@@ -238,9 +331,13 @@ impl Claims {
     async fn remember(&self, name: &str, store: &ChunkStore, owner: Owner) {
         if owner != Owner::Nobody {
             self.guard(name, store, true);
-            if let Err(error) = self.record(&|recorded| recorded.marked.extend([name.to_owned()])).await {
-                tracing::info!(error = format!("{error:#}"), "failed to record a store; retrying");
-            }
+        }
+
+        // A recorded store vouches for a marker without a stamp.
+        if ![Owner::Nobody, Owner::Namesake].contains(&owner)
+            && let Err(error) = self.record(&|recorded| recorded.marked.extend([name.to_owned()])).await
+        {
+            tracing::info!(error = format!("{error:#}"), "failed to record a store; retrying");
         }
         lock(&self.checked).insert(name.to_owned(), (owner, self.env.clock.now()));
     }
@@ -271,12 +368,16 @@ async fn owner_of(store: &ChunkStore) -> Result<Owner> {
     Ok(read_markers(store).await?.0)
 }
 
-/// Also returns the whole marker of a cluster.
-async fn read_markers(store: &ChunkStore) -> Result<(Owner, Option<String>)> {
+/// Also returns the whole marker.
+async fn read_markers(store: &ChunkStore) -> Result<(Owner, String)> {
     if let Some(text) = marker::read_with_stamp(store, CLUSTER_MARKER).await? {
-        return Ok((Owner::Cluster(text.trim().to_owned()), Some(text)));
+        return Ok((Owner::Cluster(text.trim().to_owned()), text));
     }
-    Ok((marker::read(store, NODE_MARKER).await?.map_or(Owner::Nobody, Owner::Node), None))
+
+    Ok(match marker::read_with_stamp(store, NODE_MARKER).await? {
+        Some(text) => (Owner::Node(text.trim().to_owned()), text),
+        None => (Owner::Nobody, String::new()),
+    })
 }
 
 /// Before a restore into a data directory that has never used these stores, makes it inherit them if they are in use.
@@ -289,14 +390,14 @@ pub(crate) async fn inherit_if_used(env: &Env, stores: &[ChunkStore]) -> Result<
     for store in stores {
         // Single nodes of release 0.3.0 have claimed nothing.
         if owner_of(store).await? != Owner::Nobody || !listing::days(store).await?.is_empty() {
-            ORIGIN.write(env, Origin { identity: Origin::RESTORED, inherited: BTreeSet::new() }).await?;
+            ORIGIN.write(env, Origin { identity: Origin::RESTORED, ..Origin::default() }).await?;
             return Ok(true);
         }
     }
 
     // A second run must not take the packs of this one for those of another node.
     if !stores.is_empty() {
-        ORIGIN.write(env, Origin { identity: 0, inherited: BTreeSet::new() }).await?;
+        ORIGIN.write(env, Origin::default()).await?;
     }
     Ok(false)
 }

@@ -11,11 +11,19 @@ pub(crate) async fn read(store: &ChunkStore, key: &str) -> Result<Option<String>
     Ok(read_with_stamp(store, key).await?.map(|text| text.trim().to_owned()))
 }
 
-/// Appends a number in spaces and tabs, which all releases ignore. It tells two markers with the same text apart.
+/// Appends a line with a number in spaces and tabs, which all releases ignore. It tells two markers with the same text apart.
 pub(super) fn stamped(text: &str, number: u64) -> String {
     let bits = (0..u64::BITS).map(|bit| if number >> bit & 1 == 1 { '\t' } else { ' ' });
 
-    text.chars().chain(['\n']).chain(bits).collect()
+    text.chars().chain(['\n']).chain(bits).chain(['\n']).collect()
+}
+
+/// The number that [`stamped`] has appended. Release 0.4.0 did not end its line, and did not record its numbers.
+pub(super) fn stamp(marker: &str) -> Option<u64> {
+    let (_, bits) = marker.strip_suffix('\n')?.split_once('\n')?;
+
+    (bits.len() == u64::BITS as usize)
+        .then(|| bits.bytes().rev().fold(0, |number, bit| number << 1 | u64::from(bit == b'\t')))
 }
 
 pub(super) async fn read_with_stamp(store: &ChunkStore, key: &str) -> Result<Option<String>> {
@@ -46,4 +54,23 @@ pub(crate) async fn write(
 pub(crate) async fn delete(store: &ChunkStore, key: &str) -> Result<()> {
     assert!(key.starts_with('@'), "`{key}` is not a marker");
     Ok(store.delete(key).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt, SeedableRng};
+
+    use super::{stamp, stamped};
+
+    #[test]
+    fn a_stamp_is_read_back_whole_or_not_at_all_and_leaves_the_text_unchanged() {
+        let mut random = rand::rngs::StdRng::seed_from_u64(7);
+        for _ in 0..200 {
+            let number = random.random();
+            let marker = stamped("site", number);
+
+            assert_eq!((marker.trim(), stamp(&marker)), ("site", Some(number)));
+            assert_eq!(stamp(&marker[..random.random_range(0..marker.len())]), None);
+        }
+    }
 }

@@ -10,4 +10,5 @@ pub mod ownership;
 pub(crate) mod removal;
 pub(crate) mod rewrite;
 pub(crate) mod room;
+mod stamps;
 pub mod storage;

@@ -16,7 +16,7 @@ use grapevine_storage::index::Day;
 use super::buckets::{Access, Variables};
 use super::cold::lacks_marker;
 use super::known::{Address, KNOWN, KnownStores};
-use super::origin;
+use super::origin::{self, Identity};
 use crate::backup::source::Settings;
 use crate::packs::claims::guard_from_outside;
 
@@ -165,11 +165,15 @@ fn open_one(
 /// # Errors
 /// The stores have changed, and that cannot be recorded, or the data directory is a copy.
 pub fn record_stores(config: &Config, variable: Variables<'_>) -> Result<()> {
-    record_stores_as(origin::identity(&config.server.data_dir)?, config, variable)
+    record_stores_of(Identity::of(&config.server.data_dir)?, config, variable)
 }
 
 /// Like [`record_stores`], with a given identity of the data directory. A simulation must not depend on real inodes.
 pub fn record_stores_as(identity: u64, config: &Config, variable: Variables<'_>) -> Result<()> {
+    record_stores_of(Identity { inode: identity, place: 0 }, config, variable)
+}
+
+fn record_stores_of(identity: Identity, config: &Config, variable: Variables<'_>) -> Result<()> {
     let (known, dir) = (known_stores(config, variable)?, &config.server.data_dir);
     let default = KnownStores { current: vec![Address::Own], ..KnownStores::default() };
     let before = KNOWN.load_blocking(dir)?.unwrap_or(default);

@@ -1,8 +1,10 @@
 //! Detects a copy of a data directory, which must not move the packs out of the stores of the original.
 
 use std::collections::BTreeSet;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Result, bail};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -10,20 +12,44 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::known::{Address, KnownStores};
 use crate::packs::origin::{ORIGIN, Origin};
 
-/// A number that differs in a copy of the files, which has another inode, and in a cloned disk image with a new machine ID.
-pub(super) fn identity(data_dir: &Path) -> Result<u64> {
-    // Most containers have no machine ID.
-    let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
-    Ok(xxh3_64_with_seed(&machine, std::fs::metadata(data_dir)?.ino()))
+/// Numbers that differ in most copies of a data directory. Equal numbers prove nothing, so the stores are stamped too.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Identity {
+    /// Of the inode and the machine ID.
+    pub(super) inode: u64,
+    /// Of the path and the creation time. The roots of all volumes have the same inode, and a snapshot keeps the time.
+    pub(super) place: u64,
+}
+
+impl Identity {
+    pub(super) fn of(data_dir: &Path) -> Result<Self> {
+        // Most containers have no machine ID, and some file systems have no creation time.
+        let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
+        let metadata = std::fs::metadata(data_dir)?;
+        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let path = data_dir.canonicalize()?;
+
+        Ok(Identity {
+            inode: xxh3_64_with_seed(&machine, metadata.ino()),
+            place: xxh3_64_with_seed(
+                path.as_os_str().as_bytes(),
+                created.unwrap_or_default().as_nanos() as u64,
+            ),
+        })
+    }
+
+    fn matches(self, origin: &Origin) -> bool {
+        origin.identity == self.inode && origin.place.is_none_or(|place| place == self.place)
+    }
 }
 
 /// Fails if the node would empty a store that it has inherited. `before` has the stores of the last start.
-pub(super) fn check(dir: &Path, identity: u64, before: &KnownStores, now: &KnownStores) -> Result<()> {
+pub(super) fn check(dir: &Path, identity: Identity, before: &KnownStores, now: &KnownStores) -> Result<()> {
     let (recorded, in_use) = (ORIGIN.load_blocking(dir)?, external(now, dir));
     let mut inherited = match &recorded {
         None if in_use.is_empty() => return Ok(()),
         None => BTreeSet::new(),
-        Some(origin) if origin.identity == identity => origin.inherited.clone(),
+        Some(origin) if identity.matches(origin) => origin.inherited.clone(),
         Some(origin) if origin.identity == Origin::RESTORED => in_use.clone(),
         Some(_) => external(before, dir),
     };
@@ -33,11 +59,18 @@ pub(super) fn check(dir: &Path, identity: u64, before: &KnownStores, now: &Known
     if let Some(store) = emptied.find(|name| inherited.contains(name)) {
         bail!(
             "the data directory was copied or moved, and this node would empty its previous store `{store}`; if the original \
-             is no longer in use, delete `stores.origin` in the data directory, and otherwise delete `stores.json` and \
-             `storage.settings`"
+             is no longer in use, run `rm stores.origin` in the data directory, and otherwise `rm stores.json \
+             storage.settings`"
         );
     }
-    let origin = Origin { identity, inherited };
+    if !inherited.is_empty() {
+        tracing::info!(
+            "the data directory was copied, moved or restored; if the original is no longer in use, run `grapevine store \
+             claim`, so that this node deletes expired packs"
+        );
+    }
+
+    let origin = Origin { identity: identity.inode, place: Some(identity.place), inherited };
     // A full disk must not prevent the start. The next start writes the file.
     if recorded.as_ref() != Some(&origin)
         && let Err(error) = ORIGIN.write_blocking(dir, &origin)
@@ -55,7 +88,17 @@ fn external(stores: &KnownStores, dir: &Path) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Address, KnownStores, check};
+    use super::{Address, Identity, KnownStores};
+
+    /// All data directories are the roots of their volumes.
+    fn check(
+        dir: &std::path::Path,
+        place: u64,
+        before: &KnownStores,
+        now: &KnownStores,
+    ) -> anyhow::Result<()> {
+        super::check(dir, Identity { inode: 2, place }, before, now)
+    }
 
     #[test]
     fn a_copy_empties_an_inherited_store_only_after_a_confirmation() {

@@ -36,7 +36,8 @@ impl Storage {
             return Ok(self);
         }
 
-        let claims = Claims::open(&self.env, self.spool.clone(), cluster, &names).await?;
+        let is_empty = self.days().await?.is_empty();
+        let claims = Claims::open(&self.env, self.spool.clone(), cluster, &names, is_empty).await?;
         if let Some(name) = &self.shared_name {
             claims.guard(name, &self.store, false);
         }
@@ -70,7 +71,7 @@ impl Storage {
             return Ok(store);
         };
 
-        let checked = claims.check(name, &store, self.ownership.is_marked_for_others(name)).await;
+        let checked = claims.check(name, &store, &|name| self.ownership.is_marked_for_others(name)).await;
         self.report(name, checked.as_ref().err());
         checked.map(|()| store)
     }
@@ -105,7 +106,7 @@ impl Storage {
         Ok(stores.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// The names of the stores in which this node has seen a marker.
+    /// The names of the stores in which this node has seen a marker, and the stamps of its cluster.
     pub(crate) fn marked_stores(&self) -> BTreeSet<String> {
         self.claims.as_ref().map(Claims::marked).unwrap_or_default()
     }

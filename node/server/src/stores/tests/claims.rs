@@ -30,6 +30,36 @@ async fn a_second_node_deletes_nothing_until_it_claims_the_store_from_the_first(
 }
 
 #[tokio::test]
+async fn a_disk_image_of_a_node_deletes_nothing_once_the_original_has_run_again() {
+    for restarts in [false, true] {
+        let share = Share::new();
+        let flags = [("chunk_store", share.name())];
+        let mut original = filled(&flags).await;
+        original.node.housekeeper.expire().await.unwrap();
+
+        // Nothing in the data directory says that it is a copy.
+        let image = Testbed::new(NOW, &flags).await;
+        std::fs::copy(original.dir.path().join("stores.claims"), image.dir.path().join("stores.claims"))
+            .unwrap();
+        if restarts {
+            original = Box::pin(original.restart()).await;
+        } else {
+            original.set_clock(NOW + DAY / 24);
+        }
+        original.node.housekeeper.expire().await.unwrap();
+
+        let image = restart_with(image, &[]).await;
+        let error = run_move(&image).await.unwrap_err().to_string();
+        assert!(error.contains("another copy of this node"), "{error}");
+        assert_eq!(packs(&share.path).len(), 3);
+
+        claim(&image).await;
+        run_move(&image).await.unwrap();
+        assert_eq!(packs(&share.path).len(), 0);
+    }
+}
+
+#[tokio::test]
 async fn a_restored_node_does_not_take_a_store_that_an_older_release_left_unclaimed() {
     let share = Share::new();
     let backup = Share::new();
