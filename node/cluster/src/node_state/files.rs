@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use grapevine_base::planted;
 use grapevine_base::state_file::{self, StateError};
 use grapevine_storage::durable;
 use serde::Serialize;
@@ -48,6 +49,20 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
 pub(super) fn write_json(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
     let text = serde_json::to_vec_pretty(value).expect("texts and numbers can be written as JSON");
     state_file::write(path, &text).map_err(io("write", path))
+}
+
+/// Ignores that a write has failed for lack of space. A node must start on a full disk, to serve queries and to free space.
+pub(super) fn unless_disk_is_full(written: Result<(), FileError>) -> Result<(), FileError> {
+    match written {
+        Err(FileError::Io { path, source, .. })
+            if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+                && !planted::is("needs-space-to-start") =>
+        {
+            tracing::warn!(path = %path.display(), "failed to save the cluster state, because the disk is full");
+            Ok(())
+        }
+        written => written,
+    }
 }
 
 /// Reads a JSON file. Returns `None` if it does not exist.

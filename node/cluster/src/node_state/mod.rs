@@ -22,7 +22,7 @@ use grapevine_gossip::ring::{NodeId, Token};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::files::{FileError, read_json, write_json};
+use self::files::{FileError, read_json, unless_disk_is_full, write_json};
 
 /// The version of the files.
 const VERSION: u32 = 1;
@@ -142,7 +142,9 @@ impl NodeState {
             tracing::info!("the join token has a later cluster key than this node; switching to it");
         }
         files::create_dir(&dir)?;
-        let StoredIdentity { name, incarnation, tokens } = match read_record(&dir)? {
+        let stored = read_record(&dir)?;
+        let is_member = kept.is_some() && stored.is_some();
+        let StoredIdentity { name, incarnation, tokens } = match stored {
             Some(kept) if node_settings.name.as_ref().is_some_and(|wished| *wished != kept.name) => {
                 let (kept, wished) = (kept.name, node_settings.name.unwrap_or(node_settings.fresh_name));
                 return Err(NodeStateError::OtherName { dir, kept, wished });
@@ -163,17 +165,28 @@ impl NodeState {
         let addresses =
             read_addresses(&addresses_path(&dir)).iter().filter_map(|text| text.parse().ok()).collect();
         let home = Self { dir, keys, name, incarnation, tokens, seeds, others, forgotten, addresses };
-        home.write_record()?;
-        home.write_seeds()?;
-        match kept {
-            None => keys::write_first(&home.dir, home.key())?,
-            // This also repairs a damaged file from its copy.
-            Some(kept) if home.keys != KeySet::new(kept.clone()) => {
-                keys::write(&home.dir, &home.keys, &kept)?
-            }
-            Some(_) => {}
+        let written = home.write_all(kept);
+
+        // The clock makes the next incarnation higher than one that was not stored.
+        if is_member {
+            unless_disk_is_full(written)?
+        } else {
+            written?
         }
         Ok(Some(home))
+    }
+
+    /// `kept` is the stored key.
+    fn write_all(&self, kept: Option<ClusterKey>) -> Result<(), FileError> {
+        self.write_record()?;
+        self.write_seeds()?;
+
+        match kept {
+            None => keys::write_first(&self.dir, self.key()),
+            // This also repairs a damaged file from its copy.
+            Some(kept) if self.keys != KeySet::new(kept.clone()) => keys::write(&self.dir, &self.keys, &kept),
+            Some(_) => Ok(()),
+        }
     }
 
     /// The cluster's key.
@@ -283,7 +296,8 @@ impl NodeState {
     pub(super) fn save_addresses(&mut self, addresses: Vec<SocketAddr>) -> Result<(), FileError> {
         if self.addresses != addresses {
             let texts = addresses.iter().map(SocketAddr::to_string).collect();
-            write_json(&addresses_path(&self.dir), &Seeds { version: VERSION, addresses: texts })?;
+            let file = Seeds { version: VERSION, addresses: texts };
+            unless_disk_is_full(write_json(&addresses_path(&self.dir), &file))?;
             self.addresses = addresses;
         }
         Ok(())
