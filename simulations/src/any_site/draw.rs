@@ -5,9 +5,9 @@ use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::config::units::Period;
 
 use super::plan::Action::{
-    self, Backup, Burst, ChangeSetting, ChangeStore, DeleteLines, Join, LateLines, Leave, Migrate, Outage,
-    PowerCut, ReplaceDisk, Restore, RestoreDrill, Revert, Settle, Shutdown, StoreHangs, StoreOut,
-    StoreUnmounted, SwitchedOff, TakeImage,
+    self, Backup, Burst, ChangeSetting, ChangeStore, Crash, DeleteLines, DiskFull, Join, JoinWithLogs,
+    LargeFile, LateLines, Leave, Migrate, Outage, PowerCut, Reimport, ReplaceDisk, Restore, RestoreDrill,
+    Revert, Settle, Shutdown, StoreHangs, StoreOut, StoreUnmounted, SwitchedOff, TakeImage, TestCopy,
 };
 use super::plan::{DiskLimit, Layout, Plan, Step};
 use super::settings::{OwnConfig, Settings};
@@ -22,6 +22,9 @@ const THEMES: [&[Action]; 5] = [
     &[Restore, Migrate, RestoreDrill, ReplaceDisk, ReplaceDisk],
     &[DeleteLines, Join, Join, SwitchedOff, Revert],
 ];
+
+/// Events that invite a node to destroy data on a guess. They have a random sequence of their own.
+const TEMPTATIONS: [Action; 4] = [LargeFile, Reimport, JoinWithLogs, TestCopy];
 
 /// The settings that an operator changes.
 const CHANGES: [&str; 8] = [
@@ -57,7 +60,31 @@ pub(super) fn draw(seed: u64, given: &Given) -> Plan {
 
     let mut plan = Plan { steps: Vec::new(), layout, config };
     plan.steps = steps(random, &plan);
+    add_temptation(&mut Random::of_part(seed, "temptation"), &mut plan, given.config.is_none());
     plan
+}
+
+/// Inserts one of [`TEMPTATIONS`], or a start on a full disk, after the first backup or image.
+fn add_temptation(random: &mut Random, plan: &mut Plan, may_configure: bool) {
+    let first = plan.steps.iter().take_while(|step| matches!(step.action, Backup | TakeImage)).count();
+    let at = random.within(first as u64..=plan.steps.len().saturating_sub(1).max(first) as u64) as usize;
+    let action = random.pick(&[LargeFile, Reimport, Reimport, JoinWithLogs, TestCopy, TestCopy, DiskFull]);
+    if !random.permille(400) || !is_possible(action, &plan.layout) {
+        return;
+    }
+
+    let mut step = Step::new(action);
+    if matches!(action, LargeFile | DiskFull) {
+        step.nodes = some_nodes(random, &plan.layout);
+        step.length = Period::seconds(45);
+    }
+    if action == LargeFile && may_configure {
+        plan.config.insert("disk.retention_percent".to_owned(), "70".to_owned());
+    }
+    if action == DiskFull {
+        plan.steps.insert(at, Step { action: Crash, length: Period::seconds(10), ..step.clone() });
+    }
+    plan.steps.insert(at, step);
 }
 
 fn layout(random: &mut Random, nodes: Option<usize>) -> Layout {
@@ -140,6 +167,9 @@ fn adopt(layout: &mut Layout, own: &OwnConfig) {
 fn steps(random: &mut Random, plan: &Plan) -> Vec<Step> {
     let theme = random.pick(&THEMES);
     let count = random.within(2..=6) as usize;
+    let others = Vec::from_iter(
+        Action::value_variants().iter().copied().filter(|action| !TEMPTATIONS.contains(action)),
+    );
     let mut unused: Vec<Action> = Vec::new();
     let mut steps: Vec<Step> = Vec::new();
 
@@ -150,7 +180,7 @@ fn steps(random: &mut Random, plan: &Plan) -> Vec<Step> {
         }
         let action = match random.permille(750) {
             true => unused.swap_remove(random.below(unused.len() as u64) as usize),
-            false => random.pick(Action::value_variants()),
+            false => random.pick(&others),
         };
 
         if action != TakeImage && is_possible(action, &plan.layout) {
@@ -190,13 +220,18 @@ fn late_share(random: &mut Random, boot: &Step, plan: &Plan) -> Option<Step> {
 }
 
 fn is_possible(action: Action, layout: &Layout) -> bool {
-    if action.is_store_fault() {
+    if action.is_store_fault() || action == TestCopy {
         return layout.shared_store || layout.cold_store;
     }
     layout.nodes > 1
         || !matches!(
             action,
-            Join | Leave | Action::Partition | Action::BadNetwork | Action::Clone | Action::RotateKey
+            Join | JoinWithLogs
+                | Leave
+                | Action::Partition
+                | Action::BadNetwork
+                | Action::Clone
+                | Action::RotateKey
         )
 }
 

@@ -143,6 +143,10 @@ pub(super) enum Action {
     Revert,
     RotateKey,
     Settle,
+    LargeFile,
+    Reimport,
+    JoinWithLogs,
+    TestCopy,
 }
 
 impl fmt::Display for Action {

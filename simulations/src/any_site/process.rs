@@ -46,6 +46,11 @@ pub(super) enum Command {
     Restore,
 }
 
+/// The context of an error that keeps a node from serving.
+#[derive(Debug, thiserror::Error)]
+#[error("the node fails to start")]
+pub(super) struct FailedStart;
+
 /// What a host's process and the simulator share.
 #[derive(Debug)]
 pub(super) struct Process {
@@ -97,7 +102,8 @@ impl Process {
         let store = open_simulated(&config, env.seed, &|location, options| self.open(location, options))?;
         match command {
             Command::Serve => {
-                record_stores_as(birth.host as u64, &config, &|_| None)?;
+                // All hosts are alike, as those from one disk image are.
+                record_stores_as(0, &config, &|_| None).context(FailedStart)?;
                 Box::pin(self.serve(env, config, store, birth.orders)).await
             }
             Command::Restore => self.restore(&env, &config, &store).await,
@@ -129,7 +135,7 @@ impl Process {
         store: ChunkStore,
         mut orders: watch::Receiver<Order>,
     ) -> Result<()> {
-        let (node, loops) = Node::open(env, config, store).await?;
+        let (node, loops) = Node::open(env, config, store).await.context(FailedStart)?;
         let _serving = Serving(self);
         *lock(&self.serving) = Some((node.clone(), None));
 

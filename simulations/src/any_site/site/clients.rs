@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::Site;
 use super::faults::{ADAPTATION, MOUNT_NOTICED};
 use super::hosts::{Call, Response, SPARE, name};
+use super::reimports::HELD;
 use crate::any_site::census::{LineId, line_id};
 use crate::any_site::model::{DAY, Line, Loss, Observation, Situation};
 use crate::any_site::plan::Action;
@@ -18,7 +19,7 @@ use crate::invariant::Invariant::{
 };
 
 /// The streams of all tenants. More streams reach more replica sets, and make a run slower.
-const STREAMS: usize = 16;
+pub(super) const STREAMS: usize = 16;
 /// The random text in a line of an old day or a burst. It makes the other lines small against a disk's room.
 const PADDING_BYTES: usize = 12_000;
 /// The time between two rounds of a push and a query.
@@ -112,6 +113,17 @@ impl Site {
 
     /// Pushes one line to each of these streams, in one request for each tenant.
     fn push(&mut self, streams: Range<usize>, days_ago: u64, padding: usize) {
+        self.push_to(None, streams, days_ago, padding);
+    }
+
+    /// Like [`Self::push`]. Without a host, each request goes to a random node.
+    pub(super) fn push_to(
+        &mut self,
+        host: Option<usize>,
+        streams: Range<usize>,
+        days_ago: u64,
+        padding: usize,
+    ) {
         let tenants = self.layout.tenants;
         let write_acks = self.copies_of_push();
 
@@ -133,7 +145,7 @@ impl Site {
             }
 
             if !body.is_empty() {
-                let host = self.any_node();
+                let host = host.unwrap_or_else(|| self.any_node());
                 let call =
                     self.send(host, "POST /loki/api/v1/push", tenant, json!({ "streams": body }).to_string());
                 self.clients.pushes.push((call, first..self.model.lines.len()));
@@ -242,6 +254,9 @@ impl Site {
                 || !(self.storage.may_be_superseded(*id, &situation.reachable)
                     || self.is_flushed_behind_partition(*id, places, host))
         });
+        if self.may_hold_requests() && seen.warnings.iter().any(|warning| warning.contains(HELD)) {
+            violations.retain(|(invariant, _)| *invariant != Deletion);
+        }
         violations.sort_by_key(|(invariant, _)| *invariant as usize);
 
         let describe = |same: &[(Invariant, LineId)]| {

@@ -13,9 +13,9 @@ use crate::invariant::Invariant::Deletion;
 
 const PATH: &str = "/loki/api/v1/delete";
 
-struct Request {
-    tenant: usize,
-    lines: Vec<LineId>,
+pub(super) struct Request {
+    pub(super) tenant: usize,
+    pub(super) lines: Vec<LineId>,
     query: String,
     /// The end of its time range, in seconds since 1970.
     end: i64,
@@ -31,7 +31,7 @@ struct Listed {
 
 impl Site {
     pub(super) fn delete_lines(&mut self) -> Result<()> {
-        let request = self.draw_deletion();
+        let request = self.draw_deletion(0);
         self.mark_deleted(&request.lines, Deleted::Maybe);
 
         let host = self.any_node();
@@ -47,7 +47,7 @@ impl Site {
 
     /// Submits a request, cuts off the nodes of the step, and cancels the request.
     pub(super) fn cancel_deletion(&mut self, step: &Step, hosts: Vec<usize>) -> Result<()> {
-        let request = self.draw_deletion();
+        let request = self.draw_deletion(0);
         let mut kept = request.lines.clone();
         kept.retain(|id| self.model.lines[*id].deleted <= Deleted::Cancelled);
         self.mark_deleted(&request.lines, Deleted::Maybe);
@@ -76,8 +76,8 @@ impl Site {
         Ok(())
     }
 
-    /// Chooses a fifth of one tenant's lines.
-    fn draw_deletion(&mut self) -> Request {
+    /// Chooses a fifth of one tenant's lines. The query also matches the next `later` lines that are pushed.
+    pub(super) fn draw_deletion(&mut self, later: usize) -> Request {
         let first = self.random.below(5) as usize;
         let tenant = self.model.lines[first].tenant;
         let chosen = (first..self.model.lines.len()).step_by(5);
@@ -88,12 +88,13 @@ impl Site {
         };
         let lines: Vec<LineId> = chosen.filter(is_covered).collect();
 
-        let numbers = Vec::from_iter(lines.iter().map(LineId::to_string)).join("|");
+        let matched = lines.iter().copied().chain((self.model.lines.len()..).take(later));
+        let numbers = Vec::from_iter(matched.map(|id| id.to_string())).join("|");
         Request { tenant, lines, query: format!(r#"{{app="mill"}} |~ "^line=({numbers}) ""#), end }
     }
 
     /// Returns whether the node has accepted the request.
-    fn submit(&mut self, host: usize, request: &Request) -> Result<bool> {
+    pub(super) fn submit(&mut self, host: usize, request: &Request) -> Result<bool> {
         let start = self.model.lines[0].time / 1_000_000_000 - 1;
         let line = format!("POST {PATH}?query={}&start={start}&end={}", encoded(&request.query), request.end);
 
@@ -113,6 +114,13 @@ impl Site {
         Ok(response.ok().map(|text| serde_json::from_str(&text)).transpose()?)
     }
 
+    /// Whether a node calls all requests of a tenant processed.
+    pub(super) fn has_processed_requests(&mut self, host: usize, tenant: usize) -> Result<bool> {
+        let requests = self.delete_requests(host, tenant)?;
+
+        Ok(requests.is_some_and(|requests| requests.iter().all(|request| request.status == "processed")))
+    }
+
     /// Checks that no WAL has a deleted line, if all requests of its tenant are called processed.
     pub(super) fn check_processed_deletions(&mut self) -> Result<()> {
         if !self.is_calm() || self.model.lines.iter().all(|line| line.deleted != Deleted::Confirmed) {
@@ -121,9 +129,8 @@ impl Site {
 
         for host in self.members() {
             let Some(id) = self.deleted_line_in_wal(host) else { continue };
-            let Some(requests) = self.delete_requests(host, self.model.lines[id].tenant)? else { continue };
 
-            if requests.iter().all(|request| request.status == "processed")
+            if self.has_processed_requests(host, self.model.lines[id].tenant)?
                 && self.deleted_line_in_wal(host) == Some(id)
             {
                 self.violate(
@@ -142,7 +149,7 @@ impl Site {
         lines_in_wal(&self.cluster.disk(host).data_dir()).into_iter().find(is_deleted)
     }
 
-    fn mark_deleted(&mut self, ids: &[LineId], state: Deleted) {
+    pub(super) fn mark_deleted(&mut self, ids: &[LineId], state: Deleted) {
         for &id in ids {
             self.model.lines[id].deleted = self.model.lines[id].deleted.max(state);
         }

@@ -125,6 +125,7 @@ impl Site {
             Action::Pause
                 | Action::Partition
                 | Action::DiskFull
+                | Action::LargeFile
                 | Action::StoreOut
                 | Action::StoreHangs
                 | Action::StoreUnmounted

@@ -12,10 +12,11 @@ use grapevine_base::runtime::exec::lock;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::{Site, note};
-use crate::any_site::plan::{NODES_MAX, Step};
-use crate::any_site::process::{Command, Process};
+use crate::any_site::plan::{Action, NODES_MAX, Step};
+use crate::any_site::process::{Command, FailedStart, Process};
 use crate::any_site::settings::{self, Settings};
 use crate::host::{Incident, Order};
+use crate::invariant::Invariant::Recovery;
 use crate::net::address;
 use crate::timeline::{self, Stretch};
 
@@ -171,7 +172,9 @@ impl Site {
         }
         if settings.contains_key("cluster.key") {
             let peer = |host: usize| format!("{}:3101", address(host));
-            let peers: Vec<String> = self.members().into_iter().map(peer).collect();
+            let is_alone = host == SPARE && settings.get("cluster.name") == Some(&name(SPARE));
+            let hosts = if is_alone { vec![SPARE] } else { self.members() };
+            let peers: Vec<String> = hosts.into_iter().map(peer).collect();
             settings.insert("cluster.peer_listen".into(), peer(host));
             settings.insert("cluster.peers".into(), peers.join(","));
             settings.insert("cluster.expected_nodes".into(), peers.len().to_string());
@@ -251,12 +254,27 @@ impl Site {
         self.kill(host, result.is_err().then_some(RESTART));
 
         if let Err(error) = &result {
-            let error = format!("{error:#}");
-            note(Some(host), &format!("exits: {error}"));
-            self.rot.restore_named(host, self.cluster.disk(host), &error)?;
+            let text = format!("{error:#}");
+            note(Some(host), &format!("exits: {text}"));
+            let damaged = self.rot.restore_named(host, self.cluster.disk(host), &text)?;
+
+            if error.is::<FailedStart>() && damaged.is_empty() && self.must_start(host) {
+                self.violate(Recovery, &format!("on {}, {text}", name(host)));
+            }
         }
         self.hosts[host].exit = Some(result);
         Ok(())
+    }
+
+    /// Whether no fault is a reason for a node to refuse its start. Only a first start needs free space.
+    fn must_start(&self, host: usize) -> bool {
+        let Host { is_member, has_joined, has_lost_state, .. } = self.hosts[host];
+        let has_fault = |action: Action| self.has_fault(host, action);
+        let is_settled = has_joined && !has_lost_state && !self.storage.has_moved;
+
+        is_member
+            && ![Action::DiskError, Action::ReadError, Action::Clone].into_iter().any(has_fault)
+            && (is_settled || !has_fault(Action::DiskFull))
     }
 
     pub(super) fn call(&self, host: usize, command: LocalBoxFuture<'static, Response>) -> Call {

@@ -3,11 +3,14 @@
 mod backups;
 mod clients;
 mod deletions;
+mod disk_space;
 mod faults;
 mod hosts;
 mod operator;
+mod reimports;
 mod settling;
 mod storage;
+mod test_copies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -98,6 +101,8 @@ struct Site {
     last_backup: Option<LastBackup>,
     /// Whether a spare host has restored it with the stores of the site.
     had_drill: bool,
+    /// Whether a delete request matches lines that must stay.
+    has_new_matching_lines: bool,
     storage: Storage,
     clients: Clients,
     model: Model,
@@ -147,6 +152,7 @@ impl Site {
             undone_restore: None,
             last_backup: None,
             had_drill: false,
+            has_new_matching_lines: false,
             storage: Storage::default(),
             clients: Clients::default(),
             model: Model::default(),
@@ -192,6 +198,9 @@ impl Site {
             Action::Revert => self.revert(),
             Action::RotateKey => self.rotate_key(),
             Action::Settle => self.settle(),
+            Action::Reimport => self.reimport(),
+            Action::JoinWithLogs => self.join_with_logs(),
+            Action::TestCopy => self.run_test_copy(),
             _ => self.begin_fault(step, hosts),
         }
     }

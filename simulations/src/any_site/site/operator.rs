@@ -52,6 +52,10 @@ impl Site {
     pub(super) fn join(&mut self) -> Result<()> {
         let Some(host) = self.unused_host().filter(|_| self.is_cluster()) else { return Ok(()) };
 
+        self.add_member(host)
+    }
+
+    pub(super) fn add_member(&mut self, host: usize) -> Result<()> {
         self.storage.has_moved = true;
         self.storage.has_new_shares = true;
         // A new node knows only what the others can tell it.

@@ -10,6 +10,7 @@ use grapevine_cluster::doctor::Finding;
 
 use super::clients::observe;
 use super::hosts::{TIMEOUT, name};
+use super::reimports::HELD;
 use super::{Site, note};
 use crate::any_site::census::{Census, Place};
 use crate::any_site::model::{DAY, Deleted, Loss, Situation};
@@ -146,6 +147,7 @@ impl Site {
                 let is_true = |warning: &String| {
                     (may_lack_room && warning.contains("has no room"))
                         || self.undone_restore.as_ref().is_some_and(|text| warning.contains(text))
+                        || (self.may_hold_requests() && warning.contains(HELD))
                         || (self.storage.was_full_since(seen.sent)
                             && warning.contains("is still catching up"))
                 };
@@ -166,13 +168,15 @@ impl Site {
         // The finding about a failed backup repeats its error, also after the cause has ended.
         let needs_claim =
             |problem: &str| problem.contains("grapevine store claim") && !problem.contains("last backup");
-        if !self.is_cluster()
-            && self.hosts[host].has_lost_state
-            && findings.iter().any(|finding| needs_claim(&finding.problem))
-        {
-            note(Some(host), "the operator claims the stores for the reinstalled node");
+        let has_lost_all_state = self.members().into_iter().all(|member| self.hosts[member].has_lost_state);
+        if has_lost_all_state && findings.iter().any(|finding| needs_claim(&finding.problem)) {
+            note(Some(host), "the operator claims the stores for the reinstalled site");
             self.request_all("POST /stores/claim")?;
-            return Ok(Some((Recovery, "the node does not own its stores".to_owned())));
+            return Ok(Some((Recovery, "the site does not own its stores".to_owned())));
+        }
+        if self.may_hold_requests() && reports(HELD) {
+            self.give_up_held_requests()?;
+            return Ok(Some((Recovery, "a delete request is held".to_owned())));
         }
         self.storage.has_waiting_copies = self.storage.has_new_shares
             && !self.storage.limits.is_empty()
@@ -265,7 +269,14 @@ impl Site {
 
     /// Compares the stored copies of each line with the manual.
     fn storage_problem(&mut self) -> Result<Option<Problem>> {
+        if let Some(description) = self.unreleased_space() {
+            return Ok(Some((Maintenance, description)));
+        }
+
         self.run_maintenance()?;
+        if self.may_hold_requests() && self.has_held_request()? {
+            self.give_up_held_requests()?;
+        }
         if self.model.may_warn || self.lacks_room() {
             return Ok(None);
         }

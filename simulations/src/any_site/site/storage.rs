@@ -40,6 +40,8 @@ pub(super) struct Storage {
     next_watch: Duration,
     /// The bytes at which each disk reaches its limit, if it is near one.
     pub(super) limits: BTreeMap<usize, u64>,
+    /// For each of those disks, its number of changes and the bytes of its deleted open packs at that time.
+    deleted_open: BTreeMap<usize, (u64, u64)>,
     /// When a disk was last too full for pushes.
     full_at: Option<Duration>,
     /// The bytes on each disk when the site was last healthy, and the first line that was pushed since.
@@ -362,6 +364,7 @@ impl Site {
     pub(super) fn watch_storage(&mut self) {
         self.model.expired_before = self.model.expired_before.max(self.retention_limit());
 
+        self.measure_large_disks();
         if !self.storage.limits.is_empty() {
             self.take_census();
             self.storage.limits.clone().into_iter().for_each(|(host, limit)| self.measure_disk(host, limit));
@@ -374,6 +377,15 @@ impl Site {
     }
 
     fn measure_disk(&mut self, host: usize, limit: u64) {
+        // A pack can become a deleted open file only when a name changes.
+        let version = self.cluster.disk(host).name_changes();
+        let open = match self.storage.deleted_open.get(&host) {
+            Some((at, 0)) if *at == version => 0,
+            _ => self.deleted_open_bytes(host),
+        };
+        self.storage.deleted_open.insert(host, (version, open));
+        let foreign = self.foreign_bytes(host);
+
         let storage = &self.storage;
         let used = storage.census.bytes_since(host, 0);
         let settled = storage.settled_bytes.get(&host);
@@ -384,8 +396,8 @@ impl Site {
             + storage.census.bytes_since(host, storage.first_new_line);
 
         let mut usage = lock(&self.hosts[host].process.usage);
-        usage.0 = used.min(usage.1);
-        if used * 100 >= usage.1 * u64::from(self.config().disk.refuse_percent) {
+        usage.0 = (used + open + foreign).min(usage.1);
+        if usage.0 * 100 >= usage.1 * u64::from(self.config().disk.refuse_percent) {
             self.storage.full_at = Some(self.now());
         }
 
