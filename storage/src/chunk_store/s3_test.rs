@@ -253,3 +253,26 @@ async fn only_a_denied_upload_mentions_the_encryption_policy() {
     }
     assert!(!store.get_range("t/a.gz", 0..1).await.unwrap_err().to_string().contains("encryption"));
 }
+
+#[tokio::test]
+async fn a_truncated_listing_without_a_token_is_an_error() {
+    let server = StandIn::start(|request| {
+        let token =
+            if request.contains("blank") { "<NextContinuationToken></NextContinuationToken>" } else { "" };
+
+        (200, format!("<ListBucketResult><IsTruncated>true</IsTruncated>{token}</ListBucketResult>"))
+    })
+    .await;
+    let store = server.store(with_keys());
+
+    for error in [
+        store.list("t").await.unwrap_err(),
+        store.list("blank").await.unwrap_err(),
+        store.folders("t").await.unwrap_err(),
+        store.readable_folders("t").await.unwrap_err(),
+        store.visit_all(drop).await.unwrap_err(),
+    ] {
+        assert_eq!(error.kind, ErrorKind::Unavailable);
+        assert!(error.reason().contains("truncated listing"), "{error:?}");
+    }
+}

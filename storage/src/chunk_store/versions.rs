@@ -71,7 +71,7 @@ impl HttpService for Looking {
         let is_listing = listing::is_listing(&request);
         let answer = self.client.execute(request).await?;
         if is_listing && answer.status().is_success() {
-            return listing::without_foreign_keys(answer).await;
+            return listing::check_page(answer).await;
         }
         let is_hidden = answer.headers().get(HIDDEN).is_some_and(|value| value == "true");
         if is_hidden && !self.seen.0.swap(true, Ordering::Relaxed) {
