@@ -233,6 +233,16 @@ fn json_arrays_and_carriage_returns_separate_records() {
 }
 
 #[test]
+fn a_truncated_json_array_is_an_error_and_its_text_is_stored() {
+    let import = Import::new();
+    let output = import.push("[\n {\"ts\": 1758516660},\n {\n \"a\": \"b", &[]);
+
+    assert_eq!(output.status.code(), Some(5), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("the JSON array in `a.log` is invalid"));
+    assert_eq!(entries(&import.node, r#"{job="0"}"#).len(), 2);
+}
+
+#[test]
 fn a_syslog_header_takes_its_year_from_the_message() {
     let text = "Feb 25 16:20:12 web-1 shop[7]: 2019-02-25 16:20:10,111 INFO paid\n";
 

@@ -137,7 +137,7 @@ pub async fn run(args: PushArgs) -> Result<Exit> {
 #[derive(Debug, Default)]
 struct Report {
     notes: Vec<String>,
-    /// Whether text or timestamps were lost.
+    /// Whether text, timestamps or the structure of documents were lost.
     is_incomplete: bool,
 }
 
@@ -151,6 +151,14 @@ impl Report {
         report.warn(lines.foreign, false, name, foreign);
         report.warn(lines.replaced, true, name, replaced);
         report.warn(lines.padded, false, name, "started with NUL bytes, which were removed");
+
+        if let Some(error) = &lines.array_error {
+            report.notes.push(format!(
+                "error: the JSON array in `{name}` is invalid: {error}; its valid items were sent as documents, and \
+                 the rest as text"
+            ));
+            report.is_incomplete = true;
+        }
         report
     }
 

@@ -2,10 +2,8 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use serde::de::IgnoredAny;
+use super::json_array::{self, Splitter};
 
-/// Maximum size of an array. It is held in memory, because only its end shows that the input is one array.
-const ARRAY_BYTES_MAX: u64 = 256 << 20;
 /// Input without a line feed in this many bytes has lines that end in CR. A node would reject it as one line.
 const FIRST_LINE_BYTES_MAX: u64 = 256 << 10;
 
@@ -21,14 +19,12 @@ pub(super) fn into_lines(mut text: Text) -> io::Result<Text> {
     }
 
     let start = text.buffer();
-    let items = start.trim_ascii_start().strip_prefix(b"[").map(<[u8]>::trim_ascii_start);
     let mut head = Vec::new();
     if start.is_empty() {
         return buffered(Box::new(io::empty()));
-    } else if matches!(items, Some([] | [b'{', ..])) {
-        if read_array(&mut text, &mut head)? {
-            split_array(&mut head);
-            return buffered(Box::new(Cursor::new(head)));
+    } else if start.trim_ascii_start().starts_with(b"[") {
+        if json_array::detect(&mut text, &mut head)? {
+            return buffered(Box::new(Splitter::new(Cursor::new(head).chain(text))));
         }
     } else if start.contains(&b'\n') {
         return Ok(text);
@@ -44,59 +40,6 @@ pub(super) fn into_lines(mut text: Text) -> io::Result<Text> {
     } else {
         Box::new(source)
     })
-}
-
-/// Copies the input for as long as it is valid JSON, and returns whether all of it is one array that starts with an object.
-fn read_array(text: &mut Text, copy: &mut Vec<u8>) -> io::Result<bool> {
-    let reader = BufReader::new(Tee { source: text.take(ARRAY_BYTES_MAX), copy });
-    let parsed = serde_json::from_reader::<_, IgnoredAny>(reader);
-
-    match parsed {
-        _ if copy.len() as u64 == ARRAY_BYTES_MAX => Err(io::Error::other(
-            "the JSON array is larger than 256 MiB; convert it to lines with `jq -c '.[]'`",
-        )),
-        Err(error) if error.is_io() => Err(error.into()),
-        Err(_) => Ok(false),
-        Ok(_) => Ok(copy.iter().filter(|byte| !byte.is_ascii_whitespace()).nth(1) == Some(&b'{')),
-    }
-}
-
-/// Rewrites a valid array as one item on each line, without white space between tokens.
-fn split_array(json: &mut Vec<u8>) {
-    let mut depth = 0_usize;
-    let mut is_in_string = false;
-    let mut is_escaped = false;
-
-    json.retain_mut(|byte| {
-        if is_in_string {
-            is_in_string = is_escaped || *byte != b'"';
-            is_escaped = !is_escaped && *byte == b'\\';
-            return true;
-        }
-
-        let is_inside = depth > 0 && !byte.is_ascii_whitespace();
-        match *byte {
-            b'"' => is_in_string = true,
-            b',' if depth == 1 => *byte = b'\n',
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' => depth -= 1,
-            _ => {}
-        }
-        is_inside && depth > 0
-    });
-}
-
-struct Tee<'c, R> {
-    source: R,
-    copy: &'c mut Vec<u8>,
-}
-
-impl<R: Read> Read for Tee<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = self.source.read(buffer)?;
-        self.copy.extend_from_slice(&buffer[..length]);
-        Ok(length)
-    }
 }
 
 /// Replaces CR and CR LF with LF.

@@ -5,6 +5,7 @@
 //! not UTF-8 are read as windows-1252 and counted.
 
 mod framing;
+mod json_array;
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -14,6 +15,8 @@ use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use grapevine_agent::compression::{Codec, FILE_WINDOW_KIB};
 use grapevine_ingest::push::body::charset::marked;
+
+use self::json_array::InvalidArray;
 
 /// The number of bytes that are inspected to detect binary input.
 const PROBE_BYTES: usize = 512;
@@ -58,6 +61,8 @@ pub(crate) struct Lines {
     pub(crate) padded: u64,
     /// Lines with a replacement character, if the text is decoded from another encoding.
     pub(crate) replaced: u64,
+    /// What is wrong with the JSON array that the input holds. It is set at the end of the input.
+    pub(crate) array_error: Option<String>,
     is_decoded: bool,
 }
 
@@ -83,7 +88,7 @@ pub(crate) fn open(path: &Path) -> io::Result<Source> {
 }
 
 impl Lines {
-    /// Detects the compression and the encoding. It waits for the first line, or for the end of a JSON array.
+    /// Detects the compression and the encoding. It waits for the first line, or for the start of a JSON array.
     ///
     /// # Errors
     /// The input cannot be read, or it is binary ([`NoText`]).
@@ -107,7 +112,16 @@ impl Lines {
             }
         };
         let text = framing::into_lines(BufReader::with_capacity(BUFFER_BYTES, text))?;
-        Ok(Lines { text, fallback: WINDOWS_1252, read: 0, foreign: 0, padded: 0, replaced: 0, is_decoded })
+        Ok(Lines {
+            text,
+            fallback: WINDOWS_1252,
+            read: 0,
+            foreign: 0,
+            padded: 0,
+            replaced: 0,
+            array_error: None,
+            is_decoded,
+        })
     }
 
     /// The next line without its line ending, or `None` at the end.
@@ -116,7 +130,10 @@ impl Lines {
     /// The input cannot be read, or a line is too long.
     pub(crate) fn line(&mut self) -> io::Result<Option<String>> {
         let mut line = Vec::new();
-        self.text.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
+        if let Err(error) = self.text.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line) {
+            self.array_error = Some(error.downcast::<InvalidArray>()?.to_string());
+        }
+
         // An empty file may still contain a byte order mark.
         if line.is_empty() || (self.read == 0 && line == "\u{feff}".as_bytes()) {
             return Ok(None);
