@@ -35,6 +35,25 @@ fn an_invalid_definition_is_rejected_with_the_reason() {
 }
 
 #[test]
+fn a_user_with_selectors_cannot_read_samples() {
+    let dir = TempDir::new().unwrap();
+    let users = dir.path().join("users.toml");
+    let (serve, admin) = with_admin(Serve::on(&dir.path().join("data")), &users);
+    let reader = add_user(&users, "reader", &["--permission=read"]);
+    let restricted = add_user(&users, "shop", &["--permission=read", r#"--selector={app="shop"}"#]);
+    let node = serve.start();
+
+    let definition = format!("{TILL}# till bob sold saffron\n[[samples]]\nline = 'till ada sold saffron'\n");
+    put(&node.user(&admin), "till", &definition).expect(204);
+
+    for (user, sees_samples) in [(node.user(&reader), true), (node.user(&restricted), false)] {
+        let response = user.get("/formats").expect(200);
+        assert!(response.text().contains("%{word:clerk}"));
+        assert_eq!(response.text().contains("saffron"), sees_samples);
+    }
+}
+
+#[test]
 fn a_change_needs_write_access_to_all_streams_and_is_audited() {
     let dir = TempDir::new().unwrap();
     let users = dir.path().join("users.toml");

@@ -48,13 +48,15 @@ pub(crate) async fn list(
     tenants: Tenants,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let custom = formats.definitions(only_tenant(&tenants)?);
-    let body = env.exec.run(Lane::Scan, move || listing(&custom)).await;
+    let tenant = only_tenant(&tenants)?;
+    let custom = formats.definitions(tenant);
+    let shows_samples = policy::of_request().filter(tenant).is_open();
+    let body = env.exec.run(Lane::Scan, move || listing(&custom, shows_samples)).await;
 
     Ok(respond::json(&env.exec, &headers, &body).await)
 }
 
-fn listing(custom: &Definitions) -> Value {
+fn listing(custom: &Definitions, shows_samples: bool) -> Value {
     let describe = |name: &str, definition: &str, format: Option<&Format>, is_built_in: bool| {
         json!({
             "name": name,
@@ -66,12 +68,23 @@ fn listing(custom: &Definitions) -> Value {
     };
 
     // A definition that only a newer release can parse is listed too, so that it can be corrected.
-    let custom =
-        custom.iter().map(|(name, text)| describe(name, text, Format::parse(text).ok().as_ref(), false));
+    let custom = custom.iter().map(|(name, text)| {
+        let shown = if shows_samples { text.to_string() } else { without_samples(text) };
+
+        describe(name, &shown, Format::parse(text).ok().as_ref(), false)
+    });
     let shipped =
         built_in().iter().map(|format| describe(format.name(), format.source(), Some(format), true));
 
     json!({"formats": custom.chain(shipped).collect::<Vec<Value>>()})
+}
+
+/// Removes the samples and the comments of a definition, which may quote lines of any stream.
+fn without_samples(definition: &str) -> String {
+    let mut table = definition.parse::<toml::Table>().unwrap_or_default();
+
+    table.remove("samples");
+    table.to_string()
 }
 
 /// `PUT /formats/{name}` with `{"definition": "TOML"}`
