@@ -8,6 +8,7 @@ mod backoff;
 mod batch;
 mod client;
 mod directory;
+mod encryption;
 mod error;
 mod listing;
 mod location;
@@ -174,6 +175,7 @@ impl ChunkStore {
                     parts: store.clone(),
                     repeating_encryption: s3::open_repeating_encryption(s3, client)?,
                     needs_repeating: false.into(),
+                    encryption: client.uploads.encryption.clone(),
                     storage_class: client.uploads.storage_class.clone(),
                 };
                 Ok(Self::new(store, Some(bucket), &s3.prefix, None, options))

@@ -23,7 +23,7 @@ pub(super) fn open_repeating_encryption(
 ) -> Result<Option<Arc<dyn MultipartStore>>, Failure> {
     let mut headers = HeaderMap::new();
     for (name, value) in [
-        ("x-amz-server-side-encryption", &client.uploads.encryption),
+        (super::encryption::HEADER, &client.uploads.encryption),
         ("x-amz-server-side-encryption-aws-kms-key-id", &client.uploads.kms_key_id),
     ] {
         if let Some(value) = value {

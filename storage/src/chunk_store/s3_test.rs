@@ -77,8 +77,9 @@ async fn serve(mut client: TcpStream, answers: Answers, asked: &Mutex<Vec<String
     // The bucket keeps versions of these objects.
     let is_hidden = line.starts_with("DELETE") && line.contains("/versioned/");
     let marker = if is_hidden { "x-amz-delete-marker: true\r\n" } else { "" };
+    let encryption = if line.contains("/aes/") { "x-amz-server-side-encryption: AES256\r\n" } else { "" };
     let head = format!(
-        "HTTP/1.1 {status} As Said\r\nETag: \"e\"\r\n{marker}Connection: close\r\nContent-Length: {}\r\n\r\n",
+        "HTTP/1.1 {status} As Said\r\nETag: \"e\"\r\n{marker}{encryption}Connection: close\r\nContent-Length: {}\r\n\r\n",
         text.len()
     );
     client.write_all((head + &text).as_bytes()).await.unwrap();
@@ -275,4 +276,17 @@ async fn a_truncated_listing_without_a_token_is_an_error() {
         assert_eq!(error.kind, ErrorKind::Unavailable);
         assert!(error.reason().contains("truncated listing"), "{error:?}");
     }
+}
+
+#[tokio::test]
+async fn an_object_without_the_requested_encryption_is_noticed() {
+    let server = StandIn::start(|_| (200, String::new())).await;
+    let uploads = super::UploadOptions { encryption: Some("AES256".to_owned()), ..Default::default() };
+    let client = super::S3Client::default().sibling("", uploads);
+    let location = StoreLocation::S3(server.bucket(with_keys()));
+    let store = ChunkStore::open_with(&location, StoreOptions::default(), &client).unwrap();
+
+    assert_eq!(store.encryption_problem("aes/a.gz").await.unwrap(), None);
+    assert!(store.encryption_problem("t/a.gz").await.unwrap().unwrap().contains("encrypted"));
+    assert_eq!(server.store(with_keys()).encryption_problem("t/a.gz").await.unwrap(), None);
 }

@@ -37,6 +37,8 @@ pub(super) struct Bucket {
     pub(super) repeating_encryption: Option<Arc<dyn MultipartStore>>,
     /// Whether the last upload succeeded that way.
     pub(super) needs_repeating: AtomicBool,
+    /// The server-side encryption that uploads request.
+    pub(super) encryption: Option<String>,
     pub(super) storage_class: Option<String>,
 }
 

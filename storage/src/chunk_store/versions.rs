@@ -10,7 +10,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
 };
 
-use super::listing;
+use super::{encryption, listing};
 
 /// The response header that S3 sets if a delete only added a delete marker.
 const HIDDEN: &str = "x-amz-delete-marker";
@@ -69,10 +69,13 @@ impl HttpConnector for Versions {
 impl HttpService for Looking {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_listing = listing::is_listing(&request);
-        let answer = self.client.execute(request).await?;
+        let mut answer = self.client.execute(request).await?;
         if is_listing && answer.status().is_success() {
             return listing::check_page(answer).await;
         }
+
+        encryption::expose_header(&mut answer);
+
         let is_hidden = answer.headers().get(HIDDEN).is_some_and(|value| value == "true");
         if is_hidden && !self.seen.0.swap(true, Ordering::Relaxed) {
             tracing::warn!(

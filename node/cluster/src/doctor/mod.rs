@@ -5,6 +5,7 @@
 
 mod certificate;
 pub mod checkup;
+mod encryption;
 pub mod facts;
 
 use std::sync::Arc;
@@ -88,7 +89,10 @@ impl Doctor {
     /// Checks all nodes of a cluster, or a standalone node.
     #[compile_once]
     pub async fn examine(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
-        let probe = self.write_probe_object().await;
+        let probe = match self.config.server.chunk_store.is_empty() {
+            true => Ok(String::new()),
+            false => self.write_probe_object(&self.store).await,
+        };
         let marker = probe.clone().unwrap_or_default();
         let own = facts::facts(&self.env, &self.config, &self.store, &marker).await;
         let build = env!("CARGO_PKG_VERSION").to_owned();
@@ -96,6 +100,7 @@ impl Doctor {
             Some(cluster) => (cluster.me().to_string(), cluster.address().to_string()),
             None => (host_name(), String::new()),
         };
+        let unencrypted = self.check_encryption(&name, &marker).await;
         let mut seen = vec![Seen { name, address, build, told: Ok(Some((own, 0))) }];
         if let Some(cluster) = cluster {
             let view = cluster.view();
@@ -105,24 +110,17 @@ impl Doctor {
             let calls: Vec<_> = others.map(|peer| self.inspect_peer(cluster, peer, &marker)).collect();
             seen.extend(stream::iter(calls).buffered(CALLS_MAX).collect::<Vec<_>>().await);
         }
-        #[expect(clippy::disallowed_methods, reason = "a marker is not a pack")]
-        if !marker.is_empty()
-            && let Err(error) = self.store.delete(&marker).await
-        {
-            tracing::warn!(%error, "failed to delete the probe object from the chunk store");
-        }
+        delete_probe_object(&self.store, &marker).await;
 
         let mut found = findings(&seen, self.env.clock.now() / 1_000_000_000);
         found.extend(unusable_stores(&seen, &probe));
+        found.extend(unencrypted);
         found
     }
 
-    /// Writes a probe object to the chunk store and returns its key, which is empty if packs are stored
-    /// locally. The error says why the store has failed.
-    async fn write_probe_object(&self) -> Result<String, String> {
-        if self.config.server.chunk_store.is_empty() {
-            return Ok(String::new());
-        }
+    /// Writes a probe object to a store and returns its key, which is empty if the node's disk is full. The error says
+    /// why the store has failed.
+    async fn write_probe_object(&self, store: &ChunkStore) -> Result<String, String> {
         let key = format!("trial-{:x}", self.env.clock.now());
         let path = self.env.data_dir.join(&key);
         let (file, text) = (
@@ -132,7 +130,7 @@ impl Doctor {
         );
         let written = self.env.exec.run(Lane::Disk, move || std::fs::write(file, text)).await;
         let put = match written {
-            Ok(()) => match timeout(facts::STORE_TIMEOUT, self.store.put_file(&key, &path)).await {
+            Ok(()) => match timeout(facts::STORE_TIMEOUT, store.put_file(&key, &path)).await {
                 Ok(put) => put.map(|()| key.clone()).map_err(|error| error.reason()),
                 Err(_) => Err("it does not respond".to_owned()),
             },
@@ -169,6 +167,15 @@ impl Doctor {
         let ahead = facts.now.saturating_sub(received).max(0);
         let behind = facts.now.saturating_sub(sent).min(0);
         Ok(Some((facts, ahead.saturating_add(behind))))
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "a marker is not a pack")]
+async fn delete_probe_object(store: &ChunkStore, key: &str) {
+    if !key.is_empty()
+        && let Err(error) = store.delete(key).await
+    {
+        tracing::warn!(%error, "failed to delete the probe object from the store");
     }
 }
 

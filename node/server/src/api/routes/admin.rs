@@ -199,7 +199,7 @@ pub(crate) static NODE: Section = Section {
             handler: |methods| on(methods, doctor::diagnose),
             class: Class::ADMIN,
             description: "Runs the checks of `grapevine doctor` on all nodes. It writes and deletes a small \
-                test object in a shared chunk store.",
+                test object in a shared chunk store, and in a cold store with `sse`.",
         },
         Route {
             methods: "GET",
