@@ -137,7 +137,15 @@ fn commands_do_not_take_a_mount_point_for_an_empty_chunk_store() {
 
     check(&["backup", &backup, "--data-dir", &data], 0, "is complete");
     std::fs::rename(&store, &away).unwrap();
-    check(&["restore", &backup, "--data-dir", &data], 0, "mount it and restore again");
+    check(&["restore", &backup, "--data-dir", &data], 1, "mount it and restore again");
+    assert!(!Path::new(&store).exists());
+
+    std::fs::create_dir(&store).unwrap();
+    check(&["restore", &backup, "--data-dir", &data], 1, "--allow-empty-store");
+    assert_eq!(std::fs::read_dir(&store).unwrap().count(), 0);
+    assert!(!Path::new(&data).join("restore.incomplete").exists());
+
+    check(&["restore", &backup, "--data-dir", &data, "--allow-empty-store"], 0, "1 were copied");
 }
 
 #[test]

@@ -42,6 +42,48 @@ fn count(client: &Client) -> usize {
 }
 
 #[test]
+fn a_backup_fails_if_its_earlier_snapshots_are_gone() {
+    let dir = TempDir::new().unwrap();
+    let dir = dir.path();
+    let node = Serve::on(&dir.join("data")).listing("are gone from the destination").start();
+    push(&node, 0..3);
+    for place in ["odd", "even", "odd", "even"] {
+        run(dir, 0, &format!("backup --data-dir data {place}"));
+    }
+
+    std::fs::rename(dir.join("odd"), dir.join("away")).unwrap();
+    assert!(run(dir, 1, "backup --data-dir data odd").contains("--start-over"));
+    std::fs::create_dir(dir.join("odd")).unwrap();
+    assert!(run(dir, 1, "backup --data-dir data odd/").contains("--start-over"));
+    assert_eq!(std::fs::read_dir(dir.join("odd")).unwrap().count(), 0);
+    assert!(node.get("/metrics").text().contains("grapevine_problems{kind=\"failed_backup\"} 1"));
+
+    assert!(run(dir, 0, "backup --data-dir data --start-over odd").contains("/1 is complete"));
+    assert!(run(dir, 0, "backup --data-dir data odd").contains("/2 is complete"));
+    assert!(run(dir, 0, "backup --data-dir data even").contains("/3 is complete"));
+}
+
+#[test]
+fn a_restore_into_an_unmounted_cold_store_fails_before_it_writes() {
+    let dir = TempDir::new().unwrap();
+    let dir = dir.path();
+    let cold = dir.join("cold");
+    let node = Serve::on(&dir.join("data")).set("cold.store", cold.to_str().unwrap()).start();
+    push(&node, 0..3);
+    node.flush();
+    until("the move", || node.run(&["workers", "run", "move"]).status.success().then_some(()));
+    node.stop();
+    run(dir, 0, "backup --data-dir data copy");
+
+    std::fs::remove_dir_all(&cold).unwrap();
+    let restore = format!("restore --data-dir data --set cold.store={} copy", cold.display());
+    assert!(run(dir, 1, &restore).contains("the cold store"));
+    assert!(!cold.exists() && !dir.join("data/restore.incomplete").exists());
+
+    run(dir, 0, &format!("{restore} --allow-empty-store"));
+}
+
+#[test]
 fn a_restore_after_a_backup_of_the_emptied_node_needs_a_choice() {
     let dir = TempDir::new().unwrap();
     let (dir, serve) = (dir.path(), Serve::on(&dir.path().join("data")).listing("backup"));

@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::catalog::{Catalog, Entry, snapshots};
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
+use super::destinations::LastSnapshot;
 use super::history::before_loss;
 use super::legacy::{self, List};
 use super::manifest::{
@@ -50,6 +51,9 @@ pub struct BackupOptions {
     pub allow_smaller: bool,
     /// The node's cluster.
     pub cluster: Option<ClusterInfo>,
+    /// The last snapshot that the node wrote to this destination. The run fails if the node has none there any more.
+    #[doc(hidden)]
+    pub last_snapshot: Option<LastSnapshot>,
 }
 
 impl BackupOptions {
@@ -61,6 +65,7 @@ impl BackupOptions {
             keep,
             allow_smaller: false,
             cluster: None,
+            last_snapshot: None,
         }
     }
 }
@@ -93,6 +98,9 @@ pub struct BackupReport {
     pub shrinkage: Option<String>,
     /// Why expired snapshots could not be deleted.
     pub prune_error: Option<String>,
+    /// Set if the destination does not confirm the requested server-side encryption.
+    #[doc(hidden)]
+    pub encryption_error: Option<String>,
 }
 
 impl BackupReport {
@@ -115,6 +123,7 @@ impl Status {
                 failure: report
                     .missing
                     .iter()
+                    .chain(&report.encryption_error)
                     .chain(&report.prune_error)
                     .chain(&report.shrinkage)
                     .next()
@@ -143,6 +152,10 @@ pub async fn back_up(
     report.missing.extend(wal_losses(env).await);
     let mut cache = ManifestCache::default();
     let catalog = Catalog::read_with(place, Some(&mut cache)).await?;
+    if let Some(last) = &options.last_snapshot {
+        report.warnings.extend(last.check(catalog.next_number(&last.node) - 1)?);
+    }
+
     let name = choose_name(env, &catalog, options).await;
     let writer = Writer::new(env, place, &name).await;
     let mut run = Run {
@@ -183,6 +196,11 @@ pub async fn back_up(
 
     let Run { writer, catalog, mut report, is_syncing, .. } = run;
     let Manifest { snapshot, packs, .. } = manifest;
+    report.encryption_error = match place.encryption_problem(&legacy::list_key(&snapshot.node)).await {
+        Ok(problem) => problem.map(|problem| format!("the backup destination {problem}")),
+        Err(error) => Some(format!("failed to check the encryption of the backup: {}", error.reason())),
+    };
+
     let mut history = snapshots(catalog.of(&snapshot.node));
     history.push(&snapshot);
     report.shrinkage = before_loss(&history).first().map(|position| {

@@ -16,6 +16,8 @@
 mod catalog;
 mod copy;
 mod create;
+#[doc(hidden)]
+pub mod destinations;
 mod erase;
 mod history;
 mod legacy;

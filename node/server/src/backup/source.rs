@@ -334,7 +334,7 @@ pub(super) async fn wal_losses(env: &Env) -> Vec<String> {
 }
 
 /// Whether the index has a folder for any day. The index of a node that may be running cannot be opened.
-pub(super) async fn has_indexed_days(env: &Env) -> bool {
+pub(crate) async fn has_indexed_days(env: &Env) -> bool {
     let dir = env.data_dir.join("index");
     let is_day = |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().parse::<Day>().is_ok();
     env.exec.run(Lane::Disk, move || std::fs::read_dir(dir).into_iter().flatten().flatten().any(is_day)).await

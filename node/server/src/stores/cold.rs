@@ -25,7 +25,7 @@ use crate::packs::storage::Place;
 use crate::packs::{listing, marker};
 
 /// The object with a random ID. It shows that a directory is mounted, and that all nodes reach the same store.
-const MARKER: &str = "@cold";
+pub(super) const MARKER: &str = "@cold";
 const MARKER_GONE: &str = "its object `@cold` is gone, so it seems not to be mounted; if its data is lost, \
     create that object with any text";
 
@@ -33,7 +33,7 @@ const MARKER_REPLACED: &str = "it has no packs and a new object `@cold`, so it s
                                write any other text to that object";
 
 /// Whether a node has written a marker, and not an operator.
-fn is_generated(id: &str) -> bool {
+pub(super) fn is_generated(id: &str) -> bool {
     id.len() == 16 && id.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 

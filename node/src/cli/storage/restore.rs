@@ -4,19 +4,21 @@ use std::io::IsTerminal;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::server::ChunkStore as Location;
 use grapevine_base::runtime::env::Env;
 use grapevine_server::backup::source::Settings;
 use grapevine_server::backup::{self, At, RestoreOptions, RestorePlan};
+use grapevine_server::stores::mount_points::StoreDirectory;
 use grapevine_server::stores::open::ensure_mounted;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Day;
 use jiff::tz::TimeZone;
 
 use super::backup::stores::{self, IfAbsent, complain, usage};
+use super::hung_share::ensure_responds;
 use super::lock::lock;
 use super::owner::Owner;
 use crate::cli::exit::Exit;
@@ -41,6 +43,9 @@ pub struct RestoreArgs {
     /// Restore a snapshot even if it is much smaller than an earlier one.
     #[arg(long)]
     allow_smaller: bool,
+    /// Confirm that the chunk store or the cold store has lost its data, and is not just unmounted.
+    #[arg(long)]
+    allow_empty_store: bool,
     /// Node or host whose rules, silences, saved searches and dashboards are restored [default: all nodes].
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
@@ -61,7 +66,8 @@ pub struct RestoreArgs {
 /// Runs `grapevine restore`. A service is stopped meanwhile. Exits with code 5 if anything could not be restored.
 ///
 /// # Errors
-/// A node is running, there is no such snapshot, it is much smaller than an earlier one, or a store is unavailable.
+/// A node is running, there is no such snapshot, it is much smaller than an earlier one, or a store is unavailable or
+/// not mounted.
 pub async fn run(args: RestoreArgs) -> Result<Exit> {
     let mut node = Place::with_unit(&args.config)?;
     let env = Env::system(node.config.server.data_dir.clone());
@@ -97,7 +103,30 @@ pub async fn run(args: RestoreArgs) -> Result<Exit> {
             "nothing was restored; choose with --at or --all, or confirm the smaller snapshot with --allow-smaller"
         );
     }
-    node.await_stopped(Box::pin(restore(&node, &env, &place, plan))).await
+
+    let lost = Box::pin(lost_stores(&node, &env, args.allow_empty_store)).await?;
+    node.await_stopped(Box::pin(restore(&node, &env, &place, plan, &lost))).await
+}
+
+/// The directories that have lost their data. It is an error if there is one and the operator has not confirmed that.
+async fn lost_stores(node: &Place, env: &Env, is_confirmed: bool) -> Result<Vec<StoreDirectory>> {
+    ensure_responds(&node.config)?;
+    let directories = StoreDirectory::configured(&node.config, &|name| node.variable(name))?;
+
+    let mut lost = Vec::new();
+    for directory in directories {
+        if directory.seems_unmounted(env).await? {
+            ensure!(
+                is_confirmed,
+                "nothing was restored, because the {} store `{}` seems not to be mounted; mount it and restore again, or \
+                 pass --allow-empty-store if its data is lost",
+                if directory.is_cold { "cold" } else { "chunk" },
+                directory.path.display()
+            );
+            lost.push(directory);
+        }
+    }
+    Ok(lost)
 }
 
 fn parse_days(text: &str) -> Result<RangeInclusive<Day>, &'static str> {
@@ -130,10 +159,23 @@ fn confirms() -> Result<bool> {
     Ok(["y", "yes"].contains(&reply.trim().to_ascii_lowercase().as_str()))
 }
 
-async fn restore(node: &Place, env: &Env, place: &ChunkStore, plan: RestorePlan) -> Result<Exit> {
+async fn restore(
+    node: &Place,
+    env: &Env,
+    place: &ChunkStore,
+    plan: RestorePlan,
+    lost: &[StoreDirectory],
+) -> Result<Exit> {
     let dir = &env.data_dir;
     std::fs::create_dir_all(dir).with_context(|| format!("create the data directory `{}`", dir.display()))?;
     let (_owner, _lock) = (Owner::of(dir), lock(dir)?);
+
+    for directory in lost {
+        let failure = || format!("prepare the store `{}`", directory.path.display());
+        let _owner = Owner::making(&directory.path).with_context(failure)?;
+        directory.accept_loss().with_context(failure)?;
+    }
+
     let (_store_owner, destination) = match node.config.chunk_store()? {
         Location::Directory(path) => (
             Owner::making(&path).with_context(|| format!("create `{}`", path.display()))?,
@@ -144,12 +186,14 @@ async fn restore(node: &Place, env: &Env, place: &ChunkStore, plan: RestorePlan)
     let cold = &Extension::of(&node.config).cold.store;
     let _cold_owner = Owner::of(Path::new(cold.strip_prefix("file://").unwrap_or(cold)));
 
-    // A restore is also the remedy for a store that has lost everything, so only a separate client is guarded.
-    let guarded = stores::chunk_store(node, env, IfAbsent::Create)?;
-    if let Err(error) = ensure_mounted(&node.config, &guarded, |name| node.variable(name)).await {
-        eprintln!(
-            "warning: {error}\nwarning: continuing; if the store was not mounted, mount it and restore again"
-        );
+    // An empty bucket cannot be a mount point, so the restore continues, with a client that does not expect a marker.
+    if matches!(node.config.chunk_store()?, Location::S3 { .. }) {
+        let guarded = stores::chunk_store(node, env, IfAbsent::Create)?;
+        if let Err(error) = ensure_mounted(&node.config, &guarded, |name| node.variable(name)).await {
+            eprintln!(
+                "warning: {error}\nwarning: continuing; if this is the wrong bucket, correct it and restore again"
+            );
+        }
     }
 
     let store = stores::chunk_store(node, env, IfAbsent::Create)?;

@@ -47,16 +47,21 @@ pub struct BackupArgs {
     /// expire.
     #[arg(long)]
     allow_smaller: bool,
+    /// Confirm that the destination was emptied or replaced on purpose, so that the backup runs although this node's
+    /// earlier snapshots are gone.
+    #[arg(long)]
+    start_over: bool,
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
     client: ClientArgs,
 }
 
-/// Runs `grapevine backup`. Exits with code 5 if the snapshot is incomplete or expired snapshots could not be deleted.
+/// Runs `grapevine backup`. Exits with code 5 if the snapshot is incomplete or lacks the requested encryption, or if
+/// expired snapshots could not be deleted.
 ///
 /// # Errors
-/// The directory is not a node's, or one of the stores is unavailable.
+/// The directory is not a node's, one of the stores is unavailable, or the earlier snapshots are gone.
 pub async fn run(mut args: BackupArgs) -> Result<Exit> {
     let place = match (args.command.take(), args.place.take()) {
         (Some(command), None) => return Box::pin(inspect::run(command, &args.config)).await,
@@ -88,7 +93,7 @@ pub async fn run(mut args: BackupArgs) -> Result<Exit> {
 
     let report = outcome?;
     complain("warning", report.warnings.iter().chain(&report.shrinkage));
-    complain("error", report.missing.iter().chain(&report.prune_error));
+    complain("error", report.missing.iter().chain(&report.encryption_error).chain(&report.prune_error));
     tell(format_args!(
         "snapshot {} is {}: {} packs with {} lines; {} packs copied, {} snapshots expired",
         report.snapshot,
@@ -98,7 +103,9 @@ pub async fn run(mut args: BackupArgs) -> Result<Exit> {
         report.copied,
         report.expired
     ));
-    let is_clean = report.prune_error.is_none() && !matches!(remote, Err(Absent::OtherNode(_)));
+    let is_clean = report.prune_error.is_none()
+        && report.encryption_error.is_none()
+        && !matches!(remote, Err(Absent::OtherNode(_)));
     Ok(if report.is_complete() && is_clean { Exit::Done } else { Exit::Incomplete })
 }
 
@@ -116,6 +123,11 @@ async fn take_snapshot(
         settings.complete(&mut node.config);
     }
     let store = stores::chunk_store(node, &env, IfAbsent::Fail)?;
+
+    let destination = stores::destination(node, place)?;
+    if !args.start_over {
+        destination.ensure_exists()?;
+    }
     let place = stores::backup(node, &env, place, IfAbsent::Create)?;
     ensure_mounted(&node.config, &store, |name| node.variable(name)).await?;
 
@@ -123,8 +135,18 @@ async fn take_snapshot(
     options.data_dir =
         env.data_dir.canonicalize().context("resolve the data directory")?.display().to_string();
     options.allow_smaller = args.allow_smaller;
+    options.last_snapshot = destination.last_snapshot().filter(|_| !args.start_over).cloned();
     options.cluster = info.map_or_else(|| ClusterInfo::on_disk(&node.config), |info| info.cluster);
-    back_up(&env, &store, &place, &options, running.map(|running| running as &dyn RunningNode)).await
+    let report =
+        back_up(&env, &store, &place, &options, running.map(|running| running as &dyn RunningNode)).await?;
+
+    let _owner = Owner::of(&env.data_dir);
+    if let Err(error) = destination.record(&report) {
+        eprintln!(
+            "warning: failed to record the snapshot, so the next backup may not notice if it is gone: {error}"
+        );
+    }
+    Ok(report)
 }
 
 /// Lets one backup of a node run at a time. The directory itself is locked, because a full disk has no room for a file.

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::config::sections::server::ChunkStore as Location;
 use grapevine_base::runtime::env::Env;
+use grapevine_server::backup::destinations::Destination;
 use grapevine_server::node::open_store;
 use grapevine_server::stores::open::{all_locations, open_backup};
 use grapevine_storage::chunk_store::{ChunkStore, StoreLocation};
@@ -13,6 +14,7 @@ use grapevine_storage::chunk_store::{ChunkStore, StoreLocation};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::server::service::Place;
 use crate::cli::storage::hung_share::ensure_responds;
+use crate::cli::storage::owner::Owner;
 
 /// The most lines that are printed of one list of problems.
 const PRINTED_MAX: usize = 100;
@@ -68,6 +70,16 @@ pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) 
     }
     let open = |()| open_backup(&config, env.seed, &|name| node.variable(name));
     prepare(&config, if_absent).and_then(open).context("open the backup")
+}
+
+/// What the node remembers of the place of a backup.
+pub(super) fn destination(node: &Place, place: &str) -> Result<Destination> {
+    let mut config = node.config.clone();
+    config.server.chunk_store = absolute(place)?;
+    ensure_responds(&config)?;
+
+    let _owner = Owner::of(&config.server.data_dir);
+    Destination::load(&config.server.data_dir, &config.server.chunk_store)
 }
 
 /// A place as it can be named from any directory.
