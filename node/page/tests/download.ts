@@ -15,6 +15,19 @@ test("a cell is never a formula", () => {
   }
 });
 
+test("no part of a cell is a formula, whatever separator the spreadsheet expects", () => {
+  assert.equal(cell("\0=1+1"), `"\\x00=1+1"`);
+  assert.equal(cell("a\n\n=2+2;\nb"), `"a\n\n'=2+2;\nb"`);
+  for (const text of texts(["=", "@", ";", "\t", "\"", " ", "a", "\n", "\0"], 10_000, 6)) {
+    assert.ok(!/\0|[;\t\n][\s"]*[=@]/.test(cell(text)), JSON.stringify(text));
+  }
+});
+
+test("only decimals that would lose digits stay text", () => {
+  for (const text of ["1.10", "1,10", "1735725600.123456", "01.5", "1.5e-3", " 007"]) assert.equal(cell(text), `"'${text}"`);
+  for (const text of ["", "0.25", "100", "10.0.0.10", "e5"]) assert.equal(cell(text), `"${text}"`);
+});
+
 test("a line keeps its nanoseconds in every format", () => inZone("UTC", () => {
   const one = [line("1797603044318123456", "-x", { service_name: "s" })];
   assert.equal(written(one, "text", []), "-x\n");

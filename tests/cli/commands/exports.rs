@@ -48,6 +48,9 @@ fn a_month_is_exported_whole_with_local_times_and_sources() {
     let streams = printed(&node, &["series", "--range=Oct 2025", "-ocsv"], "");
     assert_eq!(streams, "\u{feff}\"instance\",\"service_name\"\r\n\"db1\",\"shop\"\r\n");
 
+    let separated = printed(&node, &["series", "--range=Oct 2025", "-ocsv", "--separator=semicolon"], "");
+    assert_eq!(separated, streams.replace(',', ";"));
+
     for list in
         ["labels", "alert list", "silence list", "formats list", "site list", "site status", "capacity"]
     {
@@ -94,7 +97,7 @@ fn a_column_has_all_values_of_a_nested_field() {
         ("items", r#"[{"sku":"a"},{"sku":"b"}]"#),
         ("items.sku", r#"["a","b"]"#),
         ("cart", r#"{"total":1.10}"#),
-        ("cart_total", "1.10"),
+        ("cart_total", "'1.10"),
         ("IDs", "[1,123456789012345678901]"),
         ("User-Agent", "curl"),
         ("@v", "two"),

@@ -3,22 +3,90 @@
 //! The rules are those of the web UI's downloads, in `page/src/csv.ts`.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
-use regex::Regex;
+use clap::ValueEnum;
+use regex::{Captures, Regex};
 
 use super::terminal::Destination;
 
 /// Without it, Excel does not read the file as UTF-8.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
+/// The number of digits that a spreadsheet keeps.
+const DIGITS_MAX: usize = 15;
+const FORMULA_SIGN: &str = r"[=+\-@＝＋－＠]";
 
-/// Matches formulas, and the numbers that a spreadsheet alters: it drops leading zeros, keeps 15 digits, and
-/// reads a hexadecimal ID such as `12e45` as a power of ten.
-static ALTERED: LazyLock<Regex> = LazyLock::new(|| {
-    let formula = r"^([\t\r\n]|[\s\u{feff}]*[=+\-@＝＋－＠])";
-    let number = r"^(0[0-9]+|[0-9]{16,}|[0-9]+[eE][0-9]+)$";
-    Regex::new(&format!("{formula}|{number}")).expect("the expression is valid")
-});
+/// A spreadsheet skips some control characters, such as NUL, and would then find a formula behind them.
+static CONTROL: LazyLock<Regex> = LazyLock::new(|| pattern(r"[\p{Cc}--[\t\r\n]]"));
+static FORMULA: LazyLock<Regex> =
+    LazyLock::new(|| pattern(&format!(r"^([\t\r\n]|[\s\u{{feff}}]*{FORMULA_SIGN})")));
+/// A spreadsheet that expects another separator ignores the quotes, and starts a cell at that separator or a line break.
+static INNER_FORMULA: LazyLock<Regex> = LazyLock::new(|| inner_formula(";"));
+static INNER_FORMULA_WITH_COMMA: LazyLock<Regex> = LazyLock::new(|| inner_formula(";,"));
+/// The whole part, the fraction and the exponent of a number.
+static NUMBER: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"^ *([0-9]*)(?:[.,]([0-9]*))?([eE][+-]?[0-9]+)? *$"));
+
+/// The value of `--separator`. Like the [`Destination`], it is a property of the process's standard output.
+static SEPARATOR: OnceLock<Separator> = OnceLock::new();
+
+fn pattern(text: &str) -> Regex {
+    Regex::new(text).expect("the expression is valid")
+}
+
+fn inner_formula(separators: &str) -> Regex {
+    pattern(&format!(r#"([{separators}\t\r\n][\s\u{{feff}}"]*)({FORMULA_SIGN})"#))
+}
+
+/// The character between the cells of a row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Separator {
+    #[default]
+    #[value(alias = ",")]
+    Comma,
+    #[value(alias = ";")]
+    Semicolon,
+    #[value(alias = "\t")]
+    Tab,
+}
+
+impl Separator {
+    /// Makes this the separator of all CSV that the process prints. Only the first call has an effect.
+    pub(crate) fn select(self) {
+        SEPARATOR.get_or_init(|| self);
+    }
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Separator::Comma => ",",
+            Separator::Semicolon => ";",
+            Separator::Tab => "\t",
+        }
+    }
+}
+
+/// Whether a spreadsheet reads the text as a number with other digits. A hexadecimal ID such as `12e45` is a power of ten.
+fn loses_digits(text: &str) -> bool {
+    let Some(number) = NUMBER.captures(text) else { return false };
+    let [whole, fraction, exponent] =
+        [1, 2, 3].map(|group| number.get(group).map_or("", |part| part.as_str()));
+    let digits = whole.len() + fraction.len();
+
+    digits > DIGITS_MAX
+        || (digits > 0 && !exponent.is_empty())
+        || (whole.len() > 1 && whole.starts_with('0'))
+        || fraction.ends_with('0')
+}
+
+/// Escapes control characters, and puts an apostrophe before everything that a spreadsheet would evaluate or round.
+fn protect(text: &str, separator: Separator) -> String {
+    let escape = |found: &Captures<'_>| format!("\\x{:02x}", found[0].chars().next().map_or(0, u32::from));
+    let text = CONTROL.replace_all(text, escape);
+
+    let apostrophe = if FORMULA.is_match(&text) || loses_digits(&text) { "'" } else { "" };
+    let inner = if separator == Separator::Comma { &INNER_FORMULA } else { &INNER_FORMULA_WITH_COMMA };
+    format!("{apostrophe}{}", inner.replace_all(&text, "${1}'${2}"))
+}
 
 /// A value in a row. Only computed values are numbers; everything from a log is text.
 #[derive(Clone, Debug)]
@@ -33,13 +101,12 @@ impl<'a> Cell<'a> {
         Cell::Text(text.into())
     }
 
-    fn encode(&self, destination: Destination) -> String {
+    fn encode(&self, separator: Separator, destination: Destination) -> String {
         match self {
             Cell::Number(number) if number.is_finite() => number.to_string(),
             Cell::Number(_) => String::new(),
             Cell::Text(text) => {
-                let apostrophe = if ALTERED.is_match(text) { "'" } else { "" };
-                format!("\"{apostrophe}{}\"", destination.row(text).replace('"', "\"\""))
+                format!("\"{}\"", destination.row(&protect(text, separator)).replace('"', "\"\""))
             }
         }
     }
@@ -53,13 +120,46 @@ pub(crate) fn header<'a>(names: impl IntoIterator<Item = &'a str>, destination: 
 
 /// One row with its line ending. On a terminal, control characters are escaped.
 pub(crate) fn row<'a>(cells: impl IntoIterator<Item = Cell<'a>>, destination: Destination) -> String {
-    let cells: Vec<String> = cells.into_iter().map(|cell| cell.encode(destination)).collect();
-    cells.join(",") + "\r\n"
+    separated_row(cells, SEPARATOR.get().copied().unwrap_or_default(), destination)
+}
+
+fn separated_row<'a>(
+    cells: impl IntoIterator<Item = Cell<'a>>,
+    separator: Separator,
+    destination: Destination,
+) -> String {
+    let cells: Vec<String> = cells.into_iter().map(|cell| cell.encode(separator, destination)).collect();
+    cells.join(separator.as_str()) + "\r\n"
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Cell, Destination, row};
+    use super::{Cell, Destination, Separator, protect, row, separated_row};
+
+    #[test]
+    fn no_part_of_a_cell_becomes_a_formula() {
+        for (text, expected) in [
+            ("\0=1+1", r"\x00=1+1"),
+            ("a\n\n=2+2;\nb", "a\n\n'=2+2;\nb"),
+            ("a; \"@b\t+c", "a; \"'@b\t'+c"),
+            ("[1,-2]", "[1,-2]"),
+        ] {
+            assert_eq!(protect(text, Separator::Comma), expected);
+        }
+
+        let cells = [Cell::text("a,=1"), Cell::Number(2.0)];
+        assert_eq!(separated_row(cells, Separator::Semicolon, Destination::Other), "\"a,'=1\";2\r\n");
+    }
+
+    #[test]
+    fn only_decimals_that_would_lose_digits_stay_text() {
+        for text in ["1.10", "1,10", "1735725600.123456", "01.5", "1.5e-3", " 007"] {
+            assert_eq!(protect(text, Separator::Comma), format!("'{text}"));
+        }
+        for text in ["", "0.25", "100", "10.0.0.10", "e5"] {
+            assert_eq!(protect(text, Separator::Comma), text);
+        }
+    }
 
     #[test]
     fn formulas_and_long_numbers_stay_text() {

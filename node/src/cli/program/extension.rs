@@ -8,7 +8,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Subcommand};
 
-use super::global_flags;
+use super::{csv_separator, global_flags};
 use crate::cli::alerting::silence;
 use crate::cli::exit::Exit;
 use crate::cli::querying::{changes, formats, search};
@@ -48,7 +48,7 @@ pub(crate) enum Invocation {
 
 /// All commands and flags, for parsing, help, completions and the reference.
 pub(crate) fn definition() -> clap::Command {
-    AddedCommand::augment_subcommands(Cli::command())
+    csv_separator::attach(AddedCommand::augment_subcommands(Cli::command()))
 }
 
 /// Parses a command line. Arguments are rewritten only if they are invalid as given.
@@ -62,6 +62,10 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<Invocation, clap::Error> {
 
 fn try_parse(arguments: &[OsString]) -> Result<Invocation, clap::Error> {
     let matches = definition().try_get_matches_from(arguments)?;
+    if let Some(separator) = csv_separator::read(&matches)? {
+        separator.select();
+    }
+
     Ok(if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
         Invocation::Added(Box::new(AddedCommand::from_arg_matches(&matches)?))
     } else {
