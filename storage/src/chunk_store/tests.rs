@@ -284,6 +284,7 @@ async fn thin_line_carries_a_large_object_and_no_part_of_it_twice() {
         parts: thin.clone(),
         repeating_encryption: None,
         needs_repeating: false.into(),
+        encryption: None,
         storage_class: None,
     };
     let store = ChunkStore::new(thin.store.clone(), Some(bucket), "", None, once);
