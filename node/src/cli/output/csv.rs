@@ -17,7 +17,7 @@ const DIGITS_MAX: usize = 15;
 const FORMULA_SIGN: &str = r"[=+\-@＝＋－＠]";
 
 /// A spreadsheet skips some control characters, such as NUL, and would then find a formula behind them.
-static CONTROL: LazyLock<Regex> = LazyLock::new(|| pattern(r"[\p{Cc}--[\t\r\n]]"));
+static CONTROL: LazyLock<Regex> = LazyLock::new(|| pattern(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]"));
 static FORMULA: LazyLock<Regex> =
     LazyLock::new(|| pattern(&format!(r"^([\t\r\n]|[\s\u{{feff}}]*{FORMULA_SIGN})")));
 /// A spreadsheet that expects another separator ignores the quotes, and starts a cell at that separator or a line break.
