@@ -6,6 +6,8 @@
 pub mod any_value;
 pub mod ast;
 mod binary;
+#[doc(hidden)]
+pub mod cancellation;
 pub mod columns;
 pub mod compile_error;
 mod entry_filter;
@@ -37,6 +39,7 @@ pub mod quote;
 pub mod range;
 pub mod re2;
 pub mod regex_cost;
+mod regex_stepping;
 mod regex_texts;
 mod regex_words;
 pub mod reservation;

@@ -13,9 +13,13 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::str::Chars;
+use std::sync::Arc;
 
 use regex::bytes::{CaptureLocations, Regex, RegexBuilder};
 use thiserror::Error;
+
+use crate::cancellation::is_cancelled;
+use crate::regex_stepping::SteppedRegex;
 
 /// The largest count of a repetition, as in RE2.
 const REPEAT_MAX: u32 = 1000;
@@ -36,6 +40,7 @@ pub struct RegexError {
 #[derive(Clone, Debug)]
 pub struct Re2 {
     regex: Regex,
+    stepped: Arc<SteppedRegex>,
 }
 
 impl Re2 {
@@ -75,13 +80,22 @@ impl Re2 {
         let regex = RegexBuilder::new(translated).size_limit(COMPILED_BYTES_MAX).build();
         let regex =
             regex.map_err(|error| RegexError { pattern: pattern.into(), reason: last_line(&error) })?;
-        Ok(Re2 { regex })
+        Ok(Re2 { regex, stepped: Arc::default() })
     }
 
     /// Whether it matches.
     pub fn is_match(&self, text: &[u8]) -> bool {
-        self.regex.is_match(text)
-            || matches!(lossy(text), Cow::Owned(copy) if self.regex.is_match(copy.as_bytes()))
+        self.matches_bytes(text)
+            || matches!(lossy(text), Cow::Owned(copy) if self.matches_bytes(copy.as_bytes()))
+    }
+
+    fn matches_bytes(&self, text: &[u8]) -> bool {
+        self.cancellable_match(text).unwrap_or_else(|| self.regex.is_match(text))
+    }
+
+    /// Whether it matches, or `None` if the work has not been cancelled and the library will not take long.
+    fn cancellable_match(&self, text: &[u8]) -> Option<bool> {
+        if is_cancelled() { Some(false) } else { self.stepped.is_match(self.regex.as_str(), text) }
     }
 
     /// Names of the groups by index, from 1.
@@ -98,6 +112,10 @@ impl Re2 {
     /// match.
     pub fn captures<'t>(&self, text: &'t [u8], locations: &mut CaptureLocations) -> Option<Cow<'t, str>> {
         let text = lossy(text);
+        if self.cancellable_match(text.as_bytes()) == Some(false) {
+            return None;
+        }
+
         self.regex.captures_read(locations, text.as_bytes())?;
         Some(text)
     }

@@ -15,6 +15,7 @@ use super::format::{Format, Message, PATTERN_BYTES_MAX};
 use super::matcher::Matcher;
 use super::pattern::Pattern;
 use crate::ast::{self, LabelFilter, MatchOp, Stage};
+use crate::cancellation::is_cancelled;
 
 /// The reserved label name of the stage.
 pub(crate) const FORMATS_LABEL: &str = "__formats__";
@@ -201,7 +202,7 @@ impl Formats {
     }
 
     pub(super) fn find_custom(&self, text: &[u8]) -> Option<(MessageId, usize)> {
-        self.0.as_ref()?.index.find(text)
+        self.0.as_ref().filter(|_| !is_cancelled())?.index.find(text)
     }
 
     pub(super) fn format(&self, id: MessageId) -> &Arc<Format> {

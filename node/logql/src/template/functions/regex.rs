@@ -4,6 +4,7 @@ use regex::bytes::{Captures, Regex};
 
 use super::{Args, Env, Function, check_size, function};
 use crate::{
+    cancellation::is_cancelled,
     re2::Re2,
     template::value::{Param::Text, Value},
 };
@@ -59,6 +60,10 @@ pub(super) fn with_regex<'v>(
     args: &Args<'v>,
     run: impl FnOnce(&Regex) -> Result<Value<'v>, String>,
 ) -> Result<Value<'v>, String> {
+    if is_cancelled() {
+        return Err("the query was cancelled".to_owned());
+    }
+
     match env.pattern {
         Some(Pattern(Ok(compiled))) => run(compiled.regex()),
         Some(Pattern(Err(error))) => Err(error.clone()),
