@@ -9,6 +9,7 @@ mod count;
 mod required_literals;
 mod rewrite;
 mod search;
+mod stepping;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,6 +21,8 @@ use thiserror::Error;
 pub use self::count::{LineNumbers, line_offsets, window_lines};
 use self::required_literals::RequiredLiterals;
 use self::search::Conjunction;
+#[doc(hidden)]
+pub use self::stepping::CancellationScope;
 use crate::pack::{PackError, ReadAt};
 use crate::skip_index::bit_sliced::BitSlicedFilters;
 use crate::skip_index::ngram::InvertedIndex;

@@ -1,6 +1,7 @@
 //! Searches a whole block. One predicate finds the hits, and the others are tested on the lines that contain them.
 
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use memchr::memmem::Finder;
 use memchr::{memchr, memrchr};
@@ -9,6 +10,7 @@ use regex_automata::meta::{Config, Regex};
 use regex_syntax::hir::{Hir, HirKind};
 
 use super::rewrite;
+use super::stepping::{SteppedRegex, is_cancelled};
 use crate::pack::text::Lines;
 
 /// The maximum size of a compiled expression, the same as in the `regex` crate.
@@ -39,6 +41,8 @@ enum Matcher {
         line: Box<Regex>,
         /// The expression for lines joined by newlines, if it could be rewritten for that.
         block: Option<Box<Regex>>,
+        /// The expression for a line on which the library could take long.
+        stepped: Arc<SteppedRegex>,
     },
 }
 
@@ -54,14 +58,17 @@ impl Matcher {
             return Ok(Matcher::Literal(Box::new(Finder::new(&literal.0).into_owned())));
         }
         let block = rewrite::within_lines(hir).map(|hir| compile(&hir)).transpose()?;
-        Ok(Matcher::Regex { line: compile(hir)?, block })
+        Ok(Matcher::Regex { line: compile(hir)?, block, stepped: Arc::new(SteppedRegex::new(hir)) })
     }
 
     fn is_match(&self, line: &[u8]) -> bool {
         match self {
             Matcher::Always => true,
             Matcher::Literal(finder) => finder.find(line).is_some(),
-            Matcher::Regex { line: regex, .. } => regex.is_match(line),
+            Matcher::Regex { line: regex, stepped, .. } => {
+                !is_cancelled()
+                    && stepped.is_match(line, is_cancelled).unwrap_or_else(|| regex.is_match(line))
+            }
         }
     }
 
@@ -70,11 +77,42 @@ impl Matcher {
         match self {
             Matcher::Always => (from <= lines.len()).then_some(from),
             Matcher::Literal(finder) => Some(from + finder.find(lines.get(from..)?)?),
-            Matcher::Regex { block, .. } => {
-                let input = Input::new(lines).range(from..lines.len()).earliest(true);
-                Some(block.as_ref()?.search_half(&input)?.offset())
+            Matcher::Regex { block, stepped, .. } => {
+                self.find_in_slices(block.as_ref()?, stepped.slice_bytes, lines, from)
             }
         }
+    }
+
+    /// Searches slices of whole lines, and checks for a cancellation before each. For most expressions, a block is one slice.
+    fn find_in_slices(
+        &self,
+        block: &Regex,
+        slice_bytes: usize,
+        lines: &[u8],
+        mut from: usize,
+    ) -> Option<usize> {
+        while from <= lines.len() && !is_cancelled() {
+            let end = match lines[from..].get(..=slice_bytes) {
+                Some(slice) => {
+                    from + memrchr(b'\n', slice).unwrap_or_else(|| line_around(&lines[from..], 0).end)
+                }
+                None => lines.len(),
+            };
+
+            let found = if end - from > slice_bytes {
+                self.is_match(&lines[from..end]).then_some(from)
+            } else {
+                block
+                    .search_half(&Input::new(lines).range(from..end).earliest(true))
+                    .map(|found| found.offset())
+            };
+            if found.is_some() {
+                return found;
+            }
+
+            from = end + 1;
+        }
+        None
     }
 
     /// How suitable this is as the lead, or `None` if it cannot be the lead. Long literals are the rarest and the
