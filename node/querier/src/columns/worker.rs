@@ -15,6 +15,7 @@ use super::cache::{ColumnCache, is_worth_caching};
 use super::records::{BUNDLE, BlockRecords, Needs, Records};
 use super::report::ColumnReport;
 use crate::response::result::Stats;
+use crate::scan::cancellation::is_cancelled;
 use crate::scan::packs::Packs;
 use crate::select::PackedChunk;
 use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
@@ -152,8 +153,12 @@ impl ColumnWorker {
         built.collect::<Result<_, _>>().map_err(|error| work.damaged(packs, error))
     }
 
-    /// Adds the new records of each block of a task to the cache.
+    /// Adds the new records of each block of a task to the cache, unless a cancellation may have made them wrong.
     pub(super) fn store(&mut self, cache: &ColumnCache, work: &ScanTask, built: &[Records]) {
+        if is_cancelled() {
+            return;
+        }
+
         if let Some(block) = unflushed_id(work) {
             for (key, record) in built.iter().flatten() {
                 lock(&cache.unflushed).put(

@@ -21,6 +21,7 @@ use crate::Querier;
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
+use crate::scan::cancellation::is_cancelled;
 use crate::scan::lru::Cache;
 use crate::select::scan_task::Source;
 use crate::subquery::{Subquery, SubqueryContext, Taken, runs};
@@ -103,7 +104,10 @@ impl Collector for Summarizer {
         let Some(window) = task.window else { return };
         let summary = std::mem::take(&mut self.current);
         self.merge(window, summary);
-        if is_complete && let Some(key) = self.cache_key(task) {
+        if is_complete
+            && !is_cancelled()
+            && let Some(key) = self.cache_key(task)
+        {
             lock(&self.cache).put(key, summary, 1);
         }
     }

@@ -14,6 +14,7 @@ use crate::columns::result_cache::{CachedResult, LeafResults};
 use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, ScanState};
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
+use crate::scan::cancellation::is_cancelled;
 use crate::scan::executor::{Job, Reading, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
@@ -69,7 +70,7 @@ impl MetricJob {
         self.results.as_ref().filter(|_| self.needs_text || !self.is_settled(work))
     }
 
-    /// Runs `scan`, and caches what it adds to the result if it reports that the task is complete.
+    /// Runs `scan`, and caches what it adds to the result if it reports that the task is complete and was not cancelled.
     fn recorded<T>(
         &self,
         work: &ScanTask,
@@ -87,7 +88,7 @@ impl MetricJob {
         worker.rows.sums.begin_fragment();
         let (scanned, is_complete) = scan(worker)?;
         match worker.rows.sums.end_fragment(work.first, results.fragment_bytes_max(work))? {
-            _ if !is_complete => {}
+            _ if !is_complete || is_cancelled() => {}
             None => worker.oversized += 1,
             Some(fragment) => {
                 worker.oversized = 0;

@@ -12,6 +12,7 @@ use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::PackId;
 use grapevine_storage::scan::LineFilter;
 
+use super::cancellation::{CancelOnDrop, Cancellation, is_cancelled};
 use super::packs::{ChunkSource, Packs};
 use super::{Scanner, readable_parts, remote};
 use crate::response::error::QueryError;
@@ -92,11 +93,13 @@ pub(crate) struct Queue {
     warnings: Mutex<Warnings>,
     /// Held by the worker that prefetches Bloom filters for all workers.
     pub(crate) ahead: tokio::sync::Mutex<()>,
+    pub(super) cancellation: Cancellation,
 }
 
 const POISON: &str = "a panic while a query runs ends the process";
 
-/// Runs a job on the tasks, with one worker for each of `locals`, and returns the workers' states.
+/// Runs a job on the tasks, with one worker for each of `locals`, and returns the workers' states. Dropping the
+/// future cancels the turns that are running.
 ///
 /// # Errors
 /// The first error that ends the query.
@@ -121,7 +124,10 @@ pub async fn drive<J: Job>(
         works: Mutex::new(works.into()),
         warnings: Mutex::default(),
         ahead: tokio::sync::Mutex::default(),
+        cancellation: Cancellation::default(),
     });
+    let _cancel = CancelOnDrop(queue.cancellation.clone());
+
     let workers = locals.into_iter().map(|local| async {
         let done = match is_remote {
             true => remote::run(exec, packs, job, &queue, local).await,
@@ -206,7 +212,11 @@ async fn run_local<J: Job>(
 ) -> Result<J::Local, QueryError> {
     while !queue.is_empty() {
         let (packs, job, queue) = (packs.clone(), job.clone(), queue.clone());
-        local = exec.run_scan(&queue.tenant.clone(), move || turn(&packs, &*job, &queue, local)).await?;
+        local = exec
+            .run_scan(&queue.tenant.clone(), move || {
+                queue.cancellation.run(|| turn(&packs, &*job, &queue, local))
+            })
+            .await?;
     }
     Ok(local)
 }
@@ -237,6 +247,11 @@ pub(super) fn process_task<J: Job>(
     (mut work, mut fetched): (ScanTask, Fetched),
     local: &mut J::Local,
 ) -> Result<(), QueryError> {
+    if is_cancelled() {
+        // The query is gone, so the error only ends the turn.
+        return Err(QueryError::TimedOut);
+    }
+
     for unreadable in readable_parts::retain(packs, &mut work, &mut fetched) {
         queue.warn(unreadable);
     }

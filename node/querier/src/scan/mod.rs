@@ -2,6 +2,7 @@
 //!
 //! Each thread has one [`Scanner`], which reuses its buffers for every block.
 
+pub(crate) mod cancellation;
 pub mod executor;
 pub mod lru;
 pub mod packs;

@@ -44,7 +44,7 @@ pub(crate) async fn run<J: Job>(
             return Ok(local);
         }
         if job.uses_caches() {
-            (batch, local) = uncached(exec, &queue.tenant, job, batch, local).await?;
+            (batch, local) = uncached(exec, queue, job, batch, local).await?;
         }
         let Some(first) = batch.first() else { continue };
         if one_by_one && uses_bloom_filters(&**job) {
@@ -66,11 +66,12 @@ pub(crate) async fn run<J: Job>(
 /// Completes the tasks that need no request because their columns or results are cached, and returns the others.
 async fn uncached<J: Job>(
     exec: &Exec,
-    tenant: &str,
+    queue: &Queue,
     job: &Arc<J>,
     batch: Vec<ScanTask>,
     mut local: J::Local,
 ) -> Result<(Vec<ScanTask>, J::Local), QueryError> {
+    let cancellation = queue.cancellation.clone();
     let job = job.clone();
     let sift = move || {
         let mut rest = Vec::new();
@@ -81,7 +82,7 @@ async fn uncached<J: Job>(
         }
         Ok((rest, local))
     };
-    exec.run_scan(tenant, sift).await
+    exec.run_scan(&queue.tenant, move || cancellation.run(sift)).await
 }
 
 /// Prefetches the Bloom filters of a task and the following tasks in one request. A filter that cannot be fetched is
@@ -190,6 +191,7 @@ async fn process<J: Job>(
     mut local: J::Local,
 ) -> Result<J::Local, QueryError> {
     let tenant = &queue.tenant;
+    let cancellation = queue.cancellation.clone();
     let (packs, job, queue) = (packs.clone(), job.clone(), queue.clone());
     let read = move || {
         for (work, fetched) in works.into_iter().zip(fetched) {
@@ -200,7 +202,7 @@ async fn process<J: Job>(
         }
         Ok(local)
     };
-    exec.run_scan(tenant, read).await
+    exec.run_scan(tenant, move || cancellation.run(read)).await
 }
 
 impl Queue {
