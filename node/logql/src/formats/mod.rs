@@ -8,7 +8,7 @@
 //! backtrack    finds the captures of a match
 //! derived      values that are computed from other fields
 //! format       a compiled definition
-//! matcher      finds the first of many patterns that matches, in one pass
+//! matcher      finds the first of many patterns that matches
 //! set          the built-in formats and those of a tenant
 //! event        applies a set to a line
 //! samples      checks the samples of a definition
