@@ -1,4 +1,4 @@
-//! A small file system that tests can fill: tmpfs, or btrfs in a file. It needs permission to mount.
+//! A small file system that tests can fill: tmpfs, or btrfs or ext4 in a file. It needs permission to mount.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -48,6 +48,25 @@ impl SmallDisk {
                 None
             }
         }
+    }
+
+    /// Mounts an ext4 of `mib` MiB that reserves no blocks for root.
+    ///
+    /// # Panics
+    /// Panics if that is not possible.
+    pub fn mount_ext4(mib: u32) -> Self {
+        let image = NamedTempFile::new().unwrap();
+        image.as_file().set_len(u64::from(mib) << 20).unwrap();
+
+        let made = Command::new("mkfs.ext4").args(["-q", "-m0", "-b4096"]).arg(image.path()).output();
+        let made = made.expect("there is no `mkfs.ext4`; run `cargo xtask tools`");
+        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+
+        let disk = SmallDisk(TempDir::new().unwrap());
+        let is_mounted = disk.run("mount", &["-t", "ext4", "-o", "loop", image.path().to_str().unwrap()]);
+        assert!(is_mounted, "mounting an ext4 is not permitted, or there is no loop device");
+
+        disk
     }
 
     fn run(&self, program: &str, arguments: &[&str]) -> bool {

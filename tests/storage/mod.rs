@@ -14,6 +14,8 @@ mod crash;
 mod damage;
 /// Full disks and read-only ones.
 mod disk;
+/// Seeded workloads on small file systems, compared with a ledger and with the kernel's accounting.
+mod disk_ledger;
 /// Rebuilding a missing or damaged index from packs.
 mod index_damage;
 /// Sources of S3 credentials.
