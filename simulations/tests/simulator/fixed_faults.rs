@@ -42,6 +42,7 @@ sites! {
         compaction_undoes_deletion,
         deleted_lines_in_wal,
         deleted_lines_return,
+        drill_after_deletion,
         eviction_after_late_boot,
         eviction_after_leave,
         eviction_after_restore,

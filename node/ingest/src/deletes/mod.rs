@@ -492,6 +492,12 @@ impl Deletes {
     /// The processed requests that cover a tenant's day. They apply to a pack that turns up from outside.
     #[doc(hidden)]
     pub fn processed(&self, tenant: &str, day: Day) -> Result<Vec<Arc<Deletion>>, String> {
+        Ok(self.processed_by_name(tenant, day)?.into_values().collect())
+    }
+
+    /// Like [`Self::processed`], with the names of the requests.
+    #[doc(hidden)]
+    pub fn processed_by_name(&self, tenant: &str, day: Day) -> Result<BTreeMap<Name, Arc<Deletion>>, String> {
         let applies = |request: &&DeleteRequest| {
             request.tenant == tenant
                 && !request.processed.is_empty()
@@ -504,7 +510,7 @@ impl Deletes {
             .requests
             .values()
             .filter(applies)
-            .map(|request| self.compile(request).map(Arc::new))
+            .map(|request| Ok((request.name(), Arc::new(self.compile(request)?))))
             .collect()
     }
 

@@ -82,6 +82,27 @@ impl Deletes {
         .await
     }
 
+    /// Begins another round of these requests, because a pack with matching lines has turned up in a store that other nodes
+    /// write to. `knows_all` says that no node is out of reach, which may have accepted new lines.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    #[doc(hidden)]
+    pub async fn reopen_for_pack(&self, names: &[Name], knows_all: bool) -> Result<(), DeleteError> {
+        let now = self.env.clock.now();
+
+        self.change(|requests| {
+            for name in names {
+                requests
+                    .get_mut(name)
+                    .into_iter()
+                    .for_each(|request| request.on_returned_pack(knows_all, now));
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// Prepares the first start in a cluster of a node that has run alone. A founder's requests become those of the cluster. Any
     /// other node drops its own, and keeps its logs apart from the cluster's requests.
     ///

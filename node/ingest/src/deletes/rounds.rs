@@ -131,6 +131,20 @@ impl DeleteRequest {
         }
     }
 
+    pub(super) fn on_returned_pack(&mut self, knows_all: bool, now: i64) {
+        // The packs of new lines are expected while their announcements can be missed.
+        if self.finished_at().is_none() || (self.has_new_lines() && !knows_all) {
+            return;
+        }
+
+        // Older releases did not record new lines.
+        let was_watched = self.processed.keys().any(|key| key.starts_with(WILL_VERIFY));
+        if !knows_all || !was_watched {
+            self.note_new_lines(now);
+        }
+        self.reopen(now);
+    }
+
     /// When the current round ends by the confirmations of these nodes, as far as is known.
     fn ends_at(&self, members: &Members) -> i64 {
         let is_verified = || members.are_known && members.names.iter().all(|name| self.is_finished_by(name));

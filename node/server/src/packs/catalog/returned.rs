@@ -8,9 +8,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::deletes::matcher::{Deletion, Eraser};
+use grapevine_ingest::deletes::request::Name;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_object};
 use grapevine_ingest::ingester::packs::group_bloom;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
@@ -26,18 +28,18 @@ use crate::packs::removal;
 use crate::packs::storage::{Place, Storage};
 
 /// Indexes a pack without its deleted lines, and marks the original for deletion. Returns false if it has none, or if a node
-/// may have written it after the request.
+/// may have written it after the request. In that case, the request decides whether it runs again or asks the operator.
 pub(super) async fn index_without_deleted_lines(
     storage: &Storage,
     deletes: &Deletes,
     day: Day,
     found: &NewPack,
 ) -> Result<bool> {
-    let deletions = deletes.processed(&found.record.tenant, day).map_err(anyhow::Error::msg)?;
+    let deletions = deletes.processed_by_name(&found.record.tenant, day).map_err(anyhow::Error::msg)?;
     let ownership = &storage.ownership;
     let is_sole_writer =
         ownership.sees_all() || (ownership.has_own_store() && !storage.store.may_be_in_tier(day));
-    if deletions.is_empty() || !is_sole_writer {
+    if deletions.is_empty() || (!is_sole_writer && planted::is("trusts-returned-packs")) {
         return Ok(false);
     }
 
@@ -53,8 +55,15 @@ pub(super) async fn index_without_deleted_lines(
     let mut copies = Vec::new();
     let rewritten = async {
         let path = storage.local_copy(&found.record, &mut copies).await?;
+        if !is_sole_writer {
+            let names = storage.env.exec.run(Lane::Disk, move || matching(&path, deletions)).await?;
+            deletes.reopen_for_pack(&names, ownership.is_informed() && !ownership.has_absent_nodes()).await?;
+            return Ok(false);
+        }
+
         let spool = storage.spool.clone();
         let found = found.clone();
+        let deletions = Vec::from_iter(deletions.into_values());
         let now = storage.env.clock.now();
         storage
             .env
@@ -65,6 +74,20 @@ pub(super) async fn index_without_deleted_lines(
     let rewritten = rewritten.await;
     storage.remove_copies(copies).await?;
     rewritten
+}
+
+/// The requests that match a line of a pack.
+fn matching(path: &Path, deletions: BTreeMap<Name, Arc<Deletion>>) -> Result<Vec<Name>> {
+    let pack = PackReader::open(File::open(path)?)?;
+    let streams: BTreeSet<StreamId> = pack.directory()?.streams.iter().map(|stream| stream.id).collect();
+
+    let mut names = Vec::new();
+    for (name, deletion) in deletions {
+        if matches_any_entry(&pack, &mut Eraser::new(&[deletion], &streams))? {
+            names.push(name);
+        }
+    }
+    Ok(names)
 }
 
 fn rewrite(
