@@ -305,6 +305,22 @@ impl Ingester {
         self.shipper.ship_all().await
     }
 
+    /// Flushes some heads of a tenant, whichever node is their primary.
+    ///
+    /// # Errors
+    /// As [`Self::flush_all`].
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn flush_heads(
+        &self,
+        tenant: &str,
+        is_due: &(dyn Fn(&Head) -> bool + Sync),
+    ) -> anyhow::Result<()> {
+        let due = self.heads.all().into_iter().filter(|(key, head)| *key.tenant == *tenant && is_due(head));
+
+        self.flush(due.map(|(key, head)| (key, head, Extent::Everything)).collect(), false).await
+    }
+
     /// Wakes the uploader after another component has put a pack into the spool.
     pub fn wake_shipper(&self) {
         self.shipper.wake();

@@ -32,6 +32,7 @@ use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::group_bloom;
 use grapevine_ingest::ingester::packs::records::object_key;
+use grapevine_storage::head::Head;
 use grapevine_storage::index::{Day, DayIndex, IndexError, NewPack, PackId, PackRecord, PackState, Snapshot};
 use grapevine_storage::pack::{Level, PackReader, matches_any_entry};
 use grapevine_storage::stream::StreamId;
@@ -111,11 +112,15 @@ impl Batch {
     /// The requests that may match entries in heads.
     fn in_heads(&self, ingester: &Ingester) -> BTreeSet<usize> {
         let heads = ingester.heads().of_tenant(&self.tenant, Day(i32::MIN), Day(i32::MAX));
-        let concerned = heads.iter().flat_map(|head| {
-            let (first, last) = head.time_range().unwrap_or((i64::MAX, i64::MIN));
-            self.overlapping(first, last).filter(|n| self.deletions[*n].selects(&head.labels))
-        });
-        concerned.collect()
+
+        heads.iter().flat_map(|head| self.concerning(head)).collect()
+    }
+
+    /// The requests that may match entries of a head.
+    fn concerning<'a>(&'a self, head: &'a Head) -> impl Iterator<Item = usize> + 'a {
+        let (first, last) = head.time_range().unwrap_or((i64::MAX, i64::MIN));
+
+        self.overlapping(first, last).filter(|n| self.deletions[*n].selects(&head.labels))
     }
 }
 
@@ -255,7 +260,7 @@ impl Deleter {
         let mut outcome = Ok(());
         if self.needs_flush(&batch, ingester).await {
             // Flush all heads, so that the text is removed from the WAL too.
-            outcome = ingester.flush_all().await.context("failed to flush the entries to be deleted");
+            outcome = self.flush(&batch, ingester).await.context("failed to flush the entries to be deleted");
             // Deleting packs may be what makes room for the flush.
             rounds.iter_mut().for_each(|round| round.is_pending = outcome.is_err());
             // Entries whose primary is another node stay in the heads until that node announces their pack.
@@ -317,6 +322,20 @@ impl Deleter {
             needs_flush |= progress.wal.begin_round(&segments, in_heads.contains(&n), is_cluster);
         }
         needs_flush
+    }
+
+    async fn flush(&self, batch: &Batch, ingester: &Ingester) -> anyhow::Result<()> {
+        let is_overdue = |request: &DeleteRequest| {
+            lock(&self.erasing)
+                .get(&request.name())
+                .is_some_and(|progress| progress.wal.has_waited_for_primaries())
+        };
+        let overdue: Vec<bool> = batch.requests.iter().map(is_overdue).collect();
+
+        if overdue.contains(&true) {
+            ingester.flush_heads(&batch.tenant, &|head| batch.concerning(head).any(|n| overdue[n])).await?;
+        }
+        ingester.flush_all().await
     }
 
     async fn may_be_in_wal(&self, request: &DeleteRequest, ingester: &Ingester) -> bool {

@@ -5,6 +5,8 @@
 /// Lines whose primary is another node also keep a segment. All nodes therefore flush in their first two rounds: by the
 /// second, the others have closed their segments.
 const CLUSTER_FLUSHES: u8 = 2;
+/// After this many rounds, a replica flushes its heads itself. A primary that has erased their lines has no pack to announce.
+const PRIMARY_ROUNDS: u8 = 4;
 
 /// The segments for which one request waits. The methods get those in its time range, oldest first.
 #[derive(Debug, Default)]
@@ -23,6 +25,10 @@ impl WalProgress {
         self.rounds = self.rounds.saturating_add(1);
 
         self.is_pending(segments) || (is_cluster && self.rounds <= CLUSTER_FLUSHES)
+    }
+
+    pub(super) fn has_waited_for_primaries(&self) -> bool {
+        self.rounds > PRIMARY_ROUNDS
     }
 
     pub(super) fn is_pending(&self, segments: &[u64]) -> bool {

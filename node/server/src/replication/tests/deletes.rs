@@ -215,6 +215,23 @@ async fn lines_that_are_pushed_after_a_request_was_processed_stay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_ends_although_a_returning_replica_has_lines_whose_pack_was_erased() {
+    let mut trio = Trio::new(false).await;
+    let mut now = NOW + 25 * HOUR;
+    trio.push(0, 1).await;
+    trio.until("the entries", |node| in_heads(node) > 0).await;
+    let stopped = trio.stop(2).await;
+
+    trio.request().await;
+    trio.run_deletes_until(&mut now, "the others have finished", is_done_here).await;
+    trio.start_at(now, 2, stopped).await;
+
+    let is_settled = |node: &Node| statuses(node) == [Status::Processed] && in_heads(node) == 0;
+    trio.run_deletes_until(&mut now, "the request", is_settled).await;
+    assert!(!trio.stores("line 1 of"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_pack_is_rewritten_once_and_announced_despite_departures_and_its_age() {
     let mut trio = Trio::new(true).await;
     trio.push(0, 1).await;
