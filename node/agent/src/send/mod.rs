@@ -7,6 +7,8 @@ pub mod batch;
 pub mod batcher;
 pub mod encoding;
 mod lane;
+#[doc(hidden)]
+pub mod link;
 pub mod outbox;
 pub mod push;
 pub mod returning;
