@@ -104,10 +104,32 @@ impl Positions {
     /// Loads the saved positions. A missing file is treated as empty.
     ///
     /// # Errors
-    /// A file cannot be read, or not be understood and `ignores_damage` is not set.
+    /// A file cannot be read, or neither can be understood and `ignores_damage` is not set.
     pub fn load(path: &Path, ignores_damage: bool) -> Result<Positions> {
+        let own = read_if_there(&beside(path))?.map(|text| serde_json::from_str::<Written>(&text));
+        let clients = match own {
+            None => BTreeMap::new(),
+            Some(Ok(written)) if written.version == VERSION => written.clients,
+            Some(_) => {
+                // Promtail's file is enough to resume.
+                tracing::warn!(
+                    path = %beside(path).display(),
+                    "failed to parse the fingerprint file; identifying files by name only"
+                );
+                BTreeMap::new()
+            }
+        };
+
         let known = match read_known(&read_if_there(path)?.unwrap_or_default()) {
             Ok(known) => known,
+            Err(error) if !clients.is_empty() => {
+                tracing::warn!(
+                    path = %path.display(),
+                    %error,
+                    "failed to parse the positions file; resuming from the fingerprint file next to it"
+                );
+                BTreeMap::new()
+            }
             Err(error) if ignores_damage => {
                 tracing::warn!(
                     path = %path.display(),
@@ -120,19 +142,6 @@ impl Positions {
                 let way = "fix it, delete it to read all files from the start, or set `ignore_invalid_yaml: \
                     true` under `positions`";
                 return Err(error.context(format!("failed to parse `{}`; {way}", path.display())));
-            }
-        };
-        let own = read_if_there(&beside(path))?.map(|text| serde_json::from_str::<Written>(&text));
-        let clients = match own {
-            None => BTreeMap::new(),
-            Some(Ok(written)) if written.version == VERSION => written.clients,
-            Some(_) => {
-                // Promtail's file is enough to resume.
-                tracing::warn!(
-                    path = %beside(path).display(),
-                    "failed to parse the fingerprint file; identifying files by name only"
-                );
-                BTreeMap::new()
             }
         };
         Ok(Positions { known, clients })
@@ -252,6 +261,9 @@ mod tests {
         let positions = Positions { known, clients: [("c".into(), progress)].into() };
         positions.save(&path).unwrap();
         assert_eq!(Positions::load(&path, false).unwrap(), positions);
+        fs::write(&path, [0; 40]).unwrap();
+        assert_eq!(Positions::load(&path, false).unwrap().clients, positions.clients);
+        positions.save(&path).unwrap();
         fs::write(beside(&path), "{").unwrap();
         assert_eq!(Positions::load(&path, false).unwrap().known, positions.known);
     }
