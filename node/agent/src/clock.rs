@@ -2,7 +2,17 @@
 
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// In nanoseconds.
+pub(crate) const SECOND: i64 = 1_000_000_000;
+/// Two times that differ by more than this show a wrong or stepped clock. It is well above the delay of a busy thread, and
+/// above the resolution of HTTP dates.
+pub(crate) const TOLERANCE: i64 = 5 * SECOND;
+
+pub(crate) fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
+}
 
 /// A wall clock.
 pub trait Clock: Debug + Send + Sync {
@@ -17,8 +27,7 @@ pub struct SystemClock;
 impl Clock for SystemClock {
     #[expect(clippy::disallowed_methods, reason = "this is the seam that everyone else goes through")]
     fn now(&self) -> i64 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
+        nanos(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
     }
 }
 
@@ -29,10 +38,13 @@ pub struct Stamps {
 }
 
 impl Stamps {
-    /// Reserves `count` consecutive timestamps, at `now` or as soon after it as possible, and returns the first.
+    /// Reserves `count` consecutive timestamps, at `now` or as soon after it as possible, and returns the first. They
+    /// follow a clock that is stepped back, because equal lines will not meet in the same nanosecond again.
     pub fn take(&self, now: i64, count: usize) -> i64 {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
-        let next = |last: i64| last.saturating_add(1).max(now);
+        let next = |last: i64| {
+            if (0..=TOLERANCE).contains(&last.saturating_sub(now)) { last.saturating_add(1) } else { now }
+        };
         let step = |last: i64| Some(next(last).saturating_add(count - 1));
         let before = self.last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, step);
         next(before.unwrap_or(now))
@@ -41,7 +53,15 @@ impl Stamps {
 
 #[cfg(test)]
 mod tests {
-    use super::Stamps;
+    use super::{SECOND, Stamps};
+
+    #[test]
+    fn timestamps_follow_a_clock_that_is_stepped_back() {
+        let stamps = Stamps::default();
+        stamps.take(7200 * SECOND, 1);
+
+        assert_eq!([stamps.take(100, 2), stamps.take(100, 1)], [100, 102]);
+    }
 
     #[test]
     fn no_time_is_given_twice() {
