@@ -5,13 +5,15 @@ use std::fmt::Debug;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::name::{from_os, to_os};
+use super::shares::Share;
 
 /// The soft limit on file descriptors is raised to this value if the hard limit allows it.
 const DESCRIPTORS_WANTED: u64 = 65_536;
@@ -125,7 +127,12 @@ pub fn read_full(file: &mut dyn OpenFile, buffer: &mut [u8], offset: u64) -> io:
     Ok(filled)
 }
 
-/// The real file system.
+/// Whether a path is on a share that does not respond.
+pub(crate) fn is_unresponsive(disk: &dyn Disk, path: &str) -> bool {
+    disk.stat(path).is_err_and(|error| error.kind() == ErrorKind::TimedOut)
+}
+
+/// The real file system. Calls to a network file system that does not respond fail with `TimedOut`.
 #[derive(Debug)]
 pub struct SystemDisk;
 
@@ -141,34 +148,48 @@ fn to_stat(metadata: &std::fs::Metadata) -> Stat {
     }
 }
 
+/// Makes a call for a path, on the thread of its share if it has one.
+fn call<R: Send + 'static>(path: &str, call: fn(&Path) -> io::Result<R>) -> io::Result<R> {
+    let path = to_os(path).into_owned();
+
+    match Share::of(&path) {
+        Some(share) => share.call(move || call(&path)),
+        None => call(&path),
+    }
+}
+
 impl Disk for SystemDisk {
     fn list(&self, directory: &str) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in std::fs::read_dir(to_os(directory))? {
-            names.push(from_os(&entry?.file_name()));
-        }
+        let mut names: Vec<String> = call(directory, |path| {
+            std::fs::read_dir(path)?.map(|entry| Ok(from_os(&entry?.file_name()))).collect()
+        })?;
+
         names.sort_unstable();
         Ok(names)
     }
 
     fn stat(&self, path: &str) -> io::Result<Stat> {
-        std::fs::metadata(to_os(path)).map(|metadata| to_stat(&metadata))
+        call(path, Path::metadata).map(|metadata| to_stat(&metadata))
     }
 
     fn is_own_dir(&self, path: &str) -> bool {
-        std::fs::symlink_metadata(to_os(path)).is_ok_and(|metadata| metadata.is_dir())
+        call(path, Path::symlink_metadata).is_ok_and(|metadata| metadata.is_dir())
     }
 
     fn link(&self, path: &str) -> Option<String> {
-        let path = to_os(path);
-        let led_to = std::fs::read_link(&path).and_then(|_| std::fs::canonicalize(&path));
+        let led_to = call(path, |path| path.read_link().and_then(|_| path.canonicalize()));
         Some(from_os(led_to.ok()?.as_os_str()))
     }
 
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
-        let file = File::open(to_os(path))?;
+        let file = call(path, |path| File::open(path))?;
         OPEN_FILES.fetch_add(1, Ordering::Relaxed);
-        Ok(Box::new(CountedFile(file)))
+        let file = CountedFile(file);
+
+        Ok(match Share::of(&to_os(path)) {
+            Some(share) => Box::new(RemoteFile { share, file: Some(Arc::new(file)) }),
+            None => Box::new(file),
+        })
     }
 
     fn is_short_of_descriptors(&self) -> bool {
@@ -197,6 +218,53 @@ impl OpenFile for CountedFile {
 
     fn is_linked(&self) -> bool {
         self.0.metadata().is_ok_and(|metadata| metadata.nlink() > 0)
+    }
+}
+
+/// A file on a share.
+#[derive(Debug)]
+struct RemoteFile {
+    share: Arc<Share>,
+    /// It is taken out to be closed, which can block too.
+    file: Option<Arc<CountedFile>>,
+}
+
+impl RemoteFile {
+    fn call<R: Send + 'static>(
+        &self,
+        call: impl FnOnce(&CountedFile) -> io::Result<R> + Send + 'static,
+    ) -> io::Result<R> {
+        let file = self.file.clone().expect("the file is open until it is dropped");
+
+        self.share.call(move || call(&file))
+    }
+}
+
+impl Drop for RemoteFile {
+    fn drop(&mut self) {
+        let file = self.file.take();
+        // Without the thread, the file is closed here.
+        let _ = self.share.submit(move || drop(file));
+    }
+}
+
+impl OpenFile for RemoteFile {
+    fn stat(&self) -> io::Result<Stat> {
+        self.call(CountedFile::stat)
+    }
+
+    fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let mut copy = vec![0; buffer.len()];
+        let (length, copy) =
+            self.call(move |file| Ok((FileExt::read_at(&file.0, &mut copy, offset)?, copy)))?;
+
+        buffer[..length].copy_from_slice(&copy[..length]);
+        Ok(length)
+    }
+
+    fn is_linked(&self) -> bool {
+        // A file must not count as deleted because its share does not respond.
+        self.call(|file| Ok(file.is_linked())).unwrap_or(true)
     }
 }
 

@@ -16,6 +16,7 @@ pub mod pattern;
 pub mod positions;
 mod recognize;
 pub mod rotation;
+pub(crate) mod shares;
 mod survey;
 pub mod tail;
 
