@@ -7,6 +7,23 @@ use grapevine_logql::{quantity, value};
 
 use crate::labels::Labels;
 
+pub(crate) const RUNTIME_RELOAD: &str = "server.enable-runtime-reload";
+pub(crate) const IGNORE_INVALID_YAML: &str = "positions.ignore-invalid-yaml";
+/// Promtail's boolean flags that have no field. They must not take the next argument as their value.
+const SWITCHES: [&str; 11] = [
+    RUNTIME_RELOAD,
+    IGNORE_INVALID_YAML,
+    "client.drop-rate-limited-batches",
+    "limit.readline-rate-drop",
+    "limit.readline-rate-enabled",
+    "log-config-reverse-order",
+    "print-config-stderr",
+    "server.log-source-ips-enabled",
+    "server.profiling_enabled",
+    "server.register-instrumentation",
+    "tracing.enabled",
+];
+
 /// The parsed command-line flags.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Flags {
@@ -56,7 +73,7 @@ pub struct Flags {
     pub http_port: Option<u16>,
     /// `-log.level`
     pub log_level: Option<String>,
-    /// Promtail flags that the agent accepts and ignores.
+    /// The names of the Promtail flags that were given and have no field. The agent ignores most of them.
     pub unused: Vec<String>,
     /// The positional arguments after the flags.
     pub rest: Vec<String>,
@@ -90,7 +107,7 @@ Collect logs and send them to a Loki-compatible server. Uses Promtail's configur
 Usage: grapevine agent -config.file=FILE [FLAGS]
        grapevine agent check [-config.expand-env] FILE [JOB] < LINES     show what each pipeline stage does to LINES
 
-  -config.file=FILE                 path of the configuration file
+  -config.file=FILE                 path of the configuration file; FILE.d/*.yml add jobs, and SIGHUP reloads them all
   -config.expand-env                expand ${NAME} and ${NAME:-default} from environment variables
   -check-syntax                     validate the configuration and exit
   -dry-run                          print lines instead of sending them, and do not update positions
@@ -101,7 +118,7 @@ Usage: grapevine agent -config.file=FILE [FLAGS]
   -client.tenant-id=TENANT          tenant ID to send in X-Scope-OrgID
   -client.batch-wait=1s             maximum time to wait before sending a batch
   -client.batch-size-bytes=1048576  maximum size of the lines in a batch
-  -client.timeout=10s               timeout of a push request
+  -client.timeout=10s               timeout of a push request, besides the time to transfer it
   -client.min-backoff=500ms         initial delay between retries
   -client.max-backoff=5m            maximum delay between retries
   -positions.file=FILE              file that records the read offsets
@@ -110,6 +127,7 @@ Usage: grapevine agent -config.file=FILE [FLAGS]
   -server.disable                   disable the HTTP server
   -server.http-listen-address=IP    address of the HTTP server (/metrics, /ready, /targets)
   -server.http-listen-port=PORT     port of the HTTP server
+  -server.enable-runtime-reload     reload the configuration on POST /reload
   -log.level=info                   level of the agent's own log
   -version                          print the version
 ";
@@ -138,6 +156,18 @@ pub fn read(words: impl IntoIterator<Item = String>) -> Result<Flags, FlagError>
 }
 
 impl Flags {
+    pub(crate) fn has_switch(&self, name: &str) -> bool {
+        self.unused.iter().any(|given| given == name)
+    }
+
+    /// The names of the flags that have no effect.
+    pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
+        self.unused
+            .iter()
+            .map(String::as_str)
+            .filter(|name| ![RUNTIME_RELOAD, IGNORE_INVALID_YAML].contains(name))
+    }
+
     fn take(
         &mut self,
         name: String,
@@ -153,7 +183,10 @@ impl Flags {
                 self.server_disable = Some(read_truth(&name, value)?);
                 return Ok(());
             }
-            "print-config-stderr" | "log-config-reverse-order" | "positions.ignore-invalid-yaml" => {
+            switch if SWITCHES.contains(&switch) => {
+                if read_truth(&name, value)? {
+                    self.unused.push(name);
+                }
                 return Ok(());
             }
             _ => {}

@@ -21,7 +21,7 @@ pub const BATCHES_WAITING_MAX: usize = 4;
 /// Maximum number of concurrent requests to a Grapevine node: enough to keep a link with some latency busy.
 pub const BATCHES_SENT_AT_ONCE: usize = 2;
 
-/// Maximum disk space per destination for undelivered lines that cannot be read again. Beyond it, senders are blocked
+/// The default `max_buffer_size`: the disk space for undelivered lines that cannot be read again. Beyond it, senders are blocked
 /// and datagrams are lost. A lower value loses them sooner, and a higher one can fill the disk that holds the
 /// positions.
 pub const SPOOL_BYTES_MAX: u64 = 1 << 30;

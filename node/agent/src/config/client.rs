@@ -13,6 +13,7 @@ use url::Url;
 use super::ignored::report_ignored;
 use crate::flags::Flags;
 use crate::labels::Labels;
+use crate::limits::SPOOL_BYTES_MAX;
 use crate::yaml::{Node, Problem, Section, Unknown};
 
 /// A secret value, given inline or in a file that may change. It is hidden in debug output.
@@ -113,7 +114,7 @@ pub struct Client {
     pub batch_wait: Duration,
     /// Maximum size of the lines in a batch, in bytes.
     pub batch_bytes: usize,
-    /// The request timeout.
+    /// The timeout of a request, in addition to the time that its bytes need on the link.
     pub timeout: Duration,
     /// The retry delays.
     pub backoff: Backoff,
@@ -123,25 +124,51 @@ pub struct Client {
     pub proxy: Option<Url>,
 }
 
+/// The settings of a destination that Promtail does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ClientLimits {
+    /// The maximum average rate of requests.
+    pub(crate) bytes_per_second: Option<u64>,
+    /// The maximum disk space of each outbox.
+    pub(crate) buffer_bytes: u64,
+}
+
+impl Default for ClientLimits {
+    fn default() -> Self {
+        ClientLimits { bytes_per_second: None, buffer_bytes: SPOOL_BYTES_MAX }
+    }
+}
+
+impl ClientLimits {
+    fn read(section: &Section<'_>) -> Result<ClientLimits, Problem> {
+        let size = |name| Ok(section.bytes(name)?.filter(|bytes| *bytes > 0).map(|bytes| bytes as u64));
+
+        Ok(ClientLimits {
+            bytes_per_second: size("max_bytes_per_second")?,
+            buffer_bytes: size("max_buffer_size")?.unwrap_or(SPOOL_BYTES_MAX),
+        })
+    }
+}
+
 /// Reads all destinations.
-pub(super) fn read_all(root: &Section<'_>, flags: &Flags) -> Result<Vec<Client>, Problem> {
+pub(super) fn read_all(root: &Section<'_>, flags: &Flags) -> Result<Vec<(Client, ClientLimits)>, Problem> {
     let mut clients = Vec::new();
     for node in root.get("clients").map_or(&[][..], Node::items) {
         let section = Section::new("clients", node, root.remarks())?;
-        clients.push(read(&section, flags)?);
+        clients.push((read(&section, flags)?, ClientLimits::read(&section)?));
         section.end(Unknown::IsRemarked)?;
     }
     if let Some(node) = root.get("client") {
         let section = Section::new("client", node, root.remarks())?;
         // Without a URL, this section is not a client. In Promtail it held the defaults for flags and other clients.
         if section.find("url").is_some() || section.find("urls").is_some() {
-            clients.push(read(&section, flags)?);
+            clients.push((read(&section, flags)?, ClientLimits::read(&section)?));
         }
         section.end(Unknown::IsRemarked)?;
     }
     if let Some(url) = &flags.client_url {
         let urls = vec![address(url).map_err(|message| Problem::new(0, format!("-client.url: {message}")))?];
-        clients.push(finish(urls, Client::default(), flags));
+        clients.push((finish(urls, Client::default(), flags), ClientLimits::default()));
     }
     if clients.is_empty() {
         let message = "no client is configured; add\nclients:\n  - url: http://HOST:3100/loki/api/v1/push\nor \
@@ -149,8 +176,8 @@ pub(super) fn read_all(root: &Section<'_>, flags: &Flags) -> Result<Vec<Client>,
         return Err(Problem::new(root.line, message));
     }
     // Clients with the same name would share their positions.
-    let names: Vec<String> = clients.iter().map(|client| client.name.clone()).collect();
-    for (at, client) in clients.iter_mut().enumerate() {
+    let names: Vec<String> = clients.iter().map(|(client, _)| client.name.clone()).collect();
+    for (at, (client, _)) in clients.iter_mut().enumerate() {
         if names[..at].contains(&client.name) {
             client.name = format!("{} ({at})", client.name);
         }

@@ -62,12 +62,17 @@ pub struct Job {
 }
 
 impl Job {
-    pub(super) fn read(node: &Node, at: usize, remarks: &Remarks) -> Result<Job, Problem> {
+    /// Without a `job_name`, a job is named after its number `at`, if it has one.
+    pub(super) fn read(node: &Node, at: Option<usize>, remarks: &Remarks) -> Result<Job, Problem> {
         let section = Section::new("scrape_configs", node, remarks)?;
-        let name = section.text("job_name")?.filter(|name| !name.is_empty());
-        if name.is_none() {
-            remarks.add(section.line, "the job has no `job_name`; using its number as the name");
-        }
+        let name = match (section.text("job_name")?.filter(|name| !name.is_empty()), at) {
+            (Some(name), _) => name,
+            (None, Some(at)) => {
+                remarks.add(section.line, "the job has no `job_name`; using its number as the name");
+                format!("job-{at}")
+            }
+            (None, None) => return Err(Problem::new(section.line, "the job needs a `job_name`")),
+        };
         let mut stages = section.get("pipeline_stages").cloned();
         // Build the pipeline once to validate it. The result is discarded.
         Pipeline::read(stages.as_ref(), remarks)?;
@@ -90,7 +95,7 @@ impl Job {
                 "the job has no source; add `static_configs`, `journal`, `syslog` or `docker_sd_configs`";
             Problem::new(line, message)
         })?;
-        Ok(Job { name: name.unwrap_or_else(|| format!("job-{at}")), source, rules, stages })
+        Ok(Job { name, source, rules, stages })
     }
 
     /// Builds a new pipeline from the job's stages.

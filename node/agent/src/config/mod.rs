@@ -1,24 +1,28 @@
 //! Parses a Promtail configuration: destinations, jobs and the positions file.
 //!
-//! The text is first loaded as a [`yaml`] tree. Deprecated forms are still accepted. Settings that Promtail ignores
+//! The text is first loaded as a [`yaml`](crate::yaml) tree. Deprecated forms are still accepted. Settings that Promtail ignores
 //! cause a warning, and mistakes that would lose lines cause an error that says how to fix them.
 
 mod client;
 mod ignored;
 mod job;
+mod setup;
 mod source;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub(crate) use client::ClientLimits;
 pub use client::{Backoff, Client, Login, Secret, Tls};
 pub use job::{Job, Source};
+#[doc(hidden)]
+pub use setup::Setup;
 pub use source::{Docker, FileDiscovery, Files, Journal, Kubernetes, Syslog, read_targets};
 
 use self::ignored::report_ignored;
-use crate::flags::Flags;
-use crate::yaml::{self, Node, Problem, Remarks, Section, Unknown};
+use crate::flags::{Flags, IGNORE_INVALID_YAML, RUNTIME_RELOAD};
+use crate::yaml::{Node, Problem, Remarks, Section, Unknown};
 
 /// The agent's configuration.
 #[derive(Clone, Debug)]
@@ -77,17 +81,15 @@ pub struct Limits {
 /// # Errors
 /// The configuration is invalid. The error has the line number and a suggested fix.
 pub fn read(text: &str, flags: &Flags) -> Result<(Config, Vec<Problem>), Problem> {
-    let (document, remarks) = (yaml::read(text)?, Remarks::default());
-    let config = read_document(&document, flags, &remarks)?;
-    Ok((config, remarks.into_vec()))
+    Setup::parse(text, flags).map(|(setup, remarks)| (setup.config, remarks))
 }
 
-fn read_document(document: &Node, flags: &Flags, remarks: &Remarks) -> Result<Config, Problem> {
+fn read_document(document: &Node, flags: &Flags, remarks: &Remarks) -> Result<Setup, Problem> {
     let root = Section::new("configuration", document, remarks)?;
     let clients = client::read_all(&root, flags)?;
     let mut jobs = Vec::new();
     for (at, node) in root.get("scrape_configs").map_or(&[][..], Node::items).iter().enumerate() {
-        jobs.push(Job::read(node, at, remarks)?);
+        jobs.push((Job::read(node, Some(at), remarks)?, node));
     }
     let target = root.section("target_config")?;
     let scan_period = target.duration("sync_period")?;
@@ -95,20 +97,29 @@ fn read_document(document: &Node, flags: &Flags, remarks: &Remarks) -> Result<Co
         report_ignored(&target, &["stdin"], "start the agent with `-stdin`");
     }
     target.end(Unknown::Matters)?;
-    let (server, log_level) = read_server(root.section("server")?, flags)?;
+    let server = root.section("server")?;
+    let allows_reload =
+        server.truth("enable_runtime_reload")? == Some(true) || flags.has_switch(RUNTIME_RELOAD);
+    let (server, log_level) = read_server(server, flags)?;
     let config = Config {
         server,
         log_level,
-        clients,
+        clients: clients.iter().map(|(client, _)| client.clone()).collect(),
         positions: read_positions(root.section("positions")?, flags)?,
-        jobs,
+        jobs: Vec::new(),
         scan_period: flags.scan_period.or(scan_period).unwrap_or(Duration::from_secs(10)),
         limits: read_limits(&root)?,
     };
     report_ignored(&root, &["tracing", "options", "global"], "the agent does not support this feature");
     report_ignored(&root, &["wal"], "batches are always written to disk before they are sent");
     root.end(Unknown::Matters)?;
-    Ok(config)
+
+    let client_limits = clients.into_iter().map(|(client, limits)| (client.name, limits)).collect();
+    let mut setup = Setup { client_limits, allows_reload, ..config.into() };
+    for (job, settings) in jobs {
+        setup.add_job(job, settings);
+    }
+    Ok(setup)
 }
 
 fn read_server(section: Section<'_>, flags: &Flags) -> Result<(Option<Server>, Option<String>), Problem> {
@@ -136,7 +147,8 @@ fn read_server(section: Section<'_>, flags: &Flags) -> Result<(Option<Server>, O
 fn read_positions(section: Section<'_>, flags: &Flags) -> Result<Positions, Problem> {
     let path = flags.positions_file.clone().or(section.text("filename")?.map(PathBuf::from));
     let period = flags.positions_period.or(section.duration("sync_period")?);
-    let ignores_damage = section.truth("ignore_invalid_yaml")?.unwrap_or(false);
+    let ignores_damage =
+        section.truth("ignore_invalid_yaml")? == Some(true) || flags.has_switch(IGNORE_INVALID_YAML);
     section.end(Unknown::IsRemarked)?;
     Ok(Positions {
         path: path.unwrap_or_else(|| PathBuf::from("/var/log/positions.yaml")),
