@@ -31,6 +31,25 @@ impl Entry {
     pub fn new(labels: Arc<Labels>, timestamp: i64, line: Bytes, receipts: Receipts) -> Self {
         Entry { labels, extracted: Extracted::default(), timestamp, line, metadata: Vec::new(), receipts }
     }
+
+    /// Gives the line a time from the host's clock, as opposed to one that the line itself has.
+    pub(crate) fn stamp(&mut self, timestamp: i64) {
+        self.timestamp = timestamp;
+        self.extracted.is_stamped = true;
+    }
+
+    /// Gives the line a time that was read from its text or from that of an earlier line.
+    pub(crate) fn set_own_time(&mut self, timestamp: i64) {
+        self.timestamp = timestamp;
+        self.extracted.is_stamped = false;
+    }
+
+    /// Moves the line by the offset of the host's clock, unless it has its own time.
+    pub(crate) fn correct_stamp(&mut self, offset: i64) {
+        if self.extracted.is_stamped {
+            self.timestamp = self.timestamp.saturating_add(offset);
+        }
+    }
 }
 
 /// An extracted value.
@@ -54,6 +73,8 @@ pub struct Extracted {
     pub(crate) document: Option<String>,
     /// The modification time of the line's file when the line was read, in nanoseconds since the Unix epoch.
     pub(crate) modified: Option<NonZeroI64>,
+    /// Whether the line's time is from [`Entry::stamp`].
+    is_stamped: bool,
 }
 
 impl Extracted {
@@ -133,6 +154,7 @@ impl Extracted {
             found: metadata.map(|(name, value)| (name, Some(Value::Text(value)))).collect(),
             document,
             modified: None,
+            is_stamped: false,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_logql::parse::parse_matchers;
 use grapevine_logql::quote::quote;
 
 /// Names and values, sorted by name.
@@ -37,6 +38,13 @@ pub fn to_selector(labels: &Labels) -> String {
     let shown = labels.iter().filter(|(name, value)| !value.is_empty() && *name != TENANT);
     let pairs: Vec<String> = shown.map(|(name, value)| format!("{name}={}", quote(value))).collect();
     format!("{{{}}}", pairs.join(", "))
+}
+
+/// Reverses [`to_selector`].
+pub(crate) fn from_selector(selector: &str) -> Option<Labels> {
+    let matchers = parse_matchers(selector).ok()?;
+
+    Some(matchers.into_iter().map(|matcher| (matcher.name, matcher.value)).collect())
 }
 
 /// Removes internal labels, whose names start with `__`, as is done after relabeling.

@@ -80,6 +80,14 @@ known! {
         "Number of container log lines that could not be parsed.";
     INPUT_LOSSES = Counter "grapevine_input_losses_total" [effect, reason]
         "Number of times that input was dropped or altered, by effect and reason.";
+    FILE_LOSSES = Counter "grapevine_agent_file_losses_total" [path, reason]
+        "Number of unread lines of a log that were lost. If their number is unknown, each file counts once.";
+    CLOCK_OFFSET = Gauge "grapevine_agent_clock_offset_seconds" [host]
+        "Seconds by which this host's clock is ahead of the server's, or 0 if they agree within 5 seconds.";
+    BUFFER_BYTES = Gauge "grapevine_agent_buffer_bytes" [host] "Disk space of the batches that are not delivered yet.";
+    HUNG_SHARES = Gauge "grapevine_agent_unresponsive_mounts" [] "Number of network file systems that do not respond.";
+    RELOADS = Counter "promtail_config_reload_success_total" [] "Number of successful reloads of the configuration.";
+    RELOAD_FAILURES = Counter "promtail_config_reload_fail_total" [] "Number of failed reloads of the configuration.";
     BUILD_INFO = Gauge "promtail_build_info" [version] "The agent's version, in the `version` label.";
 }
 

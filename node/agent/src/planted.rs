@@ -28,3 +28,17 @@ pub fn plant(bug: Bug) {
 pub(crate) fn is(bug: Bug) -> bool {
     cfg!(feature = "planted-bugs") && PLANTED.get() == Some(&bug)
 }
+
+static NAMED: std::sync::OnceLock<&'static str> = std::sync::OnceLock::new();
+
+/// Like [`plant`], for a bug in the simulator's list.
+#[cfg(feature = "planted-bugs")]
+#[doc(hidden)]
+pub fn inject(name: &'static str) {
+    NAMED.get_or_init(|| name);
+}
+
+/// Whether the bug with this name is injected.
+pub(crate) fn is_named(name: &'static str) -> bool {
+    cfg!(feature = "planted-bugs") && NAMED.get() == Some(&name)
+}

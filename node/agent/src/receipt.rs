@@ -120,6 +120,10 @@ impl Receipts {
         Receipts { first, rest: Vec::new() }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.first.is_none()
+    }
+
     /// Merges `other` into these receipts.
     pub fn join(&mut self, other: Receipts) {
         for span in other.first.into_iter().chain(other.rest) {

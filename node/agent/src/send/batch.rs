@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 use prost::encoding::{encode_varint, encoded_len_varint};
 
+use super::body;
 use super::outbox::{Manifest, Row};
 use crate::entry::Entry;
 use crate::labels::{Labels, to_selector};
@@ -153,35 +154,10 @@ fn encode(out: &mut Vec<u8>, entry: &Entry) {
 
 /// Splits a body into two with about the same number of lines. Returns `None` if it has only one line.
 pub fn halves(body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-    let mut entries = Vec::new();
-    for stream in fields(body) {
-        let mut parts = fields(stream);
-        let selector = std::str::from_utf8(parts.next()?).ok()?;
-        entries.extend(parts.map(|entry| (selector, entry)));
-    }
-    let middle = entries.len() / 2;
-    let half = |entries: &[(&str, &[u8])]| {
-        let framed = |(selector, entry): &(&str, &[u8])| {
-            let mut framed = Vec::with_capacity(entry.len() + 8);
-            put(&mut framed, 2, entry);
-            ((*selector).to_owned(), framed)
-        };
-        let framed: Vec<_> = entries.iter().map(framed).collect();
-        let streams: Vec<_> = framed.iter().map(|(selector, entry)| (&**selector, &**entry)).collect();
-        request(&streams)
-    };
-    (middle > 0).then(|| (half(&entries[..middle]), half(&entries[middle..])))
-}
+    let lines = body::decode(Bytes::copy_from_slice(body))?;
+    let (first, second) = lines.split_at(lines.len() / 2);
 
-/// Iterates over the payloads of a message's fields, which must all be length-delimited.
-fn fields(mut message: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        message = message.get(1..)?;
-        let length = usize::try_from(prost::encoding::decode_varint(&mut message).ok()?).ok()?;
-        let (field, rest) = message.split_at_checked(length)?;
-        message = rest;
-        Some(field)
-    })
+    (!first.is_empty()).then(|| (body::encode(first), body::encode(second)))
 }
 
 #[cfg(test)]

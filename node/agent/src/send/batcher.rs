@@ -89,6 +89,20 @@ impl Batcher {
         first.map(|first| first + self.settings.wait)
     }
 
+    /// From when on [`Self::poll`] returns a batch, or `None` if there are no lines.
+    pub(super) fn next_due(&self, all: bool, now: Instant) -> Option<Instant> {
+        if !self.ready.is_empty() {
+            return Some(now);
+        }
+
+        self.due().map(|due| if all { now } else { due })
+    }
+
+    /// Changes the maximum size of the lines in a batch.
+    pub(super) fn set_bytes(&mut self, bytes: usize) {
+        self.settings.bytes = bytes;
+    }
+
     /// The oldest timestamp of all lines, in nanoseconds since the Unix epoch.
     pub fn oldest(&self) -> Option<i64> {
         let filling = self.filling.values().map(|(_, batch)| batch.oldest);

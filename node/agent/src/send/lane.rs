@@ -1,120 +1,95 @@
-//! The send queue of one destination: batches lines, saves each batch to disk, and retries it until it is delivered.
+//! The send queue of one destination: batches lines, saves each batch to disk, and has it delivered.
 //!
 //! A lane holds only a few batches. When it is full, its readers wait and unread lines stay in their files. A lane for
-//! lines that cannot be read again is a spool: it writes each batch to disk at once, up to a limit, and sends them in
-//! order.
+//! lines that cannot be read again is a spool: it detaches each batch at once, up to a limit on disk space.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
 use grapevine_macros::compile_once;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Duration, Instant, sleep, sleep_until};
+use tokio::time::{Duration, Instant, sleep_until, timeout};
 
-use super::batch::{Batch, halves};
+use super::batch::Batch;
 use super::batcher::{Batcher, Settings};
+use super::delivery::deliver;
+use super::destination::{Connection, Destination};
 use super::encoding::{Encoding, unpack};
-use super::outbox::{Found, Manifest, Outbox};
+use super::holds::HoldWatch;
+use super::outbox::{Addressing, Found, Manifest, Outbox};
+use super::parcel::{Contents, Parcel, Storage};
+use super::queue::Queue;
 use super::returning::Returning;
-use super::{Answer, Retry, Store};
-use crate::config::{Backoff, Client};
+use super::{Store, body};
+use crate::config::{Client, ClientLimits};
 use crate::entry::Entry;
 use crate::exec::Exec;
+use crate::labels::{TENANT, to_selector};
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_SENT_AT_ONCE};
-use crate::loss::{Effect, Loss};
-use crate::metrics::{
-    BATCH_RETRIES, DROPPED_BYTES, DROPPED_ENTRIES, ENCODED_BYTES, Metrics, SENT_BYTES, SENT_ENTRIES,
-};
-use crate::receipt::Receipts;
+use crate::metrics::{ENCODED_BYTES, Metrics};
 
-const REJECTED: Loss = Loss {
-    effect: Effect::Dropped,
-    reason: "rejected_by_store",
-    message: "the server rejected lines of a batch",
-};
-const UNREADABLE: Loss = Loss {
-    effect: Effect::Dropped,
-    reason: "batch_unreadable",
-    message: "dropped a batch that could not be read back from the disk",
-};
+/// Batches shrink to this size on a thin link, so that new lines do not wait for minutes behind a few large ones.
+const THIN_BATCH_BYTES: usize = 64 << 10;
 
 /// The send queue of one destination.
 #[derive(Debug)]
 pub struct Lane {
-    name: String,
-    /// For metrics: host and port.
-    host: String,
+    pub(super) destination: Arc<Destination>,
     batcher: Mutex<Batcher>,
-    /// Notified when lines are added.
+    /// Held from when a batch leaves the batcher until it is queued, which keeps batches in order.
+    sealer: Mutex<Sealer>,
+    queue: Mutex<Queue>,
+    storage: Storage,
+    /// Notified when there may be something to send.
     work: Notify,
-    /// Notified when a batch leaves the batcher.
-    room: Notify,
-    store: Arc<dyn Store>,
-    backoff: Backoff,
-    drops_when_limited: bool,
-    metrics: Metrics,
-    /// Stores batches on disk. If `None`, a crash may lose or duplicate lines.
-    outbox: Option<Outbox>,
-    /// Whether a failure to save a batch has been logged.
-    has_complained: AtomicBool,
-    /// Batches found on disk at startup that have not been sent yet.
-    found: Mutex<VecDeque<Parcel>>,
-    returning: Returning,
-    /// The oldest timestamp and the line count of each pending parcel, by parcel number.
-    under_way: Mutex<BTreeMap<u64, (i64, usize)>>,
-    parcels: AtomicU64,
-    batch_bytes: usize,
-    /// The disk limit in bytes, if the lane is a spool.
+    /// Notified when a batch has moved on.
+    progress: Notify,
+    /// If the lane is a spool, a limit on its disk space in addition to the client's.
     spool: Option<u64>,
     exec: Exec,
 }
 
-/// A batch that is ready to be sent.
 #[derive(Debug)]
-struct Parcel {
-    number: u64,
-    manifest: Manifest,
-    /// The compressed body, or `None` if it is only on disk.
-    packed: Option<Bytes>,
-    /// The batch's number in the outbox.
-    kept: Option<u64>,
-    /// Whether the batch was found on disk at startup.
-    is_found: bool,
-    receipts: Receipts,
+struct Sealer {
+    /// The number of the next batch.
+    next: u64,
+    /// What the batcher adds to lines.
+    addressing: Addressing,
+}
+
+fn batcher(client: &Client) -> Batcher {
+    Batcher::new(Settings {
+        bytes: client.batch_bytes.min(THIN_BATCH_BYTES),
+        wait: client.batch_wait,
+        tenant: client.tenant.clone(),
+        external: client.external_labels.clone(),
+    })
 }
 
 impl Lane {
     /// Creates the send queue for a client.
     pub fn new(client: &Client, store: Arc<dyn Store>, metrics: Metrics) -> Lane {
-        let url = client.urls.first();
-        let host = url.and_then(|url| url.host_str()).unwrap_or_default();
-        let port = url.and_then(url::Url::port).map_or_else(String::new, |port| format!(":{port}"));
-        let settings = Settings {
-            bytes: client.batch_bytes.min(BATCH_BYTES_MAX),
-            wait: client.batch_wait,
-            tenant: client.tenant.clone(),
-            external: client.external_labels.clone(),
-        };
-        Lane {
-            name: client.name.clone(),
-            host: format!("{host}{port}"),
-            batcher: Mutex::new(Batcher::new(settings)),
-            work: Notify::new(),
-            room: Notify::new(),
-            store,
-            backoff: client.backoff,
-            drops_when_limited: client.drops_when_limited,
+        let limits = ClientLimits { buffer_bytes: u64::MAX, ..ClientLimits::default() };
+
+        Lane::to(Arc::new(Destination::new(
+            Connection { client: client.clone(), limits, store },
+            None,
             metrics,
-            outbox: None,
-            has_complained: AtomicBool::new(false),
-            found: Mutex::default(),
-            returning: Returning::default(),
-            under_way: Mutex::default(),
-            parcels: AtomicU64::new(0),
-            batch_bytes: client.batch_bytes.min(BATCH_BYTES_MAX),
+        )))
+    }
+
+    /// Creates one of the send queues of a destination.
+    pub(crate) fn to(destination: Arc<Destination>) -> Lane {
+        let connection = destination.connection();
+
+        Lane {
+            destination,
+            batcher: Mutex::new(batcher(&connection.client)),
+            sealer: Mutex::new(Sealer { next: 0, addressing: Addressing::of(&connection.client) }),
+            queue: Mutex::default(),
+            storage: Storage::default(),
+            work: Notify::new(),
+            progress: Notify::new(),
             spool: None,
             exec: Exec::Threads,
         }
@@ -135,64 +110,204 @@ impl Lane {
     /// Saves batches to disk before sending them, and queues the batches that were found there.
     #[must_use]
     pub fn keeping(mut self, outbox: Outbox, found: Found) -> Lane {
-        self.returning = Returning::new(&found);
-        let parcels = found.waiting.into_iter().map(|(kept, manifest)| {
-            let (kept, receipts) = (Some(kept), Receipts::default());
-            Parcel { number: self.begin(&manifest), manifest, packed: None, kept, is_found: true, receipts }
-        });
-        let parcels = parcels.collect();
-        (self.outbox, self.found) = (Some(outbox), Mutex::new(parcels));
+        self.storage.returning = Returning::new(&found);
+        self.storage.outbox = Some(outbox);
+
+        for (file, manifest) in found.waiting {
+            let parcel = Parcel::found(self.sealer().take_number(), (file, manifest.clone()));
+            let is_detached = manifest.lines.is_empty() && parcel.detach(&self.storage);
+            self.queue().push(Arc::new(parcel), &manifest, is_detached);
+        }
         self
     }
 
     /// The name under which the destination's positions are saved.
     pub fn name(&self) -> &str {
-        &self.name
+        &self.destination.name
     }
 
     /// The host and port of the server.
     pub fn host(&self) -> &str {
-        &self.host
+        &self.destination.host
     }
 
     /// The on-disk batch store, if there is one.
     pub fn outbox(&self) -> Option<&Outbox> {
-        self.outbox.as_ref()
+        self.storage.outbox.as_ref()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Batcher> {
+    /// The number of lines in batches that are ready or in flight.
+    pub fn waiting(&self) -> usize {
+        self.queue().lines()
+    }
+
+    /// The timestamp of the oldest undelivered line, in nanoseconds since the Unix epoch.
+    pub fn oldest(&self) -> Option<i64> {
+        let queued = self.queue().oldest();
+
+        queued.into_iter().chain(self.batcher().oldest()).min()
+    }
+
+    /// The age of that line by the server's clock, in nanoseconds.
+    pub(crate) fn lag(&self) -> Option<i64> {
+        Some(self.destination.time()?.now.saturating_sub(self.oldest()?).max(0))
+    }
+
+    fn batcher(&self) -> MutexGuard<'_, Batcher> {
         self.batcher.lock().expect("no one panics with the batches locked")
     }
 
-    fn under_way(&self) -> MutexGuard<'_, BTreeMap<u64, (i64, usize)>> {
-        self.under_way.lock().expect("no one panics with this locked")
+    fn sealer(&self) -> MutexGuard<'_, Sealer> {
+        self.sealer.lock().expect("no one panics while sealing a batch")
+    }
+
+    pub(super) fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().expect("no one panics with the queue locked")
+    }
+
+    pub(super) fn encoding(&self) -> Encoding {
+        self.destination.connection().store.encoding()
+    }
+
+    pub(super) fn exec(&self) -> Exec {
+        if self.outbox().is_some() { self.exec } else { Exec::Inline }
+    }
+
+    async fn blocking<R: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Lane) -> R + Send + 'static,
+    ) -> R {
+        let lane = self.clone();
+
+        self.exec().run(move || work(&lane)).await
+    }
+
+    /// Calls a blocking method of a batch.
+    pub(super) async fn with_parcel<R: Send + 'static>(
+        self: &Arc<Self>,
+        parcel: &Arc<Parcel>,
+        work: impl FnOnce(&Parcel, &Storage) -> R + Send + 'static,
+    ) -> R {
+        let parcel = parcel.clone();
+
+        self.blocking(move |lane| work(&parcel, &lane.storage)).await
     }
 
     /// Removes the lines that are already in a batch that was on disk at startup.
     pub fn leave_out_returning(&self, entries: &mut Vec<Entry>) {
-        self.returning.leave_out(entries);
+        self.storage.returning.leave_out(entries);
     }
 
     /// Like [`Self::leave_out_returning`], and returns the lines that were left out.
     pub(crate) fn take_returning(&self, entries: &mut Vec<Entry>) -> Vec<Entry> {
-        self.returning.take_out(entries)
+        self.storage.returning.take_out(entries)
     }
 
     /// Adds lines, waiting while the queue is full.
     pub async fn add(&self, entries: Vec<Entry>) {
+        self.room(&HoldWatch::default()).await;
+        self.add_now(entries);
+    }
+
+    /// Waits until a source may add lines. One that feeds a hold also needs disk space for them.
+    pub(crate) async fn room(&self, hold: &HoldWatch) {
+        let may_feed_hold = || !hold.is_active() || self.has_buffer_space() && !self.queue().is_crowded();
+
+        self.until(|| self.has_room() && may_feed_hold()).await;
+    }
+
+    async fn until(&self, is_done: impl Fn() -> bool) {
         loop {
-            let room = self.room.notified();
-            {
-                let mut batcher = self.lock();
-                if !batcher.is_full() {
-                    let now = Instant::now();
-                    entries.into_iter().for_each(|entry| batcher.add(entry, now));
-                    break;
-                }
+            let progress = self.progress.notified();
+            if is_done() {
+                return;
             }
-            room.await;
+            progress.await;
         }
+    }
+
+    fn has_room(&self) -> bool {
+        let has_backlog = self.spool.is_none() && self.queue().waiting.len() > 1;
+
+        self.destination.has_tried_contact() && !has_backlog && !self.batcher().is_full()
+    }
+
+    /// The limit on the disk space of batches.
+    pub(crate) fn buffer_bytes_max(&self) -> u64 {
+        self.destination.connection().limits.buffer_bytes.min(self.spool.unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn has_buffer_space(&self) -> bool {
+        self.outbox().is_none_or(|outbox| outbox.bytes() < self.buffer_bytes_max())
+    }
+
+    /// Adds lines even if the queue is full. Returns a hold that some of them will wait for.
+    pub(crate) fn add_now(&self, mut entries: Vec<Entry>) -> HoldWatch {
+        let hold = self.hold_of(&entries).unwrap_or_default();
+        if let Some(time) = self.destination.time().filter(|time| time.offset != 0) {
+            entries.iter_mut().for_each(|entry| entry.correct_stamp(time.offset));
+        }
+
+        let now = Instant::now();
+        let mut batcher = self.batcher();
+        entries.into_iter().for_each(|entry| batcher.add(entry, now));
         self.work.notify_one();
+        hold
+    }
+
+    fn hold_of(&self, entries: &[Entry]) -> Option<HoldWatch> {
+        if self.queue().holds.is_empty() {
+            return None;
+        }
+
+        let client = &self.destination.connection().client;
+        entries.chunk_by(|one, next| one.labels == next.labels).find_map(|run| {
+            let mut labels = client.external_labels.clone();
+            labels.extend(run[0].labels.as_ref().clone());
+            let tenant = run[0].labels.get(TENANT).or(client.tenant.as_ref());
+
+            self.queue().holds.watch(tenant.map(String::as_str), &to_selector(&labels))
+        })
+    }
+
+    /// Saves all lines that were added, and settles their receipts. Those that cannot be saved get `patience` to be
+    /// delivered. Returns whether all receipts are settled.
+    pub(crate) async fn detach_all(self: &Arc<Self>, patience: Duration) -> bool {
+        let end = self.blocking(|lane| lane.detach_all_blocking()).await;
+        let is_done = || self.queue().attached.range(..end).next().is_none();
+
+        timeout(patience, self.until(is_done)).await.is_ok()
+    }
+
+    /// Returns the number of the next batch.
+    fn detach_all_blocking(&self) -> u64 {
+        let end = self.seal_all();
+        let attached: Vec<Arc<Parcel>> = self.queue().attached.values().cloned().collect();
+        for parcel in attached.into_iter().take_while(|parcel| parcel.detach(&self.storage)) {
+            self.queue().attached.remove(&parcel.number);
+        }
+
+        end
+    }
+
+    /// Applies the new settings of the destination to the lines that are added from now on.
+    pub(crate) async fn reconfigure(self: &Arc<Self>) {
+        self.queue().holds.retry_now();
+        self.blocking(Lane::seal_all).await;
+    }
+
+    /// Queues all lines, and starts a batcher with the current settings. Returns the number of the next batch.
+    fn seal_all(&self) -> u64 {
+        let mut sealer = self.sealer();
+        let client = &self.destination.connection().client;
+        let mut old = std::mem::replace(&mut *self.batcher(), batcher(client));
+        while let Some(batch) = old.poll(true, Instant::now()) {
+            self.seal(batch, &mut sealer);
+        }
+
+        sealer.addressing = Addressing::of(client);
+        self.work.notify_one();
+        sealer.next
     }
 
     /// Sends batches until `end` is set, then sends the remaining ones. If the future is dropped earlier, undelivered
@@ -200,245 +315,142 @@ impl Lane {
     #[compile_once]
     pub async fn run(self: Arc<Self>, mut end: watch::Receiver<bool>) {
         let mut sending = JoinSet::new();
-        let mut ready =
-            std::mem::take(&mut *self.found.lock().expect("no one panics with what was found locked"));
-        // The batches that are being sent, numbered in the order in which they left.
-        let (mut in_flight, mut next) = (BTreeSet::new(), 0);
+        self.destination.make_contact().await;
+
         loop {
-            while in_flight.first().is_none_or(|oldest| next < oldest + self.window())
-                && let Some(parcel) = ready.pop_front()
-            {
-                let send = self.clone().send(parcel);
-                sending.spawn(async move {
-                    send.await;
-                    next
-                });
-                in_flight.insert(next);
-                next += 1;
+            let now = Instant::now();
+            while sending.len() < self.window() {
+                let Some(parcel) = self.queue().pop(now) else { break };
+                sending.spawn(self.clone().send(parcel));
             }
-            let is_ending = *end.borrow();
-            let has_room = self.has_room(&ready);
-            if has_room {
-                let batch = self.lock().poll(is_ending, Instant::now());
-                if let Some(batch) = batch {
-                    self.room.notify_waiters();
-                    let last = ready.pop_back_if(|last| self.can_join(last, &batch));
-                    ready.extend(self.clone().make_ready(batch, last).await);
-                    continue;
-                }
-                if is_ending && sending.is_empty() {
-                    return;
-                }
+            self.progress.notify_waiters();
+
+            let is_ending = *end.borrow() || end.has_changed().is_err();
+            let batch_due = self.batcher().next_due(is_ending, now);
+            if is_ending && batch_due.is_none() && self.queue().is_empty() {
+                return;
             }
-            let due = self.lock().due().unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
+
+            let batch_due = batch_due.filter(|_| self.can_seal());
+            if batch_due.is_some_and(|due| due <= now) {
+                self.blocking(move |lane| lane.seal_next(is_ending)).await;
+            }
+
+            let hold_due = self.queue().next_attempt(now).filter(|_| sending.len() < self.window());
+            let due = batch_due.into_iter().chain(hold_due.map(|(due, _)| due)).min();
             tokio::select! {
-                () = self.work.notified(), if has_room => {}
-                () = sleep_until(due), if has_room => {}
-                Some(sent) = sending.join_next(), if !sending.is_empty() => match sent {
-                    Ok(number) => drop(in_flight.remove(&number)),
-                    Err(error) => return tracing::error!(%error, "a send task failed; stopped sending to this destination"),
+                biased;
+                Some(sent) = sending.join_next() => if let Err(error) = sent {
+                    return tracing::error!(%error, "a send task failed; stopped sending to this destination");
                 },
+                () = self.work.notified() => {}
+                () = sleep_until(due.unwrap_or(now)), if due.is_some() => {}
                 _ = end.changed(), if !is_ending => {}
             }
         }
     }
 
-    /// How far ahead of the oldest unfinished batch another may be sent. Loki rejects lines that arrive too long after
-    /// newer ones, so batches go one at a time, except to Grapevine, which is the store that asks for gzip.
+    /// The number of batches that may be in flight. Loki rejects lines that arrive too long after newer ones, so batches
+    /// go one at a time, except to Grapevine, which is the store that asks for gzip.
     fn window(&self) -> usize {
-        if self.spool.is_none() && self.store.encoding() == Encoding::Gzip { BATCHES_SENT_AT_ONCE } else { 1 }
+        if self.spool.is_none() && self.encoding() == Encoding::Gzip { BATCHES_SENT_AT_ONCE } else { 1 }
     }
 
     /// Whether another batch may be prepared: one while others are in flight, or as many as fit in the spool.
-    fn has_room(&self, ready: &VecDeque<Parcel>) -> bool {
-        match (ready.back(), self.spool, &self.outbox) {
-            (None, ..) => true,
-            (Some(last), Some(most), Some(outbox)) => last.packed.is_none() && outbox.bytes() < most,
-            _ => false,
+    fn can_seal(&self) -> bool {
+        let has_space = self.spool.is_some() && self.has_buffer_space();
+        let queue = self.queue();
+
+        queue.waiting.back().is_none_or(|last| has_space && !queue.attached.contains_key(&last.number))
+    }
+
+    fn seal_next(&self, all: bool) {
+        let mut sealer = self.sealer();
+        let Some(batch) = self.batcher().poll(all, Instant::now()) else { return };
+
+        self.progress.notify_waiters();
+        self.seal(batch, &mut sealer);
+        self.work.notify_one();
+    }
+
+    /// Compresses a batch, saves it and queues it.
+    fn seal(&self, batch: Batch, sealer: &mut Sealer) {
+        let mut body = batch.body();
+        let (mut manifest, receipts) = batch.into_parts();
+        if self.destination.has_time_limits() {
+            let mut lines = body::decode(body.into()).expect("a batch gives a valid body");
+            self.destination.restamp(manifest.tenant.as_deref(), &mut lines, None);
+            manifest.oldest = lines.iter().map(|line| line.content().timestamp()).min().unwrap_or(i64::MAX);
+            body = body::encode(&lines);
         }
-    }
 
-    /// Whether a batch may be merged into the last one in the spool. This keeps a long outage with one line per second
-    /// from creating a file for each line.
-    fn can_join(&self, last: &Parcel, batch: &Batch) -> bool {
-        let bytes = last.manifest.bytes + batch.bytes;
-        self.spool.is_some()
-            && last.packed.is_none()
-            && last.manifest.tenant == batch.tenant
-            && bytes <= self.batch_bytes
-    }
+        let last = if receipts.is_empty() { self.join_last(&mut manifest, &mut body, sealer) } else { None };
+        let packed = self.encoding().pack(&body);
+        self.destination.metrics.add(&ENCODED_BYTES, &[("host", self.host())], packed.len() as f64);
+        // The margin lets a batch that compresses less than this one fit into one request too.
+        let for_link =
+            0.9 * self.destination.request_bytes() as f64 * manifest.bytes as f64 / packed.len() as f64;
+        let batch_bytes = (for_link as usize).max(THIN_BATCH_BYTES).min(self.batch_bytes_max());
+        self.batcher().set_bytes(batch_bytes);
 
-    /// Registers a pending parcel and returns its number.
-    fn begin(&self, manifest: &Manifest) -> u64 {
-        let number = self.parcels.fetch_add(1, Ordering::Relaxed);
-        self.under_way().insert(number, (manifest.oldest, manifest.entries));
-        number
-    }
-
-    /// Compresses a batch and saves it to disk, merged with `last` if that can be loaded.
-    async fn make_ready(self: Arc<Self>, batch: Batch, last: Option<Parcel>) -> Vec<Parcel> {
-        let exec = if self.outbox.is_some() { self.exec } else { Exec::Inline };
-        let work = move || {
-            let mut body = batch.body();
-            let (mut manifest, receipts) = batch.into_parts();
-            let before = last.as_ref().and_then(|last| self.outbox.as_ref()?.load(last.kept?).ok());
-            let before = before.and_then(|packed| unpack(&packed));
-            let is_joined = before.is_some();
-            if let (Some(mut whole), Some(last)) = (before, &last) {
-                // A stream may appear more than once in a push request.
-                whole.append(&mut body);
-                body = whole;
-                manifest.entries += last.manifest.entries;
-                manifest.bytes += last.manifest.bytes;
-                manifest.oldest = manifest.oldest.min(last.manifest.oldest);
+        let contents =
+            Contents { manifest: manifest.clone(), packed, addressing: Some(sealer.addressing.clone()) };
+        let parcel = match last {
+            Some(last) => {
+                last.replace(contents, &self.storage);
+                last
             }
-            let packed = self.store.encoding().pack(&body);
-            let kept = self.keep(&manifest, &receipts, &packed);
-            self.metrics.add(&ENCODED_BYTES, &[("host", &self.host)], packed.len() as f64);
-            let is_on_disk_alone = self.spool.is_some() && kept.is_some();
-            let packed = (!is_on_disk_alone).then_some(packed);
-            let mut parcels: Vec<Parcel> = last.into_iter().collect();
-            if is_joined {
-                // If a crash leaves both files, the lines of the first are sent twice, as exact duplicates.
-                parcels.drain(..).for_each(|last| self.forget(last));
-            }
-            let number = self.begin(&manifest);
-            parcels.push(Parcel { number, manifest, packed, kept, is_found: false, receipts });
-            parcels
+            None => Arc::new(Parcel::new(sealer.take_number(), contents, receipts, &self.storage)),
         };
-        exec.run(work).await
+        let is_detached = self.spool.is_some() && parcel.detach(&self.storage);
+        self.queue().push(parcel, &manifest, is_detached);
     }
 
-    /// Saves a batch to disk. If that fails, the batch is still sent, because delaying lines is worse than duplicating them after
-    /// a crash.
-    fn keep(&self, manifest: &Manifest, receipts: &Receipts, packed: &[u8]) -> Option<u64> {
-        match self.outbox.as_ref()?.keep(manifest, receipts, packed) {
-            Ok(number) => {
-                self.has_complained.store(false, Ordering::Relaxed);
-                Some(number)
-            }
-            Err(error) => {
-                if !self.has_complained.swap(true, Ordering::Relaxed) {
-                    tracing::error!(
-                        "failed to save a batch next to the positions file: {error:#}; a crash may duplicate lines"
-                    );
-                }
-                None
-            }
-        }
+    fn batch_bytes_max(&self) -> usize {
+        self.destination.connection().client.batch_bytes.min(BATCH_BYTES_MAX)
     }
 
-    async fn send(self: Arc<Self>, parcel: Parcel) {
-        if let Some(packed) = self.clone().load(&parcel).await {
-            self.push(packed, &parcel.manifest).await;
-        }
-        if parcel.kept.is_none() {
-            return self.forget(parcel);
-        }
-        self.exec.run(move || self.forget(parcel)).await;
+    /// Takes the last batch of a spool from the queue, and puts its lines before those of a new batch, if they fit. This keeps
+    /// a long outage with one line per second from creating a file for each line.
+    fn join_last(&self, manifest: &mut Manifest, body: &mut Vec<u8>, sealer: &Sealer) -> Option<Arc<Parcel>> {
+        self.spool?;
+        let last = self.queue().waiting.pop_back()?;
+        let fits = |old: &Contents| {
+            old.manifest.tenant == manifest.tenant
+                && old.addressing.as_ref() == Some(&sealer.addressing)
+                && old.manifest.lines.is_empty()
+                && old.manifest.bytes + manifest.bytes <= self.batch_bytes_max()
+        };
+        let old = last.load(&self.storage).ok().filter(fits);
+        let Some((old_body, old)) = old.and_then(|old| Some((unpack(&old.packed)?, old.manifest))) else {
+            self.queue().waiting.push_back(last);
+            return None;
+        };
+
+        // A stream may appear more than once in a push request.
+        body.splice(..0, old_body);
+        manifest.entries += old.entries;
+        manifest.bytes += old.bytes;
+        manifest.oldest = manifest.oldest.min(old.oldest);
+        Some(last)
     }
 
-    /// Marks a parcel as finished and settles its receipts.
-    fn forget(&self, parcel: Parcel) {
-        let Parcel { number, manifest, kept, is_found, receipts, .. } = parcel;
-        if let (Some(kept), Some(outbox)) = (kept, &self.outbox)
-            && let Err(error) = outbox.arrived(kept, &manifest)
-        {
-            tracing::warn!(%error, "failed to mark a batch as delivered on disk; it may be sent again after a restart");
-        }
-        receipts.settle();
-        if is_found {
-            self.returning.arrived();
-        }
-        self.under_way().remove(&number);
-    }
+    async fn send(self: Arc<Self>, parcel: Arc<Parcel>) {
+        let scopes = deliver(&self, &parcel).await;
+        let is_detached = if scopes.is_empty() {
+            self.with_parcel(&parcel, Parcel::finish).await;
+            true
+        } else {
+            self.with_parcel(&parcel, Parcel::detach).await
+        };
 
-    /// Returns the body of a parcel, or `None` if it cannot be read from disk.
-    async fn load(self: Arc<Self>, parcel: &Parcel) -> Option<Bytes> {
-        if let Some(packed) = &parcel.packed {
-            return Some(packed.clone());
-        }
-        let (lane, kept) = (self.clone(), parcel.kept?);
-        match self.exec.run(move || lane.outbox.as_ref().map(|outbox| outbox.load(kept))).await? {
-            Ok(packed) => Some(packed.into()),
-            Err(error) => {
-                let reason = error.to_string();
-                self.dropped(
-                    &UNREADABLE,
-                    &parcel.manifest,
-                    parcel.manifest.entries,
-                    parcel.manifest.bytes,
-                    &reason,
-                );
-                None
-            }
-        }
+        self.queue().handle_returned(parcel, &scopes, is_detached);
     }
+}
 
-    /// Sends a body, with retries, until every line is accepted or permanently rejected.
-    async fn push(&self, packed: Bytes, manifest: &Manifest) {
-        let tenant = manifest.tenant.as_deref();
-        let labels = [("host", self.host.as_str()), ("tenant", tenant.unwrap_or_default())];
-        let host = &labels[..1];
-        let mut retry = Retry::new(self.backoff, manifest.oldest.unsigned_abs() ^ manifest.bytes as u64);
-        // If the server rejects a body as too large, it is split and sent in parts.
-        let (mut bodies, mut lost) = (vec![packed], 0);
-        while let Some(body) = bodies.last() {
-            let reason = match self.store.push(tenant, body.clone()).await {
-                Answer::Taken => {
-                    self.metrics.add(&SENT_BYTES, host, body.len() as f64);
-                    bodies.pop();
-                    continue;
-                }
-                Answer::TooLarge(reason) => {
-                    let whole = unpack(body).unwrap_or_default();
-                    bodies.pop();
-                    match halves(&whole) {
-                        Some((first, second)) => {
-                            bodies.extend([second, first].map(|half| self.store.encoding().pack(&half)))
-                        }
-                        None => lost += self.dropped(&REJECTED, manifest, 1, whole.len(), &reason),
-                    }
-                    continue;
-                }
-                Answer::Refused(reason) => {
-                    lost += self.dropped(&REJECTED, manifest, manifest.entries, manifest.bytes, &reason);
-                    bodies.pop();
-                    continue;
-                }
-                Answer::Limited(reason) if self.drops_when_limited => {
-                    lost += self.dropped(&REJECTED, manifest, manifest.entries, manifest.bytes, &reason);
-                    bodies.pop();
-                    continue;
-                }
-                Answer::Limited(reason) | Answer::Later(reason) => reason,
-            };
-            let wait = retry.wait();
-            tracing::warn!(host = self.host, %reason, wait_s = wait.as_secs_f64(), "failed to send a batch; retrying");
-            self.metrics.add(&BATCH_RETRIES, &labels, 1.0);
-            sleep(wait).await;
-        }
-        self.metrics.add(&SENT_ENTRIES, host, manifest.entries.saturating_sub(lost) as f64);
-    }
-
-    /// Reports lines that will not be delivered, and returns their number.
-    fn dropped(&self, loss: &Loss, manifest: &Manifest, entries: usize, bytes: usize, reason: &str) -> usize {
-        self.metrics.report(loss, &self.host, entries as u64, &reason);
-        let labels =
-            [("host", self.host.as_str()), ("tenant", manifest.tenant.as_deref().unwrap_or_default())];
-        self.metrics.add(&DROPPED_ENTRIES, &labels, entries as f64);
-        self.metrics.add(&DROPPED_BYTES, &labels, bytes as f64);
-        entries
-    }
-
-    /// The number of lines in batches that are ready or in flight.
-    pub fn waiting(&self) -> usize {
-        self.under_way().values().map(|(_, entries)| entries).sum()
-    }
-
-    /// The timestamp of the oldest undelivered line, in nanoseconds since the Unix epoch.
-    pub fn oldest(&self) -> Option<i64> {
-        let under_way = self.under_way().values().map(|(oldest, _)| *oldest).min();
-        under_way.into_iter().chain(self.lock().oldest()).min()
+impl Sealer {
+    fn take_number(&mut self) -> u64 {
+        self.next += 1;
+        self.next - 1
     }
 }

@@ -5,12 +5,21 @@
 
 pub mod batch;
 pub mod batcher;
+mod body;
+mod cause;
+mod delivery;
+mod destination;
 pub mod encoding;
+mod holds;
 mod lane;
 #[doc(hidden)]
 pub mod link;
+mod offset;
 pub mod outbox;
+mod parcel;
 pub mod push;
+mod queue;
+mod restamp;
 pub mod returning;
 mod verdict;
 
@@ -22,8 +31,12 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+pub(crate) use self::destination::{Connection, Destination};
 use self::encoding::Encoding;
+pub(crate) use self::holds::HoldWatch;
 pub use self::lane::Lane;
+#[doc(hidden)]
+pub use self::verdict::Response;
 use crate::config::{Backoff, Client};
 use crate::metrics::Metrics;
 
@@ -47,6 +60,18 @@ pub enum Answer {
 pub trait Store: Debug + Send + Sync {
     /// Pushes a `PushRequest` for a tenant, in an encoding that the server requests now or requested earlier.
     async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer;
+
+    /// Like [`Self::push`], with a timeout for the request, and with the details of the response.
+    #[doc(hidden)]
+    async fn exchange(&self, tenant: Option<&str>, body: Bytes, _timeout: Duration) -> Response {
+        Response::new(self.push(tenant, body).await, None)
+    }
+
+    /// Asks for the server's time, in nanoseconds since the Unix epoch.
+    #[doc(hidden)]
+    async fn time(&self) -> Option<i64> {
+        None
+    }
 
     /// The compression format that the server prefers.
     fn encoding(&self) -> Encoding {
@@ -86,4 +111,4 @@ impl Retry {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,7 +1,7 @@
 //! Keeps each batch on disk from before it is sent until the saved positions have passed all of its lines.
 //!
 //! This keeps a crash from losing or duplicating lines, however the stages changed them. A batch that may not have
-//! arrived is resent with the same bytes, which the server deduplicates. Lines that a source reads again are skipped if
+//! arrived is resent with the same lines, which the server deduplicates. Lines that a source reads again are skipped if
 //! a saved batch contains them.
 //!
 //! A batch file has a header line with a checksum and a [`Manifest`], followed by the request body. After delivery, the
@@ -17,12 +17,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::config::Client;
 use crate::files::positions::{Positions, create_directory, sync_directory};
+use crate::labels::{Labels, from_selector, to_selector};
 use crate::receipt::Receipts;
 use crate::run::book::Book;
 
 const WAITING: &str = "batch";
 const SENT: &str = "sent";
+/// The stem of a file that is about to replace a batch.
+const REPLACEMENT: &str = "replacement";
 
 /// An inclusive range of line numbers.
 pub type Row = (u64, u64);
@@ -42,6 +46,33 @@ pub struct Manifest {
     pub lines: BTreeMap<String, Vec<Row>>,
 }
 
+/// What a client's settings added to the lines of a batch. It lets the batch follow a correction of those settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Addressing {
+    pub(super) client: String,
+    pub(super) tenant: Option<String>,
+    labels: Labels,
+}
+
+impl Addressing {
+    pub(super) fn of(client: &Client) -> Addressing {
+        Addressing {
+            client: client.name.clone(),
+            tenant: client.tenant.clone(),
+            labels: client.external_labels.clone(),
+        }
+    }
+
+    /// Replaces the external labels of `old` in a selector. Returns `None` if the selector stays as it is.
+    pub(super) fn relabel(&self, selector: &str, old: &Addressing) -> Option<String> {
+        let own = from_selector(selector).filter(|_| self.labels != old.labels)?;
+        let mut labels = self.labels.clone();
+        labels.extend(own.into_iter().filter(|(name, value)| old.labels.get(name) != Some(value)));
+
+        Some(to_selector(&labels))
+    }
+}
+
 /// The header line of a batch file, after its checksum.
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -49,6 +80,8 @@ struct Head {
     /// The length of the body. `hash` is its checksum.
     length: u64,
     hash: u64,
+    #[serde(default)]
+    addressing: Option<Addressing>,
 }
 
 /// The batches of one destination.
@@ -89,13 +122,15 @@ impl Outbox {
     /// # Errors
     /// Returns file system errors, as do the methods below.
     pub fn open(client: &str, book: Arc<Book>) -> io::Result<(Outbox, Found)> {
-        let mut directory = book.path().as_os_str().to_owned();
-        directory.push(format!(".unsent/{:016x}", xxh3_64(client.as_bytes())));
-        let directory = PathBuf::from(directory);
+        let directory = directory(book.path(), client);
         create_directory(&directory)?;
         let (mut state, mut found) = (State::default(), Found::default());
         for entry in fs::read_dir(&directory)? {
             let path = entry?.path();
+            if path.file_stem().is_some_and(|stem| stem == REPLACEMENT) {
+                fs::remove_file(&path)?;
+                continue;
+            }
             let text =
                 |part: Option<&std::ffi::OsStr>| part.and_then(|part| part.to_str()).map(str::to_owned);
             let number = text(path.file_stem()).and_then(|stem| stem.parse::<u64>().ok());
@@ -104,10 +139,11 @@ impl Outbox {
             let is_sent = ending == SENT;
             // Spooled bodies can be numerous, so they are verified only when they are sent.
             let manifest = match read(&path, |manifest| !is_sent && !manifest.lines.is_empty()) {
-                Ok((manifest, _)) => manifest,
+                Ok((head, _)) => head.manifest,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    // A batch is sent only after it is completely written, so lines from files can still be read again.
-                    let message = "removed a damaged batch; its syslog messages are lost, and its other lines will be read again";
+                    // After a power failure, this is a batch that was neither sent nor detached.
+                    let message =
+                        "removed a damaged batch; those of its lines that cannot be read again are lost";
                     tracing::warn!(path = %path.display(), %error, "{message}");
                     fs::remove_file(&path)?;
                     continue;
@@ -140,6 +176,17 @@ impl Outbox {
 
     /// Saves a batch and returns its number once it is durable.
     pub fn keep(&self, manifest: &Manifest, receipts: &Receipts, packed: &[u8]) -> anyhow::Result<u64> {
+        self.add(manifest, None, receipts, packed)
+    }
+
+    /// Like [`Self::keep`], with the batch's addressing.
+    pub(super) fn add(
+        &self,
+        manifest: &Manifest,
+        addressing: Option<&Addressing>,
+        receipts: &Receipts,
+        packed: &[u8],
+    ) -> anyhow::Result<u64> {
         // After a restart, a line is recognized by its number in its file, and the file by its saved position. Set the
         // flag before saving, so that a fingerprint change during the save clears it and does not count as saved.
         let origins = receipts.lines().map(|(origin, ..)| &origin.is_written);
@@ -154,23 +201,39 @@ impl Outbox {
             state.next += 1;
             state.next - 1
         };
-        let head = Head { manifest: manifest.clone(), length: packed.len() as u64, hash: xxh3_64(packed) };
-        let head = serde_json::to_string(&head)?;
+
         let path = self.path(number, WAITING);
-        let write = || {
-            let mut file = File::create(&path)?;
-            file.write_all(format!("{:016x} {head}\n", xxh3_64(head.as_bytes())).as_bytes())?;
-            file.write_all(packed)?;
-            file.sync_all()?;
-            sync_directory(&self.directory)
-        };
-        if let Err(error) = write() {
-            // Remove the partial file, if there is one.
-            let _ = fs::remove_file(&path);
-            return Err(error.into());
-        }
+        write(&path, manifest, addressing, packed, || sync_directory(&self.directory))?;
         self.lock().bytes += size(&path);
         Ok(number)
+    }
+
+    /// Replaces an undelivered batch atomically.
+    pub(super) fn replace(
+        &self,
+        number: u64,
+        manifest: &Manifest,
+        addressing: Option<&Addressing>,
+        packed: &[u8],
+    ) -> anyhow::Result<()> {
+        let path = self.path(number, WAITING);
+        let temporary = self.directory.join(format!("{REPLACEMENT}.{number}"));
+        let old_size = size(&path);
+        write(&temporary, manifest, addressing, packed, || fs::rename(&temporary, &path))?;
+
+        let new_size = size(&path);
+        {
+            let mut state = self.lock();
+            state.bytes = (state.bytes + new_size).saturating_sub(old_size);
+        }
+        Ok(sync_directory(&self.directory)?)
+    }
+
+    /// Loads the manifest, the addressing and the body of a batch.
+    pub(super) fn load_whole(&self, number: u64) -> io::Result<(Manifest, Option<Addressing>, Vec<u8>)> {
+        let (head, packed) = read(&self.path(number, WAITING), |_| true)?;
+
+        Ok((head.manifest, head.addressing, packed))
     }
 
     /// Loads the body of a batch.
@@ -222,6 +285,47 @@ impl Outbox {
     }
 }
 
+/// The directory of the outbox with this name.
+pub(crate) fn directory(positions: &Path, name: &str) -> PathBuf {
+    let mut directory = positions.as_os_str().to_owned();
+    directory.push(format!(".unsent/{:016x}", xxh3_64(name.as_bytes())));
+
+    directory.into()
+}
+
+/// Whether the directory of an outbox has undelivered batches.
+pub(crate) fn has_batches(directory: &Path) -> bool {
+    let mut files = fs::read_dir(directory).into_iter().flatten().flatten();
+
+    files.any(|file| file.path().extension().is_some_and(|extension| extension == WAITING))
+}
+
+/// Writes and syncs a batch file, and then calls `commit`. The file is removed if either fails.
+fn write(
+    path: &Path,
+    manifest: &Manifest,
+    addressing: Option<&Addressing>,
+    packed: &[u8],
+    commit: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    let head = serde_json::to_string(&Head {
+        manifest: manifest.clone(),
+        length: packed.len() as u64,
+        hash: xxh3_64(packed),
+        addressing: addressing.cloned(),
+    })?;
+    let write = || {
+        let mut file = File::create(path)?;
+        file.write_all(format!("{:016x} {head}\n", xxh3_64(head.as_bytes())).as_bytes())?;
+        file.write_all(packed)?;
+        file.sync_all()?;
+        commit()
+    };
+
+    // There may be no file to remove.
+    write().inspect_err(|_| drop(fs::remove_file(path)))
+}
+
 /// The disk space that a file uses, rounded up to whole blocks.
 fn size(path: &Path) -> u64 {
     const BLOCK: u64 = 4096;
@@ -233,7 +337,7 @@ fn damaged(what: &str) -> io::Error {
 }
 
 /// Reads a batch file. The body is read only if `wants_all` returns true.
-fn read(path: &Path, wants_all: impl FnOnce(&Manifest) -> bool) -> io::Result<(Manifest, Vec<u8>)> {
+fn read(path: &Path, wants_all: impl FnOnce(&Manifest) -> bool) -> io::Result<(Head, Vec<u8>)> {
     let mut file = BufReader::new(File::open(path)?);
     let mut line = Vec::new();
     file.read_until(b'\n', &mut line)?;
@@ -250,7 +354,7 @@ fn read(path: &Path, wants_all: impl FnOnce(&Manifest) -> bool) -> io::Result<(M
             return Err(damaged("body length or checksum mismatch"));
         }
     }
-    Ok((head.manifest, packed))
+    Ok((head, packed))
 }
 
 #[cfg(test)]

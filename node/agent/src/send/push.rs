@@ -3,12 +3,13 @@
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use grapevine_tls::{advice, pem, trust};
 use reqwest::header::{
-    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue,
     LOCATION,
 };
 use reqwest::redirect::Policy;
@@ -18,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::encoding::{Encoding, unpack};
 use super::verdict::Reply;
-use super::{Answer, Store, Stores};
+use super::{Answer, Response, Store, Stores};
 use crate::config::{Client, Login, Secret, Tls};
 use crate::exec::Exec;
 use crate::identity::Identity;
@@ -87,6 +88,7 @@ pub struct Http {
     /// Whether the last response advertised gzip (RFC 7694), which compresses better than Snappy.
     takes_gzip: AtomicBool,
     login: Login,
+    timeout: Duration,
     metrics: Metrics,
 }
 
@@ -112,7 +114,10 @@ impl Http {
                 attempt.stop()
             }
         });
-        let builder = ClientBuilder::new().user_agent(USER_AGENT).timeout(client.timeout).redirect(redirects);
+        let builder =
+            ClientBuilder::new().user_agent(USER_AGENT).connect_timeout(client.timeout).redirect(redirects);
+        // A relay before a thin link can stop reading for longer than the default of 30 seconds.
+        let builder = builder.tcp_user_timeout(None);
         let mut builder = with_tls(builder.default_headers(headers), &client.tls)?;
         if let Some(proxy) = &client.proxy {
             builder = builder.proxy(Proxy::all(proxy.clone()).context("invalid `proxy_url`")?);
@@ -123,33 +128,52 @@ impl Http {
             current: AtomicUsize::new(0),
             takes_gzip: AtomicBool::new(false),
             login: client.login.clone(),
+            timeout: client.timeout,
             metrics,
         })
     }
 
     /// Pushes a body, and rejects it only if the lines are the cause.
-    async fn deliver(&self, url: &Url, tenant: Option<&str>, body: Bytes) -> Result<Answer, String> {
-        let reply = self.post(url, tenant, body.clone()).await?;
+    async fn deliver(
+        &self,
+        url: &Url,
+        tenant: Option<&str>,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, String> {
+        let reply = self.post(url, tenant, body.clone(), timeout).await?;
         if !reply.is_unexplained() {
-            return Ok(reply.answer());
+            return Ok(reply);
         }
         // A wrong path or scheme gets a 400 from some servers. If a push without lines fails too, that is the case.
-        if self.post(url, tenant, self.encoding().pack(&[])).await?.is_from_push_api() {
-            return Ok(self.post(url, tenant, body).await?.answer());
+        if self
+            .post(url, tenant, self.encoding().pack(&[]), timeout)
+            .await?
+            .into_response()
+            .is_from_push_api()
+        {
+            return self.post(url, tenant, body, timeout).await;
         }
         let text = &reply.text[..reply.text.floor_char_boundary(200)];
         Err(format!("{}: {text}; the scheme or path of `{url}` seems to be wrong", reply.status))
     }
 
     /// Sends one request. An error says why there is no usable response.
-    async fn post(&self, url: &Url, tenant: Option<&str>, body: Bytes) -> Result<Reply, String> {
+    async fn post(
+        &self,
+        url: &Url,
+        tenant: Option<&str>,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, String> {
         let wanted = self.encoding();
         let body = match Encoding::of(&body) == wanted {
             true => body,
             false => Exec::Threads.run(move || unpack(&body).map_or(body, |plain| wanted.pack(&plain))).await,
         };
         let is_gzip = Encoding::of(&body) == Encoding::Gzip;
-        let request = self.client.post(url.clone()).header(CONTENT_TYPE, "application/x-protobuf");
+        let request =
+            self.client.post(url.clone()).timeout(timeout).header(CONTENT_TYPE, "application/x-protobuf");
         let mut request =
             request.header("Idempotency-Key", format!("\"{:032x}\"", xxh3_128(&body))).body(body);
         if is_gzip {
@@ -183,8 +207,15 @@ impl Http {
             true => header(LOCATION).map(str::to_owned),
             false => (response.url() != url).then(|| response.url().to_string()),
         };
-        Ok(Reply { status, is_html, location, text: excerpt(response).await })
+        Ok(Reply { status, is_html, location, date: date(&response), text: excerpt(response).await })
     }
+}
+
+/// The `Date` of a response, in nanoseconds since the Unix epoch.
+fn date(response: &reqwest::Response) -> Option<i64> {
+    let time = jiff::fmt::rfc2822::parse(response.headers().get(DATE)?.to_str().ok()?).ok()?;
+
+    i64::try_from(time.timestamp().as_nanosecond()).ok()
 }
 
 fn unreachable(url: &Url, error: &reqwest::Error) -> String {
@@ -221,13 +252,38 @@ impl Store for Http {
     }
 
     async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer {
+        self.exchange(tenant, body, self.timeout).await.answer
+    }
+
+    async fn exchange(&self, tenant: Option<&str>, body: Bytes, timeout: Duration) -> Response {
         let at = self.current.load(Ordering::Relaxed);
-        let url = &self.urls[at % self.urls.len()];
-        let answer = self.deliver(url, tenant, body).await.unwrap_or_else(Answer::Later);
-        if matches!(answer, Answer::Later(_)) {
+        let response = match self.deliver(&self.urls[at % self.urls.len()], tenant, body, timeout).await {
+            Ok(reply) => reply.into_response(),
+            Err(reason) => Response::new(Answer::Later(reason), None),
+        };
+
+        if matches!(response.answer, Answer::Later(_)) {
             self.current.store(at + 1, Ordering::Relaxed);
         }
-        answer
+        response
+    }
+
+    async fn time(&self) -> Option<i64> {
+        for url in &self.urls {
+            let mut ready = url.clone();
+            ready.set_path(&format!(
+                "{}/ready",
+                url.path().strip_suffix("/loki/api/v1/push").unwrap_or_default()
+            ));
+            let Ok(response) = self.client.get(ready).timeout(self.timeout).send().await else { continue };
+
+            // Without TLS, a web page can come from a captive portal, whose clock proves nothing.
+            let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+            let is_page =
+                response.status().is_redirection() || kind.is_some_and(|kind| kind.contains("html"));
+            return date(&response).filter(|_| url.scheme() == "https" || !is_page);
+        }
+        None
     }
 }
 

@@ -7,13 +7,40 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
+use super::encoding::unpack;
 use super::outbox::Outbox;
-use super::{Answer, Lane, Retry, Store};
+use super::{Answer, Lane, Retry, Store, body};
 use crate::config::{Backoff, Client};
 use crate::entry::Entry;
 use crate::metrics::Metrics;
 use crate::receipt::Ledger;
 use crate::run::book::Book;
+
+/// A line of a request.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Pushed {
+    pub timestamp: i64,
+    pub tenant: String,
+    pub stream: String,
+    pub text: String,
+    /// The values of its structured metadata.
+    pub metadata: Vec<String>,
+}
+
+pub(crate) fn pushed(tenant: Option<&str>, packed: &[u8]) -> Vec<Pushed> {
+    let lines = body::decode(unpack(packed).unwrap().into()).unwrap();
+    let decode = |line: body::Line| {
+        let content = line.content();
+        Pushed {
+            timestamp: content.timestamp(),
+            tenant: tenant.unwrap_or_default().into(),
+            stream: line.stream.to_string(),
+            text: String::from_utf8_lossy(&content.text).into(),
+            metadata: content.metadata.into_iter().map(|pair| pair.value).collect(),
+        }
+    };
+    lines.into_iter().map(decode).collect()
+}
 
 /// The request bodies that were received, each with its response.
 type Sent = Vec<(Answer, Vec<u8>)>;

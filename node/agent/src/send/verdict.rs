@@ -11,7 +11,7 @@ use super::Answer;
 const REASON_BYTES_MAX: usize = 1024;
 
 /// Parts of the messages with which Loki and Grapevine reject lines, in lower case.
-const REJECTIONS: [&str; 12] = [
+const REJECTIONS: [&str; 13] = [
     "entry for stream",
     "entry with timestamp",
     "entry too far behind",
@@ -24,6 +24,7 @@ const REJECTIONS: [&str; 12] = [
     "error parsing labels",
     "label pair is required",
     "missing required labels",
+    "you may write only streams",
 ];
 
 /// How Loki rejects a push without streams.
@@ -38,6 +39,43 @@ pub(super) struct Reply {
     pub(super) is_html: bool,
     /// Where it redirects to, or where it came from after a redirect that was followed.
     pub(super) location: Option<String>,
+    /// Its `Date`, in nanoseconds since the Unix epoch.
+    pub(super) date: Option<i64>,
+}
+
+/// An [`Answer`] with the details of its response.
+#[derive(Clone, Debug)]
+pub struct Response {
+    pub(super) answer: Answer,
+    /// The status code of an error, or 0.
+    pub(super) status: u16,
+    pub(super) text: String,
+    pub(super) date: Option<i64>,
+}
+
+impl Response {
+    /// Takes the details from the reason that [`Answer::of`] gave. `date` is in nanoseconds since the Unix epoch.
+    pub fn new(answer: Answer, date: Option<i64>) -> Response {
+        let text = match &answer {
+            Answer::Taken => String::new(),
+            Answer::Refused(text) | Answer::TooLarge(text) | Answer::Limited(text) | Answer::Later(text) => {
+                text.clone()
+            }
+        };
+        let status = text.get(..3).and_then(|status| status.parse().ok()).unwrap_or(0);
+
+        Response { answer, status, text, date }
+    }
+
+    /// Whether the sender lacks the permission, so that nothing was stored.
+    pub(super) fn is_denied(&self) -> bool {
+        matches!(self.status, 401 | 403)
+    }
+
+    /// Whether this response to a push without lines shows that the URL leads to a push API.
+    pub(super) fn is_from_push_api(&self) -> bool {
+        self.answer == Answer::Taken || self.text.contains(EMPTY_PUSH)
+    }
 }
 
 impl Answer {
@@ -60,8 +98,15 @@ impl Answer {
 }
 
 impl Reply {
+    pub(super) fn into_response(self) -> Response {
+        let response = Response::new(self.answer(), self.date);
+
+        // The reason in the answer is shortened.
+        Response { text: self.text, ..response }
+    }
+
     /// What the response means, if it comes from a log store.
-    pub(super) fn answer(&self) -> Answer {
+    fn answer(&self) -> Answer {
         let status = self.status;
         let is_page = self.is_html || self.text.starts_with('<');
         match &self.location {
@@ -81,11 +126,6 @@ impl Reply {
     pub(super) fn is_unexplained(&self) -> bool {
         let text = self.text.to_ascii_lowercase();
         matches!(self.status.as_u16(), 400 | 422) && !REJECTIONS.iter().any(|known| text.contains(known))
-    }
-
-    /// Whether this response to a push without lines shows that the URL leads to a push API.
-    pub(super) fn is_from_push_api(&self) -> bool {
-        self.answer() == Answer::Taken || self.text.contains(EMPTY_PUSH)
     }
 }
 

@@ -9,6 +9,7 @@ use grapevine_logql::re2::{Re2, lossy};
 
 use super::json::push_text;
 use super::stage::{Change, Next, Now, Stage, missing};
+use crate::clock::Stamps;
 use crate::entry::Entry;
 use crate::labels::Labels;
 use crate::limits::{LINE_BYTES_MAX, STREAMS_KEPT_MAX};
@@ -140,8 +141,8 @@ impl Stage for Multiline {
 pub(super) struct Pack {
     labels: Vec<String>,
     takes_time: bool,
-    /// The time of the previous line. Lines that are read together keep their order.
-    last_time: i64,
+    /// Lines that are read together keep their order.
+    stamps: Stamps,
 }
 
 impl Pack {
@@ -151,7 +152,7 @@ impl Pack {
         Ok(Pack {
             labels,
             takes_time: section.truth("ingest_timestamp")?.unwrap_or(true),
-            last_time: i64::MIN,
+            stamps: Stamps::default(),
         })
     }
 }
@@ -174,8 +175,7 @@ impl Change for Pack {
         out.push('}');
         entry.line = Bytes::from(out);
         if self.takes_time {
-            self.last_time = now.time.max(self.last_time.saturating_add(1));
-            entry.timestamp = self.last_time;
+            entry.stamp(self.stamps.take(now.time, 1));
         }
     }
 }

@@ -106,15 +106,16 @@ impl LogFormat {
 }
 
 impl Stream {
-    /// Returns `None` for a new line without a timestamp, which keeps the time that its source gave it.
-    fn time(&mut self, timestamp: Timestamp, written: i64, now: i64) -> Option<i64> {
+    /// A new line without a timestamp keeps the time that its source gave it.
+    fn set_time(&mut self, entry: &mut Entry, timestamp: Timestamp, written: i64, now: i64) {
         if let Timestamp::Usable(time) = timestamp {
             self.latest = Some((time, written));
         }
 
         match self.latest {
-            Some((time, then)) if then.abs_diff(written) <= SAME_WRITE_NS => Some(time),
-            _ => (written.abs_diff(now) > SAME_WRITE_NS).then_some(written),
+            Some((time, then)) if then.abs_diff(written) <= SAME_WRITE_NS => entry.set_own_time(time),
+            _ if written.abs_diff(now) > SAME_WRITE_NS => entry.stamp(written),
+            _ => {}
         }
     }
 
@@ -149,7 +150,7 @@ impl Stage for LogFormat {
             if timestamp == Timestamp::Future {
                 now.report(&FUTURE, &entry, &"check the `location` of the log_format stage");
             }
-            entry.timestamp = stream.time(timestamp, written, now.time).unwrap_or(entry.timestamp);
+            stream.set_time(&mut entry, timestamp, written, now.time);
         }
         if !self.joins {
             return next(entry);

@@ -153,6 +153,13 @@ impl Pipeline {
         replayer.release(true, &now, &mut note);
     }
 
+    /// Continues to keep apart the repetitions of lines that an earlier pipeline of the job has sent.
+    pub(crate) fn succeed(&mut self, earlier: Pipeline) {
+        if let (Some(own), Some(earlier)) = (&mut self.repeats, earlier.repeats) {
+            own.times = earlier.times;
+        }
+    }
+
     /// Flushes the buffered lines that are due, or all of them if `all` is set.
     pub fn release(&mut self, all: bool, now: &Now<'_>, out: &mut dyn FnMut(Entry)) {
         let mut out = |entry| out(finish(&mut self.repeats, entry));

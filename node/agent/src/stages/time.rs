@@ -163,13 +163,15 @@ impl Change for Timestamp {
             _ => {}
         }
         let Some(last) = &mut self.last else {
-            entry.timestamp = read.unwrap_or(entry.timestamp);
+            if let Some(time) = read {
+                entry.set_own_time(time);
+            }
             return;
         };
         // A line without a valid timestamp gets the previous line's, plus one nanosecond.
         let known = last.get_mut(&entry.labels);
         let Some(time) = read.or_else(|| known.as_ref().map(|last| last.wrapping_add(1))) else { return };
-        entry.timestamp = time;
+        entry.set_own_time(time);
         match known {
             Some(known) => *known = time,
             None => {

@@ -1,0 +1,237 @@
+//! A server with what the agent has learned about it: the speed of its link, its clock, and the timestamps that it rejects.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Notify, OnceCell};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::body::Line;
+use super::link::Link;
+use super::offset::ClockOffset;
+use super::restamp::{ServerTime, TimeLimits};
+use super::{Answer, Response, Store};
+use crate::clock::{Clock, SECOND, Stamps};
+use crate::config::{Client, ClientLimits};
+use crate::loss::{Effect, Loss};
+use crate::metrics::{CLOCK_OFFSET, Metrics};
+use crate::planted;
+
+/// How long the first lines wait for the server's time. It allows for a TLS handshake over a satellite.
+const FIRST_CONTACT_WAIT: Duration = Duration::from_secs(3);
+
+const RESTAMPED: Loss = Loss {
+    effect: Effect::Altered,
+    reason: "timestamp_rejected",
+    message: "the server rejects the timestamps of lines; sending them with another time and `original_timestamp`",
+};
+
+/// The settings of a destination and the connection that uses them. A reload replaces both.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) client: Client,
+    pub(crate) limits: ClientLimits,
+    pub(crate) store: Arc<dyn Store>,
+}
+
+/// The state that the send queues of one client share.
+#[derive(Debug)]
+pub(crate) struct Destination {
+    pub(super) name: String,
+    /// For metrics: host and port.
+    pub(super) host: String,
+    pub(super) metrics: Metrics,
+    /// Without a clock, timestamps are never changed.
+    clock: Option<Arc<dyn Clock>>,
+    stamps: Stamps,
+    first_contact: OnceCell<()>,
+    reconfigured: Notify,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    connection: Arc<Connection>,
+    link: Link,
+    /// Whether the last request failed.
+    has_failed: bool,
+    offset: ClockOffset,
+    /// The offset that was logged last.
+    logged_offset: i64,
+    /// By tenant.
+    time_limits: BTreeMap<Option<String>, TimeLimits>,
+}
+
+impl Destination {
+    pub(crate) fn new(
+        connection: Connection,
+        clock: Option<Arc<dyn Clock>>,
+        metrics: Metrics,
+    ) -> Destination {
+        let url = connection.client.urls.first();
+        let host = url.and_then(|url| url.host_str()).unwrap_or_default();
+        let port = url.and_then(url::Url::port).map_or_else(String::new, |port| format!(":{port}"));
+
+        Destination {
+            name: connection.client.name.clone(),
+            host: format!("{host}{port}"),
+            metrics,
+            clock,
+            stamps: Stamps::default(),
+            first_contact: OnceCell::new(),
+            reconfigured: Notify::new(),
+            state: Mutex::new(State {
+                link: Link::new(connection.limits.bytes_per_second),
+                connection: Arc::new(connection),
+                has_failed: false,
+                offset: ClockOffset::default(),
+                logged_offset: 0,
+                time_limits: BTreeMap::new(),
+            }),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no one panics with a destination locked")
+    }
+
+    pub(super) fn connection(&self) -> Arc<Connection> {
+        self.lock().connection.clone()
+    }
+
+    /// Replaces the settings, and ends the current delays between retries.
+    pub(crate) fn reconfigure(&self, connection: Connection) {
+        let mut state = self.lock();
+        if connection.limits != state.connection.limits {
+            state.link = Link::new(connection.limits.bytes_per_second);
+        }
+        state.connection = Arc::new(connection);
+        state.time_limits.clear();
+
+        self.reconfigured.notify_waiters();
+    }
+
+    /// Waits before a retry.
+    pub(super) async fn back_off(&self, wait: Duration) {
+        // The timeout is the usual end.
+        let _ = timeout(wait, self.reconfigured.notified()).await;
+    }
+
+    /// The size that a compressed request should not exceed.
+    pub(super) fn request_bytes(&self) -> usize {
+        self.lock().link.request_bytes()
+    }
+
+    /// Sends one request as soon as the cap allows it, and learns from the response.
+    pub(super) async fn push(&self, tenant: Option<&str>, packed: Bytes) -> Response {
+        let bytes = packed.len();
+        let allowed = self.lock().link.reserve(bytes, Instant::now());
+        if allowed > Instant::now() {
+            sleep_until(allowed).await;
+        }
+
+        let connection = self.connection();
+        let timed_bytes = if planted::is_named("times-out-slow-requests") { 0 } else { bytes };
+        let patience = self.lock().link.timeout(connection.client.timeout, timed_bytes);
+        let start = Instant::now();
+        let response = connection.store.exchange(tenant, packed, patience).await;
+
+        let has_failed = matches!(response.answer, Answer::Later(_)) && !response.is_denied();
+        {
+            let mut state = self.lock();
+            let had_failed = std::mem::replace(&mut state.has_failed, has_failed);
+            // After one quick failure, the same request is sent again, which a node recognizes by its key.
+            if has_failed && (had_failed || start.elapsed() >= connection.client.timeout) {
+                state.link.handle_failure(bytes);
+            } else if !has_failed {
+                state.link.handle_success(bytes, start.elapsed());
+            }
+        }
+
+        // Other responses may come from a proxy or a login page.
+        if let (Some(date), Answer::Taken | Answer::Refused(_)) = (response.date, &response.answer) {
+            self.handle_date(date, start);
+        }
+        response
+    }
+
+    /// Asks once for the server's time, so that the first lines get the right time too.
+    pub(super) async fn make_contact(&self) {
+        let ask = async || {
+            let start = Instant::now();
+            if let Ok(Some(date)) = timeout(FIRST_CONTACT_WAIT, self.connection().store.time()).await {
+                self.handle_date(date, start);
+            }
+        };
+
+        if !self.has_tried_contact() {
+            self.first_contact.get_or_init(ask).await;
+        }
+    }
+
+    pub(super) fn has_tried_contact(&self) -> bool {
+        self.clock.is_none() || self.first_contact.initialized()
+    }
+
+    fn handle_date(&self, date: i64, start: Instant) {
+        let Some(clock) = &self.clock else { return };
+        let mut state = self.lock();
+        state.offset.handle_date(date, start.elapsed(), clock.now(), Instant::now());
+
+        let offset = state.offset.at(clock.now(), Instant::now());
+        let ahead_s = -(offset / SECOND);
+        self.metrics.set(&CLOCK_OFFSET, &[("host", &self.host)], ahead_s as f64);
+        if std::mem::replace(&mut state.logged_offset, offset) == offset {
+            return;
+        }
+
+        if offset == 0 {
+            tracing::info!(host = self.host, "the clock of this host agrees with the server's again");
+        } else {
+            let message = "the clock of this host has an offset from the server's; using the server's time";
+            tracing::warn!(host = self.host, ahead_s, "{message}");
+        }
+    }
+
+    /// The server's time, as far as it is known.
+    pub(super) fn time(&self) -> Option<ServerTime> {
+        let mut state = self.lock();
+        let host = self.clock.as_ref()?.now();
+        let offset = state.offset.at(host, Instant::now());
+
+        Some(ServerTime { now: host.saturating_add(offset), offset })
+    }
+
+    /// Whether the server has rejected timestamps recently.
+    pub(super) fn has_time_limits(&self) -> bool {
+        let mut state = self.lock();
+        state.time_limits.retain(|_, limits| limits.is_current(Instant::now()));
+
+        !state.time_limits.is_empty()
+    }
+
+    /// Lets `learn` add to the limits of a tenant, and changes the timestamps that are beyond them. Returns the number of
+    /// changed lines, or `None` if this destination does not change timestamps.
+    pub(super) fn restamp(
+        &self,
+        tenant: Option<&str>,
+        lines: &mut [Line],
+        learn: Option<&dyn Fn(&mut TimeLimits, ServerTime)>,
+    ) -> Option<u64> {
+        let time = self.time().filter(|_| !planted::is_named("drops-rejected-timestamps"))?;
+        let tenant = tenant.map(str::to_owned);
+        let mut state = self.lock();
+        if let Some(learn) = learn {
+            learn(state.time_limits.entry(tenant.clone()).or_insert(TimeLimits::new(Instant::now())), time);
+        }
+
+        let Some(limits) = state.time_limits.get(&tenant) else { return Some(0) };
+        let counts = limits.apply(lines, time, &self.stamps);
+        for (stream, count) in &counts {
+            self.metrics.report(&RESTAMPED, stream, *count, &"");
+        }
+        Some(counts.values().sum())
+    }
+}

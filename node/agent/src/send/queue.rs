@@ -1,0 +1,114 @@
+//! Decides which batch of a destination is sent next.
+//!
+//! A batch is waiting, then in flight, and then either finished or held. A held batch goes in flight again when one of its
+//! holds is due. It is pending in all of these states.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::holds::{Holds, Scope};
+use super::outbox::Manifest;
+use super::parcel::Parcel;
+use crate::limits::BATCHES_WAITING_MAX;
+
+/// Maximum number of held batches, each of which takes about 1 KiB of memory.
+const HELD_MAX: usize = 20_000;
+
+/// The batches of one send queue, by number.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    pub(super) waiting: VecDeque<Arc<Parcel>>,
+    held: BTreeMap<u64, Arc<Parcel>>,
+    pub(super) holds: Holds,
+    /// The oldest timestamp and the number of lines of each pending batch.
+    pending: BTreeMap<u64, (i64, usize)>,
+    /// The pending batches that are not detached.
+    pub(super) attached: BTreeMap<u64, Arc<Parcel>>,
+    /// The first two tenants that have had a batch.
+    tenants: BTreeSet<Option<String>>,
+    /// Whether the last batch that went in flight was a held one. The two kinds take turns.
+    was_held: bool,
+}
+
+impl Queue {
+    pub(super) fn push(&mut self, parcel: Arc<Parcel>, manifest: &Manifest, is_detached: bool) {
+        assert!(self.waiting.back().is_none_or(|last| last.number < parcel.number), "batches wait in order");
+        self.update(parcel.number, manifest);
+        if !is_detached {
+            self.attached.insert(parcel.number, parcel.clone());
+        }
+        if !self.has_several_tenants() {
+            self.tenants.insert(manifest.tenant.clone());
+        }
+
+        self.waiting.push_back(parcel);
+    }
+
+    /// Records which lines a batch has now.
+    pub(super) fn update(&mut self, number: u64, manifest: &Manifest) {
+        self.pending.insert(number, (manifest.oldest, manifest.entries));
+    }
+
+    /// Takes the batch to send next.
+    pub(super) fn pop(&mut self, now: Instant) -> Option<Arc<Parcel>> {
+        let has_turn = !self.was_held || self.waiting.is_empty();
+        let attempt = self.next_attempt(now).filter(|(due, _)| has_turn && *due <= now);
+
+        self.was_held = attempt.is_some();
+        match attempt {
+            Some((_, number)) => self.held.remove(&number),
+            None => self.waiting.pop_front(),
+        }
+    }
+
+    /// When the next held batch is due, and its number.
+    pub(super) fn next_attempt(&self, now: Instant) -> Option<(Instant, u64)> {
+        self.holds.attempts(now).filter(|(_, number)| self.held.contains_key(number)).min()
+    }
+
+    /// Takes back a batch that was in flight. It is finished unless it waits for some holds.
+    pub(super) fn handle_returned(
+        &mut self,
+        parcel: Arc<Parcel>,
+        scopes: &BTreeSet<Scope>,
+        is_detached: bool,
+    ) {
+        let number = parcel.number;
+        assert!(self.pending.contains_key(&number) && !self.held.contains_key(&number), "it was in flight");
+
+        self.holds.set(number, scopes);
+        if is_detached {
+            self.attached.remove(&number);
+        }
+        if scopes.is_empty() {
+            self.pending.remove(&number);
+        } else {
+            self.held.insert(number, parcel);
+        }
+    }
+
+    /// Whether the held batches take as much memory as they may.
+    pub(super) fn is_crowded(&self) -> bool {
+        let mut in_memory = self.attached.keys().filter(|number| self.held.contains_key(number));
+
+        self.held.len() >= HELD_MAX || in_memory.nth(BATCHES_WAITING_MAX).is_some()
+    }
+
+    pub(super) fn has_several_tenants(&self) -> bool {
+        self.tenants.len() > 1
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub(super) fn lines(&self) -> usize {
+        self.pending.values().map(|(_, lines)| lines).sum()
+    }
+
+    pub(super) fn oldest(&self) -> Option<i64> {
+        self.pending.values().map(|(oldest, _)| *oldest).min()
+    }
+}
