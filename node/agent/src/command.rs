@@ -1,20 +1,20 @@
 //! The `grapevine agent` command: parses its arguments, loads the configuration and runs the agent.
 
 use std::io::Read;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use grapevine_macros::compile_once;
 
 use crate::check;
 use crate::clock::{Clock, SystemClock};
-use crate::config::{self, Config};
+use crate::config::{Config, Setup};
 use crate::exec::Exec;
-use crate::expand::expand;
 use crate::files::disk::SystemDisk;
 use crate::flags::{self, Flags};
-use crate::limits::CONFIG_BYTES_MAX;
+use crate::run::reload::Reloads;
 use crate::run::{self, Env};
 use crate::send::push::Network;
 use crate::stdin;
@@ -37,9 +37,9 @@ pub enum Command {
     Run(Box<Config>, Box<Flags>),
 }
 
-fn wrong(message: impl std::fmt::Display) -> Command {
+fn wrong<T>(message: impl std::fmt::Display) -> ControlFlow<End, T> {
     eprintln!("grapevine agent: {message}");
-    Command::Ended(End::Usage)
+    Break(End::Usage)
 }
 
 /// Parses the arguments after `grapevine agent` and loads the configuration that they name.
@@ -47,6 +47,18 @@ fn wrong(message: impl std::fmt::Display) -> Command {
 /// # Errors
 /// Lines to be checked cannot be read.
 pub fn read(words: Vec<String>) -> Result<Command> {
+    Ok(match prepare(words)? {
+        Break(end) => Command::Ended(end),
+        Continue((setup, flags)) => Command::Run(Box::new(setup.config), Box::new(flags)),
+    })
+}
+
+/// Like [`read`], with all settings.
+///
+/// # Errors
+/// As [`read`].
+#[doc(hidden)]
+pub fn prepare(words: Vec<String>) -> Result<ControlFlow<End, (Setup, Flags)>> {
     let is_check = words.first().is_some_and(|word| word == "check");
     let mut flags = match flags::read(words.into_iter().skip(usize::from(is_check))) {
         Ok(flags) => flags,
@@ -54,11 +66,11 @@ pub fn read(words: Vec<String>) -> Result<Command> {
     };
     if flags.help {
         print!("{}", flags::HELP);
-        return Ok(Command::Ended(End::Done));
+        return Ok(Break(End::Done));
     }
     if flags.version {
         println!("grapevine agent {}", env!("CARGO_PKG_VERSION"));
-        return Ok(Command::Ended(End::Done));
+        return Ok(Break(End::Done));
     }
     if is_check {
         // The destination does not affect the result of a check.
@@ -73,8 +85,11 @@ pub fn read(words: Vec<String>) -> Result<Command> {
     let Some(path) = path else {
         return Ok(wrong("no configuration file given; use -config.file=FILE, or see -help"));
     };
-    let config = match load(&path, &flags) {
-        Ok(config) => config,
+    for name in flags.ignored() {
+        eprintln!("grapevine agent: the flag `-{name}` has no effect");
+    }
+    let setup = match Setup::load(&path, &flags) {
+        Ok(setup) => setup,
         Err(error) => return Ok(wrong(format!("`{}`: {error:#}", path.display()))),
     };
     if is_check {
@@ -83,23 +98,23 @@ pub fn read(words: Vec<String>) -> Result<Command> {
             .take(check::INPUT_BYTES_MAX + 1)
             .read_to_end(&mut lines)
             .context("failed to read standard input")?;
-        print!("{}", check::explain_file(&config, rest.next().as_deref(), lines, &SystemClock)?);
-        return Ok(Command::Ended(End::Done));
+        print!("{}", check::explain_file(&setup.config, rest.next().as_deref(), lines, &SystemClock)?);
+        return Ok(Break(End::Done));
     }
     if flags.check_syntax {
         let counted =
             |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         println!(
             "the configuration is valid: {}, {}",
-            counted(config.jobs.len(), "job"),
-            counted(config.clients.len(), "destination")
+            counted(setup.config.jobs.len(), "job"),
+            counted(setup.config.clients.len(), "destination")
         );
-        return Ok(Command::Ended(End::Done));
+        return Ok(Break(End::Done));
     }
     if let Some(extra) = rest.next() {
         return Ok(wrong(format!("unexpected argument `{extra}`; flags have the form -name=value")));
     }
-    Ok(Command::Run(Box::new(config), Box::new(flags)))
+    Ok(Continue((setup, flags)))
 }
 
 /// Loads a configuration and prints its warnings to standard error.
@@ -107,49 +122,27 @@ pub fn read(words: Vec<String>) -> Result<Command> {
 /// # Errors
 /// It cannot be read or used.
 pub fn load(path: &Path, flags: &Flags) -> Result<Config> {
-    let file = std::fs::File::open(path).context("failed to open the file")?;
-    let mut text = read_text(file)?;
-    if flags.expand_env {
-        text = expand(&text, &|name| std::env::var(name).ok())?;
-        check_size(text.len()).context("failed to expand environment variables")?;
-    }
-    let read = config::read(&text, flags);
-    if read.is_err() && !flags.expand_env && text.contains("${") {
-        eprintln!("grapevine agent: environment variables are only expanded with -config.expand-env=true");
-    }
-    let (config, remarks) = read?;
-    for remark in remarks {
-        eprintln!("{}: {remark}", path.display());
-    }
-    Ok(config)
+    Ok(Setup::load(path, flags)?.config)
 }
 
-/// Reads a whole text. One that exceeds the size limit is an error, since a part of it could look valid.
-fn read_text(source: impl Read) -> Result<String> {
-    let mut bytes = Vec::new();
-    source.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes).context("failed to read the file")?;
-    check_size(bytes.len())?;
-    String::from_utf8(bytes).context("the file is not valid UTF-8")
-}
-
-fn check_size(bytes: usize) -> Result<()> {
-    ensure!(
-        bytes as u64 <= CONFIG_BYTES_MAX,
-        "the file is larger than the limit of {} MB",
-        CONFIG_BYTES_MAX >> 20
-    );
-    Ok(())
-}
-
-/// Runs the agent until SIGTERM or SIGINT.
+/// Runs the agent until SIGTERM or SIGINT. SIGHUP reloads the configuration file that the flags name.
 ///
 /// # Errors
 /// It cannot start.
-#[compile_once]
 pub async fn run(config: Config, flags: &Flags) -> Result<()> {
+    run_setup(config.into(), flags).await
+}
+
+/// Like [`run`], with all settings.
+///
+/// # Errors
+/// As [`run`].
+#[doc(hidden)]
+#[compile_once]
+pub async fn run_setup(setup: Setup, flags: &Flags) -> Result<()> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     if flags.stdin {
-        return stdin::run(&config, clock, flags.dry_run).await;
+        return stdin::run_setup(&setup, clock, flags.dry_run).await;
     }
     let env = Env { clock, disk: Arc::new(SystemDisk), stores: Arc::new(Network), exec: Exec::Threads };
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
@@ -160,19 +153,11 @@ pub async fn run(config: Config, flags: &Flags) -> Result<()> {
             _ = tokio::signal::ctrl_c() => {}
         }
     };
-    run::run(config, env, flags.dry_run, end).await
-}
 
-#[cfg(test)]
-mod tests {
-    use std::io::{Read, repeat};
-
-    use super::{CONFIG_BYTES_MAX, read_text};
-
-    #[test]
-    fn a_text_beyond_the_limit_is_rejected_and_not_truncated() {
-        assert_eq!(read_text(repeat(b'#').take(CONFIG_BYTES_MAX)).unwrap().len() as u64, CONFIG_BYTES_MAX);
-        let error = read_text(repeat(b'#').take(CONFIG_BYTES_MAX + 1)).map(drop).unwrap_err();
-        assert_eq!(error.to_string(), "the file is larger than the limit of 16 MB");
-    }
+    let own_flags = flags.clone();
+    let reloads = Reloads::new(move || {
+        let path = own_flags.config_file.as_deref().context("the agent has no configuration file")?;
+        Setup::load(path, &own_flags).with_context(|| format!("`{}`", path.display()))
+    });
+    run::run_with_reloads(setup, env, flags.dry_run, reloads.on_hangup()?, end).await
 }

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use crate::clock::{Clock, Stamps};
-use crate::config::{Config, Source};
+use crate::config::{Config, Setup, Source};
 use crate::discovery::host_name;
 use crate::entry::Entry;
 use crate::files::losses;
@@ -20,8 +20,8 @@ use crate::limits::LINE_BYTES_MAX;
 use crate::metrics::{DROPPED_ENTRIES, Metrics};
 use crate::relabel::relabel;
 use crate::run::worker::{Shared, Sink, Worker};
-use crate::send::Lane;
 use crate::send::push::Http;
+use crate::send::{Connection, Destination, Lane};
 use crate::stages::Pipeline;
 
 /// Maximum number of lines in a batch, and of queued batches.
@@ -37,6 +37,12 @@ const SOURCE: &str = "standard input";
 /// # Errors
 /// Standard input cannot be read, a destination cannot be used, or it has rejected lines.
 pub async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) -> Result<()> {
+    run_setup(&config.clone().into(), clock, prints).await
+}
+
+/// Like [`run`], with all settings.
+pub(crate) async fn run_setup(setup: &Setup, clock: Arc<dyn Clock>, prints: bool) -> Result<()> {
+    let config = &setup.config;
     let shared = Shared { clock, stamps: Arc::new(Stamps::default()), metrics: Metrics::default() };
     let job = config.jobs.first();
     let mut labels: Labels =
@@ -51,8 +57,10 @@ pub async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) -> Result
     let (end, ending) = watch::channel(false);
     let (mut sinks, mut sending) = (Vec::new(), tokio::task::JoinSet::new());
     for client in config.clients.iter().filter(|_| !prints) {
-        let store = Http::new(client, shared.metrics.clone())?;
-        let lane = Arc::new(Lane::new(client, Arc::new(store), shared.metrics.clone()));
+        let store = Arc::new(Http::new(client, shared.metrics.clone())?);
+        let connection = Connection { client: client.clone(), limits: setup.limits_of(&client.name), store };
+        let destination = Destination::new(connection, Some(shared.clock.clone()), shared.metrics.clone());
+        let lane = Arc::new(Lane::to(Arc::new(destination)));
         sending.spawn(lane.clone().run(ending.clone()));
         sinks.push(Sink::Lane(lane));
     }
@@ -82,11 +90,10 @@ pub async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) -> Result
         let lines: Vec<Bytes> = lines.into_iter().filter_map(limited).collect();
         let first = shared.stamps.take(shared.clock.now(), lines.len());
         for worker in &mut workers {
-            let entry = |(timestamp, line): (i64, &Bytes)| Entry {
-                labels: labels.clone(),
-                timestamp,
-                line: line.clone(),
-                ..Entry::default()
+            let entry = |(timestamp, line): (i64, &Bytes)| {
+                let mut entry = Entry { labels: labels.clone(), line: line.clone(), ..Entry::default() };
+                entry.stamp(timestamp);
+                entry
             };
             worker.give((first..).zip(&lines).map(entry).collect()).await;
         }

@@ -66,6 +66,11 @@ pub struct Daemon {
     pub end: watch::Receiver<bool>,
 }
 
+/// Checks that [`Daemon::start`] can use these settings.
+pub(crate) fn check(config: &Docker) -> Result<()> {
+    Api::new(config).map(drop)
+}
+
 impl Daemon {
     /// Spawns a task that reads until shutdown.
     ///

@@ -13,11 +13,11 @@ use super::positions::Record;
 use super::rotation::{is_derived, is_rotated_path, uncompressed};
 use super::survey::Found;
 use super::tail::{Lines, Position, Print, Read, Tail};
+pub(super) use crate::clock::SECOND;
 use crate::labels::{FILENAME, Labels};
 use crate::metrics::Metrics;
 use crate::receipt::Origin;
 
-pub(super) const SECOND: i64 = 1_000_000_000;
 /// How long a renamed or deleted file is watched after its last line, since a writer may be slow to reopen its log.
 /// Also how long a missing file is searched for.
 pub(super) const AWAY_WAIT: i64 = 60 * SECOND;
@@ -66,6 +66,8 @@ pub(super) struct Known {
     pub(super) copied_bytes: u64,
     /// Its disappearance has been examined for a loss.
     is_examined: bool,
+    /// Its share has not responded since it was last found, so it may have grown.
+    pub(super) was_unreachable: bool,
     /// After the first read since a restart: the lines that precede those that were read.
     pub(super) context: Vec<Bytes>,
 }
@@ -136,6 +138,7 @@ impl Known {
             is_superseded: false,
             copied_bytes: 0,
             is_examined: false,
+            was_unreachable: false,
             context: Vec::new(),
         }
     }
@@ -224,6 +227,7 @@ impl Known {
         self.record.end = self.open.is_none().then_some((found.stat.size, found.stat.modified));
         (self.seen, self.missing) = (Some((found.stat, found.is_named())), None);
         (self.is_overwritten, self.is_superseded, self.is_examined) = (false, false, false);
+        self.was_unreachable = false;
     }
 
     /// Continues reading in `found`.
@@ -357,14 +361,72 @@ impl Known {
         None
     }
 
+    /// The number of bytes that can still be read through the descriptor. A compressed file counts whole.
+    pub(super) fn unread_bytes(&self) -> u64 {
+        let Some(open) = self.open.as_ref().filter(|open| open.is_readable()) else { return 0 };
+        let size = open.tail.stat().unwrap_or_default().size;
+
+        match open.tail.is_compressed() {
+            true if open.is_drained && !open.tail.has_unfinished_line() => 0,
+            true => size,
+            false => size.saturating_sub(open.tail.position().offset),
+        }
+    }
+
+    /// Whether some lines may be neither delivered nor saved.
+    pub(super) fn has_unsent_lines(&mut self) -> bool {
+        let is_unfinished =
+            |open: &mut Open| open.is_readable() && !open.is_drained || !open.tail.is_settled();
+
+        self.unread_bytes() > 0 || self.open.as_deref_mut().is_some_and(is_unfinished)
+    }
+
+    /// Like [`Self::read`], without waiting for the end of the last line.
+    pub(super) fn read_rest(&mut self, now: i64, metrics: &Metrics) -> Option<Chunk> {
+        self.read(now, metrics).or_else(|| self.read(now + LAST_LINE_WAIT, metrics))
+    }
+
+    /// Closes the file as [`Self::read`] does, without reading.
+    pub(super) fn close_if_sent(&mut self, now: i64) {
+        let is_idle = |open: &Open| open.idle_time(now) >= AWAY_WAIT;
+
+        if self.is_missing_for(AWAY_WAIT, now)
+            && self.open.as_deref().is_some_and(is_idle)
+            && !self.has_unsent_lines()
+        {
+            self.record = self.progress();
+            self.open = None;
+        }
+    }
+
+    /// Skips the unread lines, and counts them as lost.
+    pub(super) fn discard(&mut self, now: i64, metrics: &Metrics) {
+        let mut count: u64 = 0;
+        while let Some(Chunk { lines, .. }) = self.read_rest(now, metrics) {
+            count += lines.texts.len() as u64;
+            lines.receipts.settle();
+        }
+
+        let Record { log, path, .. } = &self.record;
+        losses::report_lost(metrics, &losses::BUFFER_FULL, &display(log), &display(path), count, &"");
+    }
+
     /// Reports, once, the lines that are or may be lost because the file is not found any more.
     pub(super) fn report_if_lost(&mut self, now: i64, disk: &dyn Disk, metrics: &Metrics) {
         if self.missing.is_none() || self.is_examined || self.is_copy() {
             return;
         }
         let (record, offset) = (&self.record, self.fingerprint().1.offset);
-        let report =
-            |loss| metrics.report(loss, &display(&record.path), 1, &format_args!("{offset} bytes were read"));
+        let report = |loss| {
+            losses::report_lost(
+                metrics,
+                loss,
+                &display(&record.log),
+                &display(&record.path),
+                1,
+                &format_args!("{offset} bytes were read"),
+            )
+        };
         if self.is_emptied() || self.is_overwritten {
             if self.copied_bytes == 0 || self.copied_bytes < offset {
                 report(&losses::TRUNCATED);
@@ -381,8 +443,10 @@ impl Known {
                 Some(open) => !open.is_drained || open.tail.has_unfinished_line(),
                 None => record.end.is_none(),
             };
-            // The log was rotated while the agent was stopped, so it is unknown how much was written before that.
-            let was_rotated = self.seen.is_none() && record.path == record.log && standing.is_ok();
+            // The log was rotated while the agent could not see it, so it is unknown how much was written before that.
+            let was_rotated = (self.seen.is_none() || self.was_unreachable)
+                && record.path == record.log
+                && standing.is_ok();
             if is_gone && (is_unread || was_rotated) {
                 report(&losses::GONE);
             }

@@ -1,9 +1,11 @@
 //! The ways in which the content of a file can be dropped or altered.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 
 use crate::loss::{Effect, Loss};
-use crate::metrics::{DROPPED_LINES, Metrics};
+use crate::metrics::{DROPPED_LINES, FILE_LOSSES, Metrics};
 
 const fn dropped(reason: &'static str, message: &'static str) -> Loss {
     Loss { effect: Effect::Dropped, reason, message }
@@ -24,6 +26,11 @@ pub(crate) const GONE: Loss = dropped(
     "file_gone",
     "a file was rotated and could not be found under its new name; its unread lines are lost",
 );
+pub(crate) const BUFFER_FULL: Loss = dropped(
+    "buffer_full",
+    "a file was deleted before its lines were sent, and they cannot be saved; raise `max_buffer_size`, or free disk space \
+     next to the positions file",
+);
 pub(crate) const DAMAGED: Loss =
     dropped("archive_damaged", "a compressed file is damaged or incomplete; read it up to the damage");
 const LINE_DROPPED: Loss = dropped("line_too_long", "dropped a line longer than max_line_size");
@@ -39,6 +46,21 @@ pub(crate) const INVALID_ENCODING: Loss = altered(
     "a line is not valid in the job's encoding and will show replacement characters; set `encoding`",
 );
 pub(crate) const NUL_BYTES: Loss = altered("nul_bytes", "skipped NUL bytes before a line");
+
+/// Reports unread lines of the file at `path`, and counts them for its log.
+pub(crate) fn report_lost(
+    metrics: &Metrics,
+    loss: &Loss,
+    log: &str,
+    path: &str,
+    count: u64,
+    detail: &dyn Display,
+) {
+    if count > 0 {
+        metrics.report(loss, path, count, detail);
+        metrics.add(&FILE_LOSSES, &[("path", log), ("reason", loss.reason)], count as f64);
+    }
+}
 
 /// Applies `max_line_size` to a line. Returns `None` if the line is dropped.
 pub(crate) fn limit_line(

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use encoding_rs::Encoding;
 
 use self::copies::{CopyDetector, Decision, Pending};
-use self::disk::{Disk, ErrorCollector, FileId};
+use self::disk::{Disk, ErrorCollector, FileId, is_unresponsive};
 pub use self::known::Chunk;
 use self::known::{AWAY_WAIT, COPY_ORIGIN, Known, SECOND};
 use self::pattern::Pattern;
@@ -193,7 +193,13 @@ impl Tracker {
             errors.extend(begun.err().map(|error| (file.path.clone(), error)));
         }
         self.copies = detector.pending;
+        let has_timeouts = errors.values().any(|error| error.kind() == io::ErrorKind::TimedOut);
         for file in self.files.iter_mut().filter(|file| file.record.job == self.job) {
+            // The search for a file begins when its share responds again.
+            if has_timeouts && file.missing.is_some() && is_unresponsive(disk, &file.record.path) {
+                file.missing = Some(now);
+                file.was_unreachable = true;
+            }
             file.report_if_lost(now, disk, &self.metrics);
         }
         targets.iter_mut().for_each(|target| target.looked = Some(now));
@@ -354,13 +360,65 @@ impl Tracker {
 
     /// Reads the next lines, round-robin across logs and oldest file first. Returns `None` if there are none.
     pub fn read(&mut self, now: i64) -> Option<Chunk> {
+        self.read_except(now, &|_| false)
+    }
+
+    /// Like [`Self::read`], without the logs that are paused.
+    pub(crate) fn read_except(&mut self, now: i64, is_paused: &dyn Fn(&str) -> bool) -> Option<Chunk> {
+        self.read_any(
+            |file, metrics| if is_paused(&file.record.log) { None } else { file.read(now, metrics) },
+        )
+    }
+
+    /// Like [`Self::read`], for the files that have disappeared. With `is_last`, it includes unfinished lines.
+    pub(crate) fn read_missing(&mut self, now: i64, is_last: bool) -> Option<Chunk> {
+        self.read_any(|file, metrics| {
+            file.missing?;
+            if is_last { file.read_rest(now, metrics) } else { file.read(now, metrics) }
+        })
+    }
+
+    fn read_any(&mut self, read: impl Fn(&mut Known, &Metrics) -> Option<Chunk>) -> Option<Chunk> {
         let count = self.files.len();
         let begins_log = |at: &usize| *at == 0 || self.files[at - 1].record.log != self.files[*at].record.log;
         let first = (self.turn..count).find(begins_log).unwrap_or(0);
         (first..count).chain(0..first).find_map(|at| {
             self.turn = at + 1;
-            self.files[at].read(now, &self.metrics)
+            read(&mut self.files[at], &self.metrics)
         })
+    }
+
+    /// Finds the files that were truncated, which otherwise only a read does.
+    pub(crate) fn check_truncations(&mut self) {
+        self.files.iter_mut().for_each(Known::look_inside);
+    }
+
+    /// Whether files that have disappeared may have lines that a restart would lose. The others are closed when they are idle.
+    pub(crate) fn has_unsent_missing(&mut self, now: i64) -> bool {
+        let mut has_any = false;
+        for file in self.files.iter_mut().filter(|file| file.missing.is_some()) {
+            file.close_if_sent(now);
+            has_any |= file.has_unsent_lines();
+        }
+
+        has_any
+    }
+
+    /// Gives up the unread lines of deleted files, which would otherwise keep their disk space forever. With `kept_bytes`, the
+    /// file that was deleted first stays readable, and so do later ones up to that size.
+    pub(crate) fn discard_deleted(&mut self, now: i64, kept_bytes: Option<u64>) {
+        let is_deleted =
+            |file: &&mut Known| file.missing.is_some() && file.unread_bytes() > 0 && !file.is_linked();
+        let mut deleted: Vec<&mut Known> = self.files.iter_mut().filter(is_deleted).collect();
+        deleted.sort_by_key(|file| file.missing);
+
+        let mut room = kept_bytes.unwrap_or(0);
+        for file in deleted.into_iter().skip(usize::from(kept_bytes.is_some())) {
+            match room.checked_sub(file.unread_bytes()) {
+                Some(rest) => room = rest,
+                None => file.discard(now, &self.metrics),
+            }
+        }
     }
 
     /// If the last chunk was the first of its file since a restart, returns the lines that precede it.

@@ -5,7 +5,8 @@ use std::io;
 
 use super::file::{JournalEntry, JournalFile, Place, Record};
 use super::losses::{DAMAGED_FILE, NO_JOURNAL, TOO_OLD, UNREADABLE};
-use crate::files::disk::{Disk, FileId, Stat};
+use crate::files::disk::{Disk, FileId, Stat, is_unresponsive};
+use crate::files::losses::{BUFFER_FULL, report_lost};
 use crate::metrics::Metrics;
 
 /// The persistent and the volatile journal of a host.
@@ -54,6 +55,8 @@ pub struct Directory {
     recent: Recent,
     /// Older entries are left out; microseconds since the Unix epoch.
     since: u64,
+    /// Whether a file was deleted since [`Self::take_deletion`].
+    has_deletion: bool,
     metrics: Metrics,
 }
 
@@ -62,7 +65,7 @@ impl Directory {
     pub fn new(path: Option<&str>, after: Option<Place>, since: u64) -> Directory {
         let paths = path.map_or_else(|| SYSTEM.map(str::to_owned).to_vec(), |path| vec![path.to_owned()]);
         let (files, listed, recent, metrics) = Default::default();
-        Directory { paths, files, listed, after, recent, since, metrics }
+        Directory { paths, files, listed, after, recent, since, has_deletion: false, metrics }
     }
 
     /// Counts skipped entries in these metrics.
@@ -133,6 +136,11 @@ impl Directory {
         if there.is_empty() {
             self.metrics.report(&NO_JOURNAL, &self.paths.join(", "), 1, &"check `path` and its permissions");
         }
+        // Files on a share that does not respond are not deleted.
+        if self.paths.iter().any(|path| is_unresponsive(disk, path)) {
+            return;
+        }
+        self.has_deletion |= self.files.keys().any(|id| !there.contains(id));
         self.files.retain(|id, state| match state {
             State::Reading(reading) => {
                 reading.is_deleted = !there.contains(id);
@@ -140,6 +148,38 @@ impl Directory {
             }
             State::Done | State::Invalid(_) => there.contains(id),
         });
+    }
+
+    /// The number of deleted files that are not read to their end.
+    pub(super) fn deleted_files(&self) -> usize {
+        self.files
+            .values()
+            .filter(|state| matches!(state, State::Reading(reading) if reading.is_deleted))
+            .count()
+    }
+
+    /// Whether entries that were read since the last call, or that are still unread, may be of a deleted file.
+    pub(super) fn take_deletion(&mut self) -> bool {
+        let remains = self.deleted_files() > 0;
+
+        std::mem::replace(&mut self.has_deletion, remains)
+    }
+
+    /// Closes all but `kept` deleted files, and counts their unread entries as lost.
+    pub(super) fn discard_deleted(&mut self, kept: usize) {
+        let excess = self.deleted_files().saturating_sub(kept);
+        let deleted = self
+            .files
+            .extract_if(.., |_, state| matches!(state, State::Reading(reading) if reading.is_deleted));
+
+        for (_, state) in deleted.take(excess) {
+            let State::Reading(mut reading) = state else { continue };
+            let mut count: u64 = 0;
+            while reading.refill(&self.metrics) {
+                count += reading.ahead.drain(..).count() as u64;
+            }
+            report_lost(&self.metrics, &BUFFER_FULL, "journal", &reading.path, count, &"");
+        }
     }
 
     fn find(&mut self, disk: &dyn Disk) -> Vec<String> {

@@ -7,14 +7,14 @@ pub(crate) mod matches;
 pub mod packing;
 mod place;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 pub use self::directory::Directory;
 use self::file::{Place, Record};
@@ -26,7 +26,7 @@ use crate::labels::{Labels, visible};
 use crate::metrics::{JOURNAL_ERRORS, JOURNAL_LINES};
 use crate::relabel::{Rule, relabel};
 use crate::run::book::Cursor;
-use crate::run::worker::Worker;
+use crate::run::worker::{Pause, Worker};
 use crate::stages::push_text;
 
 /// How often the journal is polled for new entries.
@@ -35,6 +35,9 @@ const POLL: Duration = Duration::from_millis(250);
 const LOOK: Duration = Duration::from_secs(5);
 /// Maximum number of entries passed on at once.
 const ENTRIES_MAX: usize = 1000;
+
+/// Maximum number of deleted files that stay open while their entries cannot be saved. Each has up to 128 MiB by default.
+const DELETED_FILES_MAX: usize = 8;
 
 const PRIORITIES: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "notice", "info", "debug"];
 
@@ -57,12 +60,8 @@ pub struct JournalReader {
 
 impl JournalReader {
     /// Reads until shutdown.
-    pub async fn run(mut self) {
-        let mut end = self.end.clone();
-        tokio::select! {
-            () = self.read_all() => {}
-            _ = end.wait_for(|ended| *ended) => {}
-        }
+    pub async fn run(self) {
+        self.read().await;
     }
 
     /// The time of the oldest entry that `max_age` allows now, in microseconds.
@@ -71,18 +70,35 @@ impl JournalReader {
         now.saturating_sub(u64::try_from(self.config.max_age.as_micros()).unwrap_or(u64::MAX))
     }
 
-    async fn read_all(&mut self) {
+    /// Reads until the job stops, and returns the worker, whose stages may still buffer lines.
+    pub(crate) async fn read(mut self) -> Worker {
+        self.worker = self.worker.until(self.end.clone());
         let mut previous = self.cursor.reached().and_then(|place| Place::from_text(&place));
         let journal = Directory::new(self.config.path.as_deref(), previous, self.since());
         let mut journal = journal.reporting_to(self.worker.shared.metrics.clone());
         let mut next_look = Instant::now();
+        let mut pause = Pause::default();
+        let mut is_saving = false;
+
         loop {
+            let patience = if is_saving { Duration::ZERO } else { POLL };
+            let has_room = timeout(patience, self.worker.wait(&pause)).await.is_ok();
+            let is_stopping = self.worker.is_stopping();
             // Before every batch, so that the cursor does not pass the entries of a new file.
             if Instant::now() >= next_look || journal.has_changed(&*self.disk) {
                 journal.reach_back_to(self.since());
                 journal.look(&*self.disk);
                 next_look = Instant::now() + LOOK;
             }
+
+            is_saving = (is_stopping || !has_room) && self.save_deleted(&mut journal, is_stopping).await;
+            if !is_saving && is_stopping {
+                return self.worker;
+            }
+            if !is_saving && !has_room {
+                continue;
+            }
+
             let mut entries = Vec::new();
             let mut last = None;
             for record in std::iter::from_fn(|| journal.next_record()).take(ENTRIES_MAX) {
@@ -92,7 +108,8 @@ impl JournalReader {
                 entries.extend(self.line(record, timestamp).map(|line| (place.line_number(), line)));
             }
             let Some(last) = last else {
-                self.worker.release(false).await;
+                self.worker.release_now(false);
+                self.save_deleted(&mut journal, false).await;
                 sleep(POLL).await;
                 continue;
             };
@@ -101,10 +118,21 @@ impl JournalReader {
             let entries: Vec<Entry> = entries.into_iter().map(receive).collect();
             stretch.settle();
             self.worker.shared.metrics.add(&JOURNAL_LINES, &[], entries.len() as f64);
-            self.worker.give(entries).await;
+            pause = self.worker.process(entries);
             // A long run of entries that do not match must not delay shutdown.
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Saves the unsent entries if journald has deleted a file. Returns whether to read on even if the destination is full.
+    async fn save_deleted(&mut self, journal: &mut Directory, is_stopping: bool) -> bool {
+        let Some(lane) = self.worker.lane().filter(|_| journal.take_deletion()) else { return false };
+        let can_save = lane.detach_all(Duration::ZERO).await && (is_stopping || lane.has_buffer_space());
+        if !can_save {
+            journal.discard_deleted(if is_stopping { 0 } else { DELETED_FILES_MAX });
+        }
+
+        can_save && journal.deleted_files() > 0
     }
 
     /// Converts a journal entry to a log entry. Returns `None` if it is filtered out, has no message, or has no labels

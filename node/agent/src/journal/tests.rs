@@ -56,11 +56,11 @@ fn journal(places: &[Place]) -> (Vec<u8>, Vec<usize>) {
     (bytes, offsets)
 }
 
-fn sequence(numbered_by: u8, times: impl IntoIterator<Item = u64>) -> Vec<Place> {
+pub(crate) fn sequence(numbered_by: u8, times: impl IntoIterator<Item = u64>) -> Vec<Place> {
     times.into_iter().zip(1..).map(|(time, number)| place(numbered_by, number, time)).collect()
 }
 
-fn write(dir: &Path, name: &str, places: &[Place]) {
+pub(crate) fn write(dir: &Path, name: &str, places: &[Place]) {
     std::fs::write(dir.join(name), journal(places).0).unwrap();
 }
 

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::Result;
 
 use crate::files::Tracker;
+use crate::files::disk::{Disk, SystemDisk};
 use crate::files::positions::{Positions, Progress};
 use crate::receipt::{Ledger, Origin, Receipts};
 
@@ -120,13 +122,23 @@ impl Kept for Cursor {
 #[derive(Debug)]
 pub struct Book {
     path: PathBuf,
-    /// The positions at startup.
-    before: Positions,
-    /// Held while saving, so that older positions never overwrite newer ones.
+    /// The content of Promtail's file at startup.
+    known: BTreeMap<String, String>,
+    /// Held while positions are collected and saved, so that older ones never overwrite newer ones.
     writing: Mutex<()>,
-    sources: Mutex<Vec<(String, Arc<dyn Kept>)>>,
-    /// The cursors of `before` whose source is gone, with their destination.
-    retired: Mutex<BTreeSet<(String, String)>>,
+    contents: Mutex<Contents>,
+}
+
+#[derive(Clone, Debug)]
+struct Contents {
+    /// The positions at the start or at the last reload, from which new sources begin.
+    before: Positions,
+    /// Each with the name of its destination.
+    sources: Vec<(String, Arc<dyn Kept>)>,
+    /// Whether jobs are being replaced. A file that no job tracks then keeps its record.
+    is_changing: bool,
+    /// The disk that has the logs.
+    disk: Arc<dyn Disk>,
 }
 
 impl Book {
@@ -136,49 +148,118 @@ impl Book {
     /// The file cannot be read or parsed.
     pub fn open(path: PathBuf, ignores_damage: bool) -> Result<Book> {
         let before = Positions::load(&path, ignores_damage)?;
-        Ok(Book {
-            path,
-            before,
-            writing: Mutex::default(),
-            sources: Mutex::default(),
-            retired: Mutex::default(),
-        })
+        let known = before.known.clone();
+        let contents =
+            Contents { before, sources: Vec::new(), is_changing: false, disk: Arc::new(SystemDisk) };
+
+        Ok(Book { path, known, writing: Mutex::default(), contents: Mutex::new(contents) })
     }
 
-    /// The progress of a destination at startup.
+    /// Sets the disk that has the logs.
+    pub(super) fn on(self, disk: Arc<dyn Disk>) -> Book {
+        self.lock().disk = disk;
+        self
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Contents> {
+        self.contents.lock().expect("no one panics with the sources locked")
+    }
+
+    /// The progress of a destination at the start or at the last reload.
     pub fn progress(&self, client: &str) -> Progress {
-        self.before.clients.get(client).cloned().unwrap_or_default()
+        self.lock().before.clients.get(client).cloned().unwrap_or_default()
     }
 
     /// The content of Promtail's positions file at startup.
     pub fn known(&self) -> &BTreeMap<String, String> {
-        &self.before.known
+        &self.known
     }
 
-    /// The cursor of the named source at startup.
+    /// The content of Promtail's positions file at the start or at the last reload.
+    pub(super) fn offsets(&self) -> BTreeMap<String, String> {
+        self.lock().before.known.clone()
+    }
+
+    /// The cursor of the named source at the start or at the last reload.
     pub fn cursor(&self, client: &str, name: &str) -> Option<String> {
-        let own = self.before.clients.get(client).and_then(|progress| progress.cursors.get(name));
-        own.or_else(|| self.before.known.get(name)).cloned()
+        let before = &self.lock().before;
+        let own = before.clients.get(client).and_then(|progress| progress.cursors.get(name));
+
+        own.or_else(|| before.known.get(name)).cloned()
     }
 
     /// The number of the line at that cursor, or 0.
     pub(crate) fn number(&self, client: &str, name: &str) -> u64 {
-        self.before.clients.get(client).and_then(|progress| progress.numbers.get(name)).copied().unwrap_or(0)
+        self.lock()
+            .before
+            .clients
+            .get(client)
+            .and_then(|progress| progress.numbers.get(name))
+            .copied()
+            .unwrap_or(0)
     }
 
-    /// Includes a source in future checkpoints.
+    /// Includes a source in future checkpoints. A cursor replaces an earlier one with its name.
     pub fn add(&self, client: &str, source: Arc<dyn Kept>) {
-        let mut sources = self.sources.lock().expect("no one panics with the sources locked");
-        sources.push((client.to_owned(), source));
+        let mut contents = self.lock();
+        if let Some(name) = source.cursor_name() {
+            contents.remove_cursor(client, name);
+        }
+
+        contents.sources.push((client.to_owned(), source));
     }
 
     /// Drops the cursor of a source that is gone, such as a container that was removed.
     pub(crate) fn retire(&self, client: &str, name: &str) {
-        let mut sources = self.sources.lock().expect("no one panics with the sources locked");
-        sources.retain(|(owner, source)| owner != client || source.cursor_name() != Some(name));
-        if self.cursor(client, name).is_some() {
-            self.retired.lock().expect("no one panics with this locked").insert((client.into(), name.into()));
+        let mut contents = self.lock();
+        contents.remove_cursor(client, name);
+
+        contents.before.known.remove(name);
+        if let Some(progress) = contents.before.clients.get_mut(client) {
+            progress.cursors.remove(name);
+            progress.numbers.remove(name);
         }
+    }
+
+    /// Removes the sources of stopped jobs. Sources that are added later begin at the current positions.
+    pub(super) fn begin_change(&self, stopped: &[Arc<dyn Kept>]) {
+        let _writing = self.writing.lock().expect("no one panics with the positions locked");
+        let current = self.lock().clone();
+        let positions = current.into_positions();
+
+        let mut contents = self.lock();
+        contents.before = positions;
+        contents.sources.retain(|(_, source)| !stopped.iter().any(|one| Arc::ptr_eq(one, source)));
+        contents.is_changing = true;
+    }
+
+    /// Records that all new jobs have added their sources.
+    pub(super) fn end_change(&self) {
+        self.lock().is_changing = false;
+    }
+
+    /// The names of the destinations that have positions, including removed ones.
+    pub(super) fn clients(&self) -> Vec<String> {
+        self.lock().before.clients.keys().cloned().collect()
+    }
+
+    /// Records the names of the destinations, and removes the sources of all others.
+    pub(super) fn set_clients(&self, names: &[String]) {
+        let mut contents = self.lock();
+        contents.sources.retain(|(client, _)| names.contains(client));
+
+        for name in names {
+            contents.before.clients.entry(name.clone()).or_default();
+        }
+    }
+
+    pub(super) fn rename_client(&self, old: &str, new: &str) {
+        let mut contents = self.lock();
+        assert!(contents.is_changing, "the jobs of the client have stopped");
+
+        let progress = contents.before.clients.remove(old).unwrap_or_default();
+        contents.before.clients.insert(new.to_owned(), progress);
+        contents.sources.retain(|(client, _)| client != old);
     }
 
     /// The path of the positions file.
@@ -192,37 +273,51 @@ impl Book {
     /// Returns file system errors.
     pub fn save(&self) -> Result<Positions> {
         let _writing = self.writing.lock().expect("no one panics with the positions locked");
-        let sources = self.sources.lock().expect("no one panics with the sources locked").clone();
-        let mut positions = Positions { known: BTreeMap::new(), clients: self.before.clients.clone() };
-        for (client, _) in &sources {
+        let current = self.lock().clone();
+        let positions = current.into_positions();
+
+        positions.save(&self.path)?;
+        Ok(positions)
+    }
+}
+
+impl Contents {
+    fn remove_cursor(&mut self, client: &str, name: &str) {
+        self.sources.retain(|(owner, source)| owner != client || source.cursor_name() != Some(name));
+    }
+
+    /// Collects the current positions. This waits for the readers and for the disk.
+    fn into_positions(self) -> Positions {
+        let mut positions = Positions { known: BTreeMap::new(), clients: self.before.clients };
+        let mut earlier_files = BTreeMap::new();
+        for (client, source) in &self.sources {
             // Keep the cursors of inactive sources. File records are rebuilt from the trackers.
-            if let Some(progress) = positions.clients.get_mut(client) {
-                progress.files.clear();
-            }
-        }
-        for (client, source) in &sources {
+            let progress = positions.clients.entry(client.clone()).or_default();
+            earlier_files.entry(client).or_insert_with(|| std::mem::take(&mut progress.files));
+
             let mut known = BTreeMap::new();
-            source.keep(positions.clients.entry(client.clone()).or_default(), &mut known);
+            source.keep(progress, &mut known);
             for (name, place) in known {
                 keep_earlier(&mut positions.known, name, place);
             }
         }
-        for (name, place) in &self.before.known {
+
+        for (client, mut earlier) in earlier_files.into_iter().filter(|_| self.is_changing) {
+            let files = &mut positions.clients.entry(client.clone()).or_default().files;
+            let jobs: BTreeSet<&String> = files.iter().map(|record| &record.job).collect();
+            earlier.retain(|record| !jobs.contains(&record.job));
+            files.append(&mut earlier);
+        }
+
+        for (name, place) in self.before.known {
             // Keep the positions of files that no job reads now, unless they were deleted, as Promtail does.
-            let is_there = !name.starts_with('/') || std::fs::exists(name).unwrap_or(true);
-            if is_there && !positions.known.contains_key(name) {
-                positions.known.insert(name.clone(), place.clone());
+            let is_deleted = || self.disk.stat(&name).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            let is_outdated = positions.known.contains_key(&name) || name.starts_with('/') && is_deleted();
+            if !is_outdated {
+                positions.known.insert(name, place);
             }
         }
-        for (client, name) in &*self.retired.lock().expect("no one panics with this locked") {
-            positions.known.remove(name);
-            if let Some(progress) = positions.clients.get_mut(client) {
-                progress.cursors.remove(name);
-                progress.numbers.remove(name);
-            }
-        }
-        positions.save(&self.path)?;
-        Ok(positions)
+        positions
     }
 }
 

@@ -1,19 +1,25 @@
 //! Reads the files of a job for one destination. It has its own thread, because disk reads block.
+//!
+//! Scanning never waits for the destination, so each file is opened before it can rotate away. The unsent lines of a file that
+//! has disappeared are saved in the outbox, where they survive a restart and do not keep the file's disk space in use.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroI64;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::book::{SharedTracker, lock};
-use super::worker::Worker;
+use super::worker::{Pause, Worker};
+use crate::clock::nanos;
 use crate::config::Limits;
 use crate::entry::Entry;
 use crate::files::disk::Disk;
-use crate::files::{Chunk, Target, losses, name};
+use crate::files::{Chunk, Target, Tracker, losses, name};
 use crate::metrics::{FILE_BYTES, FILES_ACTIVE, READ_BYTES, READ_LINES, TARGETS_ACTIVE};
+use crate::planted;
 
 /// How often open files are polled for new data.
 const POLL: Duration = Duration::from_millis(250);
@@ -21,11 +27,11 @@ const POLL: Duration = Duration::from_millis(250);
 const LOOK_MIN: Duration = Duration::from_secs(1);
 /// The interval between scans is this multiple of a scan's duration, within its limits.
 const LOOK_SHARE: u32 = 100;
-/// A destination that blocks the reader for this long counts as a stall.
-const STALL_MIN: Duration = Duration::from_secs(1);
 /// How long after a stall the reader may catch up before stages send unfinished lines. Their continuation is usually
 /// already in the file.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
+/// If so many logs wait for a `limit` stage, the whole job waits. Each of them is one read ahead of the limit.
+const LIMITED_LOGS_MAX: usize = 4;
 
 /// Reads a job's files and passes their lines to a worker.
 #[derive(Debug)]
@@ -44,52 +50,66 @@ pub(super) struct FileReader {
     pub limits: Limits,
     /// Whether this reader updates the read metrics. Readers for additional destinations would count lines twice.
     pub counts: bool,
-    /// Becomes true at shutdown.
-    pub end: watch::Receiver<bool>,
+    /// Both clocks at the start.
+    pub started: (i64, Instant),
+    /// The logs that are not read at present.
+    pub pauses: BTreeMap<String, Pause>,
 }
 
 impl FileReader {
-    /// Reads until shutdown. Lines still buffered in stages are read again after the next start.
-    pub(super) async fn run(mut self) {
-        let mut end = self.end.clone();
-        tokio::select! {
-            () = self.read_all() => {}
-            _ = end.wait_for(|ended| *ended) => {}
-        }
-    }
-
-    async fn read_all(&mut self) {
+    /// Reads until the job stops, and returns the worker, whose stages may still buffer lines.
+    pub(super) async fn run(mut self) -> Worker {
         lock(&self.tracker).report_to(self.worker.shared.metrics.clone());
         self.take_targets();
-        let (mut next_look, mut caught_up) = (Instant::now(), Instant::now());
-        loop {
+        let mut caught_up = Instant::now();
+        let mut is_behind = false;
+
+        while !self.worker.is_stopping() {
             // For static targets the sender is dropped, which is an error here.
             if self.targets.has_changed().unwrap_or(false) {
                 self.take_targets();
-                next_look = Instant::now();
             }
-            if Instant::now() >= next_look {
-                next_look = self.look();
+            let next_look = self.look(is_behind);
+            self.save_missing(Some(next_look)).await;
+
+            is_behind = self.read_until(next_look, &mut caught_up).await;
+        }
+
+        self.look(is_behind);
+        self.save_missing(None).await;
+        self.worker
+    }
+
+    /// Reads what the destination has room for. Returns whether lines may be left.
+    async fn read_until(&mut self, deadline: Instant, caught_up: &mut Instant) -> bool {
+        let patience =
+            Duration::from_secs(if planted::is_named("stops-scanning-in-outages") { 3600 } else { 0 });
+
+        loop {
+            if timeout_at(deadline + patience, self.worker.room()).await.is_err() {
+                *caught_up = Instant::now() + CATCH_UP_WAIT;
+                return true;
             }
-            let is_drained = loop {
-                let Some((chunk, modified)) = self.read() else { break true };
-                let (entries, start) = (self.entries(chunk, modified), Instant::now());
-                self.worker.give(entries).await;
-                let now = Instant::now();
-                if now - start >= STALL_MIN {
-                    caught_up = now + CATCH_UP_WAIT;
-                }
-                if now >= next_look {
-                    break false;
-                }
-            };
-            if is_drained || Instant::now() >= caught_up {
-                self.worker.release(false).await;
+            if self.worker.is_stopping() {
+                return true;
             }
-            if Instant::now() < next_look {
+
+            let has_read = self.read_next();
+            if !has_read || Instant::now() >= deadline.max(*caught_up) {
+                self.worker.release_now(false);
+            }
+            if !has_read {
                 sleep(POLL).await;
             }
+            if Instant::now() >= deadline || self.targets.has_changed().unwrap_or(false) {
+                return has_read || !self.pauses.is_empty();
+            }
         }
+    }
+
+    /// The time for the tracker's timers, which a step of the clock must not affect.
+    fn steady_time(&self) -> i64 {
+        self.started.0.saturating_add(nanos(self.started.1.elapsed()))
     }
 
     fn take_targets(&mut self) {
@@ -99,26 +119,79 @@ impl FileReader {
         }
     }
 
-    /// The next lines, and the modification time of their file.
-    fn read(&mut self) -> Option<(Chunk, Option<NonZeroI64>)> {
-        let (now, mut tracker) = (self.worker.shared.clock.now(), lock(&self.tracker));
-        let chunk = loop {
-            match tracker.read(now) {
-                Some(chunk) => break chunk,
-                None if tracker.share_descriptors(now, &*self.disk) => {}
-                None => return None,
+    /// Passes on some lines of a log that is not paused. Returns whether there were any.
+    fn read_next(&mut self) -> bool {
+        self.pauses.retain(|_, pause| pause.is_active());
+        if self.pauses.values().filter(|pause| pause.is_limited()).count() >= LIMITED_LOGS_MAX {
+            return false;
+        }
+
+        self.pass_on(|reader, tracker, now| {
+            let is_paused =
+                |log: &str| !reader.pauses.is_empty() && reader.pauses.contains_key(&name::display(log));
+            loop {
+                match tracker.read_except(now, &is_paused) {
+                    None if tracker.share_descriptors(now, &*reader.disk) => {}
+                    chunk => return chunk,
+                }
             }
-        };
+        })
+    }
+
+    /// Gives the chunk that `read` returns to the worker. Returns whether there was one.
+    fn pass_on(&mut self, read: impl FnOnce(&Self, &mut Tracker, i64) -> Option<Chunk>) -> bool {
+        let mut tracker = lock(&self.tracker);
+        let Some(chunk) = read(self, &mut tracker, self.steady_time()) else { return false };
+        let context = tracker.take_context();
+        let modified = tracker.last_modified().and_then(NonZeroI64::new);
+        drop(tracker);
+
         let earlier = |line| Entry { labels: chunk.labels.clone(), line, ..Entry::default() };
-        self.worker.replay(tracker.take_context().into_iter().map(earlier).collect());
-        Some((chunk, tracker.last_modified().and_then(NonZeroI64::new)))
+        self.worker.replay(context.into_iter().map(earlier).collect());
+
+        let path = chunk.path.clone();
+        let pause = self.worker.process(self.entries(chunk, modified));
+        if pause.is_active() {
+            self.pauses.insert(path, pause);
+        }
+        true
+    }
+
+    /// Saves the unsent lines of files that have disappeared. Without a deadline, this is the last chance to do so.
+    async fn save_missing(&mut self, deadline: Option<Instant>) {
+        let Some(lane) = self.worker.lane().cloned() else { return };
+        let is_last = deadline.is_none();
+
+        while deadline.is_none_or(|deadline| Instant::now() < deadline && !self.worker.is_stopping()) {
+            if !lock(&self.tracker).has_unsent_missing(self.steady_time()) {
+                return;
+            }
+
+            let can_save = lane.detach_all(Duration::ZERO).await && (is_last || lane.has_buffer_space());
+            if !can_save {
+                let kept_bytes = deadline.map(|_| lane.buffer_bytes_max());
+                return lock(&self.tracker).discard_deleted(self.steady_time(), kept_bytes);
+            }
+            if !self.pass_on(|_, tracker, now| tracker.read_missing(now, is_last)) {
+                break;
+            }
+        }
+
+        if is_last {
+            self.worker.release_now(true);
+            lane.detach_all(Duration::ZERO).await;
+        }
     }
 
     /// Scans for files and returns the time of the next scan.
-    fn look(&self) -> Instant {
+    fn look(&self, is_behind: bool) -> Instant {
         let start = Instant::now();
         let mut tracker = lock(&self.tracker);
-        for (path, error) in tracker.look(self.worker.shared.clock.now(), &*self.disk) {
+        if is_behind {
+            tracker.check_truncations();
+        }
+
+        for (path, error) in tracker.look(self.steady_time(), &*self.disk) {
             self.worker.shared.metrics.report(&losses::UNREADABLE, &name::display(&path), 1, &error);
         }
         if self.counts {
@@ -127,8 +200,9 @@ impl FileReader {
             metrics.set(&FILES_ACTIVE, &job, tracker.open_files() as f64);
             metrics.set(&TARGETS_ACTIVE, &job, tracker.targets().count() as f64);
         }
-        let took = start.elapsed();
-        Instant::now() + (took * LOOK_SHARE).clamp(LOOK_MIN.min(self.period), self.period)
+
+        let period = self.period.max(POLL);
+        Instant::now() + (start.elapsed() * LOOK_SHARE).clamp(LOOK_MIN.min(period), period)
     }
 
     fn entries(&self, chunk: Chunk, modified: Option<NonZeroI64>) -> Vec<Entry> {
@@ -148,6 +222,7 @@ impl FileReader {
             };
             let (labels, receipts) = (chunk.labels.clone(), chunk.lines.receipts.line(number));
             let mut entry = Entry::new(labels, timestamp, line, receipts);
+            entry.stamp(timestamp);
             entry.extracted.modified = modified;
             entries.push(entry);
         }

@@ -5,6 +5,7 @@ pub mod frame;
 pub mod listen;
 pub mod message;
 pub mod names;
+pub(crate) mod port;
 pub mod record;
 mod time;
 pub mod tls;
@@ -52,15 +53,22 @@ pub struct Receiver {
     /// Whether a rule reads [`CONNECTION_HOST`].
     needs_connection_host: bool,
     names: Mutex<Names>,
-    times: Mutex<DistinctTimes>,
+    times: Arc<Mutex<DistinctTimes>>,
 }
 
 impl Receiver {
     /// A source that passes its lines to `fan`.
     pub fn new(config: Syslog, rules: Arc<[Rule]>, fan: Fan) -> Receiver {
         let needs_connection_host = rules.iter().any(|rule| rule.reads(CONNECTION_HOST));
+        if needs_connection_host {
+            tracing::warn!(
+                listen = config.listen,
+                "{CONNECTION_HOST} is set to the sender's IP address; the agent does no reverse DNS lookup"
+            );
+        }
+
         let names = Mutex::new(Names::new(HOSTS_MAX, APPS_MAX));
-        Receiver { config, rules, fan, needs_connection_host, names, times: Mutex::default() }
+        Receiver { config, rules, fan, needs_connection_host, names, times: Arc::default() }
     }
 
     /// Starts listening. The task runs until it is dropped.
@@ -68,46 +76,7 @@ impl Receiver {
     /// # Errors
     /// The address is in use, or a certificate cannot be read.
     pub async fn start(self, tasks: &mut JoinSet<()>) -> Result<()> {
-        self.listen(tasks, |listener| listener).await
-    }
-
-    /// Like [`Self::start`], but when `stop` becomes true the task processes what has arrived and ends.
-    pub(crate) async fn start_until(
-        self,
-        stop: watch::Receiver<bool>,
-        tasks: &mut JoinSet<()>,
-    ) -> Result<()> {
-        self.listen(tasks, |listener| listener.until(stop)).await
-    }
-
-    async fn listen(
-        self,
-        tasks: &mut JoinSet<()>,
-        configure: impl FnOnce(Listener) -> Listener,
-    ) -> Result<()> {
-        let config = self.config.clone();
-        let listen = &config.listen;
-        if self.needs_connection_host {
-            tracing::warn!(
-                listen,
-                "{CONNECTION_HOST} is set to the sender's IP address; the agent does no reverse DNS lookup"
-            );
-        }
-        let wrong = || format!("failed to listen for syslog on `{listen}`");
-        let bounds = Bounds { message_bytes: config.bytes_max, idle: config.idle_timeout };
-        let address = if listen.starts_with(':') { format!("0.0.0.0{listen}") } else { listen.clone() };
-        let listener = configure(Listener::new(bounds, Arc::new(self)));
-        if config.is_udp {
-            if config.tls.certificate.is_some() {
-                tracing::warn!(listen, "tls_config is ignored because listen_protocol is udp");
-            }
-            tasks.spawn(listener.datagrams(UdpSocket::bind(address).await.with_context(wrong)?));
-        } else {
-            let acceptor = acceptor(&config.tls).context("failed to load the `tls_config` of `syslog`")?;
-            tasks
-                .spawn(listener.connections(TcpListener::bind(address).await.with_context(wrong)?, acceptor));
-        }
-        Ok(())
+        bind(&self.config.clone(), Arc::new(self), None, tasks).await
     }
 
     /// The line of a frame. Returns `None` if it has no text, or if a relabeling rule drops it.
@@ -209,6 +178,34 @@ impl Take for Receiver {
     fn report(&self, loss: &Loss, source: &str, count: u64, detail: &dyn Display) {
         self.fan.shared().metrics.report(loss, source, count, detail);
     }
+}
+
+/// Starts listening. When `stop` becomes true, the task processes what has arrived and ends.
+async fn bind(
+    config: &Syslog,
+    taker: Arc<dyn Take>,
+    stop: Option<watch::Receiver<bool>>,
+    tasks: &mut JoinSet<()>,
+) -> Result<()> {
+    let listen = &config.listen;
+    let wrong = || format!("failed to listen for syslog on `{listen}`");
+    let address = if listen.starts_with(':') { format!("0.0.0.0{listen}") } else { listen.clone() };
+    let mut listener =
+        Listener::new(Bounds { message_bytes: config.bytes_max, idle: config.idle_timeout }, taker);
+    if let Some(stop) = stop {
+        listener = listener.until(stop);
+    }
+
+    if config.is_udp {
+        if config.tls.certificate.is_some() {
+            tracing::warn!(listen, "tls_config is ignored because listen_protocol is udp");
+        }
+        tasks.spawn(listener.datagrams(UdpSocket::bind(address).await.with_context(wrong)?));
+    } else {
+        let acceptor = acceptor(&config.tls).context("failed to load the `tls_config` of `syslog`")?;
+        tasks.spawn(listener.connections(TcpListener::bind(address).await.with_context(wrong)?, acceptor));
+    }
+    Ok(())
 }
 
 /// The TLS acceptor, if a certificate is configured.

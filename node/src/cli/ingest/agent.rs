@@ -1,9 +1,11 @@
 //! `grapevine agent`: collects logs on this host and sends them, like Promtail. It is implemented in
 //! `grapevine-agent`.
 
+use std::ops::ControlFlow::{Break, Continue};
+
 use anyhow::Result;
 use clap::Args;
-use grapevine_agent::command::{self, Command, End};
+use grapevine_agent::command::{self, End};
 use grapevine_base::config::sections::server::{Log, LogFormat};
 
 use crate::cli::exit::Exit;
@@ -19,13 +21,13 @@ pub struct AgentArgs {
 
 /// Runs the command.
 pub async fn run(args: AgentArgs) -> Result<Exit> {
-    match command::read(args.words)? {
-        Command::Ended(End::Done) => Ok(Exit::Done),
-        Command::Ended(End::Usage) => Ok(Exit::Usage),
-        Command::Run(config, flags) => {
-            let level = config.log_level.clone().unwrap_or_else(|| "info".into());
+    match command::prepare(args.words)? {
+        Break(End::Done) => Ok(Exit::Done),
+        Break(End::Usage) => Ok(Exit::Usage),
+        Continue((setup, flags)) => {
+            let level = setup.config.log_level.clone().unwrap_or_else(|| "info".into());
             grapevine_base::telemetry::logging::start(&Log { level, format: LogFormat::Text })?;
-            command::run(*config, &flags).await?;
+            command::run_setup(setup, &flags).await?;
             Ok(Exit::Done)
         }
     }

@@ -9,18 +9,19 @@ use anyhow::{Context, Result};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use grapevine_agent::clock::Clock;
-use grapevine_agent::config::{Client, Config as AgentConfig, Job, Journal, Source};
+use grapevine_agent::config as agent_config;
+use grapevine_agent::config::{Client, Job, Journal, Setup, Source};
 use grapevine_agent::discovery::host_name;
 use grapevine_agent::exec::Exec;
 use grapevine_agent::files::disk::SystemDisk;
 use grapevine_agent::flags::Flags;
 use grapevine_agent::metrics::Metrics;
 use grapevine_agent::relabel::Rule;
+use grapevine_agent::run::reload::Reloads;
 use grapevine_agent::run::{self, Env as AgentEnv};
 use grapevine_agent::send::push::Network;
 use grapevine_agent::send::{Answer, Store, Stores};
 use grapevine_agent::syslog::listen::finish;
-use grapevine_agent::{command, config as agent_config};
 use grapevine_base::config::Config;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::runtime::env::WallClock;
@@ -44,7 +45,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Sources {
     syslog: Option<Sockets>,
     gelf: Option<gelf::Sockets>,
-    agent: Option<Box<AgentConfig>>,
+    agent: Option<Box<Setup>>,
 }
 
 /// The running sources.
@@ -95,7 +96,8 @@ impl Sources {
             let sockets = sockets.within(node.intake_parts(), stopped);
             sockets.start(node.distributor.clone(), node.env.clock.clone(), &mut ports);
         }
-        let agent = self.agent.map(|config| {
+        let agent = self.agent.map(|setup| {
+            let settings = node.config.clone();
             let env = AgentEnv {
                 clock: Arc::new(NodeClock(node.env.clock.clone())),
                 disk: Arc::new(SystemDisk),
@@ -105,8 +107,10 @@ impl Sources {
             let (end, ends) = oneshot::channel();
             let running = async move {
                 // A dropped sender also means shutdown.
-                let ran = run::run(*config, env, false, async { drop(ends.await) }).await;
-                if let Err(error) = ran {
+                let end = async { drop(ends.await) };
+                let reloads = Reloads::new(move || agent(&settings)).on_hangup();
+                let ran = async { run::run_with_reloads(*setup, env, false, reloads?, end).await };
+                if let Err(error) = ran.await {
                     tracing::error!(
                         "the embedded agent failed and no longer collects this host's logs: {error:#}"
                     );
@@ -132,7 +136,7 @@ impl Collecting {
 }
 
 /// The agent's configuration.
-fn agent(config: &Config) -> Result<AgentConfig> {
+fn agent(config: &Config) -> Result<Setup> {
     let flags = Flags {
         client_url: Some(THIS_NODE.into()),
         positions_file: Some(config.server.data_dir.join("agent").join("positions.yaml")),
@@ -141,12 +145,11 @@ fn agent(config: &Config) -> Result<AgentConfig> {
     };
     let file = &config.agent.config_file;
     if !file.as_os_str().is_empty() {
-        return command::load(file, &flags).with_context(|| format!("load `{}`", file.display()));
+        return Setup::load(file, &flags).with_context(|| format!("load `{}`", file.display()));
     }
     let text = of_machine(Path::new("/"), &host_name());
-    let (config, _) =
-        agent_config::read(&text, &flags).context("configure the collection of this host's logs")?;
-    Ok(config)
+    let (setup, _) = Setup::parse(&text, &flags).context("configure the collection of this host's logs")?;
+    Ok(setup)
 }
 
 /// An agent configuration for a host's journal and log files. If there is a journal, the files that syslog
