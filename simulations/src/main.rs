@@ -286,6 +286,7 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
     watch_panics();
     if let Some(Injection::Named(name)) = one.what.canary {
         planted::inject(name);
+        grapevine_agent::planted::inject(name);
     }
     let outcome = simulate()?;
     let held = outcome.violations.is_empty();

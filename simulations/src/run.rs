@@ -257,6 +257,7 @@ impl Run {
             scenario.expect.agent.then(|| Machine::new(programs.len(), clients.collected.clone(), seed));
         let agent =
             agent.map(|agent| if scenario.expect.agent_copies { agent.with_copies(seed) } else { agent });
+        let agent = agent.map(|agent| if scenario.expect.agent_at_sea { agent.at_sea() } else { agent });
         if let Some(agent) = &agent {
             programs.push(agent.program(count));
         }

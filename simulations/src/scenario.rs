@@ -104,8 +104,14 @@ pub const SCENARIOS: [Shipped; 42] = shipped![
 ];
 
 /// The length of [`SCENARIOS`] is part of the released API, so new scenarios go here.
-const ADDED: &[Shipped] =
-    &shipped!["scale-out", "differing-retention", "unequal-disks", "empty-disks", "moving-packs"];
+const ADDED: &[Shipped] = &shipped![
+    "scale-out",
+    "differing-retention",
+    "unequal-disks",
+    "empty-disks",
+    "moving-packs",
+    "agent-at-sea"
+];
 
 /// All built-in scenarios.
 pub fn built_in() -> impl Iterator<Item = Shipped> {

@@ -14,6 +14,19 @@ struct State {
     /// How many times each line was written.
     written: BTreeMap<String, usize>,
     may_double: bool,
+    /// By the name of the log.
+    losses: BTreeMap<&'static str, Losses>,
+}
+
+/// The lines of one log that the agent may have lost, and what it has reported.
+#[derive(Debug, Default)]
+struct Losses {
+    /// The lines of deleted files, in the order of their deletion.
+    deleted: Vec<String>,
+    /// How many of them had been deleted when the agent last reported a lost file of unknown length.
+    reported: usize,
+    /// The number of lines that it has counted as lost.
+    counted: usize,
 }
 
 /// A mismatch between the written lines and the lines that a node returns.
@@ -39,6 +52,22 @@ impl Ledger {
         lock(&self.0).may_double = true;
     }
 
+    /// Records that a rotated file with this text was deleted.
+    pub(super) fn delete(&self, log: &'static str, text: &str) {
+        lock(&self.0).losses.entry(log).or_default().deleted.extend(text.lines().map(str::to_owned));
+    }
+
+    /// Records that the agent has counted more lost lines, and whether it has reported a lost file of unknown length.
+    pub(super) fn report(&self, log: &'static str, lines: usize, has_lost_file: bool) {
+        let mut state = lock(&self.0);
+        let losses = state.losses.entry(log).or_default();
+
+        losses.counted += lines;
+        if has_lost_file {
+            losses.reported = losses.deleted.len();
+        }
+    }
+
     /// Compares all lines that a node returns with the written lines.
     pub fn verify<'a>(&self, lines: impl Iterator<Item = &'a str>) -> Option<Wrong> {
         let state = lock(&self.0);
@@ -50,6 +79,17 @@ impl Ledger {
                 Some(times) => *times -= 1,
             }
         }
+
+        for losses in state.losses.values() {
+            let mut counted = losses.counted;
+            for (at, line) in losses.deleted.iter().enumerate() {
+                let times = owed.get_mut(line).expect("a deleted line was written");
+                if *times > 0 && (at < losses.reported || counted > 0) {
+                    counted -= usize::from(at >= losses.reported);
+                    *times -= 1;
+                }
+            }
+        }
         owed.into_iter().find(|(_, times)| *times > 0).map(|(line, _)| Wrong::Missing(line))
     }
 }
@@ -57,6 +97,21 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::{Ledger, Wrong};
+
+    #[test]
+    fn a_line_may_be_missing_only_if_its_file_was_deleted_and_the_loss_was_reported() {
+        let ledger = Ledger::default();
+        "a b c d".split(' ').for_each(|line| drop(ledger.write(line.into())));
+        let verify = |lines: &str| ledger.verify(lines.split(' '));
+
+        ledger.delete("log", "a\n");
+        assert_eq!(verify("b c d"), Some(Wrong::Missing("a".into())));
+        ledger.report("log", 1, true);
+        ledger.delete("log", "b\nc\n");
+        assert_eq!(verify("c d"), None);
+        assert_eq!(verify("d"), Some(Wrong::Missing("c".into())));
+        assert_eq!(verify("b c"), Some(Wrong::Missing("d".into())));
+    }
 
     #[test]
     fn each_line_is_owed_as_often_as_it_was_written() {

@@ -1,5 +1,6 @@
 //! A simulated host with an agent: programs write logs, the logs are rotated, and faults are injected.
 
+mod at_sea;
 pub mod folder;
 pub mod ledger;
 mod program;
@@ -8,8 +9,10 @@ mod writer;
 use std::time::Duration;
 
 use anyhow::Result;
+use grapevine_agent::metrics::Metrics;
 
-use self::folder::Folder;
+use self::at_sea::Conditions;
+use self::folder::{Folder, PATH};
 use self::ledger::Ledger;
 use self::writer::Writer;
 use crate::host::{Cluster, Incident, Order, Program};
@@ -21,6 +24,10 @@ const STEP: Duration = Duration::from_millis(100);
 /// The delay before the first write. The agent guarantees delivery only once it has discovered the logs and saved their
 /// positions, which it does every 10 s.
 const QUIET: Duration = Duration::from_secs(11);
+
+const LOGS: [&str; 2] = ["a.log", "b.log"];
+/// The age at which rotated files are deleted, if they are. It is shorter than many outages.
+const ROTATED_AGE_MAX: Duration = Duration::from_secs(4);
 
 /// The host that runs the agent.
 #[derive(Debug)]
@@ -37,13 +44,21 @@ pub struct Machine {
     /// When the current fault ends and the next one begins.
     next_fault: Duration,
     start_at: Duration,
+    conditions: Conditions,
+    is_at_sea: bool,
+    deletes: bool,
+    /// Whether faults can keep the agent from its files. Otherwise it must count every line that it loses.
+    interrupts: bool,
+    /// For each log, the lost lines and files that the agent's process has reported so far.
+    reported: [(usize, usize); 2],
+    next_report: Duration,
 }
 
 impl Machine {
     /// Creates the host with empty logs.
     pub fn new(host: usize, ledger: Ledger, seed: u64) -> Self {
         let (folder, mut random) = (Folder::default(), Random::of_part(seed, "agent"));
-        let writers = ["a.log", "b.log"].map(|name| Writer::new(name, folder.clone(), ledger.clone(), seed));
+        let writers = LOGS.map(|name| Writer::new(name, folder.clone(), ledger.clone(), seed));
         let (fills, never) = (random.permille(250), Duration::MAX);
         Machine {
             host,
@@ -56,6 +71,12 @@ impl Machine {
             next_step: never,
             next_fault: never,
             start_at: never,
+            conditions: Conditions::new(seed),
+            is_at_sea: false,
+            deletes: false,
+            interrupts: true,
+            reported: [(0, 0); 2],
+            next_report: Duration::ZERO,
         }
     }
 
@@ -68,6 +89,15 @@ impl Machine {
         self
     }
 
+    /// Also draws links, clocks, hung shares and reloads, and may delete rotated files.
+    pub(crate) fn at_sea(mut self) -> Self {
+        self.is_at_sea = true;
+        self.deletes = self.random.permille(600);
+        self.interrupts = self.random.permille(650);
+        self.conditions.state().draw();
+        self
+    }
+
     /// The host number.
     pub fn host(&self) -> usize {
         self.host
@@ -75,7 +105,7 @@ impl Machine {
 
     /// The host's program, which sends to this many nodes.
     pub fn program(&self, nodes: usize) -> Program {
-        program::program(self.folder.clone(), nodes)
+        program::program(self.folder.clone(), self.conditions.clone(), nodes)
     }
 
     /// Starts the host.
@@ -89,13 +119,27 @@ impl Machine {
     /// Fails if the simulator itself fails.
     pub fn step(&mut self, cluster: &mut Cluster) -> Result<()> {
         let now = cluster.now();
+        if self.deletes && now >= self.next_report {
+            self.next_report = now + STEP;
+            self.note_losses();
+        }
         if now >= self.start_at && !cluster.is_up(self.host) {
             self.tell("starts");
+            self.note_losses();
+            self.conditions.state().metrics = Metrics::default();
+            self.reported = [(0, 0); 2];
             cluster.start(self.host)?;
         }
         if now >= self.next_step {
             self.next_step = now + STEP;
             self.writers.iter_mut().for_each(Writer::step);
+            if self.deletes {
+                self.writers.iter_mut().for_each(|writer| writer.delete_older_than(ROTATED_AGE_MAX));
+            }
+            if self.is_at_sea && self.random.permille(25) {
+                let change = self.conditions.state().change();
+                self.tell(&change);
+            }
         }
         if now >= self.next_fault {
             self.next_fault = now + Duration::from_millis(self.random.within(100..=15_000));
@@ -105,9 +149,34 @@ impl Machine {
         Ok(())
     }
 
+    /// Passes on to the ledger what the agent's metrics say about lost lines.
+    fn note_losses(&mut self) {
+        let metrics = self.conditions.state().metrics.render(0);
+        for (log, reported) in LOGS.into_iter().zip(&mut self.reported) {
+            // A rotated file that was never seen under the log's name counts under its own.
+            let prefix = format!("grapevine_agent_file_losses_total{{path=\"{PATH}{log}");
+            let count = |reason: &str| -> usize {
+                let series =
+                    metrics.lines().filter(|line| line.starts_with(&prefix) && line.contains(reason));
+                series.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
+            };
+
+            let lines = count("buffer_full");
+            let files = count("file_gone") + count("file_truncated");
+            self.ledger.report(log, lines - reported.0, self.interrupts && files > reported.1);
+            *reported = (lines, files);
+        }
+    }
+
     fn inflict(&mut self, cluster: &mut Cluster) -> Result<()> {
         let (host, amount) = (self.host, self.random.below(30));
-        match self.random.below(7) {
+        let kind = match self.interrupts {
+            true => self.random.below(if self.is_at_sea { 9 } else { 7 }),
+            false if self.random.permille(400) => return Ok(()),
+            false => 6,
+        };
+
+        match kind {
             0 => return self.on_incident(cluster, Incident::Ended(Ok(()))),
             1 => cluster.order(host, Order::Stop),
             2 | 3 => cluster.disk(host).set(|faults| faults.dies_in = Some(amount)),
@@ -120,6 +189,10 @@ impl Machine {
                 self.was_full = true;
                 cluster.disk(host).set(|faults| faults.room = Some(amount * 100));
             }
+            7 | 8 => {
+                self.tell("has a share that hangs");
+                self.conditions.state().is_hung = true;
+            }
             _ => {
                 self.tell("cannot reach any node");
                 (0..host).for_each(|node| cluster.network().set_blocked(node, host, true));
@@ -130,6 +203,7 @@ impl Machine {
 
     fn mend(&self, cluster: &Cluster) {
         self.folder.forbid(false);
+        self.conditions.state().is_hung = false;
         cluster.disk(self.host).set(|faults| (faults.room, faults.dies_in) = (None, None));
         (0..self.host).for_each(|node| cluster.network().set_blocked(node, self.host, false));
     }
@@ -160,6 +234,7 @@ impl Machine {
     /// Stops the writers and ends all faults.
     pub fn heal(&mut self, cluster: &Cluster) {
         self.writers.iter_mut().for_each(Writer::finish);
+        self.conditions.state().heal();
         self.mend(cluster);
         (self.next_step, self.next_fault) = (Duration::MAX, Duration::MAX);
     }

@@ -1,68 +1,121 @@
 //! Runs the agent on its simulated host, as `grapevine agent` does but with simulated HTTP.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use axum::http::StatusCode;
 use bytes::Bytes;
-use grapevine_agent::clock::SystemClock;
-use grapevine_agent::config::{self, Client};
+use grapevine_agent::clock::{Clock, SystemClock};
+use grapevine_agent::config::{Client, Setup};
 use grapevine_agent::exec::Exec;
 use grapevine_agent::flags::Flags;
 use grapevine_agent::metrics::Metrics;
-use grapevine_agent::run::{Env, run};
-use grapevine_agent::send::{Answer, Store, Stores};
+use grapevine_agent::run::reload::{Reloads, Trigger};
+use grapevine_agent::run::{Env, run_with_reloads};
+use grapevine_agent::send::{Answer, Response, Store, Stores};
+use tokio::time::{sleep, timeout};
 
+use super::at_sea::{Conditions, OnShare};
 use super::folder::{Folder, PATH};
 use crate::client::server;
 use crate::host::{Birth, Order, Program};
 use crate::wire;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The agent has its own timeouts.
+const PATIENCE: Duration = Duration::from_secs(3600);
+const SECOND: i64 = 1_000_000_000;
 
 /// Reads `a.log` and `b.log`, the rotated files of `b.log` by name too, and everything in `old/`. Sends to any of the nodes.
-pub(super) fn program(folder: Folder, nodes: usize) -> Program {
-    Box::new(move |birth| Box::pin(collect(birth, folder.clone(), nodes)))
+pub(super) fn program(folder: Folder, conditions: Conditions, nodes: usize) -> Program {
+    Box::new(move |birth| Box::pin(collect(birth, folder.clone(), conditions.clone(), nodes)))
 }
 
-async fn collect(mut birth: Birth, folder: Folder, nodes: usize) -> Result<()> {
-    // Batches are small, so that an outage of a few seconds causes backpressure on the readers.
+fn load(data_dir: &Path, conditions: &Conditions) -> Result<Setup> {
+    let mut state = conditions.state();
+    ensure!(state.reload.take() != Some(false), "the file is invalid");
+
     let text = format!(
         "server: {{disable: true}}\npositions: {{filename: {}/agent/positions.yaml}}\nclients:\n\
-         - {{url: 'http://nodes/loki/api/v1/push', batchsize: 300, backoff_config: {{max_period: 2s}}}}\n\
-         scrape_configs:\n- job_name: files\n  static_configs:\n  \
-         - labels: {{job: agent, __path__: '{PATH}{{a.log,b.log*,old/*}}'}}\n",
-        birth.data_dir.display()
+         - {{url: 'http://nodes/loki/api/v1/push', backoff_config: {{max_period: 2s}}, {}}}\n\
+         scrape_configs:\n\
+         - {{{}, static_configs: [{{labels: {{job: agent, __path__: '{PATH}{{a.log,b.log*,old/*}}'}}}}]}}\n",
+        data_dir.display(),
+        state.client,
+        state.job,
     );
-    let (config, _) = config::read(&text, &Flags::default())?;
+    Ok(Setup::parse(&text, &Flags::default())?.0)
+}
+
+async fn collect(mut birth: Birth, folder: Folder, conditions: Conditions, nodes: usize) -> Result<()> {
+    conditions.state().reload = None;
+    let setup = load(&birth.data_dir, &conditions)?;
+    let source = (birth.data_dir.clone(), conditions.clone());
+    let reloads = Reloads::new(move || load(&source.0, &source.1));
+    tokio::spawn(reload_when_due(reloads.trigger(), conditions.clone()));
+
     // Each incarnation uses a new port, so that a late response is not matched to a different push.
     let client = wire::Client::new(birth.network.bind(birth.host, 1 + birth.incarnation as u16)?);
-    let stores = Arc::new(Nodes { client, count: nodes, current: Arc::default() });
-    let env = Env { clock: Arc::new(SystemClock), disk: Arc::new(folder), stores, exec: Exec::Inline };
-    run(config, env, false, async { drop(birth.orders.wait_for(|order| *order != Order::Run).await) }).await
+    let env = Env {
+        clock: Arc::new(conditions.clone()),
+        disk: Arc::new(OnShare(folder, conditions.clone())),
+        stores: Arc::new(Nodes { client, conditions, count: nodes, current: Arc::default() }),
+        exec: Exec::Inline,
+    };
+    let end = async { drop(birth.orders.wait_for(|order| *order != Order::Run).await) };
+    run_with_reloads(setup, env, false, reloads, end).await
+}
+
+async fn reload_when_due(trigger: Trigger, conditions: Conditions) {
+    loop {
+        sleep(Duration::from_millis(130)).await;
+        if conditions.state().reload.is_some() {
+            // The agent logs a failure.
+            let _ = trigger.reload().await;
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
 struct Nodes {
     client: wire::Client,
+    conditions: Conditions,
     count: usize,
     current: Arc<AtomicUsize>,
 }
 
 impl Stores for Nodes {
-    fn open(&self, _: &Client, _: &Metrics) -> Result<Arc<dyn Store>> {
+    fn open(&self, _: &Client, metrics: &Metrics) -> Result<Arc<dyn Store>> {
+        self.conditions.state().metrics = metrics.clone();
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait::async_trait]
 impl Store for Nodes {
+    async fn exchange(&self, tenant: Option<&str>, body: Bytes, patience: Duration) -> Response {
+        let (delay, [arrives, returns]) = self.conditions.state().transmit(body.len());
+        let exchange = async {
+            sleep(delay).await;
+            let answer = if arrives { Some(self.push(tenant, body).await) } else { None };
+            match answer {
+                Some(answer) if returns => answer,
+                _ => std::future::pending().await,
+            }
+        };
+
+        match timeout(patience, exchange).await {
+            Ok(answer) => Response::new(answer, Some(SystemClock.now() / SECOND * SECOND)),
+            Err(_) => Response::new(Answer::Later("timed out".into()), None),
+        }
+    }
+
     async fn push(&self, _: Option<&str>, body: Bytes) -> Answer {
         // A host that loses power during a disk operation keeps running until the end of the tick. It must not send
         // anything in that time.
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        sleep(Duration::from_millis(5)).await;
         let node = server(self.current.fetch_add(1, Ordering::Relaxed) % self.count);
         let answer = self.client.call(node, wire::POST_PROTOBUF, "/loki/api/v1/push", &body, PATIENCE).await;
         let answer = answer.and_then(|(status, text)| Some((StatusCode::from_u16(status).ok()?, text)));

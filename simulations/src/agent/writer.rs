@@ -1,13 +1,17 @@
 //! A program that writes a log, and its log rotation. Each rotation runs step by step, so that the agent sees
 //! every intermediate state.
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::time::Duration;
 
 use flate2::Compression;
+use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
+use grapevine_agent::files::disk::OpenFile;
 
 use super::folder::{File, Folder};
 use super::ledger::Ledger;
+use crate::det;
 use crate::random::Random;
 
 /// What else happens to a log besides rotation.
@@ -139,6 +143,22 @@ impl Writer {
                 Step::Line
             }
         };
+    }
+
+    /// Deletes the oldest rotated file if it has not changed for so long, and is not the only one.
+    pub(super) fn delete_older_than(&mut self, age: Duration) {
+        let ending = if self.compresses { ".gz" } else { "" };
+        let name = format!("{}.{}{ending}", self.rotated_stem(), self.rotations);
+        let limit = det::wall_nanos(det::elapsed().saturating_sub(age), 0);
+        let is_old = |file: &File| self.rotations > 1 && file.stat().is_ok_and(|stat| stat.modified < limit);
+        let Some(file) = self.folder.file(&name).filter(is_old) else { return };
+
+        let bytes = file.bytes();
+        let text: Box<dyn Read> =
+            if self.compresses { Box::new(GzDecoder::new(&*bytes)) } else { Box::new(&*bytes) };
+        self.ledger.delete(self.name, &std::io::read_to_string(text).expect("the file is complete"));
+        self.folder.remove(&name);
+        self.rotations -= 1;
     }
 
     /// Finishes the current line or rotation.

@@ -506,6 +506,8 @@ pub struct Expect {
     pub agent: bool,
     /// Whether the agent's logs are also copied, replaced by longer copies and rotated into another directory.
     pub(crate) agent_copies: bool,
+    /// Whether the agent also has thin links, wrong clocks, a share that hangs and reloads, and rotated files may be deleted.
+    pub(crate) agent_at_sea: bool,
     /// Whether clients save a rule group, a search and a delete request, which every node must return unchanged at the end.
     pub state: bool,
     /// Whether clients edit a dashboard through all nodes. No acknowledged edit may be lost.
@@ -538,6 +540,7 @@ impl Default for Expect {
             pushes_within: None,
             agent: false,
             agent_copies: false,
+            agent_at_sea: false,
             state: false,
             dashboards: false,
             equal_lines: false,

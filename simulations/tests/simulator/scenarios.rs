@@ -55,6 +55,7 @@ scenarios! {
     clean_stop_behind_a_partition: 10..11,
     agent_through_rotations: 10..26,
     agent_through_copies: 10..26,
+    agent_at_sea: 10..42,
     bit_rot: 10..14,
     bit_rot_on_one_node: 10..18,
     two_damaged_replicas: 10..11,

@@ -67,6 +67,16 @@ injected_bugs! {
         in "agent-through-rotations";
     copies_compared_by_prefix: "compares-copies-by-head" violates AgentCompleteness
         in "agent-through-copies";
+    agent_times_out_slow_requests: "times-out-slow-requests" violates AgentCompleteness
+        in "agent-at-sea";
+    agent_drops_rejected_timestamps: "drops-rejected-timestamps" violates AgentCompleteness
+        in "agent-at-sea";
+    agent_stops_scanning_in_outages: "stops-scanning-in-outages" violates AgentCompleteness
+        in "agent-at-sea";
+    agent_reloads_without_saving: "reloads-without-saving" violates AgentNoDuplicates
+        in "agent-at-sea";
+    agent_sends_unsaved_changes: "sends-unsaved-changes" violates AgentNoDuplicates
+        in "agent-at-sea";
     notifications_from_every_node: "alerts-with-others" violates AlertNoDuplicates
         in "alerts-as-members-die --minutes 1 --events 0";
     alert_state_lost_in_failover: "begins-alerts-anew" violates AlertTimers
