@@ -6,3 +6,5 @@ mod files;
 pub mod sources;
 /// The agent's `tls_config`.
 mod tls;
+/// Thin links, wrong clocks, hung mounts and reloads.
+mod unattended;

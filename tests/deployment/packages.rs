@@ -40,7 +40,7 @@ fn reload(machine: &Machine) {
 }
 
 /// The agent's unit reads the real journal, including long entries that journald compresses and entries written while
-/// the agent was down.
+/// the agent was down or reloaded.
 fn agent(machine: &Machine) {
     let config = "server: {disable: true}\nclients: [{url: 'http://127.0.0.1:3100/loki/api/v1/push'}]\nscrape_configs:\n\
         - {job_name: journal, journal: {labels: {job: journal}}, relabel_configs: [{source_labels: \
@@ -52,6 +52,12 @@ fn agent(machine: &Machine) {
         ("before", "systemctl start grapevine-agent"),
         (&long, "journalctl --rotate"),
         ("after", "systemctl restart grapevine-agent"),
+        (
+            "renamed",
+            "sed -i 's/name: journal/name: new/' /etc/promtail/config.yml && systemctl reload grapevine-agent",
+        ),
+        ("invalid", "echo [ >> /etc/promtail/config.yml && ! systemctl reload grapevine-agent"),
+        ("running", "systemctl is-active grapevine-agent"),
     ] {
         machine.says(&format!("echo {line} | systemd-cat --identifier=till && {then}"));
         written.push(line);
