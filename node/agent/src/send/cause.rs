@@ -15,7 +15,7 @@ pub(super) enum Cause {
     TooNew(i64),
     /// The lines of some stream before this time are too old.
     TooOld(i64),
-    /// The server does not accept the structured metadata of a line.
+    /// The server accepts no structured metadata.
     Metadata,
     /// A stream has too many labels.
     LabelCount,
@@ -40,7 +40,7 @@ impl Cause {
             causes.push(Cause::TooOld(time));
         }
 
-        if text.contains("structured metadata") {
+        if text.contains("includes structured metadata") {
             causes.push(Cause::Metadata);
         }
         if text.contains(" label names; limit ") {

@@ -28,6 +28,8 @@ use crate::metrics::{BATCH_RETRIES, DROPPED_BYTES, DROPPED_ENTRIES, SENT_BYTES, 
 const SAVE_INTERVAL: Duration = Duration::from_secs(15);
 /// After so many internal errors of the server in a row, the agent checks whether the lines cause them.
 const ERRORS_MAX: u32 = 3;
+/// After so many corrections of timestamps without a success, a stream waits before each further one.
+const CORRECTIONS_MAX: u32 = 2;
 
 const REJECTED: Loss = Loss {
     effect: Effect::Dropped,
@@ -296,7 +298,11 @@ impl Delivery<'_> {
             Cause::TooNew(time) => time..time.saturating_add(SECOND),
             Cause::TooOld(oldest) => i64::MIN..oldest,
             Cause::Metadata => return self.change(count, restamp::remove_metadata).await,
-            Cause::LabelCount => return self.change(count, restamp::remove_label).await,
+            Cause::LabelCount => {
+                // Another stream may have been stored with the label.
+                let has_label = self.lines[..count].iter().any(|line| restamp::is_replaced(&line.stream));
+                return has_label && (self.narrow(count) || self.change(count, restamp::remove_label).await);
+            }
             Cause::Streams => return false,
         };
 
@@ -321,8 +327,9 @@ impl Delivery<'_> {
             return false;
         };
 
-        // If the server rejects the current time too, it has not told its own. The lines wait for a correct clock.
-        if changed == 0 || restamp::is_replaced(&stream) {
+        // A server that rejects every correction has not told its time. The lines then wait for a correct clock.
+        self.failures += 1;
+        if changed == 0 || self.failures > CORRECTIONS_MAX {
             self.hold(Some(&stream), reason);
         }
         self.save().await;
