@@ -150,6 +150,23 @@ fn lines_of_a_host_with_a_wrong_clock_are_stored_at_the_current_time() {
     }
 }
 
+#[test]
+fn only_the_rejected_lines_of_a_batch_count_as_dropped() {
+    let data = TempDir::new().unwrap();
+    let node = Serve::on(data.path()).set("limits.max_line_size", "10").listing("rejected").start();
+    let mut host = Host::new(&node, "", &job("app", "*.log", ""));
+    host.write("app.log", "one\nmuch too long\ntwo\n");
+    let agent = host.start(&[]);
+
+    let dropped = until("the rejection", || {
+        let metrics = page(&agent, "/metrics").1;
+        metrics.lines().find(|line| line.starts_with("promtail_dropped_entries_total")).map(str::to_owned)
+    });
+
+    assert!(dropped.ends_with("} 1"), "{dropped}");
+    arrive(&node, r#"{job="app"}"#, "one\ntwo\n");
+}
+
 /// A FUSE mount without a daemon, in which every call blocks.
 struct HungMount(CString, #[expect(dead_code, reason = "closing it ends the blocked calls")] File);
 

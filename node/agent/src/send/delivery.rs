@@ -209,7 +209,12 @@ impl Delivery<'_> {
                         return;
                     }
                 }
-                self.drop_lines(count, reason);
+
+                // The server does not say which lines it has stored, so the sizes are estimates.
+                let stored = response.rejected.map_or(0, |rejected| count.saturating_sub(rejected.max(1)));
+                count_sent(self.lane, stored, bytes * stored / count);
+                self.lines.drain(..stored);
+                self.drop_lines(count - stored, reason);
             }
             Answer::Refused(reason) | Answer::Limited(reason) | Answer::Later(reason) => {
                 self.handle_failure(&response, causes.contains(&Cause::Streams), count, reason).await;

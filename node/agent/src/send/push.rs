@@ -207,7 +207,16 @@ impl Http {
             true => header(LOCATION).map(str::to_owned),
             false => (response.url() != url).then(|| response.url().to_string()),
         };
-        Ok(Reply { status, is_html, location, date: date(&response), text: excerpt(response).await })
+        let rejected = header(HeaderName::from_static("x-grapevine-rejected-lines"))
+            .and_then(|count| count.parse().ok());
+        Ok(Reply {
+            status,
+            rejected,
+            is_html,
+            location,
+            date: date(&response),
+            text: excerpt(response).await,
+        })
     }
 }
 

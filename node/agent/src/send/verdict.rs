@@ -41,6 +41,8 @@ pub(super) struct Reply {
     pub(super) location: Option<String>,
     /// Its `Date`, in nanoseconds since the Unix epoch.
     pub(super) date: Option<i64>,
+    /// The number of rejected lines, if the server says that it has stored the others.
+    pub(super) rejected: Option<usize>,
 }
 
 /// An [`Answer`] with the details of its response.
@@ -51,6 +53,7 @@ pub struct Response {
     pub(super) status: u16,
     pub(super) text: String,
     pub(super) date: Option<i64>,
+    pub(super) rejected: Option<usize>,
 }
 
 impl Response {
@@ -64,7 +67,7 @@ impl Response {
         };
         let status = text.get(..3).and_then(|status| status.parse().ok()).unwrap_or(0);
 
-        Response { answer, status, text, date }
+        Response { answer, status, text, date, rejected: None }
     }
 
     /// Whether the sender lacks the permission, so that nothing was stored.
@@ -102,7 +105,7 @@ impl Reply {
         let response = Response::new(self.answer(), self.date);
 
         // The reason in the answer is shortened.
-        Response { text: self.text, ..response }
+        Response { text: self.text, rejected: self.rejected, ..response }
     }
 
     /// What the response means, if it comes from a log store.
