@@ -58,7 +58,7 @@ pub(crate) async fn run_setup(setup: &Setup, clock: Arc<dyn Clock>, prints: bool
     let (mut sinks, mut sending) = (Vec::new(), tokio::task::JoinSet::new());
     for client in config.clients.iter().filter(|_| !prints) {
         let store = Arc::new(Http::new(client, shared.metrics.clone())?);
-        let connection = Connection { client: client.clone(), limits: setup.limits_of(&client.name), store };
+        let connection = Connection::new(client, setup, store);
         let destination = Destination::new(connection, Some(shared.clock.clone()), shared.metrics.clone());
         let lane = Arc::new(Lane::to(Arc::new(destination)));
         sending.spawn(lane.clone().run(ending.clone()));

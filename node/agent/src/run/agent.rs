@@ -74,11 +74,7 @@ impl Agent {
         for client in setup.config.clients.iter().filter(|_| !self.prints) {
             let store = self.env.stores.open(client, &self.shared.metrics);
             let store = store.with_context(|| format!("client `{}`", client.name))?;
-            connections.push(Connection {
-                client: client.clone(),
-                limits: setup.limits_of(&client.name),
-                store,
-            });
+            connections.push(Connection::new(client, &setup, store));
         }
 
         let destinations = if self.prints { 1 } else { connections.len() };

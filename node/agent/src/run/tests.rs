@@ -346,10 +346,9 @@ async fn a_rejected_file_stops_only_itself_and_arrives_in_order_later() {
     for (job, rule) in rules {
         let mut host = Host::new("batchsize: 20000", job);
         host.state().rule = Some(rule);
-        host.write("b.log", 0..1);
-        host.run(2).await;
         host.write("a.log", 0..5000);
-        for number in 1..10 {
+        host.run(2).await;
+        for number in 0..10 {
             host.write("b.log", number..number + 1);
             host.run(2).await;
         }

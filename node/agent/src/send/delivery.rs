@@ -258,15 +258,16 @@ impl Delivery<'_> {
             self.parcel.lines_max.store(count.div_ceil(2), Ordering::Relaxed);
         }
 
-        let has_several_tenants = self.lane.queue().has_several_tenants();
+        let connection = self.lane.destination.connection();
+        let has_several_tenants =
+            connection.has_tenant_stages || self.manifest.tenant != connection.client.tenant;
         if is_of_streams {
             self.hold(Some(&self.lines[0].stream), reason);
         } else if has_several_tenants && (is_limited || response.is_denied()) {
             self.hold(None, reason);
         } else {
-            let backoff = self.lane.destination.connection().client.backoff;
             let seed = self.manifest.oldest.unsigned_abs() ^ self.manifest.bytes as u64;
-            let wait = self.retry.get_or_insert_with(|| Retry::new(backoff, seed)).wait();
+            let wait = self.retry.get_or_insert_with(|| Retry::new(connection.client.backoff, seed)).wait();
             self.count_retry(None, reason, wait);
             self.lane.destination.back_off(wait).await;
         }

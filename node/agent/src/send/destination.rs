@@ -14,10 +14,11 @@ use super::offset::ClockOffset;
 use super::restamp::{ServerTime, TimeLimits};
 use super::{Answer, Response, Store};
 use crate::clock::{Clock, SECOND, Stamps};
-use crate::config::{Client, ClientLimits};
+use crate::config::{Client, ClientLimits, Setup};
 use crate::loss::{Effect, Loss};
 use crate::metrics::{CLOCK_OFFSET, Metrics};
 use crate::planted;
+use crate::stages::sets_tenants;
 
 /// How long the first lines wait for the server's time. It allows for a TLS handshake over a satellite.
 const FIRST_CONTACT_WAIT: Duration = Duration::from_secs(3);
@@ -32,8 +33,21 @@ const RESTAMPED: Loss = Loss {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
-    pub(crate) limits: ClientLimits,
-    pub(crate) store: Arc<dyn Store>,
+    pub(super) limits: ClientLimits,
+    /// Whether stages can give lines to other tenants than the client's.
+    pub(super) has_tenant_stages: bool,
+    pub(super) store: Arc<dyn Store>,
+}
+
+impl Connection {
+    pub(crate) fn new(client: &Client, setup: &Setup, store: Arc<dyn Store>) -> Connection {
+        Connection {
+            client: client.clone(),
+            limits: setup.limits_of(&client.name),
+            has_tenant_stages: setup.config.jobs.iter().flat_map(|job| &job.stages).any(sets_tenants),
+            store,
+        }
+    }
 }
 
 /// The state that the send queues of one client share.

@@ -72,7 +72,7 @@ impl Lane {
         let limits = ClientLimits { buffer_bytes: u64::MAX, ..ClientLimits::default() };
 
         Lane::to(Arc::new(Destination::new(
-            Connection { client: client.clone(), limits, store },
+            Connection { client: client.clone(), limits, has_tenant_stages: false, store },
             None,
             metrics,
         )))

@@ -26,8 +26,6 @@ pub(super) struct Queue {
     pending: BTreeMap<u64, (i64, usize)>,
     /// The pending batches that are not detached.
     pub(super) attached: BTreeMap<u64, Arc<Parcel>>,
-    /// The first two tenants that have had a batch.
-    tenants: BTreeSet<Option<String>>,
     /// Whether the last batch that went in flight was a held one. The two kinds take turns.
     was_held: bool,
 }
@@ -38,9 +36,6 @@ impl Queue {
         self.update(parcel.number, manifest);
         if !is_detached {
             self.attached.insert(parcel.number, parcel.clone());
-        }
-        if !self.has_several_tenants() {
-            self.tenants.insert(manifest.tenant.clone());
         }
 
         self.waiting.push_back(parcel);
@@ -94,10 +89,6 @@ impl Queue {
         let mut in_memory = self.attached.keys().filter(|number| self.held.contains_key(number));
 
         self.held.len() >= HELD_MAX || in_memory.nth(BATCHES_WAITING_MAX).is_some()
-    }
-
-    pub(super) fn has_several_tenants(&self) -> bool {
-        self.tenants.len() > 1
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -35,6 +35,7 @@ pub use self::stage::Now;
 use self::stage::Stage;
 use crate::distinct::{self, DistinctTimes};
 use crate::entry::Entry;
+use crate::labels::TENANT;
 use crate::metrics::Metrics;
 use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
 
@@ -75,6 +76,17 @@ fn reads_timestamps(node: &Node) -> bool {
             "match" | "stages" => reads_timestamps(config),
             name => matches!(name, "timestamp" | "log_format" | "cri" | "docker"),
         }),
+        _ => false,
+    }
+}
+
+/// Whether a list of stages may choose the tenant of a line.
+pub(crate) fn sets_tenants(node: &Node) -> bool {
+    match &node.content {
+        Content::List(items) => items.iter().any(sets_tenants),
+        Content::Map(pairs) => {
+            pairs.iter().any(|(_, name, config)| name == "tenant" || name == TENANT || sets_tenants(config))
+        }
         _ => false,
     }
 }
