@@ -89,15 +89,22 @@ fn keeping(lane: Lane, name: &str, book: &Arc<Book>) -> Lane {
     }
 }
 
-/// If one client has replaced another, gives it that client's positions and batches. Warns about batches without a client.
+/// If a client has replaced another, gives it that client's positions and batches. Warns about batches without a client.
 /// `previous` has the names before a reload, and is empty at the start.
 pub(super) fn hand_over(book: &Book, previous: &[String], configured: &[String]) {
     let saved = book.clients();
     let previous = if previous.is_empty() { &saved } else { previous };
-    let removed: Vec<&String> = previous.iter().filter(|name| !configured.contains(name)).collect();
-    let added: Vec<&String> = configured.iter().filter(|name| !saved.contains(name)).collect();
+    let has_batches = |name: &str| {
+        outboxes(name).iter().any(|name| outbox::has_batches(&outbox::directory(book.path(), name)))
+    };
+    let mut removed: Vec<&String> = previous.iter().filter(|name| !configured.contains(name)).collect();
+    let mut added: Vec<&String> = configured.iter().filter(|name| !saved.contains(name)).collect();
+    // Earlier releases kept the positions of every former URL.
+    if removed.len() > added.len() {
+        removed.retain(|name| has_batches(name));
+    }
 
-    if let ([old], [new]) = (&removed[..], &added[..]) {
+    while let Some((old, new)) = take_most_similar(&mut removed, &mut added) {
         match rename(book, old, new) {
             Ok(()) => tracing::info!("the client `{new}` continues where `{old}` stopped"),
             Err(error) => tracing::error!("failed to pass the batches of `{old}` on to `{new}`: {error:#}"),
@@ -109,12 +116,23 @@ pub(super) fn hand_over(book: &Book, previous: &[String], configured: &[String])
             if outbox::has_batches(&directory) {
                 tracing::warn!(
                     directory = %directory.display(),
-                    "a removed client has unsent batches; give a client the `name` `{name}` to send them, or delete them"
+                    "a removed client has unsent batches; add it again with the `name` `{name}` to send them, or delete them"
                 );
             }
         }
     }
     book.set_clients(configured);
+}
+
+/// Takes the most similar pair of names, such as two URLs that differ only in their port.
+fn take_most_similar<'n>(
+    old: &mut Vec<&'n String>,
+    new: &mut Vec<&'n String>,
+) -> Option<(&'n String, &'n String)> {
+    let pairs = (0..old.len()).flat_map(|one| (0..new.len()).map(move |other| (one, other)));
+    let (one, other) = pairs.min_by_key(|(one, other)| strsim::levenshtein(old[*one], new[*other]))?;
+
+    Some((old.remove(one), new.remove(other)))
 }
 
 /// The batches move first. After a crash, the positions still have the old name, and the next start finishes the move.

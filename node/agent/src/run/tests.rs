@@ -500,3 +500,21 @@ async fn journal_files_that_are_deleted_in_an_outage_are_saved_or_counted() {
         assert_eq!((host.state().stored.len() + lost as usize, lost > 0.0), (150, loses));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_with_a_new_url_keeps_its_lines_although_another_client_is_added() {
+    let mut host = Host::new("", "");
+    host.state().is_down = true;
+    host.write("a.log", 0..5);
+    host.run(5).await;
+
+    let clients = "name: archive, tenant_id: other, url: 'http://archive'}, {url: 'http://server:3100'";
+    let text = fs::read_to_string(host.path("agent.yml")).unwrap().replace("url: 'http://server'", clients);
+    fs::write(host.path("agent.yml"), text).unwrap();
+    host.reload().await.unwrap();
+    host.state().is_down = false;
+    host.run(5).await;
+
+    host.has_stored("a.log", 0..5);
+    assert!(host.state().stored.iter().all(|line| line.tenant.is_empty()));
+}
