@@ -160,7 +160,10 @@ fn only_the_rejected_lines_of_a_batch_count_as_dropped() {
 
     let dropped = until("the rejection", || {
         let metrics = page(&agent, "/metrics").1;
-        metrics.lines().find(|line| line.starts_with("promtail_dropped_entries_total")).map(str::to_owned)
+        metrics
+            .lines()
+            .find(|line| line.starts_with("promtail_dropped_entries_total") && !line.ends_with(" 0"))
+            .map(str::to_owned)
     });
 
     assert!(dropped.ends_with("} 1"), "{dropped}");

@@ -16,7 +16,7 @@ use super::{Answer, Response, Store};
 use crate::clock::{Clock, SECOND, Stamps};
 use crate::config::{Client, ClientLimits, Setup};
 use crate::loss::{Effect, Loss};
-use crate::metrics::{CLOCK_OFFSET, Metrics};
+use crate::metrics::{BATCH_RETRIES, CLOCK_OFFSET, DROPPED_BYTES, DROPPED_ENTRIES, Metrics};
 use crate::planted;
 use crate::stages::sets_tenants;
 
@@ -87,10 +87,18 @@ impl Destination {
         let url = connection.client.urls.first();
         let host = url.and_then(|url| url.host_str()).unwrap_or_default();
         let port = url.and_then(url::Url::port).map_or_else(String::new, |port| format!(":{port}"));
+        let host = format!("{host}{port}");
+
+        // Prometheus does not see the first increase of a counter that did not start at 0.
+        let labels =
+            [("host", host.as_str()), ("tenant", connection.client.tenant.as_deref().unwrap_or_default())];
+        for counter in [&DROPPED_ENTRIES, &DROPPED_BYTES, &BATCH_RETRIES] {
+            metrics.add(counter, &labels, 0.0);
+        }
 
         Destination {
             name: connection.client.name.clone(),
-            host: format!("{host}{port}"),
+            host,
             metrics,
             clock,
             stamps: Stamps::default(),

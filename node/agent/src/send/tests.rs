@@ -90,6 +90,7 @@ async fn a_batch_is_sent_until_it_is_taken_with_the_same_bytes() {
         send(vec![later(), Answer::Limited("busy".into()), later()], &["a", "b"]).await;
     assert!(is_settled);
     assert_eq!(bodies.len(), 4);
+    assert_eq!(metrics.value("promtail_dropped_entries_total", &[("host", ""), ("tenant", "")]), Some(0.0));
     assert!(bodies.iter().all(|(_, body)| *body == bodies[0].1));
     assert_eq!(metrics.value("promtail_sent_entries_total", &[("host", "")]), Some(2.0));
 }
