@@ -176,8 +176,8 @@ impl Known {
                 self.seen.is_some_and(|(stat, _)| stat == found.stat)
             }
             Some(open) => {
-                // Neither a released file nor an exhausted decoder notices a change by itself.
-                let is_blind = open.released.is_some() || open.tail.is_compressed() && open.is_drained;
+                // Neither a released file nor a decoder notices a change by itself.
+                let is_blind = open.released.is_some() || open.tail.is_compressed();
                 let is_current = !is_blind || open.tail.stat().is_ok_and(|stat| stat == found.stat);
                 open.state == State::Reading && open.key.0 == found.target.number && is_current
             }
