@@ -411,6 +411,14 @@ impl Known {
         losses::report_lost(metrics, &losses::BUFFER_FULL, &display(log), &display(path), count, &"");
     }
 
+    /// Whether the disk confirms that the file is not where it was. A scan also misses files because of errors.
+    pub(super) fn has_left_its_path(&self, disk: &dyn Disk) -> bool {
+        match disk.stat(&self.record.path) {
+            Ok(stat) => stat.id != self.record.id,
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
+    }
+
     /// Reports, once, the lines that are or may be lost because the file is not found any more.
     pub(super) fn report_if_lost(&mut self, now: i64, disk: &dyn Disk, metrics: &Metrics) {
         if self.missing.is_none() || self.is_examined || self.is_copy() {
@@ -428,17 +436,16 @@ impl Known {
             )
         };
         if self.is_emptied() || self.is_overwritten {
-            if self.copied_bytes == 0 || self.copied_bytes < offset {
+            // Without creation times, a new file can have the ID of a rotated one that was read and deleted.
+            let was_read = self.open.is_none() && record.end.is_some() && record.path != record.log;
+            if !was_read && (self.copied_bytes == 0 || self.copied_bytes < offset) {
                 report(&losses::TRUNCATED);
             }
             self.is_examined = true;
         } else if self.is_missing_for(REPORT_WAIT, now)
             && !self.open.as_ref().is_some_and(|open| open.is_readable())
         {
-            let standing = disk.stat(&record.path).map(|stat| stat.id);
-            let is_gone = standing
-                .as_ref()
-                .map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |id| *id != record.id);
+            let is_gone = self.has_left_its_path(disk);
             let is_unread = match &self.open {
                 Some(open) => !open.is_drained || open.tail.has_unfinished_line(),
                 None => record.end.is_none(),
@@ -446,7 +453,7 @@ impl Known {
             // The log was rotated while the agent could not see it, so it is unknown how much was written before that.
             let was_rotated = (self.seen.is_none() || self.was_unreachable)
                 && record.path == record.log
-                && standing.is_ok();
+                && disk.stat(&record.path).is_ok();
             if is_gone && (is_unread || was_rotated) {
                 report(&losses::GONE);
             }

@@ -406,9 +406,13 @@ impl Tracker {
 
     /// Gives up the unread lines of deleted files, which would otherwise keep their disk space forever. With `kept_bytes`, the
     /// file that was deleted first stays readable, and so do later ones up to that size.
-    pub(crate) fn discard_deleted(&mut self, now: i64, kept_bytes: Option<u64>) {
-        let is_deleted =
-            |file: &&mut Known| file.missing.is_some() && file.unread_bytes() > 0 && !file.is_linked();
+    pub(crate) fn discard_deleted(&mut self, now: i64, disk: &dyn Disk, kept_bytes: Option<u64>) {
+        let is_deleted = |file: &&mut Known| {
+            file.missing.is_some()
+                && file.unread_bytes() > 0
+                && !file.is_linked()
+                && file.has_left_its_path(disk)
+        };
         let mut deleted: Vec<&mut Known> = self.files.iter_mut().filter(is_deleted).collect();
         deleted.sort_by_key(|file| file.missing);
 

@@ -170,7 +170,7 @@ impl FileReader {
             let can_save = lane.detach_all(Duration::ZERO).await && (is_last || lane.has_buffer_space());
             if !can_save {
                 let kept_bytes = deadline.map(|_| lane.buffer_bytes_max());
-                return lock(&self.tracker).discard_deleted(self.steady_time(), kept_bytes);
+                return lock(&self.tracker).discard_deleted(self.steady_time(), &*self.disk, kept_bytes);
             }
             if !self.pass_on(|_, tracker, now| tracker.read_missing(now, is_last)) {
                 break;
