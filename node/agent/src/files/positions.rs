@@ -203,7 +203,7 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Replaces a file atomically. If that is impossible, as with a single file mounted into a container, writes in place.
-fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = PathBuf::from(name);

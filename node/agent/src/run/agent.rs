@@ -108,7 +108,7 @@ impl Agent {
         let book = self.book.clone();
         let trackers: Vec<_> = stopped.iter().flat_map(|running| running.trackers.clone()).collect();
         self.env.exec.run(move || book.begin_change(&trackers)).await;
-        self.change_clients(connections).await;
+        let mut removed = self.change_clients(connections).await;
 
         let around =
             Surroundings { config: &setup.config, env: &self.env, shared: &self.shared, book: &self.book };
@@ -119,11 +119,17 @@ impl Agent {
         }
         self.book.end_change();
 
+        let names = client_names(&setup);
         self.setup = Some(setup);
         self.shown.send_replace(Shown {
             lanes: self.clients.iter().flat_map(RunningClient::lanes).collect(),
             jobs: self.jobs.iter().map(|running| (running.job.clone(), running.targets.clone())).collect(),
         });
+
+        // What a removed client cannot deliver at once stays on disk.
+        let _ = timeout(END_WAIT, drain(&mut removed)).await;
+        let book = self.book.clone();
+        self.env.exec.run(move || clients::report_abandoned(&book, &names)).await;
         Ok(())
     }
 
@@ -157,21 +163,23 @@ impl Agent {
         stopped
     }
 
-    async fn change_clients(&mut self, connections: Vec<Connection>) {
+    /// Returns the removed clients that can go on sending, because no new one may need their batches.
+    async fn change_clients(&mut self, connections: Vec<Connection>) -> Vec<RunningClient> {
         let previous: Vec<String> = self.clients.iter().map(|client| client.name().to_owned()).collect();
         let names: Vec<String> =
             connections.iter().map(|connection| connection.client.name.clone()).collect();
         let (mut kept, mut removed): (Vec<_>, Vec<_>) =
             self.clients.drain(..).partition(|client| names.iter().any(|name| name == client.name()));
-        // What a removed client cannot deliver at once stays on disk.
-        let _ = timeout(END_WAIT / 3, drain(&mut removed)).await;
-        for client in removed {
+        for client in &removed {
             for gauge in [&OLDEST_UNSENT, &BUFFER_BYTES, &CLOCK_OFFSET] {
                 self.shared.metrics.remove(gauge, &[("host", client.lane.host())]);
             }
             self.shown.send_modify(|shown| shown.lanes.retain(|lane| lane.name() != client.name()));
         }
 
+        if kept.len() < names.len() {
+            removed.clear();
+        }
         if !self.prints {
             let book = self.book.clone();
             self.env.exec.run(move || clients::hand_over(&book, &previous, &names)).await;
@@ -187,6 +195,7 @@ impl Agent {
             };
             self.clients.push(client);
         }
+        removed
     }
 
     fn sinks(&self, job: &Job) -> Vec<Sink> {

@@ -1,15 +1,16 @@
 //! The send queues of a running client, and the saved state of a client whose name or URL has changed.
 
-use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fs, io};
 
-use anyhow::Result;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::book::Book;
 use super::worker::Shared;
 use crate::exec::Exec;
+use crate::files::positions;
 use crate::send::outbox::{self, Outbox};
 use crate::send::{Connection, Destination, Lane};
 
@@ -89,9 +90,13 @@ fn keeping(lane: Lane, name: &str, book: &Arc<Book>) -> Lane {
     }
 }
 
-/// If a client has replaced another, gives it that client's positions and batches. Warns about batches without a client.
+/// If a client has replaced another, gives it that client's positions and batches.
 /// `previous` has the names before a reload, and is empty at the start.
 pub(super) fn hand_over(book: &Book, previous: &[String], configured: &[String]) {
+    if let Some((old, new)) = interrupted_rename(book) {
+        rename(book, &old, &new);
+    }
+
     let saved = book.clients();
     let previous = if previous.is_empty() { &saved } else { previous };
     let has_batches = |name: &str| {
@@ -105,13 +110,14 @@ pub(super) fn hand_over(book: &Book, previous: &[String], configured: &[String])
     }
 
     while let Some((old, new)) = take_most_similar(&mut removed, &mut added) {
-        match rename(book, old, new) {
-            Ok(()) => tracing::info!("the client `{new}` continues where `{old}` stopped"),
-            Err(error) => tracing::error!("failed to pass the batches of `{old}` on to `{new}`: {error:#}"),
-        }
+        rename(book, old, new);
     }
+    book.set_clients(configured);
+}
 
-    for name in saved.iter().filter(|name| !configured.contains(name)) {
+/// Warns about batches that no client will send.
+pub(super) fn report_abandoned(book: &Book, configured: &[String]) {
+    for name in book.clients().iter().filter(|name| !configured.contains(name)) {
         for directory in outboxes(name).map(|name| outbox::directory(book.path(), &name)) {
             if outbox::has_batches(&directory) {
                 tracing::warn!(
@@ -121,7 +127,6 @@ pub(super) fn hand_over(book: &Book, previous: &[String], configured: &[String])
             }
         }
     }
-    book.set_clients(configured);
 }
 
 /// Takes the most similar pair of names, such as two URLs that differ only in their port.
@@ -135,17 +140,44 @@ fn take_most_similar<'n>(
     Some((old.remove(one), new.remove(other)))
 }
 
-/// The batches move first. After a crash, the positions still have the old name, and the next start finishes the move.
-fn rename(book: &Book, old: &str, new: &str) -> Result<()> {
-    for (old, new) in outboxes(old).iter().zip(&outboxes(new)) {
-        let target = outbox::directory(book.path(), new);
-        match std::fs::rename(outbox::directory(book.path(), old), &target) {
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            renamed => renamed?,
-        }
-        target.parent().map_or(Ok(()), crate::files::positions::sync_directory)?;
+/// The file with the old and the new name of the last client that was replaced.
+fn rename_record(book: &Book) -> PathBuf {
+    book.path().with_added_extension("renamed")
+}
+
+/// The names of a client whose batches may have moved before a crash, while its positions have not.
+fn interrupted_rename(book: &Book) -> Option<(String, String)> {
+    let (old, new) = serde_json::from_slice(&fs::read(rename_record(book)).ok()?).ok()?;
+    let saved = book.clients();
+
+    (saved.contains(&old) && !saved.contains(&new)).then_some((old, new))
+}
+
+fn rename(book: &Book, old: &str, new: &str) {
+    // The record and the positions matter only after a crash, so a full disk must not prevent the move.
+    let _ = positions::replace(&rename_record(book), serde_json::json!([old, new]).to_string().as_bytes());
+    if let Err(error) = move_batches(book, old, new) {
+        return tracing::error!(%error, "failed to pass the batches of `{old}` on to `{new}`");
     }
 
     book.rename_client(old, new);
+    drop(book.save());
+    tracing::info!("the client `{new}` continues where `{old}` stopped");
+}
+
+fn move_batches(book: &Book, old: &str, new: &str) -> io::Result<()> {
+    for (old, new) in outboxes(old).iter().zip(&outboxes(new)) {
+        let source = outbox::directory(book.path(), old);
+        let target = outbox::directory(book.path(), new);
+        if !fs::exists(&source)? {
+            continue;
+        }
+
+        if fs::exists(&target)? {
+            fs::remove_dir(&target)?;
+        }
+        fs::rename(source, &target)?;
+        target.parent().map_or(Ok(()), positions::sync_directory)?;
+    }
     Ok(())
 }
