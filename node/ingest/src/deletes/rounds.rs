@@ -131,6 +131,17 @@ impl DeleteRequest {
         }
     }
 
+    /// Holds a request from a backup, because the store has matching lines that were written after the snapshot.
+    #[doc(hidden)]
+    pub fn on_later_lines(&mut self, now: i64) {
+        self.note_new_lines(now);
+        if self.finished_at().is_some() {
+            self.reopen(now);
+        }
+
+        self.hold(now);
+    }
+
     pub(super) fn on_returned_pack(&mut self, knows_all: bool, now: i64) {
         // The packs of new lines are expected while their announcements can be missed.
         if self.finished_at().is_none() || (self.has_new_lines() && !knows_all) {

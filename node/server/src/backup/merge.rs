@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use anyhow::{Context, Result};
+use grapevine_base::config::Config;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ingest::deletes;
@@ -17,6 +18,7 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::durable;
 use grapevine_storage::index::Day;
 
+use super::erase::Erasure;
 use super::plan::RestorePlan;
 use super::state::{
     self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, FORMATS, RULES, RULES_FROM_FILES, SEARCHES, SITES,
@@ -30,6 +32,7 @@ use crate::metadata::rules::kept::{self, Groups};
 use crate::metadata::saved::sites::Registration;
 use crate::metadata::saved::{Entries, Entry, Store};
 use crate::metadata::{rules, searches};
+use crate::packs::listing;
 
 /// The folder in which a snapshot's files are placed, so that the node's own code can read them.
 const UNPACKED: &str = "restore.tmp";
@@ -63,6 +66,7 @@ struct BackedUp {
 /// Merges the state. `days` are the tenants and days whose packs are about to be restored.
 pub(super) async fn merge_state(
     env: &Env,
+    node: (&Config, &ChunkStore),
     place: &ChunkStore,
     plan: &RestorePlan,
     days: &BTreeMap<&str, BTreeSet<Day>>,
@@ -95,7 +99,7 @@ pub(super) async fn merge_state(
         with_new_lines,
         facts,
     } = backed_up;
-    merge_requests(env, requests, &with_new_lines, plan, days, &mut report)
+    Box::pin(merge_requests(env, node, requests, &with_new_lines, plan, days, &mut report))
         .await
         .context("restore the delete requests")?;
     merge_groups(env, groups, groups_from_files, &mut report).await.context("restore the rule groups")?;
@@ -174,6 +178,7 @@ async fn set_aside(env: &Env, name: &str, error: anyhow::Error, report: &mut Mer
 /// has new lines to spare, it is applied to the restored packs instead, or held if those are from both times.
 async fn merge_requests(
     env: &Env,
+    node: (&Config, &ChunkStore),
     backed_up: Requests,
     with_new_lines: &BTreeMap<Name, usize>,
     plan: &RestorePlan,
@@ -191,6 +196,12 @@ async fn merge_requests(
         .filter(|request| !request.is_cancelled() && !own.contains_key(&request.name()))
         .count();
     let mut merged = deletes::request::merge(own.clone(), backed_up);
+    // The other nodes of a running cluster know what has happened since the snapshot.
+    if !plan.is_member || plan.is_whole_cluster {
+        let unknown = merged.values_mut().filter(|request| !own.contains_key(&request.name())).collect();
+        hold_for_later_lines(env, node, plan, unknown, report).await?;
+    }
+
     // A snapshot whose requests cannot be read may be from either time.
     let is_dated = !plan.has_all_snapshots && report.missing.is_empty();
     for request in merged.values_mut() {
@@ -209,6 +220,35 @@ async fn merge_requests(
     report.count(added, "delete requests");
     if merged != own {
         env.exec.run(Lane::Disk, move || deletes::file::write(&path, &merged)).await?;
+    }
+    Ok(())
+}
+
+/// Holds the requests that match lines in packs which the store has and the snapshot does not. Those lines may have been pushed
+/// after the request was processed, and only the lost data directory recorded that.
+async fn hold_for_later_lines(
+    env: &Env,
+    (config, store): (&Config, &ChunkStore),
+    plan: &RestorePlan,
+    mut requests: Vec<&mut DeleteRequest>,
+    report: &mut MergeReport,
+) -> Result<()> {
+    requests.retain(|request| !request.is_cancelled() && !request.has_new_lines());
+    if requests.is_empty() {
+        return Ok(());
+    }
+
+    let later: Vec<String> =
+        listing::sizes(store).await?.into_keys().filter(|key| !plan.packs.contains_key(key)).collect();
+    for request in requests {
+        if Erasure::new(config, std::slice::from_ref(request))?.matches_any(env, store, &later).await? {
+            request.on_later_lines(env.clock.now());
+            report.warnings.push(format!(
+                "the delete request `{}` is held, because it matches lines in packs that are not in the snapshot; \
+                 `grapevine doctor` says how to go on",
+                request.id
+            ));
+        }
     }
     Ok(())
 }

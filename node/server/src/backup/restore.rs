@@ -105,9 +105,10 @@ pub async fn restore(
     for name in plan.packs.keys().filter_map(|key| PackName::parse(key)) {
         days.entry(name.tenant).or_default().insert(name.day);
     }
+    let lost_stores = Box::pin(skip_lost_stores(store)).await;
     // Delete requests come first, so that no restored line is visible without them.
     let MergeReport { restored, missing, warnings, to_apply } =
-        Box::pin(merge_state(env, place, &plan, &days)).await?;
+        Box::pin(merge_state(env, (config, store), place, &plan, &days)).await?;
     let mut report = RestoreReport {
         packs: plan.packs.len(),
         state: restored,
@@ -122,7 +123,7 @@ pub async fn restore(
             "only this node's {percent:.0}% of the ring is restored; to get all streams, restore every node with --whole-cluster"
         )
     }));
-    Box::pin(skip_lost_stores(store, &mut report)).await;
+    report.warnings.extend(lost_stores);
     let is_owner = !Box::pin(inherit_stores(env, config, store)).await?;
     if !is_owner {
         report.warnings.push(NOT_THE_OWNER.to_owned());
@@ -197,17 +198,21 @@ async fn inherit_stores(env: &Env, config: &Config, store: &ChunkStore) -> Resul
 }
 
 /// Stops using the previous stores that are unreachable, because their loss is a common reason for a restore.
-async fn skip_lost_stores(store: &ChunkStore, report: &mut RestoreReport) {
+/// Returns a warning for each.
+async fn skip_lost_stores(store: &ChunkStore) -> Vec<String> {
+    let mut warnings = Vec::new();
     for tier in store.tiers() {
         let listing = async { tier.open().await?.folders("").await };
         if tier.role() != TierRole::Cold && listing.await.is_err() {
             tier.retire();
-            report.warnings.push(format!(
+            warnings.push(format!(
                 "the previous store `{}` is unreachable, so the restored days lack any packs that only it has",
                 tier.name()
             ));
         }
     }
+
+    warnings
 }
 
 /// Copies the packs that are missing or damaged on the node. Returns the keys of those that remain so.

@@ -416,6 +416,35 @@ async fn a_restore_brings_no_deleted_line_back_and_spares_those_that_were_import
 }
 
 #[tokio::test]
+async fn a_restored_request_is_held_only_if_a_surviving_store_has_later_matching_lines() {
+    for (was_processed, later) in [(true, "card 2"), (false, "card 2"), (true, "cash"), (false, "cash")] {
+        let bed = node().await;
+        let place = BackupTarget::new();
+        fill(&bed, &["card 1", "fine"]).await;
+        bed.node.deletes.create("fake", r#"{app="a"} |= "card""#, NOW - DAY, NOW).await.unwrap();
+        place.take(&bed).await;
+        bed.set_clock(NOW + 2 * DAY);
+        process_delete_request(&bed).await;
+        if was_processed {
+            place.take(&bed).await;
+        }
+        bed.push(&[(&[("app", "a")], NOW - SECOND, later.to_owned(), Vec::new())]).await;
+        bed.flush().await;
+
+        std::fs::remove_file(bed.dir.path().join(super::state::DELETES)).unwrap();
+        let (bed, report) = place.restore_into(bed, At::Latest).await;
+        Box::pin(bed.node.housekeeper.erase(&bed.node.ingester)).await.unwrap();
+
+        let is_held = later == "card 2";
+        let found = lines(&bed).await;
+        assert!(found.contains(&later.to_owned()), "{found:?}");
+        assert!(is_held || found == ["cash", "fine"], "{found:?}");
+        assert_eq!(report.warnings.concat().contains("is held"), is_held);
+        assert_eq!(warnings(&bed).await.contains("is held"), is_held);
+    }
+}
+
+#[tokio::test]
 async fn a_node_warns_in_every_query_until_an_interrupted_restore_is_finished() {
     let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1"]).await;
