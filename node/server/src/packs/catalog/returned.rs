@@ -24,6 +24,7 @@ use grapevine_storage::index::{
 use grapevine_storage::pack::{Level, PackReader, matches_any_entry};
 use grapevine_storage::stream::StreamId;
 
+use crate::packs::claims::NotOwned;
 use crate::packs::removal;
 use crate::packs::storage::{Place, Storage};
 
@@ -52,12 +53,16 @@ pub(super) async fn index_without_deleted_lines(
         return Ok(false);
     }
 
+    // After a revert of the data directory, the store has the packs that the node wrote since.
+    let is_owner = !storage.check_owner().await.is_err_and(|error| error.is::<NotOwned>());
     let mut copies = Vec::new();
     let rewritten = async {
         let path = storage.local_copy(&found.record, &mut copies).await?;
-        if !is_sole_writer {
+        if !is_sole_writer || !is_owner {
             let names = storage.env.exec.run(Lane::Disk, move || matching(&path, deletions)).await?;
-            deletes.reopen_for_pack(&names, ownership.is_informed() && !ownership.has_absent_nodes()).await?;
+            deletes
+                .reopen_for_pack(&names, is_owner && ownership.is_informed() && !ownership.has_absent_nodes())
+                .await?;
             return Ok(false);
         }
 

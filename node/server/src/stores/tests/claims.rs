@@ -60,6 +60,31 @@ async fn a_disk_image_of_a_node_deletes_nothing_once_the_original_has_run_again(
 }
 
 #[tokio::test]
+async fn a_node_that_takes_its_store_back_does_not_erase_the_lines_that_were_imported_meanwhile() {
+    let share = Share::new();
+    let flags = [("chunk_store", share.name())];
+    let first = filled(&flags).await;
+    first.node.deletes.create("fake", r#"{app="a"} |= "secret""#, NOW - 1, NOW).await.unwrap();
+    for days in 2..5 {
+        first.set_clock(NOW + days * DAY);
+        Box::pin(first.node.housekeeper.expire()).await.unwrap();
+        Box::pin(first.node.housekeeper.erase(&first.node.ingester)).await.unwrap();
+    }
+    assert_eq!(query(&first, NOW - 1).await, (1, String::new()));
+
+    let second = Testbed::new(NOW, &flags).await;
+    claim(&second).await;
+    second.push(&[(&[("app", "a")], NOW, "secret again".to_owned(), Vec::new())]).await;
+    second.flush().await;
+    let first = Box::pin(first.restart()).await;
+    first.node.housekeeper.reconcile().await.unwrap();
+    claim(&first).await;
+
+    let (lines, warnings) = query(&first, NOW - 1).await;
+    assert!(lines == 2 && warnings.contains("is held"), "{lines} {warnings}");
+}
+
+#[tokio::test]
 async fn a_restored_node_does_not_take_a_store_that_an_older_release_left_unclaimed() {
     let share = Share::new();
     let backup = Share::new();
