@@ -158,6 +158,21 @@ async fn lines_of_a_whole_second_are_all_kept_in_order_on_one_node_and_across_th
     }
 }
 
+#[tokio::test]
+async fn documents_with_ids_and_without_times_are_stored_once() {
+    let bed = Testbed::new(NOW, &[]).await;
+    let document = record("bulk", "now", &json!({"timestamp": null}));
+    for id in ["a", "a", "b", "a"] {
+        let body = format!("{}\n{document}\n", json!({"index": {"_id": id}}));
+        let (status, text) = bed
+            .call_text("POST", "/elasticsearch/_bulk", &[("Content-Type", "application/json")], &body)
+            .await;
+        assert!(status.is_success(), "{text}");
+    }
+
+    assert_eq!(stored(&bed, "bulk", "").await, ["now", "now"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idempotency_key_tells_a_retry_from_equal_events_on_any_node() {
     let trio = Trio::new(false).await;

@@ -80,8 +80,13 @@ impl Origin {
 
     /// Sets the idempotency key. The body counts too, so a sender that reuses a key for another request loses neither.
     pub fn set_key(&mut self, key: Option<&str>, body: &[u8]) {
-        self.key =
-            key.filter(|key| !key.is_empty()).map(|key| xxh3_64_with_seed(body, xxh3_64(key.as_bytes())));
+        // Documents with IDs prove a retry, but it needs their first arrival times.
+        let implied = (self.identity == Identity::Entries && !self.arrivals.is_empty()).then_some("_id");
+
+        self.key = key
+            .filter(|key| !key.is_empty())
+            .or(implied)
+            .map(|key| xxh3_64_with_seed(body, xxh3_64(key.as_bytes())));
     }
 
     /// The hash of the idempotency key, if the request has one.
