@@ -25,8 +25,10 @@ const BATCH_BYTES_FAST: usize = 1536 << 10;
 const BATCH_TIME: Duration = Duration::from_secs(3);
 /// How long a transfer waits for a new link. After that, it has to find its place again by comparing digests.
 const RECONNECT_WAIT: Duration = Duration::from_secs(60);
-/// It is long enough for the largest line at 64 kbit/s. The link detects a dead hub much earlier.
+/// How long the hub may take to process a request. The link detects a dead hub much earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(900);
+/// A request also gets the time that its transfer takes at this rate, because a large line cannot be split.
+const LINK_BYTES_PER_SECOND_MIN: u64 = 128;
 const BACKOFF_FIRST: Duration = Duration::from_secs(2);
 /// The longest wait after the hub has refused the lines of a tenant.
 const BACKOFF_MAX: Duration = Duration::from_secs(120);
@@ -147,7 +149,9 @@ impl Sender {
         let link = self.open_link().await.ok_or(Failure::Unavailable)?;
         self.sent_at = Instant::now();
         self.reporter.metrics.forward_bytes.inc_by(body.len() as u64);
-        let refusal = match timeout(REQUEST_TIMEOUT, link.request(Service::Forward, body, None)).await {
+
+        let allowed = REQUEST_TIMEOUT + Duration::from_secs(body.len() as u64 / LINK_BYTES_PER_SECOND_MIN);
+        let refusal = match timeout(allowed, link.request(Service::Forward, body, None)).await {
             Ok(Ok(response)) => return self.on_response(tenant, &response).map(Some),
             Ok(Err(LinkError::Closed(_))) if link.is_closed() => None,
             Ok(Err(error)) => Some(error.to_string()),

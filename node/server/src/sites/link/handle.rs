@@ -61,6 +61,16 @@ impl Link {
     #[cfg(test)]
     pub(crate) fn pair(first: Arc<dyn LinkHandler>, second: Arc<dyn LinkHandler>) -> (Link, Link) {
         let (near, far) = tokio::io::duplex(64 << 10);
+        Link::pair_over([near, far], first, second)
+    }
+
+    /// Like [`Link::pair`], on the ends of a given connection.
+    #[cfg(test)]
+    pub(crate) fn pair_over(
+        [near, far]: [tokio::io::DuplexStream; 2],
+        first: Arc<dyn LinkHandler>,
+        second: Arc<dyn LinkHandler>,
+    ) -> (Link, Link) {
         (Link::over(Role::Client, Box::new(near), first), Link::over(Role::Server, Box::new(far), second))
     }
 

@@ -3,6 +3,7 @@
 mod cluster;
 mod delivery;
 mod hub_limits;
+mod slow_link;
 mod traffic;
 
 use std::sync::Arc;
