@@ -9,6 +9,7 @@ use grapevine_agent::labels::{Labels, TENANT};
 use grapevine_agent::loss::Loss;
 use grapevine_agent::stages::{Dropped, Run};
 use grapevine_storage::entry::EntryRef;
+use grapevine_storage::stream::StreamId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Pipeline;
@@ -53,6 +54,8 @@ impl Violation {
 pub struct Rejected {
     pub ordinals: Vec<u32>,
     pub bytes: u64,
+    /// For each stream that was sent, the labels of its first rejected entry after the stages, which may mask them.
+    pub streams: BTreeMap<StreamId, NamedStream>,
 }
 
 /// What happened to the entries that a pipeline did not pass on as intended.
@@ -151,6 +154,10 @@ impl Pipeline {
                         let rejected = report.rejected.entry(violation).or_default();
                         rejected.ordinals.push(ordinal);
                         rejected.bytes += input.line.len() as u64;
+                        rejected
+                            .streams
+                            .entry(stream.id())
+                            .or_insert_with(|| rejected_stream(&output.labels, context.tenant));
                         Ok(())
                     }
                 }
@@ -202,6 +209,14 @@ impl Pipeline {
         }
         Ok((tenant, named))
     }
+}
+
+/// The stream to name in the log. It omits the tenant that the stages chose, which may be unmasked text from a line.
+fn rejected_stream(labels: &Labels, tenant: &str) -> NamedStream {
+    let kept = labels.iter().filter(|(name, _)| name.as_str() != TENANT);
+    let pairs = kept.map(|(name, value)| (name.as_str().into(), value.as_str().into())).collect();
+
+    Naming { tenant, service_name_sources: &[] }.stream(pairs)
 }
 
 /// The entry for the stages, in which metadata has the names that the sender wrote.

@@ -156,6 +156,11 @@ fn drop_streams(
     if dropped.is_empty() {
         return dropped;
     }
+
+    for stream in &dropped {
+        outcome.complaints.note_stream(reason, &stream.named);
+    }
+
     let discarded = outcome.discarded.entry(reason).or_default();
     for entry in dropped.iter().flat_map(|stream| &batch.entries[stream.entries.clone()]) {
         let bytes = entry.line.len() as u64;

@@ -5,6 +5,7 @@
 
 mod late;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::push::error::{ErrorCode, PushError};
 use crate::push::labeling::labels::LabelString;
 use crate::push::labeling::stream_cache::{Duplicate, NamedStream};
 
-/// Maximum number of validation errors that a response lists. The others are only counted.
+/// Maximum number of validation errors that a response lists, besides the first for each further reason. The others
+/// are only counted.
 pub const COMPLAINTS_MAX: usize = 10;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
@@ -272,20 +274,39 @@ pub struct Complaints {
     others: u64,
     /// Why whole streams were rejected after validation.
     of_streams: Vec<String>,
+    /// All streams that lost entries, including those that the response does not list.
+    streams: BTreeMap<Reason, Vec<Arc<NamedStream>>>,
 }
 
 impl Complaints {
     /// Records a fault of a stream.
     pub fn add(&mut self, stream: &Arc<NamedStream>, fault: Fault) {
+        let is_new_reason = !self.streams.contains_key(&fault.reason());
+        self.note_stream(fault.reason(), stream);
+
         let fault = fault.rounded();
         let same = |(kept, _): &&mut (Complaint, u64)| kept.fault == fault && kept.stream.id == stream.id;
         if let Some((_, count)) = self.kept.iter_mut().find(same) {
             *count += 1;
-        } else if self.kept.len() < COMPLAINTS_MAX {
+        } else if self.kept.len() < COMPLAINTS_MAX || is_new_reason {
             self.kept.push((Complaint { stream: stream.clone(), fault }, 1));
         } else {
             self.others += 1;
         }
+    }
+
+    /// Records that a stream lost entries, without adding an error.
+    pub(crate) fn note_stream(&mut self, reason: Reason, stream: &Arc<NamedStream>) {
+        let streams = self.streams.entry(reason).or_default();
+        if streams.last().is_none_or(|last| last.id != stream.id) {
+            streams.push(stream.clone());
+        }
+    }
+
+    /// The streams that lost entries for a reason.
+    #[doc(hidden)]
+    pub fn streams(&self, reason: Reason) -> impl Iterator<Item = &NamedStream> {
+        self.streams.get(&reason).into_iter().flatten().map(Arc::as_ref)
     }
 
     /// Records why whole streams were rejected.
