@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use crate::docs::examples::commands;
 use crate::harness::cluster::{Site, agreed, grapevine, printed};
 use crate::harness::files::{files, packs};
+use crate::harness::http::Request;
 use crate::harness::node::{Node, Serve};
 use crate::harness::push::{Form, Push};
 use crate::harness::until;
@@ -53,6 +54,25 @@ fn a_masked_value_reaches_no_file_and_no_log_of_a_cluster() {
     assert_masked(&all);
     let logs = nodes.map(Node::last_words).join("\n");
     assert!(logs.contains("timestamp_invalid") && !logs.contains(&SECRET[..8]), "{logs}");
+}
+
+#[test]
+fn the_log_names_a_rejected_stream_by_its_masked_labels() {
+    let dir = TempDir::new().unwrap();
+    let stages = "allowed_tenants: [b]\npipeline_stages: [tenant: {source: app}, mask: {patterns: email}]";
+    let file = write(dir.path(), "pipeline.yaml", stages);
+    let serve =
+        Serve::on(&dir.path().join("data")).set("tenancy", "header").set("ingest.pipeline_file", &file);
+    let node = serve.listing("rejected lines").start();
+
+    let body =
+        format!(r#"{{"streams":[{{"stream":{{"host":"till-17","app":"{SECRET}"}},"values":[["1","x"]]}}]}}"#);
+    let request = Request::post("/loki/api/v1/push", body).header("Content-Type", "application/json");
+    node.send(request.header("X-Scope-OrgID", "a")).unwrap().expect(400);
+
+    let log = node.last_words();
+    assert!(log.contains("pipeline_tenant_not_allowed") && log.contains("till-17"), "{log}");
+    assert!(!log.contains(&SECRET[..8]), "{log}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::bad_requests::{BAD_REQUESTS, BadRequest};
@@ -64,6 +65,78 @@ fn put(client: &Client, bad: &BadRequest) -> Answer {
     };
     let request = Request::post(bad.path, body).header("Content-Type", bad.content_type);
     client.send(request.header("Content-Encoding", bad.content_encoding)).unwrap()
+}
+
+/// Pushes entries that each have a host, a number of hours from now, and a length.
+fn push_from_hosts(node: &Node, entries: &[(&str, i64, usize)]) -> Answer {
+    let now = node.now_ns();
+    let stream = |(host, hours, length): &(&str, i64, usize)| {
+        let entry = [(now + hours * HOUR).to_string(), "x".repeat(*length)];
+        json!({"stream": {"host": host}, "values": [entry]})
+    };
+    let body = json!({"streams": entries.iter().map(stream).collect::<Value>()});
+
+    node.send(Request::post(LOKI, body.to_string()).header("Content-Type", JSON)).unwrap()
+}
+
+fn node_with_low_limits(dir: &TempDir) -> Node {
+    Serve::on(dir.path())
+        .set("limits.retention_period", "30d")
+        .set("limits.max_line_size", "1000B")
+        .set("limits.max_global_streams_per_user", "1")
+        .set("limits.per_stream_rate_limit", "1B")
+        .set("limits.per_stream_rate_limit_burst", "1000B")
+        .set("limits.ingestion_rate_mb", "0.000001")
+        .set("limits.ingestion_burst_size_mb", "0.01")
+        .listing("rejected lines")
+        .start()
+}
+
+#[test]
+fn a_response_has_every_permanent_reason_unless_the_sender_must_retry() {
+    let dir = TempDir::new().unwrap();
+    let node = node_with_low_limits(&dir);
+    let mut entries: Vec<_> = (1001..1020).map(|length| ("a", 0, length)).collect();
+    entries.extend([("a", 1, 1), ("a", -1000, 1), ("b", 0, 1000)]);
+
+    let answer = push_from_hosts(&node, &entries);
+    for text in ["max entry size", "timestamp too new", "entry too far behind"] {
+        check(&answer, 400, text, &text);
+    }
+
+    check(&push_from_hosts(&node, &entries), 429, "per stream rate limit", &"the second push");
+}
+
+#[test]
+fn the_log_names_each_host_whose_lines_are_rejected() {
+    let dir = TempDir::new().unwrap();
+    let node = node_with_low_limits(&dir);
+    push_from_hosts(&node, &[("fast", 0, 1000)]).expect(204);
+
+    let mut entries: Vec<_> = (1..30).map(|hours| ("noisy", hours, 1)).collect();
+    entries.extend([
+        ("ahead", 1, 1),
+        ("behind", -1000, 1),
+        ("long", 0, 1001),
+        ("fast", 0, 1000),
+        ("new", 0, 1),
+    ]);
+    push_from_hosts(&node, &entries).expect(429);
+    push_from_hosts(&node, &[("flood", 0, 1000); 10]).expect(429);
+
+    let log = node.last_words();
+    for (host, reason) in [
+        ("noisy", "too_far_in_future"),
+        ("ahead", "too_far_in_future"),
+        ("behind", "too_far_behind"),
+        ("long", "line_too_long"),
+        ("fast", "per_stream_rate_limit"),
+        ("new", "stream_limit"),
+        ("flood", "rate_limited"),
+    ] {
+        let lines: Vec<_> = log.lines().filter(|line| line.contains(&format!("host=\"{host}\""))).collect();
+        assert!(lines.len() == 1 && lines[0].contains(reason), "{host}: {log}");
+    }
 }
 
 /// Covers the bodies that are too large for a table of constants.

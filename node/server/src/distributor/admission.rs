@@ -8,8 +8,8 @@ use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::pipeline::apply::Report;
-use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::batch::origin::{Fitting, Identity, Origin};
+use grapevine_ingest::push::batch::{PushBatch, PushStream};
 use grapevine_ingest::push::checks::admit::{
     admit, admit_streams, drop_excess, drop_expired, drop_forbidden, drop_labeled, drop_late, refund, size,
 };
@@ -124,8 +124,7 @@ impl Distributor {
                 error.message = format!("{reason}\n{}", error.message);
             }
         }
-        // The sender must retry if any entry needs it.
-        let error = match errors.into_iter().min_by_key(|error| !error.code.is_retryable()) {
+        let error = match combine(errors) {
             Some(error) if error.code.is_retryable() && origin.duplicates_on_retry() => {
                 parts.iter().for_each(|(tenant, part)| self.refund(tenant, part));
                 return Err(error);
@@ -162,8 +161,9 @@ impl Distributor {
         tracker: &mut Tracker,
     ) -> Result<Part, PushError> {
         let (Context { tenant, limits, now, .. }, heads) = (*context, self.ingester.heads());
-        let discard =
-            |reason: Reason, (lines, bytes): (u64, u64)| self.discard(tenant, reason.as_str(), lines, bytes);
+        let discard_all = |reason: Reason, batch: &PushBatch| {
+            self.discard(tenant, reason.as_str(), size(batch), batch.streams().iter().map(PushStream::named));
+        };
         tracker.start(&batch);
         if let Some(active) = heads.active_near(&batch, tenant, chosen_streams_max(origin, limits)) {
             fit_streams(&mut batch, origin, context, active)?;
@@ -172,7 +172,7 @@ impl Distributor {
         tracker.start(&batch);
         let mut outcome = validate(&mut batch, tenant, limits, now).inspect_err(|error| {
             if matches!(error.code, ErrorCode::Blocked(_)) {
-                discard(Reason::BlockedIngestion, size(&batch));
+                discard_all(Reason::BlockedIngestion, &batch);
             }
         })?;
         if self.reserves_audit_label() {
@@ -186,7 +186,8 @@ impl Distributor {
         let mut reject = |ignored: &[Ignored], reason: Reason, batch: &PushBatch| {
             let error = ignored_error(ignored)?;
             let before = std::mem::replace(&mut left, size(batch));
-            discard(reason, (before.0 - left.0, before.1 - left.1));
+            let streams = ignored.iter().map(|ignored| &*ignored.stream);
+            self.discard(tenant, reason.as_str(), (before.0 - left.0, before.1 - left.1), streams);
             Some(error)
         };
         let mut late = drop_late(&mut batch, tenant, limits, |stream| heads.newest(tenant, stream));
@@ -205,13 +206,14 @@ impl Distributor {
         {
             let whole = size(&batch);
             if let Some(error) = drop_excess(&mut batch, &mut outcome, tenant, active, limit) {
-                discard(Reason::StreamLimit, whole);
+                let streams = outcome.complaints.streams(Reason::StreamLimit);
+                self.discard(tenant, Reason::StreamLimit.as_str(), whole, streams);
                 return Err(error);
             }
         }
         let mut rates = lock(&self.rates);
         admit(&outcome, &mut rates.tenants, tenant, limits, self.nodes_sharing_rate(limits), now)
-            .inspect_err(|_| discard(Reason::RateLimited, size(&batch)))?;
+            .inspect_err(|_| discard_all(Reason::RateLimited, &batch))?;
         let too_fast = admit_streams(&mut batch, &mut rates.streams, tenant, limits, now);
         drop(rates);
         errors.extend(reject(&too_fast, Reason::PerStreamRateLimit, &batch));
@@ -245,6 +247,15 @@ impl Distributor {
             _ => 1,
         }
     }
+}
+
+/// The error of a whole push. The sender must retry if any entry needs it. Otherwise it gets every reason.
+fn combine(errors: Vec<PushError>) -> Option<PushError> {
+    if let Some(retryable) = errors.iter().find(|error| error.code.is_retryable()) {
+        return Some(retryable.clone());
+    }
+
+    errors.into_iter().reduce(|all, next| PushError::new(all.code, format!("{all}\n{next}")))
 }
 
 fn ignored_error(ignored: &[Ignored]) -> Option<PushError> {

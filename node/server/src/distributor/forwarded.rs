@@ -49,7 +49,7 @@ impl Distributor {
         let invalid =
             part.outcome.discarded.iter().map(|(reason, discarded)| (reason.as_str(), discarded.entries));
         let rejected = invalid.chain((expired > 0).then_some((BEYOND_RETENTION, expired))).collect();
-        let _room = self.in_flight.enter(&self.in_flight.decoded, part.batch.memory()).await;
+        let _room = self.in_flight.decoded.enter(part.batch.memory()).await;
         self.store_part(tenant.to_owned(), "hub", part).await?;
         Ok(rejected)
     }

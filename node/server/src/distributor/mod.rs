@@ -5,6 +5,7 @@
 mod admission;
 mod claims;
 pub(crate) mod forwarded;
+mod rejection_log;
 mod retries;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +35,7 @@ use grapevine_ingest::push::checks::rate_limit::RateLimiter;
 use grapevine_ingest::push::checks::validate::Outcome;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::formats::lines::{self, StreamLines};
-use grapevine_ingest::push::labeling::stream_cache::{Naming, StreamCache};
+use grapevine_ingest::push::labeling::stream_cache::{NamedStream, Naming, StreamCache};
 use grapevine_ingest::push::receipt::{Receipt, Tracker};
 use grapevine_ingest::push::repeats::merged::RecentLines;
 use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
@@ -42,15 +43,19 @@ use grapevine_ingest::tenant::{AUDIT_TENANT, check_name};
 use grapevine_macros::compile_once;
 use grapevine_storage::stream::StreamId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use self::admission::{Admitted, LOKI, Part};
 use self::claims::LocalLedger;
+use self::rejection_log::{RejectionLog, host_of};
 use self::retries::{Key, LocalKeys};
 use crate::metadata::rules::late::LateLines;
 use crate::replication::Replication;
 
 /// A push of this size is accepted whatever the memory budget is: clients send batches of a few MB by default.
 const PUSH_BYTES_MIN: usize = 8 << 20;
+/// Labels are cut to this many characters in the log. Their length may be why they were rejected.
+const LOGGED_CHARS_MAX: usize = 500;
 
 /// Accepts pushes.
 #[derive(Debug)]
@@ -80,29 +85,46 @@ pub struct Distributor {
     deletes: Option<Arc<Deletes>>,
     /// Logs the lines that the pipeline could not process as intended.
     warnings: Warnings,
+    rejection_log: Mutex<RejectionLog>,
 }
 
 /// The memory for pushes in flight, with one permit for each KiB. Request bodies and decoded pushes that wait for the
 /// WAL have separate limits, because a body that waits to be decoded must not block a decoded push.
 #[derive(Debug)]
 struct InFlight {
-    bodies: Arc<Semaphore>,
-    decoded: Arc<Semaphore>,
-    kib: u32,
+    /// The half of the memory for bodies that is charged as their bytes arrive.
+    received: Pool,
+    /// The half in which whole bodies are reserved.
+    reserved: Pool,
+    decoded: Pool,
 }
 
 impl InFlight {
     fn new(bytes: u64) -> Self {
+        let half = bytes.div_ceil(2);
+
+        InFlight { received: Pool::new(half), reserved: Pool::new(half), decoded: Pool::new(bytes) }
+    }
+}
+
+#[derive(Debug)]
+struct Pool {
+    free: Arc<Semaphore>,
+    kib: u32,
+}
+
+impl Pool {
+    fn new(bytes: u64) -> Self {
         let most = u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX);
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(most);
-        let room = || Arc::new(Semaphore::new(kib as usize));
-        InFlight { bodies: room(), decoded: room(), kib }
+
+        Pool { free: Arc::new(Semaphore::new(kib as usize)), kib }
     }
 
     /// Waits for memory. A request larger than the whole limit takes all of it.
-    async fn enter(&self, room: &Arc<Semaphore>, bytes: usize) -> OwnedSemaphorePermit {
+    async fn enter(&self, bytes: usize) -> OwnedSemaphorePermit {
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(self.kib);
-        room.clone().acquire_many_owned(kib).await.expect("the semaphores are never closed")
+        self.free.clone().acquire_many_owned(kib).await.expect("the semaphores are never closed")
     }
 }
 
@@ -160,6 +182,7 @@ impl Distributor {
             pipeline: None,
             deletes: None,
             warnings: Warnings::default(),
+            rejection_log: Mutex::default(),
         }
     }
 
@@ -215,7 +238,18 @@ impl Distributor {
 
     /// Waits for memory for a body of this size. Hold the permit for as long as the body.
     pub async fn admit_body(&self, bytes: usize) -> OwnedSemaphorePermit {
-        self.in_flight.enter(&self.in_flight.bodies, bytes).await
+        self.in_flight.reserved.enter(bytes).await
+    }
+
+    /// Takes the memory that the received `bytes` of a body need in addition to `held`, if it is free.
+    pub(crate) fn try_admit_received(
+        &self,
+        held: Option<&OwnedSemaphorePermit>,
+        bytes: usize,
+    ) -> Option<OwnedSemaphorePermit> {
+        let kib = bytes.div_ceil(1024).saturating_sub(held.map_or(0, OwnedSemaphorePermit::num_permits));
+
+        self.in_flight.received.free.clone().try_acquire_many_owned(u32::try_from(kib).ok()?).ok()
     }
 
     /// Ingests an HTTP push. It returns once the accepted entries are durable.
@@ -426,7 +460,7 @@ impl Distributor {
         let (Admitted { mut parts, key, protocol, error, report, verdicts, losses }, decoded) =
             self.env.exec.run(Lane::Decode, decode).await?;
         let memory = parts.iter().map(|(_, part)| part.batch.memory() + part.fingerprints.memory()).sum();
-        let _room = self.in_flight.enter(&self.in_flight.decoded, memory).await;
+        let _room = self.in_flight.decoded.enter(memory).await;
         drop(turn);
         Box::pin(self.assign_timestamps(&tenant, key, &mut parts)).await;
         let stored =
@@ -484,7 +518,12 @@ impl Distributor {
             self.metrics.pipeline_dropped_lines.get_or_create(&label).inc_by(*lines);
         }
         for (violation, rejected) in &report.rejected {
-            self.discard(tenant, violation.reason(), rejected.ordinals.len() as u64, rejected.bytes);
+            self.discard(
+                tenant,
+                violation.reason(),
+                (rejected.ordinals.len() as u64, rejected.bytes),
+                rejected.streams.values(),
+            );
         }
         for (loss, lines) in &report.losses {
             let label = LossLabel { effect: loss.effect.name(), reason: loss.reason };
@@ -499,16 +538,38 @@ impl Distributor {
         self.metrics.received_bytes.get_or_create(&label).inc_by(outcome.line_bytes);
         self.metrics.received_metadata_bytes.get_or_create(&label).inc_by(outcome.metadata_bytes);
         for (reason, discarded) in &outcome.discarded {
-            self.discard(tenant, reason.as_str(), discarded.entries, discarded.bytes);
+            let streams = outcome.complaints.streams(*reason);
+            self.discard(tenant, reason.as_str(), (discarded.entries, discarded.bytes), streams);
         }
     }
 
-    fn discard(&self, tenant: &str, reason: &'static str, lines: u64, bytes: u64) {
+    /// Counts the lines of a push that were rejected for one reason, and logs whose they are.
+    fn discard<'a>(
+        &self,
+        tenant: &str,
+        reason: &'static str,
+        (lines, bytes): (u64, u64),
+        streams: impl Iterator<Item = &'a NamedStream>,
+    ) {
         let label = Discard { reason, tenant: tenant.to_owned() };
         self.metrics.discarded_lines.get_or_create(&label).inc_by(lines);
         self.metrics.discarded_bytes.get_or_create(&label).inc_by(bytes);
-        if self.metrics.discard_log.allow() {
-            tracing::warn!(tenant, reason, lines, bytes, "rejected lines (logged at most once per second)");
+
+        let now = Instant::now();
+        let allow_more = || self.metrics.discard_log.allow();
+        let shorten = |text: &str| text.chars().take(LOGGED_CHARS_MAX).collect::<String>();
+        for stream in streams {
+            if lock(&self.rejection_log).is_due(now, tenant, reason, stream, allow_more) {
+                tracing::warn!(
+                    tenant,
+                    reason,
+                    lines,
+                    bytes,
+                    host = host_of(stream).map(shorten),
+                    stream = shorten(&stream.labels.to_string()),
+                    "rejected lines of a push (logged once a minute for each host and reason)"
+                );
+            }
         }
     }
 }

@@ -34,6 +34,12 @@ const START_BYTES: usize = 8 << 10;
 pub struct Stopping(watch::Receiver<bool>);
 
 impl Stopping {
+    /// The signal of a node that is shutting down.
+    #[cfg(test)]
+    pub(crate) fn already() -> Self {
+        Stopping(watch::channel(true).1)
+    }
+
     /// Waits until the node shuts down. Without a shutdown signal, it never returns.
     pub async fn wait(stopping: Option<Stopping>) {
         match stopping {

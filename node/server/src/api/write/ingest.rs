@@ -9,14 +9,13 @@ use axum::response::{IntoResponse, Response};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::disk::{DiskGate, Gate};
 use grapevine_base::policy;
-use grapevine_ingest::push::body::content::PACKED_BYTES_MAX;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
 use grapevine_ingest::push::formats::otlp::OtlpFormat;
 use grapevine_ingest::push::request::Endpoint;
 use grapevine_ingest::tenant::tenant;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::api::codec::body::read_body;
+use super::push_body;
 use crate::api::codec::header::{org_id, text};
 use crate::api::stream_access::released_push_policy;
 use crate::distributor::{Distributor, PushHeaders};
@@ -24,8 +23,6 @@ use crate::node::Node;
 
 /// The response header of a Loki push that has the number of rejected lines, or `all`.
 pub const REJECTED_LINES_HEADER: &str = "x-grapevine-rejected-lines";
-/// The assumed size of a body without `Content-Length`.
-const UNDECLARED_BYTES: usize = 4 << 20;
 
 /// `POST /loki/api/v1/push`. The response advertises stronger compression to clients that support it (RFC 7694).
 pub async fn push(State(service): State<Service>, request: Request) -> Response {
@@ -112,25 +109,12 @@ async fn try_push(
     }
 }
 
-/// Waits for memory for the body of a push, and reads it. Hold the permit for as long as the body.
+/// Reads the body of a push within the memory limit. Hold the permit for as long as the body.
 pub(crate) async fn admit_body(
     service: &Service,
     request: Request,
 ) -> Result<(Bytes, OwnedSemaphorePermit), PushError> {
-    let declared =
-        text(request.headers(), header::CONTENT_LENGTH.as_str()).and_then(|text| text.parse().ok());
-    let most = PACKED_BYTES_MAX.min(service.distributor.push_bytes_max());
-    let expected = declared.unwrap_or(UNDECLARED_BYTES).min(most);
-    let room = service.distributor.admit_body(expected).await;
-    let body = read_body(request, most).await.map_err(|error| {
-        let code = match error.status {
-            StatusCode::PAYLOAD_TOO_LARGE => ErrorCode::TooLarge,
-            StatusCode::REQUEST_TIMEOUT => ErrorCode::TooSlow,
-            _ => ErrorCode::Invalid,
-        };
-        PushError::new(code, error.message)
-    })?;
-    Ok((body, room))
+    push_body::read(&service.distributor, request).await
 }
 
 pub(crate) fn idempotency_key(headers: &HeaderMap) -> Option<String> {

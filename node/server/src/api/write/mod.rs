@@ -3,5 +3,6 @@
 pub mod gelf;
 pub(crate) mod grpc;
 pub mod ingest;
+mod push_body;
 pub(crate) mod senders;
 pub mod upload;

@@ -144,9 +144,11 @@ async fn only_temporary_failures_have_the_code_that_clients_retry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_that_wait_for_memory_do_not_block_others_on_their_connection() {
-    let bed = Testbed::new(NOW, &[]).await;
+    let bed = Testbed::new(NOW, &[("head.inflight_size_max", "2MB")]).await;
     let client = connect(serve(router(bed.node.clone())).await).await;
-    let held = bed.node.distributor.admit_body(usize::MAX).await;
+    let distributor = &bed.node.distributor;
+    let held =
+        [distributor.try_admit_received(None, 1 << 20).unwrap(), distributor.admit_body(usize::MAX).await];
     let line = "x".repeat(200_000);
     let calls: Vec<_> = (0..30)
         .map(|n| {
