@@ -2,6 +2,7 @@
 
 mod exports;
 mod on_call;
+mod slow_link;
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};

@@ -3,16 +3,20 @@
 mod hints;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grapevine_base::tls::trust;
-use reqwest::{Method, RequestBuilder, Response, StatusCode};
+use reqwest::{ClientBuilder, Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
 
 use crate::cli::arguments::ClientArgs;
 use crate::cli::exit::{Exit, ExitError};
+
+/// The timeout for connecting, including the TLS handshake, of a client for uploads.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client for one node and one tenant.
 #[derive(Clone)]
@@ -39,6 +43,20 @@ impl std::fmt::Debug for Client {
 impl Client {
     /// Takes the address and the tenant from the command line.
     pub fn new(args: &ClientArgs) -> Result<Self> {
+        Client::build(args, reqwest::Client::builder())
+    }
+
+    /// Like `new`, for requests that may take minutes to send.
+    pub(crate) fn for_uploads(args: &ClientArgs) -> Result<Self> {
+        let builder = reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT);
+        // By default, a connection fails if its peer accepts no data for 30 seconds, as a relay does while its buffer drains.
+        #[cfg(target_os = "linux")]
+        let builder = builder.tcp_user_timeout(None);
+
+        Client::build(args, builder)
+    }
+
+    fn build(args: &ClientArgs, builder: ClientBuilder) -> Result<Self> {
         let base = args.addr.trim_end_matches('/').to_owned();
         let known = base.starts_with("http://") || base.starts_with("https://");
         if !known {
@@ -47,7 +65,7 @@ impl Client {
             return Err(ExitError { exit: Exit::Usage, message }.into());
         }
         let tls = args.ca_cert.as_deref().map_or_else(|| Ok(trust::system()), trust::config)?;
-        let builder = reqwest::Client::builder().tls_backend_preconfigured(tls);
+        let builder = builder.tls_backend_preconfigured(tls);
         let http = builder.build().context("set up the HTTP client")?;
         let (login, authorities) = (login(args)?, args.ca_cert.clone());
         Ok(Client { http, base, org_id: args.org_id.clone(), login, authorities })

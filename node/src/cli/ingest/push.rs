@@ -1,7 +1,8 @@
 //! `grapevine push`: sends lines from files or standard input to a stream.
 //!
 //! A thread reads the input. The first line of a pipe is sent immediately, and lines that arrive during a
-//! push form the next batch. This gives a running program low latency, and a large file large batches.
+//! push form the next batch. This gives a running program low latency, and a large file large batches. On a slow link, a batch
+//! is divided among several requests.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,14 +12,17 @@ use anyhow::{Context, Result};
 use clap::Args;
 use encoding_rs::Encoding;
 use grapevine_agent::events::{Boundaries, Boundary, Recognizer};
+use grapevine_agent::send::link::Link;
 use grapevine_agent::timestamp::format::TimeFormat;
 use grapevine_agent::timestamp::{LineClock, Timestamp};
+use grapevine_base::config::units::ByteSize;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_server::api::write::ingest::REJECTED_LINES_HEADER;
 use jiff::tz::TimeZone;
 use reqwest::{Method, Response, StatusCode};
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::line_reader::{self, Lines, NoText};
 use crate::cli::arguments::{ClientArgs, Source};
@@ -38,7 +42,15 @@ const YEAR_PROBE_LINES: u64 = 1000;
 /// How long to retry a node that has accepted lines before, and the interval between attempts.
 const AWAY_MAX: Duration = Duration::from_secs(600);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-const RETRIED: [StatusCode; 2] = [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
+const RETRIED: [StatusCode; 5] = [
+    StatusCode::REQUEST_TIMEOUT,
+    StatusCode::TOO_MANY_REQUESTS,
+    StatusCode::BAD_GATEWAY,
+    StatusCode::SERVICE_UNAVAILABLE,
+    StatusCode::GATEWAY_TIMEOUT,
+];
+/// Even the first request is retried if it is cut off after this long, which suggests a slow link and not a wrong address.
+const SLOW_REQUEST: Duration = Duration::from_secs(5);
 /// Parts of a node's response that reject single lines while the others are stored, and the reason to show.
 const REJECTIONS: [(&str, &str); 4] = [
     ("max entry size", "they are longer than `limits.max_line_size`"),
@@ -75,6 +87,9 @@ pub struct PushArgs {
     /// Encoding of input that is not UTF-8 and has no byte order mark, such as windows-1251 or shift_jis.
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
+    /// Limit the average upload rate, such as 4KB on a metered link. By default, or with 0, there is no limit.
+    #[arg(long, value_name = "SIZE")]
+    max_bytes_per_second: Option<ByteSize>,
 }
 
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
@@ -103,7 +118,12 @@ pub async fn run(args: PushArgs) -> Result<Exit> {
     };
 
     let files = if args.files.is_empty() { vec![Source::from("-")] } else { args.files.clone() };
-    let mut sender = Sender { client: Client::new(&args.client)?, sent: 0, rejected: BTreeMap::new() };
+    let mut sender = Sender {
+        client: Client::for_uploads(&args.client)?,
+        link: Link::new(args.max_bytes_per_second.map(|size| size.0)),
+        sent: 0,
+        rejected: BTreeMap::new(),
+    };
     let mut is_incomplete = false;
     for file in &files {
         let mut labels: LabelMap = args.labels.iter().cloned().collect();
@@ -239,7 +259,7 @@ async fn push_file(
         let lines = tokio::select! {
             biased;
             lines = read.recv() => lines,
-            () = tokio::time::sleep(EVENT_WAIT), if is_pipe && !batch.is_empty() => None,
+            () = sleep(EVENT_WAIT), if is_pipe && !batch.is_empty() => None,
         };
         let unfinished = match lines {
             None if batch.is_empty() => break,
@@ -393,6 +413,7 @@ fn modified(path: &Path) -> Option<i64> {
 /// Sends batches and counts their lines.
 struct Sender {
     client: Client,
+    link: Link,
     sent: u64,
     /// The number of rejected lines of the current file, by reason.
     rejected: BTreeMap<String, u64>,
@@ -400,13 +421,25 @@ struct Sender {
 
 impl Sender {
     async fn push(&mut self, labels: &LabelMap, batch: &Batch, last: &mut i64) -> Result<()> {
-        let values: Vec<_> = batch
+        // A line keeps its timestamp in every attempt, so the node stores it once.
+        let values: Vec<String> = batch
             .iter()
-            .map(|(time, line, _)| json!([time.unwrap_or_else(|| next_time(last)).to_string(), line]))
+            .map(|(time, line, _)| {
+                json!([time.unwrap_or_else(|| next_time(last)).to_string(), line]).to_string()
+            })
             .collect();
-        let body = json!({"streams": [{"stream": labels, "values": values}]}).to_string().into_bytes();
-        let taken = batch.len() as u64;
-        let response = self.send(body).await?;
+
+        let mut unsent = &values[..];
+        while !unsent.is_empty() {
+            let (response, taken) = self.send(labels, unsent).await?;
+            self.count(response, taken as u64).await?;
+            unsent = &unsent[taken..];
+        }
+        Ok(())
+    }
+
+    /// Counts the accepted and the rejected lines of a request.
+    async fn count(&mut self, response: Response, taken: u64) -> Result<()> {
         let status = response.status();
         let reported =
             response.headers().get(REJECTED_LINES_HEADER).and_then(|value| match value.to_str().ok()? {
@@ -430,34 +463,69 @@ impl Sender {
         Ok(())
     }
 
-    /// Sends a body. If the node has accepted lines before, it retries while the node is unavailable or rate
-    /// limiting.
-    async fn send(&self, body: Vec<u8>) -> Result<Response> {
-        let began = tokio::time::Instant::now();
+    /// Sends as many of the values as suit the link, and returns the response and their number. If the node has accepted
+    /// lines before, it retries while the node is unavailable or rate limiting.
+    ///
+    /// A request has no timeout. The bytes of an abandoned request would still occupy the link, ahead of its retry.
+    async fn send(&mut self, labels: &LabelMap, values: &[String]) -> Result<(Response, usize)> {
+        let mut failing_since = None;
         loop {
-            let request = self
-                .client
-                .request(Method::POST, "/loki/api/v1/push")
-                .header("content-type", "application/json");
-            let sent = match request.body(body.clone()).send().await {
-                Ok(response) if RETRIED.contains(&response.status()) => {
-                    self.client.check(response, None).await
+            let (body, taken) = request_body(labels, values, self.link.request_bytes());
+            let bytes = body.len();
+            let start = self.link.reserve(bytes, Instant::now());
+            if start > Instant::now() {
+                sleep_until(start).await;
+            }
+
+            let request = self.client.request(Method::POST, "/loki/api/v1/push");
+            let (result, may_be_too_large) =
+                match request.header("content-type", "application/json").body(body).send().await {
+                    Ok(response) if RETRIED.contains(&response.status()) => {
+                        let is_rate_limited = response.status() == StatusCode::TOO_MANY_REQUESTS;
+                        (self.client.check(response, None).await, !is_rate_limited)
+                    }
+                    Ok(response) => (Ok(response), false),
+                    Err(error) => (Err(self.client.unreachable(&error)), !error.is_connect()),
+                };
+            let error = match result {
+                Ok(response) => {
+                    self.link.handle_success(bytes, start.elapsed());
+                    return Ok((response, taken));
                 }
-                sent => sent.map_err(|error| self.client.unreachable(&error)),
-            };
-            let error = match sent {
-                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            if self.sent == 0 || began.elapsed() > AWAY_MAX {
+
+            if may_be_too_large {
+                self.link.handle_failure(bytes);
+            }
+
+            let is_retried = self.sent > 0 || may_be_too_large && start.elapsed() >= SLOW_REQUEST;
+            if !is_retried || failing_since.is_some_and(|since: Instant| since.elapsed() > AWAY_MAX) {
                 return Err(error);
             }
-            if began.elapsed() < RETRY_EVERY {
+
+            if failing_since.is_none() {
                 eprintln!("{error}; retrying");
+                failing_since = Some(Instant::now());
             }
-            tokio::time::sleep(RETRY_EVERY).await;
+            sleep(RETRY_EVERY).await;
         }
     }
+}
+
+/// A body with the first values up to about `bytes_max`, and their number, which is at least one.
+fn request_body(labels: &LabelMap, values: &[String], bytes_max: usize) -> (String, usize) {
+    let mut bytes = 0;
+    let fitting = values.iter().take_while(|value| {
+        bytes += value.len() + 1;
+        bytes <= bytes_max
+    });
+    let taken = fitting.count().max(1);
+
+    (
+        format!(r#"{{"streams":[{{"stream":{},"values":[{}]}}]}}"#, json!(labels), values[..taken].join(",")),
+        taken,
+    )
 }
 
 /// The number of lines that a node rejected while it stored the others, and why. Returns `None` for any other error.
