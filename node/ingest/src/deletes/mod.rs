@@ -109,6 +109,8 @@ struct State {
     /// The processed requests for which no matching line has arrived yet, by tenant.
     watched: BTreeMap<String, Vec<Arc<Watched>>>,
     held: Vec<DeleteRequest>,
+    /// A hash of the requests.
+    digest: u64,
 }
 
 /// Only the requests are stored.
@@ -433,9 +435,7 @@ impl Deletes {
 
     /// A hash that is equal on nodes with the same records.
     pub fn digest(&self) -> u64 {
-        let mut hasher = Xxh3::new();
-        self.state.get().requests.hash(&mut hasher);
-        hasher.finish()
+        self.state.get().digest
     }
 
     /// Compiles a request into the selection of lines that it deletes.
@@ -656,7 +656,9 @@ impl State {
         }
 
         let held = requests.values().filter(|request| request.is_held()).cloned().collect();
-        Ok(State { requests, members, active, watched, held })
+        let mut hasher = Xxh3::new();
+        requests.hash(&mut hasher);
+        Ok(State { requests, members, active, watched, held, digest: hasher.finish() })
     }
 }
 

@@ -305,8 +305,11 @@ impl Distributor {
         headers: PushHeaders,
         body: Bytes,
     ) -> Result<(), PushError> {
-        let (whose, all) = (tenant.clone(), body.clone());
-        let (name, key) = self.env.exec.run(Lane::Decode, move || (Name::new(&whose, &key, &all), key)).await;
+        // After a change of the delete requests, the lines of an earlier push may be gone.
+        let scope = format!("{tenant} {}", self.deletes.as_ref().map_or(0, |deletes| deletes.digest()));
+        let all = body.clone();
+        let (name, key) = self.env.exec.run(Lane::Decode, move || (Name::new(&scope, &key, &all), key)).await;
+
         match self.stored.lines(name) {
             Some(lines) => {
                 self.count_retries(if endpoint == Endpoint::Otlp { "otlp" } else { LOKI }, lines.into())
@@ -618,6 +621,27 @@ mod tests {
         assert_eq!(bed.lines(r#"{app="z"}"#, NOW - 9, NOW).await, ["short"], "the rest is kept");
         let other = bed.node.distributor.take("a/b".into(), Vec::new()).await;
         assert_eq!(other.unwrap_err().code, ErrorCode::Invalid);
+    }
+
+    #[tokio::test]
+    async fn deleted_lines_can_be_pushed_again_with_their_first_key() {
+        let bed = Testbed::new(NOW, &[]).await;
+        let headers = [("Content-Type", "application/json"), ("Idempotency-Key", "same")];
+        let body = format!(r#"{{"streams":[{{"stream":{{"a":"b"}},"values":[["{NOW}","one"]]}}]}}"#);
+        let stored = async || bed.lines(r#"{a="b"}"#, NOW - 1, NOW + 1).await;
+        bed.call_text("POST", "/loki/api/v1/push", &headers, &body).await;
+        bed.flush().await;
+
+        bed.node.deletes.create("fake", r#"{a="b"}"#, NOW - 1, NOW).await.unwrap();
+        for days in 2..5 {
+            bed.set_clock(NOW + days * 86_400_000_000_000);
+            Box::pin(bed.node.housekeeper.expire()).await.unwrap();
+            Box::pin(bed.node.housekeeper.erase(&bed.node.ingester)).await.unwrap();
+        }
+        assert_eq!(stored().await, [""; 0]);
+
+        bed.call_text("POST", "/loki/api/v1/push", &headers, &body).await;
+        assert_eq!(stored().await, ["one"]);
     }
 
     #[tokio::test]

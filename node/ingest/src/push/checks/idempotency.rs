@@ -4,13 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use grapevine_base::runtime::exec::lock;
+use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
 /// The minimum number of idempotency keys that are remembered; the maximum is twice that. It covers one minute of
 /// batches from a thousand agents.
 const REMEMBERED_MIN: usize = 60_000;
+/// A later request is stored again, because its lines may have been evicted. It is twice the longest delay of an agent.
+const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 
 /// Identifies a push by its tenant, idempotency key and body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,9 +32,9 @@ impl Name {
     }
 }
 
-/// The recently stored pushes and their numbers of lines, in a current and a previous generation.
+/// The recently stored pushes with their numbers of lines and their times, in a current and a previous generation.
 #[derive(Debug, Default)]
-pub struct Stored(Mutex<[BTreeMap<Name, u32>; 2]>);
+pub struct Stored(Mutex<[BTreeMap<Name, (u32, Instant)>; 2]>);
 
 impl Stored {
     /// Whether this push is known to be stored.
@@ -41,7 +45,9 @@ impl Stored {
     /// The number of lines of this push, if it is known to be stored.
     #[doc(hidden)]
     pub fn lines(&self, name: Name) -> Option<u32> {
-        lock(&self.0).iter().find_map(|names| names.get(&name).copied())
+        let (lines, at) = lock(&self.0).iter().find_map(|names| names.get(&name).copied())?;
+
+        (at.elapsed() < REMEMBERED_FOR).then_some(lines)
     }
 
     /// Records that the whole push is durable.
@@ -56,6 +62,22 @@ impl Stored {
         if latest.len() >= REMEMBERED_MIN {
             *before = std::mem::take(latest);
         }
-        latest.insert(name, lines);
+        latest.insert(name, (lines, Instant::now()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Name, REMEMBERED_FOR, Stored};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_push_that_comes_again_much_later_is_new() {
+        let stored = Stored::default();
+        let name = Name::new("fake", "key", b"lines");
+        stored.note(name);
+        assert!(stored.has(name));
+
+        tokio::time::advance(REMEMBERED_FOR).await;
+        assert!(!stored.has(name));
     }
 }
