@@ -116,7 +116,11 @@ impl<'a> Recognition<'a> {
                 candidates.retain(|at| may_have_become(file, &self.found[*at], self.disk, now));
                 candidates.extend(self.moved(file, now));
                 // It was already searched for. A few equal bytes in a later file do not show that it has come back.
-                if file.is_superseded && file.fingerprint().0.length < IDENTICAL_BYTES_MIN {
+                // Every file begins like a rotated one that is empty.
+                let known_bytes = file.fingerprint().0.length;
+                if file.is_superseded && known_bytes < IDENTICAL_BYTES_MIN
+                    || known_bytes == 0 && file.record.path != file.record.log
+                {
                     candidates.clear();
                 }
                 candidates.extend(renamed);
