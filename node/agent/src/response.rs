@@ -10,14 +10,19 @@ const JSON_BYTES_MAX: usize = 64 << 20;
 const EXCERPT_BYTES: usize = 4096;
 
 /// The beginning of a body, for messages.
-pub(crate) async fn excerpt(mut response: Response) -> String {
+pub(crate) async fn excerpt(response: Response) -> String {
+    beginning(response, EXCERPT_BYTES).await
+}
+
+/// Up to so many bytes of a body.
+pub(crate) async fn beginning(mut response: Response, bytes_max: usize) -> String {
     let mut bytes = Vec::new();
-    while bytes.len() < EXCERPT_BYTES
+    while bytes.len() < bytes_max
         && let Ok(Some(chunk)) = response.chunk().await
     {
         bytes.extend_from_slice(&chunk);
     }
-    bytes.truncate(EXCERPT_BYTES);
+    bytes.truncate(bytes_max);
     String::from_utf8_lossy(&bytes).trim().to_owned()
 }
 

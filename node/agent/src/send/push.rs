@@ -24,10 +24,12 @@ use crate::config::{Client, Login, Secret, Tls};
 use crate::exec::Exec;
 use crate::identity::Identity;
 use crate::metrics::{Metrics, REQUEST_DURATION};
-use crate::response::excerpt;
+use crate::response::beginning;
 
 /// Maximum number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 5;
+/// Number of bytes of a response that are read. A cause that the agent can correct may follow many others.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// The `User-Agent` header of the agent.
 pub const USER_AGENT: &str = concat!("grapevine-agent/", env!("CARGO_PKG_VERSION"));
@@ -215,7 +217,7 @@ impl Http {
             is_html,
             location,
             date: date(&response),
-            text: excerpt(response).await,
+            text: beginning(response, RESPONSE_BYTES_MAX).await,
         })
     }
 }
