@@ -105,11 +105,16 @@ impl Holds {
         }
     }
 
-    /// Sets all that a batch waits for after an attempt.
-    pub(super) fn set(&mut self, batch: u64, scopes: &BTreeSet<Scope>) {
+    /// Makes a batch wait for these holds too.
+    pub(super) fn add(&mut self, batch: u64, scopes: &BTreeSet<Scope>) {
         for scope in scopes {
             self.0.entry(scope.clone()).or_default().batches.insert(batch);
         }
+    }
+
+    /// Sets all that a batch waits for after an attempt.
+    pub(super) fn set(&mut self, batch: u64, scopes: &BTreeSet<Scope>) {
+        self.add(batch, scopes);
 
         self.0.retain(|scope, hold| {
             if !scopes.contains(scope) {

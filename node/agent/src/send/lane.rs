@@ -3,6 +3,7 @@
 //! A lane holds only a few batches. When it is full, its readers wait and unread lines stay in their files. A lane for
 //! lines that cannot be read again is a spool: it detaches each batch at once, up to a limit on disk space.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use grapevine_macros::compile_once;
@@ -14,9 +15,9 @@ use super::batch::Batch;
 use super::batcher::{Batcher, Settings};
 use super::delivery::deliver;
 use super::destination::{Connection, Destination};
-use super::encoding::{Encoding, unpack};
-use super::holds::HoldWatch;
-use super::outbox::{Addressing, Found, Manifest, Outbox};
+use super::encoding::Encoding;
+use super::holds::{HoldWatch, Scope};
+use super::outbox::{Addressing, Found, Outbox};
 use super::parcel::{Contents, Parcel, Storage};
 use super::queue::Queue;
 use super::returning::Returning;
@@ -30,6 +31,8 @@ use crate::metrics::{ENCODED_BYTES, Metrics};
 
 /// Batches shrink to this size on a thin link, so that new lines do not wait for minutes behind a few large ones.
 const THIN_BATCH_BYTES: usize = 64 << 10;
+/// Beyond so many held batches, small ones are merged. That costs a write each, which a short hold is not worth.
+const HELD_UNMERGED_MAX: usize = 16;
 
 /// The send queue of one destination.
 #[derive(Debug)]
@@ -384,7 +387,6 @@ impl Lane {
             body = body::encode(&lines);
         }
 
-        let last = if receipts.is_empty() { self.join_last(&mut manifest, &mut body, sealer) } else { None };
         let packed = self.encoding().pack(&body);
         self.destination.metrics.add(&ENCODED_BYTES, &[("host", self.host())], packed.len() as f64);
         // The margin lets a batch that compresses less than this one fit into one request too.
@@ -395,13 +397,11 @@ impl Lane {
 
         let contents =
             Contents { manifest: manifest.clone(), packed, addressing: Some(sealer.addressing.clone()) };
-        let parcel = match last {
-            Some(last) => {
-                last.replace(contents, &self.storage);
-                last
-            }
-            None => Arc::new(Parcel::new(sealer.take_number(), contents, receipts, &self.storage)),
-        };
+        if self.spool.is_some() && receipts.is_empty() && self.append_to_waiting(&contents) {
+            return;
+        }
+
+        let parcel = Arc::new(Parcel::new(sealer.take_number(), contents, receipts, &self.storage));
         let is_detached = self.spool.is_some() && parcel.detach(&self.storage);
         self.queue().push(parcel, &manifest, is_detached);
     }
@@ -410,38 +410,52 @@ impl Lane {
         self.destination.connection().client.batch_bytes.min(BATCH_BYTES_MAX)
     }
 
-    /// Takes the last batch of a spool from the queue, and puts its lines before those of a new batch, if they fit. This keeps
-    /// a long outage with one line per second from creating a file for each line.
-    fn join_last(&self, manifest: &mut Manifest, body: &mut Vec<u8>, sealer: &Sealer) -> Option<Arc<Parcel>> {
-        self.spool?;
-        let last = self.queue().waiting.pop_back()?;
-        let fits = |old: &Contents| {
-            old.manifest.tenant == manifest.tenant
-                && old.addressing.as_ref() == Some(&sealer.addressing)
-                && old.manifest.lines.is_empty()
-                && old.manifest.bytes + manifest.bytes <= self.batch_bytes_max()
-        };
-        let old = last.load(&self.storage).ok().filter(fits);
-        let Some((old_body, old)) = old.and_then(|old| Some((unpack(&old.packed)?, old.manifest))) else {
-            self.queue().waiting.push_back(last);
-            return None;
-        };
+    /// Adds lines to the last waiting batch. Returns whether they fit.
+    fn append_to_waiting(&self, contents: &Contents) -> bool {
+        let Some(last) = self.queue().waiting.pop_back() else { return false };
+        let joined = last.append(contents, self.batch_bytes_max(), &self.storage);
 
-        // A stream may appear more than once in a push request.
-        body.splice(..0, old_body);
-        manifest.entries += old.entries;
-        manifest.bytes += old.bytes;
-        manifest.oldest = manifest.oldest.min(old.oldest);
-        Some(last)
+        let mut queue = self.queue();
+        if let Some(manifest) = &joined {
+            queue.update(last.number, manifest);
+        }
+        queue.waiting.push_back(last);
+        joined.is_some()
+    }
+
+    /// Adds the lines of a batch that must wait for `scopes` to the held batch before it. Returns whether they fit.
+    fn append_to_held(&self, parcel: &Parcel, scopes: &BTreeSet<Scope>) -> bool {
+        let Some(earlier) = self.queue().take_held_before(parcel.number) else { return false };
+        let contents = parcel.load(&self.storage).ok();
+        let joined = contents.and_then(|contents| earlier.append(&contents, THIN_BATCH_BYTES, &self.storage));
+
+        let mut queue = self.queue();
+        if let Some(manifest) = &joined {
+            queue.update(earlier.number, manifest);
+            queue.holds.add(earlier.number, scopes);
+        }
+        queue.held.insert(earlier.number, earlier);
+        joined.is_some()
     }
 
     async fn send(self: Arc<Self>, parcel: Arc<Parcel>) {
         let scopes = deliver(&self, &parcel).await;
+
+        self.blocking(move |lane| lane.take_back(parcel, scopes)).await;
+    }
+
+    /// Finishes or holds a batch after an attempt.
+    fn take_back(&self, parcel: Arc<Parcel>, mut scopes: BTreeSet<Scope>) {
+        let has_many = self.queue().held.len() >= HELD_UNMERGED_MAX;
+        if !scopes.is_empty() && has_many && self.append_to_held(&parcel, &scopes) {
+            scopes.clear();
+        }
+
         let is_detached = if scopes.is_empty() {
-            self.with_parcel(&parcel, Parcel::finish).await;
+            parcel.finish(&self.storage);
             true
         } else {
-            self.with_parcel(&parcel, Parcel::detach).await
+            parcel.detach(&self.storage)
         };
 
         self.queue().handle_returned(parcel, &scopes, is_detached);

@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 
+use super::encoding::{Encoding, unpack};
 use super::outbox::{Addressing, Manifest, Outbox};
 use super::returning::Returning;
 use crate::planted;
@@ -100,6 +101,38 @@ impl Parcel {
         state.is_saved = false;
 
         state.save(storage);
+    }
+
+    /// Adds later lines durably, if both have the same addressing and fit into `bytes_max`. Returns the new manifest. This
+    /// keeps a long wait with one line per second from creating a file for each line.
+    pub(super) fn append(&self, later: &Contents, bytes_max: usize, storage: &Storage) -> Option<Manifest> {
+        let old = self.load(storage).ok()?;
+        let manifest = Manifest {
+            entries: old.manifest.entries + later.manifest.entries,
+            bytes: old.manifest.bytes + later.manifest.bytes,
+            oldest: old.manifest.oldest.min(later.manifest.oldest),
+            ..old.manifest.clone()
+        };
+        if manifest.bytes > bytes_max
+            || manifest.tenant != later.manifest.tenant
+            || old.addressing != later.addressing
+        {
+            return None;
+        }
+
+        // A stream may appear more than once in a push request.
+        let body = [unpack(&old.packed)?, unpack(&later.packed)?].concat();
+        let packed = Encoding::of(&later.packed).pack(&body);
+        self.replace(
+            Contents { manifest: manifest.clone(), packed, addressing: old.addressing.clone() },
+            storage,
+        );
+        if self.detach(storage) {
+            return Some(manifest);
+        }
+
+        self.replace(old, storage);
+        None
     }
 
     /// Leaves the lines to the outbox alone. Returns false if they cannot be saved.

@@ -20,7 +20,7 @@ const HELD_MAX: usize = 20_000;
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     pub(super) waiting: VecDeque<Arc<Parcel>>,
-    held: BTreeMap<u64, Arc<Parcel>>,
+    pub(super) held: BTreeMap<u64, Arc<Parcel>>,
     pub(super) holds: Holds,
     /// The oldest timestamp and the number of lines of each pending batch.
     pending: BTreeMap<u64, (i64, usize)>,
@@ -61,6 +61,13 @@ impl Queue {
     /// When the next held batch is due, and its number.
     pub(super) fn next_attempt(&self, now: Instant) -> Option<(Instant, u64)> {
         self.holds.attempts(now).filter(|(_, number)| self.held.contains_key(number)).min()
+    }
+
+    /// Takes the pending batch before this one, if it is held.
+    pub(super) fn take_held_before(&mut self, number: u64) -> Option<Arc<Parcel>> {
+        let (previous, _) = self.pending.range(..number).next_back()?;
+
+        self.held.remove(previous)
     }
 
     /// Takes back a batch that was in flight. It is finished unless it waits for some holds.

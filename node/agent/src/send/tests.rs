@@ -12,6 +12,7 @@ use super::outbox::Outbox;
 use super::{Answer, Lane, Retry, Store, body};
 use crate::config::{Backoff, Client};
 use crate::entry::Entry;
+use crate::exec::Exec;
 use crate::metrics::Metrics;
 use crate::receipt::Ledger;
 use crate::run::book::Book;
@@ -208,4 +209,35 @@ async fn a_spool_that_is_full_makes_senders_wait() {
     tokio::time::timeout(Duration::from_millis(500), adding).await.unwrap_err();
     running.abort();
     assert!(lane.outbox().unwrap().bytes() <= 11 * 4096);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lines_of_a_stream_that_is_held_for_long_share_few_files_and_stay_in_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let book = Arc::new(Book::open(dir.path().join("positions.yaml"), false).unwrap());
+    let store = Scripted::default();
+    store
+        .answers
+        .lock()
+        .unwrap()
+        .extend(vec![Answer::Limited("per stream rate limit exceeded".into()); 1000]);
+    let (outbox, found) = Outbox::open("store", book).unwrap();
+    let lane = Lane::new(&Client::default(), Arc::new(store.clone()), Metrics::default()).on(Exec::Inline);
+    let lane = Arc::new(lane.keeping(outbox, found));
+    let (end, ending) = watch::channel(false);
+    let running = tokio::spawn(lane.clone().run(ending));
+
+    for timestamp in 0..60 {
+        lane.add(vec![Entry { line: "line".into(), timestamp, ..Entry::default() }]).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+    assert_eq!(lane.waiting(), 60);
+    assert!(lane.outbox().unwrap().bytes() <= 20 * 4096);
+
+    store.answers.lock().unwrap().clear();
+    store.bodies.lock().unwrap().clear();
+    end.send(true).unwrap();
+    running.await.unwrap();
+    let bodies = store.bodies.lock().unwrap().clone();
+    assert!(bodies.iter().flat_map(|(_, body)| pushed(None, body)).map(|line| line.timestamp).eq(0..60));
 }
