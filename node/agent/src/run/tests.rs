@@ -141,7 +141,8 @@ impl Host {
         let text = format!(
             "server: {{disable: true}}\npositions: {{filename: {dir}/positions.yaml}}\n\
              clients: [{{url: 'http://server', backoff_config: {{max_period: 2s}}, {client}}}]\n\
-             scrape_configs: [{{job_name: {name}, static_configs: [{{labels: {{job: {name}, __path__: '{dir}/*.log'}}}}], {job}}}]",
+             scrape_configs: [{{job_name: {name}, \
+             static_configs: [{{labels: {{job: {name}, __path__: '{dir}/*.log'}}}}], {job}}}]",
             dir = self.dir.path().display()
         );
         fs::write(self.dir.path().join("agent.yml"), text).unwrap();

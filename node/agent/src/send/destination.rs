@@ -12,7 +12,8 @@ use super::body::Line;
 use super::link::Link;
 use super::offset::ClockOffset;
 use super::restamp::{ServerTime, TimeLimits};
-use super::{Answer, Response, Store};
+use super::store::Store;
+use super::verdict::{Answer, Response};
 use crate::clock::{Clock, SECOND, Stamps};
 use crate::config::{Client, ClientLimits, Setup};
 use crate::loss::{Effect, Loss};
@@ -22,6 +23,9 @@ use crate::stages::sets_tenants;
 
 /// How long the first lines wait for the server's time. It allows for a TLS handshake over a satellite.
 const FIRST_CONTACT_WAIT: Duration = Duration::from_secs(3);
+
+/// Changes the known time limits after a rejection.
+type LimitUpdate<'a> = &'a dyn Fn(&mut TimeLimits, ServerTime);
 
 const RESTAMPED: Loss = Loss {
     effect: Effect::Altered,
@@ -240,7 +244,7 @@ impl Destination {
         &self,
         tenant: Option<&str>,
         lines: &mut [Line],
-        learn: Option<&dyn Fn(&mut TimeLimits, ServerTime)>,
+        learn: Option<LimitUpdate<'_>>,
     ) -> Option<u64> {
         let time = self.time().filter(|_| !planted::is_named("drops-rejected-timestamps"))?;
         let tenant = tenant.map(str::to_owned);

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Retry;
 use super::restamp::original_stream;
+use super::retry::Retry;
 use crate::config::Backoff;
 
 /// One stream of a tenant, or all of them.

@@ -13,6 +13,7 @@ use tokio::time::{Duration, Instant, sleep_until, timeout};
 
 use super::batch::Batch;
 use super::batcher::{Batcher, Settings};
+use super::body;
 use super::delivery::deliver;
 use super::destination::{Connection, Destination};
 use super::encoding::Encoding;
@@ -21,7 +22,7 @@ use super::outbox::{Addressing, Found, Outbox};
 use super::parcel::{Contents, Parcel, Storage};
 use super::queue::Queue;
 use super::returning::Returning;
-use super::{Store, body};
+use super::store::Store;
 use crate::config::{Client, ClientLimits};
 use crate::entry::Entry;
 use crate::exec::Exec;

@@ -58,7 +58,8 @@ struct State {
 }
 
 impl Parcel {
-    /// Saves a new batch. If that fails, the batch is still sent, because delaying lines is worse than duplicating them after a crash.
+    /// Saves a new batch. If that fails, the batch is still sent, because delaying lines is worse than duplicating them
+    /// after a crash.
     pub(super) fn new(number: u64, contents: Contents, receipts: Receipts, storage: &Storage) -> Parcel {
         let mut state = State { contents: Some(contents), receipts, ..State::default() };
         state.save(storage);

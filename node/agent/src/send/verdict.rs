@@ -5,8 +5,6 @@
 
 use reqwest::StatusCode;
 
-use super::Answer;
-
 /// Number of bytes of a response that are quoted in messages.
 const REASON_BYTES_MAX: usize = 1024;
 
@@ -43,6 +41,21 @@ pub(super) struct Reply {
     pub(super) date: Option<i64>,
     /// The number of rejected lines, if the server says that it has stored the others.
     pub(super) rejected: Option<usize>,
+}
+
+/// The server's response to a push.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// The lines were accepted.
+    Taken,
+    /// Lines were permanently rejected. The server kept those that the message does not mention.
+    Refused(String),
+    /// The request was too large.
+    TooLarge(String),
+    /// The request was rate limited.
+    Limited(String),
+    /// Retry later: the server is unreachable, failed, or rejected the credentials.
+    Later(String),
 }
 
 /// An [`Answer`] with the details of its response.

@@ -1,0 +1,45 @@
+//! The interface to a log server, which the simulator replaces.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::encoding::Encoding;
+use super::verdict::{Answer, Response};
+use crate::config::Client;
+use crate::metrics::Metrics;
+
+/// A connection to a log server.
+#[async_trait::async_trait]
+pub trait Store: Debug + Send + Sync {
+    /// Pushes a `PushRequest` for a tenant, in an encoding that the server requests now or requested earlier.
+    async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer;
+
+    /// Like [`Self::push`], with a timeout for the request, and with the details of the response.
+    #[doc(hidden)]
+    async fn exchange(&self, tenant: Option<&str>, body: Bytes, _timeout: Duration) -> Response {
+        Response::new(self.push(tenant, body).await, None)
+    }
+
+    /// Asks for the server's time, in nanoseconds since the Unix epoch.
+    #[doc(hidden)]
+    async fn time(&self) -> Option<i64> {
+        None
+    }
+
+    /// The compression format that the server prefers.
+    fn encoding(&self) -> Encoding {
+        Encoding::Snappy
+    }
+}
+
+/// Creates connections to log servers.
+pub trait Stores: Debug + Send + Sync {
+    /// Creates the connection for a client.
+    ///
+    /// # Errors
+    /// The client configuration is invalid.
+    fn open(&self, client: &Client, metrics: &Metrics) -> anyhow::Result<Arc<dyn Store>>;
+}
