@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tower::Layer;
 
 use super::http2;
+pub use super::stopping::Stopping;
 use super::target::Targets;
 use crate::api::middleware::misdirected;
 use crate::api::write::grpc;
@@ -28,27 +29,6 @@ const HEADERS_MAX: Duration = Duration::from_secs(150);
 
 /// The size of the first read from a connection.
 const START_BYTES: usize = 8 << 10;
-
-/// The shutdown signal for long-running requests. Each request has it among its extensions.
-#[derive(Clone, Debug)]
-pub struct Stopping(watch::Receiver<bool>);
-
-impl Stopping {
-    /// The signal of a node that is shutting down.
-    #[cfg(test)]
-    pub(crate) fn already() -> Self {
-        Stopping(watch::channel(true).1)
-    }
-
-    /// Waits until the node shuts down. Without a shutdown signal, it never returns.
-    pub async fn wait(stopping: Option<Stopping>) {
-        match stopping {
-            // If the sender was dropped, the server has stopped too.
-            Some(Stopping(mut stopped)) => drop(stopped.wait_for(|stopped| *stopped).await),
-            None => std::future::pending().await,
-        }
-    }
-}
 
 /// The client's address. Each request has it among its extensions.
 #[derive(Clone, Copy, Debug)]

@@ -3,5 +3,6 @@
 pub(crate) mod http2;
 pub mod listen;
 pub(crate) mod long_query;
+pub(crate) mod stopping;
 pub(crate) mod target;
 pub mod tls;

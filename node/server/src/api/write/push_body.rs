@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::api::codec::body::{BodyReader, read_deadline};
 use crate::api::codec::error::ApiError;
-use crate::api::transport::listen::Stopping;
+use crate::api::transport::stopping::Stopping;
 use crate::distributor::Distributor;
 
 /// The assumed size of a body without `Content-Length`.
