@@ -19,6 +19,8 @@ pub mod exec;
 pub mod expand;
 pub mod files;
 pub mod flags;
+#[doc(hidden)]
+pub mod host;
 mod identity;
 pub mod journal;
 pub mod labels;

@@ -1,0 +1,3 @@
+//! The agent as a host in the list of a node.
+
+pub mod protocol;

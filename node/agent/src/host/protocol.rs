@@ -1,0 +1,106 @@
+//! The messages with which a host joins a node and reports its health.
+//!
+//! All are JSON. Unknown fields are ignored and missing ones have defaults, so that releases can add fields.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The route that takes a [`JoinRequest`].
+pub const JOIN_PATH: &str = "/hosts/join";
+/// The route that takes a [`Report`]. It needs the same credentials and tenant as a push.
+pub const REPORT_PATH: &str = "/hosts/report";
+/// A node that accepts reports sets this header in its responses to Loki pushes and to `/ready`.
+pub const SUPPORT_HEADER: &str = "x-grapevine-hosts";
+/// The beginning of every host credential. A credential is sent as a bearer token.
+pub const CREDENTIAL_PREFIX: &str = "gvhost~";
+/// In a response with status 429, this text is followed by the host's budget in bytes of lines per second.
+pub const BUDGET_MARKER: &str = "host budget exceeded, bytes per second: ";
+
+/// How often an agent reports.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum size of a request.
+pub const REQUEST_BYTES_MAX: usize = 16 << 10;
+/// The number of problems, and of reasons for losses, that a node keeps of one report.
+pub const PROBLEMS_MAX: usize = 5;
+/// The number of bytes that a node keeps of each text.
+pub const TEXT_BYTES_MAX: usize = 300;
+
+/// Exchanges an invitation for a credential. Repeating it with the same `secret` returns the same credential.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_debug_implementations, reason = "it contains secrets")]
+pub struct JoinRequest {
+    /// The name in the token.
+    pub invitation: String,
+    /// The secret in the token.
+    pub invitation_secret: String,
+    /// The name that the user chose for the host.
+    pub name: Option<String>,
+    /// The name that applies if neither the user nor the invitation has chosen one.
+    pub default_name: String,
+    /// The host's own random secret: 32 to 128 ASCII letters, digits, `-` and `_`.
+    pub secret: String,
+}
+
+/// The response to a [`JoinRequest`].
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_debug_implementations, reason = "it contains a secret")]
+pub struct JoinResponse {
+    /// The value of the label `host`.
+    pub name: String,
+    /// The bearer token, which also selects the tenant.
+    pub credential: String,
+    /// Whether the host may send lines under other names.
+    pub is_relay: bool,
+    /// What the user should know.
+    pub warnings: Vec<String>,
+}
+
+/// The health of an agent, with regard to one destination. The node must not trust it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// The host's name. A host credential overrides it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
+    /// The agent's release.
+    pub version: String,
+    /// A random number that the process draws once.
+    pub process: u32,
+    /// A hash of the configuration.
+    pub config: u32,
+    /// The host's own clock, without any correction, in Unix seconds.
+    pub time: Option<i64>,
+    /// The bytes that are not read yet, or read and not delivered.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unread_bytes: u64,
+    /// How long the oldest of those bytes has been waiting.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lag_seconds: u64,
+    /// What currently keeps lines from being read or delivered, as sentences that name the file, job or mount.
+    #[serde(skip_serializing_if = "is_default")]
+    pub problems: Vec<String>,
+    /// The lines or files that the process has lost, by reason. What a stage drops on purpose is not a loss.
+    #[serde(skip_serializing_if = "is_default")]
+    pub losses: BTreeMap<String, u64>,
+    /// Whether this is the last report before a shutdown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_stopping: bool,
+}
+
+/// The response to a [`Report`]. Status 204 stands for the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReportResponse {
+    /// The host's budget in bytes of lines per second, or 0 if it has none.
+    pub budget: u64,
+    /// Whether another process uses the same credential.
+    pub is_cloned: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
