@@ -133,10 +133,10 @@ pub async fn run(config: Config, flags: &Flags) -> Result<()> {
     run_setup(config.into(), flags).await
 }
 
-/// Like [`run`], with all settings.
+/// Like [`run()`], with all settings.
 ///
 /// # Errors
-/// As [`run`].
+/// As [`run()`].
 #[doc(hidden)]
 #[compile_once]
 pub async fn run_setup(setup: Setup, flags: &Flags) -> Result<()> {
