@@ -58,9 +58,10 @@ pub(crate) async fn rules(
     let from_files = service.ruler.file_groups(cluster.as_deref(), &tenant).await;
     // The request's policy applies only on this task.
     let (groups, silences) = (rule_access::groups(&service, &tenant, None), silences_of(&service, &tenant));
+    let mut alerts = firing_alerts(&service, &tenant, &groups);
     let (exec, now) = (service.env.exec.clone(), service.env.clock.now());
     let list = move || {
-        let (mut alerts, mut listing) = (firing_alerts(&service, &tenant, &groups), Vec::new());
+        let mut listing: Vec<Json> = Vec::new();
         for listed in &groups {
             let state = service.ruler.alerts().look(|facts| facts.group(&key(&tenant, listed)).cloned());
             let state = state.unwrap_or_default();
