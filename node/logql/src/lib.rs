@@ -24,6 +24,8 @@ pub mod leaf_scan;
 pub mod level;
 mod lex;
 pub mod limits;
+#[doc(hidden)]
+pub mod line_selector;
 pub mod lines;
 pub mod log_select;
 pub mod memory;
@@ -45,6 +47,8 @@ mod regex_words;
 pub mod reservation;
 pub mod search;
 pub mod selector;
+#[doc(hidden)]
+pub mod selector_lint;
 pub mod series;
 #[doc(hidden)]
 pub mod severity;

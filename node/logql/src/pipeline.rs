@@ -137,6 +137,16 @@ impl Pipeline {
 
     /// Starts on a stream with these labels.
     pub fn stream(&self, labels: &[(&str, &str)], options: &Options) -> StreamPipeline<'_> {
+        self.stream_with_formats(labels, options, &self.formats)
+    }
+
+    /// Like [`stream`](Self::stream), with these formats instead of those in the query.
+    pub(crate) fn stream_with_formats(
+        &self,
+        labels: &[(&str, &str)],
+        options: &Options,
+        formats: &Formats,
+    ) -> StreamPipeline<'_> {
         let mut set = LabelSet::new(labels);
         set.expect_metadata(options.levels.is_some().then_some(LEVEL_LABEL));
         let level = options.levels.as_ref().filter(|_| self.level != LevelUse::Never).map(|sources| Level {
@@ -151,9 +161,9 @@ impl Pipeline {
             search: self
                 .search
                 .as_ref()
-                .map(|search| Box::new(search.for_stream(labels, options.levels.as_deref(), &self.formats))),
+                .map(|search| Box::new(search.for_stream(labels, options.levels.as_deref(), formats))),
             labels: set,
-            scratch: Scratch::new(self.steps.len(), options.now, &self.formats),
+            scratch: Scratch::new(self.steps.len(), options.now, formats),
             level,
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::source::{Docker, Files, Journal, Syslog};
 use crate::relabel::{Rule, read_rules};
-use crate::stages::Pipeline;
+use crate::stages::{Pipeline, lint};
 use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
 
 /// Promtail sources that the agent does not support. They are reported at startup, and the other jobs still run.
@@ -76,6 +76,7 @@ impl Job {
         let mut stages = section.get("pipeline_stages").cloned();
         // Build the pipeline once to validate it. The result is discarded.
         Pipeline::read(stages.as_ref(), remarks)?;
+        lint::check_job(node, remarks);
         if let Some(parser) = section.text("entry_parser")? {
             let message = format!(
                 "`entry_parser: {parser}` is deprecated; use a pipeline stage instead: `- {parser}: {{}}`"

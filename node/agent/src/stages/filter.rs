@@ -4,10 +4,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use grapevine_logql::formats::Formats;
-use grapevine_logql::lines::LineFilters;
-use grapevine_logql::parse::parse_any_log;
+use grapevine_logql::line_selector::{parse_search, parse_selector};
 use grapevine_logql::re2::Re2;
-use grapevine_logql::selector::Selector;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use xxhash_rust::xxh3::xxh3_128;
@@ -15,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::Pipeline;
 use super::buckets::{Bucket, Buckets};
 use super::format_source::TenantFormats;
+use super::selection::Selection;
 use super::stage::{Next, Now, Stage, missing};
 use crate::entry::Entry;
 use crate::limits::STREAMS_KEPT_MAX;
@@ -30,8 +29,7 @@ const RATE_LIMITED: Loss = Loss {
 /// The `match` stage: runs nested stages on the selected lines, or drops them.
 #[derive(Debug)]
 pub(super) struct Match {
-    selector: Selector,
-    filters: LineFilters,
+    selection: Selection,
     /// If `None`, the selected lines are dropped.
     stages: Option<Pipeline>,
     reason: String,
@@ -42,12 +40,11 @@ impl Match {
         let wrong = |message: String| Problem::new(section.line, message);
         section.text("pipeline_name")?;
         let text = section.text("selector")?.filter(|text| !text.is_empty());
-        let text = text.ok_or_else(|| missing(section, "a `selector`, such as '{app=\"shop\"}'"))?;
-        let query =
-            parse_any_log(&text).map_err(|error| wrong(format!("invalid selector `{text}`: {error}")))?;
-        let filters = LineFilters::compile(&query.stages).map_err(|error| wrong(error.to_string()))?;
-        let filters = filters
-            .ok_or_else(|| wrong("the selector may only contain label matchers and line filters".into()))?;
+        let text =
+            text.ok_or_else(|| missing(section, "a `selector`, such as 'level:debug' or '{app=\"shop\"}'"))?;
+        let selection = parse_selector(&text)
+            .and_then(|log| Selection::new(&log))
+            .map_err(|error| wrong(format!("invalid selector `{text}`: {error}")))?;
         let list = section.get("stages");
         let has_stages = list.is_some_and(|list| !list.items().is_empty());
         let stages = match (section.text("action")?.as_deref(), has_stages) {
@@ -62,14 +59,7 @@ impl Match {
             }
         };
         let reason = reason(section, "match_stage")?;
-        let selector = Selector::compile(&query.selector).map_err(|error| wrong(error.to_string()))?;
-        Ok(Match { selector, filters, stages, reason })
-    }
-
-    fn selects(&self, entry: &Entry) -> bool {
-        let labels: Vec<_> =
-            entry.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        self.selector.matches(&labels) && self.filters.pass(&entry.line)
+        Ok(Match { selection, stages, reason })
     }
 }
 
@@ -81,7 +71,7 @@ fn reason(section: &Section<'_>, default: &str) -> Result<String, Problem> {
 
 impl Stage for Match {
     fn process(&mut self, entry: Entry, now: &Now<'_>, next: Next<'_>) {
-        if !self.selects(&entry) {
+        if !self.selection.contains(&entry) {
             return next(entry);
         }
         match &mut self.stages {
@@ -113,6 +103,7 @@ impl Stage for Match {
     }
 
     fn set_formats(&mut self, source: &Arc<dyn TenantFormats>, default_tenant: &str) {
+        self.selection.set_formats(source, default_tenant);
         self.stages.iter_mut().for_each(|stages| stages.set_formats(source, default_tenant));
     }
 }
@@ -126,6 +117,7 @@ pub(super) struct Drop {
     regex: Option<Re2>,
     older_than: Option<Duration>,
     longer_than: Option<usize>,
+    search: Option<Selection>,
     reason: String,
 }
 
@@ -134,10 +126,16 @@ impl Drop {
         let sources = section.get("source").map(names);
         let (value, expression) = (section.text("value")?, section.text("expression")?);
         let (older_than, longer_than) = (section.duration("older_than")?, section.bytes("longer_than")?);
-        if sources.is_none() && expression.is_none() && older_than.is_none() && longer_than.is_none() {
+        let search = read_search(section)?;
+        if search.is_none()
+            && sources.is_none()
+            && expression.is_none()
+            && older_than.is_none()
+            && longer_than.is_none()
+        {
             return Err(missing(
                 section,
-                "at least one of `source`, `expression`, `older_than` and `longer_than`",
+                "at least one of `search`, `source`, `expression`, `older_than` and `longer_than`",
             ));
         }
         let regex = match (value, expression) {
@@ -153,6 +151,7 @@ impl Drop {
             regex: regex.map(compile).transpose()?,
             older_than,
             longer_than,
+            search,
             reason: reason(section, "drop_stage")?,
         })
     }
@@ -178,6 +177,17 @@ impl Drop {
     }
 }
 
+/// A `search` without a value is an error, because the other conditions alone would drop more lines.
+fn read_search(section: &Section<'_>) -> Result<Option<Selection>, Problem> {
+    let Some(node) = section.find("search") else { return Ok(None) };
+    let text = section.text("search")?.unwrap_or_default();
+
+    parse_search(&text)
+        .and_then(|log| Selection::new(&log))
+        .map(Some)
+        .map_err(|error| Problem::new(node.line, format!("invalid search `{text}`: {error}")))
+}
+
 /// Names in a list, or in a text with commas.
 fn names(node: &Node) -> Vec<String> {
     let texts = node.items().iter().filter_map(Node::text);
@@ -186,7 +196,14 @@ fn names(node: &Node) -> Vec<String> {
 
 impl Stage for Drop {
     fn process(&mut self, entry: Entry, now: &Now<'_>, next: Next<'_>) {
-        if self.drops(&entry, now.time) { now.dropped(entry, &self.reason) } else { next(entry) }
+        let drops =
+            self.drops(&entry, now.time) && self.search.as_mut().is_none_or(|search| search.contains(&entry));
+
+        if drops { now.dropped(entry, &self.reason) } else { next(entry) }
+    }
+
+    fn set_formats(&mut self, source: &Arc<dyn TenantFormats>, default_tenant: &str) {
+        self.search.iter_mut().for_each(|search| search.set_formats(source, default_tenant));
     }
 }
 

@@ -12,10 +12,13 @@ mod format_source;
 mod join;
 mod json;
 mod label;
+#[doc(hidden)]
+pub mod lint;
 mod log_format;
 mod mask;
 mod metric;
 mod pieces;
+mod selection;
 mod shared;
 mod stage;
 #[cfg(test)]
@@ -119,7 +122,7 @@ impl Pipeline {
         let stages = items.iter().map(|item| read_stage(item, remarks)).collect::<Result<_, _>>()?;
         let mut pipeline = Pipeline { stages, repeats: None };
 
-        // The outermost pipeline does this last, so every `mask` stage gets the formats of the whole job.
+        // The outermost pipeline does this last, so every stage gets the formats of the whole job.
         let formats: Arc<dyn TenantFormats> = Arc::new(pipeline.formats());
         pipeline.set_formats(&formats, "");
         Ok(pipeline)

@@ -150,7 +150,7 @@ pub struct Run<'p> {
 }
 
 impl Run<'_> {
-    /// Makes `mask` stages find the fields of custom formats in a request of `tenant`.
+    /// Makes masks and searches find the fields of custom formats in a request of `tenant`.
     #[doc(hidden)]
     pub fn set_formats(&mut self, source: &Arc<dyn TenantFormats>, tenant: &str) {
         self.pipeline.set_formats(source, tenant);

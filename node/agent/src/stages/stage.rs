@@ -134,7 +134,7 @@ pub(super) trait Stage: Debug + Send {
         Vec::new()
     }
 
-    /// Gives custom formats to each `mask` stage. `default_tenant` applies to lines that name none.
+    /// Gives custom formats to masks and searches. `default_tenant` applies to lines that name none.
     fn set_formats(&mut self, _source: &Arc<dyn TenantFormats>, _default_tenant: &str) {}
 }
 

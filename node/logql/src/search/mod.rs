@@ -12,6 +12,7 @@ pub(crate) mod level;
 mod lex;
 mod parse;
 mod required;
+mod strict;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -24,6 +25,8 @@ pub(crate) use self::parse::{needs_version_2, parse};
 pub use self::required::{Required, required};
 #[doc(hidden)]
 pub use self::required::{RequiredValue, required_values};
+#[doc(hidden)]
+pub use self::strict::validate;
 pub(crate) use self::text::{FoldedLine, fold};
 use crate::ast::{LabelFilter, MatchOp, Stage};
 pub use crate::stage::entry::is_fields_stage;
