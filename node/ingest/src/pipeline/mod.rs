@@ -3,6 +3,8 @@
 //! This file loads and reloads it, and [`apply`] runs it on a batch.
 
 pub mod apply;
+pub mod lint;
+mod search_settings;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -11,14 +13,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Context, Result, ensure};
+use grapevine_agent::stages::lint::{findings, known_labels};
 use grapevine_agent::stages::{SharedPipeline, TenantFormats};
 use grapevine_agent::yaml::{self, Content, Remarks, Section, Unknown};
+use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::config::{Config, FILE_BYTES_MAX};
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
+use grapevine_logql::selector_lint::{Finding, KnownLabels};
 
+use self::search_settings::SearchSettings;
 use crate::tenant::check_name;
 
 /// Maximum length of `allowed_tenants`. One push can become a write to each of them.
@@ -33,6 +39,9 @@ pub struct Pipeline {
     /// The tenants to which stages may move lines.
     allowed_tenants: BTreeSet<String>,
     formats: OnceLock<Arc<dyn TenantFormats>>,
+    /// The labels that the stages set.
+    labels: KnownLabels,
+    findings: Vec<(usize, Finding)>,
 }
 
 // These are part of the released API. A pipeline only reads the formats, so a panic cannot leave them half changed.
@@ -84,12 +93,26 @@ impl Pipeline {
             _ => Ok(()),
         };
         let stages = SharedPipeline::read(&list, &check_stage)?;
-        Ok(Pipeline { stages, allowed_tenants, formats: OnceLock::new() })
+        let labels = KnownLabels { is_complete: false, ..known_labels(&list) };
+        let findings = findings(&list, &labels);
+        Ok(Pipeline { stages, allowed_tenants, formats: OnceLock::new(), labels, findings })
     }
 
-    /// Makes `mask` stages find the fields of custom formats, also after a reload. Only the first call has an effect.
+    /// The mistakes in the selectors of the stages, with their line numbers.
+    #[doc(hidden)]
+    pub fn findings(&self) -> &[(usize, Finding)] {
+        &self.findings
+    }
+
+    /// Gives stages the tenants' custom formats, also after a reload. Only the first call has an effect.
     pub fn set_formats(&self, formats: Arc<dyn TenantFormats>) {
         self.formats.get_or_init(|| formats);
+    }
+
+    /// Like [`Self::set_formats`], and makes searches read levels and metadata as the queries of a node with these limits do.
+    #[doc(hidden)]
+    pub fn set_search_settings(&self, formats: Arc<dyn TenantFormats>, limits: Arc<TenantLimits>) {
+        self.set_formats(Arc::new(SearchSettings { formats, limits }));
     }
 }
 

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use grapevine_agent::clock::{Clock, SystemClock};
 use grapevine_agent::events::definitions;
 use grapevine_agent::limits::LINE_BYTES_MAX;
-use grapevine_base::config::limits::Limits;
+use grapevine_base::config::limits::{Limits, TenantLimits};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::push::batch::PushBatch;
@@ -60,7 +60,7 @@ struct TestArgs {
     /// Tenant that sends the sample lines.
     #[arg(long, value_name = "NAME", default_value = SINGLE_TENANT)]
     tenant: String,
-    /// Definition of one of the tenant's custom log formats, for `mask`; can be repeated.
+    /// Definition of one of the tenant's custom log formats, for `mask` and searches; can be repeated.
     #[arg(long = "format-file", value_name = "FILE")]
     format_files: Vec<PathBuf>,
 }
@@ -79,7 +79,15 @@ pub(crate) fn run(args: &PipelineArgs) -> Result<Exit> {
     }
     let pipeline = Pipeline::load(&args.file, Tenancy::Header).map_err(usage)?;
     let formats = definitions::load(&args.format_files).map_err(anyhow::Error::msg).map_err(usage)?;
-    pipeline.set_formats(Arc::new(vec![formats]));
+    pipeline.set_search_settings(Arc::new(vec![formats]), Arc::new(TenantLimits::new(Limits::default(), [])));
+
+    for (line, finding) in pipeline.findings() {
+        let severity = if finding.is_error { "error" } else { "warning" };
+        eprintln!("{}:{line}: {severity}: {}", args.file.display(), finding.message);
+    }
+    if pipeline.findings().iter().any(|(_, finding)| finding.is_error) {
+        return Ok(Exit::Usage);
+    }
 
     let mut input = open(&args.lines).map_err(usage)?;
     let (limits, cache, mut out) = (Limits::default(), StreamCache::default(), output::out());

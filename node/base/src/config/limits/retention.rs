@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use grapevine_logql::line_selector::parse_selector;
 use grapevine_logql::parse::parse_matchers;
 use grapevine_storage::index::{Day, Matcher};
 use grapevine_storage::stream::Labels;
@@ -204,7 +205,14 @@ impl Rules {
     fn new(settings: &TenantSettings) -> Result<Self, BadSelector> {
         let rule = |rule: &RetentionStream| {
             let bad = |problem: String| BadSelector { selector: rule.selector.clone(), problem };
-            let selector = parse_matchers(&rule.selector).map_err(|error| bad(error.to_string()))?;
+            let selector =
+                parse_matchers(&rule.selector).map_err(|error| match parse_selector(&rule.selector) {
+                    Ok(_) => bad(format!(
+                        "only label matchers are supported, such as {{app=\"shop\"}}; {}",
+                        search_advice(&rule.selector)
+                    )),
+                    Err(_) => bad(error.to_string()),
+                })?;
             let matchers = compile(&selector).map_err(|error| bad(error.to_string()))?;
             Ok(StreamRule { priority: rule.priority, matchers, period: rule.period.nanos() })
         };
@@ -229,6 +237,15 @@ impl Rules {
     fn longest(&self) -> Option<i64> {
         Some(self.streams.iter().map(|rule| rule.period).fold(self.period?, i64::max))
     }
+}
+
+/// Says how to give the lines of a search their own retention period.
+pub fn search_advice(search: &str) -> String {
+    format!(
+        "to expire single lines, label them in the ingest pipeline with `- match: {{selector: '{}', stages: \
+         [static_labels: {{retention: short}}]}}`, and select `{{retention=\"short\"}}` here",
+        search.replace('\'', "''")
+    )
 }
 
 fn is_over(day: Day, period: i64, now: i64) -> bool {

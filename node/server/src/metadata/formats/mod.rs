@@ -30,7 +30,7 @@ pub(crate) struct CustomFormats {
     exec: Exec,
     /// The definitions that were last compiled for each tenant, and the result.
     stages: Mutex<BTreeMap<String, (Definitions, FormatStage)>>,
-    /// The same for masking in the ingest pipeline.
+    /// The same for the ingest pipeline.
     sets: Mutex<BTreeMap<String, (Definitions, Vec<Formats>)>>,
     /// Held from the check of a set until it is stored.
     saving: tokio::sync::Mutex<()>,

@@ -1,4 +1,5 @@
-//! `grapevine config check`: reports the configuration errors that would keep a node from starting.
+//! `grapevine config check`: reports the configuration errors that would keep a node from starting, and
+//! selectors that cannot match.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use grapevine_base::config::{Config, paths};
 use grapevine_base::telemetry::logging;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::tls::trust;
-use grapevine_ingest::pipeline::PipelineFile;
+use grapevine_ingest::pipeline::{PipelineFile, lint};
 use grapevine_server::api::transport::tls::Certificate;
 use grapevine_server::ruler::directory;
 use grapevine_server::ruler::notifications::receivers::Receivers;
@@ -94,7 +95,17 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
     let key = if config.cluster.key.reveal().is_empty() { "cluster.key_file" } else { "cluster.key" };
     check(key, config.cluster.shared_key().map(drop));
     check("hub.urls", parse_urls(&config.hub.urls).map(drop));
-    check("ingest.pipeline_file", PipelineFile::configured(config).map(drop));
+    match PipelineFile::configured(config) {
+        Ok(pipeline) => {
+            for (key, finding) in lint::check(&config.tenant_limits(), pipeline.as_ref()) {
+                match finding.is_error {
+                    true => check(&key, Err(anyhow!(finding.message))),
+                    false => eprintln!("warning: `{key}`: {}", finding.message),
+                }
+            }
+        }
+        Err(error) => check("ingest.pipeline_file", Err(error)),
+    }
     check("rules.ca_cert", trust::read_if_set(&Extension::of(config).rules.ca_cert).map(drop));
     check("s3.ca_cert", trust::read_if_set(&Extension::of(config).s3.ca_cert).map(drop));
     for (section, bucket) in Extension::of(config).buckets() {
