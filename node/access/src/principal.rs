@@ -115,12 +115,23 @@ impl Grant {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     pub name: String,
-    /// How the user was authenticated: `password`, `token`, `oidc`, `ldap` or `proxy`.
+    /// How the user was authenticated: `password`, `token`, `oidc`, `ldap`, `proxy` or `host`.
     pub method: &'static str,
     pub grants: Vec<Arc<Grant>>,
 }
 
 impl Principal {
+    /// A host with its own credential, which may only push to its tenant.
+    pub fn of_host(tenant: &str, name: &str) -> Self {
+        let grant = Grant {
+            tenants: Some([tenant.to_owned()].into()),
+            privileges: [Privilege::Push].into(),
+            selectors: None,
+        };
+
+        Principal { name: format!("host:{name}"), method: "host", grants: vec![Arc::new(grant)] }
+    }
+
     fn grants_with(&self, privilege: Privilege) -> impl Iterator<Item = &Grant> {
         self.grants
             .iter()

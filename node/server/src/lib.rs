@@ -9,6 +9,7 @@ pub mod compactor;
 pub mod compat;
 pub mod distributor;
 pub mod dry_run;
+pub mod hosts;
 pub mod listeners;
 pub mod metadata;
 pub mod node;

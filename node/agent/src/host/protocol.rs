@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// The route that takes a [`JoinRequest`].
-pub const JOIN_PATH: &str = "/hosts/join";
+pub const JOIN_PATH: &str = "/host/join";
 /// The route that takes a [`Report`]. It needs the same credentials and tenant as a push.
-pub const REPORT_PATH: &str = "/hosts/report";
+pub const REPORT_PATH: &str = "/host/report";
 /// A node that accepts reports sets this header in its responses to Loki pushes and to `/ready`.
 pub const SUPPORT_HEADER: &str = "x-grapevine-hosts";
 /// The beginning of every host credential. A credential is sent as a bearer token.

@@ -97,6 +97,25 @@ table! {
     }
 }
 
+table! {
+    /// The [list of hosts](hosts.md). `grapevine host set` overrides the thresholds and the budget for one host.
+    "hosts": RawHosts => Hosts {
+        /// Whether the problems of hosts and sites raise alerts.
+        alerts: bool = true,
+        /// How long an agent may send neither lines nor reports. It reports every 30 seconds.
+        agent_silent_after: Period = Period::seconds(90),
+        /// How long a sender without Grapevine's agent may send no lines.
+        sender_silent_after: Period = Period::seconds(25 * 60 * 60),
+        /// The same for a sender whose lines have arrived around the clock, in nearly every quarter of an hour.
+        steady_sender_silent_after: Period = Period::seconds(60 * 60),
+        /// How long the oldest line that an agent has not delivered may wait.
+        lag_after: Period = Period::seconds(5 * 60),
+        /// Maximum number of bytes of lines per second from each host that has joined. Further lines are delayed. 0 means no
+        /// limit.
+        budget: ByteSize = ByteSize(0),
+    }
+}
+
 /// Declares [`Extension`] with a field for each section.
 macro_rules! sections {
     ($($name:ident: $raw:ident => $section:ident,)+) => {
@@ -133,6 +152,7 @@ sections! {
     previous_s3: RawBucket => Bucket,
     backup_s3: RawBucket => Bucket,
     disk: RawDisk => Disk,
+    hosts: RawHosts => Hosts,
     http: RawHttp => Http,
     oidc: RawOidc => Oidc,
     rules: RawRules => Rules,
@@ -154,6 +174,7 @@ impl Extension {
         self.cluster.rebalance_rate_max = new.cluster.rebalance_rate_max;
         self.cold.after = new.cold.after;
         self.disk = new.disk.clone();
+        self.hosts = new.hosts.clone();
         self.cold_s3.reload(&new.cold_s3);
         self.previous_s3.reload(&new.previous_s3);
         self.backup_s3 = new.backup_s3.clone();

@@ -31,7 +31,7 @@ const SCOPES: [(Scope, &str); 4] = [
     (
         Scope::Cluster,
         "tenancy strict cluster.replication_factor cluster.write_acks cluster.strict_quorum cluster.forget_after \
-         housekeeping.delete_after housekeeping.clock_jump_delay ldap oidc rules site hub ui limits audit cold.after",
+         housekeeping.delete_after housekeeping.clock_jump_delay ldap oidc rules site hub hosts ui limits audit cold.after",
     ),
     (
         Scope::Presence,

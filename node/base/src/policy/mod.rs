@@ -49,6 +49,17 @@ pub struct Policy {
     audited: BTreeSet<Arc<str>>,
     /// The name of the user, for the audit trails of sites.
     pub user: Option<String>,
+    /// The host whose credential the request has.
+    pub host: Option<HostIdentity>,
+}
+
+/// A host that has presented its own credential.
+#[derive(Clone, Debug)]
+pub struct HostIdentity {
+    pub tenant: String,
+    pub name: String,
+    /// Whether it may send lines under other names.
+    pub is_relay: bool,
 }
 
 impl Policy {

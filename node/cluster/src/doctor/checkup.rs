@@ -26,7 +26,7 @@ const UNFINISHED_ROTATION: &str = "unfinished_key_rotation";
 /// How often forgotten nodes and the state of the key are copied to the list of problems, and so to the metric.
 const FORGOTTEN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The kinds of problems that all nodes of a cluster or a hub report alike.
+/// The kinds of problems that all nodes of a cluster or a hub report alike, besides those of hosts.
 const SHARED_KINDS: [&str; 6] =
     [FORGOTTEN_NODE, "differing_setting", "site_offline", "site_lagging", "site_clock", "site_duplicate"];
 const PROBLEMS: Rpc<(), Vec<Problem>> = Rpc::new(methods::PROBLEMS);
@@ -46,7 +46,7 @@ impl TypedProblem {
     }
 
     fn repeats(&self, earlier: &TypedProblem) -> bool {
-        SHARED_KINDS.contains(&earlier.kind.as_str())
+        (SHARED_KINDS.contains(&earlier.kind.as_str()) || earlier.kind.starts_with("host_"))
             && match self.kind.is_empty() {
                 true => self.problem.fix == earlier.problem.fix,
                 false => (&self.kind, &self.subject) == (&earlier.kind, &earlier.subject),

@@ -159,6 +159,12 @@ pub const SPOOLED_PACK: Method = first(111);
 /// Records the timestamps of the lines of a request with an idempotency key, and returns those of its first attempt.
 #[doc(hidden)]
 pub const FIRST_TIMES: Method = first(112);
+/// Syncs the registry of hosts.
+#[doc(hidden)]
+pub const HOSTS: Method = first(113);
+/// Syncs what the nodes have seen of hosts.
+#[doc(hidden)]
+pub const HOST_SIGHTINGS: Method = first(114);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -184,6 +190,8 @@ const ADDED: &[Method] = &[
     STREAM_DIGESTS,
     SPOOLED_PACK,
     FIRST_TIMES,
+    HOSTS,
+    HOST_SIGHTINGS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -17,7 +17,9 @@ pub use super::codec::header::{org_id, text};
 pub use super::codec::request::{Tenants, UrlParams};
 use super::login;
 use super::middleware::rebinding::{self, Names};
-use super::middleware::{audit, auth, cross_site, memory, misdirected, policy, prefix, progressive};
+use super::middleware::{
+    audit, auth, cross_site, host_credential, memory, misdirected, policy, prefix, progressive,
+};
 use super::routes::class::Class;
 use super::routes::route::mount;
 use super::routes::table;
@@ -36,6 +38,7 @@ pub fn router(node: Arc<Node>) -> Router {
         Some(access) => routes.layer(from_fn_with_state((node.clone(), access), auth::guard)),
         None => routes,
     };
+    let routes = routes.layer(from_fn_with_state(node.clone(), host_credential::guard));
     // No DNS rebinding check is needed with TLS, which proves the host name, or if each client must present a secret. A page
     // in a browser at the address of a trusted proxy needs none: it can set the user header.
     let http = &node.config.http;

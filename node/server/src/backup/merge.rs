@@ -1,7 +1,7 @@
 //! Merges the state files of snapshots into those of a stopped node.
 //!
 //! A restore only adds. A rule group, search, dashboard or silence that the node has deleted comes back, and where both have
-//! one, the newer version stays. A revoked site stays revoked.
+//! one, the newer version stays. A revoked site or host stays revoked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,16 +21,19 @@ use grapevine_storage::index::Day;
 use super::erase::Erasure;
 use super::plan::RestorePlan;
 use super::state::{
-    self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, FORMATS, RULES, RULES_FROM_FILES, SEARCHES, SITES,
+    self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, FORMATS, HOSTS, RULES, RULES_FROM_FILES, SEARCHES,
+    SIGHTINGS, SITES,
 };
 use super::status::RESTORE_ID_FILE;
 use crate::metadata::dashboards::Revision;
 use crate::metadata::formats::SavedFormat;
+use crate::metadata::hosts::record::HostRecord;
+use crate::metadata::hosts::sighting::{self, Sighting};
 use crate::metadata::rules::alerts::KnownAlerts;
 use crate::metadata::rules::file::FROM_DIRECTORY;
 use crate::metadata::rules::kept::{self, Groups};
 use crate::metadata::saved::sites::Registration;
-use crate::metadata::saved::{Entries, Entry, Store};
+use crate::metadata::saved::{self, Entries, Entry, Store};
 use crate::metadata::{rules, searches};
 use crate::packs::listing;
 
@@ -57,6 +60,8 @@ struct BackedUp {
     dashboards: Entries<Revision>,
     formats: Entries<SavedFormat>,
     sites: Entries<Registration>,
+    hosts: Entries<HostRecord>,
+    sightings: Vec<(saved::Name, Sighting)>,
     requests: Requests,
     /// For each request, the number of snapshots that were taken after matching lines were pushed again.
     with_new_lines: BTreeMap<Name, usize>,
@@ -95,6 +100,8 @@ pub(super) async fn merge_state(
         dashboards,
         formats,
         sites,
+        hosts,
+        sightings,
         requests,
         with_new_lines,
         facts,
@@ -107,6 +114,7 @@ pub(super) async fn merge_state(
     merge_saved(env, DASHBOARDS, dashboards, &mut report).await.context("restore the dashboards")?;
     merge_saved(env, FORMATS, formats, &mut report).await.context("restore the log formats")?;
     merge_sites(env, &sites, &mut report).await.context("restore the sites")?;
+    merge_hosts(env, &hosts, sightings, &mut report).await.context("restore the hosts")?;
     merge_alerts(env, &facts, &mut report).await.context("restore the silences")?;
     Ok(report)
 }
@@ -142,6 +150,8 @@ impl BackedUp {
             DASHBOARDS => read_saved(env, &mut self.dashboards).await?,
             FORMATS => read_saved(env, &mut self.formats).await?,
             SITES => read_saved(env, &mut self.sites).await?,
+            HOSTS => read_saved(env, &mut self.hosts).await?,
+            SIGHTINGS => self.sightings.extend(sighting::FILE.read(env).await?.unwrap_or_default()),
             DELETES => {
                 let requests = env.exec.run(Lane::Disk, move || deletes::file::read(&path, "")).await?;
                 for request in requests.values().filter(|request| request.has_new_lines()) {
@@ -318,6 +328,38 @@ async fn merge_sites(env: &Env, backed_up: &Entries<Registration>, report: &mut 
         env.exec.run(Lane::Disk, move || durable::replace(&path, &id)).await?;
     }
     Ok(store.learn(restored).await?)
+}
+
+/// Merges hosts as replication does.
+async fn merge_hosts(
+    env: &Env,
+    records: &Entries<HostRecord>,
+    sightings: Vec<(saved::Name, Sighting)>,
+    report: &mut MergeReport,
+) -> Result<()> {
+    let store = open_saved::<HostRecord>(env, HOSTS, report).await?;
+    let restored = lww::delta(records, store.known().iter());
+    if restored.iter().any(|(_, record)| record.credential().is_some()) {
+        report.warnings.push(
+            "the credentials of hosts are valid as in the snapshot; repeat any later `grapevine host revoke` or \
+             `grapevine agent join`"
+                .to_owned(),
+        );
+    }
+    store.learn(restored).await?;
+    if sightings.is_empty() {
+        return Ok(());
+    }
+
+    let own = sighting::FILE.read(env).await.ok().flatten().unwrap_or_default();
+    let mut all: Entries<Sighting> = own.into_iter().collect();
+    let before = all.len();
+    for (host, seen) in sightings {
+        all.entry(host).or_default().merge(seen);
+    }
+
+    report.count(all.len() - before, "hosts");
+    Ok(sighting::FILE.write(env, Vec::from_iter(all)).await?)
 }
 
 async fn merge_saved<E: Entry>(

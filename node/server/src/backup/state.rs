@@ -1,5 +1,5 @@
-//! The state files in a backup: rule groups, saved searches, dashboards, log formats, sites, delete requests, silences and
-//! alert state.
+//! The state files in a backup: rule groups, saved searches, dashboards, log formats, sites, hosts, delete requests,
+//! silences and alert state.
 //!
 //! Other files of a data directory describe the node itself, such as its place in a cluster, and must not be restored.
 
@@ -16,6 +16,8 @@ use super::legacy::file_key;
 use super::manifest::{STATE, Snapshot, state_object};
 use crate::metadata::dashboards::Revision;
 use crate::metadata::formats::SavedFormat;
+use crate::metadata::hosts::record::HostRecord;
+use crate::metadata::hosts::sighting;
 use crate::metadata::saved::Entry;
 use crate::metadata::saved::sites::Registration;
 use crate::metadata::{rules, searches};
@@ -27,10 +29,12 @@ pub(super) const SEARCHES: &str = searches::Kept::FILE_NAME;
 pub(super) const DASHBOARDS: &str = Revision::FILE_NAME;
 pub(super) const FORMATS: &str = SavedFormat::FILE_NAME;
 pub(super) const SITES: &str = Registration::FILE_NAME;
+pub(super) const HOSTS: &str = HostRecord::FILE_NAME;
+pub(super) const SIGHTINGS: &str = sighting::FILE.name;
 pub(super) const DELETES: &str = grapevine_ingest::deletes::FILE_NAME;
 pub(super) const ALERTS: &str = rules::alerts::FILE.name;
-pub(super) const FILE_NAMES: [&str; 8] =
-    [DELETES, RULES, RULES_FROM_FILES, SEARCHES, DASHBOARDS, FORMATS, SITES, ALERTS];
+pub(super) const FILE_NAMES: [&str; 10] =
+    [DELETES, RULES, RULES_FROM_FILES, SEARCHES, DASHBOARDS, FORMATS, SITES, ALERTS, HOSTS, SIGHTINGS];
 
 /// Reads a state file of the node without writing anything. Returns `None` if there is none.
 pub(super) async fn read_from_node(env: &Env, name: &'static str) -> Result<Option<Bytes>> {

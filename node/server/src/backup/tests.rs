@@ -635,3 +635,19 @@ async fn a_new_node_warns_about_the_packs_that_its_snapshot_lacked() {
     assert!(report.warnings.concat().contains("not in the backup"), "{report:?}");
     assert!(warnings(&restored).await.contains("pack `fake/2023-11-14/"));
 }
+
+#[tokio::test]
+async fn hosts_and_their_settings_are_restored_but_a_retired_host_is_not() {
+    let place = BackupTarget::new();
+    let bed = node().await;
+    bed.push(&[(&[("host", "switch")], NOW, "a".to_owned(), Vec::new())]).await;
+    bed.call("POST", "/hosts/switch/settings", Some(json!({"silent_after_seconds": 7}))).await;
+    place.take(&bed).await;
+
+    let (restored, _) = place.restore_new(At::default()).await;
+    assert_eq!(restored.get("/hosts", &[]).await["hosts"][0]["silent_after_seconds"], 7);
+
+    bed.call("DELETE", "/hosts/switch", None).await;
+    let (bed, _) = Box::pin(place.restore_into(bed, At::default())).await;
+    assert_eq!(bed.get("/hosts", &[]).await["hosts"], json!([]));
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use grapevine_agent::loss::Loss;
 use grapevine_base::config::limits::{Limits, RateStrategy};
+use grapevine_base::policy::Policy;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::pipeline::Pipeline;
@@ -17,6 +18,7 @@ use grapevine_ingest::push::checks::fit::{chosen_streams_max, fit_entries, fit_s
 use grapevine_ingest::push::checks::rejection::{Ignored, Reason};
 use grapevine_ingest::push::checks::validate::{Outcome, validate};
 use grapevine_ingest::push::error::{ErrorCode, PushError};
+use grapevine_ingest::push::labeling::host::set_host;
 use grapevine_ingest::push::receipt::{Tracker, Verdict};
 use grapevine_ingest::push::repeats::merged::Fingerprints;
 use grapevine_ingest::push::repeats::{self, Claims};
@@ -57,16 +59,23 @@ pub(super) struct Admitted {
 }
 
 impl Distributor {
-    /// Runs the pipeline, and applies each tenant's limits to its part. `writable` applies to the resulting streams of
-    /// all tenants.
+    /// Runs the pipeline, and applies each tenant's limits to its part. The sender's `policy` applies to the resulting
+    /// streams of all tenants.
     pub(super) fn admit_push(
         &self,
         pipeline: Option<&Pipeline>,
         context: &Context<'_>,
-        writable: &StreamFilter,
+        policy: Option<&Policy>,
         mut batch: PushBatch,
         mut tracker: Tracker,
     ) -> Result<Admitted, PushError> {
+        let writable = &policy.map(|policy| policy.filter(context.tenant)).unwrap_or_default();
+        let host = policy.and_then(|policy| policy.host.as_ref());
+        if let Some((host, hosts)) = host.zip(self.hosts.as_ref()) {
+            let was_renamed = set_host(&mut batch, host, context.naming());
+            hosts.admit(host, &batch, was_renamed)?;
+        }
+
         let mut origin = std::mem::take(&mut *batch.origin);
         let key = origin.key().map(|hash| Key { hash, is_private: pipeline.is_some() });
         if matches!(origin.identity, Identity::Request(_)) {
@@ -92,13 +101,19 @@ impl Distributor {
             )));
         }
         let is_whole_push = batches.len() == 1 && report.rejected.is_empty();
-        for (tenant, batch) in batches {
+        for (tenant, mut batch) in batches {
             let context = Context { tenant: &tenant, limits: self.limits.of(&tenant), ..*context };
+            // A stage can take a name from the text of a line.
+            if let Some(host) = host.filter(|_| pipeline.is_some()) {
+                set_host(&mut batch, host, context.naming());
+            }
+
             let entries = batch.entry_count();
             match self.admit(&context, writable, batch, &mut origin, &mut tracker) {
                 Ok(mut part) => {
                     rejected += entries.saturating_sub(part.batch.entry_count());
                     errors.append(&mut part.errors);
+                    self.hosts.iter().for_each(|hosts| hosts.record_lines(&tenant, &part.batch));
                     part.fingerprints = Fingerprints::of(&part.batch);
                     part.claims = Claims::separate(&mut part.batch, &origin);
                     parts.push((tenant, part));

@@ -49,6 +49,7 @@ use self::admission::{Admitted, LOKI, Part};
 use self::claims::LocalLedger;
 use self::rejection_log::{RejectionLog, host_of};
 use self::retries::{Key, LocalKeys};
+use crate::hosts::list::Hosts;
 use crate::metadata::rules::late::LateLines;
 use crate::replication::Replication;
 
@@ -83,6 +84,7 @@ pub struct Distributor {
     is_audit_label_reserved: AtomicBool,
     pipeline: Option<PipelineFile>,
     deletes: Option<Arc<Deletes>>,
+    hosts: Option<Arc<Hosts>>,
     /// Logs the lines that the pipeline could not process as intended.
     warnings: Warnings,
     rejection_log: Mutex<RejectionLog>,
@@ -181,6 +183,7 @@ impl Distributor {
             is_audit_label_reserved: AtomicBool::new(false),
             pipeline: None,
             deletes: None,
+            hosts: None,
             warnings: Warnings::default(),
             rejection_log: Mutex::default(),
         }
@@ -205,6 +208,11 @@ impl Distributor {
     /// Protects new lines from the processed requests among these.
     pub(crate) fn with_deletes(self, deletes: Arc<Deletes>) -> Self {
         Distributor { deletes: Some(deletes), ..self }
+    }
+
+    /// Records the senders in this list, and applies their budgets.
+    pub(crate) fn with_hosts(self, hosts: Arc<Hosts>) -> Self {
+        Distributor { hosts: Some(hosts), ..self }
     }
 
     /// The ingest pipeline, if one is configured.
@@ -306,7 +314,10 @@ impl Distributor {
         body: Bytes,
     ) -> Result<(), PushError> {
         // After a change of the delete requests, the lines of an earlier push may be gone.
-        let scope = format!("{tenant} {}", self.deletes.as_ref().map_or(0, |deletes| deletes.digest()));
+        let deletes = self.deletes.as_ref().map_or(0, |deletes| deletes.digest());
+        // Two hosts can send equal bodies, whose lines get different names.
+        let host = policy::current().and_then(|policy| Some(policy.host.as_ref()?.name.clone()));
+        let scope = format!("{tenant} {deletes} {}", host.unwrap_or_default());
         let all = body.clone();
         let (name, key) = self.env.exec.run(Lane::Decode, move || (Name::new(&scope, &key, &all), key)).await;
 
@@ -446,7 +457,7 @@ impl Distributor {
             check_name(&tenant)?;
         }
         self.check_writable()?;
-        let writable = policy::current().map(|policy| policy.filter(&tenant)).unwrap_or_default();
+        let policy = policy::current();
         let (this, owner, pipeline) = (self.clone(), tenant.clone(), pipeline.map(PipelineFile::current));
         let decode = move || {
             size_limit::within(this.push_bytes_max(), || {
@@ -454,7 +465,7 @@ impl Distributor {
                 let context = Context { tenant: &owner, limits, cache: &this.cache, now };
                 let (batch, decoded) = decode(&context)?;
                 Ok::<_, PushError>((
-                    this.admit_push(pipeline.as_deref(), &context, &writable, batch, tracker)?,
+                    this.admit_push(pipeline.as_deref(), &context, policy.as_deref(), batch, tracker)?,
                     decoded,
                 ))
             })

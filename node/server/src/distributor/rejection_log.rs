@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use grapevine_ingest::push::labeling::host::host_label;
 use grapevine_ingest::push::labeling::stream_cache::NamedStream;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -11,8 +12,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const PERIOD: Duration = Duration::from_secs(60);
 /// This many sources are logged without delay in each period. A higher value names a large fleet sooner, in longer bursts.
 const BURST_SOURCES: usize = 20;
-/// The labels in which senders commonly put their host's name, in order of preference.
-const HOST_LABELS: [&str; 6] = ["host", "hostname", "host_name", "node_name", "k8s_node_name", "instance"];
 
 /// The sources that were logged in the current period. A source is a host, or a stream that names no host.
 #[derive(Debug, Default)]
@@ -50,7 +49,7 @@ impl RejectionLog {
 }
 
 pub(super) fn host_of(stream: &NamedStream) -> Option<&str> {
-    HOST_LABELS.iter().find_map(|name| stream.labels.get(name))
+    host_label(&stream.labels).map(|(_, name)| name)
 }
 
 #[cfg(test)]

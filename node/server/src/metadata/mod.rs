@@ -2,6 +2,7 @@
 
 pub(crate) mod dashboards;
 pub(crate) mod formats;
+pub(crate) mod hosts;
 pub(crate) mod nodes;
 pub mod rules;
 pub(crate) mod saved;

@@ -75,6 +75,8 @@ impl Node {
 impl RunningNode for Node {
     fn flush(&self) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async {
+            self.hosts.save().await;
+
             let (Some(replication), Some(cluster)) = (&self.replication, &self.cluster) else {
                 return self.ingester.flush_all().await.map(|()| true);
             };

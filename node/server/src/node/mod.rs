@@ -7,6 +7,7 @@ mod memory;
 mod policy;
 mod reload;
 mod running;
+mod sources;
 pub(crate) mod storage_report;
 
 use std::collections::BTreeSet;
@@ -60,6 +61,7 @@ use crate::backup::status::BackupMonitor;
 use crate::compactor::Compactor;
 use crate::compactor::clock_check::ClockHandler;
 use crate::distributor::Distributor;
+use crate::hosts::list::Hosts;
 use crate::listeners::syslog::intake::{Intake, NodeParts};
 use crate::metadata::dashboards::Dashboards;
 use crate::metadata::formats::CustomFormats;
@@ -137,6 +139,8 @@ pub struct Node {
     /// The sites that connect to this node.
     #[doc(hidden)]
     pub hub: Arc<Hub>,
+    /// The hosts that send logs.
+    pub(crate) hosts: Arc<Hosts>,
     /// HTTP access control. With `None`, everyone has access.
     pub access: Option<Arc<Access>>,
     /// The audit trail, if there is access control.
@@ -162,7 +166,7 @@ pub struct Node {
 grapevine_base::thread_safe! {
     Node: env config in_effect backups clock limits metrics cluster replication index store ingester
     distributor deletes rules searches dashboards formats ruler querier hub access audit uplink disk housekeeper
-    rebalancer mover records workers damage
+    rebalancer mover records workers damage hosts
 }
 
 impl Node {
@@ -246,7 +250,7 @@ impl Node {
         let searches = Arc::new(Searches::open(env.clone()).await?);
         let dashboards = Arc::new(Dashboards::open(env.clone()).await?);
         let formats = Arc::new(CustomFormats::open(env.clone()).await?);
-        pipeline.iter().for_each(|file| file.current().set_formats(formats.clone()));
+        pipeline.iter().for_each(|file| file.current().set_search_settings(formats.clone(), limits.clone()));
         let alerts = Arc::new(KnownAlerts::open(env.clone()).await);
         let replication = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
             let parts = replication::Parts {
@@ -273,6 +277,7 @@ impl Node {
             retention.set_others(&[RetentionSettings::default()]);
             records = Some(NodeRecords::open(env.clone(), replication.clone(), started_empty).await?);
         }
+        let hosts = Box::pin(Hosts::open(env.clone(), &config, replication.clone())).await?;
         let distributor = Distributor::new(
             env.clone(),
             limits.clone(),
@@ -283,7 +288,9 @@ impl Node {
             disk.clone(),
             head.inflight_size_max.0,
         );
-        let distributor = Arc::new(distributor.with_pipeline(pipeline).with_deletes(deletes.clone()));
+        let distributor = Arc::new(
+            distributor.with_pipeline(pipeline).with_deletes(deletes.clone()).with_hosts(hosts.clone()),
+        );
         distributor.apply_strict_quorum(&config.cluster);
         distributor.open_ledger(started_empty);
         let replicas = cluster.clone().zip(placements.clone()).map(|(cluster, placements)| {
@@ -357,7 +364,12 @@ impl Node {
             let name = cluster.as_ref().map(|cluster| cluster.me().as_str().to_owned());
             Arc::new(Trail::new(env.clock.clone(), distributor.clone(), metrics.clone(), name))
         });
-        let queries = HubQueries { querier: querier.clone(), limits: limits.clone(), audit: audit.clone() };
+        let queries = HubQueries {
+            querier: querier.clone(),
+            limits: limits.clone(),
+            audit: audit.clone(),
+            hosts: hosts.clone(),
+        };
         let uplink =
             Box::pin(Uplink::open(&env, site, queries, &metrics, cluster.clone(), replication.clone()))
                 .await?;
@@ -393,11 +405,13 @@ impl Node {
             ruler,
             querier,
             hub,
+            hosts,
             disk,
             workers,
             damage,
         });
         reload::set_rebalance_rate(&node.workers, &node.config);
+        node.report_selectors();
         node.check_backups().await;
         if let Some(cluster) = &node.cluster {
             cluster.methods().register(&[methods::ANNOUNCED], Arc::new(AnnouncedHandler(announcing)));
@@ -457,6 +471,7 @@ impl Node {
             replication.share_sessions(oidc.map(|oidc| oidc.sessions.clone()));
             replication.share(self.dashboards.clone());
             replication.share(self.formats.store.clone());
+            replication.share(Arc::new(Arc::downgrade(&self.hosts)));
             self.querier.join(cluster.clone(), Arc::new(ClusterReadRepair(replication.clone())));
             cluster.start();
             cluster.run_beside(self.checkup().watch_forgotten(Arc::downgrade(cluster)));

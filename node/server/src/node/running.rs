@@ -63,6 +63,7 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
             async move { Box::pin(node.housekeeper.run(&node.ingester)).await }
         });
         working.spawn(node.ruler.clone().run());
+        working.spawn(node.clone().watch_sources());
         if !node.env.exec.is_inline() {
             working.spawn(allocator::trim_periodically(node.env.exec.clone()));
         }
@@ -90,6 +91,7 @@ pub async fn run<T>(node: &Arc<Node>, loops: Loops, serve: impl Future<Output = 
 #[compile_once]
 async fn shut_down(node: &Node) {
     node.hub.finish().await;
+    node.hosts.save().await;
     if let Some(trail) = &node.audit {
         Box::pin(trail.finish()).await;
     }

@@ -24,7 +24,7 @@ pub mod decommission;
 pub mod duty;
 mod flush;
 pub mod message;
-mod metadata;
+pub(crate) mod metadata;
 mod methods;
 pub mod pack_owners;
 pub mod pack_sync;
@@ -33,6 +33,7 @@ pub mod read_repair;
 pub(crate) mod rebalance;
 pub(crate) mod records;
 pub(crate) mod recovery;
+pub(crate) mod registry;
 mod replicas;
 pub(crate) mod storage_report;
 pub mod write;
@@ -66,7 +67,7 @@ use self::clean_stop::promise::Promises;
 pub use self::current_placement::Placements;
 use self::decommission::Decommission;
 use self::flush::Flusher;
-use self::metadata::{MetadataSync, SyncMode};
+use self::metadata::{MetadataSync, ReplicatedSet, SyncMode};
 use self::pack_sync::PackSync;
 use self::pack_sync::announce::Announcer;
 use self::placement::Placement;
@@ -241,7 +242,7 @@ impl Replication {
     }
 
     /// Starts replicating a store. It must be called before the node starts to gossip.
-    pub(crate) fn share<E: Entry>(&self, store: Arc<Store<E>>) {
+    pub(crate) fn share<S: ReplicatedSet>(&self, store: Arc<S>) {
         self.exchange.share(store, SyncMode::UnlessEmpty);
     }
 
@@ -250,8 +251,18 @@ impl Replication {
         self.exchange.send_entries(store, names).await
     }
 
+    /// Sends items of a [shared](Self::share) set to all live nodes. Returns how many have stored them.
+    pub(crate) async fn broadcast<S: ReplicatedSet>(&self, items: Vec<S::Item>) -> usize {
+        self.exchange.broadcast::<S>(items).await
+    }
+
+    /// Whether fewer than half of the nodes are live.
+    pub(crate) fn is_minority(&self) -> bool {
+        !self.owners.placements.are_half(1 + self.placement().live_peers().count())
+    }
+
     /// Like [`Self::swap_alerts`], for a [shared](Self::share) store.
-    pub(crate) async fn sync_store<E: Entry>(&self, store: &Store<E>) -> bool {
+    pub(crate) async fn sync_store<S: ReplicatedSet>(&self, store: &S) -> bool {
         self.exchange.sync_with_live(store).await
     }
 

@@ -6,6 +6,7 @@
 //! evaluation    evaluates a group, with concurrent rules where possible
 //! query         runs a rule's query, and finds the lines of its alerts
 //! late          repeats evaluations for lines that arrived late
+//! built_in      fires the alerts about hosts and sites
 //! identity      the keys of groups and rules
 //! clock_jumps   keeps clock jumps from repeating notifications
 //! notifier      queues the notifications that are due, one queue for each `destination`
@@ -27,6 +28,7 @@
 //! **Invariant.** A partial result resolves no alert, and fires one only if the complete result would.
 
 pub mod backtest;
+pub(crate) mod built_in;
 pub mod directory;
 mod evaluation;
 mod health;
@@ -152,11 +154,12 @@ pub struct Ruler {
     absences: sites::Absences,
     late: Arc<LateLines>,
     minority_since: Mutex<Option<Instant>>,
+    notified_groups: Mutex<built_in::NotifiedGroups>,
 }
 
 grapevine_base::thread_safe! {
     Ruler: parts receivers outbox evaluating sending history from_files removed_from_files queue_lock alertmanagers deadman
-    jumps remote complained absences late minority_since network
+    jumps remote complained absences late minority_since network notified_groups
 }
 
 impl Ruler {
@@ -193,6 +196,7 @@ impl Ruler {
             absences: sites::Absences::default(),
             late,
             minority_since: Mutex::default(),
+            notified_groups: Mutex::default(),
         }))
     }
 

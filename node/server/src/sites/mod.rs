@@ -5,12 +5,14 @@
 //! uplink    keeps a site's node connected, with the `token` of its invitation
 //! access    what the site's `settings` allow the hub to read
 //! queries   runs the hub's subqueries at the site
+//! hosts     shows the hosts of a site at its hub
 //! forward   sends chosen lines to the hub, and stores them there
 //! hub       the registry of sites, their links, and the relay between the hub's nodes
 //! ```
 
 pub(crate) mod access;
 pub(crate) mod forward;
+pub(crate) mod hosts;
 pub mod hub;
 pub(crate) mod identity;
 pub mod link;

@@ -4,10 +4,10 @@
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use crate::hosts::findings::CLOCK_SKEW_MAX;
+
 /// Maximum size of either message.
 pub(crate) const STATUS_BYTES_MAX: usize = 16 << 10;
-/// Clocks that differ by up to this many seconds count as equal. A status can take several seconds to arrive.
-pub(crate) const CLOCK_SKEW_MAX: i64 = 60;
 
 /// What a site's node reports about itself. The hub must not trust it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

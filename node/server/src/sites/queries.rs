@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::access::HubAccess;
 use crate::audit::Trail;
 use crate::audit::event::{Event, Fields, Outcome};
+use crate::hosts::list::Hosts;
 
 /// Serves the queries and live tails of the hub.
 #[derive(Clone, Debug)]
@@ -23,6 +24,7 @@ pub(crate) struct HubQueries {
     pub(crate) querier: Arc<Querier>,
     pub(crate) limits: Arc<TenantLimits>,
     pub(crate) audit: Option<Arc<Trail>>,
+    pub(crate) hosts: Arc<Hosts>,
 }
 
 impl HubQueries {

@@ -1,11 +1,12 @@
-//! The token with which a site joins a hub.
+//! The token with which a site joins a hub, or a host joins a node.
 //!
-//! A token is `gvsite1-` and the URL-safe Base64 of its fields in bincode, followed by four bytes of their SHA-256 hash.
+//! A token is `gvsite1-` or `gvhost1-` and the URL-safe Base64 of its fields in bincode and four bytes of their SHA-256 hash.
 //! A later release may append fields, which this one ignores. Errors never quote a token.
 
 use std::fmt;
 use std::str::FromStr;
 
+use anyhow::anyhow;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bincode::{Decode, Encode};
@@ -13,8 +14,10 @@ use grapevine_ingest::tenant;
 use ring::digest::{SHA256, digest};
 
 use super::link::HubUrl;
+use crate::replication::registry::check_source_name;
 
 const PREFIX: &str = "gvsite";
+const HOST_PREFIX: &str = "gvhost";
 const VERSION: &str = "1";
 const CHECKSUM_BYTES: usize = 4;
 
@@ -24,13 +27,10 @@ pub const TOKEN_BYTES_MAX: usize = 100 << 10;
 /// Maximum number of a hub's URLs. A site tries all of them each time it reconnects.
 pub(crate) const URLS_MAX: usize = 16;
 
-/// Maximum length of a site's name, which is that of a DNS label.
-const NAME_BYTES_MAX: usize = 63;
-
 /// Everything that a site needs to connect to its hub.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Token {
-    /// The site's name, which is the value of the `site` label.
+    /// The site's name, which is the value of the `site` label. In a host's token, it is the ID of the invitation.
     pub name: String,
     /// Authenticates the site. It is printable ASCII.
     pub(crate) secret: String,
@@ -62,6 +62,36 @@ impl Token {
             bincode::encode_to_vec(self, bincode::config::standard())
                 .expect("strings and lists can be encoded"),
         )
+    }
+
+    /// Like [`Self::expose`], for a host.
+    pub fn expose_host(&self) -> String {
+        self.expose().replacen(PREFIX, HOST_PREFIX, 1)
+    }
+
+    /// Parses the token of a host.
+    pub fn parse_host(text: &str) -> anyhow::Result<Self> {
+        let rest = text.trim_start().strip_prefix(HOST_PREFIX).ok_or(TokenError::NotAToken);
+
+        rest.and_then(|rest| format!("{PREFIX}{rest}").parse()).map_err(|error| match error {
+            TokenError::NotAToken => {
+                anyhow!("invalid host token; `grapevine host invite` prints one, which starts with `gvhost`")
+            }
+            TokenError::Version => {
+                anyhow!("the token is from a later release of Grapevine; upgrade this host")
+            }
+            TokenError::Damaged => {
+                anyhow!(
+                    "the token is incomplete or altered; copy the whole last line of `grapevine host invite`"
+                )
+            }
+            TokenError::Field(reason) => anyhow!("invalid host token: {reason}"),
+        })
+    }
+
+    /// The secret of the invitation.
+    pub fn secret(&self) -> &str {
+        &self.secret
     }
 
     /// Identifies the invitation without revealing its secret.
@@ -136,17 +166,7 @@ fn hash<const BYTES: usize>(bytes: &[u8]) -> [u8; BYTES] {
 
 /// Checks the name of a site.
 pub fn check_name(name: &str) -> Result<(), String> {
-    let is_valid = name.len() <= NAME_BYTES_MAX
-        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    if is_valid {
-        return Ok(());
-    }
-    Err(format!(
-        "invalid site name `{:.100}`; use up to {NAME_BYTES_MAX} ASCII letters, digits, `-`, `_` and `.`, and start \
-         with a letter or a digit",
-        name.escape_debug().to_string()
-    ))
+    check_source_name("site", name)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Tests of the lower crates that need a whole node.
 
+mod hosts;
 mod ingester;
 pub(crate) mod pipeline;
 mod protocols;

@@ -218,6 +218,24 @@ fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 16))
 }
 
+/// Labels of the number of hosts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct HostStateLabel {
+    #[doc(hidden)]
+    pub state: &'static str,
+}
+
+/// Labels of a host's problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
+pub struct HostProblemLabel {
+    #[doc(hidden)]
+    pub host: String,
+    #[doc(hidden)]
+    pub kind: &'static str,
+    #[doc(hidden)]
+    pub tenant: String,
+}
+
 const PROBLEMS_HELP: &str = "Number of open problems that `grapevine doctor` reports for this node, by kind";
 
 macro_rules! metrics {
@@ -450,6 +468,10 @@ metrics! {
     notifications_queued: Family<ReceiverLabel, Gauge> = Family::default(), "loki_prometheus_notifications_queue_length";
     /// Number of notifications dropped because the queue was full or the receiver rejected their content.
     notifications_dropped: Family<ReceiverLabel, Counter> = Family::default(), "loki_prometheus_notifications_dropped";
+    /// Number of listed hosts, by state.
+    hosts: Family<HostStateLabel, Gauge> = Family::default(), "grapevine_hosts";
+    /// 1 for each problem that a host currently has.
+    host_problems: Family<HostProblemLabel, Gauge> = Family::default(), "grapevine_host_problem";
     /// 1 if a site has a responsive link to any node of this hub, and otherwise 0.
     site_up: Family<SiteLabel, Gauge> = Family::default(), "grapevine_hub_site_up";
     /// Unix time at which any node of this hub last heard from a site.

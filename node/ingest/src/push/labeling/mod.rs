@@ -1,6 +1,7 @@
 //! Parses and derives the labels of streams and the metadata of entries.
 
 pub mod generic_fields;
+pub mod host;
 pub mod labels;
 pub mod metadata;
 pub mod service_name;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
 use axum::response::Response;
+use grapevine_base::policy;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::message::link;
@@ -20,6 +21,7 @@ use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::state::RuleService;
 use crate::metadata::rules::Listed;
 use crate::metadata::rules::kept::Name;
+use crate::ruler::built_in;
 
 /// Clients expect a firing alert to end in the future. This is Alertmanager's default `resolve_timeout`.
 const VALID_FOR: i64 = 300 * SECOND;
@@ -154,7 +156,10 @@ pub(crate) fn firing_alerts(
 ) -> Vec<(Alert, Vec<String>)> {
     let groups: BTreeSet<(&str, &str)> =
         groups.iter().map(|listed| (listed.namespace.as_str(), listed.group.name.as_str())).collect();
-    let is_listed = |name: &Name| groups.contains(&(name.namespace.as_str(), name.group.as_str()));
+    let built_in = policy::of_request().filter(tenant).is_open().then(|| built_in::group_name(tenant));
+    let is_listed = |name: &Name| {
+        built_in.as_ref() == Some(name) || groups.contains(&(name.namespace.as_str(), name.group.as_str()))
+    };
     service.ruler.active_alerts(tenant, is_listed)
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub mod auth;
 pub(crate) mod credentials;
 pub mod cross_site;
+pub(crate) mod host_credential;
 pub(crate) mod memory;
 pub(crate) mod misdirected;
 pub(crate) mod policy;

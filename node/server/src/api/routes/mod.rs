@@ -5,6 +5,7 @@
 mod admin;
 mod alerting;
 pub(crate) mod class;
+mod hosts;
 mod ingestion;
 mod queries;
 pub(crate) mod route;

@@ -8,17 +8,18 @@ use axum::http::Method;
 
 use super::class::{Audit, Class, Need};
 use super::route::{Route, Section};
-use super::{admin, alerting, ingestion, queries, ui};
+use super::{admin, alerting, hosts, ingestion, queries, ui};
 use crate::api::write::senders::paths::{SPLUNK, is_below};
 
 /// All routes, in the order of the API reference.
-pub(crate) static SECTIONS: [&Section; 11] = [
+pub(crate) static SECTIONS: [&Section; 12] = [
     &ingestion::NATIVE,
     &ingestion::OTHER_PROTOCOLS,
     &queries::QUERIES,
     &queries::DELETION,
     &alerting::RULES,
     &ui::WEB_UI,
+    &hosts::HOSTS,
     &admin::HUB,
     &admin::NODE,
     &admin::CLUSTER,

@@ -10,7 +10,7 @@ mod deletes;
 mod maps;
 mod sessions;
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -79,6 +79,39 @@ pub(crate) trait ReplicatedSet: std::fmt::Debug + Send + Sync + 'static {
 
     /// Records whether a node's release supports this set.
     fn note_member(&self, _member: &NodeId, _takes_part: bool) {}
+}
+
+/// For a set that refers to replication itself. A strong reference would keep both, and the index, open after a stop.
+impl<S: ReplicatedSet> ReplicatedSet for Weak<S> {
+    type Item = S::Item;
+
+    const METHOD: Method = S::METHOD;
+    const DESCRIPTION: &'static str = S::DESCRIPTION;
+    const IS_AUTOMATIC: bool = S::IS_AUTOMATIC;
+
+    fn bytes(item: &S::Item) -> usize {
+        S::bytes(item)
+    }
+
+    fn digest(&self) -> u64 {
+        self.upgrade().map_or(0, |set| set.digest())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.upgrade().is_none_or(|set| set.is_empty())
+    }
+
+    fn known(&self) -> Vec<S::Item> {
+        self.upgrade().map(|set| set.known()).unwrap_or_default()
+    }
+
+    fn news(&self, theirs: &[S::Item]) -> Vec<S::Item> {
+        self.upgrade().map(|set| set.news(theirs)).unwrap_or_default()
+    }
+
+    async fn learn(&self, theirs: Vec<S::Item>) -> Result<()> {
+        self.upgrade().context("the node is stopping")?.learn(theirs).await
+    }
 }
 
 /// How a set takes part in the full sync with a node.

@@ -37,7 +37,7 @@ impl Ruler {
     pub(crate) fn notify_alertmanagers(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
         // The configuration has been validated.
         let urls = self.parts.config.alertmanagers().unwrap_or_default();
-        let (wall, now, groups) = (self.parts.env.clock.now(), Instant::now(), self.parts.rules.known());
+        let (wall, now, groups) = (self.parts.env.clock.now(), Instant::now(), self.notified_groups());
         let mut received = lock(&self.alertmanagers);
         received.retain(|(url, name), _| groups.contains_key(name) && urls.contains(url));
         let mut backlogs = Vec::new();

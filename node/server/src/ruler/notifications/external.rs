@@ -42,8 +42,7 @@ impl Ruler {
         tenant: &str,
         is_listed: impl Fn(&Name) -> bool,
     ) -> Vec<(Alert, Vec<String>)> {
-        let (now, groups, receivers) =
-            (self.parts.env.clock.now(), self.parts.rules.known(), self.receivers());
+        let (now, groups, receivers) = (self.parts.env.clock.now(), self.notified_groups(), self.receivers());
         let (mut destinations, external) = (receivers.destinations(), self.external_labels(tenant));
         destinations.retain(|destination| destination.wants(tenant));
         destinations.dedup_by_key(|destination| destination.receiver_name);

@@ -31,7 +31,7 @@ impl Ruler {
         if self.parts.replication.is_none() || self.receivers().list.is_empty() {
             return Vec::new();
         }
-        let (groups, at) = (self.parts.rules.known(), self.parts.env.clock.now());
+        let (groups, at) = (self.notified_groups(), self.parts.env.clock.now());
         let tenants: BTreeSet<&str> = groups.keys().map(|name| name.tenant.as_str()).collect();
         let wanted = tenants
             .into_iter()

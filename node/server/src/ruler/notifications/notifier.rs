@@ -103,7 +103,7 @@ impl Ruler {
         if destinations.is_empty() {
             return Vec::new();
         }
-        let rules = self.parts.rules.known();
+        let rules = self.notified_groups();
         let (mut tenants, mut queues) = (BTreeMap::<&str, Vec<Cow<'_, Alert>>>::new(), Queues::new());
         for (name, alerts) in reportable(&rules, facts, now) {
             tenants.entry(&name.tenant).or_default().extend(alerts);

@@ -42,7 +42,8 @@ impl Hub {
             let (secret_hash, tenants) = (token_text(&of_token(&token.secret)), token.tenants.join("|"));
             Ok(Registration { at, is_revoked: false, secret_hash, tenants, uses_loopback, seen })
         };
-        let mut warnings = self.warn_of_missing_nodes(self.fleet.registry.update(site, invite).await?);
+        let mut warnings =
+            self.warn_of_missing_nodes(self.fleet.registry.update(Registration::key(site), invite).await?);
         if let ([url], 2..) = (token.urls.as_slice(), self.nodes()) {
             warnings.push(format!(
                 "the site knows only `{url}`; unless that leads to several nodes, set `hub.urls` on each node so that the \
@@ -61,7 +62,8 @@ impl Hub {
             Ok(Registration { at, is_revoked: true, seen, ..current.clone() })
         };
         Ok(RevokeResponse {
-            warnings: self.warn_of_missing_nodes(self.fleet.registry.update(site, revoke).await?),
+            warnings: self
+                .warn_of_missing_nodes(self.fleet.registry.update(Registration::key(site), revoke).await?),
         })
     }
 
@@ -73,6 +75,33 @@ impl Hub {
             }
         }
         urls
+    }
+
+    /// The URLs for a host's token: the given ones, or else that of the caller and those of all nodes.
+    pub(crate) async fn urls_for_host(
+        &self,
+        given: &[String],
+        caller: Option<&str>,
+    ) -> anyhow::Result<Vec<String>> {
+        if !given.is_empty() {
+            return parse_urls(given);
+        }
+
+        self.fleet.refresh().await;
+        let caller = parse_urls(&Vec::from_iter(caller.map(str::to_owned))).unwrap_or_default();
+        let uses_loopback = leads_to_loopback_of_node(&caller, &self.node_urls().await);
+        let mut urls = self.urls_for_site(caller, uses_loopback).await;
+
+        // On another host, a loopback URL would lead to an unrelated program.
+        let is_remote = |url: &String| url.parse::<HubUrl>().is_ok_and(|url| !url.is_loopback());
+        if urls.iter().any(is_remote) {
+            urls.retain(is_remote);
+        }
+        anyhow::ensure!(
+            !urls.is_empty(),
+            "hosts need an HTTPS URL of this node; run `grapevine setup`, or pass --url"
+        );
+        Ok(urls)
     }
 
     async fn node_urls(&self) -> Vec<NodeUrl> {
@@ -88,12 +117,7 @@ impl Hub {
     }
 
     fn warn_of_missing_nodes(&self, stored: usize) -> Vec<String> {
-        let nodes = self.nodes();
-        let warning = format!(
-            "only {stored} of the hub's {nodes} nodes have stored the change; the others apply it once they are reachable, \
-             have disk space and run a release with sites"
-        );
-        (stored < nodes).then_some(warning).into_iter().collect()
+        self.fleet.registry.warn_of_missing_nodes(stored, "hub", "sites")
     }
 }
 

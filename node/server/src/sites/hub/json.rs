@@ -1,9 +1,8 @@
 //! The requests and responses of the routes below `/sites`.
 
-use std::time::Duration;
-
-use grapevine_base::config::units::Period;
 use serde::{Deserialize, Serialize};
+
+use crate::hosts::findings;
 
 /// The body of `POST /sites/{name}/invite`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -66,11 +65,10 @@ pub struct SiteStatus {
 impl SiteStatus {
     /// Describes a wrong clock.
     pub fn clock_warning(&self) -> Option<String> {
-        let skew = self.clock_skew_seconds?;
-        let amount = Period(Duration::from_secs(skew.unsigned_abs()));
-        let direction = if skew > 0 { "ahead of" } else { "behind" };
+        let skew = findings::skew(self.clock_skew_seconds?);
+
         Some(format!(
-            "the clock of site `{}` is {amount} {direction} the hub's, so queries may miss its recent lines",
+            "the clock of site `{}` is {skew} the hub's, so queries may miss its recent lines",
             self.name
         ))
     }

@@ -42,6 +42,7 @@ use self::relay::server::RelayServer;
 use self::reports::{PeerReports, ReportHandler};
 use self::urls::OwnUrls;
 use super::forward::Receiver;
+use crate::hosts::findings::{self, Finding};
 use crate::metadata::saved::Store;
 use crate::replication::Replication;
 
@@ -120,6 +121,16 @@ impl Hub {
         !self.fleet.registry.store.known().is_empty()
     }
 
+    /// Waits for the first invitation.
+    pub(crate) async fn filled(&self) {
+        self.fleet.registry.store.filled().await;
+    }
+
+    /// The current problems of the sites.
+    pub(crate) fn findings(&self, urgency: findings::Urgency) -> Vec<Finding> {
+        monitor::findings_of(&self.fleet.all(), self.alert_after, urgency)
+    }
+
     /// The current state of all sites, ordered by name.
     pub(crate) async fn list(&self) -> Vec<SiteStatus> {
         if self.has_sites() {
@@ -130,7 +141,7 @@ impl Hub {
 
     /// Runs the background work from the first invitation until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        self.fleet.registry.store.filled().await;
+        self.filled().await;
         tokio::join!(
             self.close_revoked_links(),
             self.monitor(),

@@ -5,21 +5,22 @@ use std::time::Duration;
 use grapevine_base::config::units::Period;
 use grapevine_base::telemetry::metrics::{Metrics, SiteLabel};
 use grapevine_base::telemetry::problems::Problem;
+use grapevine_ingest::tenant::SINGLE_TENANT;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
 use super::json::{SiteState, SiteStatus};
 use super::presence::Presence;
+use crate::hosts::findings::{self, Finding, Kind, Urgency};
 
-const OFFLINE: &str = "site_offline";
-const LAGGING: &str = "site_lagging";
-const CLOCK: &str = "site_clock";
-const DUPLICATE: &str = "site_duplicate";
+const OFFLINE: Kind = Kind { id: "site_offline", alert: "SiteOffline" };
+const LAGGING: Kind = Kind { id: "site_lagging", alert: "SiteLagging" };
+const CLOCK: Kind = Kind { id: "site_clock", alert: "SiteClockWrong" };
+const DUPLICATE: Kind = Kind { id: "site_duplicate", alert: "SiteCloned" };
 
 /// Updates the metrics and the problems. `alert_after` is `hub.alert_after`.
 pub(super) fn publish(metrics: &Metrics, sites: &[Presence], alert_after: Duration) {
     metrics.site_alert_after.set(alert_after.as_secs() as i64);
-    let mut problems: Vec<(&str, &str, Problem)> = Vec::new();
     for presence in sites {
         let (label, status) = (SiteLabel { site: presence.name.clone() }, presence.status());
         let Some(last_seen) = presence.last_seen().filter(|_| status.state != SiteState::Revoked) else {
@@ -37,16 +38,34 @@ pub(super) fn publish(metrics: &Metrics, sites: &[Presence], alert_after: Durati
             presence.own_report().map_or((0, 0), |own| (own.sent_bytes, own.received_bytes));
         set_counter(&metrics.site_sent, &label, sent);
         set_counter(&metrics.site_received, &label, received);
+    }
+
+    let found = findings_of(sites, alert_after, Urgency::Alert);
+    findings::publish(&metrics.problems, &[OFFLINE, LAGGING, CLOCK, DUPLICATE], &found);
+}
+
+/// The problems of the sites, once for each of their tenants. A site for all tenants belongs to the default one.
+pub(super) fn findings_of(sites: &[Presence], alert_after: Duration, urgency: Urgency) -> Vec<Finding> {
+    let mut found: Vec<Finding> = Vec::new();
+    for presence in sites.iter().filter(|presence| !presence.entry.is_revoked) {
+        let status = presence.status();
         // A time far in the future is from a wrong clock, and must not hide an absent site.
-        let found = problem(&status, presence.now.abs_diff(last_seen), alert_after.as_secs());
-        problems.extend(found.map(|(kind, problem)| (kind, presence.name.as_str(), problem)));
+        let unseen = presence.last_seen().map(|time| presence.now.abs_diff(time));
+        let Some((kind, problem)) = unseen.and_then(|unseen| problem(&status, unseen, alert_after.as_secs()))
+        else {
+            continue;
+        };
+
+        found.extend(status.tenants.iter().map(|tenant| Finding {
+            kind,
+            urgency,
+            tenant: if tenant == "*" { SINGLE_TENANT } else { tenant }.to_owned(),
+            name: status.name.clone(),
+            description: problem.description.clone(),
+            fix: problem.fix.clone(),
+        }));
     }
-    for kind in [OFFLINE, LAGGING, CLOCK, DUPLICATE] {
-        let of_kind = problems.iter().filter(|(other, ..)| *other == kind);
-        metrics
-            .problems
-            .replace(kind, of_kind.map(|(_, site, problem)| ((*site).to_owned(), problem.clone())));
-    }
+    found
 }
 
 fn set_counter(family: &Family<SiteLabel, Counter>, label: &SiteLabel, value: u64) {
@@ -62,26 +81,26 @@ fn remove(metrics: &Metrics, label: &SiteLabel) {
 }
 
 /// The most serious problem of a site that has joined, and its kind.
-fn problem(status: &SiteStatus, unseen_seconds: u64, seconds_max: u64) -> Option<(&'static str, Problem)> {
+fn problem(status: &SiteStatus, unseen_seconds: u64, seconds_max: u64) -> Option<(&'static Kind, Problem)> {
     let name = &status.name;
     let (kind, description, fix) = if status.duplicate {
         let description =
             format!("two unrelated stores use the token of site `{name}`, and only one can be queried");
         (
-            DUPLICATE,
+            &DUPLICATE,
             description,
             "grapevine site invite NAME # with a new name for the second store".to_owned(),
         )
     } else if status.state != SiteState::Online && unseen_seconds > seconds_max {
         let description = format!("site `{name}` is offline (last seen {})", status.last_seen.as_deref()?);
-        (OFFLINE, description, format!("grapevine site revoke {name} # only if it will not return"))
+        (&OFFLINE, description, format!("grapevine site revoke {name} # only if it will not return"))
     } else if let Some(description) = status.clock_warning() {
-        (CLOCK, description, "grapevine site list # then correct the time at the site or the hub".to_owned())
+        (&CLOCK, description, "grapevine site list # then correct the time at the site or the hub".to_owned())
     } else {
         let lag = Period(Duration::from_secs(status.lag_seconds.filter(|lag| *lag > seconds_max)?));
         let description = format!("forwarding from site `{name}` is {lag} behind");
         (
-            LAGGING,
+            &LAGGING,
             description,
             "grapevine site list # shows any error; otherwise raise site.forward_rate".to_owned(),
         )

@@ -8,6 +8,7 @@ use grapevine_gossip::rpc::{Refusal, RefusalCode};
 use tokio::sync::{mpsc, watch};
 
 use crate::sites::access::HubAccess;
+use crate::sites::hosts;
 use crate::sites::link::{LinkHandler, Service};
 use crate::sites::queries::HubQueries;
 use crate::sites::settings::Settings;
@@ -28,11 +29,18 @@ impl LinkHandler for ReadHandler {
         }
         let mut settings = self.settings.clone();
         let access = HubAccess::new(settings.borrow_and_update().clone(), &self.token);
+        let serve = async {
+            match body.strip_prefix(hosts::MARKER) {
+                Some(request) => Box::pin(hosts::serve(&self.queries, &access, request, reply)).await,
+                None => self.queries.serve(&access, body.clone(), reply).await,
+            }
+        };
+
         tokio::select! {
             biased;
             // A call must not outlive the settings that allowed it. The hub reopens its tails.
             _ = settings.changed() => Err(Refusal::new(RefusalCode::Unavailable, "the site's settings changed")),
-            served = self.queries.serve(&access, body, reply) => served,
+            served = serve => served,
         }
     }
 }

@@ -32,10 +32,11 @@ const READER: &str = "Bearer secret-of-ada";
 const PUSH: &str = "/loki/api/v1/push";
 const ALL: &str = r#"{__audit__=~".+"}"#;
 /// The routine routes besides pushes. They are listed here too, so that no route leaves the trail by mistake.
-const ROUTINE: [&str; 9] = [
+const ROUTINE: [&str; 10] = [
     "/alerts/receivers",
     "/alerts/summary",
     "/config/tenant/v1/limits",
+    "/hosts",
     "/loki/api/v1/cache/generation_numbers",
     "/loki/api/v1/drilldown-limits",
     "/loki/api/v1/status/buildinfo",

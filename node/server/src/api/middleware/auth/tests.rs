@@ -15,12 +15,13 @@ const NOW: i64 = 1_700_000_000 * SECOND;
 const SECRET: &str = "classified";
 const METHODS: [&str; 4] = ["GET", "POST", "PUT", "DELETE"];
 /// The paths that need no login. They are listed here too, so that no route becomes public by mistake.
-const PUBLIC: [&str; 12] = [
+const PUBLIC: [&str; 13] = [
     "/",
     "/auth/callback",
     "/auth/login",
     "/auth/logout",
     "/auth/session",
+    "/host/join",
     "/page/manual",
     "/page/manual/{name}",
     "/page/{name}",
@@ -252,8 +253,18 @@ async fn public_routes_need_no_login_and_show_no_tenant() {
 #[tokio::test]
 async fn push_and_metrics_allow_nothing_else_and_are_part_of_write_and_admin() {
     let (bed, _dir) = bed().await;
-    let protocols =
-        ["push", "Push", "/v1/logs", "/Export", "/gelf", "/upload", "jsonl", "elastic", "collector"];
+    let protocols = [
+        "push",
+        "Push",
+        "/v1/logs",
+        "/Export",
+        "/gelf",
+        "/upload",
+        "jsonl",
+        "elastic",
+        "collector",
+        "/host/report",
+    ];
     for (method, pattern, _) in endpoints().into_iter().filter(|(.., class)| class.need != Need::Nothing) {
         let is_allowed = async |user: &str| {
             send_request(&bed, method, &uri(pattern), user, Some("a")).await.0 != StatusCode::FORBIDDEN

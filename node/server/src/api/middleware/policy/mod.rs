@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use grapevine_access::principal::{Principal, Privilege};
 use grapevine_base::config::sections::audit::OTHER_TENANT;
 use grapevine_base::policy::stream_filter::StreamFilter;
-use grapevine_base::policy::{self, Policy};
+use grapevine_base::policy::{self, HostIdentity, Policy};
 use grapevine_ingest::tenant::tenants;
 use grapevine_logql::ast::Matcher;
 use grapevine_logql::parse::parse_matchers;
@@ -66,6 +66,7 @@ fn policy_of(node: &Node, request: &mut Request) -> Result<Policy, ApiError> {
     }
     let mut policy = Policy::default();
     policy.user = user.as_ref().map(|user| user.name.clone());
+    policy.host = request.extensions().get::<HostIdentity>().cloned();
     // This is no valid tenant name, so only a grant for all tenants covers it.
     if user.as_ref().is_some_and(|user| user.has_for(Privilege::Audit, OTHER_TENANT)) {
         policy.allow_audit(OTHER_TENANT.into());

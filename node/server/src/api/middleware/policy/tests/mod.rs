@@ -42,6 +42,8 @@ const WITHOUT_STREAMS: [&str; 11] = [
 const TAILS: [&str; 2] = ["/loki/api/v1/tail", "/api/prom/tail"];
 /// It is tested in `sites/hub/tests/access.rs`.
 const SITES: &str = "/sites";
+/// It is tested in `tests/hosts.rs`.
+const HOSTS: &str = "/hosts";
 const RULE_TEST: &str = "/prometheus/api/v1/rules/test";
 
 /// A node with users whose tokens equal their names.
@@ -203,9 +205,14 @@ fn read_routes() -> BTreeSet<String> {
 #[test]
 fn every_read_route_has_a_test_of_access_by_label() {
     for route in read_routes() {
-        let others =
-            [&WITHOUT_STREAMS[..], &TAILS, &[RULE_TEST, SITES], &changes::LISTINGS, &changes::ALERT_STATUS]
-                .concat();
+        let others = [
+            &WITHOUT_STREAMS[..],
+            &TAILS,
+            &[RULE_TEST, SITES, HOSTS],
+            &changes::LISTINGS,
+            &changes::ALERT_STATUS,
+        ]
+        .concat();
         assert!(requests(&route).is_some() || others.contains(&route.as_str()), "add {route} to these tests");
     }
 }

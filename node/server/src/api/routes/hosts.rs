@@ -1,0 +1,76 @@
+//! The routes for hosts.
+
+use axum::routing::on;
+use grapevine_agent::host::protocol::{JOIN_PATH, REPORT_PATH};
+
+use super::class::{Audit, Class, Need};
+use super::route::{Route, Section};
+use crate::api::admin::hosts;
+
+pub(crate) static HOSTS: Section = Section {
+    title: "Hosts",
+    introduction: "These routes manage the [hosts](hosts.md) of a tenant. Bodies are JSON, and responses \
+        list any `warnings`.",
+    routes: &[
+        Route {
+            methods: "GET",
+            paths: "/hosts",
+            handler: |methods| on(methods, hosts::list),
+            class: Class::new(Need::ReadOrAdmin, Audit::Read).routine(),
+            description: "Lists the `hosts` with their `name`, `state` and `problems`. A reader sees the hosts \
+                that the selectors allow. A user with `admin` sees all, and needs neither `read` nor a \
+                tenant.",
+        },
+        Route {
+            methods: "DELETE",
+            paths: "/hosts/{name}",
+            handler: |methods| on(methods, hosts::retire),
+            class: Class::ADMIN,
+            description: "Revokes a host and removes it from the list.",
+        },
+        Route {
+            methods: "POST",
+            paths: "/hosts/{name}/revoke",
+            handler: |methods| on(methods, hosts::revoke),
+            class: Class::ADMIN,
+            description: "Revokes a host's credential.",
+        },
+        Route {
+            methods: "POST",
+            paths: "/hosts/{name}/settings",
+            handler: |methods| on(methods, hosts::set),
+            class: Class::ADMIN,
+            description: "Sets a host's `silent_after_seconds` or its `budget` in bytes per second. An empty \
+                object restores the defaults.",
+        },
+        Route {
+            methods: "POST",
+            paths: "/host/invitations",
+            handler: |methods| on(methods, hosts::invite),
+            class: Class::ADMIN,
+            description: "Returns a `token` for joining. The body can have the server's `urls`, the host's `name`, \
+                `expires_in_seconds`, `is_reusable` and `is_relay`.",
+        },
+        Route {
+            methods: "DELETE",
+            paths: "/host/invitations/{id}",
+            handler: |methods| on(methods, hosts::close_invitation),
+            class: Class::ADMIN,
+            description: "Revokes a token. Hosts that have joined with it stay.",
+        },
+        Route {
+            methods: "POST",
+            paths: JOIN_PATH,
+            handler: |methods| on(methods, hosts::join),
+            class: Class::new(Need::Nothing, Audit::Login),
+            description: "Exchanges the secret of a token for a host credential. `grapevine agent join` calls it.",
+        },
+        Route {
+            methods: "POST",
+            paths: REPORT_PATH,
+            handler: |methods| on(methods, hosts::report),
+            class: Class::PUSH,
+            description: "Takes the health report of an agent.",
+        },
+    ],
+};

@@ -1,0 +1,278 @@
+//! Derives the state and the problems of a host. The list, `doctor`, the metrics and the alerts all use this definition.
+
+use grapevine_base::clock::rfc3339;
+use grapevine_base::config::extension::Hosts as Defaults;
+use grapevine_base::config::units::ByteSize;
+use grapevine_base::planted;
+use grapevine_ruler::SECOND;
+
+use super::findings::{self, CLOCK_SKEW_MAX, Finding, Kind, Urgency, period};
+use super::json::{HostProblem, HostState, HostStatus};
+use super::table::{CLONE_SECONDS, printable};
+use crate::metadata::hosts::record::{Credential, HostSettings, Records};
+use crate::metadata::hosts::sighting::{Event, Now, Sighting, Stamp};
+
+const MINUTE: i64 = 60;
+const HOUR: i64 = 60 * MINUTE;
+/// After an outage of the host, the link or the node, a backlog raises no alert for this long.
+const CATCH_UP_SECONDS: i64 = 15 * MINUTE;
+/// How long a loss is reported.
+const LOSS_SECONDS: i64 = 24 * HOUR;
+const SEE_AGENT_LOG: &str = "journalctl -u grapevine-agent # on the host";
+
+/// Everything that is known about one host.
+pub(super) struct Host<'a> {
+    pub(super) tenant: &'a str,
+    pub(super) name: &'a str,
+    pub(super) seen: &'a Sighting,
+    credential: Option<&'a Credential>,
+    settings: HostSettings,
+    defaults: &'a Defaults,
+    now: Now,
+}
+
+impl<'a> Host<'a> {
+    pub(super) fn new(
+        (tenant, name, seen): (&'a str, &'a str, &'a Sighting),
+        records: Records<'a>,
+        defaults: &'a Defaults,
+        now: Now,
+    ) -> Self {
+        // The revoked credential of a retired host does not concern a sender that takes its name.
+        let credential = seen.stamp(Event::Joined).and_then(|_| records.credential(tenant, name));
+
+        Host { tenant, name, seen, credential, settings: records.settings(tenant, name), defaults, now }
+    }
+
+    pub(super) fn is_revoked(&self) -> bool {
+        self.credential.is_some_and(|credential| credential.is_revoked)
+    }
+
+    fn age(&self, stamp: Stamp) -> i64 {
+        match planted::is("counts-outages-as-silence") {
+            true => self.now.wall / SECOND - stamp.time,
+            false => self.now.listening.saturating_sub(stamp.listening),
+        }
+    }
+
+    fn recent(&self, event: Event, seconds: i64) -> Option<Stamp> {
+        self.seen.stamp(event).filter(|stamp| self.age(*stamp) <= seconds)
+    }
+
+    /// For how many seconds the nodes have been waiting for a sign of life.
+    pub(super) fn unseen_seconds(&self) -> u64 {
+        self.seen.contact().map_or(0, |stamp| self.age(stamp).max(0).unsigned_abs())
+    }
+
+    fn has_only_joined(&self) -> bool {
+        [Event::Report, Event::Push, Event::Lines].into_iter().all(|event| self.seen.stamp(event).is_none())
+    }
+
+    fn silent_after(&self) -> u64 {
+        let Defaults { agent_silent_after, sender_silent_after, steady_sender_silent_after, .. } =
+            self.defaults;
+        let default = if self.seen.is_agent() || self.has_only_joined() {
+            agent_silent_after.0
+        } else if self.seen.is_steady() {
+            steady_sender_silent_after.0.min(sender_silent_after.0)
+        } else {
+            sender_silent_after.0
+        };
+
+        self.settings.silent_after_seconds.unwrap_or(default.as_secs())
+    }
+
+    fn budget(&self) -> u64 {
+        self.credential.map_or(0, |_| self.settings.budget.unwrap_or(self.defaults.budget.0))
+    }
+
+    fn finding(&self, kind: &'static Kind, urgency: Urgency, predicate: &str, fix: &str) -> Finding {
+        // Any sender can choose a name, and an operator may paste the command into a shell.
+        let is_plain = !self.name.starts_with('-')
+            && self.name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
+
+        Finding {
+            kind,
+            urgency,
+            tenant: self.tenant.to_owned(),
+            name: self.name.to_owned(),
+            description: format!("host `{}` {predicate}", printable(self.name)),
+            fix: if is_plain { fix.replace("NAME", self.name) } else { fix.to_owned() },
+        }
+    }
+
+    /// Its problems, the most serious first.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        if self.is_revoked() {
+            let text = "is revoked, and still tries to send";
+            let fix = "grapevine host invite NAME # to admit it again";
+            let attempt = self.recent(Event::Rejected, 10 * MINUTE);
+
+            return Vec::from_iter(
+                attempt.map(|_| self.finding(&findings::REJECTED, Urgency::Note, text, fix)),
+            );
+        }
+
+        let silence = self.silence();
+        let mut others = self.delivery_findings();
+        others.extend(self.setup_findings());
+
+        // The last report of a silent host is outdated, so it neither raises nor resolves an alert.
+        for finding in others.iter_mut().filter(|_| silence.is_some()) {
+            finding.urgency = finding.urgency.min(Urgency::Warning);
+        }
+        silence.into_iter().chain(others).collect()
+    }
+
+    fn silence(&self) -> Option<Finding> {
+        let contact = self.seen.contact().filter(|_| self.unseen_seconds() > self.silent_after())?;
+        let is_later = |event: Event, seconds: i64| {
+            self.seen
+                .stamp(event)
+                .is_some_and(|stamp| stamp.listening >= contact.listening.saturating_add(seconds))
+        };
+
+        let mut fix = "grapevine host retire NAME # only if it will not return";
+        let cause = if is_later(Event::Rejected, 0) {
+            fix = "grapevine host invite NAME # and join again on the host";
+            "its credential is rejected"
+        } else if self.has_only_joined() {
+            "it has joined, but its agent has not started"
+        } else if !self.seen.is_agent() {
+            "no lines arrive from it"
+        } else if self.seen.health.is_stopping {
+            "its agent was stopped, or the host was shut down"
+        } else if is_later(Event::Lines, MINUTE) {
+            "its agent does not report, although lines arrive under its name"
+        } else {
+            "its agent has crashed, or the host or its link is down"
+        };
+
+        // An import, a test or a short-lived container is not expected to go on.
+        let was_brief =
+            self.seen.first_line.is_some_and(|first| contact.time.abs_diff(first) < HOUR.unsigned_abs());
+        let is_expected =
+            self.seen.is_agent() || self.credential.is_some() || self.settings.silent_after_seconds.is_some();
+        let urgency = if was_brief && !is_expected { Urgency::Note } else { Urgency::Alert };
+
+        let text = format!("has been silent since {}: {cause}", time(contact));
+        Some(self.finding(&findings::SILENT, urgency, &text, fix))
+    }
+
+    fn delivery_findings(&self) -> Vec<Finding> {
+        let health = &self.seen.health;
+        let is_throttled = self.budget() > 0 && self.recent(Event::Throttled, MINUTE).is_some();
+        let urgency =
+            self.recent(Event::Resumed, CATCH_UP_SECONDS).map_or(Urgency::Alert, |_| Urgency::Warning);
+        let mut found: Vec<Finding> = Vec::new();
+
+        if let Some(stamp) = self.recent(Event::Loss, LOSS_SECONDS) {
+            let text = format!("has lost lines, most recently at {} ({})", time(stamp), self.seen.losses);
+            found.push(self.finding(&findings::LOSING_LINES, Urgency::Alert, &text, SEE_AGENT_LOG));
+        }
+        if !health.problems.is_empty() {
+            let text = format!("reports: {}", health.problems.join("; "));
+            found.push(self.finding(&findings::FAILING, urgency, &text, SEE_AGENT_LOG));
+        }
+        if is_throttled {
+            let text = format!(
+                "exceeds its budget of {} per second, so its lines are delayed",
+                ByteSize(self.budget())
+            );
+            let fix = "grapevine host set NAME --budget SIZE # or stop the flood";
+            found.push(self.finding(&findings::OVER_BUDGET, urgency, &text, fix));
+        }
+        if health.lag_seconds
+            > self.defaults.lag_after.0.as_secs().max(self.settings.silent_after_seconds.unwrap_or(0))
+        {
+            let text = format!(
+                "lags {} behind, with {} unread bytes",
+                period(health.lag_seconds),
+                health.unread_bytes
+            );
+            let urgency = if is_throttled { Urgency::Warning } else { urgency };
+            found.push(self.finding(&findings::LAGGING, urgency, &text, SEE_AGENT_LOG));
+        }
+        found
+    }
+
+    fn setup_findings(&self) -> Vec<Finding> {
+        let health = &self.seen.health;
+        let mut found: Vec<Finding> = Vec::new();
+
+        if health.clock_skew_seconds.unsigned_abs() > CLOCK_SKEW_MAX.unsigned_abs() {
+            let text =
+                format!("has a clock that is {} the node's", findings::skew(health.clock_skew_seconds));
+            let fix = "timedatectl # on the host and on the node";
+            found.push(self.finding(&findings::WRONG_CLOCK, Urgency::Alert, &text, fix));
+        }
+        if self.recent(Event::Clone, CLONE_SECONDS).is_some() {
+            let text = "has a clone: several agents use its credential, and all their lines have its name";
+            let fix = "sudo grapevine agent join TOKEN --name OTHER # on the clone";
+            found.push(self.finding(&findings::CLONED, Urgency::Alert, text, fix));
+        }
+        if release(&health.version).is_some_and(|own| Some(own) < release(env!("CARGO_PKG_VERSION"))) {
+            let text = format!("runs the old version {} of the agent", health.version);
+            let fix = "grapevine help upgrade # then upgrade the package on the host";
+            found.push(self.finding(&findings::OUTDATED, Urgency::Warning, &text, fix));
+        }
+        if self.recent(Event::Renamed, HOUR).is_some() {
+            let text = "sends lines under another name, which the node replaces";
+            let fix = "grapevine host invite NAME --relay # if it forwards the lines of others";
+            found.push(self.finding(&findings::RENAMED, Urgency::Note, text, fix));
+        }
+        found
+    }
+
+    pub(super) fn state(&self, found: &[Finding]) -> HostState {
+        match found.first() {
+            _ if self.is_revoked() => HostState::Revoked,
+            Some(first) if *first.kind == findings::SILENT => HostState::Silent,
+            Some(first) if first.urgency > Urgency::Note => HostState::Degraded,
+            _ => HostState::Healthy,
+        }
+    }
+
+    pub(super) fn status(&self) -> HostStatus {
+        let found = self.findings();
+        let health = &self.seen.health;
+        let problem = |Finding { kind, description, fix, .. }| HostProblem {
+            kind: kind.name().to_owned(),
+            description,
+            fix,
+        };
+
+        HostStatus {
+            name: self.name.to_owned(),
+            tenant: self.tenant.to_owned(),
+            site: None,
+            state: self.state(&found),
+            kind: if self.seen.is_agent() { "agent" } else { "sender" }.to_owned(),
+            label: if self.seen.label.is_empty() { "host" } else { &self.seen.label }.to_owned(),
+            is_metadata: self.seen.is_metadata,
+            is_joined: self.credential.is_some(),
+            is_relay: self.credential.is_some_and(|credential| credential.is_relay),
+            version: health.version.clone(),
+            config: if self.seen.is_agent() { format!("{:08x}", health.config) } else { String::new() },
+            last_seen: self.seen.contact().map(time),
+            last_line: self.seen.stamp(Event::Lines).map(time),
+            unread_bytes: health.unread_bytes,
+            lag_seconds: health.lag_seconds,
+            clock_skew_seconds: health.clock_skew_seconds,
+            silent_after_seconds: self.silent_after(),
+            budget: self.budget(),
+            problems: found.into_iter().map(problem).collect(),
+        }
+    }
+}
+
+fn time(stamp: Stamp) -> String {
+    rfc3339(stamp.time.saturating_mul(SECOND))
+}
+
+/// The major and the minor number of a version.
+fn release(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+
+    numbers.next()?.zip(numbers.next()?)
+}

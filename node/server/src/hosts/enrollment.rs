@@ -1,0 +1,337 @@
+//! Invites, admits, revokes and retires hosts.
+//!
+//! A credential is `gvhost~NAME~TENANT~SECRET`. The host chooses the secret, so it can repeat a request whose response was
+//! lost. The nodes store only its hash.
+
+use grapevine_access::hash::{of_token, token_text};
+use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, JoinRequest, JoinResponse};
+use grapevine_base::clock::rfc3339;
+use grapevine_base::planted;
+use grapevine_base::policy::HostIdentity;
+use grapevine_base::runtime::exec::lock;
+use grapevine_ruler::SECOND;
+
+use super::json::InviteRequest;
+use super::list::Hosts;
+use super::table::{HOSTS_MAX, printable};
+use crate::metadata::hosts::record::{
+    Credential, HostError, HostRecord, HostSettings, Invitation, Kind, Records, Value,
+};
+use crate::metadata::hosts::sighting::Event;
+use crate::replication::registry::{check_source_name, is_secret_of};
+
+/// How many seconds an invitation is valid by default.
+const VALID_SECONDS: u64 = 24 * 3600;
+const NEW_TOKEN: &str = "run `grapevine host invite` on the server for a new one";
+
+/// What the caller of a change should know.
+type Warnings = Vec<String>;
+
+impl Hosts {
+    /// Stores an invitation under its ID.
+    pub(crate) async fn invite(
+        &self,
+        tenant: &str,
+        (id, secret): (&str, &str),
+        request: &InviteRequest,
+    ) -> Result<Warnings, HostError> {
+        if let Some(name) = &request.name {
+            check_source_name("host", name).map_err(HostError::Invalid)?;
+            if request.is_reusable {
+                return Err(HostError::Invalid("an invitation for one name cannot be reusable".to_owned()));
+            }
+        }
+
+        let seconds = request.expires_in_seconds.unwrap_or(VALID_SECONDS).min(u32::MAX.into());
+        let invitation = Invitation {
+            secret_hash: token_text(&of_token(secret)),
+            tenant: tenant.to_owned(),
+            host: request.name.clone(),
+            expires_at: self.env.clock.now().saturating_add(seconds as i64 * SECOND),
+            is_reusable: request.is_reusable,
+            is_relay: request.is_relay,
+            is_closed: false,
+        };
+        self.change(Kind::Invitation, ("", id), &|_| Ok(Value::Invitation(invitation.clone()))).await
+    }
+
+    /// Ends an invitation. The hosts that have joined with it stay.
+    pub(crate) async fn close_invitation(&self, id: &str) -> Result<Warnings, HostError> {
+        let close = |current: Option<&HostRecord>| {
+            let invitation = current.and_then(HostRecord::invitation).cloned();
+            let invitation = invitation.ok_or_else(|| HostError::Invalid("unknown invitation".to_owned()))?;
+
+            Ok(Value::Invitation(Invitation { is_closed: true, ..invitation }))
+        };
+
+        self.change(Kind::Invitation, ("", id), &close).await
+    }
+
+    /// Exchanges an invitation for a credential.
+    pub(crate) async fn join(&self, request: &JoinRequest) -> Result<JoinResponse, HostError> {
+        // A stranger must not make the other requests wait.
+        self.registry.catch_up().await;
+        self.find_invitation(request)?;
+
+        let _joining = self.joining.lock().await;
+        self.registry.sync().await;
+        let (invited_at, invitation) = self.find_invitation(request)?;
+        let name = chosen_name(request, &invitation)?;
+        let tenant = &invitation.tenant;
+        let credential = Credential {
+            is_revoked: false,
+            secret_hash: token_text(&of_token(&request.secret)),
+            invitation: request.invitation.clone(),
+            is_relay: invitation.is_relay,
+        };
+
+        let mut warnings = Warnings::new();
+        if Records(&self.registry.store.known()).credential(tenant, name) != Some(&credential) {
+            self.check_usable(&invitation, &credential)?;
+
+            let issue = |current: Option<&HostRecord>| {
+                check_replaceable(name, current, invited_at, &invitation)
+                    .map(|()| Value::Credential(credential.clone()))
+            };
+            warnings = self.change(Kind::Credential, (tenant, name), &issue).await?;
+        }
+        self.confirm(name, &invitation, &credential).await?;
+
+        self.with_table(|table, records, now| {
+            table.entry(tenant, name, records).map(|row| row.record(Event::Joined, now))
+        });
+        tracing::info!(host = name, tenant, invitation = request.invitation, "a host joined");
+        Ok(JoinResponse {
+            name: name.to_owned(),
+            credential: format!("{CREDENTIAL_PREFIX}{name}~{tenant}~{}", request.secret),
+            is_relay: invitation.is_relay,
+            warnings,
+        })
+    }
+
+    /// The invitation whose secret a request has, and when it was written.
+    fn find_invitation(&self, request: &JoinRequest) -> Result<(i64, Invitation), HostError> {
+        let record = self.registry.store.known().get(&Kind::Invitation.key("", &request.invitation)).cloned();
+
+        record
+            .and_then(|record| Some((record.at, record.invitation()?.clone())))
+            .filter(|(_, invitation)| is_secret_of(&request.invitation_secret, &invitation.secret_hash))
+            .ok_or_else(|| HostError::Denied(format!("the server does not know this token; {NEW_TOKEN}")))
+    }
+
+    fn check_usable(&self, invitation: &Invitation, credential: &Credential) -> Result<(), HostError> {
+        if invitation.is_closed || !invitation.is_reusable && self.uses(&credential.invitation) > 0 {
+            return Err(HostError::Denied(format!("the token was already used, or revoked; {NEW_TOKEN}")));
+        }
+        if self.env.clock.now() > invitation.expires_at {
+            let time = rfc3339(invitation.expires_at / SECOND * SECOND);
+            return Err(HostError::Denied(format!("the token expired at {time}; {NEW_TOKEN}")));
+        }
+        if lock(&self.table).len >= HOSTS_MAX {
+            return Err(HostError::Full);
+        }
+        Ok(())
+    }
+
+    /// The number of valid credentials that were issued for an invitation.
+    fn uses(&self, invitation: &str) -> usize {
+        let entries = self.registry.store.known();
+        let credentials = entries.values().filter_map(HostRecord::credential);
+
+        credentials.filter(|credential| credential.invitation == invitation && !credential.is_revoked).count()
+    }
+
+    /// Checks that no other node has given away the name or a single-use invitation meanwhile. Each node sends its credential
+    /// before it checks, so at least one of two sees the other's.
+    async fn confirm(
+        &self,
+        name: &str,
+        invitation: &Invitation,
+        credential: &Credential,
+    ) -> Result<(), HostError> {
+        if Records(&self.registry.store.known()).credential(&invitation.tenant, name) != Some(credential) {
+            return Err(HostError::Unavailable(format!(
+                "another host has joined as `{name}` at the same time"
+            )));
+        }
+        if invitation.is_reusable || invitation.is_closed {
+            return Ok(());
+        }
+
+        if self.uses(&credential.invitation) > 1 {
+            self.retire(&invitation.tenant, name).await?;
+            return Err(HostError::Denied(format!(
+                "another host has used the token at the same time; {NEW_TOKEN}"
+            )));
+        }
+        self.close_invitation(&credential.invitation).await.map(drop)
+    }
+
+    /// Checks a credential, without its prefix.
+    pub(crate) async fn authenticate(&self, credential: &str) -> Result<HostIdentity, HostError> {
+        self.registry.catch_up().await;
+
+        let mut parts = credential.splitn(3, '~');
+        let [name, tenant, secret] = [(); 3].map(|()| parts.next().unwrap_or_default());
+        let entries = self.registry.store.known();
+        let known = Records(&entries).credential(tenant, name);
+        let text = match known.filter(|known| is_secret_of(secret, &known.secret_hash)) {
+            Some(known) if !known.is_revoked || planted::is("admits-revoked-hosts") => {
+                return Ok(HostIdentity {
+                    tenant: tenant.to_owned(),
+                    name: name.to_owned(),
+                    is_relay: known.is_relay,
+                });
+            }
+            Some(_) => format!("host `{name}` was revoked or retired"),
+            None => "the host credential is unknown or was replaced".to_owned(),
+        };
+
+        if known.is_some() {
+            self.with_table(|table, _, now| {
+                table.get(tenant, name).map(|row| row.record(Event::Rejected, now))
+            });
+        }
+        Err(HostError::Denied(format!("{text}; join again with a token from `grapevine host invite NAME`")))
+    }
+
+    /// Invalidates a host's credential.
+    pub(crate) async fn revoke(&self, tenant: &str, name: &str) -> Result<Warnings, HostError> {
+        let revoke = |current: Option<&HostRecord>| match current.and_then(HostRecord::credential) {
+            Some(credential) => Ok(Value::Credential(Credential { is_revoked: true, ..credential.clone() })),
+            None => self
+                .order(tenant, name)
+                .and_then(|_| Err(not_joined(name, "it has no credential of its own"))),
+        };
+
+        self.change(Kind::Credential, (tenant, name), &revoke).await
+    }
+
+    /// Revokes a host, and removes it from the list until something arrives under its name again.
+    pub(crate) async fn retire(&self, tenant: &str, name: &str) -> Result<Warnings, HostError> {
+        self.refresh().await;
+        self.order(tenant, name)?;
+
+        let entries = self.registry.store.known();
+        if Records(&entries).credential(tenant, name).is_some_and(|credential| !credential.is_revoked) {
+            self.revoke(tenant, name).await?;
+        }
+        if Records(&entries).settings(tenant, name) != HostSettings::default() {
+            self.set(tenant, name, HostSettings::default()).await?;
+        }
+
+        let order = self.order(tenant, name)?.max(self.env.clock.now());
+        let warnings = self.change(Kind::Retired, (tenant, name), &|_| Ok(Value::Retired { order })).await?;
+        self.with_table(|table, records, _| table.apply(records));
+        Ok(warnings)
+    }
+
+    /// Changes the settings that are given. If none is, the host returns to the defaults.
+    pub(crate) async fn set(
+        &self,
+        tenant: &str,
+        name: &str,
+        new: HostSettings,
+    ) -> Result<Warnings, HostError> {
+        self.refresh().await;
+        self.order(tenant, name)?;
+        if new.silent_after_seconds == Some(0) {
+            return Err(HostError::Invalid(
+                "the threshold for silence must be at least one second".to_owned(),
+            ));
+        }
+        if new.budget.is_some() && Records(&self.registry.store.known()).credential(tenant, name).is_none() {
+            return Err(not_joined(name, "its lines cannot be delayed separately"));
+        }
+
+        let set = |current: Option<&HostRecord>| {
+            let old = current
+                .filter(|_| new != HostSettings::default())
+                .map(HostRecord::settings)
+                .unwrap_or_default();
+
+            Ok(Value::Settings(HostSettings {
+                silent_after_seconds: new.silent_after_seconds.or(old.silent_after_seconds),
+                budget: new.budget.or(old.budget),
+            }))
+        };
+        self.change(Kind::Settings, (tenant, name), &set).await
+    }
+
+    /// Fetches the hosts that only other nodes know so far.
+    pub(crate) async fn refresh(&self) {
+        if let Some(replication) = &self.replication {
+            tokio::join!(self.registry.sync(), Box::pin(replication.sync_store(self)));
+        }
+        self.with_table(|table, records, _| table.apply(records));
+    }
+
+    /// The order of a listed host's latest event.
+    fn order(&self, tenant: &str, name: &str) -> Result<i64, HostError> {
+        let order = lock(&self.table).get(tenant, name).map(|row| row.seen.order());
+
+        order.ok_or_else(|| HostError::Unknown(printable(name)))
+    }
+
+    async fn change(
+        &self,
+        kind: Kind,
+        (tenant, name): (&str, &str),
+        next: NextValue<'_>,
+    ) -> Result<Warnings, HostError> {
+        let next = |current: Option<&HostRecord>, at: i64| Ok(HostRecord { at, value: next(current)? });
+        let stored = Box::pin(self.registry.update(kind.key(tenant, name), next)).await?;
+
+        Ok(self.registry.warn_of_missing_nodes(stored, "cluster", "hosts"))
+    }
+}
+
+/// Derives the new value of an entry from the current one.
+type NextValue<'a> = &'a (dyn Fn(Option<&HostRecord>) -> Result<Value, HostError> + Sync);
+
+fn not_joined(name: &str, consequence: &str) -> HostError {
+    HostError::Conflict(format!("host `{}` has not joined with a token, so {consequence}", printable(name)))
+}
+
+/// Checks a request, and returns the name under which it joins.
+fn chosen_name<'a>(request: &'a JoinRequest, invitation: &'a Invitation) -> Result<&'a str, HostError> {
+    let secret = &request.secret;
+    if !(32..=128).contains(&secret.len())
+        || !secret.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+    {
+        return Err(HostError::Invalid(
+            "the secret must have 32 to 128 ASCII letters, digits, `-` and `_`".to_owned(),
+        ));
+    }
+
+    let name = request.name.as_ref().or(invitation.host.as_ref()).unwrap_or(&request.default_name);
+    check_source_name("host", name)
+        .map_err(|error| HostError::Invalid(format!("{error}; choose one with --name")))?;
+
+    match &invitation.host {
+        Some(only) if only != name => {
+            Err(HostError::Invalid(format!("the token is only for the host `{only}`")))
+        }
+        _ => Ok(name),
+    }
+}
+
+/// A token that many hosts share must neither take over one of them, nor readmit one that was revoked.
+fn check_replaceable(
+    name: &str,
+    current: Option<&HostRecord>,
+    invited_at: i64,
+    invitation: &Invitation,
+) -> Result<(), HostError> {
+    let Some(current) = current else { return Ok(()) };
+    let reason = match current.credential().is_some_and(|credential| credential.is_revoked) {
+        true if invited_at < current.at => "was revoked after this token was created",
+        false if invitation.host.is_none() => "has already joined",
+        _ => return Ok(()),
+    };
+
+    Err(HostError::Conflict(format!(
+        "host `{name}` {reason}; choose another name with --name, or replace it with a token from \
+         `grapevine host invite {name}`"
+    )))
+}

@@ -1,0 +1,108 @@
+//! The problems of hosts and of sites, in the one form from which `doctor` and the built-in alerts take them.
+
+use std::time::Duration;
+
+use grapevine_base::config::units::Period;
+use grapevine_base::telemetry::problems::{Problem, Problems};
+use grapevine_ingest::tenant::SINGLE_TENANT;
+
+/// Clocks that differ by up to this many seconds count as equal. A report can take several seconds to arrive.
+pub(crate) const CLOCK_SKEW_MAX: i64 = 60;
+
+/// A kind of problem.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Kind {
+    /// Its name in `doctor` and in `grapevine_problems`: `host` or `site`, an underscore, and its short name.
+    pub(crate) id: &'static str,
+    /// The name of its alert, or an empty string if it has none.
+    pub(crate) alert: &'static str,
+}
+
+pub(super) const SILENT: Kind = Kind { id: "host_silent", alert: "HostSilent" };
+pub(super) const ALL_SILENT: Kind = Kind { id: "host_all_silent", alert: "AllHostsSilent" };
+pub(super) const LOSING_LINES: Kind = Kind { id: "host_losing_lines", alert: "HostLosingLines" };
+pub(super) const FAILING: Kind = Kind { id: "host_failing", alert: "HostFailing" };
+pub(super) const LAGGING: Kind = Kind { id: "host_lagging", alert: "HostLagging" };
+pub(super) const OVER_BUDGET: Kind = Kind { id: "host_over_budget", alert: "HostOverBudget" };
+pub(super) const WRONG_CLOCK: Kind = Kind { id: "host_wrong_clock", alert: "HostClockWrong" };
+pub(super) const CLONED: Kind = Kind { id: "host_cloned", alert: "HostCloned" };
+pub(super) const OUTDATED: Kind = Kind { id: "host_outdated", alert: "" };
+pub(super) const LIST_FULL: Kind = Kind { id: "host_list_full", alert: "" };
+pub(super) const RENAMED: Kind = Kind { id: "host_renamed", alert: "" };
+pub(super) const REJECTED: Kind = Kind { id: "host_rejected_credential", alert: "" };
+
+/// The kinds that `doctor` reports for hosts.
+pub(super) const OF_HOSTS: [Kind; 10] = [
+    SILENT,
+    ALL_SILENT,
+    LOSING_LINES,
+    FAILING,
+    LAGGING,
+    OVER_BUDGET,
+    WRONG_CLOCK,
+    CLONED,
+    OUTDATED,
+    LIST_FULL,
+];
+
+impl Kind {
+    /// The label of an alert that names the source.
+    pub(crate) fn label(&self) -> &'static str {
+        self.id.split_once('_').expect("an ID has a prefix").0
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        &self.id[self.label().len() + 1..]
+    }
+}
+
+/// Who is told about a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    /// It appears only in the list.
+    Note,
+    /// `doctor` reports it too. It keeps an alert firing, but starts none.
+    Warning,
+    Alert,
+}
+
+/// One problem of a host or a site.
+#[derive(Clone, Debug)]
+pub(crate) struct Finding {
+    pub(crate) kind: &'static Kind,
+    pub(crate) urgency: Urgency,
+    pub(crate) tenant: String,
+    /// The host or the site. It is empty if the problem concerns all.
+    pub(crate) name: String,
+    pub(crate) description: String,
+    pub(crate) fix: String,
+}
+
+/// Replaces the problems of these kinds for `doctor`.
+pub(crate) fn publish(problems: &Problems, kinds: &[Kind], findings: &[Finding]) {
+    let problem = |finding: &Finding| {
+        let Finding { tenant, name, description, fix, .. } = finding.clone();
+
+        match finding.kind.label() == "host" && tenant != SINGLE_TENANT {
+            true => (
+                format!("{tenant}/{name}"),
+                Problem { description: format!("tenant `{tenant}`: {description}"), fix },
+            ),
+            false => (name, Problem { description, fix }),
+        }
+    };
+
+    for kind in kinds {
+        let open = findings.iter().filter(|finding| finding.kind == kind && finding.urgency > Urgency::Note);
+        problems.replace(kind.id, open.map(problem));
+    }
+}
+
+pub(crate) fn period(seconds: u64) -> Period {
+    Period(Duration::from_secs(seconds.min(u32::MAX.into())))
+}
+
+/// Describes by how many seconds a clock is ahead, as in `1h behind`.
+pub(crate) fn skew(seconds: i64) -> String {
+    format!("{} {}", period(seconds.unsigned_abs()), if seconds > 0 { "ahead of" } else { "behind" })
+}

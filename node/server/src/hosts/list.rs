@@ -1,0 +1,243 @@
+//! Records what arrives from hosts, and lists them.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+use grapevine_agent::host::protocol::{BUDGET_MARKER, Report, ReportResponse};
+use grapevine_base::config::Config;
+use grapevine_base::config::extension::{Extension, Hosts as Defaults};
+use grapevine_base::policy::HostIdentity;
+use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::lock;
+use grapevine_ingest::push::batch::PushBatch;
+use grapevine_ingest::push::error::{ErrorCode, PushError};
+use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of};
+use grapevine_ruler::recorded;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::diagnosis::Host;
+use super::json::HostList;
+use super::table::{CLONE_SECONDS, Table};
+use crate::metadata::hosts::record::{HostError, HostRecord, Records};
+use crate::metadata::hosts::sighting::{Event, FILE, Now};
+use crate::metadata::saved::Store;
+use crate::replication::Replication;
+use crate::replication::registry::Registry;
+
+/// For how many seconds it is reported that a host did not fit.
+const OVERFLOW_SECONDS: i64 = 3600;
+
+/// One node's copy of the list.
+#[derive(Debug)]
+pub(crate) struct Hosts {
+    pub(super) env: Env,
+    pub(super) registry: Registry<HostRecord>,
+    pub(super) replication: Option<Arc<Replication>>,
+    pub(super) table: Mutex<Table>,
+    defaults: Mutex<Defaults>,
+    /// Whether the node has just restarted, so that its sightings may be outdated.
+    pub(super) is_starting: AtomicBool,
+    first_host: Notify,
+    /// Held while a host joins, and while the table is saved.
+    pub(super) joining: tokio::sync::Mutex<()>,
+    pub(super) saving: tokio::sync::Mutex<()>,
+}
+
+impl Hosts {
+    /// Loads the registry and the sightings.
+    pub(crate) async fn open(
+        env: Env,
+        config: &Config,
+        replication: Option<Arc<Replication>>,
+    ) -> anyhow::Result<Arc<Self>> {
+        let registry = Registry::new(Store::open(env.clone()).await?, replication.clone());
+        let saved = FILE.load(&env).await.unwrap_or_else(|error| {
+            tracing::error!(%error, "failed to load the list of hosts; silent hosts that have not joined may be missing");
+            None
+        });
+
+        let entries = registry.store.known();
+        let mut table = Table::default();
+        for (host, seen) in saved.into_iter().flatten() {
+            table.import(&host, seen, Records(&entries));
+        }
+        table.has_new_names = false;
+
+        Ok(Arc::new(Hosts {
+            env,
+            registry,
+            replication,
+            is_starting: AtomicBool::new(table.len > 0),
+            table: Mutex::new(table),
+            defaults: Mutex::new(Extension::of(config).hosts.clone()),
+            first_host: Notify::new(),
+            joining: tokio::sync::Mutex::default(),
+            saving: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    pub(crate) fn reload(&self, config: &Config) {
+        *lock(&self.defaults) = Extension::of(config).hosts.clone();
+    }
+
+    /// Waits for the first host or invitation.
+    pub(crate) async fn filled(&self) {
+        if lock(&self.table).len == 0 {
+            tokio::select! {
+                biased;
+                () = self.first_host.notified() => {}
+                () = self.registry.store.filled() => {}
+            }
+        }
+    }
+
+    pub(super) fn with_table<T>(&self, change: impl FnOnce(&mut Table, Records<'_>, Now) -> T) -> T {
+        let entries = self.registry.store.known();
+        let mut table = lock(&self.table);
+        let now = Now { wall: self.env.clock.now(), listening: table.listening };
+        let was_empty = table.len == 0;
+
+        let result = change(&mut table, Records(&entries), now);
+        if was_empty && table.len > 0 {
+            self.first_host.notify_one();
+        }
+        result
+    }
+
+    /// Calls `each` for the hosts of a tenant, or of all tenants.
+    pub(super) fn for_each(&self, only: Option<&str>, mut each: impl FnMut(Host<'_>)) {
+        let defaults = lock(&self.defaults).clone();
+
+        self.with_table(|table, records, now| {
+            for (tenant, name, row) in
+                table.all().filter(|(tenant, ..)| only.is_none_or(|only| only == *tenant))
+            {
+                each(Host::new((tenant, name, &row.seen), records, &defaults, now));
+            }
+        });
+    }
+
+    /// The hosts of a tenant, or of all tenants.
+    pub(crate) fn list(&self, tenant: Option<&str>) -> HostList {
+        let mut list = HostList { hosts: Vec::new(), warnings: Vec::from_iter(self.overflow_warning()) };
+
+        self.for_each(tenant, |host| list.hosts.push(host.status()));
+        list
+    }
+
+    pub(super) fn overflow_warning(&self) -> Option<String> {
+        let table = lock(&self.table);
+
+        table.overflow_at.filter(|at| table.listening - at <= OVERFLOW_SECONDS).map(|_| {
+            "the list of hosts is full, so new senders are not listed or monitored; their lines are stored".to_owned()
+        })
+    }
+
+    pub(super) fn budget(&self, tenant: &str, name: &str, records: Records<'_>) -> u64 {
+        records.settings(tenant, name).budget.unwrap_or_else(|| lock(&self.defaults).budget.0)
+    }
+
+    /// Records that the lines of a batch have arrived.
+    pub(crate) fn record_lines(&self, tenant: &str, batch: &PushBatch) {
+        let logs = batch.streams().iter().filter(|stream| stream.labels().get(recorded::LABEL).is_none());
+        let hosts = hosts_of(batch, logs);
+        if hosts.is_empty() {
+            return;
+        }
+
+        self.with_table(|table, records, now| {
+            for (name, field) in hosts {
+                let Some(row) = table.entry(tenant, name, records) else { continue };
+
+                field.label.clone_into(&mut row.seen.label);
+                row.seen.is_metadata = field.is_metadata;
+                row.record(Event::Lines, now);
+            }
+        });
+    }
+
+    /// Records a push with a host's credential, and charges it to the budget.
+    ///
+    /// # Errors
+    /// The push has to be sent again later.
+    pub(crate) fn admit(
+        &self,
+        host: &HostIdentity,
+        batch: &PushBatch,
+        was_renamed: bool,
+    ) -> Result<(), PushError> {
+        let HostIdentity { tenant, name, .. } = host;
+        let entries = self.registry.store.known();
+
+        // An upload of the journal is one request that can last for months.
+        if Records(&entries).credential(tenant, name).is_none_or(|credential| credential.is_revoked) {
+            return Err(PushError::new(ErrorCode::Unavailable, format!("host `{name}` was revoked")));
+        }
+
+        let rate = self.budget(tenant, name, Records(&entries));
+        let bytes = (rate > 0).then(|| bytes_by_stream(batch));
+        self.with_table(|table, records, now| {
+            let Some(row) = table.entry(tenant, name, records) else { return Ok(()) };
+            row.record(Event::Push, now);
+            if was_renamed {
+                row.record(Event::Renamed, now);
+            }
+
+            if bytes.is_none_or(|bytes| row.budget.admit(&bytes, rate, Instant::now())) {
+                return Ok(());
+            }
+            row.record(Event::Throttled, now);
+            let text = format!("{BUDGET_MARKER}{rate} (host `{name}`); send the lines again later");
+            Err(PushError::new(ErrorCode::RateLimited, text))
+        })
+    }
+
+    /// Records the report of an agent, under the name in its credential if it has one.
+    pub(crate) fn record_report(
+        &self,
+        tenant: &str,
+        host: Option<&HostIdentity>,
+        report: &Report,
+    ) -> Result<ReportResponse, HostError> {
+        let name = host.map_or(&report.name, |host| &host.name);
+
+        self.with_table(|table, records, now| {
+            if host.is_none()
+                && records.credential(tenant, name).is_some_and(|credential| !credential.is_revoked)
+            {
+                return Err(HostError::Conflict(format!(
+                    "host `{name}` has joined, so its reports need its credential"
+                )));
+            }
+
+            let unlisted = || {
+                HostError::Invalid("the name is empty or too long, or the list of hosts is full".to_owned())
+            };
+            let row = table.entry(tenant, name, records).ok_or_else(unlisted)?;
+            row.record_report(report, host.is_some(), now);
+
+            let cloned_at = row.seen.stamp(Event::Clone).map(|stamp| stamp.listening);
+            Ok(ReportResponse {
+                budget: host.map_or(0, |_| self.budget(tenant, name, records)),
+                is_cloned: cloned_at.is_some_and(|at| now.listening.saturating_sub(at) <= CLONE_SECONDS),
+            })
+        })
+    }
+
+    /// Writes the sightings to the disk, unless there never were any.
+    pub(crate) async fn save(&self) {
+        let _saving = self.saving.lock().await;
+        let all = {
+            let mut table = lock(&self.table);
+            if !std::mem::take(&mut table.has_new_names) && table.len == 0 {
+                return;
+            }
+            table.export()
+        };
+
+        if let Err(error) = FILE.write(&self.env, all).await {
+            tracing::warn!(%error, "failed to save the list of hosts; retrying");
+        }
+    }
+}

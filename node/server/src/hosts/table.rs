@@ -1,0 +1,208 @@
+//! This node's copy of all sightings, and how events change it. It does no I/O.
+
+use std::collections::BTreeMap;
+
+use grapevine_agent::host::protocol::{PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX};
+use grapevine_ruler::SECOND;
+
+use super::budget::Budget;
+use crate::metadata::hosts::record::{Records, Value};
+use crate::metadata::hosts::sighting::{Event, Health, Now, Sighting};
+use crate::metadata::saved::Name;
+
+/// Maximum number of hosts.
+pub(super) const HOSTS_MAX: usize = 20_000;
+/// A host that has not joined is added only while there are fewer hosts than this, in all tenants and in its own. Made-up
+/// names therefore keep out neither a joining host nor the senders of other tenants.
+const SENDERS_MAX: usize = 15_000;
+const TENANT_SENDERS_MAX: usize = 10_000;
+/// Maximum length of a name, which is that of a domain name.
+const NAME_BYTES_MAX: usize = 255;
+/// For how many seconds a replaced process is remembered, and a clone is reported.
+pub(super) const CLONE_SECONDS: i64 = 5 * 60;
+const PROCESSES_MAX: usize = 8;
+/// A gap that the host or its link has caused excuses a backlog only once in this many seconds.
+const EXCUSE_SECONDS: u64 = 3600;
+
+/// One host.
+#[derive(Debug, Default)]
+pub(super) struct Row {
+    pub(super) seen: Sighting,
+    pub(super) budget: Budget,
+    /// Whether the other nodes have to be told about it.
+    pub(super) is_changed: bool,
+    /// The order of its last retirement.
+    floor: i64,
+    /// The processes that another one has replaced, with the listening time of that.
+    replaced: Vec<(u32, i64)>,
+}
+
+/// All hosts by tenant and name.
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    pub(super) rows: BTreeMap<String, BTreeMap<String, Row>>,
+    pub(super) len: usize,
+    /// The listening time.
+    pub(super) listening: i64,
+    /// When a host was last left out for lack of room.
+    pub(super) overflow_at: Option<i64>,
+    /// Whether hosts were added or removed since the last save.
+    pub(super) has_new_names: bool,
+}
+
+impl Table {
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, &str, &Row)> {
+        self.rows.iter().flat_map(|(tenant, rows)| {
+            rows.iter().map(move |(name, row)| (tenant.as_str(), name.as_str(), row))
+        })
+    }
+
+    pub(super) fn get(&mut self, tenant: &str, name: &str) -> Option<&mut Row> {
+        self.rows.get_mut(tenant)?.get_mut(name)
+    }
+
+    /// The row of a host, which is added if there is room.
+    pub(super) fn entry(&mut self, tenant: &str, name: &str, records: Records<'_>) -> Option<&mut Row> {
+        if self.get(tenant, name).is_none() && (1..=NAME_BYTES_MAX).contains(&name.len()) {
+            let of_tenant = self.rows.get(tenant).map_or(0, BTreeMap::len);
+            let has_room = self.len < SENDERS_MAX && of_tenant < TENANT_SENDERS_MAX;
+            if !has_room && records.credential(tenant, name).is_none() {
+                self.overflow_at = Some(self.listening);
+                return None;
+            }
+
+            let row = Row { floor: records.retired_order(tenant, name), ..Row::default() };
+            self.rows.entry(tenant.to_owned()).or_default().insert(name.to_owned(), row);
+            self.len += 1;
+            self.has_new_names = true;
+        }
+        self.get(tenant, name)
+    }
+
+    /// All sightings, for a file or a message.
+    pub(super) fn export(&self) -> Vec<(Name, Sighting)> {
+        let export = |(tenant, name, row): (&str, &str, &Row)| {
+            (
+                Name { tenant: tenant.to_owned(), name: name.to_owned() },
+                row.seen.clone().shifted(-self.listening),
+            )
+        };
+
+        self.all().map(export).collect()
+    }
+
+    /// Merges a sighting from a file or a message.
+    pub(super) fn import(&mut self, host: &Name, seen: Sighting, records: Records<'_>) -> Option<&mut Row> {
+        if seen.order() <= records.retired_order(&host.tenant, &host.name) {
+            return None;
+        }
+
+        let listening = self.listening;
+        let row = self.entry(&host.tenant, &host.name, records)?;
+        let process = row.process();
+        row.seen.merge(seen.shifted(listening));
+        row.note_replaced(process, listening);
+        Some(row)
+    }
+
+    /// Removes the retired hosts, and adds the joined ones of which a crash has left no sighting.
+    pub(super) fn apply(&mut self, records: Records<'_>) {
+        let listening = self.listening;
+
+        for ((tenant, name), record) in records.all() {
+            match &record.value {
+                Value::Retired { order }
+                    if self.get(tenant, name).is_some_and(|row| row.seen.order() <= *order) =>
+                {
+                    self.rows.get_mut(tenant).expect("the tenant has a row").remove(name);
+                    self.len -= 1;
+                    self.has_new_names = true;
+                }
+                Value::Credential(credential) if !credential.is_revoked => {
+                    if let Some(row) = self.entry(tenant, name, records)
+                        && row.seen.stamp(Event::Joined).is_none()
+                    {
+                        row.record(Event::Joined, Now { wall: record.at, listening });
+                    }
+                }
+                _ => {}
+            }
+        }
+        self.rows.retain(|_, rows| !rows.is_empty());
+    }
+}
+
+impl Row {
+    pub(super) fn record(&mut self, event: Event, now: Now) {
+        self.seen.record(event, now, self.floor);
+        self.is_changed = true;
+    }
+
+    /// Takes the report of an agent. Without a credential, several agents may have one name.
+    pub(super) fn record_report(&mut self, report: &Report, has_credential: bool, now: Now) {
+        let time = now.wall / SECOND;
+        let previous = self.process();
+        let is_same = previous == Some(report.process);
+        let has_returned = !is_same && self.replaced.iter().any(|(process, _)| *process == report.process);
+
+        // An ID on disk would be cloned too. A restart changes the process once, whereas clones take turns.
+        if has_returned && has_credential {
+            self.record(Event::Clone, now);
+        }
+        if self.has_resumed(now) {
+            self.record(Event::Resumed, now);
+        }
+
+        let lost = report.losses.values().fold(0, |sum: u64, count| sum.saturating_add(*count));
+        if lost > if is_same { self.seen.health.lost } else { 0 } {
+            let reasons = report.losses.iter().map(|(reason, count)| format!("{reason}: {count}"));
+            self.seen.losses = printable(&reasons.take(PROBLEMS_MAX).collect::<Vec<String>>().join(", "));
+            self.record(Event::Loss, now);
+        }
+
+        self.seen.health = Health {
+            version: printable(&report.version),
+            process: report.process,
+            config: report.config,
+            clock_skew_seconds: report.time.map_or(0, |own| own.saturating_sub(time)),
+            unread_bytes: report.unread_bytes,
+            lag_seconds: report.lag_seconds,
+            problems: report.problems.iter().take(PROBLEMS_MAX).map(|text| printable(text)).collect(),
+            lost,
+            is_stopping: report.is_stopping,
+        };
+        self.record(Event::Report, now);
+        self.note_replaced(previous, now.listening);
+    }
+
+    /// Whether a report ends a gap that excuses a backlog. A link that keeps failing must not excuse it forever.
+    fn has_resumed(&self, now: Now) -> bool {
+        let Some(last) = self.seen.stamp(Event::Report) else { return false };
+        let interval = REPORT_INTERVAL.as_secs();
+        let gap = (now.wall / SECOND).abs_diff(last.time);
+
+        let was_node_down = gap > now.listening.abs_diff(last.listening).saturating_add(interval);
+        let is_repeated = self
+            .seen
+            .stamp(Event::Resumed)
+            .is_some_and(|stamp| now.listening.abs_diff(stamp.listening) < EXCUSE_SECONDS);
+        gap > 3 * interval / 2 && (was_node_down || !is_repeated)
+    }
+
+    fn process(&self) -> Option<u32> {
+        self.seen.is_agent().then_some(self.seen.health.process)
+    }
+
+    fn note_replaced(&mut self, previous: Option<u32>, listening: i64) {
+        self.replaced.retain(|(process, at)| listening - at < CLONE_SECONDS && Some(*process) != previous);
+
+        if previous != self.process() && self.replaced.len() < PROCESSES_MAX {
+            self.replaced.extend(previous.map(|process| (process, listening)));
+        }
+    }
+}
+
+/// Shortens a text from a host, and makes it safe for logs and terminals.
+pub(super) fn printable(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace(char::is_control, " ")
+}

@@ -1,0 +1,184 @@
+//! The entries of the registry of hosts: what operators have decided.
+//!
+//! Each kind has its own key, so that a change of settings cannot undo a concurrent revocation.
+
+use bincode::{Decode, Encode};
+use grapevine_cluster::rpc::methods::HOSTS;
+use grapevine_gossip::rpc::Method;
+use grapevine_ruler::lww::Deletable;
+use serde::{Deserialize, Serialize};
+
+use crate::metadata::saved::{Entries, Entry, Name};
+
+/// One entry. The later one wins.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
+pub(crate) struct HostRecord {
+    pub(crate) at: i64,
+    pub(crate) value: Value,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Value {
+    Invitation(Invitation),
+    Credential(Credential),
+    Settings(HostSettings),
+    /// The host is not listed until it has an event with a greater order.
+    Retired {
+        order: i64,
+    },
+}
+
+/// The permission to join.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
+pub(crate) struct Invitation {
+    pub(crate) secret_hash: String,
+    pub(crate) tenant: String,
+    /// The only name that it admits. Such an invitation may replace a credential.
+    pub(crate) host: Option<String>,
+    /// In Unix nanoseconds.
+    pub(crate) expires_at: i64,
+    pub(crate) is_reusable: bool,
+    pub(crate) is_relay: bool,
+    /// Whether it was used up or revoked.
+    pub(crate) is_closed: bool,
+}
+
+/// The identity of a host that has joined. It never expires.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
+pub(crate) struct Credential {
+    pub(crate) is_revoked: bool,
+    pub(crate) secret_hash: String,
+    /// The invitation that it was issued for.
+    pub(crate) invitation: String,
+    pub(crate) is_relay: bool,
+}
+
+/// The settings in which a host differs from `[hosts]`.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
+)]
+#[serde(default)]
+pub struct HostSettings {
+    pub silent_after_seconds: Option<u64>,
+    /// In bytes per second. 0 means no limit.
+    pub budget: Option<u64>,
+}
+
+/// Why a request about a host failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HostError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    Denied(String),
+    #[error("{0}")]
+    Conflict(String),
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("unknown host `{0}`; `grapevine host list` shows all hosts")]
+    Unknown(String),
+    #[error("the list of hosts is full; retire the hosts that no longer exist")]
+    Full,
+    #[error("{0:#}")]
+    Failed(#[from] anyhow::Error),
+}
+
+/// The kind of an entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Kind {
+    Invitation,
+    Credential,
+    Settings,
+    Retired,
+}
+
+impl Kind {
+    /// The key of an entry. The host takes the place of the tenant, so that only the quota for the whole store applies.
+    /// The tenant of an invitation is empty.
+    pub(crate) fn key(self, tenant: &str, name: &str) -> Name {
+        let kind = match self {
+            Kind::Invitation => "invitation",
+            Kind::Credential => "credential",
+            Kind::Settings => "settings",
+            Kind::Retired => "retired",
+        };
+
+        Name { tenant: [tenant, "/", name].concat(), name: kind.to_owned() }
+    }
+}
+
+/// Typed access to all entries.
+#[derive(Clone, Copy)]
+pub(crate) struct Records<'a>(pub(crate) &'a Entries<HostRecord>);
+
+impl<'a> Records<'a> {
+    /// All entries, each with its tenant and its name.
+    pub(crate) fn all(self) -> impl Iterator<Item = ((&'a str, &'a str), &'a HostRecord)> {
+        self.0.iter().filter_map(|(key, record)| Some((key.tenant.split_once('/')?, record)))
+    }
+
+    pub(crate) fn credential(self, tenant: &str, name: &str) -> Option<&'a Credential> {
+        self.0.get(&Kind::Credential.key(tenant, name))?.credential()
+    }
+
+    pub(crate) fn settings(self, tenant: &str, name: &str) -> HostSettings {
+        self.0.get(&Kind::Settings.key(tenant, name)).map(HostRecord::settings).unwrap_or_default()
+    }
+
+    /// The order up to which the events of a host are void.
+    pub(crate) fn retired_order(self, tenant: &str, name: &str) -> i64 {
+        match self.0.get(&Kind::Retired.key(tenant, name)) {
+            Some(HostRecord { value: Value::Retired { order }, .. }) => *order,
+            _ => i64::MIN,
+        }
+    }
+}
+
+impl HostRecord {
+    pub(crate) fn credential(&self) -> Option<&Credential> {
+        if let Value::Credential(credential) = &self.value { Some(credential) } else { None }
+    }
+
+    pub(crate) fn invitation(&self) -> Option<&Invitation> {
+        if let Value::Invitation(invitation) = &self.value { Some(invitation) } else { None }
+    }
+
+    pub(crate) fn settings(&self) -> HostSettings {
+        if let Value::Settings(settings) = self.value { settings } else { HostSettings::default() }
+    }
+}
+
+/// A revoked credential is not a tombstone, because those expire, and a stale node could then restore the credential.
+impl Deletable for HostRecord {
+    fn deleted_at(&self) -> Option<i64> {
+        match &self.value {
+            Value::Invitation(invitation) => Some(invitation.expires_at),
+            Value::Retired { .. } => Some(self.at),
+            Value::Credential(_) | Value::Settings(_) => None,
+        }
+    }
+}
+
+impl Entry for HostRecord {
+    type Error = HostError;
+
+    const FILE_NAME: &'static str = "hosts.json";
+    const SYNC_METHOD: Method = HOSTS;
+    const SINGULAR: &'static str = "host record";
+    const PLURAL: &'static str = "host records";
+    const OVERHEAD_BYTES: usize = 600;
+    const FULL: HostError = HostError::Full;
+
+    fn time(&self) -> i64 {
+        self.at
+    }
+
+    fn with_time(self, at: i64) -> Self {
+        HostRecord { at, ..self }
+    }
+
+    fn content(&self) -> Option<&str> {
+        self.deleted_at().is_none().then_some("")
+    }
+}

@@ -1,0 +1,42 @@
+//! Watches the hosts and the sites, and turns their problems into alerts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use grapevine_base::config::extension::Extension;
+use tokio::time::{Instant, sleep};
+
+use super::Node;
+use crate::hosts::findings::Urgency;
+use crate::hosts::monitor::{INTERVAL, Monitor};
+
+/// How long sites get to reconnect and to catch up after the node has started.
+const RECONNECT_TIME: Duration = Duration::from_secs(15 * 60);
+
+impl Node {
+    /// Runs from the first host or site until the future is dropped.
+    pub(super) async fn watch_sources(self: Arc<Self>) {
+        let restarted = self.hub.has_sites().then(Instant::now);
+        if self.ruler.tenants_with_built_in_state().is_empty() {
+            tokio::select! {
+                biased;
+                () = self.hosts.filled() => {}
+                () = self.hub.filled() => {}
+            }
+        }
+
+        let mut monitor = Monitor::new(self.hosts.clone(), self.metrics.clone());
+        monitor.check(Duration::ZERO);
+        loop {
+            sleep(INTERVAL).await;
+            let Some(mut findings) = monitor.check(INTERVAL) else { continue };
+
+            let is_early = restarted.is_some_and(|at| at.elapsed() < RECONNECT_TIME);
+            findings.extend(self.hub.findings(if is_early { Urgency::Warning } else { Urgency::Alert }));
+            if !Extension::of(&self.in_effect()).hosts.alerts {
+                findings.clear();
+            }
+            Box::pin(self.ruler.update_built_in_alerts(&findings)).await;
+        }
+    }
+}
