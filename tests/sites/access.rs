@@ -4,7 +4,10 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::lines::{ALL, COPIES, complete, push, read, wait_for_lines};
-use super::setup::{add_user, authorization, invite, invited, node, sites, start_site, with_admin};
+use super::setup::{
+    add_user, assert_fails, authorization, invite, invited, node, sites, start_site, wait_for_state,
+    with_admin,
+};
 use crate::harness::http::Request;
 
 #[test]
@@ -97,4 +100,34 @@ fn users_can_be_limited_to_a_site_and_a_site_can_read_nothing() {
     }
     b.kill();
     assert_eq!(complete(&manager, ALL), ["a: first"], "no warning reveals the other site");
+}
+
+#[test]
+fn the_hub_lists_the_shared_hosts_of_a_site_and_says_when_they_are_missing() {
+    let dir = TempDir::new().unwrap();
+    let hub = node(dir.path(), "hub").start();
+    let site =
+        start_site(&hub, "a", &invited(&hub, dir.path(), "a").set("site.selectors", r#"['{app="pos"}']"#));
+    for (host, app) in [("till-1", "pos"), ("till-2", "pos"), ("door", "camera")] {
+        let values = [[site.now_ns().to_string(), "line".to_owned()]];
+        let body = json!({"streams": [{"stream": {"host": host, "app": app}, "values": values}]}).to_string();
+        site.send(Request::post("/loki/api/v1/push", body).header("Content-Type", "application/json"))
+            .unwrap()
+            .expect(204);
+    }
+
+    let names = |request: Request| {
+        let list = hub.send(request).unwrap().expect(200).json();
+        json!(Vec::from_iter(
+            list["hosts"].as_array().unwrap().iter().map(|host| [&host["site"], &host["name"]])
+        ))
+    };
+    let restricted = |policy: &str| Request::get("/hosts").header("X-Prom-Label-Policy", policy);
+    assert_eq!(names(Request::get("/hosts")), json!([["a", "till-1"], ["a", "till-2"]]));
+    assert_eq!(names(restricted(r#"fake:{site="a"%2Chost!="till-1"}"#)), json!([["a", "till-2"]]));
+    assert_eq!(names(restricted(r#"fake:{site="b"}"#)), json!([]));
+
+    drop(site);
+    wait_for_state(&hub, "a", "offline");
+    assert_fails(&hub.run(&["host", "list"]), 5, "the hosts of site `a` are missing: it is offline");
 }

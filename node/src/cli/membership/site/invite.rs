@@ -1,6 +1,6 @@
 //! `grapevine site invite` and `grapevine site revoke`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -59,7 +59,7 @@ fn site_name(text: &str) -> Result<String, String> {
 pub(super) async fn invite(args: InviteArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     // An invitation can invalidate an earlier token, so everything that can fail comes before it.
-    let (urls, certificates) = (urls(&args)?, certificates(&args)?);
+    let (urls, certificates) = (urls(&args)?, certificates(args.trust.as_deref(), &client)?);
     let tenants = if args.tenant.is_empty() { Vec::from_iter(args.client.org_id) } else { args.tenant };
     let request = serde_json::to_string(&InviteRequest { urls, tenants, replace: args.replace })?;
     let response: InviteResponse = client.ask(&format!("/sites/{}/invite", args.name), request).await?;
@@ -91,18 +91,19 @@ fn urls(args: &InviteArgs) -> Result<Vec<String>, ExitError> {
     })
 }
 
-fn certificates(args: &InviteArgs) -> Result<Vec<Vec<u8>>> {
-    let Some(path) = args.trust.as_ref().or(args.client.ca_cert.as_ref()) else { return Ok(Vec::new()) };
+/// The certificates for a token: those of `--trust`, or else the ones that the client trusts.
+pub(crate) fn certificates(given: Option<&Path>, client: &Client) -> Result<Vec<Vec<u8>>> {
+    let Some(path) = given.or(client.authorities()) else { return Ok(Vec::new()) };
     let certificates: Vec<Vec<u8>> = trust::read(path)?.iter().map(|der| der.to_vec()).collect();
     if certificates.iter().map(Vec::len).sum::<usize>() <= CERTIFICATES_BYTES_MAX {
         return Ok(certificates);
     }
     let message = format!(
-        "the {} certificates in `{}` do not fit in a token; if the hub has a private CA, pass only that with --trust",
+        "the {} certificates in `{}` do not fit in a token; if the server has a private CA, pass only that with --trust",
         certificates.len(),
         path.display()
     );
-    if args.trust.is_some() {
+    if given.is_some() {
         return Err(ExitError { exit: Exit::Usage, message }.into());
     }
     warn(&[message]);

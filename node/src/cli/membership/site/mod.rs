@@ -1,13 +1,14 @@
 //! `grapevine site`: invites, lists and revokes sites at a hub, and joins or leaves a hub at a site.
 
-mod invite;
+pub(super) mod invite;
 mod join;
-mod show;
+pub(super) mod show;
 mod target;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
+pub(crate) use self::join::read_token;
 use crate::cli::exit::Exit;
 
 /// Arguments of `grapevine site`.

@@ -20,11 +20,11 @@ use crate::cli::output::terminal::{Destination, eprint_row};
 const HEADINGS: [&str; 9] =
     ["NAME", "STATE", "LAST SEEN", "VERSION", "LINKS", "LAG", "SENT", "RECEIVED", "TENANTS"];
 
-/// Arguments of `grapevine site list` and `grapevine site status`.
+/// Arguments of `grapevine host list`, `grapevine site list` and `grapevine site status`.
 #[derive(Debug, Args)]
-pub(super) struct ShowArgs {
+pub(crate) struct ShowArgs {
     #[command(flatten)]
-    client: ClientArgs,
+    pub(crate) client: ClientArgs,
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
@@ -45,7 +45,12 @@ enum Format {
 }
 
 impl ShowArgs {
-    fn print<T: Serialize>(&self, value: &T, table: fn(&T) -> String, csv: fn(&T) -> String) -> Result<()> {
+    pub(crate) fn print<T: Serialize>(
+        &self,
+        value: &T,
+        table: fn(&T) -> String,
+        csv: fn(&T) -> String,
+    ) -> Result<()> {
         if self.json || self.output == Format::Json {
             return print(Destination::stdout().json(&(serde_json::to_string_pretty(value)? + "\n")));
         }
@@ -75,7 +80,7 @@ pub(super) async fn status(args: ShowArgs) -> Result<Exit> {
 }
 
 /// Prints warnings on standard error.
-pub(super) fn warn(warnings: &[String]) {
+pub(crate) fn warn(warnings: &[String]) {
     warnings.iter().for_each(|warning| eprint_row(&format!("warning: {warning}")));
 }
 
@@ -160,7 +165,7 @@ fn status_fields(report: &UplinkReport) -> [(&'static str, Option<String>); 9] {
 }
 
 /// Escapes control characters even for a pipe, where a line break would forge a row.
-fn cell(text: &str) -> String {
+pub(crate) fn cell(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { Destination::Terminal.row(text).into_owned() }
 }
 
@@ -169,7 +174,7 @@ fn name_of(state: impl Serialize) -> String {
     serde_json::json!(state).as_str().unwrap_or_default().to_owned()
 }
 
-fn duration(seconds: u64) -> String {
+pub(crate) fn duration(seconds: u64) -> String {
     Period(Duration::from_secs(seconds)).to_string()
 }
 

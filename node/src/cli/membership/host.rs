@@ -1,0 +1,270 @@
+//! `grapevine host`: invites, lists, configures, revokes and retires the hosts that send logs.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::{ArgGroup, Args, Subcommand};
+use grapevine_base::config::units::{ByteSize, Period};
+use grapevine_server::api::admin::ring::size;
+use grapevine_server::hosts::json::{HostList, HostSettings, HostStatus, InviteRequest};
+use grapevine_server::sites::hub::json::{InviteResponse, RevokeResponse};
+use grapevine_server::sites::token::Token;
+
+use super::site::invite::certificates;
+use super::site::show::{ShowArgs, cell, duration, warn};
+use crate::cli::arguments::ClientArgs;
+use crate::cli::client::Client;
+use crate::cli::exit::Exit;
+use crate::cli::output::print;
+use crate::cli::output::table::{aligned, to_csv};
+use crate::cli::output::terminal::eprint_row;
+
+/// Arguments of `grapevine host`.
+#[derive(Debug, Args)]
+pub(crate) struct HostArgs {
+    #[command(subcommand)]
+    command: HostCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum HostCommand {
+    /// Print a token with which a host joins, by running `grapevine agent join`.
+    Invite(InviteArgs),
+    /// List all hosts with their state and their problems, the most urgent first.
+    ///
+    /// The command exits with code 5 if hosts may be missing, for example those of an offline site.
+    List(ShowArgs),
+    /// Set how long a host may be silent, or how much it may send.
+    Set(SetArgs),
+    /// Reject a host's credential on all nodes. The host stays listed, and its lines are kept.
+    Revoke(RevokeArgs),
+    /// Revoke hosts that no longer exist, and remove them from the list. Their lines are kept.
+    Retire(RetireArgs),
+}
+
+#[derive(Debug, Args)]
+struct InviteArgs {
+    /// The only name that the token admits. Such a token also replaces the credential of a host that has joined.
+    #[arg(conflicts_with = "reusable")]
+    name: Option<String>,
+    /// HTTPS URL at which hosts reach the server; can be repeated [default: --addr and the URLs of all nodes].
+    #[arg(long, value_name = "URL")]
+    url: Vec<String>,
+    /// PEM file with the server's private CA or self-signed certificate, which the token carries [default: --ca-cert].
+    #[arg(long, value_name = "FILE")]
+    trust: Option<PathBuf>,
+    /// Admit any number of hosts until the token expires.
+    #[arg(long)]
+    reusable: bool,
+    /// How long the token is valid. The credentials that it issues do not expire.
+    #[arg(long, value_name = "DURATION", default_value = "24h")]
+    expires: Period,
+    /// Allow the host to send lines under other names, as a syslog relay does.
+    #[arg(long)]
+    relay: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+struct SetArgs {
+    /// Name of the host.
+    name: String,
+    /// How long the host may be silent or behind before it alerts, such as 14d.
+    #[arg(long, value_name = "DURATION", group = "change")]
+    silent_after: Option<Period>,
+    /// Bytes of lines per second, such as 200KB, above which lines are delayed. 0 means no limit.
+    #[arg(long, value_name = "SIZE", group = "change")]
+    budget: Option<ByteSize>,
+    /// Return to the defaults of the node's configuration.
+    #[arg(long, group = "change", conflicts_with_all = ["silent_after", "budget"])]
+    reset: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Args)]
+struct RevokeArgs {
+    /// Name of the host.
+    #[arg(required_unless_present = "token")]
+    name: Option<String>,
+    /// Revoke this token, or the token with this ID, instead. Hosts that have joined with it are not affected.
+    #[arg(long, value_name = "TOKEN", conflicts_with = "name")]
+    token: Option<String>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+#[derive(Debug, Args)]
+struct RetireArgs {
+    /// Names of the hosts.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(crate) async fn run(args: HostArgs) -> Result<Exit> {
+    match args.command {
+        HostCommand::Invite(args) => invite(args).await,
+        HostCommand::List(args) => list(args).await,
+        HostCommand::Set(args) => set(args).await,
+        HostCommand::Revoke(args) => revoke(args).await,
+        HostCommand::Retire(args) => retire(args).await,
+    }
+}
+
+/// Prints only the token on standard output, after everything on standard error.
+async fn invite(args: InviteArgs) -> Result<Exit> {
+    let client = Client::new(&args.client)?;
+    let certificates = certificates(args.trust.as_deref(), &client)?;
+    let request = InviteRequest {
+        name: args.name,
+        urls: args.url,
+        caller_url: Some(client.base().to_owned()),
+        expires_in_seconds: Some(args.expires.0.as_secs()),
+        is_reusable: args.reusable,
+        is_relay: args.relay,
+    };
+
+    let response: InviteResponse = client.ask("/host/invitations", serde_json::to_string(&request)?).await?;
+    let mut token = Token::parse_host(&response.token).context("the node returned an unusable token")?;
+    token.certificates.extend(certificates);
+
+    warn(&response.warnings);
+    if token.hub_urls().all(|url| url.is_loopback()) {
+        eprintln!(
+            "The token works only on the node's own host. For others, run `grapevine setup`, or add --url."
+        );
+    }
+    eprintln!(
+        "This secret token (ID {}) admits {} to {} for {}.\nOn the host, run `sudo grapevine agent join TOKEN`.\n",
+        token.name,
+        if args.reusable { "any number of hosts" } else { "one host" },
+        token.urls.join(", "),
+        args.expires
+    );
+    print(token.expose_host() + "\n")?;
+    Ok(Exit::Done)
+}
+
+async fn list(args: ShowArgs) -> Result<Exit> {
+    let list: HostList = Client::new(&args.client)?.get("/hosts", &[]).await?;
+
+    args.print(&list.hosts, |hosts| table(hosts), |hosts| to_csv(&rows(hosts)))?;
+    if list.hosts.is_empty() {
+        eprintln!("No hosts are listed. `grapevine host invite` adds one.");
+    }
+    Ok(finish(&list.warnings))
+}
+
+async fn set(args: SetArgs) -> Result<Exit> {
+    let settings = HostSettings {
+        silent_after_seconds: args.silent_after.map(|period| period.0.as_secs()),
+        budget: args.budget.map(|bytes| bytes.0),
+    };
+    assert_eq!(
+        args.reset,
+        settings == HostSettings::default(),
+        "the parser requires either a setting or --reset"
+    );
+
+    let path = format!("/hosts/{}/settings", segment(&args.name));
+    let response: RevokeResponse =
+        Client::new(&args.client)?.ask(&path, serde_json::to_string(&settings)?).await?;
+
+    eprint_row(&format!("Changed the settings of the host `{}`.", args.name));
+    Ok(finish(&response.warnings))
+}
+
+async fn revoke(args: RevokeArgs) -> Result<Exit> {
+    let client = Client::new(&args.client)?;
+
+    if let Some(text) = args.token {
+        let id = if text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            text
+        } else {
+            Token::parse_host(&text)?.name
+        };
+        let response: RevokeResponse = client.delete(&format!("/host/invitations/{id}")).await?;
+
+        eprintln!("Revoked the token. Hosts that have joined with it are not affected.");
+        return Ok(finish(&response.warnings));
+    }
+
+    let name = args.name.expect("the parser requires a name or a token");
+    let response: RevokeResponse = client.order(&format!("/hosts/{}/revoke", segment(&name))).await?;
+
+    eprint_row(&format!("Revoked the host `{name}`. Its lines are kept."));
+    Ok(finish(&response.warnings))
+}
+
+async fn retire(args: RetireArgs) -> Result<Exit> {
+    let client = Client::new(&args.client)?;
+    let mut warnings: Vec<String> = Vec::new();
+
+    for name in &args.names {
+        let response: RevokeResponse = client.delete(&format!("/hosts/{}", segment(name))).await?;
+        eprint_row(&format!("Retired the host `{name}`. Its lines are kept."));
+        warnings.extend(response.warnings);
+    }
+
+    warnings.dedup();
+    Ok(finish(&warnings))
+}
+
+/// Every warning says that some node or site did not take part.
+fn finish(warnings: &[String]) -> Exit {
+    warn(warnings);
+    if warnings.is_empty() { Exit::Done } else { Exit::Incomplete }
+}
+
+/// Escapes a name for a path.
+fn segment(name: &str) -> String {
+    url::form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
+}
+
+/// A header and one row for each host. Sites and tenants get a column only if there are several.
+fn rows(hosts: &[HostStatus]) -> Vec<Vec<String>> {
+    let has_sites = hosts.iter().any(|host| host.site.is_some());
+    let has_tenants = hosts.iter().any(|host| host.tenant != hosts[0].tenant);
+    let select = |[name, site, tenant, rest @ ..]: [String; 9]| -> Vec<String> {
+        [Some(name), has_sites.then_some(site), has_tenants.then_some(tenant)]
+            .into_iter()
+            .flatten()
+            .chain(rest)
+            .collect()
+    };
+
+    let row = |host: &HostStatus| {
+        [
+            host.name.clone(),
+            host.site.clone().unwrap_or_default(),
+            host.tenant.clone(),
+            host.state.name().to_owned(),
+            host.last_seen.clone().unwrap_or_default(),
+            host.version.clone(),
+            if host.unread_bytes > 0 { size(host.unread_bytes) } else { String::new() },
+            if host.lag_seconds > 0 { duration(host.lag_seconds) } else { String::new() },
+            host.problems.iter().map(|problem| problem.kind.as_str()).collect::<Vec<&str>>().join(","),
+        ]
+    };
+    let header = ["NAME", "SITE", "TENANT", "STATE", "LAST SEEN", "AGENT", "UNREAD", "LAG", "PROBLEMS"];
+    [header.map(str::to_owned)].into_iter().chain(hosts.iter().map(row)).map(select).collect()
+}
+
+/// The rows, followed by the problems.
+fn table(hosts: &[HostStatus]) -> String {
+    let escaped =
+        rows(hosts).into_iter().map(|row| row.iter().map(|text| cell(text)).collect::<Vec<String>>());
+    let mut text = aligned(&escaped.collect::<Vec<Vec<String>>>());
+
+    for host in hosts {
+        let site = host.site.as_ref().map(|site| format!("at site `{}`: ", cell(site))).unwrap_or_default();
+        for problem in &host.problems {
+            text += &format!("\n{site}{}\n  {}\n", cell(&problem.description), cell(&problem.fix));
+        }
+    }
+    text
+}
