@@ -12,7 +12,7 @@ async fn main() -> anyhow::Result<ExitCode> {
         Break(End::Done) => Ok(ExitCode::SUCCESS),
         Break(End::Usage) => Ok(ExitCode::from(2)),
         Continue((setup, flags)) => {
-            command::run_setup(setup, &flags).await?;
+            command::run_setup(setup, &flags, || ()).await?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -130,16 +130,16 @@ pub fn load(path: &Path, flags: &Flags) -> Result<Config> {
 /// # Errors
 /// It cannot start.
 pub async fn run(config: Config, flags: &Flags) -> Result<()> {
-    run_setup(config.into(), flags).await
+    run_setup(config.into(), flags, || ()).await
 }
 
-/// Like [`run()`], with all settings.
+/// Like [`run()`], with all settings. It calls `on_start` when all jobs run.
 ///
 /// # Errors
 /// As [`run()`].
 #[doc(hidden)]
 #[compile_once]
-pub async fn run_setup(setup: Setup, flags: &Flags) -> Result<()> {
+pub async fn run_setup(setup: Setup, flags: &Flags, on_start: fn()) -> Result<()> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     if flags.stdin {
         return stdin::run_setup(&setup, clock, flags.dry_run).await;
@@ -148,6 +148,7 @@ pub async fn run_setup(setup: Setup, flags: &Flags) -> Result<()> {
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
         .context("failed to install the SIGTERM handler")?;
     let end = async move {
+        on_start();
         tokio::select! {
             _ = terminate.recv() => {}
             _ = tokio::signal::ctrl_c() => {}

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use grapevine_logql::quote::quote;
 
+use crate::host::health::Health;
 use crate::loss::{Loss, Warnings};
 
 /// The type of a metric.
@@ -143,6 +144,7 @@ struct Family {
 pub struct Metrics {
     families: Arc<Mutex<BTreeMap<String, Family>>>,
     warnings: Warnings,
+    pub(crate) health: Health,
 }
 
 impl Metrics {
@@ -159,6 +161,7 @@ impl Metrics {
     /// sender, and `detail` is added to the warning unless it is empty.
     pub fn report(&self, loss: &Loss, source: &str, count: u64, detail: &dyn Display) {
         self.add(&INPUT_LOSSES, &[("effect", loss.effect.name()), ("reason", loss.reason)], count as f64);
+        self.health.handle_loss(loss, source, count);
         self.warnings.warn(loss, source, count, detail);
     }
 

@@ -1,19 +1,20 @@
 //! Loads the whole configuration of a running agent: the main file, and the jobs of its drop-in directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::hash::Hash;
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use super::client::ClientLimits;
-use super::{Config, Job};
+use super::{Config, Job, Journal};
 use crate::expand::expand;
 use crate::flags::Flags;
 use crate::limits::CONFIG_BYTES_MAX;
+use crate::stages::lint;
 use crate::yaml::{self, Content, Node, Problem, Remarks};
 
 /// A [`Config`] with the settings for which that released type has no fields.
@@ -27,11 +28,25 @@ pub struct Setup {
     pub(crate) job_digests: BTreeMap<String, u64>,
     /// Whether the HTTP server accepts `/reload`.
     pub(crate) allows_reload: bool,
+    /// The names of the journal jobs with `always_resume`.
+    pub(crate) resuming_journals: BTreeSet<String>,
+    /// Whether the agent reports its health to the servers that accept that.
+    pub(crate) sends_reports: bool,
+    /// A hash of the texts of all files.
+    pub(crate) digest: u64,
 }
 
 impl From<Config> for Setup {
     fn from(config: Config) -> Setup {
-        Setup { config, client_limits: BTreeMap::new(), job_digests: BTreeMap::new(), allows_reload: false }
+        Setup {
+            config,
+            client_limits: BTreeMap::new(),
+            job_digests: BTreeMap::new(),
+            allows_reload: false,
+            resuming_journals: BTreeSet::new(),
+            sends_reports: true,
+            digest: 0,
+        }
     }
 }
 
@@ -44,7 +59,7 @@ impl Setup {
         let remarks = Remarks::default();
         let setup = super::read_document(&yaml::read(text)?, flags, &remarks)?;
 
-        Ok((setup, remarks.into_vec()))
+        Ok((Setup { digest: xxh3_64(text.as_bytes()), ..setup }, remarks.into_vec()))
     }
 
     /// Loads a file and the drop-in directory `FILE.d`, and prints their warnings to standard error.
@@ -61,6 +76,12 @@ impl Setup {
         Ok(setup)
     }
 
+    /// Turns off health reports.
+    #[must_use]
+    pub fn without_reports(self) -> Setup {
+        Setup { sends_reports: false, ..self }
+    }
+
     pub(crate) fn limits_of(&self, client: &str) -> ClientLimits {
         self.client_limits.get(client).copied().unwrap_or_default()
     }
@@ -72,6 +93,9 @@ impl Setup {
         hash(settings, false, &mut hasher);
 
         *digest = hasher.digest();
+        if Journal::always_resumes(settings) {
+            self.resuming_journals.insert(job.name.clone());
+        }
         self.config.jobs.push(job);
     }
 
@@ -99,6 +123,8 @@ impl Setup {
             }
             self.add_job(job, settings);
         }
+
+        self.digest = xxh3_64_with_seed(text.as_bytes(), self.digest);
         Ok(remarks.into_vec())
     }
 }
@@ -167,6 +193,7 @@ fn parse_file<T>(
     }
     let (value, remarks) = parsed?;
     for remark in remarks {
+        ensure!(!(flags.check_syntax && lint::fails_check(&remark)), "{remark}");
         eprintln!("{}: {remark}", path.display());
     }
     Ok(value)

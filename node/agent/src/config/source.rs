@@ -175,6 +175,8 @@ pub struct Journal {
     pub matches: Vec<(String, String)>,
 }
 
+const ALWAYS_RESUME: &str = "always_resume";
+
 impl Journal {
     pub(super) fn read(node: &Node, remarks: &Remarks) -> Result<Journal, Problem> {
         let section = Section::new("journal", node, remarks)?;
@@ -195,8 +197,18 @@ impl Journal {
             labels: section.labels("labels")?,
             matches: matches.split_whitespace().map(pair).collect::<Result<_, Problem>>()?,
         };
+        section.truth(ALWAYS_RESUME)?;
         section.end(Unknown::Matters)?;
         Ok(journal)
+    }
+
+    /// Whether the settings of a valid job let it continue at its position even if that is older than `max_age`.
+    pub(super) fn always_resumes(job: &Node) -> bool {
+        let remarks = Remarks::default();
+        let setting = Section::new("scrape_configs", job, &remarks)
+            .and_then(|job| job.section("journal")?.truth(ALWAYS_RESUME));
+
+        matches!(setting, Ok(Some(true)))
     }
 }
 

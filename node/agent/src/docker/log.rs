@@ -10,6 +10,8 @@ use super::api::Api;
 use super::frame::{self, Frames, Line};
 use super::resume::{NewLine, Resume};
 use crate::entry::Entry;
+use crate::host::health::BacklogGauge;
+use crate::host::lag::Backlog;
 use crate::labels::Labels;
 use crate::limits::LINE_BYTES_MAX;
 use crate::loss::{Effect, Loss};
@@ -50,12 +52,13 @@ pub(super) struct Log {
     pub(super) stopped_after: i64,
     cursor: Arc<Cursor>,
     resume: Resume,
+    backlog: BacklogGauge,
     /// When the container had stopped, as of the last time that its log was read to the end.
     read_until: Option<Value>,
 }
 
 impl Log {
-    pub(super) fn new(id: String, cursor: Arc<Cursor>) -> Log {
+    pub(super) fn new(id: String, cursor: Arc<Cursor>, backlog: BacklogGauge) -> Log {
         let latest = cursor.reached().map_or(0, |place| frame::place_to_nanos(&place));
         let resume = Resume::at(latest, cursor.number());
         Log {
@@ -65,6 +68,7 @@ impl Log {
             stopped_after: 0,
             cursor,
             resume,
+            backlog,
             read_until: None,
         }
     }
@@ -145,8 +149,10 @@ impl Log {
         }
         stretch.settle();
         shared.metrics.add(&DOCKER_ENTRIES, &[], entries.len() as f64);
-        if !entries.is_empty() {
+        if let Some(first) = entries.first() {
+            self.backlog.set(Some(Backlog::since(first.timestamp, shared.clock.now())));
             out.send(entries).await.context("failed to pass lines to the pipeline")?;
+            self.backlog.set(None);
         }
         Ok(())
     }

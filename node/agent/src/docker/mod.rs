@@ -35,6 +35,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 const LIST_INTERVAL_MIN: Duration = Duration::from_millis(200);
 /// The entry of the positions file that holds when the agent first read containers.
 const FIRST_START: &str = "cursor-docker-first-start";
+/// This label costs a request for each container, so it is set only if a rule reads it.
+const LOG_DRIVER: &str = "__meta_docker_container_log_driver";
 
 const NO_LIST: Loss = Loss {
     effect: Effect::Dropped,
@@ -134,6 +136,9 @@ impl Follower {
                 Ok(()) => period,
                 Err(error) => {
                     self.report(&NO_LIST, &self.daemon.config.host, &error);
+                    let source = format!("the containers at {}", self.daemon.config.host);
+                    // The next attempt may take as long as its timeout.
+                    self.daemon.shared.metrics.health.handle_unreadable(&source, &error, 2 * TIMEOUT);
                     period.min(TIMEOUT)
                 }
             };
@@ -167,8 +172,20 @@ impl Follower {
             if networks.is_none() {
                 networks = Some(self.networks().await);
             }
-            let labels = labels_of(about, networks.as_ref().unwrap_or(&Value::Null));
+            let mut labels = labels_of(about, networks.as_ref().unwrap_or(&Value::Null));
             log.name = labels["__meta_docker_container_name"].clone();
+            if self.daemon.rules.iter().any(|rule| rule.reads(LOG_DRIVER)) {
+                match self.api.inspect(&log.id).await {
+                    Ok(details) => {
+                        labels.insert(LOG_DRIVER.into(), text(&details["HostConfig"]["LogConfig"]["Type"]))
+                    }
+                    Err(error) => {
+                        self.finish(log, Err(error));
+                        continue;
+                    }
+                };
+            }
+
             log.streams = ["stdout", "stderr"].map(|stream| {
                 let mut labels = labels.clone();
                 labels.insert("__meta_docker_container_log_stream".into(), stream.into());
@@ -198,7 +215,8 @@ impl Follower {
         let container = self.containers.entry(id).or_insert_with_key(|id| {
             let name = format!("cursor-{id}");
             let place = daemon.book.cursor(&daemon.client, &name);
-            let mut log = Log::new(id.clone(), daemon.cursor(name, place));
+            let backlog = daemon.shared.metrics.health.gauge(&daemon.client);
+            let mut log = Log::new(id.clone(), daemon.cursor(name, place), backlog);
             log.stopped_after = first_start;
             Container { log: Some(log), status: String::new(), due: Instant::now(), pause: PAUSE_MIN }
         });
@@ -235,6 +253,15 @@ impl Follower {
         }
         let Some(container) = self.containers.get_mut(&log.id) else { return };
         let pause = container.pause;
+        if let Some(error) = outcome.as_ref().err().filter(|error| !error.is::<NotFound>()) {
+            let source = format!("the log of the container {}", log.name.trim_start_matches('/'));
+            self.daemon.shared.metrics.health.handle_unreadable(
+                &source,
+                error,
+                pause + self.daemon.config.period,
+            );
+        }
+
         let (wait, pause) = match outcome {
             Ok(Outcome::Stopped) => (PAUSE_MAX, PAUSE_MIN),
             Ok(Outcome::NoLog) => (100 * PAUSE_MAX, PAUSE_MAX),

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use encoding_rs::Encoding;
@@ -13,6 +14,7 @@ use super::positions::Record;
 use super::rotation::{is_derived, is_rotated_path, uncompressed};
 use super::survey::Found;
 use super::tail::{Lines, Position, Print, Read, Tail};
+use super::waiting::Waiting;
 pub(super) use crate::clock::SECOND;
 use crate::labels::{FILENAME, Labels};
 use crate::metrics::Metrics;
@@ -70,6 +72,7 @@ pub(super) struct Known {
     pub(super) was_unreachable: bool,
     /// After the first read since a restart: the lines that precede those that were read.
     pub(super) context: Vec<Bytes>,
+    waiting: Waiting,
 }
 
 #[derive(Debug)]
@@ -140,6 +143,7 @@ impl Known {
             is_examined: false,
             was_unreachable: false,
             context: Vec::new(),
+            waiting: Waiting::default(),
         }
     }
 
@@ -328,6 +332,9 @@ impl Known {
                     let skipped = usize::try_from(skipped).unwrap_or(usize::MAX).min(lines.texts.len());
                     lines.texts.drain(..skipped);
                     lines.first += skipped as u64;
+                    if let Some(line) = lines.texts.last() {
+                        self.waiting.handle_read(line);
+                    }
                     let (path, labels) = (display(&record.log), open.labels.clone());
                     open.tail.report(metrics, &path);
                     let Stat { size, modified, .. } = open.tail.stat().unwrap_or_default();
@@ -339,6 +346,7 @@ impl Known {
                 Ok(Read::Emptied) => open.state = State::Emptied,
                 Err(error) => {
                     metrics.report(&losses::UNREADABLE, &display(&record.path), 1, &error);
+                    metrics.health.handle_unreadable(&display(&record.path), &error, Duration::ZERO);
                     open.state = State::Failed;
                 }
             }
@@ -371,6 +379,25 @@ impl Known {
             true => size,
             false => size.saturating_sub(open.tail.position().offset),
         }
+    }
+
+    /// The number of bytes that wait to be read, and when the first of them was written. A compressed file counts whole.
+    pub(super) fn backlog(&mut self, now: i64) -> Option<(u64, i64)> {
+        let open = self.open.as_ref().filter(|open| open.state == State::Reading);
+        let unread = open.and_then(|open| {
+            let stat = open.tail.stat().ok()?;
+            let offset = if open.tail.is_compressed() { 0 } else { open.tail.position().offset };
+            // A last line without a newline waits for its writer.
+            let is_drained = open.is_drained && open.tail.seen().is_none_or(|(size, _)| size == stat.size);
+
+            (offset < stat.size && !is_drained).then_some((stat, offset))
+        });
+
+        let Some((stat, offset)) = unread else {
+            self.waiting.handle_caught_up();
+            return None;
+        };
+        Some((stat.size - offset, self.waiting.handle_scan(stat, offset, now)))
     }
 
     /// Whether some lines may be neither delivered nor saved.

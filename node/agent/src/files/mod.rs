@@ -19,6 +19,7 @@ pub mod rotation;
 pub(crate) mod shares;
 mod survey;
 pub mod tail;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -67,8 +68,8 @@ pub struct Tracker {
     newest: i64,
     /// Paths with this prefix are never read.
     own: Option<String>,
-    /// Paths that were unreadable in the last scan.
-    unreadable: BTreeSet<String>,
+    /// Paths that were unreadable in the last scan, with their errors.
+    pub(crate) unreadable: BTreeMap<String, String>,
     metrics: Metrics,
 }
 
@@ -102,7 +103,7 @@ impl Tracker {
             copies,
             newest,
             own: None,
-            unreadable: BTreeSet::new(),
+            unreadable: BTreeMap::new(),
             metrics: Metrics::default(),
         }
     }
@@ -209,8 +210,9 @@ impl Tracker {
         self.share_descriptors(now, disk);
         // A file that is not found was renamed during the scan.
         errors.retain(|_, error| error.kind() != io::ErrorKind::NotFound);
-        let before = std::mem::replace(&mut self.unreadable, errors.keys().cloned().collect());
-        errors.retain(|path, _| !before.contains(path));
+        let unreadable = errors.iter().map(|(path, error)| (path.clone(), error.to_string())).collect();
+        let before = std::mem::replace(&mut self.unreadable, unreadable);
+        errors.retain(|path, _| !before.contains_key(path));
         errors
     }
 
@@ -386,6 +388,14 @@ impl Tracker {
             self.turn = at + 1;
             read(&mut self.files[at], &self.metrics)
         })
+    }
+
+    /// The number of bytes that wait to be read, and when the oldest of them was written. Call it after each scan.
+    pub(crate) fn backlog(&mut self, now: i64) -> Option<(u64, i64)> {
+        let backlogs = self.own_files().filter_map(|file| file.backlog(now));
+
+        backlogs
+            .reduce(|(total, oldest), (bytes, written)| (total.saturating_add(bytes), oldest.min(written)))
     }
 
     /// Finds the files that were truncated, which otherwise only a read does.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::time::Duration;
 
 use super::file::{JournalEntry, JournalFile, Place, Record};
 use super::losses::{DAMAGED_FILE, NO_JOURNAL, TOO_OLD, UNREADABLE};
@@ -130,11 +131,13 @@ impl Directory {
                     }
                     self.files.insert(stat.id, State::Invalid(stat));
                 }
-                Err(error) => self.metrics.report(&UNREADABLE, &path, 1, &error),
+                Err(error) => report_unreadable(&self.metrics, &path, &error),
             }
         }
         if there.is_empty() {
-            self.metrics.report(&NO_JOURNAL, &self.paths.join(", "), 1, &"check `path` and its permissions");
+            let paths = self.paths.join(", ");
+            self.metrics.health.handle_unreadable(&paths, &"there are no journal files", Duration::ZERO);
+            self.metrics.report(&NO_JOURNAL, &paths, 1, &"check `path` and its permissions");
         }
         // Files on a share that does not respond are not deleted.
         if self.paths.iter().any(|path| is_unresponsive(disk, path)) {
@@ -205,7 +208,7 @@ impl Directory {
         disk.list(directory).unwrap_or_else(|error| {
             // Most hosts have only one of the two default directories.
             if error.kind() != io::ErrorKind::NotFound {
-                self.metrics.report(&UNREADABLE, directory, 1, &error);
+                report_unreadable(&self.metrics, directory, &error);
             }
             Vec::new()
         })
@@ -298,13 +301,18 @@ impl Reading {
                     return false;
                 }
                 Err(error) => {
-                    metrics.report(&UNREADABLE, &self.path, 1, &error);
+                    report_unreadable(metrics, &self.path, &error);
                     break;
                 }
             }
         }
         true
     }
+}
+
+fn report_unreadable(metrics: &Metrics, path: &str, error: &io::Error) {
+    metrics.report(&UNREADABLE, path, 1, error);
+    metrics.health.handle_unreadable(path, error, Duration::ZERO);
 }
 
 /// The number of a file's entries that are not older than `since`.

@@ -22,6 +22,7 @@ use self::losses::{NO_LABELS, NO_MESSAGE};
 use crate::config::Journal;
 use crate::entry::Entry;
 use crate::files::disk::Disk;
+use crate::host::lag::Backlog;
 use crate::labels::{Labels, visible};
 use crate::metrics::{JOURNAL_ERRORS, JOURNAL_LINES};
 use crate::relabel::{Rule, relabel};
@@ -79,6 +80,7 @@ impl JournalReader {
         let mut next_look = Instant::now();
         let mut pause = Pause::default();
         let mut is_saving = false;
+        let backlog = self.worker.shared.metrics.health.gauge(self.worker.client());
 
         loop {
             let patience = if is_saving { Duration::ZERO } else { POLL };
@@ -101,12 +103,19 @@ impl JournalReader {
 
             let mut entries = Vec::new();
             let mut last = None;
+            let mut count: usize = 0;
             for record in std::iter::from_fn(|| journal.next_record()).take(ENTRIES_MAX) {
                 let place = record.entry.place;
                 let timestamp = place.timestamp(previous.replace(place));
                 last = Some(place);
+                count += 1;
                 entries.extend(self.line(record, timestamp).map(|line| (place.line_number(), line)));
             }
+
+            let behind = last.filter(|_| count == ENTRIES_MAX);
+            backlog.set(
+                behind.map(|place| Backlog::since(place.timestamp(None), self.worker.shared.clock.now())),
+            );
             let Some(last) = last else {
                 self.worker.release_now(false);
                 self.save_deleted(&mut journal, false).await;

@@ -110,8 +110,7 @@ impl Agent {
         self.env.exec.run(move || book.begin_change(&trackers)).await;
         let mut removed = self.change_clients(connections).await;
 
-        let around =
-            Surroundings { config: &setup.config, env: &self.env, shared: &self.shared, book: &self.book };
+        let around = Surroundings { setup: &setup, env: &self.env, shared: &self.shared, book: &self.book };
         for prepared in jobs {
             let earlier = take_predecessor(&mut stopped, &prepared.job, &setup);
             let sinks = self.sinks(&prepared.job);
@@ -223,6 +222,7 @@ impl Agent {
                 client.spool.detach_all(END_WAIT / 3).await;
             }
         }
+        clients::send_last_reports(&mut self.clients).await;
     }
 }
 

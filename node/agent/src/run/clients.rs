@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fs, io};
 
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::book::Book;
 use super::worker::Shared;
 use crate::exec::Exec;
 use crate::files::positions;
+use crate::host::reporter::Reporter;
 use crate::send::outbox::{self, Outbox};
 use crate::send::{Connection, Destination, Lane};
 
@@ -24,6 +25,9 @@ pub(super) struct RunningClient {
     pub(super) spool: Arc<Lane>,
     end: watch::Sender<bool>,
     sending: JoinSet<()>,
+    reporting: JoinSet<()>,
+    /// Dropping it asks for the last health report.
+    end_reports: Option<oneshot::Sender<()>>,
 }
 
 /// The names of a client's outboxes.
@@ -44,7 +48,13 @@ impl RunningClient {
 
         let end = watch::Sender::new(false);
         let sending = [&lane, &spool].into_iter().map(|lane| lane.clone().run(end.subscribe())).collect();
-        RunningClient { destination, lane, spool, end, sending }
+
+        let lanes = [lane.clone(), spool.clone()];
+        let reporter =
+            Reporter::new(destination.clone(), lanes, shared.clock.clone(), shared.metrics.health.clone());
+        let (end_reports, reports_ended) = oneshot::channel();
+        let reporting = JoinSet::from_iter([reporter.run(reports_ended)]);
+        RunningClient { destination, lane, spool, end, sending, reporting, end_reports: Some(end_reports) }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -71,6 +81,14 @@ impl RunningClient {
     pub(super) async fn drain(&mut self) {
         self.flush();
         while self.sending.join_next().await.is_some() {}
+    }
+}
+
+/// Reports the shutdown to all destinations at once.
+pub(super) async fn send_last_reports(clients: &mut [RunningClient]) {
+    clients.iter_mut().for_each(|client| client.end_reports = None);
+    for client in clients {
+        client.reporting.join_next().await;
     }
 }
 

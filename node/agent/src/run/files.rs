@@ -18,6 +18,9 @@ use crate::config::Limits;
 use crate::entry::Entry;
 use crate::files::disk::Disk;
 use crate::files::{Chunk, Target, Tracker, losses, name};
+use crate::host::health::BacklogGauge;
+use crate::host::lag::{Backlog, age};
+use crate::host::protocol::PROBLEMS_MAX;
 use crate::metrics::{FILE_BYTES, FILES_ACTIVE, READ_BYTES, READ_LINES, TARGETS_ACTIVE};
 use crate::planted;
 
@@ -54,6 +57,10 @@ pub(super) struct FileReader {
     pub started: (i64, Instant),
     /// The logs that are not read at present.
     pub pauses: BTreeMap<String, Pause>,
+    /// For health reports.
+    pub backlog: BacklogGauge,
+    /// The size of all lines that were read.
+    pub read_bytes: u64,
 }
 
 impl FileReader {
@@ -149,6 +156,7 @@ impl FileReader {
         let earlier = |line| Entry { labels: chunk.labels.clone(), line, ..Entry::default() };
         self.worker.replay(context.into_iter().map(earlier).collect());
 
+        self.read_bytes += chunk.lines.texts.iter().map(|text| text.len() as u64 + 1).sum::<u64>();
         let path = chunk.path.clone();
         let pause = self.worker.process(self.entries(chunk, modified));
         if pause.is_active() {
@@ -202,7 +210,23 @@ impl FileReader {
         }
 
         let period = self.period.max(POLL);
-        Instant::now() + (start.elapsed() * LOOK_SHARE).clamp(LOOK_MIN.min(period), period)
+        let wait = (start.elapsed() * LOOK_SHARE).clamp(LOOK_MIN.min(period), period);
+        self.publish_health(&mut tracker, wait);
+        Instant::now() + wait
+    }
+
+    fn publish_health(&self, tracker: &mut Tracker, next_scan: Duration) {
+        for (path, error) in tracker.unreadable.iter().take(PROBLEMS_MAX) {
+            self.worker.shared.metrics.health.handle_unreadable(&name::display(path), error, next_scan);
+        }
+
+        let now = self.steady_time();
+        self.backlog.set(tracker.backlog(now).map(|(bytes, written)| Backlog {
+            bytes,
+            age: age(written, now),
+            position: self.read_bytes as f64,
+            remaining: bytes as f64,
+        }));
     }
 
     fn entries(&self, chunk: Chunk, modified: Option<NonZeroI64>) -> Vec<Entry> {

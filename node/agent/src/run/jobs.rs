@@ -18,7 +18,7 @@ use super::Env;
 use super::book::{Book, Cursor, Kept};
 use super::files::FileReader;
 use super::worker::{Fan, Shared, Sink, Worker};
-use crate::config::{Config, Docker, Files, Job, Journal, Source};
+use crate::config::{Config, Docker, Files, Job, Journal, Setup, Source};
 use crate::discovery;
 use crate::docker::{self, Daemon};
 use crate::entry::Entry;
@@ -64,7 +64,7 @@ impl PreparedJob {
 
 /// What all jobs share.
 pub(super) struct Surroundings<'a> {
-    pub(super) config: &'a Config,
+    pub(super) setup: &'a Setup,
     pub(super) env: &'a Env,
     pub(super) shared: &'a Shared,
     pub(super) book: &'a Arc<Book>,
@@ -102,7 +102,7 @@ impl RunningJob {
         let end = watch::Sender::new(false);
         let worker = |(pipeline, sink)| {
             Worker::new(around.shared.clone(), pipeline, sink)
-                .limited(around.config.limits)
+                .limited(around.setup.config.limits)
                 .until(end.subscribe())
         };
         let mut workers: Vec<Worker> = pipelines.into_iter().zip(sinks).map(worker).collect();
@@ -147,7 +147,7 @@ impl RunningJob {
         workers: Vec<Worker>,
         around: &Surroundings<'_>,
     ) -> Result<()> {
-        let Surroundings { config, env, book, .. } = around;
+        let Surroundings { setup: Setup { config, .. }, env, book, .. } = around;
         let targets = discovery::start(&self.job, files, &env.disk, &mut self.tasks);
         let directory = std::env::current_dir().unwrap_or_default().to_string_lossy().into_owned();
 
@@ -163,6 +163,8 @@ impl RunningJob {
             self.trackers.push(tracker.clone());
 
             let reader = FileReader {
+                backlog: around.shared.metrics.health.gauge(worker.client()),
+                read_bytes: 0,
                 tracker,
                 worker,
                 disk: env.disk.clone(),
@@ -188,12 +190,16 @@ impl RunningJob {
     ) -> Result<()> {
         for worker in workers {
             let place = around.book.cursor(worker.client(), &format!("cursor-{earlier_name}"));
-            let running_time = if place.is_some() { self.started.elapsed() } else { Duration::ZERO };
+            let extra_age = match place {
+                Some(_) if around.setup.resuming_journals.contains(&self.job.name) => Duration::MAX,
+                Some(_) => self.started.elapsed(),
+                None => Duration::ZERO,
+            };
             let cursor = Arc::new(Cursor::new(format!("cursor-{}", self.job.name), place, str::to_owned));
             around.book.add(worker.client(), cursor.clone());
 
             let reader = JournalReader {
-                config: Journal { max_age: journal.max_age.saturating_add(running_time), ..journal.clone() },
+                config: Journal { max_age: journal.max_age.saturating_add(extra_age), ..journal.clone() },
                 rules: self.job.rules.clone(),
                 disk: around.env.disk.clone(),
                 cursor,

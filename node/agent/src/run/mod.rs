@@ -53,7 +53,7 @@ pub async fn run(config: Config, env: Env, prints: bool, end: impl Future<Output
     run_with_reloads(config.into(), env, prints, reloads, end).await
 }
 
-/// Like [`run`], with a configuration that can change.
+/// Like [`run`], with a configuration that can change. `end` is first polled when all jobs have started.
 ///
 /// # Errors
 /// As [`run`].
@@ -158,6 +158,7 @@ async fn reload(agent: &mut Agent, reloads: &Reloads, first: &Setup) -> Result<R
         Err(error) => {
             let message = format!("failed to reload the configuration; keeping the previous one: {error:#}");
             agent.shared.metrics.add(&RELOAD_FAILURES, &[], 1.0);
+            agent.shared.metrics.health.set_reload_failure(Some(message.clone()));
             tracing::error!("{message}");
             return Ok(Err(message));
         }
@@ -165,6 +166,7 @@ async fn reload(agent: &mut Agent, reloads: &Reloads, first: &Setup) -> Result<R
 
     agent.apply(change).await?;
     agent.shared.metrics.add(&RELOADS, &[], 1.0);
+    agent.shared.metrics.health.set_reload_failure(None);
     let mut message = String::from("reloaded the configuration");
     if needs_restart {
         message += "; restart the agent to apply the changes under `server` and `positions`";

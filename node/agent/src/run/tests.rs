@@ -1,5 +1,7 @@
 //! Runs a whole agent on real files, with paused time, against a server that misbehaves in one way.
 
+mod reports;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
@@ -22,6 +24,7 @@ use crate::config::{Client, Setup};
 use crate::exec::Exec;
 use crate::files::disk::SystemDisk;
 use crate::flags::Flags;
+use crate::host::protocol::{BUDGET_MARKER, Report, ReportResponse};
 use crate::journal::tests as journal;
 use crate::metrics::Metrics;
 use crate::send::tests::{Pushed, pushed};
@@ -51,6 +54,10 @@ struct State {
     stored: Vec<Pushed>,
     seen: BTreeSet<Pushed>,
     metrics: Metrics,
+    reports: Vec<Report>,
+    response: ReportResponse,
+    /// The time until which the host's budget is spent. Files named `quiet` are accepted meanwhile.
+    spent_until: i64,
 }
 
 impl World {
@@ -86,6 +93,17 @@ impl Store for World {
 
         state.received_bytes += body.len();
         let lines = pushed(tenant, &body);
+        let budget = state.response.budget as i64;
+        if budget > 0 {
+            if state.spent_until > self.true_time() && lines.iter().any(|line| !line.stream.contains("quiet"))
+            {
+                return Answer::of(StatusCode::TOO_MANY_REQUESTS, &format!("{BUDGET_MARKER}{budget}; retry"));
+            }
+            let bytes: i64 = lines.iter().map(|line| line.text.len() as i64).sum();
+            state.spent_until =
+                state.spent_until.max(self.true_time() - 5 * SECOND) + bytes * SECOND / budget;
+        }
+
         let text = |time: i64| jiff::Timestamp::from_second(time / SECOND).unwrap();
         let oldest = self.true_time() - 720 * HOUR;
         let mut error = None;
@@ -111,6 +129,16 @@ impl Store for World {
         }
 
         Response::new(self.push(tenant, body).await, self.time().await)
+    }
+
+    async fn report(&self, _: Option<&str>, report: &Report) -> Result<Option<ReportResponse>, String> {
+        let mut state = self.state();
+        if state.is_down {
+            return Err("down".into());
+        }
+
+        state.reports.push(report.clone());
+        Ok(Some(state.response.clone()))
     }
 
     async fn time(&self) -> Option<i64> {

@@ -139,7 +139,7 @@ impl Worker {
     }
 
     /// The name under which the positions of its destination are saved.
-    pub(super) fn client(&self) -> &str {
+    pub(crate) fn client(&self) -> &str {
         self.sink.name()
     }
 

@@ -103,6 +103,11 @@ impl Batcher {
         self.settings.bytes = bytes;
     }
 
+    /// The size of all lines.
+    pub(super) fn bytes(&self) -> usize {
+        self.filling.values().map(|(_, batch)| batch).chain(&self.ready).map(|batch| batch.bytes).sum()
+    }
+
     /// The oldest timestamp of all lines, in nanoseconds since the Unix epoch.
     pub fn oldest(&self) -> Option<i64> {
         let filling = self.filling.values().map(|(_, batch)| batch.oldest);

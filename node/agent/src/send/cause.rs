@@ -1,6 +1,7 @@
 //! Reads from the error texts of Loki and Grapevine what is wrong with a push.
 
 use crate::clock::SECOND;
+use crate::host::protocol::BUDGET_MARKER;
 
 /// Parts of the errors that concern some streams only, and that end by themselves or by a change of settings.
 const OF_STREAMS: [&str; 3] =
@@ -48,6 +49,13 @@ impl Cause {
         }
         causes
     }
+}
+
+/// The host's budget in bytes per second, if the text says that it is exceeded.
+pub(super) fn exceeded_budget(text: &str) -> Option<u64> {
+    let (_, rest) = text.split_once(BUDGET_MARKER)?;
+
+    rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
 fn times_after<'t>(text: &'t str, marker: &'t str) -> impl Iterator<Item = i64> + 't {

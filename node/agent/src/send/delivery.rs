@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::body::{self, Line};
-use super::cause::Cause;
+use super::cause::{Cause, exceeded_budget};
 use super::encoding::unpack;
 use super::holds::Scope;
 use super::lane::Lane;
@@ -67,7 +67,8 @@ async fn try_deliver(lane: &Arc<Lane>, parcel: &Arc<Parcel>) -> Result<BTreeSet<
 
     // Nearly every batch is accepted as it is, and need not be decoded.
     let mut first_response = None;
-    if !is_inherited && bytes <= destination.request_bytes() && lane.queue().holds.is_empty() {
+    let fits = bytes <= destination.request_bytes() && manifest.bytes <= destination.budget_bytes();
+    if !is_inherited && fits && lane.queue().holds.is_empty() {
         let response = destination.push(manifest.tenant.as_deref(), packed.clone()).await;
         if response.answer == Answer::Taken {
             count_sent(lane, manifest.entries, bytes);
@@ -181,7 +182,7 @@ impl Delivery<'_> {
     /// The number of lines for the next request.
     fn next_count(&self) -> usize {
         let for_link = (self.lane.destination.request_bytes() as f64 * self.compression) as usize;
-        let mut room = for_link.min(self.accepted_bytes_max);
+        let mut room = for_link.min(self.accepted_bytes_max).min(self.lane.destination.budget_bytes());
         let lines = body::runs(&self.lines).take(self.streams_max).flatten();
 
         let mut count: usize = 0;
@@ -194,6 +195,10 @@ impl Delivery<'_> {
     }
 
     async fn handle(&mut self, response: Response, count: usize, bytes: usize) {
+        if let (Answer::Limited(_), Some(budget)) = (&response.answer, exceeded_budget(&response.text)) {
+            return self.handle_over_budget(budget, count);
+        }
+
         let causes = Cause::all(&response.text);
         let drops_when_limited = self.lane.destination.connection().client.drops_when_limited;
 
@@ -230,10 +235,38 @@ impl Delivery<'_> {
         }
 
         self.lines.drain(..count);
+        self.lane.queue().set_failure(self.parcel.number, None, Instant::now());
         self.failures = 0;
         self.retry = None;
         self.streams_max = self.streams_max.saturating_mul(2);
         self.parcel.lines_max.fetch_max(2 * count, Ordering::Relaxed);
+    }
+
+    /// Holds a stream that is rejected on its own. The node accepts the quiet ones if a request has no others.
+    fn handle_over_budget(&mut self, budget: u64, count: usize) {
+        self.lane.destination.set_budget(budget);
+        self.lane.queue().set_failure(self.parcel.number, None, Instant::now());
+
+        if self.narrow(count) {
+            // With the small streams together at the front, few requests find the large ones.
+            let mut runs: Vec<&[Line]> = body::runs(&self.lines).collect();
+            runs.sort_by_cached_key(|run| run.iter().map(Line::size).sum::<usize>());
+            self.lines = runs.concat();
+            return;
+        }
+
+        let stream = &self.lines[0].stream;
+        let scope = Scope::new(self.tenant(), Some(stream));
+        let backoff = self.lane.destination.connection().client.backoff;
+        let jitter: f64 = rand::random_range(0.7..1.3);
+        self.lane.queue().holds.handle_over_budget(
+            scope,
+            self.parcel.number,
+            backoff,
+            Instant::now(),
+            jitter,
+        );
+        self.lane.destination.warn_over_budget(stream);
     }
 
     /// Makes a stream, a tenant or the whole destination wait, whichever the failure concerns.
@@ -404,6 +437,7 @@ impl Delivery<'_> {
 
         tracing::warn!(host, stream, %reason, wait_s = wait.as_secs_f64(), "failed to send a batch; retrying");
         self.lane.destination.metrics.add(&BATCH_RETRIES, &labels, 1.0);
+        self.lane.queue().set_failure(self.parcel.number, Some(reason), Instant::now());
     }
 }
 

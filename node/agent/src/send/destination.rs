@@ -1,4 +1,5 @@
-//! A server with what the agent has learned about it: the speed of its link, its clock, and the timestamps that it rejects.
+//! A server with what the agent has learned about it: the speed of its link, its clock, the timestamps that it rejects, and
+//! its responses to health reports.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,6 +17,9 @@ use super::store::Store;
 use super::verdict::{Answer, Response};
 use crate::clock::{Clock, SECOND, Stamps};
 use crate::config::{Client, ClientLimits, Setup};
+use crate::entry::Entry;
+use crate::host::name::reported_name;
+use crate::host::protocol::Report;
 use crate::loss::{Effect, Loss};
 use crate::metrics::{BATCH_RETRIES, CLOCK_OFFSET, DROPPED_BYTES, DROPPED_ENTRIES, Metrics};
 use crate::planted;
@@ -23,6 +27,12 @@ use crate::stages::sets_tenants;
 
 /// How long the first lines wait for the server's time. It allows for a TLS handshake over a satellite.
 const FIRST_CONTACT_WAIT: Duration = Duration::from_secs(3);
+/// A request has the host's budget for at most so many seconds. A larger one would keep the other streams waiting.
+const BUDGET_SECONDS: u64 = 2;
+/// The minimum time between two warnings about the budget.
+const BUDGET_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The label that keeps the streams of clones apart.
+const CLONE_LABEL: &str = "agent_process";
 
 /// Changes the known time limits after a rejection.
 type LimitUpdate<'a> = &'a dyn Fn(&mut TimeLimits, ServerTime);
@@ -41,15 +51,20 @@ pub(crate) struct Connection {
     /// Whether stages can give lines to other tenants than the client's.
     pub(super) has_tenant_stages: bool,
     pub(super) store: Arc<dyn Store>,
+    /// The host's name and the hash of the configuration, or `None` if no health reports are sent.
+    pub(super) reported: Option<(String, u32)>,
 }
 
 impl Connection {
     pub(crate) fn new(client: &Client, setup: &Setup, store: Arc<dyn Store>) -> Connection {
+        let name = || reported_name(client, &setup.config.jobs).unwrap_or_default();
+
         Connection {
             client: client.clone(),
             limits: setup.limits_of(&client.name),
             has_tenant_stages: setup.config.jobs.iter().flat_map(|job| &job.stages).any(sets_tenants),
             store,
+            reported: setup.sends_reports.then(|| (name(), setup.digest as u32)),
         }
     }
 }
@@ -65,7 +80,7 @@ pub(crate) struct Destination {
     clock: Option<Arc<dyn Clock>>,
     stamps: Stamps,
     first_contact: OnceCell<()>,
-    reconfigured: Notify,
+    retry: Notify,
     state: Mutex<State>,
 }
 
@@ -80,6 +95,11 @@ struct State {
     logged_offset: i64,
     /// By tenant.
     time_limits: BTreeMap<Option<String>, TimeLimits>,
+    /// The host's budget in bytes of lines per second, or 0 if it has none.
+    budget: u64,
+    budget_warned: Option<Instant>,
+    /// Whether the server has seen another agent with this identity.
+    is_cloned: bool,
 }
 
 impl Destination {
@@ -107,7 +127,7 @@ impl Destination {
             clock,
             stamps: Stamps::default(),
             first_contact: OnceCell::new(),
-            reconfigured: Notify::new(),
+            retry: Notify::new(),
             state: Mutex::new(State {
                 link: Link::new(connection.limits.bytes_per_second),
                 connection: Arc::new(connection),
@@ -115,6 +135,9 @@ impl Destination {
                 offset: ClockOffset::default(),
                 logged_offset: 0,
                 time_limits: BTreeMap::new(),
+                budget: 0,
+                budget_warned: None,
+                is_cloned: false,
             }),
         }
     }
@@ -136,13 +159,79 @@ impl Destination {
         state.connection = Arc::new(connection);
         state.time_limits.clear();
 
-        self.reconfigured.notify_waiters();
+        self.retry_now();
+    }
+
+    /// Ends the current delays between retries.
+    pub(crate) fn retry_now(&self) {
+        self.retry.notify_waiters();
+    }
+
+    /// Completes and sends a health report, and learns from the response. Returns whether the server takes reports.
+    pub(crate) async fn report(&self, report: Report) -> Result<bool, String> {
+        let connection = self.connection();
+        let Some((name, config)) = connection.reported.clone() else { return Ok(false) };
+        let report = Report { name, config, ..report };
+        let Some(response) = connection.store.report(connection.client.tenant.as_deref(), &report).await?
+        else {
+            return Ok(false);
+        };
+
+        self.set_budget(response.budget);
+        if response.is_cloned && !std::mem::replace(&mut self.lock().is_cloned, true) {
+            tracing::warn!(
+                host = self.host,
+                "another agent has the identity of this host; adding the label `{CLONE_LABEL}` to new lines. \
+                 On the clone, run `grapevine agent join TOKEN --name NAME`"
+            );
+        }
+        Ok(true)
+    }
+
+    /// Gives a clone its own streams, because the server merges equal lines that have the same stream and time.
+    pub(super) fn label_if_cloned(&self, entries: &mut [Entry]) {
+        if !self.lock().is_cloned {
+            return;
+        }
+
+        let process = format!("{:08x}", self.metrics.health.process());
+        for run in entries.chunk_by_mut(|one, next| one.labels == next.labels) {
+            let mut labels = run[0].labels.clone();
+            Arc::make_mut(&mut labels).insert(CLONE_LABEL.to_owned(), process.clone());
+            run.iter_mut().for_each(|entry| entry.labels = labels.clone());
+        }
+    }
+
+    pub(super) fn set_budget(&self, bytes_per_second: u64) {
+        self.lock().budget = bytes_per_second;
+    }
+
+    /// The size that the lines of a request should not exceed because of the host's budget.
+    pub(super) fn budget_bytes(&self) -> usize {
+        match self.lock().budget {
+            0 => usize::MAX,
+            budget => usize::try_from(budget.saturating_mul(BUDGET_SECONDS)).unwrap_or(usize::MAX),
+        }
+    }
+
+    pub(super) fn warn_over_budget(&self, stream: &str) {
+        let mut state = self.lock();
+        if state.budget_warned.is_none_or(|warned| warned.elapsed() >= BUDGET_WARNING_INTERVAL) {
+            state.budget_warned = Some(Instant::now());
+            let bytes_per_second = state.budget;
+            tracing::warn!(
+                host = self.host,
+                stream,
+                bytes_per_second,
+                "this host exceeded its budget; delaying the stream"
+            );
+        }
     }
 
     /// Waits before a retry.
     pub(super) async fn back_off(&self, wait: Duration) {
         // The timeout is the usual end.
-        let _ = timeout(wait, self.reconfigured.notified()).await;
+        let _ = timeout(wait, self.retry.notified()).await;
     }
 
     /// The size that a compressed request should not exceed.
@@ -184,7 +273,7 @@ impl Destination {
     }
 
     /// Asks once for the server's time, so that the first lines get the right time too.
-    pub(super) async fn make_contact(&self) {
+    pub(crate) async fn make_contact(&self) {
         let ask = async || {
             let start = Instant::now();
             if let Ok(Some(date)) = timeout(FIRST_CONTACT_WAIT, self.connection().store.time()).await {

@@ -13,6 +13,9 @@ use super::restamp::original_stream;
 use super::retry::Retry;
 use crate::config::Backoff;
 
+/// How often a stream is retried while the host exceeds its budget. The node saves up the budget of five seconds.
+const BUDGET_RETRY: Duration = Duration::from_secs(1);
+
 /// One stream of a tenant, or all of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Scope {
@@ -97,6 +100,22 @@ impl Holds {
         let wait = retry.wait();
         *due = now + wait;
         wait
+    }
+
+    /// Records a rejection for the host's budget. A stream that has just had its turn waits longer, so that others get theirs.
+    pub(super) fn handle_over_budget(
+        &mut self,
+        scope: Scope,
+        batch: u64,
+        backoff: Backoff,
+        now: Instant,
+        jitter: f64,
+    ) {
+        let hold = self.0.entry(scope).or_default();
+        hold.batches.insert(batch);
+
+        let wait = if hold.retry.is_some() { BUDGET_RETRY } else { 2 * BUDGET_RETRY };
+        hold.retry = Some((now + wait.mul_f64(jitter), Retry::new(backoff, batch)));
     }
 
     pub(super) fn handle_accepted(&mut self, tenant: Option<&str>, selector: &str) {

@@ -26,6 +26,7 @@ use super::store::Store;
 use crate::config::{Client, ClientLimits};
 use crate::entry::Entry;
 use crate::exec::Exec;
+use crate::host::lag::Backlog;
 use crate::labels::{TENANT, to_selector};
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_SENT_AT_ONCE};
 use crate::metrics::{ENCODED_BYTES, Metrics};
@@ -76,7 +77,7 @@ impl Lane {
         let limits = ClientLimits { buffer_bytes: u64::MAX, ..ClientLimits::default() };
 
         Lane::to(Arc::new(Destination::new(
-            Connection { client: client.clone(), limits, has_tenant_stages: false, store },
+            Connection { client: client.clone(), limits, has_tenant_stages: false, store, reported: None },
             None,
             metrics,
         )))
@@ -120,7 +121,7 @@ impl Lane {
         for (file, manifest) in found.waiting {
             let parcel = Parcel::found(self.sealer().take_number(), (file, manifest.clone()));
             let is_detached = manifest.lines.is_empty() && parcel.detach(&self.storage);
-            self.queue().push(Arc::new(parcel), &manifest, is_detached);
+            self.queue().push(Arc::new(parcel), &manifest, is_detached, None);
         }
         self
     }
@@ -155,6 +156,25 @@ impl Lane {
     /// The age of that line by the server's clock, in nanoseconds.
     pub(crate) fn lag(&self) -> Option<i64> {
         Some(self.destination.time()?.now.saturating_sub(self.oldest()?).max(0))
+    }
+
+    /// The lines that are read and not delivered.
+    pub(crate) fn backlog(&self) -> Backlog {
+        let time = self.destination.time().map_or(0, |time| time.now);
+        let queued = self.queue().backlog(Instant::now(), time);
+
+        Backlog { bytes: queued.bytes + self.batcher().bytes() as u64, ..queued }
+    }
+
+    /// What keeps lines from being delivered, for health reports.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let failure = self
+            .queue()
+            .lasting_failure(Instant::now())
+            .map(|reason| format!("failed to send lines: {reason}"));
+        let full = "the buffer for unsent lines is full; raise `max_buffer_size`";
+
+        failure.into_iter().chain((!self.has_buffer_space()).then(|| full.to_owned())).collect()
     }
 
     fn batcher(&self) -> MutexGuard<'_, Batcher> {
@@ -247,6 +267,7 @@ impl Lane {
 
     /// Adds lines even if the queue is full. Returns a hold that some of them will wait for.
     pub(crate) fn add_now(&self, mut entries: Vec<Entry>) -> HoldWatch {
+        self.destination.label_if_cloned(&mut entries);
         let hold = self.hold_of(&entries).unwrap_or_default();
         if let Some(time) = self.destination.time().filter(|time| time.offset != 0) {
             entries.iter_mut().for_each(|entry| entry.correct_stamp(time.offset));
@@ -393,7 +414,8 @@ impl Lane {
         // The margin lets a batch that compresses less than this one fit into one request too.
         let for_link =
             0.9 * self.destination.request_bytes() as f64 * manifest.bytes as f64 / packed.len() as f64;
-        let batch_bytes = (for_link as usize).max(THIN_BATCH_BYTES).min(self.batch_bytes_max());
+        let for_request = (for_link as usize).min(self.destination.budget_bytes());
+        let batch_bytes = for_request.max(THIN_BATCH_BYTES).min(self.batch_bytes_max());
         self.batcher().set_bytes(batch_bytes);
 
         let contents =
@@ -404,7 +426,7 @@ impl Lane {
 
         let parcel = Arc::new(Parcel::new(sealer.take_number(), contents, receipts, &self.storage));
         let is_detached = self.spool.is_some() && parcel.detach(&self.storage);
-        self.queue().push(parcel, &manifest, is_detached);
+        self.queue().push(parcel, &manifest, is_detached, Some(Instant::now()));
     }
 
     fn batch_bytes_max(&self) -> usize {

@@ -1,35 +1,41 @@
 //! The HTTP client for the push API of Loki, VictoriaLogs and Grapevine.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use grapevine_tls::{advice, pem, trust};
 use reqwest::header::{
-    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, DATE, HeaderMap, HeaderName, HeaderValue,
-    LOCATION,
+    self, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, DATE, HeaderMap, HeaderName,
+    HeaderValue, LOCATION,
 };
 use reqwest::redirect::Policy;
-use reqwest::{ClientBuilder, Proxy, StatusCode};
+use reqwest::{ClientBuilder, Proxy, RequestBuilder, StatusCode};
 use url::Url;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::encoding::{Encoding, unpack};
-use super::verdict::Reply;
-use super::{Answer, Response, Store, Stores};
+use super::store::{Store, Stores};
+use super::verdict::{Answer, Reply, Response};
 use crate::config::{Client, Login, Secret, Tls};
 use crate::exec::Exec;
+use crate::host::protocol::{CREDENTIAL_PREFIX, REPORT_PATH, Report, ReportResponse, SUPPORT_HEADER};
 use crate::identity::Identity;
 use crate::metrics::{Metrics, REQUEST_DURATION};
-use crate::response::beginning;
+use crate::response::{beginning, excerpt};
 
 /// Maximum number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 5;
 /// Number of bytes of a response that are read. A cause that the agent can correct may follow many others.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// The timeout of a health report, which may wait behind two pushes on a thin link.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
+/// TCP probes a connection that is idle for so long. Health reports come more often, so an idle host sends no probes.
+const KEEPALIVE: Duration = Duration::from_secs(40);
 
 /// The `User-Agent` header of the agent.
 pub const USER_AGENT: &str = concat!("grapevine-agent/", env!("CARGO_PKG_VERSION"));
@@ -89,6 +95,12 @@ pub struct Http {
     current: AtomicUsize,
     /// Whether the last response advertised gzip (RFC 7694), which compresses better than Snappy.
     takes_gzip: AtomicBool,
+    /// The index of the URL that took the last health report.
+    reporting: AtomicUsize,
+    /// Whether each URL that has responded takes health reports.
+    takes_reports: Mutex<BTreeMap<Url, bool>>,
+    /// Health reports omit it to stay small, unless it is configured.
+    user_agent: HeaderValue,
     login: Login,
     timeout: Duration,
     metrics: Metrics,
@@ -106,6 +118,9 @@ impl Http {
             let value = HeaderValue::from_str(value).with_context(wrong)?;
             headers.insert(HeaderName::from_bytes(name.as_bytes()).with_context(wrong)?, value);
         }
+        let user_agent =
+            headers.get(header::USER_AGENT).cloned().unwrap_or(HeaderValue::from_static(USER_AGENT));
+
         // Other redirects turn the push into a GET without the lines.
         let redirects = Policy::custom(|attempt| {
             let keeps_body =
@@ -117,7 +132,7 @@ impl Http {
             }
         });
         let builder =
-            ClientBuilder::new().user_agent(USER_AGENT).connect_timeout(client.timeout).redirect(redirects);
+            ClientBuilder::new().tcp_keepalive(KEEPALIVE).connect_timeout(client.timeout).redirect(redirects);
         // A relay before a thin link can stop reading for longer than the default of 30 seconds.
         let builder = builder.tcp_user_timeout(None);
         let mut builder = with_tls(builder.default_headers(headers), &client.tls)?;
@@ -129,6 +144,9 @@ impl Http {
             urls: client.urls.clone(),
             current: AtomicUsize::new(0),
             takes_gzip: AtomicBool::new(false),
+            reporting: AtomicUsize::new(0),
+            takes_reports: Mutex::default(),
+            user_agent,
             login: client.login.clone(),
             timeout: client.timeout,
             metrics,
@@ -181,14 +199,8 @@ impl Http {
         if is_gzip {
             request = request.header(CONTENT_ENCODING, "gzip");
         }
-        if let Some(login) =
-            self.login.header().map_err(|error| format!("failed to read the credentials: {error}"))?
-        {
-            request = request.header(AUTHORIZATION, login);
-        }
-        if let Some(tenant) = tenant {
-            request = request.header("X-Scope-OrgID", tenant);
-        }
+        let request =
+            authorize(request, self.login()?.as_deref(), tenant).header(header::USER_AGENT, &self.user_agent);
         let start = tokio::time::Instant::now();
         let sent = request.send().await;
         let status = sent.as_ref().map_or("-1".to_owned(), |answer| answer.status().as_u16().to_string());
@@ -196,6 +208,7 @@ impl Http {
         self.metrics.observe(&REQUEST_DURATION, &labels, start.elapsed().as_secs_f64());
 
         let response = sent.map_err(|error| unreachable(url, &error))?;
+        self.learn_support(url, &response);
         let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let status = response.status();
         let takes_gzip =
@@ -219,6 +232,72 @@ impl Http {
             date: date(&response),
             text: beginning(response, RESPONSE_BYTES_MAX).await,
         })
+    }
+
+    fn login(&self) -> Result<Option<String>, String> {
+        self.login.header().map_err(|error| format!("failed to read the credentials: {error}"))
+    }
+
+    async fn get_ready(&self, url: &Url) -> Option<reqwest::Response> {
+        let request = self.client.get(route(url, "/ready")).header(header::USER_AGENT, &self.user_agent);
+        let response = request.timeout(self.timeout).send().await.ok()?;
+
+        self.learn_support(url, &response);
+        Some(response)
+    }
+
+    fn support(&self) -> MutexGuard<'_, BTreeMap<Url, bool>> {
+        self.takes_reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Support is never unlearned, because a proxy or an older node behind the same URL responds without the header.
+    fn learn_support(&self, url: &Url, response: &reqwest::Response) {
+        let has_header = response.headers().contains_key(SUPPORT_HEADER);
+
+        if has_header || !response.status().is_server_error() {
+            *self.support().entry(url.clone()).or_default() |= has_header;
+        }
+    }
+
+    async fn takes_reports(&self, url: &Url) -> bool {
+        if !self.support().contains_key(url) {
+            self.get_ready(url).await;
+        }
+
+        self.support().get(url) == Some(&true)
+    }
+}
+
+fn authorize(mut request: RequestBuilder, login: Option<&str>, tenant: Option<&str>) -> RequestBuilder {
+    if let Some(login) = login {
+        request = request.header(AUTHORIZATION, login);
+    }
+    if let Some(tenant) = tenant {
+        request = request.header("X-Scope-OrgID", tenant);
+    }
+
+    request
+}
+
+/// The URL of another route of the server that has this push URL.
+fn route(push: &Url, path: &str) -> Url {
+    let mut url = push.clone();
+    url.set_path(&format!("{}{path}", push.path().strip_suffix("/loki/api/v1/push").unwrap_or_default()));
+
+    url
+}
+
+async fn send_report(request: RequestBuilder, url: &Url) -> Result<ReportResponse, String> {
+    let response = request.timeout(REPORT_TIMEOUT).send().await.map_err(|error| unreachable(url, &error))?;
+    let status = response.status();
+    let text = excerpt(response).await;
+
+    match status {
+        StatusCode::NO_CONTENT => Ok(ReportResponse::default()),
+        StatusCode::OK => {
+            serde_json::from_str(&text).map_err(|error| format!("invalid response from `{url}`: {error}"))
+        }
+        _ => Err(format!("{status}: {text}")),
     }
 }
 
@@ -279,14 +358,39 @@ impl Store for Http {
         response
     }
 
+    async fn report(&self, tenant: Option<&str>, report: &Report) -> Result<Option<ReportResponse>, String> {
+        let login = self.login()?;
+        let token = login.as_deref().and_then(|login| login.split_once(' '));
+        let has_credential = token.is_some_and(|(_, token)| token.starts_with(CREDENTIAL_PREFIX));
+        let mut report = report.clone();
+        if has_credential {
+            report.name.clear();
+        } else if report.name.is_empty() {
+            return Ok(None);
+        }
+
+        let body = serde_json::to_vec(&report).expect("a report has only strings and numbers");
+        let first = self.reporting.load(Ordering::Relaxed);
+        let mut outcome = Ok(None);
+        for at in (first..self.urls.len()).chain(0..first) {
+            if !has_credential && !self.takes_reports(&self.urls[at]).await {
+                continue;
+            }
+
+            let url = route(&self.urls[at], REPORT_PATH);
+            let request = authorize(self.client.post(url.clone()), login.as_deref(), tenant);
+            outcome = send_report(request.body(body.clone()), &url).await.map(Some);
+            if outcome.is_ok() {
+                self.reporting.store(at, Ordering::Relaxed);
+                break;
+            }
+        }
+        outcome
+    }
+
     async fn time(&self) -> Option<i64> {
         for url in &self.urls {
-            let mut ready = url.clone();
-            ready.set_path(&format!(
-                "{}/ready",
-                url.path().strip_suffix("/loki/api/v1/push").unwrap_or_default()
-            ));
-            let Ok(response) = self.client.get(ready).timeout(self.timeout).send().await else { continue };
+            let Some(response) = self.get_ready(url).await else { continue };
 
             // Without TLS, a web page can come from a captive portal, whose clock proves nothing.
             let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
@@ -307,7 +411,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::Http;
-    use crate::config::Client;
+    use crate::config::{Client, Login, Secret};
+    use crate::host::protocol::{Report, SUPPORT_HEADER};
     use crate::metrics::Metrics;
     use crate::send::encoding::Encoding;
     use crate::send::{Answer, Store};
@@ -355,6 +460,39 @@ mod tests {
         ] {
             let answer = push(scheme, path).await;
             assert!(matches!(&answer, Answer::Later(reason) if reason.contains(cause)), "{path}: {answer:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_report_goes_to_the_first_working_url_that_is_known_to_take_it() {
+        let ready = || any(async || [(SUPPORT_HEADER, "1")]);
+        let routes = Router::new()
+            .route("/loki/host/report", any(async || r#"{"budget":1}"#))
+            .route("/failing/ready", ready())
+            .route("/node/ready", ready())
+            .route("/node/host/report", any(async || r#"{"budget":2}"#));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async { axum::serve(listener, routes).await });
+
+        for (servers, token, name, expected) in [
+            ("loki", "shared", "a", Ok(None)),
+            ("loki", "gvhost~a", "", Ok(Some(1))),
+            ("loki failing node", "shared", "a", Ok(Some(2))),
+            ("failing loki", "shared", "a", Err(())),
+            ("node", "shared", "", Ok(None)),
+        ] {
+            let url = |server| format!("http://{address}/{server}/loki/api/v1/push").parse().unwrap();
+            let login = Login::Token("Bearer".into(), Secret::Text(token.into()));
+            let client = Client { urls: servers.split(' ').map(url).collect(), login, ..Client::default() };
+            let report = Report { name: name.into(), ..Report::default() };
+
+            let outcome = Http::new(&client, Metrics::default()).unwrap().report(None, &report).await;
+            assert_eq!(
+                outcome.map(|response| Some(response?.budget)).map_err(drop),
+                expected,
+                "{servers} {token}"
+            );
         }
     }
 

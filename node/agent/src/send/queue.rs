@@ -5,16 +5,33 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::holds::{Holds, Scope};
 use super::outbox::Manifest;
 use super::parcel::Parcel;
+use crate::host::lag::{Backlog, age};
 use crate::limits::BATCHES_WAITING_MAX;
 
 /// Maximum number of held batches, each of which takes about 1 KiB of memory.
 const HELD_MAX: usize = 20_000;
+/// A batch that has failed for so long without any progress is reported as a problem.
+const FAILING_AFTER: Duration = Duration::from_secs(20);
+
+/// What is known about a batch without loading it.
+#[derive(Debug, Default)]
+struct Pending {
+    /// The oldest timestamp.
+    oldest: i64,
+    lines: usize,
+    bytes: usize,
+    /// `None` for a batch from before the start.
+    queued: Option<Instant>,
+    /// Since when its requests fail, and the latest reason.
+    failure: Option<(Instant, String)>,
+}
 
 /// The batches of one send queue, by number.
 #[derive(Debug, Default)]
@@ -22,8 +39,7 @@ pub(super) struct Queue {
     pub(super) waiting: VecDeque<Arc<Parcel>>,
     pub(super) held: BTreeMap<u64, Arc<Parcel>>,
     pub(super) holds: Holds,
-    /// The oldest timestamp and the number of lines of each pending batch.
-    pending: BTreeMap<u64, (i64, usize)>,
+    pending: BTreeMap<u64, Pending>,
     /// The pending batches that are not detached.
     pub(super) attached: BTreeMap<u64, Arc<Parcel>>,
     /// Whether the last batch that went in flight was a held one. The two kinds take turns.
@@ -31,8 +47,15 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn push(&mut self, parcel: Arc<Parcel>, manifest: &Manifest, is_detached: bool) {
+    pub(super) fn push(
+        &mut self,
+        parcel: Arc<Parcel>,
+        manifest: &Manifest,
+        is_detached: bool,
+        queued: Option<Instant>,
+    ) {
         assert!(self.waiting.back().is_none_or(|last| last.number < parcel.number), "batches wait in order");
+        self.pending.insert(parcel.number, Pending { queued, ..Pending::default() });
         self.update(parcel.number, manifest);
         if !is_detached {
             self.attached.insert(parcel.number, parcel.clone());
@@ -43,7 +66,35 @@ impl Queue {
 
     /// Records which lines a batch has now.
     pub(super) fn update(&mut self, number: u64, manifest: &Manifest) {
-        self.pending.insert(number, (manifest.oldest, manifest.entries));
+        let pending = self.pending.entry(number).or_default();
+        pending.oldest = manifest.oldest;
+        pending.lines = manifest.entries;
+        pending.bytes = manifest.bytes;
+    }
+
+    /// Records why the latest request of a batch has failed, or that it has not.
+    pub(super) fn set_failure(&mut self, number: u64, reason: Option<&str>, now: Instant) {
+        let Some(pending) = self.pending.get_mut(&number) else { return };
+        let since = pending.failure.as_ref().map_or(now, |(since, _)| *since);
+
+        pending.failure = reason.map(|reason| (since, reason.to_owned()));
+    }
+
+    /// The reason for which some batch keeps failing.
+    pub(super) fn lasting_failure(&self, now: Instant) -> Option<&str> {
+        let mut failures = self.pending.values().filter_map(|pending| pending.failure.as_ref());
+
+        failures.find(|(since, _)| now >= *since + FAILING_AFTER).map(|(_, reason)| reason.as_str())
+    }
+
+    /// Batches from before the start are as old as their lines, by the server's `time`. Only a shrinking queue counts as
+    /// progress, because other batches pass a held one.
+    pub(super) fn backlog(&self, now: Instant, time: i64) -> Backlog {
+        let bytes: u64 = self.pending.values().map(|pending| pending.bytes as u64).sum();
+        let waited = |first: &Pending| first.queued.map_or(age(first.oldest, time), |queued| now - queued);
+        let age = self.pending.values().next().map(waited).unwrap_or_default();
+
+        Backlog { bytes, age, position: -(bytes as f64), remaining: bytes as f64 }
     }
 
     /// Takes the batch to send next.
@@ -103,10 +154,10 @@ impl Queue {
     }
 
     pub(super) fn lines(&self) -> usize {
-        self.pending.values().map(|(_, lines)| lines).sum()
+        self.pending.values().map(|pending| pending.lines).sum()
     }
 
     pub(super) fn oldest(&self) -> Option<i64> {
-        self.pending.values().map(|(oldest, _)| *oldest).min()
+        self.pending.values().map(|pending| pending.oldest).min()
     }
 }

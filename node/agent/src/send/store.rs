@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::encoding::Encoding;
 use super::verdict::{Answer, Response};
 use crate::config::Client;
+use crate::host::protocol::{Report, ReportResponse};
 use crate::metrics::Metrics;
 
 /// A connection to a log server.
@@ -27,6 +28,16 @@ pub trait Store: Debug + Send + Sync {
     #[doc(hidden)]
     async fn time(&self) -> Option<i64> {
         None
+    }
+
+    /// Sends a health report. Returns `None` if the server takes none, and an error if the report did not arrive.
+    #[doc(hidden)]
+    async fn report(
+        &self,
+        _tenant: Option<&str>,
+        _report: &Report,
+    ) -> Result<Option<ReportResponse>, String> {
+        Ok(None)
     }
 
     /// The compression format that the server prefers.

@@ -9,6 +9,7 @@ use grapevine_agent::command::{self, End};
 use grapevine_base::config::sections::server::{Log, LogFormat};
 
 use crate::cli::exit::Exit;
+use crate::cli::server::notify;
 
 /// Arguments of `grapevine agent`: those of Promtail, whose flags have one dash.
 #[derive(Debug, Args)]
@@ -27,7 +28,7 @@ pub async fn run(args: AgentArgs) -> Result<Exit> {
         Continue((setup, flags)) => {
             let level = setup.config.log_level.clone().unwrap_or_else(|| "info".into());
             grapevine_base::telemetry::logging::start(&Log { level, format: LogFormat::Text })?;
-            command::run_setup(setup, &flags).await?;
+            command::run_setup(setup, &flags, || notify::tell("READY=1")).await?;
             Ok(Exit::Done)
         }
     }
