@@ -15,7 +15,7 @@ pub(crate) struct Backlog {
     pub(crate) bytes: u64,
     /// How long its oldest line has waited.
     pub(crate) age: Duration,
-    /// How far the work has come, and how much is left. Each source chooses its unit.
+    /// How far the work has come, and how much is left. The unit is bytes if the size is known, and otherwise seconds.
     pub(crate) position: f64,
     pub(crate) remaining: f64,
 }

@@ -110,7 +110,13 @@ impl Reporter {
     }
 
     fn backlogs(&self) -> BTreeMap<Place, Backlog> {
-        let readers = self.health.backlogs(self.lanes[0].name());
+        // Held files are read in rare bursts, so their bytes count as progress when they leave the queue.
+        let queued = self.lanes[0].backlog().bytes;
+        let mut readers = self.health.backlogs(self.lanes[0].name());
+        for (_, files) in readers.iter_mut().filter(|(_, backlog)| backlog.bytes > 0) {
+            files.position -= queued as f64;
+        }
+
         let queues = self.lanes.iter().enumerate().map(|(at, lane)| (Place::Queue(at), lane.backlog()));
 
         readers.into_iter().map(|(number, backlog)| (Place::Reader(number), backlog)).chain(queues).collect()
