@@ -2,6 +2,8 @@
 
 /// The agent beside a node.
 mod files;
+/// Joining a node, health reports and the budget.
+mod joining;
 /// The agent against journald, Podman and a Kubernetes API server.
 pub mod sources;
 /// The agent's `tls_config`.

@@ -109,7 +109,10 @@ fn containers_are_read_to_their_end_whenever_they_ran() {
     };
     let job = json!({
         "docker_sd_configs": [{"host": podman.url(), "refresh_interval": "500ms"}],
-        "relabel_configs": [{"source_labels": ["__meta_docker_container_name"], "regex": "/(.*)", "target_label": "app"}],
+        "relabel_configs": [
+            {"source_labels": ["__meta_docker_container_name"], "regex": "/(.*)", "target_label": "app"},
+            {"source_labels": ["__meta_docker_container_log_driver"], "regex": ".*-file|none", "action": "keep"},
+        ],
     });
     run("ancient", &[], "echo ancient");
     let agent = bench.agent(job.clone());

@@ -70,6 +70,37 @@ fn agent(machine: &Machine) {
     machine.says("systemctl stop grapevine-agent");
 }
 
+/// `agent join` succeeds only once the service runs, and one single-use token outlasts all failures before that.
+fn join(machine: &Machine) {
+    machine
+        .says("find /var/log -type f ! -name '*.journal' -delete; grapevine host invite web-1 > /root/token");
+    let join = "grapevine agent join - < /root/token";
+    let fails = |before: &str, code: u8, text: &str| {
+        let output = machine.says(&format!("{before}; {join}; test $? = {code}"));
+        assert!(output.contains(text), "{before}: {output}");
+    };
+
+    fails("systemctl mask grapevine-agent", 2, "masked");
+    fails("systemctl unmask grapevine-agent", 2, "invalid configuration");
+    assert!(!machine.path("/etc/grapevine/agent.credential").exists());
+    fails("sed -i '$d' /etc/promtail/config.yml", 5, "bearer_token_file");
+    fails(
+        "rm -r /etc/promtail; cd /etc/grapevine; mkdir agent.yml.d; echo [ > agent.yml.d/a.yml",
+        1,
+        "does not run",
+    );
+    machine.says(&format!("rm /etc/grapevine/agent.yml.d/a.yml; {join}"));
+    machine.says("systemctl is-active grapevine-agent && systemctl is-enabled grapevine-agent");
+
+    machine.says(r"printf 'zebra 1\n  at main\n' | tee /var/log/syslog | systemd-cat -t shop; echo zebra 2 > /var/log/shop.log");
+    until("one event of the journal and one of a file", || {
+        let found = machine.says("grapevine query --output=raw host:web-1 zebra 2>/dev/null | LC_ALL=C sort");
+        (found == "  at main\nzebra 1\nzebra 2\n").then_some(())
+    });
+
+    fails("systemctl stop grapevine-agent; grapevine host revoke web-1", 4, "new token");
+}
+
 /// Waits until a node sees `count` active nodes.
 fn members(machine: &Machine, port: u16, count: usize) {
     let ring = format!("grapevine ring --addr http://127.0.0.1:{port} || true");
@@ -149,6 +180,7 @@ fn a_debian_package_is_ready_keeps_changed_settings_and_deletes_only_when_purged
     assert!(shown.contains("99d"), "{shown}");
     assert_eq!(machine.says("grapevine query --output=raw '{app=\"package\"}'"), "one line\n");
     agent(&machine);
+    join(&machine);
     reload(&machine);
     cluster(&machine);
     machine.says("man -w grapevine || test -s /usr/share/man/man1/grapevine.1.gz");

@@ -55,7 +55,7 @@ pub enum Command {
     Cluster(cluster::ClusterArgs),
     /// Connect independent nodes or clusters to a hub that queries all of them.
     Site(site::SiteArgs),
-    /// Collect logs on this host and send them, using a Promtail configuration.
+    /// Collect logs on this host and send them. Use `agent join`, or a Promtail configuration.
     Agent(agent::AgentArgs),
     /// Show the nodes of the cluster with their state, ring share and stored data.
     Ring(ring::RingArgs),

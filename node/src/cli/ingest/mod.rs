@@ -2,6 +2,7 @@
 
 pub mod agent;
 pub mod import;
+pub(super) mod join;
 pub(super) mod line_reader;
 pub mod pipeline;
 pub mod push;

@@ -1,7 +1,7 @@
 //! Starts a node's built-in log sources: the syslog and GELF ports, and the embedded agent for the logs of its
 //! host.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +39,15 @@ const THIS_NODE: &str = "http://this-node/loki/api/v1/push";
 
 /// How long a node that stops waits for received syslog and GELF messages to be stored.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+
+/// The rules that give journal entries `unit` and `level`. A unit is a better name than the program, except for scopes, which
+/// differ for each login session.
+pub(crate) const JOURNAL_RULES: &str = r"  - {source_labels: [__journal__comm], target_label: unit}
+  - {source_labels: [__journal_syslog_identifier], regex: (.+), target_label: unit}
+  - {source_labels: [__journal__systemd_unit], regex: '(.+\.(?:service|socket|timer|mount|slice))', target_label: unit}
+  - {source_labels: [__journal__systemd_user_unit], regex: '(.+\.(?:service|socket|timer|mount|slice))', target_label: unit}
+  - {source_labels: [__journal_priority_keyword], target_label: level}
+";
 
 /// The sources that start once the node accepts pushes.
 #[derive(Debug)]
@@ -145,11 +154,20 @@ fn agent(config: &Config) -> Result<Setup> {
     };
     let file = &config.agent.config_file;
     if !file.as_os_str().is_empty() {
-        return Setup::load(file, &flags).with_context(|| format!("load `{}`", file.display()));
+        return Setup::load(file, &flags)
+            .map(Setup::without_reports)
+            .with_context(|| format!("load `{}`", file.display()));
     }
     let text = of_machine(Path::new("/"), &host_name());
     let (setup, _) = Setup::parse(&text, &flags).context("configure the collection of this host's logs")?;
-    Ok(setup)
+    Ok(setup.without_reports())
+}
+
+/// The directory of a host's journal, if it has one.
+pub(crate) fn journal_directory(root: &Path) -> Option<PathBuf> {
+    let directories = ["var/log/journal", "run/log/journal"].map(|path| root.join(path));
+
+    directories.into_iter().find(|path| std::fs::read_dir(path).is_ok_and(|mut all| all.next().is_some()))
 }
 
 /// An agent configuration for a host's journal and log files. If there is a journal, the files that syslog
@@ -157,11 +175,9 @@ fn agent(config: &Config) -> Result<Setup> {
 fn of_machine(root: &Path, host: &str) -> String {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let below = |path: &str| quoted(&root.join(path).to_string_lossy());
-    let journals = ["var/log/journal", "run/log/journal"].map(|path| root.join(path));
-    let journal =
-        journals.iter().find(|path| std::fs::read_dir(path).is_ok_and(|mut all| all.next().is_some()));
+    let journal = journal_directory(root);
     let mut text = String::from("scrape_configs:\n");
-    if let Some(journal) = journal {
+    if let Some(journal) = &journal {
         text += &journal_job(&format!("path: {}, ", quoted(&journal.to_string_lossy())));
     }
     let files = if journal.is_some() { "var/log/**/*.log" } else { "var/log/**/{*.log,syslog,messages}" };
@@ -182,18 +198,12 @@ fn of_machine(root: &Path, host: &str) -> String {
 
 /// The job for a host's journal. Without a `path_setting`, it reads the system's journal directories.
 fn journal_job(path_setting: &str) -> String {
-    // A unit is a better name than the program, except for scopes, which differ for each login session.
     format!(
         r"- job_name: journal
   journal: {{{path_setting}max_age: 72h, labels: {{job: journal}}}}
   relabel_configs:
   - {{source_labels: [__journal__hostname], target_label: host}}
-  - {{source_labels: [__journal__comm], target_label: unit}}
-  - {{source_labels: [__journal_syslog_identifier], regex: (.+), target_label: unit}}
-  - {{source_labels: [__journal__systemd_unit], regex: '(.+\.(?:service|socket|timer|mount|slice))', target_label: unit}}
-  - {{source_labels: [__journal__systemd_user_unit], regex: '(.+\.(?:service|socket|timer|mount|slice))', target_label: unit}}
-  - {{source_labels: [__journal_priority_keyword], target_label: level}}
-  pipeline_stages:
+{JOURNAL_RULES}  pipeline_stages:
   - structured_metadata: {{level: }}
   - labeldrop: [level]
 "

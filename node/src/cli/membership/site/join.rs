@@ -51,7 +51,7 @@ pub(super) async fn join(args: JoinArgs) -> Result<Exit> {
     }
 }
 
-fn read_token() -> io::Result<String> {
+pub(crate) fn read_token() -> io::Result<String> {
     if io::stdin().is_terminal() {
         return rpassword::prompt_password("Token: ");
     }

@@ -205,7 +205,7 @@ fn words(value: &str) -> Vec<String> {
 }
 
 /// The assignments in a file that systemd reads with `EnvironmentFile=`.
-pub(super) fn assignments(text: &str) -> Vec<(String, String)> {
+pub(crate) fn assignments(text: &str) -> Vec<(String, String)> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
     lines
         .filter_map(|line| line.split_once('='))

@@ -1,0 +1,98 @@
+//! Writes the default configuration of a joined host, unless the user has written or edited one.
+//!
+//! The last line of a generated file has a checksum of the rest, which shows whether it was edited.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use grapevine_server::sites::token::Token;
+use serde_json::json;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::default_jobs::DefaultJobs;
+use super::layout::{self, CREDENTIAL, Layout};
+use super::request::{PUSH_PATH, urls};
+use crate::cli::exit::{Exit, ExitError};
+use crate::cli::output::terminal::eprint_row;
+
+const HEADER: &str = "\
+# `grapevine agent join` wrote this file, and updates it only for as long as you have not edited it.
+# To add jobs without editing it, use drop-ins. See `grapevine help agent`.
+";
+const CHECKSUM: &str = "# Checksum: ";
+
+pub(super) fn install(layout: &Layout, token: &Token, name: &str) -> Result<()> {
+    let existing = layout::read(&layout.config)?;
+    if let Some(text) = existing.as_ref().filter(|text| !is_generated(text)) {
+        return check_own(text, layout, token, name);
+    }
+
+    let jobs = DefaultJobs::find(Path::new("/"));
+    let text = with_checksum(&format!(
+        "{HEADER}server: {{disable: true}}\npositions: {{filename: {}}}\n{}{}",
+        json!(layout.positions()),
+        clients(layout, token, name),
+        jobs.text
+    ));
+    if existing.as_ref() == Some(&text) {
+        return Ok(());
+    }
+
+    let drop_ins = layout.config.with_added_extension("d");
+    std::fs::create_dir_all(&drop_ins)
+        .with_context(|| format!("failed to create `{}`", drop_ins.display()))?;
+    layout::write(&layout.config, &text)?;
+
+    eprintln!("Wrote `{}`, which collects {}.", layout.config.display(), jobs.sources.join(", "));
+    jobs.warning.iter().for_each(|warning| eprint_row(&format!("warning: {warning}")));
+    Ok(())
+}
+
+/// The client has a fixed name, so that its positions and unsent lines do not depend on the URLs.
+fn clients(layout: &Layout, token: &Token, name: &str) -> String {
+    let mut text = format!(
+        "clients:\n- name: grapevine\n  urls: {}\n  bearer_token_file: {}\n  external_labels: {{host: {}}}\n  \
+         backoff_config: {{max_period: 30s}}\n",
+        json!(urls(token, PUSH_PATH)),
+        json!(layout.credential()),
+        json!(name)
+    );
+    if !token.certificates.is_empty() {
+        text += &format!("  tls_config: {{ca_file: {}}}\n", json!(layout.certificates()));
+    }
+
+    text
+}
+
+/// Checks that the user's own configuration sends to the server that the host has joined.
+fn check_own(text: &str, layout: &Layout, token: &Token, name: &str) -> Result<()> {
+    let path = layout.config.display();
+    let has =
+        |part: &str| text.lines().any(|line| !line.trim_start().starts_with('#') && line.contains(part));
+    if !has(CREDENTIAL) {
+        print!("{}", clients(layout, token, name));
+        let message = format!(
+            "the host has joined, but `{path}` does not use its credential; add the client above to that file, or move the \
+             file away to get the defaults, and repeat this command"
+        );
+        return Err(ExitError { exit: Exit::Incomplete, message }.into());
+    }
+
+    eprintln!("Kept your configuration `{path}`.");
+    let urls = urls(token, PUSH_PATH);
+    if !urls.iter().any(|url| has(url)) {
+        eprint_row(&format!(
+            "warning: it has none of the token's URLs; if the server has moved, use {}",
+            urls.join(" or ")
+        ));
+    }
+    Ok(())
+}
+
+fn with_checksum(text: &str) -> String {
+    format!("{text}{CHECKSUM}{:016x}\n", xxh3_64(text.as_bytes()))
+}
+
+fn is_generated(text: &str) -> bool {
+    text.rsplit_once(CHECKSUM).is_some_and(|(content, _)| with_checksum(content) == text)
+}

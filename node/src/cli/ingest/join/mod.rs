@@ -1,0 +1,96 @@
+//! `grapevine agent join`: exchanges a token for the host's credential, configures the agent, and starts it.
+//!
+//! Each step can be repeated, so the same command completes a join that was interrupted.
+
+mod config_file;
+mod default_jobs;
+mod identity;
+mod layout;
+mod request;
+mod service;
+mod syslog_files;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use grapevine_server::sites::token::Token;
+
+use self::layout::Layout;
+use self::service::Service;
+use super::agent::{self, AgentArgs};
+use crate::cli::exit::{Exit, ExitError};
+use crate::cli::membership::site::read_token;
+
+/// Join a server with a token, and start sending this host's journal, log files and container logs.
+#[derive(Debug, Args)]
+pub(crate) struct JoinArgs {
+    /// Token printed by `grapevine host invite`. With `-`, the token is read from standard input, which keeps it out of the
+    /// process list.
+    token: String,
+    /// Value of the label `host`. The default is the name in the invitation, or else the host name.
+    #[arg(long)]
+    name: Option<String>,
+    /// Keep all files in this directory, and run in the foreground instead of starting the systemd service.
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+/// Adds the command below `grapevine agent`, whose own arguments are released.
+pub(crate) fn attach(program: Command) -> Command {
+    // The command inherits that `agent` has no help flag.
+    let help = Arg::new("help").short('h').long("help").action(ArgAction::Help).help("Print help");
+    let join = JoinArgs::augment_args(Command::new("join")).arg(help);
+
+    program.mut_subcommands(|command| match command.get_name() {
+        "agent" => command
+            .subcommand(join.clone())
+            .args_conflicts_with_subcommands(true)
+            .disable_help_subcommand(true),
+        _ => command,
+    })
+}
+
+/// The arguments, if the command line has this command.
+pub(crate) fn read(program: &ArgMatches) -> Result<Option<JoinArgs>, clap::Error> {
+    let matches = program.subcommand_matches("agent").and_then(|agent| agent.subcommand_matches("join"));
+
+    matches.map(JoinArgs::from_arg_matches).transpose()
+}
+
+pub(crate) async fn run(args: JoinArgs) -> Result<Exit> {
+    let text = if args.token == "-" { read_token().context("failed to read the token")? } else { args.token };
+    let token = Token::parse_host(&text).map_err(usage)?;
+
+    let Some(directory) = &args.data_dir else { return join_as_service(&token, args.name).await };
+    let layout = Layout::within(directory).map_err(usage)?;
+    let _lock = layout.lock()?;
+    let host = identity::establish(&layout, &token, args.name).await?;
+    config_file::install(&layout, &token, &host.name)?;
+
+    agent::run(AgentArgs { words: vec![format!("-config.file={}", layout.config.display())] }).await
+}
+
+async fn join_as_service(token: &Token, name: Option<String>) -> Result<Exit> {
+    let service = Service::find().map_err(usage)?;
+    let layout = Layout::of_service(service.config.clone());
+    let _lock = layout.lock()?;
+
+    let host = identity::establish(&layout, token, name).await?;
+    if !host.is_new {
+        request::check_credential(token, &layout.credential()).await?;
+    }
+    config_file::install(&layout, token, &host.name)?;
+
+    service
+        .start()
+        .context("the host has joined, but its agent does not run; fix the cause and repeat this command")?;
+    eprintln!(
+        "The service `grapevine-agent` is running. `grapevine host list` on the server shows its state."
+    );
+    Ok(Exit::Done)
+}
+
+fn usage(error: anyhow::Error) -> ExitError {
+    ExitError { exit: Exit::Usage, message: format!("{error:#}") }
+}

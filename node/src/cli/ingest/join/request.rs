@@ -1,0 +1,132 @@
+//! The requests of a join. They verify the server as the agent will, so that a wrong certificate shows at once.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use grapevine_agent::config::{Secret, Tls};
+use grapevine_agent::host::protocol::{
+    CREDENTIAL_PREFIX, JOIN_PATH, JoinRequest, JoinResponse, REQUEST_BYTES_MAX,
+};
+use grapevine_agent::send::push::{USER_AGENT, client_builder, with_tls};
+use grapevine_server::sites::token::Token;
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, StatusCode};
+use tokio::time::{Instant, sleep};
+
+use crate::cli::exit::{Exit, ExitError};
+
+pub(super) const PUSH_PATH: &str = "/loki/api/v1/push";
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a server that is starting or busy is tried, and the average pause between attempts.
+const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often URLs that give no usable response are tried.
+const ATTEMPTS: u32 = 3;
+/// The number of bytes of a response that an error quotes.
+const QUOTED_BYTES_MAX: usize = 1000;
+
+/// The URLs of a route at all of the token's servers.
+pub(super) fn urls(token: &Token, path: &str) -> Vec<String> {
+    token.urls.iter().map(|base| format!("{}{path}", base.trim_end_matches('/'))).collect()
+}
+
+/// The token's certificates in PEM format, if it has any.
+pub(super) fn certificates(token: &Token) -> Option<String> {
+    let encode = |certificate: &Vec<u8>| {
+        let lines: Vec<String> = certificate.chunks(48).map(|line| STANDARD.encode(line)).collect();
+        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
+    };
+
+    (!token.certificates.is_empty()).then(|| token.certificates.iter().map(encode).collect())
+}
+
+fn client(token: &Token) -> Result<Client> {
+    let builder = client_builder().user_agent(USER_AGENT).redirect(Policy::none());
+    let tls = Tls { authorities: certificates(token).map(Secret::Text), ..Tls::default() };
+
+    Ok(with_tls(builder, &tls)?.connect_timeout(CONNECT_TIMEOUT).timeout(TIMEOUT).build()?)
+}
+
+/// Asks each URL in turn. A rejection is final only if no other node accepts, because one may be of an older release.
+pub(super) async fn join(token: &Token, request: &JoinRequest) -> Result<JoinResponse> {
+    let client = client(token)?;
+    let deadline = Instant::now() + RETRY_FOR;
+    let mut attempts: u32 = 0;
+
+    loop {
+        let mut failures: Vec<String> = Vec::new();
+        let mut is_rejected = false;
+        let mut is_busy = false;
+        for url in urls(token, JOIN_PATH) {
+            match send(client.post(&url).json(request)).await {
+                Ok((status, text)) if status.is_success() => {
+                    match serde_json::from_str::<JoinResponse>(&text) {
+                        Ok(response) if response.credential.starts_with(CREDENTIAL_PREFIX) => {
+                            return Ok(response);
+                        }
+                        _ => failures.push(format!("the response of {url} is not from a Grapevine node")),
+                    }
+                }
+                Ok((status, text)) => {
+                    is_busy |=
+                        matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS);
+                    is_rejected |= status.is_client_error();
+                    failures.push(format!(
+                        "{url} responded with {status}: {}",
+                        &text[..text.floor_char_boundary(QUOTED_BYTES_MAX)]
+                    ));
+                }
+                Err(error) => failures.push(format!("{url} is unreachable: {}", error.root_cause())),
+            }
+        }
+
+        attempts += 1;
+        if Instant::now() >= deadline || !is_busy && (is_rejected || attempts >= ATTEMPTS) {
+            let exit = if is_rejected { Exit::Refused } else { Exit::Unreachable };
+            return Err(
+                ExitError { exit, message: format!("failed to join: {}", failures.join("; ")) }.into()
+            );
+        }
+        sleep(RETRY_PAUSE.mul_f64(rand::random_range(0.5..1.5))).await;
+    }
+}
+
+/// Fails if all nodes that respond reject a push without lines. An agent can start while its server is unreachable.
+pub(super) async fn check_credential(token: &Token, file: &Path) -> Result<()> {
+    let client = client(token)?;
+    let credential = Secret::File(file.to_owned()).read()?;
+    let mut outcome = Ok(());
+
+    for url in urls(token, PUSH_PATH) {
+        match send(client.post(&url).bearer_auth(&credential).json(&serde_json::json!({"streams": []}))).await
+        {
+            Ok((StatusCode::UNAUTHORIZED, _)) => {
+                let message = format!(
+                    "{url} rejected this host's credential; join with a new token from `grapevine host invite`"
+                );
+                outcome = Err(ExitError { exit: Exit::Refused, message }.into());
+            }
+            Ok(_) => return Ok(()),
+            Err(_) => {}
+        }
+    }
+    outcome
+}
+
+/// Returns the status and the beginning of the body.
+async fn send(request: RequestBuilder) -> Result<(StatusCode, String)> {
+    let mut response = request.send().await?;
+    let mut body: Vec<u8> = Vec::new();
+    while body.len() < REQUEST_BYTES_MAX
+        && let Some(chunk) = response.chunk().await?
+    {
+        body.extend_from_slice(&chunk);
+    }
+
+    Ok((response.status(), String::from_utf8_lossy(&body).trim().to_owned()))
+}

@@ -1,0 +1,111 @@
+//! Checks, configures and starts the agent's systemd service.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use grapevine_agent::flags;
+
+use super::layout;
+use crate::cli::server::service::{assignments, systemctl};
+
+const UNIT: &str = "grapevine-agent";
+const ENVIRONMENT: &str = "/etc/grapevine/agent.environment";
+const FLAGS: &str = "AGENT_FLAGS";
+/// The file that the unit reads unless the environment file names another.
+const PROMTAIL_CONFIG: &str = "/etc/promtail/config.yml";
+const DEFAULT_CONFIG: &str = "/etc/grapevine/agent.yml";
+
+/// A service that is expected to start.
+#[derive(Debug)]
+pub(super) struct Service {
+    /// The configuration file that it will read.
+    pub(super) config: PathBuf,
+    /// The text that the environment file needs for that, if it must change.
+    environment: Option<String>,
+}
+
+impl Service {
+    /// Finds what would keep the service from starting, before the invitation is used.
+    pub(super) fn find() -> Result<Service> {
+        check_unit()?;
+
+        let text = layout::read(Path::new(ENVIRONMENT))?.unwrap_or_default();
+        let variables = assignments(&text);
+        let mut environment = None;
+        let words = match variables.iter().rfind(|(name, _)| name == FLAGS) {
+            Some((_, words)) => words.clone(),
+            None => {
+                let packaged = format!("{FLAGS}=-config.file={PROMTAIL_CONFIG}");
+                let is_packaged = property("Environment")?.split(' ').any(|word| word == packaged);
+                ensure!(is_packaged, "the unit `{UNIT}` has its own `{FLAGS}`; move them to `{ENVIRONMENT}`");
+
+                let file = if Path::new(PROMTAIL_CONFIG).exists() { PROMTAIL_CONFIG } else { DEFAULT_CONFIG };
+                environment =
+                    (file == DEFAULT_CONFIG).then(|| format!("{FLAGS}=-config.file={file}\n{text}"));
+                format!("-config.file={file}")
+            }
+        };
+
+        let invalid = || {
+            format!("`{FLAGS}` in `{ENVIRONMENT}` must be valid and have -config.file with an absolute path")
+        };
+        let flags = flags::read(words.split_whitespace().map(str::to_owned)).with_context(invalid)?;
+        let config = flags.config_file.filter(|path| path.is_absolute()).with_context(invalid)?;
+        if config.exists() {
+            let mut check = Command::new(std::env::current_exe()?);
+            let output = check
+                .args(["agent", "-check-syntax"])
+                .args(words.split_whitespace())
+                .envs(variables)
+                .output()?;
+            ensure!(
+                output.status.success(),
+                "invalid configuration: {}",
+                String::from_utf8_lossy(&output.stderr).trim()
+            );
+        }
+        Ok(Service { config, environment })
+    }
+
+    /// Enables the service, and returns when the agent has told systemd that its jobs run.
+    pub(super) fn start(&self) -> Result<()> {
+        if let Some(text) = &self.environment {
+            layout::write(Path::new(ENVIRONMENT), text)?;
+        }
+
+        systemctl(&["enable", UNIT])?;
+        // It lifts the limit on starts, and fails for a unit that has never run.
+        let _ = systemctl(&["reset-failed", UNIT]);
+        systemctl(&["restart", UNIT]).map(drop)
+    }
+}
+
+fn check_unit() -> Result<()> {
+    let foreground = "pass --data-dir DIR to run the agent in the foreground";
+    ensure!(Path::new("/run/systemd/system").is_dir(), "this host does not run systemd; {foreground}");
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "starting the service needs root; use sudo, or {foreground}"
+    );
+
+    systemctl(&["daemon-reload"])?;
+    let state = property("LoadState")?;
+    ensure!(state != "not-found", "the unit `{UNIT}` is not installed; install the package, or {foreground}");
+    ensure!(state == "loaded", "the unit `{UNIT}` has the state `{state}`; see `systemctl status {UNIT}`");
+    ensure!(
+        property("Type")? == "notify"
+            && property("ExecStart")?.contains(FLAGS)
+            && ["", "root"].contains(&&*property("User")?),
+        "the unit `{UNIT}` differs from that of this release in `Type`, `ExecStart` or `User`; restore it, or {foreground}"
+    );
+
+    let has_promtail =
+        ["is-active", "is-enabled"].iter().any(|question| systemctl(&[question, "promtail"]).is_ok());
+    ensure!(!has_promtail, "the agent replaces Promtail; run `systemctl disable --now promtail` first");
+    Ok(())
+}
+
+fn property(name: &str) -> Result<String> {
+    Ok(systemctl(&["show", "--value", "--property", name, UNIT])?.trim().to_owned())
+}

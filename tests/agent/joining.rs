@@ -1,0 +1,211 @@
+//! `grapevine agent join` in the foreground, with a real node. Each host has its own `/var/log` and `/run`.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::sources::assert_arrive;
+use crate::harness::client::Client;
+use crate::harness::cluster::printed;
+use crate::harness::containers::Running;
+use crate::harness::daemon::free_port;
+use crate::harness::node::{GRAPEVINE, Serve};
+use crate::harness::until;
+
+struct Host(TempDir);
+
+impl Host {
+    fn new() -> Host {
+        let host = Host(TempDir::new().unwrap());
+        fs::create_dir(host.path("log")).unwrap();
+
+        host
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn append(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        File::options()
+            .create(true)
+            .append(true)
+            .open(self.path(name))
+            .unwrap()
+            .write_all(text.as_bytes())
+            .unwrap();
+    }
+
+    fn join(&self, token: &str, flags: &str) -> Running {
+        let script = r#"mount --bind log /var/log; mount -t tmpfs none /run; exec "$0" agent join - --data-dir data $1 < token"#;
+        fs::write(self.path("token"), token).unwrap();
+
+        let mut command = Command::new("unshare");
+        command
+            .args(["--mount", "sh", "-ec", script, GRAPEVINE, flags])
+            .env("HOSTNAME", "machine")
+            .current_dir(&self.0);
+        Running(command.stderr(File::create(self.path("stderr")).unwrap()).spawn().unwrap())
+    }
+
+    #[track_caller]
+    fn fails_to_join(&self, token: &str, code: i32, text: &str) {
+        let mut agent = self.join(token, "");
+        let status = until("the exit", || agent.0.try_wait().unwrap());
+
+        assert!(
+            status.code() == Some(code) && self.read("stderr").contains(text),
+            "{status}: {}",
+            self.read("stderr")
+        );
+    }
+
+    fn logs(&self, text: &str) {
+        until(text, || self.read("stderr").contains(text).then_some(()));
+    }
+}
+
+fn serve(dir: &TempDir) -> Serve {
+    Serve::on(&dir.path().join("node")).listing("host")
+}
+
+fn invite(node: &Client, flags: &[&str]) -> String {
+    printed(&node.run(&[&["host", "invite"], flags].concat()))
+}
+
+/// Waits until the problems of a host contain a text.
+fn has_problem(node: &Client, name: &str, text: &str) {
+    let matches = |host: &Value| host["name"] == name && host["problems"].to_string().contains(text);
+
+    until(text, || node.get("/hosts").json()["hosts"].as_array()?.iter().any(matches).then_some(()));
+}
+
+#[test]
+fn a_host_keeps_its_name_and_its_lines_through_an_outage_and_a_revocation() {
+    let dir = TempDir::new().unwrap();
+    let serve = serve(&dir).with_tls(dir.path()).at(&format!("127.0.0.1:{}", free_port()));
+    let node = serve.start();
+    let token = invite(&node, &[]);
+    let host = Host::new();
+    let shop = r#"{host="web-1", service_name="shop"}"#;
+    let event = "failed\n  at main";
+    host.append("log/shop/a.log", &format!("{event}\n"));
+    host.append("log/shop/a.log.1", "rotated\n");
+    host.append("other.txt", "false name\n");
+    let job = "{job_name: a, static_configs: [{labels: {job: a, host: db-1, __path__: other.txt}}]}";
+    host.append("data/agent.yml.d/a.yml", &format!("scrape_configs: [{job}]"));
+
+    host.fails_to_join(&token[..40], 2, "token");
+    let agent = host.join(&token, "--name web-1");
+    assert_arrive(&node, shop, &[event]);
+    assert_arrive(&node, r#"{host="web-1", job="a"}"#, &["false name"]);
+    for file in ["data/agent.credential", "data/agent-join.json"] {
+        assert_eq!(host.path(file).metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+    host.fails_to_join(&token, 1, "another `grapevine agent join`");
+    Host::new().fails_to_join(&token, 4, "failed to join");
+
+    agent.stop();
+    let later_token = invite(&node, &[]);
+    node.stop();
+    host.fails_to_join(&later_token, 3, "unreachable");
+    host.append("data/agent.yml", "# edited\n");
+    host.append("log/shop/a.log", "offline\n");
+    let agent = host.join(&token, "--name web-1");
+    host.logs("failed to send a batch");
+    let node = serve.start();
+    assert_arrive(&node, shop, &[event, "offline"]);
+
+    let credential = host.read("data/agent.credential");
+    printed(&node.run(&["host", "revoke", "web-1"]));
+    host.append("log/shop/a.log", "revoked\n");
+    host.logs("401 Unauthorized");
+    agent.stop();
+    assert_eq!(host.read("data/agent.credential"), credential);
+
+    let _agent = host.join(&invite(&node, &[]), "");
+    assert_arrive(&node, shop, &[event, "offline", "revoked"]);
+    assert!(host.read("data/agent.yml").ends_with("# edited\n"));
+}
+
+#[test]
+fn a_join_whose_response_was_lost_can_be_repeated_with_a_single_use_token() {
+    let dir = TempDir::new().unwrap();
+    let node = serve(&dir).start();
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let token =
+        invite(&node, &["--url", &format!("http://{}", proxy.local_addr().unwrap()), "--url", &node.url()]);
+    let host = Host::new();
+    host.append("log/a.log", "line\n");
+
+    let interrupted = host.join(&token, "");
+    proxy.set_nonblocking(true).unwrap();
+    let (connection, _) = until("the request", || proxy.accept().ok());
+    let mut request = Vec::new();
+    BufReader::new(&connection).read_until(b'}', &mut request).unwrap();
+    drop(interrupted);
+    drop(proxy);
+
+    let mut upstream = TcpStream::connect(node.address()).unwrap();
+    upstream.write_all(&request).unwrap();
+    assert_eq!(BufReader::new(upstream).lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
+
+    let _agent = host.join(&token, "");
+    assert_arrive(&node, r#"{host="machine"}"#, &["line"]);
+}
+
+/// One test has all cases that wait for the agents' next reports.
+#[test]
+fn a_clone_an_unreadable_file_and_a_flood_are_reported_and_lose_no_line() {
+    let dir = TempDir::new().unwrap();
+    let node = serve(&dir).start();
+    let token = invite(&node, &["--reusable"]);
+    let [original, clone, noisy] = [(); 3].map(|()| Host::new());
+    symlink("loop.log", noisy.path("log/loop.log")).unwrap();
+    let _agents = [original.join(&token, ""), noisy.join(&token, "--name noisy")];
+
+    original.logs("Wrote");
+    for file in ["data/agent.credential", "data/agent-join.json", "data/agent.yml"] {
+        clone.append(file, &original.read(file));
+    }
+    let cloned = clone.join(&token, "");
+
+    noisy.logs("Wrote");
+    printed(&node.run(&["host", "set", "noisy", "--budget", "10KB"]));
+    let time = jiff::Timestamp::from_second(node.now_ns() / 1_000_000_000).unwrap();
+    let flood: Vec<String> = (0..900).map(|number| format!("{time} {number:x<3000}")).collect();
+    noisy.append("log/flood.log", &(flood.join("\n") + "\n"));
+    noisy.logs("exceeded its budget");
+    noisy.append("log/quiet.log", "quiet\n");
+    assert_arrive(&node, r#"{service_name="quiet"}"#, &["quiet"]);
+    has_problem(&node, "noisy", "over_budget");
+    printed(&node.run(&["host", "set", "noisy", "--budget", "0"]));
+    assert_arrive(&node, r#"{service_name="flood"}"#, &flood.iter().map(String::as_str).collect::<Vec<_>>());
+    has_problem(&node, "noisy", "/var/log/loop.log");
+
+    has_problem(&node, "machine", "cloned");
+    until("the warning", || {
+        [&original, &clone].iter().any(|host| host.read("stderr").contains("another agent")).then_some(())
+    });
+    let line = format!("{time} the same line");
+    for host in [&original, &clone] {
+        host.append("log/a.log", &format!("{line}\n"));
+    }
+    assert_arrive(&node, r#"{host="machine"}"#, &[&line, &line]);
+
+    cloned.stop();
+    clone.append("log/a.log", "renamed\n");
+    let _renamed = clone.join(&token, "--name second");
+    assert_arrive(&node, r#"{host="second"}"#, &["renamed"]);
+}
