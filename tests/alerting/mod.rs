@@ -4,5 +4,7 @@
 mod bundled_alerts;
 /// Alert delivery through third-party servers.
 mod delivery;
+/// The first receiver, without a restart.
+mod first_receiver;
 /// `amtool`, `config check`, and commands on a terminal.
 mod tools;

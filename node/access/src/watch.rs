@@ -27,12 +27,22 @@ pub async fn on_change(
     what: &'static str,
     reload: impl Fn() -> anyhow::Result<()> + Clone + Send + 'static,
 ) {
+    on_change_of(exec, move || files.clone(), what, reload).await;
+}
+
+/// Like [`on_change`], for files whose paths can change.
+pub async fn on_change_of(
+    exec: Exec,
+    files: impl Fn() -> Vec<PathBuf>,
+    what: &'static str,
+    reload: impl Fn() -> anyhow::Result<()> + Clone + Send + 'static,
+) {
     let look =
         |exec: Exec, files: Vec<PathBuf>| async move { exec.run(Lane::Disk, move || state(&files)).await };
-    let mut known = look(exec.clone(), files.clone()).await;
+    let mut known = look(exec.clone(), files()).await;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let now = look(exec.clone(), files.clone()).await;
+        let now = look(exec.clone(), files()).await;
         if now == known {
             continue;
         }

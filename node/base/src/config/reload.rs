@@ -53,6 +53,7 @@ impl Config {
             alertmanager_url: rules.alertmanager_url,
             alertmanager_authorization_file: rules.alertmanager_authorization_file,
             remote_write_authorization_file: rules.remote_write_authorization_file,
+            receivers: rules.receivers,
             external_url: rules.external_url,
             external_labels: rules.external_labels,
             time_zone: rules.time_zone,

@@ -7,8 +7,10 @@ use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::reload::Change;
 use grapevine_base::workers::Workers;
+use grapevine_ingest::pipeline::lint;
 
 use super::Node;
+use crate::ruler::notifications::receivers::Receivers;
 use crate::sites::settings::Settings;
 use crate::stores::buckets::rotate_keys;
 
@@ -18,11 +20,31 @@ impl Node {
         self.in_effect.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Rereads the pipeline file, if there is one.
+    ///
+    /// # Errors
+    /// The file is invalid. The current pipeline then stays in effect.
+    #[doc(hidden)]
+    pub fn reload_pipeline(&self) -> anyhow::Result<()> {
+        self.distributor.pipeline().map_or(Ok(()), |pipeline| pipeline.reload(&self.metrics))?;
+        self.report_selectors();
+        Ok(())
+    }
+
+    pub(super) fn report_selectors(&self) {
+        lint::report(&self.limits, self.distributor.pipeline(), &self.metrics);
+    }
+
     /// Applies a new configuration. Returns which settings were applied, and which require a restart.
     ///
     /// # Errors
     /// The configuration is invalid. The current one then stays in effect.
     pub fn reload(&self, new: &Config) -> anyhow::Result<Change> {
+        // The file is read before the lock is taken, because requests wait for that lock.
+        let path = &new.rules.receivers;
+        let is_new_path = *path != self.in_effect().rules.receivers;
+        let receivers = is_new_path.then(|| Receivers::read(path)).transpose()?;
+
         let mut in_effect = self.in_effect.write().unwrap_or_else(PoisonError::into_inner);
         let change = in_effect.changed_to(new);
         if change.taken.is_empty() {
@@ -35,13 +57,18 @@ impl Node {
         self.housekeeper.reload(&in_effect, &change.config, &retention)?;
         self.replication.iter().for_each(|replication| replication.set_disk_limits(&change.config.disk));
         self.ruler.take_over(change.config.rules.clone())?;
+        if let Some(receivers) = receivers {
+            self.ruler.tell_these(receivers);
+        }
         self.uplink.reload(site);
+        self.hosts.reload(&change.config);
         rotate_keys(&self.store, &in_effect, &change.config);
         // A rate that was set with `grapevine workers` stays until the setting itself changes.
         if change.taken.iter().any(|name| name == "cluster.rebalance_rate_max") {
             set_rebalance_rate(&self.workers, &change.config);
         }
         self.metrics.show_limits(&limits);
+        self.report_selectors();
         *in_effect = Arc::new(change.config.clone());
         Ok(change)
     }

@@ -11,10 +11,13 @@ use serde_json::Value;
 use super::silence::{print_list, time_cell};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
-use crate::cli::exit::Exit;
+use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::table::TableArgs;
 use crate::cli::output::terminal::Destination;
 use crate::cli::output::{LabelMap, show};
+
+/// The start of the response of a node that has nothing to test.
+const NO_RECEIVERS: &str = "no receivers are configured";
 
 /// Arguments of `grapevine alert`.
 #[derive(Debug, Args)]
@@ -86,7 +89,14 @@ async fn send_test(client: ClientArgs, receiver: Option<String>) -> Result<Exit>
             format!("/alerts/test?receiver={name}")
         }
     };
-    let outcomes: Vec<Outcome> = Client::new(&client)?.order(&path).await?;
+    let client = Client::new(&client)?;
+    let outcomes: Vec<Outcome> = match client.order(&path).await {
+        Err(error) if error.to_string().contains(NO_RECEIVERS) => {
+            return Err(advise_on_receivers(&client).await.map_or(error, Into::into));
+        }
+        outcomes => outcomes?,
+    };
+
     let mut out = io::stdout().lock();
     for Outcome { receiver, error } in &outcomes {
         match error {
@@ -97,6 +107,21 @@ async fn send_test(client: ClientArgs, receiver: Option<String>) -> Result<Exit>
     }
     let all = outcomes.iter().all(|outcome| outcome.error.is_none());
     Ok(if all { Exit::Done } else { Exit::Failed })
+}
+
+/// Says how to add the first receiver. Returns `None` if the node's configuration is not available.
+async fn advise_on_receivers(client: &Client) -> Option<ExitError> {
+    let config: toml::Table = client.text("/config").await.ok()?.parse().ok()?;
+    let fix = match config.get("rules")?.get("receivers")?.as_str()? {
+        "" => "set `rules.receivers` or `rules.alertmanager_url`".to_owned(),
+        path => format!("add one to `{path}` on the node"),
+    };
+
+    let message = format!(
+        "{NO_RECEIVERS}; {fix}, then run `systemctl reload grapevine` or send SIGHUP. If you have done that, \
+         `grapevine config check` shows the error"
+    );
+    Some(ExitError { exit: Exit::Refused, message })
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use grapevine_access::watch::on_change;
+use grapevine_access::watch::on_change_of;
 use grapevine_base::config::Config;
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_base::telemetry::logging;
@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 20;
 #[derive(Clone)]
 pub(crate) struct KeptFiles {
     what: &'static str,
-    files: Vec<PathBuf>,
+    files: Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>,
     reload: Arc<dyn Fn() -> Result<()> + Send + Sync>,
 }
 
@@ -31,13 +31,24 @@ impl KeptFiles {
         files: Vec<PathBuf>,
         reload: impl Fn() -> Result<()> + Send + Sync + 'static,
     ) -> Self {
-        KeptFiles { what, files, reload: Arc::new(reload) }
+        KeptFiles { what, files: Arc::new(move || files.clone()), reload: Arc::new(reload) }
+    }
+
+    /// The receivers file, whose path a reload can set or change.
+    pub(crate) fn receivers(node: Arc<Node>) -> Self {
+        let ruler = node.ruler.clone();
+
+        KeptFiles {
+            what: "receivers",
+            files: Arc::new(move || vec![node.in_effect().rules.receivers.clone()]),
+            reload: Arc::new(move || ruler.reload()),
+        }
     }
 
     /// Watches the files until the task is aborted.
     pub(crate) fn watch(&self, exec: &Exec) -> JoinHandle<()> {
-        let reload = self.reload.clone();
-        tokio::spawn(on_change(exec.clone(), self.files.clone(), self.what, move || reload()))
+        let KeptFiles { what, files, reload } = self.clone();
+        tokio::spawn(on_change_of(exec.clone(), move || files(), what, move || reload()))
     }
 }
 

@@ -242,15 +242,11 @@ fn kept_files(node: &Arc<Node>, certificate: Option<Arc<Certificate>>) -> Vec<Ke
         kept.push(KeptFiles::new("users", vec![access.path().to_owned()], move || access.reload()));
     }
     if node.distributor.pipeline().is_some() {
-        let (distributor, metrics) = (node.distributor.clone(), node.metrics.clone());
-        let reload = move || distributor.pipeline().map_or(Ok(()), |pipeline| pipeline.reload(&metrics));
+        let running = Arc::clone(node);
+        let reload = move || running.reload_pipeline();
         kept.push(KeptFiles::new("pipeline", vec![node.config.ingest.pipeline_file.clone()], reload));
     }
-    let receivers = &node.config.rules.receivers;
-    if !receivers.as_os_str().is_empty() {
-        let ruler = node.ruler.clone();
-        kept.push(KeptFiles::new("receivers", vec![receivers.clone()], move || ruler.reload()));
-    }
+    kept.push(KeptFiles::receivers(node.clone()));
     kept
 }
 
