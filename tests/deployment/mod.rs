@@ -12,5 +12,7 @@ mod memory;
 mod packages;
 /// Startup, shutdown, and the lock on the data directory.
 mod process;
+/// `grapevine setup` without systemd.
+mod setup;
 /// The unit under a booted systemd.
 mod systemd;

@@ -19,6 +19,7 @@ const MODULES: &[&str] = &[
     "cluster::scale_out",
     "deployment::memory",
     "deployment::process",
+    "deployment::setup",
     "harness",
     "ingest::file_import",
     "ingest::loki_import",

@@ -1,6 +1,7 @@
 //! The HTTP client of the commands. Its errors suggest a fix.
 
 mod hints;
+pub(crate) mod saved;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

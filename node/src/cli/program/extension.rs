@@ -10,18 +10,28 @@ use clap::{CommandFactory, FromArgMatches, Subcommand};
 
 use super::{csv_separator, global_flags};
 use crate::cli::alerting::silence;
+use crate::cli::client::saved;
 use crate::cli::exit::Exit;
+use crate::cli::ingest::join;
+use crate::cli::membership::host;
 use crate::cli::querying::{changes, formats, search};
+use crate::cli::server::setup;
 use crate::cli::storage::store;
 use crate::cli::{Cli, Command};
 
 // A doc comment here would replace the description of the program in the help.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AddedCommand {
+    #[command(skip)]
+    AgentJoin(join::JoinArgs),
     /// Show the messages, sources and values that changed in a time range, compared with an earlier one.
     Changes(changes::ChangesArgs),
     /// List, add, delete or test the log formats that give lines their fields.
     Formats(formats::FormatsArgs),
+    /// Invite, list, revoke or retire the hosts that send logs.
+    Host(host::HostArgs),
+    /// Set up this host as a server: create a certificate and a login, and accept connections from other hosts.
+    Setup(setup::SetupArgs),
     /// Add, list or expire the silences that mute alert notifications.
     Silence(silence::SilenceArgs),
     /// Take over the chunk store and the cold store after a restore or a reinstallation.
@@ -31,8 +41,11 @@ pub(crate) enum AddedCommand {
 impl AddedCommand {
     pub(crate) async fn run(self) -> anyhow::Result<Exit> {
         match self {
+            Self::AgentJoin(args) => Box::pin(join::run(args)).await,
             Self::Changes(args) => changes::run(args).await,
             Self::Formats(args) => formats::run(args).await,
+            Self::Host(args) => Box::pin(host::run(args)).await,
+            Self::Setup(args) => Box::pin(setup::run(args)).await,
             Self::Silence(args) => silence::run(args).await,
             Self::Store(args) => store::run(args).await,
         }
@@ -48,7 +61,7 @@ pub(crate) enum Invocation {
 
 /// All commands and flags, for parsing, help, completions and the reference.
 pub(crate) fn definition() -> clap::Command {
-    csv_separator::attach(AddedCommand::augment_subcommands(Cli::command()))
+    csv_separator::attach(join::attach(AddedCommand::augment_subcommands(Cli::command())))
 }
 
 /// Parses a command line. Arguments are rewritten only if they are invalid as given.
@@ -61,12 +74,14 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<Invocation, clap::Error> {
 }
 
 fn try_parse(arguments: &[OsString]) -> Result<Invocation, clap::Error> {
-    let matches = definition().try_get_matches_from(arguments)?;
+    let matches = saved::parse_with_defaults(definition, arguments)?;
     if let Some(separator) = csv_separator::read(&matches)? {
         separator.select();
     }
 
-    Ok(if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
+    Ok(if let Some(args) = join::read(&matches)? {
+        Invocation::Added(Box::new(AddedCommand::AgentJoin(args)))
+    } else if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
         Invocation::Added(Box::new(AddedCommand::from_arg_matches(&matches)?))
     } else {
         Invocation::Released(Box::new(Command::from_arg_matches(&matches)?))

@@ -3,9 +3,10 @@
 pub mod config;
 pub(super) mod config_sources;
 pub mod demo;
-mod log_sources;
+pub(super) mod log_sources;
 pub mod notify;
 mod reload;
 pub mod serve;
 pub(super) mod service;
+pub(super) mod setup;
 mod shutdown;

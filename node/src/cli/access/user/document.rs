@@ -11,20 +11,20 @@ const MAY: &str = "may";
 
 /// The values to set for a user. An empty list leaves the current one as it is.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(crate) struct Changes {
     /// `password` or `token`, and its hash.
-    pub(super) secret: Option<(&'static str, String)>,
-    pub(super) tenants: Vec<String>,
-    pub(super) permissions: Vec<String>,
-    pub(super) selectors: Vec<String>,
+    pub(crate) secret: Option<(&'static str, String)>,
+    pub(crate) tenants: Vec<String>,
+    pub(crate) permissions: Vec<String>,
+    pub(crate) selectors: Vec<String>,
 }
 
 /// A users file, which is valid TOML but may have other errors.
-pub(super) struct Document(DocumentMut);
+pub(crate) struct Document(DocumentMut);
 
 impl Document {
     /// Parses the text. The error does not quote it, because it may contain a password.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         text.parse().map(Document).map_err(|error: toml_edit::TomlError| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             format!("line {}: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
@@ -32,7 +32,7 @@ impl Document {
     }
 
     /// The text, if a node would accept it.
-    pub(super) fn to_checked_text(&self, credentials: Credentials) -> Result<String, String> {
+    pub(crate) fn to_checked_text(&self, credentials: Credentials) -> Result<String, String> {
         let text = self.0.to_string();
         Users::parse_with(&text, credentials).map(|_| text)
     }
@@ -43,12 +43,12 @@ impl Document {
     }
 
     /// Whether a user exists.
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.entries(USERS).any(|(own, _)| own == name)
     }
 
     /// The name, login methods, tenants, permissions and selectors of each user and group.
-    pub(super) fn rows(&self) -> Vec<[String; 5]> {
+    pub(crate) fn rows(&self) -> Vec<[String; 5]> {
         let row = |name: &str, login: &str, item: &Item| {
             let list = |key: &str, separator: &str| {
                 let values: Vec<&str> = item.get(key)?.as_array()?.iter().filter_map(Value::as_str).collect();
@@ -73,7 +73,7 @@ impl Document {
     }
 
     /// Creates or changes a user.
-    pub(super) fn set(&mut self, name: &str, changes: Changes) -> Result<(), &'static str> {
+    pub(crate) fn set(&mut self, name: &str, changes: Changes) -> Result<(), &'static str> {
         let Changes { secret, tenants, permissions, selectors } = changes;
         // A file that release 0.1.1 can read stays so, unless the user needs a newer release anyway.
         let needs_new_release = secret.is_none()
@@ -170,7 +170,7 @@ fn heading(comments: &str) -> String {
 }
 
 /// Sets a value, and keeps the comments above and beside the previous one.
-fn put(table: &mut dyn TableLike, key: &str, mut value: Value) {
+pub(crate) fn put(table: &mut dyn TableLike, key: &str, mut value: Value) {
     match table.get_mut(key).and_then(Item::as_value_mut) {
         Some(old) => {
             *value.decor_mut() = old.decor().clone();

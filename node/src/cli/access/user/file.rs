@@ -15,7 +15,7 @@ const ACCESS_ATTRIBUTES: [&str; 2] = ["system.posix_acl_access", "security.selin
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the file's text, or `None` if it does not exist.
-pub(super) fn read(path: &Path) -> Result<Option<String>> {
+pub(crate) fn read(path: &Path) -> Result<Option<String>> {
     let mut text = String::new();
     match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -34,14 +34,14 @@ fn check_size(text: &str) -> Result<()> {
 }
 
 /// The exclusive right to replace a file. The lock is on its directory, because the file itself is replaced.
-pub(super) struct Locked {
+pub(crate) struct Locked {
     path: PathBuf,
     directory: File,
 }
 
 impl Locked {
     /// Waits for the lock. If `path` is a symbolic link, its target will be replaced.
-    pub(super) fn open(path: &Path) -> Result<Self> {
+    pub(crate) fn open(path: &Path) -> Result<Self> {
         let path = if path.is_symlink() { path.canonicalize() } else { std::path::absolute(path) }
             .with_context(|| format!("resolve `{}`", path.display()))?;
         let parent = path.parent().unwrap_or(&path);
@@ -51,7 +51,7 @@ impl Locked {
     }
 
     /// Replaces the file, and keeps its owner and permissions. Only the owner can read a new file.
-    pub(super) fn replace(self, text: &str) -> Result<()> {
+    pub(crate) fn replace(self, text: &str) -> Result<()> {
         check_size(text)?;
         let mut temporary = self.path.clone().into_os_string();
         temporary.push(".grapevine-tmp");
@@ -61,7 +61,7 @@ impl Locked {
         if result.is_err() {
             let _ = fs::remove_file(&temporary);
         }
-        result.with_context(|| format!("replace the users file `{}`", self.path.display()))
+        result.with_context(|| format!("replace `{}`", self.path.display()))
     }
 
     fn write(&self, temporary: &Path, text: &str) -> Result<()> {

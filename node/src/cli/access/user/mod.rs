@@ -1,7 +1,7 @@
 //! `grapevine user`: adds, lists and removes the users in the users file, and creates their tokens.
 
-mod document;
-mod file;
+pub(crate) mod document;
+pub(crate) mod file;
 
 use std::path::PathBuf;
 

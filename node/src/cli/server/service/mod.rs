@@ -11,7 +11,8 @@ use anyhow::{Context, Result, ensure};
 use futures_util::FutureExt;
 use grapevine_base::config::Config;
 
-use self::unit::{Unit, assignments};
+use self::unit::Unit;
+pub(crate) use self::unit::assignments;
 use super::config_sources::{ConfigArgs, Sources};
 use crate::cli::exit::{Exit, ExitError};
 
@@ -43,6 +44,19 @@ pub(crate) fn unit_sources(args: &mut ConfigArgs) -> Result<Sources> {
         sources.variables.splice(0..0, Unit::read(Path::new("/"))?.variables()?);
     }
     Ok(sources)
+}
+
+/// The service's configuration file, if it has one, and its sources without the environment of this process.
+pub(crate) fn own_sources() -> Result<(Option<PathBuf>, Sources)> {
+    let unit = Unit::read(Path::new("/"))?;
+    let variables = unit.variables()?;
+    let mut args =
+        unit.flags().context("the service does not run `grapevine serve`; pass --data-dir and --config")?;
+
+    let file = variables.iter().rfind(|(name, _)| name == "GRAPEVINE_CONFIG");
+    args.config = args.config.take().or(file.map(|(_, path)| path.into()));
+    let sources = Sources { variables, ..args.sources(Vec::new())? };
+    Ok((args.config, sources))
 }
 
 /// A node on this host: the systemd service, or one that is started by hand.
@@ -144,9 +158,7 @@ impl Place {
         if !self.is_service {
             return work.await;
         }
-        let state =
-            systemctl(&["show", "--value", "--property=ActiveState", "grapevine"]).unwrap_or_default();
-        let ran = ["active", "activating", "reloading"].contains(&state.trim());
+        let ran = is_running();
         if ran {
             systemctl(&["stop", "grapevine"])?;
         }
@@ -177,6 +189,13 @@ pub(crate) fn is_installed() -> bool {
     UNITS.iter().any(|unit| Path::new(unit).exists())
 }
 
+/// Whether the service is running or starting.
+pub(crate) fn is_running() -> bool {
+    let state = systemctl(&["show", "--value", "--property=ActiveState", "grapevine"]).unwrap_or_default();
+
+    ["active", "activating", "reloading"].contains(&state.trim())
+}
+
 fn load(Sources { file, variables, flags }: Sources) -> Result<Config> {
     Config::load(&file, variables, flags).map_err(|error| {
         let message = format!("invalid configuration of the service: {error}");
@@ -184,7 +203,7 @@ fn load(Sources { file, variables, flags }: Sources) -> Result<Config> {
     })
 }
 
-fn systemctl(arguments: &[&str]) -> Result<String> {
+pub(crate) fn systemctl(arguments: &[&str]) -> Result<String> {
     let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
     let output = output.context("run `systemctl`")?;
     let said = String::from_utf8_lossy(&output.stderr);

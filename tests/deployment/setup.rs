@@ -1,0 +1,180 @@
+//! `grapevine setup --data-dir`. `docs/server_tutorial.rs` tests the command under systemd.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use rustls::RootCertStore;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use tempfile::TempDir;
+
+use crate::harness::cluster::{grapevine, printed};
+use crate::harness::daemon::{Daemon, free_port};
+use crate::harness::files::files;
+use crate::harness::node::GRAPEVINE;
+use crate::harness::tls::write_certificates;
+use crate::harness::until;
+
+/// A data directory whose path needs quotes in a shell, and a port.
+struct Server {
+    dir: TempDir,
+    port: u16,
+}
+
+impl Server {
+    fn new() -> Self {
+        let server = Server { dir: TempDir::with_prefix("it's data").unwrap(), port: free_port() };
+        std::fs::create_dir(server.path("")).unwrap();
+        server
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join("config").join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn contents(&self) -> BTreeMap<PathBuf, String> {
+        files(&self.path(""))
+            .into_iter()
+            .map(|path| (path.clone(), std::fs::read_to_string(path).unwrap()))
+            .collect()
+    }
+
+    fn repeat(&self, flags: &[&str]) -> Output {
+        grapevine(&[&["setup", "--data-dir", self.dir.path().to_str().unwrap()], flags].concat())
+    }
+
+    fn set_up(&self, flags: &[&str]) -> Output {
+        self.repeat(&[&["--listen", &format!("127.0.0.1:{}", self.port)], flags].concat())
+    }
+
+    /// Starts the node with the printed command, and waits until the printed environment gives access to it.
+    fn start(&self, report: &str) -> Daemon {
+        let serve = report.lines().find_map(|line| line.strip_prefix("  grapevine serve")).unwrap();
+        let node = Daemon::start(
+            Command::new("sh").args(["-c", &format!("exec \"$0\" serve {serve}"), GRAPEVINE]),
+            self.port,
+        );
+
+        let exports: Vec<&str> = report.lines().filter(|line| line.starts_with("  export ")).collect();
+        let script = format!("{}\n\"$0\" workers", exports.join("\n"));
+        until("access", || {
+            Command::new("sh")
+                .args(["-c", &script, GRAPEVINE])
+                .output()
+                .unwrap()
+                .status
+                .success()
+                .then_some(())
+        });
+        node
+    }
+
+    fn labels(&self, ca_file: &str, login: &[&str]) -> Output {
+        let url = format!("https://127.0.0.1:{}", self.port);
+
+        grapevine(
+            &[&["labels", "--addr", &url, "--ca-cert", self.path(ca_file).to_str().unwrap()], login].concat(),
+        )
+    }
+}
+
+fn assert_fails(output: &Output, text: &str) {
+    let error = String::from_utf8_lossy(&output.stderr);
+
+    assert!(!output.status.success() && error.contains(text), "{text}: {error}");
+}
+
+#[test]
+fn the_printed_commands_and_login_work_and_a_repetition_changes_nothing() {
+    let server = Server::new();
+    let output = server.set_up(&["--retention", "30d"]);
+    let report = printed(&output);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("rejects plain HTTP"));
+
+    let before = server.contents();
+    assert!(!printed(&server.repeat(&[])).contains("Password:"));
+    assert_eq!(server.contents(), before);
+    assert!(server.read("grapevine.toml").contains("retention_period = \"30d\""));
+
+    let _node = server.start(&report);
+    let password = report.lines().find_map(|line| line.strip_prefix("Password: ")).unwrap();
+    printed(&server.labels("tls/ca.pem", &["--username", "admin", "--password", password]));
+    assert_fails(&server.labels("tls/ca.pem", &[]), "401");
+}
+
+#[test]
+fn the_first_ca_vouches_for_later_names_and_nodes_at_any_time() {
+    let [server, second] = [Server::new(), Server::new()];
+    printed(&server.set_up(&["--name", "Old.Example.net"]));
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(server.path("tls/ca.pem")).unwrap()).unwrap();
+
+    printed(&server.repeat(&["--name", "2001:db8::1"]));
+    let urls = format!(r#"["https://[2001:db8::1]:{0}", "https://old.example.net:{0}"]"#, server.port);
+    assert!(server.read("grapevine.toml").contains(&urls));
+
+    printed(&second.set_up(&["--name", "second.example.net"]));
+    std::fs::copy(server.path("tls/ca.pem"), second.path("tls/ca.pem")).unwrap();
+    assert_fails(&second.repeat(&[]), "not a pair");
+    std::fs::rename(server.path("tls/ca-key.pem"), second.path("tls/ca-key.pem")).unwrap();
+    printed(&second.repeat(&[]));
+    assert_fails(&server.repeat(&["--name", "third.example.net"]), "ca-key.pem` is missing");
+
+    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    for (node, name) in
+        [(&server, "old.example.net"), (&server, "2001:db8::1"), (&second, "second.example.net")]
+    {
+        let der = CertificateDer::from_pem_file(node.path("tls/server.pem")).unwrap();
+        let certificate = ParsedCertificate::try_from(&der).unwrap();
+        verify_server_name(&certificate, &ServerName::try_from(name).unwrap()).unwrap();
+
+        for years in [0, 200] {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(years * 365 * 86_400));
+            verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], time, algorithms).unwrap();
+        }
+    }
+}
+
+#[test]
+fn existing_settings_comments_users_and_certificates_are_kept() {
+    let server = Server::new();
+    write_certificates(&server.path(""));
+    let [certificate, key, ca, users] =
+        ["cert.pem", "key.pem", "ca.pem", "users.toml"].map(|name| server.path(name).display().to_string());
+    let token =
+        printed(&grapevine(&["user", "token", "ops", "--permission", "read,admin", "--file", &users]));
+    let http = format!(
+        "# Our certificate\n[http]\ntls_cert = {certificate:?} # renewed yearly\ntls_key = {key:?}\n"
+    );
+    let limits = "[limits]\nretention_period = '9d'\n# max_line_size = '1MB'\n";
+    std::fs::write(server.path("grapevine.toml"), format!("{http}{limits}")).unwrap();
+
+    assert_fails(&server.set_up(&["--name", "other.example.net"]), "not valid for `other.example.net`");
+    assert!(!printed(&server.set_up(&["--ca-cert", &ca])).contains("Password:"));
+    let config = server.read("grapevine.toml");
+    assert!(config.contains(&http) && config.contains(limits) && !server.path("tls").exists(), "{config}");
+
+    let _node = server.start(&printed(&server.repeat(&[])));
+    printed(&server.labels("ca.pem", &["--bearer-token", &token]));
+}
+
+#[test]
+fn a_mistake_leaves_the_configuration_unchanged() {
+    let server = Server::new();
+    assert_fails(&server.set_up(&["--name", "https://logs:3100"]), "without a scheme");
+    assert_fails(&server.set_up(&["--retention", "soon"]), "soon");
+    assert_fails(&server.repeat(&["--listen", "127.0.0.1:0"]), "fixed port");
+    assert_eq!(server.contents(), BTreeMap::new());
+
+    std::fs::write(server.path("users.toml"), "[users").unwrap();
+    assert_fails(&server.set_up(&[]), "users.toml` is invalid");
+    assert!(!server.path("grapevine.toml").exists());
+}
