@@ -195,8 +195,10 @@ async function usersAndTenants(newPage, settings) {
     const body = { alert: "BankSilent", expr: 'absent_over_time({app="bank"}[5m])' };
     for (const [name, status] of [["reader", 403], ["root", 204]]) await as(name, "alerts/rules?namespace=n&group=g", { body, status });
     await until(async () => (await as("root", "alerts/receivers")).match(/BankSilent/g)?.length === 2);
-    const words = ["BankSilent", "pager", "Cannot POST", "127.0.0.1"];
-    for (const [name, visible] of Object.entries({ root: words, reader: ["BankSilent", "pager"], shop: ["pager"], other: [] })) {
+    await as("root", "host/report", { body: { name: "vault-1", version: "99.0.0", time: 1 }, status: 204 });
+    await until(async () => (await as("root", "alerts/rules")).includes("vault-1"));
+    const words = ["BankSilent", "vault-1", "pager", "Cannot POST", "127.0.0.1"];
+    for (const [name, visible] of Object.entries({ root: words, reader: ["BankSilent", "vault-1", "pager"], shop: ["pager"], other: [] })) {
       const text = (await as(name, "alerts/receivers")) + (await as(name, "alerts/rules"));
       assert.deepEqual(words.filter((word) => text.includes(word)), visible, name);
     }
@@ -211,6 +213,8 @@ async function usersAndTenants(newPage, settings) {
       await shows(page, text);
       assert.deepEqual(await page.locator(".alerts button:not(nav *)").allInnerTexts(), [], tab);
     }
+    await page.getByRole("link", { name: "Hosts", exact: true }).click();
+    await page.getByRole("row", { name: /^vault-1 .* 0 B 0/ }).waitFor();
     await page.close();
   } finally {
     site.close();

@@ -39,18 +39,29 @@ async function pushLines(site) {
   ]);
 }
 
+/** Replaces the node's list, in which a host would take a while to become silent. `ages` has the time since each host's last line. */
+function listSilentHosts(page, ages, warnings = []) {
+  const hosts = Object.entries(ages).map(([name, age]) => {
+    const time = new Date(Date.now() - age);
+    return { name, site: null, state: "silent", label: "host", last_seen: time, last_line: time, lag_seconds: 0 };
+  });
+
+  return page.route("**/hosts", (route) => route.fulfill({ json: { hosts, warnings } }));
+}
+
 async function overview(page, site) {
   step("the overview shows volume, errors and silent hosts");
   await page.goto(`${site.url}#view=dashboards`);
   await number(page, "Lines", "0");
   await pushLines(site);
+  await listSilentHosts(page, { db1: 20 * MINUTE, web2: MINUTE });
   await button(page, "Refresh").click();
   await number(page, "Lines", "200");
   await number(page, "Errors", "10");
   await row(panel(page, "Busiest services"), "shop 103 51.5%");
   await shows(panel(page, "Latest errors"), MARKUP);
   await loaded(page);
-  assert.deepEqual(await panel(page, "Silent hosts").locator("td a").allInnerTexts(), ["db1"]);
+  assert.deepEqual(await panel(page, "Silent hosts").locator("td a").allInnerTexts(), ["db1", "web2"]);
   const chart = panel(page, "Volume by service");
   const colors = await chart.locator(".legend i").evaluateAll((all) => all.map((one) => getComputedStyle(one).backgroundColor));
   assert.equal(new Set(colors).size, 12);
@@ -66,7 +77,7 @@ async function overview(page, site) {
   await button(page, "Last 15 minutes").click();
   await page.reload();
   await number(page, "Lines", "5");
-  await shows(panel(page, "Silent hosts"), "db1");
+  await becomes(() => panel(page, "Silent hosts").locator("td a").allInnerTexts(), ["db1"]);
   await button(page, "Reset").click();
   await number(page, "Lines", "200");
   await loaded(page);
@@ -210,6 +221,7 @@ async function problems(page, site) {
     await route.fulfill({ response, ...(response.ok() && { json: { ...(await response.json()), ...fields } }) });
   });
   await extend(/v1\/query/, { warnings: ["node `n2` is unreachable"] });
+  await listSilentHosts(page, {}, ["node `n2` is unreachable"]);
   await extend(/auth\/session/, { permissions: ["read"] });
   await page.goto(`${site.url}#view=dashboards&dashboard=Problems`);
   for (const type of types) await shows(panel(page, type), "incomplete");
@@ -218,6 +230,7 @@ async function problems(page, site) {
   assert.deepEqual(await page.locator(".dashboard-heading button, .dashboards > nav button").allInnerTexts(), ["Export"]);
   await accessible(page, "dashboard on a phone");
   await page.unroute(/v1\/query/);
+  await page.unroute("**/hosts");
   await button(page.locator(".partial"), "Retry").click();
   await page.getByText("Partial result").waitFor({ state: "detached" });
   await panel(page, "top").getByRole("link").click();
@@ -227,16 +240,32 @@ async function problems(page, site) {
 async function longRanges(page, site) {
   step("panels and patterns work over more days than one query may cover");
   await push(site, [[{ app: "old", host: "retired" }, [100, 50, 50.001].map((days) => [Date.now() - days * DAY, "level=error ancient"])]]);
+  await listSilentHosts(page, { retired: 50 * DAY });
   await page.goto(`${site.url}#view=dashboards&range=all`);
   await row(panel(page, "Errors by service"), /^service old 0 0 [12]$/);
   await panel(page, "Latest errors").getByText("ancient").nth(2).waitFor();
-  await row(panel(page, "Silent hosts"), /^retired .* 50 days$/);
+  await row(panel(page, "Silent hosts"), "retired 50 days ago");
+  await panel(page, "Silent hosts").getByRole("link", { name: "retired" }).click();
+  await shows(page.locator(".lines"), "ancient");
   await page.goto(`${site.url}#view=patterns&t=all&q=ancient`);
   await row(page, /^2 .* ancient$/);
   await shows(page, /Partial result: lines before .* are not included/);
 }
 
+async function earlierPanel(page, site) {
+  step("a panel of an earlier release for silent services keeps its result, also after an edit");
+  await fetch(`${site.url}dashboards/Jobs`, { method: "PUT", body: JSON.stringify({ panels: [{ type: "silent", by: "app" }] }) });
+  await page.goto(`${site.url}#view=dashboards&dashboard=Jobs`);
+  await row(panel(page, "Silent hosts"), "app job9 13");
+
+  await button(page, "Edit").click();
+  await button(panel(page, "Silent hosts"), "Edit").click();
+  await field(page, "Title").fill("Silent jobs");
+  await submit(page, "Save");
+  await row(panel(page, "Silent jobs"), "app job9 13");
+}
+
 void run({ settings: ["limits.reject_old_samples=false"] }, async ({ page, site, newPage }) => {
-  for (const part of [overview, searchViews, pinning, editing, files, longRanges]) await part(page, site);
+  for (const part of [overview, searchViews, pinning, editing, files, longRanges, earlierPanel]) await part(page, site);
   await problems(await newPage(PHONE), site);
 });

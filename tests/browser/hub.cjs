@@ -177,6 +177,22 @@ async function sitesView(page, hub) {
   assert.equal(await text(page, "tbody th"), "shop-407");
 }
 
+async function hostsView(page, hub) {
+  step("the hosts of sites are counted on request, and one at an offline site has no count");
+  const till = { name: "till", state: "healthy", label: "host", version: "", last_line: new Date(), lag_seconds: 0, problems: [] };
+  await page.route("**/hosts", (route) => route.fulfill({ json: { hosts: NAMES.map((site) => ({ ...till, site })) } }));
+  const queries = queriesOf(page);
+  await open(page, hub, "view=hosts");
+  await shows(page, "not loaded");
+  assert.deepEqual(queries, []);
+
+  await page.getByRole("button", { name: "Query sites" }).click();
+  await shows(page, "no response from site mill");
+  await page.getByRole("row", { name: /at mill .* unknown unknown/ }).waitFor();
+  await page.getByRole("row", { name: /at shop .* KB 17 / }).getByRole("link", { name: "till" }).click();
+  await shows(page, `${LINES_PER_SITE + 1} lines`);
+}
+
 async function lostHub(page, hub) {
   step("a response that breaks off is an error");
   sites.ferry.node.process.kill("SIGSTOP");
@@ -199,7 +215,7 @@ run({ settings }, async ({ page, site: hub }) => {
     assert.equal(await tab(page).count(), 0);
     await page.goto("about:blank");
     for (const [place, name] of NAMES.entries()) await addSite(hub, name, place);
-    for (const part of [hangingSite, accessControl, offlineSites, liveTail, sitesView, lostHub]) await part(page, hub);
+    for (const part of [hangingSite, accessControl, offlineSites, liveTail, sitesView, hostsView, lostHub]) await part(page, hub);
   } finally {
     await Promise.all(Object.values(sites).map(({ node }) => node.stop("SIGKILL")));
   }

@@ -37,10 +37,6 @@ async function fill(site) {
     [{ app: "cron", host: "batch-1" }, ["one", "two", "three"].map((line) => [NOW - 30 * MINUTE, line])],
     [{ app: "edge", host: "app-1" }, [1, 2, 3].flatMap((at) => [[NOW - MINUTE, `{"status":404,"ip":"10.0.0.${at}"}`], [NOW - MINUTE + at, `04:55:00 INFO {"status":404,"ip":"10.0.0.9","ms":${at}}`]])],
   ]);
-  const attributes = Object.entries({ "service.name": "bank", "host.name": "otel-1" }).map(([key, stringValue]) => ({ key, value: { stringValue } }));
-  const logRecords = [{ timeUnixNano: `${NOW - 20 * MINUTE}000000`, body: { stringValue: "card accepted" } }];
-  const body = JSON.stringify({ resourceLogs: [{ resource: { attributes }, scopeLogs: [{ logRecords }] }] });
-  assert.ok((await fetch(`${site.url}otlp/v1/logs`, { method: "POST", headers: { "Content-Type": "application/json" }, body })).ok);
 }
 
 async function fitsPhone(page, state) {
@@ -113,18 +109,6 @@ async function views(page, site) {
   await page.getByRole("link", { name: "Edge" }).click();
   await button(page.locator(".dashboard-panel"), "6").click();
   await shows(page, /^3 lines$/);
-
-  step("an OTLP host is a silent host and a log source, and is shown with its lines");
-  await open(page, site, "view=dashboards");
-  for (const host of ["batch-1", "otel-1"]) await shows(page.locator(".silent-hosts"), host);
-  assert.match((await downloadedLines(button(page.getByRole("region", { name: "Silent hosts" }), "Download CSV")))[1], /^"batch-1","\d{4}-.*",[\d.]+$/);
-  await screenshot(page, "overview");
-  await open(page, site, "view=cluster");
-  await button(page, "otel-1").waitFor();
-  assert.match((await downloadedLines(button(page, "Download CSV"))).join("\n"), /^"batch-1",3,0,/m);
-  await fitsPhone(page, "log sources");
-  await button(page, "otel-1").click();
-  await page.locator(".lines li", { hasText: /otel-1.*card accepted/ }).waitFor();
 }
 
 /** Saves a rule from a view, and returns the values of `label` for which it holds when the lines were written. */
@@ -149,9 +133,9 @@ async function alerts(page, site) {
   assert.deepEqual(await firing(page, site, "view=chart&function=p95&field=duration_ms&by=host", "host", { Name: "Slow", Value: "500" }), ["app-2 900"]);
   step("the form extracts a field that it groups by");
   assert.deepEqual(await firing(page, site, "q=status%3D404", "ip", { Name: "Scans", Lines: "2", "Group by": "ip" }), ["10.0.0.9 3"]);
-  step("an alert fires for each silent host");
-  assert.deepEqual(await firing(page, site, "view=values&by=host", "host", { Name: "Silent" }, "none"), ["batch-1 3"]);
-  assert.deepEqual(await firing(page, site, "view=values&by=host", "host", { Name: "Quiet", Lines: "2" }, "fewer"), ["batch-1 0", "java-1 1"]);
+  step("an alert fires for a search without lines, or for each group with few");
+  assert.deepEqual(await firing(page, site, "view=values&by=host&is=app:cron", "app", { Name: "Silent" }, "none"), ["cron 1"]);
+  assert.deepEqual(await firing(page, site, "view=values&by=host", "host", { Name: "Quiet", Lines: "2" }, "fewer"), ["java-1 1"]);
 }
 
 async function dates(page, site) {

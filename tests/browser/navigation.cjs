@@ -15,7 +15,7 @@ async function visitAll(page) {
   page.on("response", record);
   await page.reload({ waitUntil: "networkidle" });
   assert.deepEqual(failures, []);
-  for (const name of ["Dashboards", "Alerts", "Cluster", "Docs", "Search"]) {
+  for (const name of ["Dashboards", "Alerts", "Hosts", "Cluster", "Docs", "Search"]) {
     await tab(page, name).click();
     await tab(page, name).and(page.locator("[aria-current]")).waitFor();
     await page.locator("main h1").first().waitFor();

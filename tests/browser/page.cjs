@@ -274,11 +274,9 @@ async function memberDies(browser) {
     }
     for (const line of ["all live", "one has died", "two go on"]) assert.equal(await rows(line).count(), hosts.length, line);
 
-    step("the cluster's page names the dead member, and a host that lags");
-    await push(site, [[{ app: "cron", host: "slow" }, [[Date.now() - 3 * HOUR, "late"]]]]);
+    step("the cluster's page names the dead member");
     await page.goto(`${site.url}#view=cluster`);
     await shows(page, "n2 cannot be reached");
-    await page.getByRole("row", { name: /slow.*3 hours ago/ }).waitFor();
     await accessible(page, "a cluster with a dead member");
     const nodes = await downloadedLines(page.getByRole("button", { name: "Download CSV" }).first());
     assert.deepEqual(nodes.map((row) => row.split(",")[0]).sort(), [`"n0"`, `"n1"`, `"n2"`, `"node"`]);

@@ -57,6 +57,11 @@ fn a_spike_is_compared_with_its_baselines_in_a_browser() {
     run_script("changes.cjs");
 }
 
+#[test]
+fn a_silent_host_is_found_silenced_and_retired_in_a_browser() {
+    run_script("hosts.cjs");
+}
+
 fn run_script(name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
     if !Path::new(CHROMIUM).exists() {

@@ -8,12 +8,12 @@ import type { Sort } from "./sorting";
 import { DAY, last, readRange, zone, type Range } from "./when";
 
 const SEARCH_VIEWS = ["lines", "changes", "patterns", "values", "chart"] as const;
-export const VIEWS = [...SEARCH_VIEWS, "dashboards", "alerts", "sites", "cluster", "manual"] as const;
+export const VIEWS = [...SEARCH_VIEWS, "dashboards", "alerts", "hosts", "sites", "cluster", "manual"] as const;
 export type View = (typeof VIEWS)[number];
 
 /** Whether a view shows the results of the search. */
 export const isSearchView = (view: View): boolean => SEARCH_VIEWS.some((one) => one === view);
-const hasParams = (view: string): boolean => ["dashboards", "alerts", "sites", "changes", "chart", "values"].includes(view);
+const hasParams = (view: string): boolean => ["dashboards", "alerts", "hosts", "sites", "changes", "chart", "values"].includes(view);
 
 /** A field that is shown as a column. The width is in characters. */
 export interface Column {

@@ -1,15 +1,14 @@
 // The cluster view: a health summary, followed by the status of each node.
 
 import { Component, type JSX } from "preact";
-import { ask, needsLogin, Refused, text } from "./api";
+import { ask, hub, needsLogin, Refused, text } from "./api";
 import type { CsvRow } from "./csv";
 import { Login } from "./login";
 import { many, size } from "./number";
-import { SERVICE } from "./query";
-import { ownStreams, Sources } from "./sources";
+import { SERVICE, SITE } from "./query";
 import { TableDownload } from "./table-download";
 import { may, mayRead, session } from "./session";
-import { DAY, type Range } from "./when";
+import { DAY } from "./when";
 
 interface Member {
   name: string;
@@ -95,7 +94,7 @@ function state(member: Member): [string, string] {
   return [member.state === "active" ? "healthy" : member.state, ""];
 }
 
-export class Cluster extends Component<{ search(query: string, range: Range): void }, State> {
+export class Cluster extends Component<object, State> {
   override state: State = {};
   private timer = 0;
   private isGone = false;
@@ -125,7 +124,9 @@ export class Cluster extends Component<{ search(query: string, range: Range): vo
 
   private async once(): Promise<void> {
     const now = Date.now();
-    const params = { query: ownStreams(`${SERVICE}=~".+"`), start: `${now - DAY}000000`, end: `${now}000000` };
+    // The sites of a hub do not fill its disk, and the query would cross all their links.
+    const query = `{${SERVICE}=~".+"${hub.hasSites ? `, ${SITE}=""` : ""}}`;
+    const params = { query, start: `${now - DAY}000000`, end: `${now}000000` };
     if (mayRead()) void ask<{ entries: number }>("loki/api/v1/index/stats", params).then(({ entries }) => this.setState({ linesADay: entries })).catch(() => undefined);
     if (!may("admin")) return;
     void ask<Worker[]>("workers").then((workers) => this.setState({ workers })).catch(() => undefined);
@@ -148,7 +149,6 @@ export class Cluster extends Component<{ search(query: string, range: Range): vo
           <p>This node stores the only copy of each line. A cluster of three nodes stores three copies and keeps working when one node fails. See <code>grapevine cluster --help</code>.{disk !== undefined && ` The disk is ${Math.round(100 * disk)}% full.`}</p></>}
         {ring && this.members(ring, linesADay)}
         {linesADay > 0 && <><h2>Ingestion</h2><p>About {many(linesADay, "line")} in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} per second.</p></>}
-        {mayRead() && <Sources search={this.props.search} />}
         {workers && <><h2>Background workers</h2><p>{busy.length ? busy.map(({ name, about, state }) => `${name} is ${state} (${about})`).join("; ") : "All workers are idle."}</p></>}
       </div>
     );

@@ -21,7 +21,7 @@ export function fetcherOf(signal: AbortSignal | undefined, warn: (warning: Warni
 /** Adds warnings to a banner, and returns the function that removes them. */
 const Banner = createContext<((warnings: readonly Warning[]) => () => void) | undefined>(undefined);
 
-function PartialResult({ warnings, retry }: { readonly warnings: readonly Warning[]; retry(): void }): JSX.Element {
+export function PartialResult({ warnings, retry }: { readonly warnings: readonly Warning[]; retry(): void }): JSX.Element {
   return <p class="warn partial" role="status">Partial result: {withCode(condensed(distinct(warnings)).join("; "))} <button type="button" class="do" onClick={retry}>Retry</button></p>;
 }
 

@@ -3,7 +3,7 @@
 import { render, type JSX } from "preact";
 import { aroundText, contextOf, isSearchView, write, type Search, type View } from "./address";
 import { AlertsView } from "./alerts/view";
-import { needsLogin } from "./api";
+import { needsLogin, tenant } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
 import { Changes } from "./changes/view";
@@ -17,6 +17,7 @@ import { Details } from "./details/panel";
 import { Fresh, Nothing } from "./empty";
 import { Head } from "./head";
 import { History, recordSearch } from "./history";
+import { HostsView } from "./hosts/view";
 import { Help, shownKeys } from "./keys";
 import { clean, hostOf, identity, siteOf, type Line } from "./line";
 import { List } from "./list";
@@ -173,11 +174,12 @@ function Lines(): JSX.Element {
 function Main(): JSX.Element {
   const { search, feed, error, turn, isEmpty, span } = page;
   if (search.view !== "manual" && showsLogin()) return <Login />;
-  if (search.view === "cluster" && !hasSession()) return <div class="page" />;
+  if ((search.view === "cluster" || search.view === "hosts") && !hasSession()) return <div class="page" />;
   if (search.view === "dashboards") return <DashboardsView />;
-  if (search.view === "cluster") return <Cluster search={ask} />;
+  if (search.view === "cluster") return <Cluster />;
   if (search.view === "manual") return <Manual search={search} />;
   if (search.view === "alerts") return <AlertsView />;
+  if (search.view === "hosts") return <HostsView key={tenant.name} />;
   if (search.view === "sites") return <SitesView />;
   if (isEmpty) return <Fresh />;
   const range = span ? { words: "", ...span } : search.range;
@@ -232,7 +234,7 @@ function App(): JSX.Element {
   );
 }
 
-const TITLES: Partial<Record<View, string>> = { dashboards: "Dashboards", alerts: "Alerts", sites: "Sites", cluster: "Cluster", manual: "Docs" };
+const TITLES: Partial<Record<View, string>> = { dashboards: "Dashboards", alerts: "Alerts", hosts: "Hosts", sites: "Sites", cluster: "Cluster", manual: "Docs" };
 const title = ({ view, text, kept, live, range }: Search): string => TITLES[view] ?? `${text || (kept[0]?.value ?? "All lines")}, ${live ? "live" : shown(range).toLowerCase()}`;
 
 let recordedTurn = 0;

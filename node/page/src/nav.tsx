@@ -42,6 +42,7 @@ export function NavBar(): JSX.Element {
         <Tab view="lines">Search</Tab>
         <Tab view="dashboards">Dashboards</Tab>
         <Tab view="alerts">Alerts<AlertsBadge /></Tab>
+        <Tab view="hosts">Hosts</Tab>
         <Tab view="sites">Sites</Tab>
         <Tab view="cluster">Cluster{session.clustered && may("admin") && <NodesDown />}</Tab>
         <Tab view="manual">Docs</Tab>

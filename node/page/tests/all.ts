@@ -20,3 +20,4 @@ import "./groups";
 import "./calendar";
 import "./ticks";
 import "./formats";
+import "./hosts";

@@ -15,7 +15,7 @@ test("a search becomes an expression with exactly one threshold", () => {
 
 test("a saved line count opens with the same fields", () => {
   for (const text of texts(['"', "\\", "`", " [5m]", ")) > 1", "#", "{", "}", "\n", "a"], 500, 8)) {
-    for (const [kind, threshold, by] of [["more", "7", "app, host"], ["fewer", "3", ""], ["none", "0", ""], ["fewer", "3", "host"], ["none", "0", "app, host"]] as const) {
+    for (const [kind, threshold, by] of [["more", "7", "app, host"], ["fewer", "3", ""], ["none", "0", ""], ["fewer", "3", "host"]] as const) {
       const count = { ...LINE_COUNT, extraction: "line" as const, search: `{app="a"} |= ${JSON.stringify(text)}`, test: kind, threshold, window: "1h30m", by };
       assert.deepEqual(fromExpression(toExpression(count)), count);
     }
@@ -29,6 +29,13 @@ test("a rule that was made of search terms opens with those terms", () => {
 test("any other expression opens as LogQL", () => {
   const count = 'sum(count_over_time({a="b"} [5m]))';
   for (const expr of [`${count} / ${count} > 2`, `${count} > 0.5`, `${count} > 1\n`, count, ""]) assert.equal(fromExpression(expr), expr);
+});
+
+test("a rule of an earlier release for groups without lines opens as LogQL, unchanged", () => {
+  const count = (window: string): string => `sum by (host) (count_over_time({service_name=~".+"} | host!="" ${window}))`;
+  const before = count("[24h] offset 5m");
+
+  for (const expr of [`${before} unless ${count("[5m]")}`, `(${count("[5m]")} or ${before} * 0) < 2`]) assert.equal(fromExpression(expr), expr);
 });
 
 test("durations have the syntax of Prometheus", () => {

@@ -34,17 +34,15 @@ const outline = (query: string): string => query.replace(STRINGS, '""');
 /** Ends a comment, which would otherwise swallow what is appended. */
 const closed = (query: string): string => (/#.*$/.test(outline(query)) ? `${query}\n` : query);
 
-/** A group without lines has no series, so a rule expects the groups that had lines in this time before its window. */
-export const LOOKBACK = "24h";
-
 /** The labels to which the selector of a search gives one value. */
 function fixedLabels(search: string): string[] {
   const [selector = ""] = outline(logql(search, [])).split("}");
   return selector.match(/\w+(?=\s*=\s*")/g) ?? [];
 }
 
-/** The grouping names that can have several values. */
-export const varyingNames = ({ search, by }: Threshold): string[] => groupNames(by).filter((name) => !fixedLabels(search).includes(name));
+/** The grouping names that can have several values. A rule for no lines has none, because a group without lines has no series. */
+export const varyingNames = ({ search, by, test }: Threshold): string[] =>
+  (test === "none" ? [] : groupNames(by).filter((name) => !fixedLabels(search).includes(name)));
 
 export function logQuery(condition: Threshold): string {
   const query = closed(logql(condition.search, []));
@@ -54,11 +52,6 @@ export function logQuery(condition: Threshold): string {
 /** An empty search only defines the level. A rule without it is plain LogQL. */
 const withoutEmptySearch = (query: string): string => query.replace(`}${searchStage("")}`, "}");
 
-/** Whether the condition fires for each group whose lines are missing. */
-export const expectsGroups = (condition: Threshold): boolean => condition.function === "count" && condition.test !== "more" && varyingNames(condition).length > 0;
-
-const present = (condition: Threshold): string => varyingNames(condition).map((name) => ` | ${name}!=""`).join("");
-
 /** The parsers in rules that earlier releases saved. The form replaces them with `FIELDS_STAGE`. */
 const LEGACY_PARSERS = [
   " | regexp `^(?P<_prefix>[^{]+)[{]` | line_format `{{trimPrefix ._prefix __line__}}` | json | line_format `{{._prefix}}{{__line__}}` | drop _prefix",
@@ -66,7 +59,7 @@ const LEGACY_PARSERS = [
 ].map((json) => `${json} | logfmt | drop __error__, __error_details__`);
 
 /** The stages that extract the fields of a condition. Stream labels need no parser, and are never empty. */
-const fieldStages = (condition: Threshold, parser: string): string => parser && parser + (expectsGroups(condition) ? "" : dropEmpty(varyingNames(condition)));
+const fieldStages = (condition: Threshold, parser: string): string => parser && parser + dropEmpty(varyingNames(condition));
 
 export const toExpression = (condition: Condition): string => (typeof condition === "string" ? condition : expressionWith(condition, parserFor(condition.extraction)));
 
@@ -74,11 +67,9 @@ function expressionWith(condition: Threshold, parser: string): string {
   const { test, threshold, window } = condition;
   const lines = logQuery(condition) + fieldStages(condition, parser);
   const measure = { ...condition, by: groupNames(condition.by).join(", ") };
-  if (expectsGroups(condition)) {
-    const [now, before] = [`[${window}]`, `[${LOOKBACK}] offset ${window}`].map((range) => metricQuery(lines + present(condition), measure, range));
-    return test === "none" ? `${before} unless ${now}` : `(${now} or ${before} * 0) < ${threshold}`;
+  if (test === "more" || measure.function !== "count" || varyingNames(condition).length) {
+    return `${metricQuery(lines, measure, `[${window}]`)} ${test === "more" ? ">" : "<"} ${threshold}`;
   }
-  if (test === "more" || measure.function !== "count") return `${metricQuery(lines, measure, `[${window}]`)} ${test === "more" ? ">" : "<"} ${threshold}`;
   return test === "none" ? `absent_over_time(${lines} [${window}])` : `(sum(count_over_time(${lines} [${window}])) or vector(0)) < ${threshold}`;
 }
 
@@ -100,7 +91,7 @@ export function fromExpression(expr: string): Condition {
   const [, operator, threshold = "0"] = (measure.function === "count" ? / ([<>]) (\d+)$/ : / ([<>]) (-?[\d.]+)$/).exec(bare) ?? [];
   const test = operator === ">" ? "more" : operator ? "fewer" : "none";
   const whole: Threshold = { ...measure, search: expr.slice(bare.indexOf("{"), bare.search(/ \| unwrap | \[/)), test, threshold, window, extraction: "line" };
-  const lines = expectsGroups(whole) ? whole.search.slice(0, -present(whole).length) : whole.search;
+  const lines = whole.search;
   const parser = [FIELDS_STAGE, ...LEGACY_PARSERS].find((one) => lines.endsWith(fieldStages(whole, one))) ?? "";
   const condition: Threshold = { ...whole, search: searchTerms(lines.slice(0, lines.length - fieldStages(whole, parser).length)), extraction: parser ? "any" : "line" };
   return durationMs(window) && expressionWith(condition, parser) === expr ? condition : expr;

@@ -2,13 +2,14 @@
 
 import type { JSX } from "preact";
 import { fieldName, FUNCTIONS, UNITS } from "../charts/measure";
-import { expectsGroups, LOOKBACK, toExpression, varyingNames, type Threshold } from "./condition";
+import { toExpression, varyingNames, type Threshold } from "./condition";
 import { Choice, DURATION, Field } from "./fields";
 import { Warnings } from "./parts";
 
 const COUNT_TESTS = { more: "more than", fewer: "fewer than", none: "no lines" } as const;
 const VALUE_TESTS = { more: "more than", fewer: "less than" } as const;
 const VALUE_LABELS = { number: "Value", duration: "Seconds", bytes: "Bytes" } as const;
+const HOSTS_NEED_NO_RULE = "A silent host raises a built-in alert, and needs no rule.";
 
 interface Props {
   readonly condition: Threshold;
@@ -31,15 +32,17 @@ export function ThresholdFields({ condition, missing, set }: Props): JSX.Element
         <Choice label="Calculate" value={name} options={FUNCTIONS} set={(next) => edit({ function: next, test: test === "none" ? "more" : test })} />
         {!isCount && <Field label="Field" required value={field} set={(text) => edit({ field: fieldName(text) })} />}
         {!isCount && <Choice label="Format" value={unit} options={UNITS} set={(unit) => edit({ unit })} />}
-        <Field label="Group by" placeholder="labels or fields" value={by} set={(by) => edit({ by })} />
+        {test !== "none" && <Field label="Group by" placeholder="labels or fields" value={by} set={(by) => edit({ by })} />}
       </div>
       <div class="alert-row">
         <Choice label="Fire on" value={test} options={isCount ? COUNT_TESTS : VALUE_TESTS} set={choose} />
         {test !== "none" && <Field {...format} required value={threshold} set={(threshold) => edit({ threshold })} />}
         <Field label="Within" required {...DURATION} value={window} set={(window) => edit({ window })} />
       </div>
-      {expectsGroups(condition) && <p>The rule fires for each {varyingNames(condition).join(" and ")} that had lines in the {LOOKBACK} before. After a longer silence, its alert ends.</p>}
-      <Warnings texts={missing.map((one) => `there are matching lines without \`${one}\`; they ${expectsGroups(condition) ? "are ignored" : "count as one group"}`)} />
+      {test === "none" && <p>The rule fires if the whole search has no lines. {HOSTS_NEED_NO_RULE}</p>}
+      {test === "fewer" && isCount && varyingNames(condition).length > 0
+        && <p class="warn">The rule does not fire for a group that has no lines at all. {HOSTS_NEED_NO_RULE}</p>}
+      <Warnings texts={missing.map((one) => `there are matching lines without \`${one}\`; they count as one group`)} />
       <pre>{toExpression(condition)}</pre>
     </>
   );

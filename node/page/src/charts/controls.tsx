@@ -64,13 +64,13 @@ function NameSelect({ label, value, change, names, empty }: InputProps<string> &
 
 interface Props extends DataRequest {
   /** What is shown. It decides which controls apply. */
-  readonly type: "number" | "top" | "chart" | "silent";
+  readonly type: "number" | "top" | "chart";
   /** Whether to offer a second name to group by. */
   readonly hasSeveralGroups?: boolean;
   change(measure: Measure): void;
 }
 
-const WITHOUT_GROUPS = { top: "", chart: "Nothing", silent: "Host (automatic)" } as const;
+const WITHOUT_GROUPS = { top: "", chart: "Nothing" } as const;
 
 export function MeasureControls({ query, range, measure, type, hasSeveralGroups, change }: Props): JSX.Element {
   const [labels, setLabels] = useState<string[]>([]);
@@ -83,7 +83,7 @@ export function MeasureControls({ query, range, measure, type, hasSeveralGroups,
     return () => controller.abort();
   }, [query, range.from]);
   const numeric = fields.filter((field) => field.type in UNIT_OF_TYPE).map(({ label }) => label).sort();
-  const parsed = type === "silent" ? [] : [LEVEL, ...fields.map(({ label }) => label).filter((name) => !repeatsLabel(name)).sort()];
+  const parsed = [LEVEL, ...fields.map(({ label }) => label).filter((name) => !repeatsLabel(name)).sort()];
   const withUnit = (field: string): Measure => ({ ...measure, field, unit: UNIT_OF_TYPE[fields.find(({ label }) => label === field)?.type ?? ""] ?? measure.unit });
 
   const names = [SERVICE, ...labels, ...parsed].sort(commonFirst);
@@ -92,7 +92,7 @@ export function MeasureControls({ query, range, measure, type, hasSeveralGroups,
 
   return (
     <div class="controls">
-      {type !== "silent" && <Select label="Show" value={measure.function} options={FUNCTIONS} change={(name) => change({ ...(measure.field ? measure : withUnit(numeric[0] ?? "")), function: name })} />}
+      <Select label="Show" value={measure.function} options={FUNCTIONS} change={(name) => change({ ...(measure.field ? measure : withUnit(numeric[0] ?? "")), function: name })} />
       {measure.function !== "count" && <>
         <NameSelect label="Field" value={measure.field} names={numeric} empty="Choose…" change={(field) => change(withUnit(fieldName(field)))} />
         <Select label="Format" value={measure.unit} options={UNITS} change={(unit) => change({ ...measure, unit })} />

@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { Palette, SharedPalette } from "../charts/colors";
 import { FormDialog } from "../form-dialog";
 import { searchLink } from "./links";
-import { addPanel, Conflict, movePanel, removePanel, replacePanel, titleOf, type Definition, type Edit, type Panel } from "./model";
+import { addPanel, Conflict, movePanel, removePanel, replacePanel, titleOf, upgraded, type Definition, type Edit, type Panel } from "./model";
 import { PanelContent, searchOf, type Scope } from "./panel";
 import { PanelEditor } from "./panel-editor";
 
@@ -53,10 +53,10 @@ export function Grid(props: Props): JSX.Element {
       <div class="dashboard-grid">{definition.panels.map((panel, index) => (
         <section key={keys[index]} class="dashboard-panel" data-size={panel.wide ? "full" : panel.type === "number" ? "small" : "normal"} aria-label={titleOf(panel)}>
           <div class="panel-heading">
-            <h2><a href={searchLink(searchOf(panel, scope))} title={`Open in Search: ${titleOf(panel)}`}>{titleOf(panel)}</a></h2>
+            <h2><a href={searchLink(searchOf(upgraded(panel), scope))} title={`Open in ${upgraded(panel).type === "silent" ? "Hosts" : "Search"}: ${titleOf(panel)}`}>{titleOf(panel)}</a></h2>
             {isEditing && tools(panel, index)}
           </div>
-          <PanelContent panel={panel} scope={scope} />
+          <PanelContent panel={upgraded(panel)} scope={scope} />
         </section>
       ))}</div>
       {dialog}

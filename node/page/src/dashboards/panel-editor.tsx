@@ -7,7 +7,7 @@ import { isMetricQuery } from "../charts/measure";
 import { FormDialog } from "../form-dialog";
 import { logql } from "../query";
 import { FilterChips } from "./filters";
-import { PANEL_TYPES, panelMeasure, titleOf, type Panel } from "./model";
+import { PANEL_TYPES, panelMeasure, titleOf, upgraded, type Panel } from "./model";
 import { PanelContent, problemOf, type Scope } from "./panel";
 
 interface Props {
@@ -22,7 +22,7 @@ interface Props {
 }
 
 export function PanelEditor({ initial, scope: { range, filters, now }, children, save, ...dialog }: Props): JSX.Element {
-  const [panel, setPanel] = useState(initial);
+  const [panel, setPanel] = useState(upgraded(initial));
   const set = (changes: Partial<Panel>): void => setPanel({ ...panel, ...changes });
   const measure = panelMeasure(panel);
   const submit = async (): Promise<void> => {
@@ -39,7 +39,7 @@ export function PanelEditor({ initial, scope: { range, filters, now }, children,
       </div>
       <div class="controls"><TextInput label="Search terms or LogQL" value={panel.query} placeholder="All lines" change={(query) => set({ query })} /></div>
       {panel.filters.length > 0 && <div class="controls"><FilterChips filters={panel.filters} change={(own) => set({ filters: own })} /></div>}
-      {panel.type !== "lines" && !isMetricQuery(panel.query)
+      {panel.type !== "lines" && panel.type !== "silent" && !isMetricQuery(panel.query)
         && <MeasureControls type={panel.type} query={logql(panel.query, [...panel.filters, ...filters])} range={range} measure={measure} change={set} />}
       <section class="dashboard-panel panel-preview" aria-label="Preview" tabIndex={0}><PanelContent panel={panel} scope={{ range, filters, now }} /></section>
     </FormDialog>

@@ -9,6 +9,7 @@ import { formatValue, groupNames, isMetricQuery, unitOf } from "../charts/measur
 import { NoData } from "../charts/no-data";
 import { loadTopValues } from "../charts/top-values";
 import { searchWith } from "../charts/view";
+import { loadSilentHosts, SILENT_HOSTS } from "../hosts/panel";
 import { levelOf, serviceOf, siteOf, tone } from "../line";
 import { ShortLine } from "../line-text";
 import { Loader, type Fetcher } from "../loader";
@@ -16,7 +17,6 @@ import { logql, type Kept } from "../query";
 import { brief, zone, type Range } from "../when";
 import { searchLink } from "./links";
 import { panelMeasure, type Panel } from "./model";
-import { loadSilentHosts } from "./silent-hosts";
 
 const LINES_MAX = 50;
 const TOP_VALUES_MAX = 10;
@@ -34,6 +34,8 @@ export interface Scope {
 /** The search that shows the same data as a panel. */
 export function searchOf(panel: Panel, { range, filters }: Scope): Search {
   const measure = panelMeasure(panel);
+  if (panel.type === "silent") return { ...blank(), ...SILENT_HOSTS, text: panel.query, kept: [...panel.filters, ...filters], range };
+
   const view = panel.type === "top" ? "values" : panel.type === "chart" || measure.function !== "count" ? "chart" : "lines";
   return { ...blank(), ...(view !== "lines" && searchWith(measure)), by: measure.by, text: panel.query, kept: [...panel.filters, ...filters], range, view };
 }
@@ -78,7 +80,7 @@ async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<
     case "number": return loadNumber(fetcher, request, search);
     case "top": return loadTopValues(fetcher, request, TOP_VALUES_MAX, filter, showLines);
     case "chart": return loadChart(fetcher, request, (range) => scope.zoom?.(range));
-    case "silent": return loadSilentHosts(fetcher, { ...search, by: request.measure.by });
+    case "silent": return loadSilentHosts(fetcher, search);
     default: throw new Error("This type of panel needs a newer release of Grapevine.");
   }
 }

@@ -29,7 +29,7 @@ function toolbar({ shared: { h, setParams }, sites, params }: Props): h.JSX.Elem
     return (count > 0 || isChosen) && <button type="button" aria-pressed={isChosen} onClick={() => setParams({ group })}>{group || "all"} <b>{count}</b></button>;
   };
   return (
-    <div class="sites-toolbar">
+    <div class="status-toolbar">
       <input class="input" type="search" value={params.find ?? ""} placeholder="Filter by name, version or error" aria-label="Filter sites"
         onInput={(event) => setParams({ find: event.currentTarget.value })} />
       {["", ...GROUPS].map(button)}
@@ -52,7 +52,7 @@ function rows({ h, brief, lasted, logsOf, oneLine, size }: Shared, site: Site): 
     <tbody key={name}>
       <tr>
         <th scope="row">{logs ? <a class="do" href={logs} title="Show the logs of this site">{name}</a> : name}</th>
-        <td class={`link-state ${TONES[state]}`}>{state}</td>
+        <td class={`status ${TONES[state]}`}>{state}</td>
         <td data-label="seen" title={seen ? brief(seen) : undefined}>{state === "online" ? "now" : seen ? `${lasted(Math.max(1000, Date.now() - seen))} ago` : null}</td>
         <td data-label="version">{site.version ? oneLine(site.version) : null}</td>
         <td data-label="lag" class="n">{lag === null ? null : lag < 1 ? "none" : lasted(lag * 1000)}</td>

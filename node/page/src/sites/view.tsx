@@ -29,7 +29,7 @@ export function SitesView(): JSX.Element {
   const { data, error } = usePolled<{ sites: Site[] }>("sites");
   const problem = code === null ? "Failed to load this view. Reload the page." : error;
   return (
-    <div class="page sites">
+    <div class="page status-list sites">
       {problem && <p class="error" role="alert">{problem}</p>}
       {error?.includes("org id") && <TenantForm />}
       {code && data ? <code.Fleet shared={shared} sites={data.sites} params={page.search.params} /> : !problem && <p role="status">Loading sites…</p>}
