@@ -10,7 +10,6 @@
 //! - `file: PATH`: write it to this file.
 //! - `node`: it starts the node for the following blocks.
 //! - `node: COMMAND`: it starts the node's systemd service, so only parse it, and start this command instead.
-//! - `agents: HOSTS`: it starts the agent's systemd service, so only parse it, and start an agent for each host.
 //! - `config`: it must be a valid configuration.
 //! - `syntax: KIND -- REASON`: only parse it here.
 //! - `not run: REASON`: skip it.
@@ -264,14 +263,6 @@ fn follow(page: &Page) -> String {
                 sandbox.shell(&["-n"], text);
                 sandbox.start_node(command);
             }
-            ("agents", hosts) => {
-                sandbox.shell(&["-n"], text);
-                let (flags, _) = text.split_once("AGENT_FLAGS=").unwrap().1.split_once('"').unwrap();
-                for host in hosts.split(' ') {
-                    let flags = flags.replace("$(hostname)", host);
-                    sandbox.start_agent(&format!("{flags} -positions.file={host}.yaml"));
-                }
-            }
             ("syntax", "sh") => drop(sandbox.shell(&["-n"], text)),
             ("syntax", "toml") => drop(text.parse::<toml::Table>().expect(text)),
             ("config", "") => drop(grapevine::config::Config::load(text, [], []).expect(text)),
@@ -306,7 +297,7 @@ fn every_block_says_what_becomes_of_it() {
             let reason =
                 mark.strip_prefix("not run: ").or_else(|| mark.split_once(" -- ").map(|(_, why)| why));
             let kind = mark.split(": ").next().unwrap();
-            let plain = ["run", "printed", "query", "file", "node", "agents", "config"].contains(&kind);
+            let plain = ["run", "printed", "query", "file", "node", "config"].contains(&kind);
             let is_said = plain || reason.is_some_and(|why| why.len() > 5);
             assert!(is_said, "{}: `{mark}`:\n{}", page.name, block.text);
             assert!(!language.is_empty(), "{}: name the language of:\n{}", page.name, block.text);

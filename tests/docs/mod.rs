@@ -4,3 +4,5 @@
 pub mod examples;
 /// The manual's commands on a booted machine.
 mod host_commands;
+/// The server tutorial on booted machines.
+mod server_tutorial;

@@ -36,7 +36,8 @@ impl Machine {
         Self::boot_with(None, Some(place))
     }
 
-    fn boot_with(unit: Option<&Path>, place: Option<&Namespace>) -> Option<Self> {
+    /// Boots with the binary if there is a unit, and in a network namespace if there is one.
+    pub fn boot_with(unit: Option<&Path>, place: Option<&Namespace>) -> Option<Self> {
         let mut machine = Machine { folder: TempDir::new().unwrap(), process: None, init: 0 };
         let root = machine.overlay()?;
         if let Some(unit) = unit {
