@@ -427,3 +427,19 @@ fn queries_warn_if_a_reverted_node_brings_back_a_part_of_an_evicted_day() {
 
     assert_holds(&search(site.path(), ""), 22688..22689);
 }
+
+#[test]
+fn new_disks_warn_until_they_have_scanned_a_cold_store_that_was_mounted_late() {
+    let site = file(
+        "steps = [
+           { action = 'change-store', value = 'shared', wait = '5s' },
+           { action = 'late-lines', wait = '1m20s' },
+           { action = 'store-unmounted', length = '2m', value = 'cold' },
+           { action = 'replace-disk', length = '1s', nodes = [0, 2], wait = '1m20s' },
+         ]
+         layout = { nodes = 4, cold_store = true, old_days = 3, weights = [200, 50, 50, 50] }
+         config = { 'cluster.forget_after' = '30s', 'cluster.replication_factor' = '2' }",
+    );
+
+    assert_holds(&search(site.path(), ""), 24156..24157);
+}

@@ -37,6 +37,11 @@ pub(super) fn is_generated(id: &str) -> bool {
     id.len() == 16 && id.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
+/// The ID that this process writes to a store without a marker.
+fn generated_id(transfers: &Transfers) -> String {
+    format!("{:016x}", xxh3_64(&transfers.storage.env.seed.to_le_bytes()))
+}
+
 /// Returns why a directory is not the cold store that it was.
 pub(super) fn lacks_marker(directory: &Path) -> Option<String> {
     matches!(directory.join(MARKER).try_exists(), Ok(false)).then(|| MARKER_GONE.to_owned())
@@ -72,6 +77,13 @@ impl ColdDays {
             && !planted::is("moves-outdated-packs")
     }
 
+    /// Whether this process has found the store without a marker, although another node knows one.
+    pub(super) fn may_be_mount_point(&self, transfers: &Transfers) -> bool {
+        let is_own = *lock(&self.id) == Some(generated_id(transfers));
+
+        is_own && self.differs_from_others(transfers)
+    }
+
     /// Checks that the store is reachable, and is the one that it was.
     pub(super) async fn probe(&self, tier: &Tier, transfers: &Transfers) -> Result<()> {
         let (store, storage) = (tier.open().await?, &transfers.storage);
@@ -79,8 +91,7 @@ impl ColdDays {
         if id.is_none() {
             let known = transfers.record(|_| {}).await?;
             ensure!(known.marked != tier.name(), MARKER_GONE);
-            let new = format!("{:016x}", xxh3_64(&storage.env.seed.to_le_bytes()));
-            marker::write(&store, MARKER, new, &storage.spool, &storage.env.exec).await?;
+            marker::write(&store, MARKER, generated_id(transfers), &storage.spool, &storage.env.exec).await?;
             id = marker::read(&store, MARKER).await?;
         }
         let id = id.context("it does not keep what is written to it")?;

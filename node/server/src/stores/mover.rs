@@ -118,14 +118,39 @@ impl Mover {
         let rhythm = if storage.store.tiers().is_empty() { IDLE } else { ROUNDS };
         let watch = async {
             let mut due = Instant::now();
+            let mut doubts: u32 = 0;
             while !storage.store.tiers().is_empty() {
                 sleep(INTERVAL).await;
                 let is_due = Instant::now() >= due || self.cold.differs_from_others(&self.transfers);
                 due = if is_due { Instant::now() + PROBE_INTERVAL } else { due };
                 Box::pin(self.check(&config(), is_due)).await;
+                doubts = self.follow_doubts(doubts).await;
             }
         };
         tokio::join!(watch, worker.keep(rhythm, || Box::pin(self.round(config(), worker.is_requested()))));
+    }
+
+    /// Makes queries warn while the cold store may be a mount point, and until the share has been scanned. Pack sync does not
+    /// find the packs whose replicas all have new disks. Takes and returns the number of such checks in a row.
+    async fn follow_doubts(&self, doubts: u32) -> u32 {
+        /// New nodes can write their markers at the same time, and need a moment to agree.
+        const DOUBTS_MAX: u32 = 2;
+
+        let rebuilder = &self.expiry.rebuilder;
+        let is_doubtful = self.cold.may_be_mount_point(&self.transfers);
+        if doubts >= DOUBTS_MAX {
+            if let Err(error) = rebuilder.require_scan().await {
+                tracing::info!(
+                    error = format!("{error:#}"),
+                    "failed to record that the cold store needs a scan"
+                );
+            }
+            if !is_doubtful {
+                rebuilder.reconciling.retry();
+            }
+        }
+
+        if is_doubtful { doubts.saturating_add(1) } else { 0 }
     }
 
     /// Probes the stores that are suspended, or all.
