@@ -92,6 +92,8 @@ pub(crate) enum Invariant {
     RuleEvaluation,
     /// The hub gets every line that matches a forwarding rule.
     Forwarding,
+    /// Every node lists each host with exactly its problems, and rejects invalid credentials.
+    HostMonitoring,
     /// No node panics or exits without a reason.
     NoCrashes,
     /// No node sends to itself over the network.
@@ -132,6 +134,7 @@ impl Invariant {
             | Self::TailCompleteness
             | Self::AgentCompleteness
             | Self::AlertDelivery
+            | Self::HostMonitoring
             | Self::Forwarding => true,
             Self::JustifiedWarnings
             | Self::NoFalseAlarm

@@ -56,6 +56,7 @@ fn traits(plan: &Plan) -> BTreeSet<String> {
         ("foreign-files", layout.foreign_files),
         ("eviction", matches!(layout.disk_limit, DiskLimit::SizeMax | DiskLimit::RetentionPercent)),
         ("nearly-full", layout.disk_limit == DiskLimit::RefusePercent),
+        ("agents", layout.agents > 0),
         ("tenants", layout.tenants > 1),
     ];
 

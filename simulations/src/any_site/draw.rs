@@ -53,6 +53,14 @@ pub(super) fn draw(seed: u64, given: &Given) -> Plan {
         config.insert("disk.background_columns".to_owned(), "true".to_owned());
     }
 
+    // The room below a disk limit is only a few kilobytes, which the state of alerts would fill.
+    if given.config.is_none()
+        && layout.disk_limit == DiskLimit::None
+        && Random::of_part(seed, "agents").permille(200)
+    {
+        layout.agents = 14;
+    }
+
     if let Some(own) = &given.config {
         adopt(&mut layout, own);
         config.clone_from(&own.simulated);

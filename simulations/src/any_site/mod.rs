@@ -12,6 +12,7 @@ mod draw;
 mod model;
 mod plan;
 mod process;
+mod receiver;
 mod search;
 mod settings;
 mod shrink;

@@ -16,6 +16,7 @@ pub(super) const NODES_MAX: usize = 12;
 /// Limits that keep the time and the memory of a run bounded.
 const STEPS_MAX: usize = 100;
 const OLD_DAYS_MAX: u64 = 400;
+const AGENTS_MAX: usize = 500;
 const TENANTS_MAX: usize = 10;
 const LENGTH_MAX: Period = Period::days(400);
 
@@ -51,6 +52,8 @@ pub(super) struct Layout {
     pub(super) room_percent: u64,
     pub(super) tenants: usize,
     pub(super) old_days: u64,
+    /// The number of hosts that join and report their health.
+    pub(super) agents: usize,
 }
 
 impl Default for Layout {
@@ -67,6 +70,7 @@ impl Default for Layout {
             room_percent: 15,
             tenants: 1,
             old_days: 1,
+            agents: 0,
         }
     }
 }
@@ -224,6 +228,7 @@ impl Plan {
         ensure!((1..=TENANTS_MAX).contains(&layout.tenants), "`tenants` must be 1 to {TENANTS_MAX}");
         ensure!((1..=OLD_DAYS_MAX).contains(&layout.old_days), "`old_days` must be 1 to {OLD_DAYS_MAX}");
         ensure!((1..=1000).contains(&layout.room_percent), "`room_percent` must be 1 to 1000");
+        ensure!(layout.agents <= AGENTS_MAX, "`agents` must be at most {AGENTS_MAX}");
         ensure!(plan.steps.len() <= STEPS_MAX, "a site can have at most {STEPS_MAX} steps");
         for step in &plan.steps {
             step.check().with_context(|| format!("invalid step {step}"))?;

@@ -1,5 +1,6 @@
 //! What runs on a host: `grapevine serve`, `backup` and `restore`, with the stores that its settings name.
 
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,12 +16,14 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_server::api::server::router;
 use grapevine_server::backup::{self, BackupOptions, RestoreOptions};
 use grapevine_server::node::{Node, run};
+use grapevine_server::ruler::notifications::receivers::Receivers;
 use grapevine_server::stores::open::{open_simulated, record_stores_as};
 use grapevine_storage::chunk_store::{ChunkStore, StoreLocation, StoreOptions};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
 use super::directory::Directory;
+use super::receiver::{RECEIVERS, Receiver};
 use crate::disk::DISK_BYTES;
 use crate::host::{Birth, Order, Program};
 use crate::member;
@@ -61,6 +64,7 @@ pub(super) struct Process {
     /// The used and the total bytes of its disk.
     pub(super) usage: Arc<Mutex<(u64, u64)>>,
     pub(super) backups: FaultyStore,
+    receiver: Option<Arc<Receiver>>,
     serving: Mutex<Option<(Arc<Node>, Option<Router>)>>,
 }
 
@@ -79,13 +83,14 @@ impl Drop for Serving<'_> {
 }
 
 impl Process {
-    pub(super) fn new(backups: FaultyStore) -> Arc<Self> {
+    pub(super) fn new(backups: FaultyStore, receiver: Option<Arc<Receiver>>) -> Arc<Self> {
         let usage = Arc::new(Mutex::new((0, DISK_BYTES)));
         Arc::new(Process {
             next: Mutex::default(),
             mounts: Mutex::default(),
             usage,
             backups,
+            receiver,
             serving: Mutex::default(),
         })
     }
@@ -136,6 +141,11 @@ impl Process {
         mut orders: watch::Receiver<Order>,
     ) -> Result<()> {
         let (node, loops) = Node::open(env, config, store).await.context(FailedStart)?;
+        if let Some(receiver) = &self.receiver {
+            node.ruler.send_by(receiver.clone());
+            node.ruler.tell_these(Receivers::parse(RECEIVERS, Path::new(""))?);
+        }
+
         let _serving = Serving(self);
         *lock(&self.serving) = Some((node.clone(), None));
 
@@ -203,13 +213,27 @@ impl Process {
         tenant: usize,
         body: String,
     ) -> Result<String> {
+        self.request_as(None, line, tenant, body).await
+    }
+
+    /// Like [`Self::request`], with a bearer token.
+    pub(super) async fn request_as(
+        self: Arc<Self>,
+        token: Option<String>,
+        line: String,
+        tenant: usize,
+        body: String,
+    ) -> Result<String> {
         let (method, target) = line.split_once(' ').expect("a request has a method");
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(method)
             .uri(target)
             .header("content-type", "application/json")
             .header("x-scope-orgid", format!("team{tenant}"))
             .body(Body::from(body))?;
+        if let Some(token) = token {
+            request.headers_mut().insert("authorization", format!("Bearer {token}").try_into()?);
+        }
 
         let Ok(response) = self.running()?.1.oneshot(request).await;
         let status = response.status();

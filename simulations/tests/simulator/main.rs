@@ -13,6 +13,7 @@ mod bug_names;
 mod fixed_faults;
 mod fleets;
 mod harness;
+mod hosts;
 mod index;
 mod lone_node;
 mod long;

@@ -1,5 +1,6 @@
 //! Runs a plan: stores the old days, takes the steps while clients push and query, and checks the settled site.
 
+mod agents;
 mod backups;
 mod clients;
 mod deletions;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
+use self::agents::Agents;
 use self::backups::LastBackup;
 use self::clients::Clients;
 use self::faults::Fault;
@@ -105,6 +107,7 @@ struct Site {
     has_new_matching_lines: bool,
     storage: Storage,
     clients: Clients,
+    agents: Agents,
     model: Model,
     /// The first violation of each invariant, by its name.
     violations: BTreeMap<String, String>,
@@ -113,7 +116,11 @@ struct Site {
 impl Site {
     fn new(plan: &Plan, seed: u64, canary: Option<Canary>) -> Result<Self> {
         let backups = FaultyStore::new(seed);
-        let hosts: Vec<Host> = (0..HOSTS).map(|_| Host::new(Process::new(backups.clone()))).collect();
+        let agents = Agents::default();
+        let receiver =
+            |host: usize| (plan.layout.agents > 0 && host < hosts::SPARE).then(|| agents.receiver.clone());
+        let hosts: Vec<Host> =
+            (0..HOSTS).map(|host| Host::new(Process::new(backups.clone(), receiver(host)))).collect();
         let programs = hosts.iter().map(|host| host.process.clone().program()).collect();
 
         let link = Weather { latency: LATENCY, ..Weather::default() };
@@ -155,6 +162,7 @@ impl Site {
             has_new_matching_lines: false,
             storage: Storage::default(),
             clients: Clients::default(),
+            agents,
             model: Model::default(),
             violations: BTreeMap::new(),
         })
@@ -164,6 +172,7 @@ impl Site {
         self.install(self.layout.nodes)?;
         self.store_old_days()?;
         self.settle()?;
+        self.start_agents()?;
         self.limit_disks()?;
 
         for step in steps {
@@ -175,6 +184,7 @@ impl Site {
         }
 
         self.settle()?;
+        self.check_agents(steps)?;
         self.check_final_state()
     }
 
@@ -226,6 +236,7 @@ impl Site {
         self.start_due_hosts()?;
         self.watch_storage();
         self.run_clients();
+        self.run_agents();
 
         // Lost lines would fail all further checks.
         if self.is_violated(Durability) { Err(Abandoned.into()) } else { Ok(()) }

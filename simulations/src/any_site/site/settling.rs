@@ -30,8 +30,16 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(24);
 const REBOOT: Duration = Duration::from_secs(15);
 
 /// Parts of those findings of `doctor` that are true of the simulator's host, or of a site with so few streams and backups.
-const TRUE_FINDINGS: [&str; 6] =
-    ["is on tmpfs", "writable layer", "open files", "last backup", "complete backup", "the stream "];
+/// The problems of agents have their own check.
+const TRUE_FINDINGS: [&str; 7] = [
+    "is on tmpfs",
+    "writable layer",
+    "open files",
+    "last backup",
+    "complete backup",
+    "the stream ",
+    "host `agent-",
+];
 
 /// A run continues after these violations, because the site still has and returns its lines.
 const HARMLESS: [Invariant; 3] = [NoFalseAlarm, NoSurplusCopies, Quiet];
