@@ -9,6 +9,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("concepts", include_str!("../manual/concepts.md")),
     ("loki", include_str!("../manual/loki.md")),
     ("collecting", include_str!("../manual/collecting.md")),
+    ("hosts", include_str!("../manual/hosts.md")),
     ("agent", include_str!("../manual/agent.md")),
     ("recipes", include_str!("../manual/recipes.md")),
     ("syslog", include_str!("../manual/syslog.md")),
