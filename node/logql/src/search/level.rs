@@ -22,6 +22,8 @@ const COMMON_WORDS: [&str; 9] =
     ["trace", "debug", "info", "warn", "warning", "error", "err", "critical", "fatal"];
 /// The values with which an `error` field says that there was none.
 const NO_ERROR: [&str; 9] = ["", "null", "nil", "<nil>", "none", "false", "undefined", "0", "-"];
+/// How far before a word its sentence is read.
+const SENTENCE_BYTES_MAX: usize = 80;
 /// In a column, this precedes a level that comes from a word in the text.
 const GUESSED: char = '?';
 
@@ -227,6 +229,10 @@ fn guess(line: &[u8]) -> Option<Level> {
         let Some(severity) = Severity::of_word(word).filter(|_| stands_alone(before, word, after)) else {
             continue;
         };
+        if matches!(severity, Severity::Trace | Severity::Debug) && is_in_sentence(before, word, after) {
+            continue;
+        }
+
         let member = || {
             after
                 .strip_prefix(b"\"")
@@ -281,9 +287,59 @@ fn stands_alone(before: &[u8], word: &[u8], after: &[u8]) -> bool {
         || before.is_empty() && *next == b':'
 }
 
+/// Whether a word is part of a message, as in `Stack trace:` and `see debug log`. Such lines are often about failures, and
+/// users drop the low levels.
+fn is_in_sentence(before: &[u8], word: &[u8], after: &[u8]) -> bool {
+    let has_lowercase = |text: &[u8]| text.iter().any(u8::is_ascii_lowercase);
+    let is_plain = |token: &[u8]| {
+        has_lowercase(token) && token.iter().all(|byte| byte.is_ascii_alphabetic() || b",.".contains(byte))
+    };
+    let is_failure = |token: &[u8]| {
+        let starts_with = |start: &str| {
+            token.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start.as_bytes()))
+        };
+
+        token.ends_with(b"Exception:")
+            || token.ends_with(b"Error:")
+            || ["failed", "cannot"].into_iter().any(starts_with)
+    };
+
+    let mut previous = before[before.len().saturating_sub(SENTENCE_BYTES_MAX)..].rsplit(|byte| *byte == b' ');
+    let follows_word = before.ends_with(b" ") && previous.clone().nth(1).is_some_and(is_plain);
+    let begins_sentence = word[0].is_ascii_uppercase() && matches!(after, [b' ', b'a'..=b'z', ..]);
+
+    has_lowercase(word) && (follows_word || begins_sentence) || previous.any(is_failure)
+}
+
 fn is_error(value: &[u8]) -> bool {
     let value = &value[..value.len().min(16)];
     let inner = &value[value.iter().take_while(|byte| b"[{\"'".contains(byte)).count()..];
     let word = inner.split(|byte| b" ,;\"')]}\r\n".contains(byte)).next().unwrap_or_default();
     !NO_ERROR.iter().any(|none| none.as_bytes().eq_ignore_ascii_case(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::guess;
+
+    #[test]
+    fn debug_and_trace_are_levels_only_outside_a_sentence() {
+        for (line, level) in [
+            ("Failed to export trace: connection refused", "unknown"),
+            ("Unhandled exception. Stack trace: at Foo.bar", "unknown"),
+            ("Mounting Kernel Debug File System.", "unknown"),
+            ("see debug log for the error", "error"),
+            ("kernel: Call Trace:", "unknown"),
+            ("[ 12.3] ---[ end trace 0000 ]---", "unknown"),
+            ("java.lang.IllegalStateException: DEBUG port in use", "unknown"),
+            ("Trace export timed out", "unknown"),
+            ("2026-01-31T12:00:00Z debug lookup failed", "debug"),
+            ("12:00:00 main DEBUG cache miss", "debug"),
+            ("worker [trace] polled", "trace"),
+            ("shop[7]: debug: polled", "debug"),
+            ("Debug: polled", "debug"),
+        ] {
+            assert_eq!(guess(line.as_bytes()).unwrap_or_default().word(), level, "{line}");
+        }
+    }
 }
