@@ -274,8 +274,12 @@ fn debug_lines_expire_first_with_the_settings_of_the_manual() {
     node.stop();
 
     let config = write(&dir, "node.toml", &commands("storage", r#"{retention="short"}"#));
-    let node = serve.with(format!("--config={config}")).start();
+    let node = serve.with(format!("--config={config}")).listing("rejected lines").start();
     until("the old debug lines to expire", || (entries(&node, ALL) == kept).then_some(()));
+
+    // An error would make an agent send all lines of that age again, with other times.
+    push_samples(&node, node.now_ns() - 6 * DAY_NS);
+    assert_eq!(entries(&node, ALL).len(), kept.len() + LINES.len() - expiring.len());
 
     write(&dir, "search.toml", "[limits]\nretention_stream = [{selector = 'level:debug', period = '1d'}]");
     let (code, _, error) = grapevine(&["config", "check", &config.replace("node.toml", "search.toml")], "");

@@ -82,6 +82,13 @@ impl Distributor {
             origin.attempt = rand::random();
         }
 
+        let oldest_as_sent = pipeline.and_then(|_| {
+            let oldest = |stream: &PushStream| {
+                self.retention.oldest_kept(context.tenant, stream.labels(), context.now)
+            };
+            batch.streams().iter().map(|stream| oldest(stream).unwrap_or(i64::MIN)).max()
+        });
+
         tracker.start(&batch);
         let (batches, mut report) = match (pipeline, batch) {
             (Some(pipeline), batch) => pipeline.apply(&batch, &mut origin, context)?,
@@ -102,6 +109,7 @@ impl Distributor {
         }
         let is_whole_push = batches.len() == 1 && report.rejected.is_empty();
         for (tenant, mut batch) in batches {
+            let oldest_as_sent = oldest_as_sent.filter(|_| tenant == context.tenant);
             let context = Context { tenant: &tenant, limits: self.limits.of(&tenant), ..*context };
             // A stage can take a name from the text of a line.
             if let Some(host) = host.filter(|_| pipeline.is_some()) {
@@ -109,7 +117,7 @@ impl Distributor {
             }
 
             let entries = batch.entry_count();
-            match self.admit(&context, writable, batch, &mut origin, &mut tracker) {
+            match self.admit(&context, writable, batch, &mut origin, &mut tracker, oldest_as_sent) {
                 Ok(mut part) => {
                     rejected += entries.saturating_sub(part.batch.entry_count());
                     errors.append(&mut part.errors);
@@ -166,7 +174,8 @@ impl Distributor {
         })
     }
 
-    /// Applies one tenant's limits, and counts what they reject.
+    /// Applies one tenant's limits, and counts what they reject. `oldest_as_sent` is the time from which retention
+    /// would keep all lines if the pipeline had not changed their labels.
     pub(super) fn admit(
         &self,
         context: &Context<'_>,
@@ -174,6 +183,7 @@ impl Distributor {
         mut batch: PushBatch,
         origin: &mut Origin,
         tracker: &mut Tracker,
+        oldest_as_sent: Option<i64>,
     ) -> Result<Part, PushError> {
         let (Context { tenant, limits, now, .. }, heads) = (*context, self.ingester.heads());
         let discard_all = |reason: Reason, batch: &PushBatch| {
@@ -206,13 +216,22 @@ impl Distributor {
             Some(error)
         };
         let mut late = drop_late(&mut batch, tenant, limits, |stream| heads.newest(tenant, stream));
-        if self.retention.is_limited(tenant) {
+        let oldest = |stream: &PushStream| self.retention.oldest_kept(tenant, stream.labels(), now);
+        let has_retention = self.retention.is_limited(tenant);
+        if has_retention {
             late.extend(drop_expired(&mut batch, tenant, |stream| {
-                self.retention.oldest_kept(tenant, stream.labels(), now)
+                Some(oldest(stream)?.min(oldest_as_sent.unwrap_or(i64::MAX)))
             }));
         }
         errors.extend(reject(&late, Reason::TooFarBehind, &batch));
         tracker.mark_removed(&batch, Verdict::TooLate);
+
+        // These lines have expired as the operator wants. A sender that got an error would doubt the times of its other lines.
+        if has_retention && oldest_as_sent.is_some() {
+            let expired = drop_expired(&mut batch, tenant, oldest);
+            reject(&expired, Reason::TooFarBehind, &batch);
+            tracker.start(&batch);
+        }
 
         let limit = Some(limits.max_global_streams_per_user).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         // A push that a retry would duplicate is rejected as a whole, before it is charged.

@@ -69,6 +69,7 @@ impl Distributor {
             batch,
             &mut Origin::default(),
             &mut Tracker::off(),
+            None,
         )?;
         if let Some(error) = part.errors.iter().find(|error| error.code.is_retryable()) {
             self.refund(tenant, &part);
