@@ -214,7 +214,7 @@ impl Http {
         let takes_gzip =
             header(ACCEPT_ENCODING).is_some_and(|all| all.split(',').any(|one| one.trim() == "gzip"));
         self.takes_gzip.store(takes_gzip, Ordering::Relaxed);
-        if is_gzip && !takes_gzip && status.is_client_error() {
+        if is_gzip && !takes_gzip && status.is_client_error() && status != StatusCode::UNAUTHORIZED {
             return Err(format!("{status}, from a server that may not accept gzip"));
         }
         let is_html = header(CONTENT_TYPE).is_some_and(|kind| kind.contains("html"));
