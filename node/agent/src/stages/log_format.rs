@@ -49,6 +49,8 @@ struct Stream {
     boundaries: Boundaries,
     /// The latest timestamp, and the file's modification time when it was read.
     latest: Option<(i64, i64)>,
+    /// The file's modification time when a line was last read promptly.
+    prompt_write: Option<i64>,
     /// The unfinished event. It holds the receipts of its lines, so the position stays before them.
     block: Option<Block>,
     /// When the first line of that event arrived.
@@ -98,6 +100,7 @@ impl LogFormat {
             clock,
             boundaries: Boundaries::default(),
             latest: None,
+            prompt_write: None,
             block: None,
             started: 0,
         };
@@ -114,8 +117,10 @@ impl Stream {
 
         match self.latest {
             Some((time, then)) if then.abs_diff(written) <= SAME_WRITE_NS => entry.set_own_time(time),
-            _ if written.abs_diff(now) > SAME_WRITE_NS => entry.stamp(written),
-            _ => {}
+            _ if written.abs_diff(now) <= SAME_WRITE_NS => self.prompt_write = Some(written),
+            // With the file's time, the rest of a delayed burst would sort before its beginning.
+            _ if self.prompt_write.is_some_and(|then| then.abs_diff(written) <= SAME_WRITE_NS) => {}
+            _ => entry.stamp(written),
         }
     }
 

@@ -280,3 +280,19 @@ proptest! {
         assert_eq!(texts(&events).join("\n"), lines.join("\n"));
     }
 }
+
+#[test]
+fn the_lines_of_a_burst_stay_in_order_if_the_later_ones_are_delayed() {
+    let mut run = Run::new("[log_format: {multiline: false}]");
+    let mut seconds = Vec::new();
+
+    for (written, read) in [(0, 1), (0, 60), (100, 200)] {
+        let [written, read] = [written, read].map(|seconds: i64| NANOS + seconds * 1_000_000_000);
+        let mut line = Entry { timestamp: read, ..entry("no time") };
+        line.extracted.modified = written.try_into().ok();
+
+        let now = Now::new(read, &run.metrics);
+        run.pipeline.process(line, &now, &mut |line| seconds.push((line.timestamp - NANOS) / 1_000_000_000));
+    }
+    assert_eq!(seconds, [1, 60, 100]);
+}
