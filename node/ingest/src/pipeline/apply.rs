@@ -54,9 +54,10 @@ impl Violation {
 pub struct Rejected {
     pub ordinals: Vec<u32>,
     pub bytes: u64,
-    /// For each stream that was sent, the labels of its first rejected entry after the stages, which may mask them.
-    pub streams: BTreeMap<StreamId, NamedStream>,
 }
+
+/// For each reason and each stream that was sent, the labels of its first rejected entry after the stages, which may mask them.
+pub type RejectedStreams = BTreeMap<Violation, BTreeMap<StreamId, NamedStream>>;
 
 /// What happened to the entries that a pipeline did not pass on as intended.
 #[derive(Debug, Default)]
@@ -77,6 +78,18 @@ impl Pipeline {
         batch: &PushBatch,
         origin: &mut Origin,
         context: &Context<'_>,
+    ) -> Result<(Vec<(String, PushBatch)>, Report), PushError> {
+        self.apply_with_streams(batch, origin, context, &mut RejectedStreams::new())
+    }
+
+    /// Like [`Self::apply`], and collects the streams of rejected entries for the log.
+    #[doc(hidden)]
+    pub fn apply_with_streams(
+        &self,
+        batch: &PushBatch,
+        origin: &mut Origin,
+        context: &Context<'_>,
+        rejected_streams: &mut RejectedStreams,
     ) -> Result<(Vec<(String, PushBatch)>, Report), PushError> {
         let mut run = self.start(context);
         let (mut rewriter, mut report) = (Rewriter::default(), Report::default());
@@ -154,8 +167,9 @@ impl Pipeline {
                         let rejected = report.rejected.entry(violation).or_default();
                         rejected.ordinals.push(ordinal);
                         rejected.bytes += input.line.len() as u64;
-                        rejected
-                            .streams
+                        rejected_streams
+                            .entry(violation)
+                            .or_default()
                             .entry(stream.id())
                             .or_insert_with(|| rejected_stream(&output.labels, context.tenant));
                         Ok(())

@@ -8,7 +8,7 @@ use grapevine_base::policy::Policy;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::pipeline::Pipeline;
-use grapevine_ingest::pipeline::apply::Report;
+use grapevine_ingest::pipeline::apply::{RejectedStreams, Report};
 use grapevine_ingest::push::batch::origin::{Fitting, Identity, Origin};
 use grapevine_ingest::push::batch::{PushBatch, PushStream};
 use grapevine_ingest::push::checks::admit::{
@@ -53,6 +53,7 @@ pub(super) struct Admitted {
     pub(super) protocol: &'static str,
     pub(super) error: Option<PushError>,
     pub(super) report: Report,
+    pub(super) rejected_streams: RejectedStreams,
     pub(super) verdicts: Vec<Verdict>,
     /// The losses that a listener reports itself, because it knows the senders.
     pub(super) losses: BTreeMap<Loss, u64>,
@@ -90,8 +91,11 @@ impl Distributor {
         });
 
         tracker.start(&batch);
+        let mut rejected_streams = RejectedStreams::new();
         let (batches, mut report) = match (pipeline, batch) {
-            (Some(pipeline), batch) => pipeline.apply(&batch, &mut origin, context)?,
+            (Some(pipeline), batch) => {
+                pipeline.apply_with_streams(&batch, &mut origin, context, &mut rejected_streams)?
+            }
             (None, batch) => (vec![(context.tenant.to_owned(), batch)], Report::default()),
         };
         origin.has_unproven_lines =
@@ -169,6 +173,7 @@ impl Distributor {
             protocol,
             error,
             report,
+            rejected_streams,
             verdicts: tracker.finish(),
             losses: origin.losses,
         })

@@ -27,7 +27,7 @@ use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::log::AppendError;
 use grapevine_ingest::pipeline::PipelineFile;
-use grapevine_ingest::pipeline::apply::Report;
+use grapevine_ingest::pipeline::apply::{RejectedStreams, Report};
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::body::size_limit;
 use grapevine_ingest::push::checks::idempotency::{Name, Stored};
@@ -471,8 +471,10 @@ impl Distributor {
             })
         };
         let turn = self.decoding.acquire().await;
-        let (Admitted { mut parts, key, protocol, error, report, verdicts, losses }, decoded) =
-            self.env.exec.run(Lane::Decode, decode).await?;
+        let (
+            Admitted { mut parts, key, protocol, error, report, rejected_streams, verdicts, losses },
+            decoded,
+        ) = self.env.exec.run(Lane::Decode, decode).await?;
         let memory = parts.iter().map(|(_, part)| part.batch.memory() + part.fingerprints.memory()).sum();
         let _room = self.in_flight.decoded.enter(memory).await;
         drop(turn);
@@ -480,7 +482,7 @@ impl Distributor {
         let stored =
             join_all(parts.into_iter().map(|(tenant, part)| self.store_part(tenant, protocol, part))).await;
         stored.into_iter().collect::<Result<(), PushError>>()?;
-        self.count_report(&tenant, &report);
+        self.count_report(&tenant, &report, &rejected_streams);
         Ok(Receipt { decoded, verdicts, losses, error })
     }
 
@@ -526,7 +528,7 @@ impl Distributor {
         }
     }
 
-    fn count_report(&self, tenant: &str, report: &Report) {
+    fn count_report(&self, tenant: &str, report: &Report, streams: &RejectedStreams) {
         for (dropped, lines) in &report.dropped {
             let label = PipelineDrop { reason: to_name_part(&dropped.reason), tenant: tenant.to_owned() };
             self.metrics.pipeline_dropped_lines.get_or_create(&label).inc_by(*lines);
@@ -536,7 +538,7 @@ impl Distributor {
                 tenant,
                 violation.reason(),
                 (rejected.ordinals.len() as u64, rejected.bytes),
-                rejected.streams.values(),
+                streams[violation].values(),
             );
         }
         for (loss, lines) in &report.losses {
