@@ -19,7 +19,7 @@ const RETRY_MARGIN: Duration = Duration::from_secs(15);
 
 /// The reasons for dropped input that are no loss of lines.
 const HARMLESS: [&str; 12] = [
-    // The source is tried again.
+    // The agent retries the source.
     "docker_log_unreadable",
     "docker_unavailable",
     "file_unreadable",

@@ -27,7 +27,7 @@ use crate::stages::sets_tenants;
 
 /// How long the first lines wait for the server's time. It allows for a TLS handshake over a satellite.
 const FIRST_CONTACT_WAIT: Duration = Duration::from_secs(3);
-/// A request has the host's budget for at most so many seconds. A larger one would keep the other streams waiting.
+/// The maximum size of a request, in seconds of the host's budget. A larger request would delay the other streams.
 const BUDGET_SECONDS: u64 = 2;
 /// The minimum time between two warnings about the budget.
 const BUDGET_WARNING_INTERVAL: Duration = Duration::from_secs(60);

@@ -59,7 +59,7 @@ impl<'a> Host<'a> {
         self.seen.stamp(event).filter(|stamp| self.age(*stamp) <= seconds)
     }
 
-    /// For how many seconds the nodes have been waiting for a sign of life.
+    /// The time that the nodes have waited for activity from the host, in seconds.
     pub(super) fn unseen_seconds(&self) -> u64 {
         self.seen.contact().map_or(0, |stamp| self.age(stamp).max(0).unsigned_abs())
     }

@@ -56,7 +56,7 @@ impl Kind {
     }
 }
 
-/// Who is told about a problem.
+/// The recipients of the notification about a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
     /// It appears only in the list.

@@ -110,7 +110,7 @@ impl Sighting {
         self.stamp(Event::Report).is_some()
     }
 
-    /// Its last sign of life. Lines that another program sends under its name say nothing about an agent.
+    /// The time of the last activity. For an agent, this excludes lines that another program sends under its name.
     pub(crate) fn contact(&self) -> Option<Stamp> {
         let events = [Event::Joined, Event::Push, if self.is_agent() { Event::Report } else { Event::Lines }];
 
