@@ -14,7 +14,7 @@ mod loki_import;
 mod pipeline;
 /// Bad requests over a socket, with a limit on memory growth.
 mod rejections;
-/// Searches in stages and delete requests.
+/// Searches in stages, and retention and deletion by level.
 mod selectors;
 /// Real clients of Elasticsearch and Splunk HEC.
 mod senders;

@@ -1,4 +1,4 @@
-//! Searches in stages and delete requests, retention by level, and the checks of selectors.
+//! Searches in stages, retention and deletion by level, and the checks of selectors.
 
 use std::collections::BTreeSet;
 
@@ -287,36 +287,19 @@ fn debug_lines_expire_first_with_the_settings_of_the_manual() {
 }
 
 #[test]
-fn a_delete_request_erases_what_its_search_found_when_it_was_created() {
+fn a_delete_request_rejects_a_search_and_accepts_an_exact_level() {
     let dir = TempDir::new().unwrap();
-    let serve = Serve::on(dir.path()).set("housekeeping.delete_after", "0s");
-    let node = serve.start();
-    put_format(&node, TILL);
+    let node = Serve::on(dir.path()).start();
     push_samples(&node, node.now_ns() - DAY_NS);
-    node.flush();
+    let mut kept = entries(&node, ALL);
 
-    for parameters in
-        [&[("search", "")][..], &[("search", "*")], &[("query", "cache")], &[("query", ALL), ("search", "")]]
-    {
-        delete(&node, parameters).expect(400);
+    for text in ["ann", "level:debug", "user=ann"] {
+        delete(&node, &[("search", text)]).expect(400);
+        delete(&node, &[("query", &format!("{ALL} | __search__={text:?}"))]).expect(400);
     }
-
-    let kept = search(&node, "-level:debug -clerk:ann");
-    assert_eq!(kept.len(), 6);
-    delete(&node, &[("search", "level:debug")]).expect(204);
-    delete(&node, &[("query", r#"{app="a"} | __search__="clerk:ann" # comment"#)]).expect(204);
     assert_eq!(entries(&node, ALL), kept);
 
-    put_format(&node, &TILL.replace("clerk", "seller").replace("item", "clerk"));
-    node.stop();
-    let node = serve.set("limits.delete_request_cancel_period", "0s").start();
-    let listed = until("the requests to be processed", || {
-        for worker in ["delete", "retention"] {
-            node.run(&["workers", "run", worker]);
-        }
-        Some(node.get("/loki/api/v1/delete").text()).filter(|text| text.matches("processed").count() == 2)
-    });
-
+    delete(&node, &[("query", r#"{app="a"} | json | level="20""#)]).expect(204);
+    kept.retain(|(_, line)| line != LINES[2]);
     assert_eq!(entries(&node, ALL), kept);
-    assert!(!listed.contains("__formats__"), "{listed}");
 }

@@ -1,4 +1,4 @@
-//! Validates a search that drops, moves or deletes lines.
+//! Validates a search that drops or moves lines.
 //!
 //! A query accepts unfinished searches and pasted text, because its user sees the result. Here, they are errors.
 

@@ -11,22 +11,20 @@ use grapevine_cluster::Cluster;
 use grapevine_cluster::rpc::capabilities::node_without_any_filter;
 use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes, Status};
 use grapevine_ingest::tenant::AUDIT_LABEL;
-use grapevine_logql::any_value;
 use grapevine_logql::ast::{LineOp, LineOperand, LogExpr, Stage};
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::quantity::format_go_duration;
+use grapevine_logql::{any_value, formats};
 use grapevine_querier::{Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 use serde_json::{Value, json};
 
-use super::delete_search::{add_formats, check_releases, requested_query, without_formats};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
 use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::codec::respond::json as respond;
 use crate::api::codec::time::rfc3339;
 use crate::api::stream_access::{contains, not_contained, released_handler};
-use crate::metadata::formats::CustomFormats;
 use crate::node::Node;
 use crate::replication::Replication;
 
@@ -58,7 +56,6 @@ pub struct Service {
     cluster: Option<Arc<Cluster>>,
     deletes: Arc<Deletes>,
     env: Env,
-    formats: Arc<CustomFormats>,
     has_audit_trail: bool,
     limits: Arc<TenantLimits>,
     querier: Arc<Querier>,
@@ -71,7 +68,6 @@ impl FromRef<Arc<Node>> for Service {
             cluster: node.cluster.clone(),
             deletes: node.deletes.clone(),
             env: node.env.clone(),
-            formats: node.formats.clone(),
             has_audit_trail: node.audit.is_some(),
             limits: node.limits.clone(),
             querier: node.querier.clone(),
@@ -99,9 +95,9 @@ pub async fn create(
 ) -> Result<StatusCode, ApiError> {
     released_handler(async move {
         let tenant = tenant(&service, &tenants)?;
-        let query = requested_query(&params)?;
+        let query = params.get("query").ok_or_else(|| bad("query not set"))?;
         // Loki does not include the parse error either.
-        let mut log = parse_any_log(&query).map_err(|_| bad("invalid query expression"))?;
+        let log = parse_any_log(query).map_err(|_| bad("invalid query expression"))?;
         if service.has_audit_trail && log.selector.iter().any(|matcher| matcher.name == AUDIT_LABEL) {
             let text = "audit records cannot be deleted; they expire after `audit.retention_period`\n";
             return Err(ApiError::new(StatusCode::FORBIDDEN, text));
@@ -113,11 +109,9 @@ pub async fn create(
         if filters(&log) {
             check_interval(&params, end - start)?;
         }
-        let query = add_formats(&query, &mut log, &tenant, &*service.formats).await?;
-        check_releases(service.cluster.as_deref(), &log)?;
         check_support(&service, &log).await?;
         Box::pin(check_sites(&service, &tenant, &log, TimeRange { first: start, last: end })).await?;
-        let id = service.deletes.create(&tenant, &query, start, end).await?;
+        let id = service.deletes.create(&tenant, query, start, end).await?;
         notify_peers(&service, &tenant, &id).await;
         Ok(StatusCode::NO_CONTENT)
     })
@@ -146,6 +140,13 @@ async fn check_sites(
 /// Rejects a request with `__any__` unless all nodes support that filter. An older node would treat it as a filter on an
 /// ordinary label, and report the request as processed without deleting anything.
 async fn check_support(service: &Service, log: &LogExpr) -> Result<(), ApiError> {
+    // A stored request is evaluated again by other releases, whose formats may select more lines.
+    if formats::are_used_by(&log.stages) || log.stages.iter().any(formats::is_stage) {
+        return Err(ApiError::bad(
+            "a delete request cannot use __search__, __fields__ or __formats__, which match loosely; use \
+             line and label filters, as in {app=\"shop\"} | json | level=\"debug\"\n",
+        ));
+    }
     let has_filter = log.stages.iter().any(|stage| any_value::value_of(stage).is_some());
     let Some(cluster) = service.cluster.as_ref().filter(|_| has_filter) else { return Ok(()) };
     let Some(node) = node_without_any_filter(cluster.peers(), &cluster.view(), cluster.me()).await else {
@@ -234,7 +235,7 @@ pub async fn list(
 
 /// Whether a delete request is limited to the streams that the current request may access.
 fn is_accessible(request: &DeleteRequest) -> bool {
-    let selector = parse_any_log(without_formats(&request.query)).map(|log| log.selector).unwrap_or_default();
+    let selector = parse_any_log(&request.query).map(|log| log.selector).unwrap_or_default();
     contains(&request.tenant, &selector)
 }
 
@@ -252,7 +253,7 @@ fn request_json(service: &Service, request: &DeleteRequest) -> Value {
         "request_id": request.id,
         "start_time": seconds(request.start),
         "end_time": seconds(request.end),
-        "query": without_formats(&request.query),
+        "query": request.query,
         "status": status,
         "created_at": seconds(request.created_at),
         "user_id": request.tenant,

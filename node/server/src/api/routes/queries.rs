@@ -193,7 +193,7 @@ pub(crate) static DELETION: Section = Section {
             paths: "/loki/api/v1/delete",
             handler: |methods| on(methods, delete::create),
             class: Class::DELETE,
-            description: "Creates a delete request. Parameters: `query` or `search`, `start` and `end` (default: now), \
+            description: "Creates a delete request. Parameters: `query`, `start` and `end` (default: now), \
                 as Unix seconds or in RFC 3339 format. `max_interval` is validated but has no effect.",
         },
         Route {

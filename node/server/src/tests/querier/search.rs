@@ -35,11 +35,11 @@ async fn a_search_reads_only_the_chunks_with_its_text_in_a_line_a_label_or_metad
 }
 
 #[tokio::test]
-async fn a_delete_request_with_an_empty_search_is_rejected() {
+async fn a_delete_request_with_a_search_is_rejected() {
     let bed = Testbed::new(NOW, &[]).await;
-    let params = [("query", r#"{app="a"} | __search__="""#), ("start", "1699990000")];
+    let params = [("query", r#"{app="a"} | __search__="ann""#), ("start", "1699990000")];
     let (status, body) = bed.call("POST", &with_params("/loki/api/v1/delete", &params), None).await;
-    assert!(status == 400 && body.contains("the search is empty"), "{status}: {body}");
+    assert!(status == 400 && body.contains("cannot use __search__"), "{status}: {body}");
 }
 
 #[tokio::test]
