@@ -6,7 +6,6 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -185,8 +184,7 @@ fn a_clone_an_unreadable_file_and_a_flood_are_reported_and_lose_no_line() {
     noisy.logs("Wrote");
     printed(&node.run(&["host", "set", "noisy", "--budget", "10KB"]));
     let time = jiff::Timestamp::from_second(node.now_ns() / 1_000_000_000).unwrap();
-    let flood_line = |number| format!("{:.3} {number:x<3000}", time + Duration::from_millis(number));
-    let flood: Vec<String> = (0..900).map(flood_line).collect();
+    let flood: Vec<String> = (0..900).map(|number| format!("{time} {number:x<3000}")).collect();
     noisy.append("log/flood.log", &(flood.join("\n") + "\n"));
     noisy.logs("exceeded its budget");
     noisy.append("log/quiet.log", "quiet\n");

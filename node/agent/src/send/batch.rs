@@ -8,6 +8,7 @@ use prost::encoding::{encode_varint, encoded_len_varint};
 
 use super::body;
 use super::outbox::{Manifest, Row};
+use super::time_ranges::TimeRanges;
 use crate::entry::Entry;
 use crate::labels::{Labels, to_selector};
 use crate::receipt::Receipts;
@@ -24,6 +25,8 @@ struct Stream {
     selector: String,
     /// `Entry` messages, each with its tag and length.
     entries: Vec<u8>,
+    oldest: i64,
+    newest: i64,
 }
 
 /// Lines of one tenant that are sent in one request.
@@ -52,7 +55,11 @@ impl Batch {
     /// Adds an entry. External labels are added to its stream unless the stream already has them.
     pub fn add(&mut self, entry: Entry, external: &Labels) {
         let place = self.place(&entry.labels, external);
-        encode(&mut self.streams[place].entries, &entry);
+        let stream = &mut self.streams[place];
+        encode(&mut stream.entries, &entry);
+        stream.oldest = stream.oldest.min(entry.timestamp);
+        stream.newest = stream.newest.max(entry.timestamp);
+
         self.entries += 1;
         self.bytes += entry.line.len();
         self.oldest = self.oldest.min(entry.timestamp);
@@ -70,7 +77,12 @@ impl Batch {
             None => {
                 let mut all = external.clone();
                 all.extend(labels.iter().map(|(name, value)| (name.clone(), value.clone())));
-                self.streams.push(Stream { selector: to_selector(&all), entries: Vec::new() });
+                self.streams.push(Stream {
+                    selector: to_selector(&all),
+                    entries: Vec::new(),
+                    oldest: i64::MAX,
+                    newest: i64::MIN,
+                });
                 self.places.insert(labels.clone(), self.streams.len() - 1);
                 self.streams.len() - 1
             }
@@ -84,6 +96,10 @@ impl Batch {
         let streams: Vec<_> =
             self.streams.iter().map(|stream| (&*stream.selector, &*stream.entries)).collect();
         request(&streams)
+    }
+
+    pub(super) fn time_ranges(&self) -> TimeRanges {
+        TimeRanges::new(self.streams.iter().map(|stream| (&*stream.selector, stream.oldest, stream.newest)))
     }
 
     /// Returns the batch's manifest and receipts.

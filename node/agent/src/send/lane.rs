@@ -23,6 +23,7 @@ use super::parcel::{Contents, Parcel, Storage};
 use super::queue::Queue;
 use super::returning::Returning;
 use super::store::Store;
+use super::time_ranges::TimeRanges;
 use crate::config::{Client, ClientLimits};
 use crate::entry::Entry;
 use crate::exec::Exec;
@@ -33,7 +34,7 @@ use crate::metrics::{ENCODED_BYTES, Metrics};
 
 /// Batches shrink to this size on a thin link, so that new lines do not wait for minutes behind a few large ones.
 const THIN_BATCH_BYTES: usize = 64 << 10;
-/// Beyond so many held batches, small ones are merged. That costs a write each, which a short hold is not worth.
+/// Beyond this number of held batches, small ones are merged. That costs a write each, which a short hold is not worth.
 const HELD_UNMERGED_MAX: usize = 16;
 
 /// The send queue of one destination.
@@ -121,7 +122,7 @@ impl Lane {
         for (file, manifest) in found.waiting {
             let parcel = Parcel::found(self.sealer().take_number(), (file, manifest.clone()));
             let is_detached = manifest.lines.is_empty() && parcel.detach(&self.storage);
-            self.queue().push(Arc::new(parcel), &manifest, is_detached, None);
+            self.queue().push(Arc::new(parcel), &manifest, TimeRanges::default(), is_detached, None);
         }
         self
     }
@@ -400,6 +401,8 @@ impl Lane {
 
     /// Compresses a batch, saves it and queues it.
     fn seal(&self, batch: Batch, sealer: &mut Sealer) {
+        // A spool sends one batch at a time, and can have too many to keep their ranges in memory.
+        let ranges = if self.spool.is_some() { TimeRanges::default() } else { batch.time_ranges() };
         let mut body = batch.body();
         let (mut manifest, receipts) = batch.into_parts();
         if self.destination.has_time_limits() {
@@ -426,7 +429,7 @@ impl Lane {
 
         let parcel = Arc::new(Parcel::new(sealer.take_number(), contents, receipts, &self.storage));
         let is_detached = self.spool.is_some() && parcel.detach(&self.storage);
-        self.queue().push(parcel, &manifest, is_detached, Some(Instant::now()));
+        self.queue().push(parcel, &manifest, ranges, is_detached, Some(Instant::now()));
     }
 
     fn batch_bytes_max(&self) -> usize {

@@ -23,6 +23,7 @@ mod restamp;
 mod retry;
 pub mod returning;
 mod store;
+mod time_ranges;
 mod verdict;
 
 pub(crate) use self::destination::{Connection, Destination};

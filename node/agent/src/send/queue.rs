@@ -12,12 +12,13 @@ use tokio::time::Instant;
 use super::holds::{Holds, Scope};
 use super::outbox::Manifest;
 use super::parcel::Parcel;
+use super::time_ranges::TimeRanges;
 use crate::host::lag::{Backlog, age};
 use crate::limits::BATCHES_WAITING_MAX;
 
 /// Maximum number of held batches, each of which takes about 1 KiB of memory.
 const HELD_MAX: usize = 20_000;
-/// A batch that has failed for so long without any progress is reported as a problem.
+/// How long a batch may fail without any progress before it is reported as a problem.
 const FAILING_AFTER: Duration = Duration::from_secs(20);
 
 /// What is known about a batch without loading it.
@@ -31,6 +32,8 @@ struct Pending {
     queued: Option<Instant>,
     /// Since when its requests fail, and the latest reason.
     failure: Option<(Instant, String)>,
+    /// Set only while the batch is waiting.
+    ranges: TimeRanges,
 }
 
 /// The batches of one send queue, by number.
@@ -40,6 +43,8 @@ pub(super) struct Queue {
     pub(super) held: BTreeMap<u64, Arc<Parcel>>,
     pub(super) holds: Holds,
     pending: BTreeMap<u64, Pending>,
+    /// The batches that are in flight for the first time. After that, their holds keep the lines in order.
+    first_attempts: BTreeMap<u64, TimeRanges>,
     /// The pending batches that are not detached.
     pub(super) attached: BTreeMap<u64, Arc<Parcel>>,
     /// Whether the last batch that went in flight was a held one. The two kinds take turns.
@@ -51,11 +56,12 @@ impl Queue {
         &mut self,
         parcel: Arc<Parcel>,
         manifest: &Manifest,
+        ranges: TimeRanges,
         is_detached: bool,
         queued: Option<Instant>,
     ) {
         assert!(self.waiting.back().is_none_or(|last| last.number < parcel.number), "batches wait in order");
-        self.pending.insert(parcel.number, Pending { queued, ..Pending::default() });
+        self.pending.insert(parcel.number, Pending { queued, ranges, ..Pending::default() });
         self.update(parcel.number, manifest);
         if !is_detached {
             self.attached.insert(parcel.number, parcel.clone());
@@ -99,14 +105,32 @@ impl Queue {
 
     /// Takes the batch to send next.
     pub(super) fn pop(&mut self, now: Instant) -> Option<Arc<Parcel>> {
-        let has_turn = !self.was_held || self.waiting.is_empty();
+        let can_start = self.can_start_waiting();
+        let has_turn = !self.was_held || !can_start;
         let attempt = self.next_attempt(now).filter(|(due, _)| has_turn && *due <= now);
 
         self.was_held = attempt.is_some();
         match attempt {
             Some((_, number)) => self.held.remove(&number),
-            None => self.waiting.pop_front(),
+            None if can_start => self.start_waiting(),
+            None => None,
         }
+    }
+
+    /// Whether the first waiting batch can be sent without overtaking lines that have the same stream and timestamp.
+    fn can_start_waiting(&self) -> bool {
+        self.waiting.front().is_some_and(|next| {
+            let ranges = &self.pending[&next.number].ranges;
+            !self.first_attempts.values().any(|earlier| earlier.may_overlap(ranges))
+        })
+    }
+
+    fn start_waiting(&mut self) -> Option<Arc<Parcel>> {
+        let parcel = self.waiting.pop_front()?;
+        let pending = self.pending.get_mut(&parcel.number).expect("a waiting batch is pending");
+
+        self.first_attempts.insert(parcel.number, std::mem::take(&mut pending.ranges));
+        Some(parcel)
     }
 
     /// When the next held batch is due, and its number.
@@ -131,6 +155,7 @@ impl Queue {
         let number = parcel.number;
         assert!(self.pending.contains_key(&number) && !self.held.contains_key(&number), "it was in flight");
 
+        self.first_attempts.remove(&number);
         self.holds.set(number, scopes);
         if is_detached {
             self.attached.remove(&number);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::encoding::unpack;
+use super::encoding::{Encoding, unpack};
 use super::outbox::Outbox;
 use super::{Answer, Lane, Retry, Store, body};
 use crate::config::{Backoff, Client};
@@ -51,6 +51,7 @@ type Sent = Vec<(Answer, Vec<u8>)>;
 struct Scripted {
     answers: Arc<Mutex<VecDeque<Answer>>>,
     bodies: Arc<Mutex<Sent>>,
+    is_grapevine: bool,
 }
 
 #[async_trait::async_trait]
@@ -59,6 +60,10 @@ impl Store for Scripted {
         let answer = self.answers.lock().unwrap().pop_front().unwrap_or(Answer::Taken);
         self.bodies.lock().unwrap().push((answer.clone(), body.to_vec()));
         answer
+    }
+
+    fn encoding(&self) -> Encoding {
+        if self.is_grapevine { Encoding::Gzip } else { Encoding::Snappy }
     }
 }
 
@@ -128,6 +133,28 @@ async fn no_batch_overtakes_one_that_is_retried() {
     let lines =
         bodies.iter().map(|(_, body)| snap::raw::Decoder::new().decompress_vec(body).unwrap().pop().unwrap());
     assert_eq!(String::from_utf8(lines.collect()).unwrap(), "0000123456789");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_overtakes_another_only_if_they_share_no_timestamp_in_a_stream() {
+    for (app, timestamp, expected) in [("a", 1, "112"), ("a", 2, "121"), ("a", 0, "121"), ("b", 1, "121")] {
+        let store = Scripted { is_grapevine: true, ..Scripted::default() };
+        store.answers.lock().unwrap().push_back(Answer::Later("away".into()));
+        let client = Client { batch_bytes: 1, ..Client::default() };
+        let lane = Arc::new(Lane::new(&client, Arc::new(store.clone()), Metrics::default()));
+        let entry = |app: &str, timestamp: i64, line: &'static str| {
+            let labels = Arc::new([("app".to_owned(), app.to_owned())].into());
+            Entry { labels, timestamp, line: line.into(), ..Entry::default() }
+        };
+
+        lane.add(vec![entry("a", 1, "1"), entry(app, timestamp, "2")]).await;
+        lane.run(watch::channel(true).1).await;
+
+        let bodies = store.bodies.lock().unwrap().clone();
+        let sent: String =
+            bodies.iter().flat_map(|(_, body)| pushed(None, body)).map(|line| line.text).collect();
+        assert_eq!(sent, expected, "{app} {timestamp}");
+    }
 }
 
 #[test]
