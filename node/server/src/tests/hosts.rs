@@ -413,3 +413,13 @@ async fn a_host_that_loses_every_other_report_still_alerts_for_its_lag() {
     }
     assert_eq!(server.alerts("admin").await, ["HostLagging ship"]);
 }
+
+#[tokio::test]
+async fn a_host_in_metadata_is_listed_after_a_line_without_one() {
+    let server = Server::new().await;
+    let values = json!([[(NOW - 2).to_string(), "a"], [(NOW - 1).to_string(), "b", {"host_name": "switch"}]]);
+    let body = json!({"streams": [{"stream": {"app": "otel"}, "values": values}]});
+
+    assert_eq!(server.call("admin", "POST /loki/api/v1/push", body).await.0, 204);
+    assert_eq!(server.list("admin").await, ["switch healthy"]);
+}

@@ -87,7 +87,7 @@ pub fn refund(
     batch.streams.iter().for_each(|stream| streams.refund(&stream.id(), line_bytes(batch, stream)));
 }
 
-fn line_bytes(batch: &PushBatch, stream: &PushStream) -> u64 {
+pub(crate) fn line_bytes(batch: &PushBatch, stream: &PushStream) -> u64 {
     batch.entries[stream.entries.clone()].iter().map(|entry| entry.line.len() as u64).sum()
 }
 

@@ -7,6 +7,7 @@ use grapevine_storage::stream::{Labels, StreamId};
 
 use super::stream_cache::Naming;
 use crate::push::batch::{PushBatch, PushStream};
+use crate::push::checks::admit::line_bytes;
 
 /// The labels in which senders commonly put their host's name, in order of preference.
 const LABELS: [&str; 7] =
@@ -47,7 +48,7 @@ pub fn hosts_of<'a>(
             continue;
         }
 
-        for name in stream.entries.clone().map_while(in_metadata) {
+        for name in stream.entries.clone().filter_map(in_metadata) {
             hosts.entry(name).or_insert(HostField { label: METADATA, is_metadata: true });
         }
     }
@@ -88,8 +89,7 @@ pub fn set_host(batch: &mut PushBatch, sender: &HostIdentity, naming: Naming<'_>
 pub fn bytes_by_stream(batch: &PushBatch) -> BTreeMap<StreamId, u64> {
     let mut bytes: BTreeMap<StreamId, u64> = BTreeMap::new();
     for stream in &batch.streams {
-        let lines = batch.entries[stream.entries.clone()].iter().map(|entry| entry.line.len() as u64);
-        *bytes.entry(stream.id()).or_default() += lines.sum::<u64>();
+        *bytes.entry(stream.id()).or_default() += line_bytes(batch, stream);
     }
     bytes
 }
