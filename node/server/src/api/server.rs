@@ -17,6 +17,7 @@ pub use super::codec::header::{org_id, text};
 pub use super::codec::request::{Tenants, UrlParams};
 use super::login;
 use super::middleware::rebinding::{self, Names};
+use super::middleware::shared::Shared;
 use super::middleware::{
     audit, auth, cross_site, host_credential, memory, misdirected, policy, prefix, progressive,
 };
@@ -30,40 +31,46 @@ use crate::node::Node;
 
 /// All routes of a node, behind the auth middleware if users are configured.
 pub fn router(node: Arc<Node>) -> Router {
-    // This layer must stay next to the handlers: a policy does not pass to a task that middleware spawns.
-    let routes = routes().layer(from_fn_with_state(node.clone(), policy::apply));
-    let routes = routes.layer(from_fn_with_state(node.clone(), memory::within_budget));
-    let routes = if node.audit.is_some() { routes.layer(from_fn(audit::note_user)) } else { routes };
+    let routes = routes().layer(Shared((
+        from_fn_with_state(node.clone(), memory::within_budget),
+        // This layer must stay next to the handlers: a policy does not pass to a task that middleware spawns.
+        from_fn_with_state(node.clone(), policy::apply),
+    )));
+    let routes = if node.audit.is_some() { routes.layer(Shared(from_fn(audit::note_user))) } else { routes };
     let routes = match node.access.clone() {
-        Some(access) => routes.layer(from_fn_with_state((node.clone(), access), auth::guard)),
+        Some(access) => routes.layer(Shared(from_fn_with_state((node.clone(), access), auth::guard))),
         None => routes,
     };
-    let routes = routes.layer(from_fn_with_state(node.clone(), host_credential::guard));
+    let routes = routes.layer(Shared(from_fn_with_state(node.clone(), host_credential::guard)));
     // No DNS rebinding check is needed with TLS, which proves the host name, or if each client must present a secret. A page
     // in a browser at the address of a trusted proxy needs none: it can set the user header.
     let http = &node.config.http;
     let routes = match http.has_tls() || node.access.is_some() && http.user_header.is_empty() {
         true => routes,
-        false => routes.layer(from_fn_with_state(Names(http.names.clone()), rebinding::guard)),
+        false => routes.layer(Shared(from_fn_with_state(Names(http.names.clone()), rebinding::guard))),
     };
     let routes = match node.config.oidc.is_enabled() {
-        true => routes.layer(from_fn_with_state(node.clone(), login::catch_up)),
+        true => routes.layer(Shared(from_fn_with_state(node.clone(), login::catch_up))),
         false => routes,
     };
     let own_origin = cross_site::OwnOrigin::of(&node.config.oidc.external_url);
-    let routes = routes.layer(from_fn_with_state(own_origin, cross_site::guard_with));
-    let routes = routes.layer(from_fn(explain_unknown_path));
+    let routes = routes.layer(Shared((
+        from_fn(explain_unknown_path),
+        from_fn_with_state(own_origin, cross_site::guard_with),
+    )));
     let routes = match node.audit.clone().zip(node.access.clone()) {
         Some((trail, access)) => {
             let recorder = audit::Recorder { trail, access, tenancy: node.config.server.tenancy };
-            routes.layer(from_fn_with_state(recorder, audit::record))
+            routes.layer(Shared(from_fn_with_state(recorder, audit::record)))
         }
         None => routes,
     };
-    let routes = routes.layer(from_fn(senders::translate::responses));
-    let routes = routes.layer(from_fn_with_state(node.metrics.clone(), measure));
-    let routes = routes.layer(from_fn_with_state(node.clone(), progressive::offer));
-    let routes = routes.layer(map_request(classify));
+    let routes = routes.layer(Shared((
+        map_request(classify),
+        from_fn_with_state(node.clone(), progressive::offer),
+        from_fn_with_state(node.metrics.clone(), measure),
+        from_fn(senders::translate::responses),
+    )));
     let prefix = node.config.http.path_prefix.clone();
     prefix::below(&prefix, routes.with_state(ApiState(node)))
 }
@@ -77,8 +84,7 @@ impl FromRef<(Arc<Node>, Arc<Access>)> for auth::Door {
 
 pub(super) fn routes() -> Router<ApiState> {
     mount(table::all())
-        .route_layer(from_fn(reject_head))
-        .route_layer(Extension(senders::receive::Counters::default()))
+        .route_layer(Shared((Extension(senders::receive::Counters::default()), from_fn(reject_head))))
         .fallback(ops::not_found)
 }
 

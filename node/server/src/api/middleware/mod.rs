@@ -11,4 +11,5 @@ pub(crate) mod policy;
 pub(crate) mod prefix;
 pub(crate) mod progressive;
 pub mod rebinding;
+pub(crate) mod shared;
 pub mod starting;

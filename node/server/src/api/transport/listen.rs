@@ -21,6 +21,7 @@ use super::http2;
 pub use super::stopping::Stopping;
 use super::target::Targets;
 use crate::api::middleware::misdirected;
+use crate::api::middleware::shared::Shared;
 use crate::api::write::grpc;
 
 /// The timeout for request headers and for idle connections. Clients with persistent connections push every one or two
@@ -51,7 +52,7 @@ async fn serve_within<L: Listener<Addr = SocketAddr>>(
 ) {
     // Each connection holds a receiver. Shutdown sends the signal and waits until all receivers are dropped.
     let (stopping, stopped) = watch::channel(false);
-    let routes = routes.layer(from_fn(grpc::translate));
+    let routes = routes.layer(Shared(from_fn(grpc::translate)));
     tokio::pin!(stop);
     loop {
         tokio::select! {
