@@ -93,7 +93,7 @@ impl Hosts {
                 check_replaceable(name, current, invited_at, &invitation)
                     .map(|()| Value::Credential(credential.clone()))
             };
-            warnings = self.change(Kind::Credential, (tenant, name), &issue).await?;
+            warnings = self.change_synced(Kind::Credential, (tenant, name), &issue).await?;
         }
         self.confirm(name, &invitation, &credential).await?;
 
@@ -276,11 +276,21 @@ impl Hosts {
     async fn change(
         &self,
         kind: Kind,
+        host: (&str, &str),
+        next: NextValue<'_>,
+    ) -> Result<Warnings, HostError> {
+        self.registry.sync().await;
+        self.change_synced(kind, host, next).await
+    }
+
+    async fn change_synced(
+        &self,
+        kind: Kind,
         (tenant, name): (&str, &str),
         next: NextValue<'_>,
     ) -> Result<Warnings, HostError> {
         let next = |current: Option<&HostRecord>, at: i64| Ok(HostRecord { at, value: next(current)? });
-        let stored = Box::pin(self.registry.update(kind.key(tenant, name), next)).await?;
+        let stored = Box::pin(self.registry.update_synced(kind.key(tenant, name), next)).await?;
 
         Ok(self.registry.warn_of_missing_nodes(stored, "cluster", "hosts"))
     }

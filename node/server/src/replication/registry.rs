@@ -44,6 +44,15 @@ impl<E: Entry> Registry<E> {
     ) -> Result<usize, E::Error> {
         // The new entry is only certain to win against those that this node has seen.
         self.sync().await;
+        self.update_synced(key, next).await
+    }
+
+    /// Like [`Self::update`], for a caller that has just called [`Self::sync`].
+    pub(crate) async fn update_synced(
+        &self,
+        key: Name,
+        next: impl FnOnce(Option<&E>, i64) -> Result<E, E::Error>,
+    ) -> Result<usize, E::Error> {
         self.store.update(key.clone(), next).await?;
         Ok(1 + self.send(&[key]).await)
     }
