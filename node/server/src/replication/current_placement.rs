@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::rpc::capabilities::publishes_record;
-use grapevine_gossip::membership::Peer;
+use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -85,6 +85,14 @@ impl Placements {
         let view = self.cluster.view();
         let stopped = self.cluster.stopped().held(&view).into_keys().filter(|node| view.peer(node).is_some());
         members * 2 + stopped.count() >= self.cluster.size()
+    }
+
+    /// Whether fewer than half of the nodes are live.
+    pub(crate) fn is_minority(&self) -> bool {
+        let placement = self.now();
+        let members = placement.view().peers().values().filter(|peer| peer.profile.state != State::Left);
+
+        !self.are_half(members.filter(|peer| placement.is_live(&peer.id)).count())
     }
 
     /// Whether each replica set has its own packs. That saves space only on the nodes' own disks, and needs all nodes

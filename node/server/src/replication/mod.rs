@@ -258,7 +258,7 @@ impl Replication {
 
     /// Whether fewer than half of the nodes are live.
     pub(crate) fn is_minority(&self) -> bool {
-        !self.owners.placements.are_half(1 + self.placement().live_peers().count())
+        self.owners.placements.is_minority()
     }
 
     /// Like [`Self::swap_alerts`], for a [shared](Self::share) store.

@@ -59,7 +59,6 @@ use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
-use grapevine_gossip::membership::State;
 use grapevine_gossip::ring::NodeId;
 use grapevine_macros::compile_once;
 use grapevine_querier::Querier;
@@ -349,10 +348,7 @@ impl Ruler {
     /// For how long fewer than half of the nodes have been live. A minority leaves the work to the others at first. It cannot
     /// tell whether they still run, so it then continues alone: a duplicate notification is better than none.
     fn time_in_minority(&self) -> Option<Duration> {
-        let placements = self.parts.placements.as_ref()?;
-        let placement = placements.now();
-        let members = placement.view().peers().values().filter(|peer| peer.profile.state != State::Left);
-        let is_minority = !placements.are_half(members.filter(|peer| placement.is_live(&peer.id)).count());
+        let is_minority = self.parts.placements.as_ref()?.is_minority();
         let mut since = lock(&self.minority_since);
         *since = is_minority.then(|| since.unwrap_or_else(Instant::now));
         since.map(|since| if planted::is("silences-minority") { Duration::ZERO } else { since.elapsed() })
