@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_base::policy;
+use grapevine_base::policy::{self, Policy};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::message::link;
@@ -108,7 +108,8 @@ async fn list_alerts(
     render: impl FnOnce(Vec<Selected>) -> Json + Send + 'static,
 ) -> Result<Response> {
     let now = service.env.clock.now();
-    let mut alerts = firing_alerts(service, tenant, &rule_access::groups(service, tenant, None));
+    let mut alerts =
+        firing_alerts(service, &policy::of_request(), tenant, &rule_access::groups(service, tenant, None));
     let silences = silences_of(service, tenant);
     let external_url = service.config.rules.external_url.clone();
 
@@ -148,15 +149,16 @@ async fn list_alerts(
     service.env.exec.run(Lane::Scan, list).await
 }
 
-/// The firing alerts of these groups, each with the names of its receivers.
+/// The firing alerts of these groups and the built-in ones that the policy allows, each with the names of its receivers.
 pub(crate) fn firing_alerts(
     service: &RuleService,
+    policy: &Policy,
     tenant: &str,
     groups: &[Listed],
 ) -> Vec<(Alert, Vec<String>)> {
     let groups: BTreeSet<(&str, &str)> =
         groups.iter().map(|listed| (listed.namespace.as_str(), listed.group.name.as_str())).collect();
-    let built_in = policy::of_request().filter(tenant).is_open().then(|| built_in::group_name(tenant));
+    let built_in = policy.filter(tenant).is_open().then(|| built_in::group_name(tenant));
     let is_listed = |name: &Name| {
         built_in.as_ref() == Some(name) || groups.contains(&(name.namespace.as_str(), name.group.as_str()))
     };

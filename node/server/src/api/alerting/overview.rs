@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use grapevine_base::policy;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::Cluster;
 use grapevine_logql::quantity::format_prometheus_duration;
@@ -39,7 +40,8 @@ pub(crate) async fn summary(
     tenants: Tenants,
 ) -> Result<Response, ApiError> {
     let (tenant, now) = (one(&tenants)?, service.env.clock.now());
-    let alerts = firing_alerts(&service, tenant, &rule_access::groups(&service, tenant, None));
+    let groups = rule_access::groups(&service, tenant, None);
+    let alerts = firing_alerts(&service, &policy::of_request(), tenant, &groups);
     let silences = silences_of(&service, tenant);
     let count = move || {
         let silenced = silenced_by(&alerts, &silences, now).iter().filter(|ids| !ids.is_empty()).count();
@@ -58,9 +60,10 @@ pub(crate) async fn rules(
     let from_files = service.ruler.file_groups(cluster.as_deref(), &tenant).await;
     // The request's policy applies only on this task.
     let (groups, silences) = (rule_access::groups(&service, &tenant, None), silences_of(&service, &tenant));
-    let mut alerts = firing_alerts(&service, &tenant, &groups);
+    let policy = policy::of_request();
     let (exec, now) = (service.env.exec.clone(), service.env.clock.now());
     let list = move || {
+        let mut alerts = firing_alerts(&service, &policy, &tenant, &groups);
         let mut listing: Vec<Json> = Vec::new();
         for listed in &groups {
             let state = service.ruler.alerts().look(|facts| facts.group(&key(&tenant, listed)).cloned());
