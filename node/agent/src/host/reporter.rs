@@ -16,7 +16,7 @@ use crate::send::{Destination, Lane};
 
 /// How long the last report may delay a shutdown.
 const LAST_REPORT_WAIT: Duration = Duration::from_secs(2);
-/// Progress is measured from so long after each report. At the start, readers have filled the send queue by then.
+/// The delay between a report and the sample that progress is measured from. It lets readers fill the send queue at startup.
 const BASELINE_DELAY: Duration = Duration::from_secs(5);
 
 /// Where lines wait.

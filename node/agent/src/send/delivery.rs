@@ -27,9 +27,9 @@ use crate::metrics::{BATCH_RETRIES, DROPPED_BYTES, DROPPED_ENTRIES, SENT_BYTES, 
 
 /// How often the progress within a batch is saved. A longer interval repeats more after a restart.
 const SAVE_INTERVAL: Duration = Duration::from_secs(15);
-/// After so many internal errors of the server in a row, the agent checks whether the lines cause them.
+/// After this number of internal errors of the server in a row, the agent checks whether the lines cause them.
 const ERRORS_MAX: u32 = 3;
-/// After so many corrections of timestamps without a success, a stream waits before each further one.
+/// After this number of corrections of timestamps without a success, a stream waits before each further one.
 const CORRECTIONS_MAX: u32 = 2;
 
 const REJECTED: Loss = Loss {
@@ -367,7 +367,7 @@ impl Delivery<'_> {
             return false;
         };
 
-        // A server that rejects every correction has not told its time. The lines then wait for a correct clock.
+        // A server that rejects every correction has not reported its time. The lines then wait for a correct clock.
         self.failures += 1;
         if changed == 0 || self.failures > CORRECTIONS_MAX {
             self.hold(Some(&stream), reason);

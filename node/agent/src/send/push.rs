@@ -34,7 +34,7 @@ const REDIRECTS_MAX: usize = 5;
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// The timeout of a health report, which may wait behind two pushes on a thin link.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
-/// TCP probes a connection that is idle for so long. Health reports come more often, so an idle host sends no probes.
+/// The idle time before TCP keepalive probes start. It exceeds the interval of health reports, so an idle host sends no probes.
 const KEEPALIVE: Duration = Duration::from_secs(40);
 
 /// The `User-Agent` header of the agent.

@@ -26,7 +26,7 @@ pub(super) struct Budget {
     host: f64,
     passing: f64,
     streams: BTreeMap<StreamId, f64>,
-    /// The bytes that the other nodes have not been told about.
+    /// The bytes that have not been reported to the other nodes yet.
     pub(super) unshared: u64,
 }
 

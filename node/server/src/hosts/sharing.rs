@@ -1,4 +1,4 @@
-//! Replicates the sightings. Each node sends the hosts that it has heard from, and the periodic sync repairs what was missed.
+//! Replicates the sightings. Each node sends its own observations, and the periodic sync repairs what was missed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ use crate::replication::metadata::ReplicatedSet;
 type Update = (Name, Sighting, u64);
 
 impl Hosts {
-    /// Takes the changes that the other nodes have not been told about.
+    /// Takes the changes that have not been sent to the other nodes yet.
     pub(super) fn take_updates(&self) -> Vec<Update> {
         let table = &mut *lock(&self.table);
         let mut updates: Vec<Update> = Vec::new();

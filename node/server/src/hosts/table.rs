@@ -29,7 +29,7 @@ const EXCUSE_SECONDS: u64 = 3600;
 pub(super) struct Row {
     pub(super) seen: Sighting,
     pub(super) budget: Budget,
-    /// Whether the other nodes have to be told about it.
+    /// Whether it has changes to send to the other nodes.
     pub(super) is_changed: bool,
     /// The order of its last retirement.
     floor: i64,
@@ -138,7 +138,7 @@ impl Row {
         self.is_changed = true;
     }
 
-    /// Takes the report of an agent. Without a credential, several agents may have one name.
+    /// Records the report of an agent. Without a credential, several agents may have one name.
     pub(super) fn record_report(&mut self, report: &Report, has_credential: bool, now: Now) {
         let time = now.wall / SECOND;
         let previous = self.process();

@@ -26,7 +26,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Finds what would keep the service from starting, before the invitation is used.
+    /// Checks that the service can start, so that a failure does not use up the invitation.
     pub(super) fn find() -> Result<Service> {
         check_unit()?;
 
@@ -68,14 +68,14 @@ impl Service {
         Ok(Service { config, environment })
     }
 
-    /// Enables the service, and returns when the agent has told systemd that its jobs run.
+    /// Enables the service, and returns when the agent has notified systemd that it is ready.
     pub(super) fn start(&self) -> Result<()> {
         if let Some(text) = &self.environment {
             layout::write(Path::new(ENVIRONMENT), text)?;
         }
 
         systemctl(&["enable", UNIT])?;
-        // It lifts the limit on starts, and fails for a unit that has never run.
+        // This resets the start rate limit. It fails for a unit that has never run.
         let _ = systemctl(&["reset-failed", UNIT]);
         systemctl(&["restart", UNIT]).map(drop)
     }
@@ -101,7 +101,7 @@ fn check_unit() -> Result<()> {
     );
 
     let has_promtail =
-        ["is-active", "is-enabled"].iter().any(|question| systemctl(&[question, "promtail"]).is_ok());
+        ["is-active", "is-enabled"].iter().any(|command| systemctl(&[command, "promtail"]).is_ok());
     ensure!(!has_promtail, "the agent replaces Promtail; run `systemctl disable --now promtail` first");
     Ok(())
 }
