@@ -156,6 +156,9 @@ impl Node {
             }
 
             let members = records.placements().members();
+            let marked = members.records.values().flat_map(|record| record.stores.marked.clone()).collect();
+            Box::pin(self.housekeeper.expiry().storage.adopt_stamps(marked)).await;
+
             let retention = match members.is_complete && *is_synced.borrow_and_update() {
                 _ if planted::is("follows-own-retention") => Vec::new(),
                 true => members.of_others(cluster.me(), |record| &record.settings.retention),

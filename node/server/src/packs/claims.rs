@@ -33,6 +33,8 @@ const RESTAMP_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// How long a node waits to hear of a new stamp from the node that wrote it.
 const GOSSIP_WAIT: Duration = Duration::from_secs(5);
 const GOSSIP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How many stamps of other nodes are kept. A store keeps its owner while it is absent for fewer replacements of nodes.
+const ADOPTED_MAX: usize = 1_000;
 
 const FILE: StateFile<Recorded> = StateFile::json("stores.claims", 1 << 20);
 
@@ -44,6 +46,8 @@ struct Recorded {
     /// The names of the stores in which this node has seen a marker.
     marked: BTreeSet<String>,
     stamps: Stamps,
+    /// The published stamps of nodes that have since left the cluster or lost their disks, oldest first.
+    adopted: Vec<String>,
     /// Whether the data directory is newer than stamps, so that a marker without one is not from its past.
     is_new: bool,
 }
@@ -82,6 +86,8 @@ pub(crate) struct Claims {
     checked: Mutex<BTreeMap<String, (Owner, i64)>>,
     /// The last `@cluster` of each store, with its stamp. A new cluster may have written it to a mount point.
     cluster_markers: Mutex<BTreeMap<String, String>>,
+    /// The stamps that the nodes of the cluster published at the last call of [`Self::adopt_stamps`].
+    published: Mutex<BTreeSet<String>>,
     /// Identifies the stamps that this process writes.
     series: u64,
     /// When this process last tried to write the marker of each store.
@@ -126,6 +132,7 @@ impl Claims {
             inherited: origin.map(|origin| origin.inherited).unwrap_or_default().into(),
             checked: Mutex::default(),
             cluster_markers: Mutex::default(),
+            published: Mutex::default(),
             series: rand::random(),
             stamped_at: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
@@ -138,6 +145,25 @@ impl Claims {
         let recorded = lock(&self.recorded);
 
         recorded.marked.iter().cloned().chain(recorded.stamps.latest()).collect()
+    }
+
+    /// Takes what all nodes publish as marked, and records the stamps that have disappeared from it. The node that wrote a
+    /// marker can leave before any other node has read it.
+    pub(super) async fn adopt_stamps(&self, mut published: BTreeSet<String>) -> Result<()> {
+        published.retain(|name| stamps::is_published(name));
+        let withdrawn: Vec<String> = lock(&self.published).difference(&published).cloned().collect();
+
+        let adopt = |recorded: &mut Recorded| {
+            recorded.adopted.retain(|stamp| !withdrawn.contains(stamp));
+            recorded.adopted.extend_from_slice(&withdrawn);
+            recorded.adopted.drain(..recorded.adopted.len().saturating_sub(ADOPTED_MAX));
+        };
+        if !withdrawn.is_empty() {
+            self.record(&adopt).await?;
+        }
+
+        *lock(&self.published) = published;
+        Ok(())
     }
 
     /// Makes a store unavailable while it is empty, if this node or another one has seen a marker in it.
@@ -219,18 +245,19 @@ impl Claims {
         others: Others<'_>,
         waits: bool,
     ) -> Result<bool> {
-        let Recorded { is_new, marked, .. } = lock(&self.recorded).clone();
+        let Recorded { is_new, marked, adopted, .. } = lock(&self.recorded).clone();
         if stamp.is_none() && (!is_new || marked.contains(name)) {
             return Ok(true);
         }
 
         let published = stamp.map_or_else(|| name.to_owned(), stamps::published);
+        let is_vouched = || if adopted.contains(&published) { Some(true) } else { others(&published) };
         let deadline = Instant::now() + GOSSIP_WAIT;
-        while waits && others(&published) != Some(true) && Instant::now() < deadline {
+        while waits && is_vouched() != Some(true) && Instant::now() < deadline {
             sleep(GOSSIP_POLL_INTERVAL).await;
         }
 
-        let is_own = others(&published).with_context(|| {
+        let is_own = is_vouched().with_context(|| {
             format!("the other nodes have not said yet whether they own the store `{name}`")
         })?;
         if let Some(stamp) = stamp.filter(|_| is_own)

@@ -54,6 +54,10 @@ pub(super) fn published(stamp: u64) -> String {
     format!("@{:x}", stamp >> COUNT_BITS)
 }
 
+pub(super) fn is_published(name: &str) -> bool {
+    name.starts_with('@')
+}
+
 #[cfg(test)]
 mod tests {
     use super::{SERIES_MAX, Stamps};

@@ -111,6 +111,18 @@ impl Storage {
         self.claims.as_ref().map(Claims::marked).unwrap_or_default()
     }
 
+    /// Keeps the cluster's stamps when their nodes are gone. `published` has the [`Self::marked_stores`] of all nodes.
+    pub(crate) async fn adopt_stamps(&self, published: BTreeSet<String>) {
+        if let Some(claims) = &self.claims
+            && let Err(error) = claims.adopt_stamps(published).await
+        {
+            tracing::debug!(
+                error = format!("{error:#}"),
+                "failed to record the stamps of another node; retrying"
+            );
+        }
+    }
+
     /// Records that another volume may have taken the place of a store.
     pub(crate) fn mark_changed(&self, name: &str) {
         if let Some(claims) = &self.claims {
