@@ -308,7 +308,18 @@ fn is_in_sentence(before: &[u8], word: &[u8], after: &[u8]) -> bool {
     let follows_word = before.ends_with(b" ") && previous.clone().nth(1).is_some_and(is_plain);
     let begins_sentence = word[0].is_ascii_uppercase() && matches!(after, [b' ', b'a'..=b'z', ..]);
 
-    has_lowercase(word) && (follows_word || begins_sentence) || previous.any(is_failure)
+    // In a header, the word before a level is a thread or a logger, which follows a timestamp.
+    let is_in_header = !has_lowercase(word)
+        && previous.clone().nth(2).is_some_and(|token| !is_plain(token) && !token.ends_with(b":"));
+    let is_method =
+        word == b"TRACE" && [&b" /"[..], b" * ", b" http"].iter().any(|start| after.starts_with(start));
+    let is_setting = after.starts_with(b" =") || before.ends_with(b"=") || before.ends_with(b"= ");
+
+    follows_word && !is_in_header
+        || has_lowercase(word) && begins_sentence
+        || is_method
+        || is_setting
+        || previous.any(is_failure)
 }
 
 fn is_error(value: &[u8]) -> bool {
@@ -332,6 +343,11 @@ mod tests {
             ("kernel: Call Trace:", "unknown"),
             ("[ 12.3] ---[ end trace 0000 ]---", "unknown"),
             ("java.lang.IllegalStateException: DEBUG port in use", "unknown"),
+            ("TRACE /admin 405", "unknown"),
+            ("192.0.2.7 \"TRACE * HTTP/1.1\"", "unknown"),
+            ("You have DEBUG = True", "unknown"),
+            ("shop: Enabling DEBUG mode", "unknown"),
+            ("method=TRACE status=405", "unknown"),
             ("Trace export timed out", "unknown"),
             ("2026-01-31T12:00:00Z debug lookup failed", "debug"),
             ("12:00:00 main DEBUG cache miss", "debug"),
