@@ -5,7 +5,7 @@ use grapevine_logql::any_value::{self, ANY_LABEL};
 use grapevine_logql::ast::{
     LabelFilter, LineFilter as AstFilter, LineOp, MatchOp, Matcher as AstMatcher, Stage,
 };
-use grapevine_logql::formats;
+use grapevine_logql::formats::{self, Formats};
 use grapevine_logql::level::LEVEL_LABEL;
 use grapevine_logql::pipeline::{Term, held, split_leading, terms};
 use grapevine_logql::search::{self, Required};
@@ -64,6 +64,10 @@ pub fn of_filters(filters: &[AstFilter]) -> Result<Pushed, BadExpression> {
 /// # Errors
 /// Does not fail in practice, because a lookup that does not compile is left out.
 pub fn parsed_labels(stages: &[Stage]) -> Result<Vec<ParsedLabel>, BadExpression> {
+    let formats = Formats::of_stages(stages);
+    let field_lookup =
+        |name: &str, value: &str| field_lookup(name, value).filter(|_| !formats.has_constant(name));
+
     let (mut origin, mut has_fields, mut labels) = (ValueOrigin::Stored, false, Vec::new());
     for stage in stages {
         match stage {
@@ -83,7 +87,8 @@ pub fn parsed_labels(stages: &[Stage]) -> Result<Vec<ParsedLabel>, BadExpression
     labels.extend(
         any_values.filter_map(|value| ParsedLabel::with_value(ANY_LABEL, value, ValueOrigin::Anywhere)),
     );
-    let required = stages.iter().filter_map(search::text_of).flat_map(search::required);
+    let required =
+        stages.iter().filter_map(search::text_of).flat_map(|text| search::required_with(text, &formats));
     labels.extend(required.take(SEARCH_LOOKUPS_MAX).filter_map(|required| text_lookup(&required)));
     Ok(labels)
 }

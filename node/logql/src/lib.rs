@@ -54,6 +54,8 @@ pub mod series;
 pub mod severity;
 mod stage;
 pub mod template;
+#[doc(hidden)]
+pub mod timestamp;
 pub mod unwrap;
 pub mod value;
 mod vector;

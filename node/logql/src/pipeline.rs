@@ -87,9 +87,8 @@ impl Pipeline {
         stages: &[Stage],
         wanted: &Wanted,
     ) -> Result<Pipeline, CompileError> {
+        let formats = Formats::of_stages(stages);
         let mut stages = reorder(stages);
-        // The query parser has rejected invalid formats.
-        let formats = stages.iter().find_map(|stage| Formats::of_stage(stage)?.ok()).unwrap_or_default();
         stages.retain(|stage| !formats::is_stage(stage));
 
         let any_values = AnyValues::extract(&mut stages);
@@ -147,6 +146,7 @@ impl Pipeline {
         options: &Options,
         formats: &Formats,
     ) -> StreamPipeline<'_> {
+        let formats = &formats.for_stream(labels);
         let mut set = LabelSet::new(labels);
         set.expect_metadata(options.levels.is_some().then_some(LEVEL_LABEL));
         let level = options.levels.as_ref().filter(|_| self.level != LevelUse::Never).map(|sources| Level {
@@ -222,7 +222,7 @@ impl StreamPipeline<'_> {
         let (leading, rest) = pipeline.steps.split_at(pipeline.leading);
         // A line filter reads and writes no labels, so those of the line before may still be there.
         let run = |step: &Step, this: &mut Self| {
-            step.run(line, &mut this.labels, &pipeline.needs, &mut this.scratch)
+            step.run(line, metadata, &mut this.labels, &pipeline.needs, &mut this.scratch)
         };
         if !leading.iter().all(|step| run(step, self))
             || !self.any_values.passes(line, metadata)

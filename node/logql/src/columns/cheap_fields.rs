@@ -52,7 +52,7 @@ pub(super) fn beside<'l>(like: &Source, lines: impl Iterator<Item = &'l [u8]>) -
     let parser = if let Source::Field(parser, _) = like { *parser } else { FieldParser::Entry };
     let (mut sample, mut scratch, mut sampled) = (Sample(Vec::new()), FieldScratch::default(), 0_usize);
     for line in lines.take(SAMPLE_LINES) {
-        parser.parse(line, &mut sample, &mut scratch);
+        parser.parse(line, &[], &mut sample, &mut scratch);
         sampled += 1;
     }
     // A name that few lines have may be an ID, and each name is a file.

@@ -11,6 +11,7 @@ use super::extractor::Extractor;
 use super::plan::{ColumnPlan, Goal, Source};
 use super::shared::{Layout, Origin, Resolver};
 use crate::eval_error::EvalError;
+use crate::formats::Formats;
 use crate::labels::DUPLICATE_SUFFIX;
 use crate::leaf_scan::{LeafScan, Replayed};
 use crate::level::{LEVEL_LABEL, LevelSources};
@@ -95,6 +96,7 @@ pub struct StreamColumns<'p> {
     plan: &'p ColumnPlan,
     sources: Vec<&'p Source>,
     pipeline: StreamPipeline<'p>,
+    formats: Formats,
     levels: Option<Arc<LevelSources>>,
     /// The hash of everything about the stream that can affect an outcome.
     seed: u128,
@@ -133,6 +135,7 @@ impl ColumnPlan {
             buffers: vec![String::new(); sources.len()],
             sources,
             pipeline,
+            formats: self.goal.pipeline().formats().for_stream(labels),
             levels: options.levels.clone(),
             seed: seed.digest128(),
             required: required.filter(|required| labels.iter().all(|(_, value)| value != required)).collect(),
@@ -144,16 +147,18 @@ impl ColumnPlan {
 impl<'p> StreamColumns<'p> {
     /// The name of each column. Within one release, columns of equal names have equal values.
     pub fn names(&self) -> impl Iterator<Item = String> {
-        self.sources
-            .iter()
-            .map(|source| source.name(self.levels.as_deref(), self.plan.goal.pipeline().formats()))
+        self.sources.iter().map(|source| source.name(self.levels.as_deref(), &self.formats))
     }
 
     /// The origin of each column in a block with this layout.
     #[doc(hidden)]
     pub fn origins(&self, layout: Option<&[u8]>) -> Vec<Origin> {
         let layout = layout.and_then(Layout::decode);
-        let resolver = layout.as_ref().map(|layout| Resolver { layout, pipeline: self.plan.goal.pipeline() });
+        let resolver = layout.as_ref().map(|layout| Resolver {
+            layout,
+            pipeline: self.plan.goal.pipeline(),
+            formats: &self.formats,
+        });
 
         self.sources
             .iter()
@@ -168,7 +173,7 @@ impl<'p> StreamColumns<'p> {
     pub fn shared_fields(&self, columns: &[usize]) -> Option<Vec<String>> {
         let named = |parser: &FieldParser| self.plan.goal.pipeline().named_parser(*parser);
         let fields_of = |column: &usize| match self.sources[*column] {
-            source if source.custom_formats(self.plan.goal.pipeline().formats()).is_some() => None,
+            source if source.custom_formats(&self.formats).is_some() => None,
             Source::Search(name) => Some(vec![name.clone()]),
             Source::Field(parser, name) => match named(parser) {
                 Some(named) => Some(vec![named.path_of(name)?.name.clone()]),
@@ -189,6 +194,7 @@ impl<'p> StreamColumns<'p> {
             columns.iter().map(|column| self.sources[*column]),
             self.levels.clone(),
             self.plan.goal.pipeline(),
+            &self.formats,
         )
     }
 

@@ -56,7 +56,7 @@ pub struct Extractor<'p> {
     slots: Vec<Slot>,
     parsers: Vec<FieldParser>,
     levels: Option<Arc<LevelSources>>,
-    formats: &'p Formats,
+    formats: Formats,
     scratch: FieldScratch,
     level_buffer: Vec<u8>,
     named: Vec<(&'p NamedParser, LabelSet)>,
@@ -69,14 +69,15 @@ impl<'p> Extractor<'p> {
         sources: impl Iterator<Item = &'p Source>,
         levels: Option<Arc<LevelSources>>,
         pipeline: &'p Pipeline,
+        formats: &Formats,
     ) -> Self {
         let mut extractor = Extractor {
             slots: Vec::new(),
             parsers: Vec::new(),
-            search_levels: LevelReader::new(levels.as_deref(), pipeline.formats()),
+            search_levels: LevelReader::new(levels.as_deref(), formats),
             levels,
-            formats: pipeline.formats(),
-            scratch: FieldScratch::new(pipeline.formats()),
+            formats: formats.clone(),
+            scratch: FieldScratch::new(formats),
             level_buffer: Vec::new(),
             named: pipeline.named_parsers().map(|named| (named, named.probe())).collect(),
             folded: FoldedLine::default(),
@@ -117,15 +118,16 @@ impl<'p> Extractor<'p> {
         let like =
             self.slots.iter().find(|slot| matches!(slot.source, Source::Field(..) | Source::Search(_)));
         let cheap = like.map(|like| cheap_fields::beside(&like.source, lines)).unwrap_or_default();
-        cheap
-            .into_iter()
-            .filter(|source| is_missing(&source.name(None, self.formats)))
-            .for_each(|source| self.add(source));
+        for source in cheap {
+            if is_missing(&source.name(None, &self.formats)) {
+                self.add(source);
+            }
+        }
     }
 
     /// The name of each column, in the order of [`Self::values`].
     pub fn names(&self) -> impl Iterator<Item = String> {
-        self.slots.iter().map(|slot| slot.source.name(self.levels.as_deref(), self.formats))
+        self.slots.iter().map(|slot| slot.source.name(self.levels.as_deref(), &self.formats))
     }
 
     /// Whether any of its columns can depend on the text of a line.
@@ -169,7 +171,8 @@ impl<'p> Extractor<'p> {
         if self.slots.iter().any(|slot| slot.name.is_some()) {
             self.read_search_fields(line, metadata);
         }
-        let is_regular = |parser: &FieldParser| collect(*parser, line, &mut self.slots, &mut self.scratch);
+        let is_regular =
+            |parser: &FieldParser| collect(*parser, line, metadata, &mut self.slots, &mut self.scratch);
         if self.parsers.iter().all(is_regular) { Extracted::Values } else { Extracted::Irregular }
     }
 
@@ -205,7 +208,7 @@ impl<'p> Extractor<'p> {
         for (name, value) in metadata {
             add(name, &mut |out| out.push_str(value));
         }
-        entry::scan(line, &mut self.scratch.entry, &mut |mut field| {
+        entry::scan(line, metadata, &mut self.scratch.entry, &mut |mut field| {
             add(field.name, &mut |out| field.write(out))
         });
         self.folded.reset();
@@ -227,13 +230,19 @@ impl<'p> Extractor<'p> {
 }
 
 /// Fills the slots of one parser. Returns false if the line is irregular.
-fn collect(parser: FieldParser, line: &[u8], slots: &mut [Slot], scratch: &mut FieldScratch) -> bool {
+fn collect(
+    parser: FieldParser,
+    line: &[u8],
+    metadata: &[(&str, &str)],
+    slots: &mut [Slot],
+    scratch: &mut FieldScratch,
+) -> bool {
     let is_own =
         |slot: &&Slot| matches!(&slot.source, Source::Field(of, _) | Source::Errors(of) if *of == parser);
     // The slot for errors is never filled while parsing, so with it the whole line is parsed.
     let missing = slots.iter().filter(is_own).count();
     let mut sink = Collector { parser, slots, missing, fields: 0, name_bytes: 0, is_irregular: false };
-    let has_failed = parser.parse(line, &mut sink, scratch).is_none();
+    let has_failed = parser.parse(line, metadata, &mut sink, scratch).is_none();
     if has_failed && let Some(slot) = sink.slots.iter_mut().find(|slot| slot.source == Source::Errors(parser))
     {
         slot.set(|_| {});

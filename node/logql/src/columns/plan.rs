@@ -49,10 +49,12 @@ impl Source {
         }
     }
 
-    /// The digest of the custom formats, if they can change the values. Shared columns know only the built-in formats.
+    /// The digest of the custom formats and the labels, if they can change the values. Shared columns know neither.
     pub(super) fn custom_formats(&self, formats: &Formats) -> Option<u128> {
         match self {
-            Source::Field(FieldParser::Entry, name) => formats.digest_for_field(|field| field == name),
+            Source::Field(FieldParser::Entry, name) => {
+                formats.digest_for_field(|field| field.eq_ignore_ascii_case(name))
+            }
             Source::Search(name) => formats.digest_for_field(|field| search::applies(name, field)),
             Source::SearchLevel => formats.digest_for_level(),
             _ => None,

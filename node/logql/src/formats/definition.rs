@@ -43,6 +43,11 @@ pub(super) struct Definition {
     #[serde(default)]
     pub(super) search: String,
     pub(super) time_zone: Option<Spanned<String>>,
+    pub(super) time_layout: Option<Spanned<String>>,
+    pub(super) program: Option<Spanned<String>>,
+    pub(super) selector: Option<Spanned<String>>,
+    /// Whether the messages of a built-in format have tabs or line breaks, which rsyslog escapes.
+    pub(super) tabs: Option<bool>,
     #[serde(default)]
     pub(super) multiline: bool,
     pub(super) continuation: Option<Spanned<String>>,
@@ -55,7 +60,7 @@ pub(super) struct Definition {
     pub(super) define: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) fields: FieldDefinitions,
-    pub(super) messages: Vec<MessageDefinition>,
+    pub(super) messages: Vec<Spanned<MessageDefinition>>,
     #[serde(default)]
     pub(super) samples: Vec<Sample>,
 }
@@ -76,7 +81,11 @@ impl Definition {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MessageDefinition {
-    pub(super) pattern: Spanned<String>,
+    pub(super) pattern: Option<Spanned<String>>,
+    pub(super) values: Option<BTreeMap<String, Spanned<String>>>,
+    pub(super) optional_values: Option<BTreeMap<String, Spanned<String>>>,
+    /// Marks the built-in message that `requests` looks for inside a line.
+    pub(super) embedded: Option<bool>,
     #[serde(default)]
     pub(super) fields: FieldDefinitions,
     pub(super) level: Option<Spanned<ValueDefinition>>,

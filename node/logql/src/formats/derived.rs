@@ -1,7 +1,7 @@
 //! Values that a format computes from other fields.
 //!
-//! Skip indexes rely on the letters and digits of a value being in the line. Only a few names may therefore have other
-//! values, and [`may_be_generated`] knows them without reading any definition.
+//! Skip indexes rely on the letters and digits of a value being in the line. In the built-in formats, only a few names
+//! have other values, which [`may_be_generated`] knows. A set of custom formats lists its own constant fields.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -113,6 +113,16 @@ impl Derived {
         }
     }
 
+    /// Whether it can give a field a constant that [`may_be_generated`] does not know.
+    pub(super) fn has_own_constant(&self, field: &str) -> bool {
+        match self {
+            _ if !constants(field).is_empty() => false,
+            Derived::Template(parts) => matches!(parts[..], [Part::Literal(_)]),
+            Derived::Lookup { values, .. } => values.values().any(|value| !value.is_empty()),
+            Derived::FirstOf(all) => all.iter().any(|one| one.has_own_constant(field)),
+        }
+    }
+
     /// The place of the value in `text`, to which it is appended if necessary. `field` gives the places of fields.
     pub(super) fn evaluate(
         &self,
@@ -172,7 +182,7 @@ fn check_template(target: &str, parts: &[Part]) -> Result<(), String> {
             Err(format!("`duration` must be a field and a unit ({}), as in \"{{took}}ms\"", UNITS.join(", ")))
         }
         (_, [Part::Literal(constant)]) => check_constant(target, constant),
-        _ => Err(format!("`{target}` must be a copy of one field, as in \"{{source}}\"")),
+        _ => Err(format!("`{target}` must be a constant or a copy of one field, as in \"{{source}}\"")),
     }
 }
 
@@ -187,10 +197,11 @@ fn check_constant(target: &str, value: &str) -> Result<(), String> {
             "unknown level {value:?}; use one of {}",
             Severity::ALL.map(Severity::name).join(", ")
         )),
-        _ if allowed.is_empty() => Err(format!(
-            "`{target}` cannot be the constant {value:?}; only `action`, `outcome` and `level` can. To copy \
-             a field, put its name in braces"
-        )),
+        TIME => Err("`time` cannot be a constant; to copy a field, put its name in braces".to_owned()),
+        _ if value.len() > JOINED_BYTES_MAX => {
+            Err(format!("the constant is longer than {JOINED_BYTES_MAX} bytes"))
+        }
+        _ if allowed.is_empty() => Ok(()),
         _ => Err(format!("unknown {target} {value:?}; use one of {}", allowed.join(", "))),
     }
 }

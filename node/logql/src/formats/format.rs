@@ -9,17 +9,37 @@ use super::definition::{Definition, FieldDefinitions, FormatError, MessageDefini
 use super::derived::{Derived, FORMAT_FIELD, LEVEL, TIME};
 use super::matcher::Matcher;
 use super::pattern::{Pattern, Role, check_field_name};
+use crate::parse::parse_matchers;
+use crate::selector::Selector;
+use crate::timestamp::TimeFormat;
 
 /// The maximum size of the expanded patterns of a format, and of all formats of a tenant.
 pub(super) const PATTERN_BYTES_MAX: usize = 128 << 10;
 const NAME_BYTES_MAX: usize = 64;
 /// The maximum number of entries in a table of fields.
 const DERIVED_FIELDS_MAX: usize = 64;
+/// The maximum size of a selector or a time layout.
+const SETTING_BYTES_MAX: usize = 1024;
+
+/// The captures of a header that have the program, and a word of the message in its place.
+pub(super) const PROGRAM: &str = "program";
+pub(super) const FIRST_WORD: &str = "_first_word";
+
+/// The pattern of a named value.
+#[derive(Debug)]
+pub(super) struct ValuePattern {
+    pub(super) name: String,
+    pub(super) pattern: Pattern,
+    pub(super) is_required: bool,
+}
 
 /// One kind of line of a format.
 #[derive(Debug)]
 pub(super) struct Message {
+    /// It matches any text if the definition has none.
     pub(super) pattern: Pattern,
+    pub(super) has_pattern: bool,
+    pub(super) values: Vec<ValuePattern>,
     pub(super) fields: Vec<(String, Derived)>,
     pub(super) level: Option<Arc<Derived>>,
     pub(super) time: Option<Arc<Derived>>,
@@ -27,7 +47,24 @@ pub(super) struct Message {
     pub(super) changes_fields: bool,
     /// Whether it has a message or pairs anywhere but at its end.
     pub(super) has_inner_text: bool,
-    pub(super) is_json: bool,
+    /// Whether unwrapping needs its captures.
+    pub(super) captures_at_once: bool,
+    pub(super) is_embedded: bool,
+    pub(super) is_fallback: bool,
+    /// Whether it is the message of a program, or a header that names one.
+    pub(super) is_certain: bool,
+    /// Whether it starts with any text that an administrator has chosen, as the log prefix of a firewall.
+    pub(super) has_prefix: bool,
+}
+
+impl Message {
+    pub(super) fn patterns(&self) -> impl Iterator<Item = &Pattern> {
+        [&self.pattern].into_iter().chain(self.values.iter().map(|value| &value.pattern))
+    }
+
+    pub(super) fn has_capture(&self, name: &str) -> bool {
+        self.patterns().any(|pattern| pattern.has_capture(name))
+    }
 }
 
 /// The format of one program's logs.
@@ -39,6 +76,9 @@ pub struct Format {
     /// The fields that are derived for all messages.
     pub(super) fields: Vec<(String, Derived)>,
     pub(super) pattern_bytes: usize,
+    pub(super) program: Option<Pattern>,
+    pub(super) selector: Option<Selector>,
+    time_layout: Option<TimeFormat>,
     continuation: Option<Pattern>,
     prelude: Option<Pattern>,
 }
@@ -50,11 +90,11 @@ impl Format {
     /// It is invalid or too large. Its samples are not checked.
     pub fn parse(source: &str) -> Result<Self, FormatError> {
         let format = Self::read(source)?;
-        let patterns = format.messages.iter().map(|message| &message.pattern);
+        let first = &format.definition.messages[0];
+        let start = first.get_ref().pattern.as_ref().map_or(first.span(), Spanned::span).start;
 
-        Matcher::within_limit(patterns.chain(&format.continuation).chain(&format.prelude)).map_err(
-            |message| FormatError::at(source, format.definition.messages[0].pattern.span().start, message),
-        )?;
+        Matcher::within_limit(format.patterns())
+            .map_err(|message| FormatError::at(source, start, message))?;
         Ok(format)
     }
 
@@ -73,11 +113,52 @@ impl Format {
             source: source.to_owned(),
             messages: messages.collect::<Result<_, _>>()?,
             fields: compiler.fields(&definition.fields)?,
+            program: definition.program.as_ref().map(|text| compiler.pattern(text)).transpose()?,
+            selector: compiler.setting(definition.selector.as_ref(), parse_selector)?,
+            time_layout: compiler.setting(definition.time_layout.as_ref(), TimeFormat::parse)?,
             continuation: definition.continuation.as_ref().map(|text| compiler.pattern(text)).transpose()?,
             prelude: definition.prelude.as_ref().map(|text| compiler.pattern(text)).transpose()?,
             pattern_bytes: PATTERN_BYTES_MAX - compiler.bytes_left,
             definition,
         })
+    }
+
+    pub(super) fn patterns(&self) -> impl Iterator<Item = &Pattern> {
+        let others = [&self.program, &self.continuation, &self.prelude];
+
+        self.messages.iter().flat_map(Message::patterns).chain(others.into_iter().flatten())
+    }
+
+    /// The names of the fields whose values need not occur in the entry, besides those that any format can generate.
+    pub(super) fn constant_fields(&self) -> impl Iterator<Item = &str> {
+        let derived = self.messages.iter().flat_map(|message| &message.fields).chain(&self.fields);
+
+        derived.filter(|(name, value)| value.has_own_constant(name)).map(|(name, _)| name.as_str())
+    }
+
+    pub(super) fn has_control_characters(&self) -> bool {
+        self.definition.multiline || self.definition.tabs == Some(true)
+    }
+
+    /// Whether release 0.4.0 rejects the definition.
+    #[doc(hidden)]
+    pub fn needs_release_0_5(&self) -> bool {
+        let Definition { time_layout, program, selector, tabs, messages, .. } = &self.definition;
+        let has_new_key = |message: &MessageDefinition| {
+            message.values.is_some() || message.optional_values.is_some() || message.embedded.is_some()
+        };
+
+        [time_layout, program, selector].into_iter().any(Option::is_some)
+            || tabs.is_some()
+            || messages.iter().map(Spanned::get_ref).any(has_new_key)
+            || self.constant_fields().next().is_some()
+            || self.patterns().any(|pattern| pattern.has_new_syntax)
+    }
+
+    /// The layout of its timestamps, unless they are detected.
+    #[doc(hidden)]
+    pub fn time_layout(&self) -> Option<&TimeFormat> {
+        self.time_layout.as_ref()
     }
 
     /// The value of the field `log_format`.
@@ -102,7 +183,7 @@ impl Format {
 
     /// The names of the fields that it captures or derives.
     pub fn fields(&self) -> BTreeSet<&str> {
-        let captured = self.messages.iter().flat_map(|message| message.pattern.names());
+        let captured = self.messages.iter().flat_map(Message::patterns).flat_map(Pattern::names);
         let derived = self.messages.iter().flat_map(|message| &message.fields).chain(&self.fields);
 
         captured.chain(derived.map(|(name, _)| name.as_str())).filter(|name| is_visible(name)).collect()
@@ -137,6 +218,13 @@ impl Format {
 /// Whether a capture is a field of the line.
 pub(super) fn is_visible(name: &str) -> bool {
     !name.starts_with('_') && ![LEVEL, TIME, FORMAT_FIELD].contains(&name)
+}
+
+fn parse_selector(text: &str) -> Result<Selector, String> {
+    let matchers = parse_matchers(text)
+        .map_err(|error| format!("invalid selector: {error}; write one such as '{{job=\"doors\"}}'"))?;
+
+    Selector::compile(&matchers).map_err(|error| error.to_string())
 }
 
 struct Compiler<'a> {
@@ -189,6 +277,36 @@ impl Compiler<'_> {
         })
     }
 
+    fn setting<T>(
+        &self,
+        text: Option<&Spanned<String>>,
+        parse: fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, FormatError> {
+        let Some(text) = text else { return Ok(None) };
+        if text.get_ref().len() > SETTING_BYTES_MAX {
+            return Err(self.error(text, format!("the value is longer than {SETTING_BYTES_MAX} bytes")));
+        }
+
+        parse(text.get_ref()).map(Some).map_err(|message| self.error(text, message))
+    }
+
+    fn values(&mut self, message: &MessageDefinition) -> Result<Vec<ValuePattern>, FormatError> {
+        let mut values: Vec<ValuePattern> = Vec::new();
+
+        for (table, is_required) in [(&message.values, true), (&message.optional_values, false)] {
+            for (name, text) in table.iter().flatten() {
+                check_field_name(name).map_err(|message| self.error(text, message))?;
+                let pattern = self.pattern(text)?;
+                if pattern.ends_with_message || has_inner_text(&pattern) {
+                    return Err(self.error(text, "the pattern of a value can capture only fields"));
+                }
+
+                values.push(ValuePattern { name: name.clone(), pattern, is_required });
+            }
+        }
+        Ok(values)
+    }
+
     fn derived(&self, target: &str, value: &Spanned<ValueDefinition>) -> Result<Derived, FormatError> {
         Derived::compile(target, value.get_ref()).map_err(|message| self.error(value, message))
     }
@@ -222,13 +340,24 @@ impl Compiler<'_> {
     /// `level` and `time` are those of the format.
     fn message(
         &mut self,
-        message: &MessageDefinition,
+        definition: &Spanned<MessageDefinition>,
         level: Option<Arc<Derived>>,
         time: Option<Arc<Derived>>,
     ) -> Result<Message, FormatError> {
-        let pattern = self.pattern(&message.pattern)?;
-        let captured = |name: &str| pattern.has_capture(name).then(|| Arc::new(Derived::copy_of(name)));
-        let has_inner_text = pattern.roles.iter().any(|role| !matches!(role, Role::Field(_)));
+        let message = definition.get_ref();
+        let values = self.values(message)?;
+        if message.pattern.is_none() && !values.iter().any(|value| value.is_required) {
+            return Err(self.error(definition, "the message needs a `pattern` or `values`"));
+        }
+
+        let pattern =
+            self.pattern(message.pattern.as_ref().unwrap_or(&Spanned::new(0..0, ".*".to_owned())))?;
+        let has_capture = |name: &str| {
+            pattern.has_capture(name) || values.iter().any(|value| value.pattern.has_capture(name))
+        };
+        let captured = |name: &str| has_capture(name).then(|| Arc::new(Derived::copy_of(name)));
+        let has_inner_text = has_inner_text(&pattern);
+        let is_embedded = message.embedded == Some(true);
 
         Ok(Message {
             fields: self.fields(&message.fields)?,
@@ -236,12 +365,23 @@ impl Compiler<'_> {
             time: self.optional(TIME, message.time.as_ref())?.or(time).or_else(|| captured(TIME)),
             changes_fields: has_inner_text
                 || !self.definition.fallback
+                || !values.is_empty()
                 || !message.fields.is_empty()
                 || !self.definition.fields.is_empty()
                 || pattern.names().any(|name| name != LEVEL && name != TIME),
             has_inner_text,
-            is_json: message.pattern.get_ref().starts_with(r"\{"),
+            captures_at_once: has_inner_text || !values.is_empty() || pattern.has_capture(FIRST_WORD),
+            is_embedded,
+            is_fallback: self.definition.fallback || is_embedded,
+            is_certain: !self.definition.fallback || pattern.has_capture(PROGRAM),
+            has_prefix: pattern.has_capture("prefix"),
+            has_pattern: message.pattern.is_some(),
             pattern,
+            values,
         })
     }
+}
+
+fn has_inner_text(pattern: &Pattern) -> bool {
+    pattern.roles.iter().any(|role| !matches!(role, Role::Field(_)))
 }

@@ -1,6 +1,6 @@
 //! Log formats: definitions that give the lines of a program their fields, their level and their time.
 //!
-//! A format is recognized from the text of a line alone, so a block's columns do not depend on its stream.
+//! A format is recognized from a line and its metadata. Where labels matter too, they are part of the names of the columns.
 //!
 //! ```text
 //! definition   the TOML file, as it is written
@@ -10,7 +10,10 @@
 //! format       a compiled definition
 //! matcher      finds the first of many patterns that matches
 //! set          the built-in formats and those of a tenant
-//! event        applies a set to a line
+//! document     looks up the values of a JSON document
+//! transport    what relays and collectors do to a message
+//! requests     finds the request of an access log inside a line
+//! event        unwraps a line, and applies a set to it
 //! samples      checks the samples of a definition
 //! ```
 
@@ -18,21 +21,29 @@ mod backtrack;
 mod built_in;
 mod definition;
 mod derived;
+mod document;
+#[cfg(test)]
+mod envelope_tests;
 mod event;
 mod format;
+mod grok;
 mod matcher;
 mod pattern;
 #[cfg(test)]
 mod reference;
+pub(crate) mod requests;
 mod samples;
 mod set;
 #[cfg(test)]
 mod tests;
+mod transport;
 
 pub use self::built_in::built_in;
 pub use self::definition::FormatError;
 pub use self::derived::is_generated;
 pub(crate) use self::derived::may_be_generated;
+#[doc(hidden)]
+pub use self::document::MESSAGE_FIELDS;
 pub use self::event::Event;
 pub use self::format::Format;
 pub(crate) use self::set::FORMATS_LABEL;

@@ -11,9 +11,13 @@ use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Dot, Hir, HirKind, Look};
 
 use super::backtrack::{CaptureScratch, Program};
+use super::grok;
+use crate::timestamp::DATETIME;
 
 /// The maximum nesting of placeholders.
-const DEPTH_MAX: usize = 8;
+const DEPTH_MAX: usize = 16;
+/// The same in release 0.4.0.
+const OLD_DEPTH_MAX: usize = 8;
 /// The maximum number of groups in a pattern. The memory for a match grows with it.
 const GROUPS_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 128;
@@ -75,6 +79,8 @@ pub(super) struct Pattern {
     pub(super) ends_with_message: bool,
     /// The role of each named group in `hir`.
     pub(super) roles: Vec<Role>,
+    /// Whether release 0.4.0 rejects it.
+    pub(super) has_new_syntax: bool,
     /// Most patterns never match on a node, and are never compiled.
     compiled: OnceLock<Compiled>,
 }
@@ -86,16 +92,18 @@ impl Pattern {
         defined: &BTreeMap<String, String>,
         bytes_left: &mut usize,
     ) -> Result<Self, PatternError> {
-        let mut expansion =
-            Expansion { defined, bytes_max: *bytes_left, text: String::new(), roles: Vec::new() };
-        // The offset in the source for each byte of the expansion.
-        let mut offsets = Vec::new();
-        let mut rest = source;
-
-        while !rest.is_empty() {
-            let offset = source.len() - rest.len();
-            rest = expansion.token(rest, 0).map_err(|message| PatternError { offset, message })?;
-            offsets.resize(expansion.text.len(), offset);
+        let mut expansion = Expansion {
+            defined,
+            bytes_max: *bytes_left,
+            text: String::new(),
+            roles: Vec::new(),
+            is_grok: false,
+            has_new_syntax: false,
+        };
+        let mut offsets = expansion.expand(source)?;
+        if expansion.is_grok {
+            // Grok's escapes also apply before its first type.
+            offsets = expansion.expand(source)?;
         }
         *bytes_left = bytes_left.saturating_sub(expansion.text.len());
 
@@ -108,11 +116,18 @@ impl Pattern {
                 message: format!("the pattern has more than {GROUPS_MAX} groups"),
             });
         }
+        if expansion.is_grok
+            && let Some(at) = grok::find_possessive(&expansion.text)
+        {
+            let message = "possessive quantifiers are not supported; remove the `+` after the quantifier";
+            return Err(PatternError { offset: offsets[at], message: message.to_owned() });
+        }
 
-        Ok(Self::anchored(hir, expansion.roles))
+        Ok(Self::anchored(hir, expansion))
     }
 
-    fn anchored(hir: Hir, mut roles: Vec<Role>) -> Self {
+    fn anchored(hir: Hir, expansion: Expansion<'_>) -> Self {
+        let Expansion { mut roles, is_grok, has_new_syntax, .. } = expansion;
         let mut parts = if let HirKind::Concat(parts) = hir.kind() { parts.clone() } else { vec![hir] };
         let last = parts.last().expect("a concatenation is not empty");
         let ends_with_message = roles.last() == Some(&Role::Message)
@@ -123,11 +138,22 @@ impl Pattern {
         }
         if ends_with_message || is_anything(last) {
             parts.pop();
-        } else {
+        } else if !is_grok {
             parts.push(Hir::look(Look::End));
         }
 
-        Pattern { hir: Hir::concat(parts), ends_with_message, roles, compiled: OnceLock::new() }
+        // Each match starts at the start of the text, and `backtrack` has no instruction for `^`.
+        if matches!(parts.first().map(Hir::kind), Some(HirKind::Look(Look::Start | Look::StartLF))) {
+            parts.remove(0);
+        }
+
+        Pattern {
+            hir: Hir::concat(parts),
+            ends_with_message,
+            roles,
+            has_new_syntax,
+            compiled: OnceLock::new(),
+        }
     }
 
     /// The names that it captures.
@@ -166,6 +192,11 @@ impl Pattern {
         self.compiled().regex.is_match(Input::new(text.trim_ascii_end()).anchored(Anchored::Yes))
     }
 
+    /// The end of the match at the start of a text.
+    pub(super) fn find(&self, text: &[u8]) -> Option<usize> {
+        self.compiled().regex.search_half(&Input::new(text).anchored(Anchored::Yes)).map(|end| end.offset())
+    }
+
     /// The captures of a match that ends at `end`.
     pub(super) fn captures<'a>(
         &'a self,
@@ -201,7 +232,10 @@ fn is_anything(hir: &Hir) -> bool {
 
 fn syntax_error(error: &regex_syntax::Error, offsets: &[usize]) -> PatternError {
     let (at, reason) = match error {
-        regex_syntax::Error::Parse(error) => (error.span().start.offset, error.kind().to_string()),
+        regex_syntax::Error::Parse(error) => (
+            error.span().start.offset,
+            grok::advice(error).map_or_else(|| error.kind().to_string(), str::to_owned),
+        ),
         regex_syntax::Error::Translate(error) => (error.span().start.offset, error.kind().to_string()),
         other => (0, other.to_string()),
     };
@@ -228,9 +262,27 @@ struct Expansion<'d> {
     bytes_max: usize,
     text: String,
     roles: Vec<Role>,
+    /// Whether the pattern has a Grok type. As in Grok, its match can then end before the text does.
+    is_grok: bool,
+    has_new_syntax: bool,
 }
 
-impl Expansion<'_> {
+impl<'d> Expansion<'d> {
+    /// Expands a whole pattern, and returns the offset in the source for each byte of the expansion.
+    fn expand(&mut self, source: &str) -> Result<Vec<usize>, PatternError> {
+        let mut offsets = Vec::new();
+        let mut rest = source;
+        self.text.clear();
+        self.roles.clear();
+
+        while !rest.is_empty() {
+            let offset = source.len() - rest.len();
+            rest = self.token(rest, 0).map_err(|message| PatternError { offset, message })?;
+            offsets.resize(self.text.len(), offset);
+        }
+        Ok(offsets)
+    }
+
     /// Expands the start of a pattern, and returns the rest.
     fn token<'s>(&mut self, source: &'s str, depth: usize) -> Result<&'s str, String> {
         if self.text.len() >= self.bytes_max {
@@ -247,8 +299,8 @@ impl Expansion<'_> {
         if let Some((name, rest)) =
             group.filter(|group| !group.starts_with(['=', '!'])).and_then(|group| group.split_once('>'))
         {
-            check_field_name(name)?;
-            self.open(Role::Field(name.to_owned()));
+            let role = self.field(name)?;
+            self.open(role);
             return Ok(rest);
         }
 
@@ -261,8 +313,42 @@ impl Expansion<'_> {
 
         let characters = if source.starts_with('\\') { 2 } else { 1 };
         let (token, rest) = source.split_at(source.chars().take(characters).map(char::len_utf8).sum());
-        self.text.push_str(token);
+        // Our parser reads these escapes as word boundaries.
+        let is_bracket = self.is_grok && matches!(token, r"\<" | r"\>");
+        self.text.push_str(if is_bracket { &token[1..] } else { token });
         Ok(rest)
+    }
+
+    fn field(&mut self, written: &str) -> Result<Role, String> {
+        let name = grok::field_name(written);
+        check_field_name(&name)?;
+
+        self.has_new_syntax |= name != written;
+        Ok(Role::Field(name))
+    }
+
+    /// The pattern of a type. A definition replaces `datetime` or a Grok type, because it may be older than they are.
+    fn resolve(&mut self, kind: &str) -> Result<&'d str, String> {
+        match (TYPES.iter().find(|(name, _)| *name == kind), self.defined.get(kind)) {
+            (Some(_), Some(_)) => {
+                return Err(format!("{kind:?} is a built-in type; use another name in [define]"));
+            }
+            (Some((_, source)), None) => return Ok(source),
+            (None, Some(source)) => return Ok(source),
+            (None, None) => self.has_new_syntax = true,
+        }
+        if kind == "datetime" {
+            return Ok(DATETIME.as_str());
+        }
+
+        self.is_grok = true;
+        grok::check_position(kind, &self.text)?;
+        grok::pattern_of(kind).ok_or_else(|| {
+            format!(
+                "unknown type {kind:?}; use one of {}, datetime, a common Grok type, or a name in [define]",
+                TYPES.map(|(name, _)| name).join(", ")
+            )
+        })
     }
 
     fn open(&mut self, role: Role) {
@@ -276,25 +362,15 @@ impl Expansion<'_> {
             ("json_message", _) => ("quoted", Some(Role::JsonMessage)),
             ("pairs", _) => ("text", Some(Role::Pairs)),
             ("spaced_pairs", _) => ("text", Some(Role::SpacedPairs)),
-            (_, Some((kind, name))) => {
-                check_field_name(name).map(|()| (kind, Some(Role::Field(name.to_owned()))))?
-            }
+            (_, Some((kind, name))) => (kind, Some(self.field(name)?)),
             (kind, None) => (kind, None),
         };
         if depth == DEPTH_MAX {
             return Err(format!("the placeholder {kind:?} refers to itself, or is nested too deeply"));
         }
 
-        let built_in = TYPES.iter().find(|(name, _)| *name == kind).map(|(_, source)| *source);
-        let mut rest = built_in.or(self.defined.get(kind).map(String::as_str)).ok_or_else(|| {
-            format!(
-                "unknown type {kind:?}; use one of {}, or a name in [define]",
-                TYPES.map(|(name, _)| name).join(", ")
-            )
-        })?;
-        if built_in.is_some() && self.defined.contains_key(kind) {
-            return Err(format!("{kind:?} is a built-in type; use another name in [define]"));
-        }
+        self.has_new_syntax |= depth >= OLD_DEPTH_MAX;
+        let mut rest = self.resolve(kind)?;
 
         match role {
             Some(role) => self.open(role),

@@ -11,11 +11,15 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::built_in::built_in;
 use super::definition::FormatError;
 use super::derived::FORMAT_FIELD;
+use super::document::{Roots, root_of};
 use super::format::{Format, Message, PATTERN_BYTES_MAX};
 use super::matcher::Matcher;
 use super::pattern::Pattern;
+use super::transport::{is_first_word, names_program};
 use crate::ast::{self, LabelFilter, MatchOp, Stage};
 use crate::cancellation::is_cancelled;
+use crate::labels::DUPLICATE_SUFFIX;
+use crate::search::applies;
 
 /// The reserved label name of the stage.
 pub(crate) const FORMATS_LABEL: &str = "__formats__";
@@ -24,18 +28,38 @@ const CUSTOM_BYTES_MAX: usize = 48 << 10;
 /// The number of compiled sets that are kept.
 const CACHED_SETS_MAX: usize = 16;
 /// The keys of a definition that a query does not need.
-const UNUSED_KEYS: [&str; 7] =
-    ["samples", "description", "search", "time_zone", "multiline", "continuation", "prelude"];
+const UNUSED_KEYS: [&str; 8] =
+    ["samples", "description", "search", "time_zone", "time_layout", "multiline", "continuation", "prelude"];
 
-/// The built-in messages for text, and those for JSON. Patterns that start with any word would slow JSON down.
-static TEXT: LazyLock<Index> = LazyLock::new(|| Index::built_in(false));
-static JSON: LazyLock<Index> = LazyLock::new(|| Index::built_in(true));
+/// The built-in messages that match a text from its start.
+static BY_TEXT: LazyLock<Index> = LazyLock::new(|| {
+    let (ids, patterns): (_, Vec<&Pattern>) = by_priority(built_in(), false)
+        .filter(|(_, message)| message.values.is_empty() && !message.is_embedded)
+        .map(|(id, message)| (id, &message.pattern))
+        .unzip();
+
+    Index { matcher: Matcher::unlimited(patterns.into_iter()), ids }
+});
+/// The built-in messages that match named values, each with the roots of the names that it requires.
+pub(super) static BY_VALUES: LazyLock<Vec<(Roots, MessageId)>> = LazyLock::new(|| {
+    let roots = |message: &Message| {
+        let required = message.values.iter().filter(|value| value.is_required);
+        required.fold(0, |roots, value| roots | root_of(value.name.as_bytes()))
+    };
+    let messages = by_priority(built_in(), false).filter(|(_, message)| !message.values.is_empty());
+
+    messages.map(|(id, message)| (roots(message), id)).collect()
+});
+/// The built-in message for a request inside a line.
+pub(super) static EMBEDDED: LazyLock<MessageId> = LazyLock::new(|| {
+    by_priority(built_in(), false).find(|(_, message)| message.is_embedded).expect("`access-log` has it").0
+});
 
 /// A message of a format in a set.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MessageId {
     pub(super) is_custom: bool,
-    format: usize,
+    pub(super) format: usize,
     message: usize,
 }
 
@@ -46,15 +70,6 @@ struct Index {
 }
 
 impl Index {
-    fn built_in(is_json: bool) -> Self {
-        let (ids, patterns): (_, Vec<&Pattern>) = by_priority(built_in(), false)
-            .filter(|(_, message)| message.is_json == is_json)
-            .map(|(id, message)| (id, &message.pattern))
-            .unzip();
-
-        Index { matcher: Matcher::unlimited(patterns.into_iter()), ids }
-    }
-
     fn find(&self, text: &[u8]) -> Option<(MessageId, usize)> {
         self.matcher.find(text).map(|(pattern, end)| (self.ids[pattern], end))
     }
@@ -74,6 +89,8 @@ fn by_priority(formats: &[Arc<Format>], is_custom: bool) -> impl Iterator<Item =
 struct Custom {
     formats: Vec<Arc<Format>>,
     index: Index,
+    /// The messages that need more than their pattern, by priority. They are not in the index.
+    conditional: Vec<MessageId>,
     /// The value of the stage.
     encoded: String,
     digest: u128,
@@ -83,9 +100,22 @@ struct Custom {
     has_envelope: bool,
 }
 
+/// What formats can see of a stream.
+#[derive(Debug)]
+struct Stream {
+    labels: Vec<(String, String)>,
+    /// For each custom format, whether its selector matches.
+    selected: Vec<bool>,
+    /// Whether a label has the first word of each message, which affects all formats.
+    has_first_word: bool,
+}
+
 /// A set of formats. The default has only the built-in ones.
 #[derive(Clone, Debug, Default)]
-pub struct Formats(Option<Arc<Custom>>);
+pub struct Formats {
+    custom: Option<Arc<Custom>>,
+    stream: Option<Arc<Stream>>,
+}
 
 impl Formats {
     /// The built-in formats and these, of which the first one that matches a line applies.
@@ -117,16 +147,26 @@ impl Formats {
             }
         }
         if formats.is_empty() {
-            return Ok(Formats(None));
+            return Ok(Formats::default());
         }
 
-        let (ids, messages): (_, Vec<&Message>) = by_priority(&formats, true).unzip();
+        let messages: Vec<&Message> = formats.iter().flat_map(|format| &format.messages).collect();
+        let (plain, conditional): (Vec<_>, Vec<_>) =
+            by_priority(&formats, true).partition(|(id, message)| {
+                message.values.is_empty()
+                    && formats[id.format].program.is_none()
+                    && formats[id.format].selector.is_none()
+            });
         let matcher =
-            Matcher::within_limit(messages.iter().map(|message| &message.pattern)).map_err(error)?;
+            Matcher::within_limit(plain.iter().map(|(_, message)| &message.pattern)).map_err(error)?;
+        if !conditional.is_empty() {
+            Matcher::within_limit(formats.iter().flat_map(|format| format.patterns())).map_err(error)?;
+        }
         let encoded = serde_json::to_string(&stripped).expect("strings can be serialized");
 
-        Ok(Formats(Some(Arc::new(Custom {
-            index: Index { matcher, ids },
+        let custom = Custom {
+            index: Index { matcher, ids: plain.iter().map(|(id, _)| *id).collect() },
+            conditional: conditional.iter().map(|(id, _)| *id).collect(),
             digest: xxh3_128(encoded.as_bytes()),
             encoded,
             fields: formats
@@ -140,17 +180,70 @@ impl Formats {
                 .iter()
                 .any(|message| message.has_inner_text || message.pattern.ends_with_message),
             formats,
-        }))))
+        };
+        Ok(Formats { custom: Some(Arc::new(custom)), stream: None })
+    }
+
+    /// The formats of a pipeline. The query parser has rejected invalid ones.
+    #[doc(hidden)]
+    pub fn of_stages(stages: &[Stage]) -> Self {
+        stages.iter().find_map(|stage| Self::of_stage(stage)?.ok()).unwrap_or_default()
+    }
+
+    /// The same formats for the lines of one stream. Without this, every selector matches.
+    pub(crate) fn for_stream(&self, labels: &[(&str, &str)]) -> Self {
+        let has_first_word = labels
+            .iter()
+            .any(|(name, value)| names_program(name.as_bytes()) && is_first_word(value.as_bytes()));
+        if !has_first_word && self.conditional().is_empty() {
+            return Formats { custom: self.custom.clone(), stream: None };
+        }
+
+        let is_read = |name: &str| {
+            let mut values = self.conditional().iter().flat_map(|id| &self.message(*id).values);
+            names_program(name.as_bytes()) || values.any(|value| value.name == name)
+        };
+        let is_selected =
+            |format: &Arc<Format>| format.selector.as_ref().is_none_or(|own| own.matches(labels));
+        let read = labels.iter().filter(|(name, _)| is_read(name));
+
+        let stream = Stream {
+            labels: read.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            selected: self.custom().iter().map(is_selected).collect(),
+            has_first_word,
+        };
+        Formats { custom: self.custom.clone(), stream: Some(Arc::new(stream)) }
+    }
+
+    pub(super) fn knows_stream(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    /// The labels of the stream from which a field can get its value.
+    pub(crate) fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        let labels = self.stream.as_ref().map(|stream| stream.labels.as_slice()).unwrap_or_default();
+
+        labels.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Whether a custom format can give a field or a label with this name a value that is not in the entry.
+    #[doc(hidden)]
+    pub fn has_constant(&self, name: &str) -> bool {
+        let mut constants = self.custom().iter().flat_map(|format| format.constant_fields());
+
+        constants.any(|field| {
+            applies(name.trim_end_matches(DUPLICATE_SUFFIX), field.trim_end_matches(DUPLICATE_SUFFIX))
+        })
     }
 
     /// The custom formats.
     pub fn custom(&self) -> &[Arc<Format>] {
-        self.0.as_ref().map(|custom| custom.formats.as_slice()).unwrap_or_default()
+        self.custom.as_ref().map(|custom| custom.formats.as_slice()).unwrap_or_default()
     }
 
     /// The stage that makes a pipeline apply the custom formats, if there are any.
     pub fn stage(&self) -> Option<Stage> {
-        let value = self.0.as_ref()?.encoded.clone();
+        let value = self.custom.as_ref()?.encoded.clone();
 
         Some(Stage::LabelFilter(LabelFilter::Text(ast::Matcher {
             name: FORMATS_LABEL.to_owned(),
@@ -160,7 +253,7 @@ impl Formats {
     }
 
     /// The formats of a stage, if it is a [`Self::stage`].
-    pub(crate) fn of_stage(stage: &Stage) -> Option<Result<Self, FormatError>> {
+    pub fn of_stage(stage: &Stage) -> Option<Result<Self, FormatError>> {
         value_of(stage).map(Self::decode)
     }
 
@@ -184,29 +277,50 @@ impl Formats {
         Ok(formats)
     }
 
-    /// The digest of the custom formats, if they can change a field whose name passes a test.
+    /// A digest, if a field whose name passes a test can differ from what the built-in formats find in the entry alone.
     pub(crate) fn digest_for_field(&self, test: impl Fn(&str) -> bool) -> Option<u128> {
-        let custom = self.0.as_ref()?;
-
-        (custom.has_envelope || custom.fields.iter().any(|name| test(name))).then_some(custom.digest)
+        self.digest(|custom| custom.fields.iter().any(|name| test(name)))
     }
 
-    /// The digest of the custom formats, if they can change a level.
+    /// The same for the level.
     pub(crate) fn digest_for_level(&self) -> Option<u128> {
-        self.0.as_ref().filter(|custom| custom.has_envelope || custom.sets_level).map(|custom| custom.digest)
+        self.digest(|custom| custom.sets_level)
+    }
+
+    fn digest(&self, has_effect: impl Fn(&Custom) -> bool) -> Option<u128> {
+        let custom = self.custom.as_ref().filter(|custom| custom.has_envelope || has_effect(custom));
+        let digest = custom.map(|custom| custom.digest);
+        let stream = self.stream.as_ref().filter(|stream| stream.has_first_word || digest.is_some());
+
+        stream.map(|stream| xxh3_128(format!("{digest:?} {stream:?}").as_bytes())).or(digest)
     }
 
     /// The first message that matches a text, and the end of the match.
     pub(super) fn find_built_in(text: &[u8]) -> Option<(MessageId, usize)> {
-        if text.starts_with(b"{") { JSON.find(text) } else { TEXT.find(text) }
+        BY_TEXT.find(text)
+    }
+
+    fn conditional(&self) -> &[MessageId] {
+        self.custom.as_ref().map(|custom| custom.conditional.as_slice()).unwrap_or_default()
+    }
+
+    /// The custom messages with conditions that can apply to the stream, and have priority over another message.
+    pub(super) fn conditional_before(&self, other: Option<MessageId>) -> impl Iterator<Item = MessageId> {
+        let rank = |id: MessageId| (self.format(id).definition.fallback, id.format, id.message);
+        let is_before =
+            move |id: &MessageId| !is_cancelled() && other.is_none_or(|other| rank(*id) < rank(other));
+        let is_selected =
+            |id: &MessageId| self.stream.as_ref().is_none_or(|stream| stream.selected[id.format]);
+
+        self.conditional().iter().copied().take_while(is_before).filter(is_selected)
     }
 
     pub(super) fn find_custom(&self, text: &[u8]) -> Option<(MessageId, usize)> {
-        self.0.as_ref().filter(|_| !is_cancelled())?.index.find(text)
+        self.custom.as_ref().filter(|_| !is_cancelled())?.index.find(text)
     }
 
     pub(super) fn format(&self, id: MessageId) -> &Arc<Format> {
-        match &self.0 {
+        match &self.custom {
             Some(custom) if id.is_custom => &custom.formats[id.format],
             _ => &built_in()[id.format],
         }

@@ -27,24 +27,24 @@ pattern = 'door %{int:door} %{word:_result} for %{text:user} from %{word:client_
 "#;
 const OPENED: &str = "door 7 opened for night shift from ::ffff:192.0.2.7 took=15";
 
-fn stages(search: &str, custom: &[&str]) -> Vec<Stage> {
+pub(super) fn stages(search: &str, custom: &[&str]) -> Vec<Stage> {
     let mut log = parse_log(&format!(r#"{{a="b"}} | __search__={}"#, quote(search))).unwrap();
     log.stages.extend(Formats::with_custom(custom).unwrap().stage());
 
     parse_log(&to_query(&Expr::Log(log))).unwrap().stages
 }
 
-fn options() -> Options {
+pub(super) fn options() -> Options {
     Options { levels: Some(LevelSources::usual()), now: 0 }
 }
 
-fn matches(search: &str, line: &str, custom: &[&str]) -> bool {
+pub(super) fn matches(search: &str, line: &str, custom: &[&str]) -> bool {
     let pipeline = Pipeline::compile(&stages(search, custom), &Wanted::All).unwrap();
 
     pipeline.stream(&[], &options()).process(1, line.as_bytes(), &[]).is_some()
 }
 
-fn with_pattern(pattern: &str) -> String {
+pub(super) fn with_pattern(pattern: &str) -> String {
     format!("name = \"own\"\n[[messages]]\npattern = '{pattern}'\n")
 }
 
@@ -58,6 +58,7 @@ fn each_built_in_format_passes_its_samples_and_has_a_search_that_finds_one() {
         Format::parse(format.source()).unwrap();
 
         assert_eq!(format.check_samples_with(&Formats::default()), Ok(()), "{}", format.name());
+        assert_eq!(format.constant_fields().next(), None, "skip indexes would hide it");
         assert!(!format.search().is_empty() && !format.description().is_empty(), "{}", format.name());
         assert!(format.sample_lines().any(|line| matches(format.search(), line, &[])), "{}", format.name());
     }
@@ -139,8 +140,8 @@ fn an_invalid_definition_is_rejected_with_its_position() {
 
     for (source, expected) in [
         (with_pattern("é %{ip:a} (b"), "line 3, column 22: invalid regular expression: unclosed group"),
-        (with_pattern("a %{IP:b}"), "line 3, column 14: unknown type \"IP\""),
-        (with_pattern("%{int:a.b}"), "line 3, column 12: invalid field name"),
+        (with_pattern("a %{IQ:b}"), "line 3, column 14: unknown type \"IQ\""),
+        (with_pattern("%{int:a b}"), "line 3, column 12: invalid field name"),
         (with_pattern("(?<!a)b>"), "line 3, column 12: invalid regular expression: look-around"),
         (with_pattern(r"(?u)\w"), "line 3, column 12: the flags"),
         (with_pattern("((a{999}){999}){999}"), "line 3, column 11: the patterns are too large"),
@@ -154,7 +155,15 @@ fn an_invalid_definition_is_rejected_with_its_position() {
         ),
         (valid.replace("own", "../x"), "line 1, column 8: the name must"),
         (valid.clone() + "feilds = {}", "line 4, column 1: unknown field `feilds`"),
-        (valid.clone() + "fields.b = 'c'", "line 4, column 12: `b` cannot be the constant"),
+        (valid.clone() + "fields.b = 'c{a}'", "line 4, column 12: `b` must be a constant or a copy"),
+        (valid.clone() + "values.b = '%{message}'", "line 4, column 12: the pattern of a value"),
+        (
+            valid.clone() + "values.b = '((a{999}){999}){999}'",
+            "line 3, column 11: the patterns are too large",
+        ),
+        (valid.clone() + "[[messages]]", "line 4, column 1: the message needs"),
+        (format!("selector = 'job=a'\n{valid}"), "line 1, column 12: invalid selector"),
+        (format!("time_layout = '%H'\n{valid}"), "line 1, column 15: the format needs a month"),
         (valid.clone() + "fields.outcome = 'ok'", "line 4, column 18: unknown outcome"),
         (valid.clone() + "[[samples]]\nline = 'x'", "line 5, column 8: no pattern matches"),
         (valid + "[[samples]]\nline = '1'\nfields.a = '2'", "line 6, column 12: expected \"a\" to be \"2\""),

@@ -68,6 +68,8 @@ impl SearchFilter {
         StreamSearch {
             condition: &self.condition,
             labels: tested.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            has_other_sources: formats.labels().next().is_some()
+                || self.fields.iter().any(|name| formats.has_constant(name)),
             stream_level: levels.of_pairs(labels),
             levels,
             level: None,
@@ -85,6 +87,8 @@ pub(crate) struct StreamSearch<'p> {
     condition: &'p Condition,
     /// The labels that the search tests.
     labels: Vec<(String, String)>,
+    /// Whether a format can take the value of a field from a label or from its definition.
+    has_other_sources: bool,
     stream_level: Option<Level>,
     levels: LevelReader,
     /// The level of the current entry, once it is known.
@@ -151,10 +155,13 @@ impl StreamSearch<'_> {
         }
         let literal = term.literal();
         let may_be_in_line = literal.needle().is_empty() || literal.find(self.line.of(line)).is_some();
-        if !may_be_in_line && !self.any_value(metadata, |value| literal.find(value).is_some()) {
+        if !may_be_in_line
+            && !self.has_other_sources
+            && !self.any_value(metadata, |value| literal.find(value).is_some())
+        {
             return false;
         }
-        entry::scan(line, &mut self.parser, &mut |mut field| {
+        entry::scan(line, metadata, &mut self.parser, &mut |mut field| {
             if term.applies_to(field.name) {
                 self.value.clear();
                 field.write(&mut self.value);

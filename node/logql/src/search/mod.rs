@@ -24,7 +24,7 @@ pub(crate) use self::filter::{SearchFilter, StreamSearch};
 pub(crate) use self::parse::{needs_version_2, parse};
 pub use self::required::{Required, required};
 #[doc(hidden)]
-pub use self::required::{RequiredValue, required_values};
+pub use self::required::{RequiredValue, required_values, required_with};
 #[doc(hidden)]
 pub use self::strict::validate;
 pub(crate) use self::text::{FoldedLine, fold};

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::field::FieldTerm;
 use super::parse::{Condition, Term, parse};
+use crate::formats::Formats;
 use crate::stage::entry::colors::is_word_byte;
 use crate::stage::entry::escapes::escape_start;
 
@@ -24,7 +25,12 @@ pub struct Required {
 
 /// The requirements that every match of a search meets, the most selective first.
 pub fn required(search: &str) -> Vec<Required> {
-    let mut all = parse(search).map(|condition| of(&condition)).unwrap_or_default();
+    required_with(search, &Formats::default())
+}
+
+/// Like [`required`], if these formats apply.
+pub fn required_with(search: &str, formats: &Formats) -> Vec<Required> {
+    let mut all = parse(search).map(|condition| of(&condition, formats)).unwrap_or_default();
     all.sort_by_key(|one| Reverse(selectivity(one)));
     all
 }
@@ -33,7 +39,7 @@ fn selectivity(required: &Required) -> Option<usize> {
     required.any_of.iter().map(String::len).min()
 }
 
-fn of(condition: &Condition) -> Vec<Required> {
+fn of(condition: &Condition, formats: &Formats) -> Vec<Required> {
     match condition {
         Condition::Term(Term::Text(pattern)) => {
             let runs = pattern
@@ -41,14 +47,15 @@ fn of(condition: &Condition) -> Vec<Required> {
                 .flat_map(|text| text.split(|c: char| c.is_ascii() && !is_word_byte(c as u8)));
             runs.filter_map(|text| literal(text, false)).collect()
         }
+        Condition::Term(Term::Field(term)) if formats.has_constant(term.name()) => Vec::new(),
         // A multi-tenant query adds this label, so the index does not have it.
         Condition::Term(Term::Field(term)) if term.applies_to("__tenant_id__") => Vec::new(),
         Condition::Term(Term::Field(term)) => {
             Vec::from_iter(literal(&String::from_utf8_lossy(term.literal().needle()), true))
         }
         Condition::Not(_) | Condition::Term(Term::Level(_)) => Vec::new(),
-        Condition::All(parts) => parts.iter().flat_map(of).collect(),
-        Condition::Any(parts) => Vec::from_iter(of_alternatives(parts)),
+        Condition::All(parts) => parts.iter().flat_map(|part| of(part, formats)).collect(),
+        Condition::Any(parts) => Vec::from_iter(of_alternatives(parts, formats)),
     }
 }
 
@@ -62,10 +69,10 @@ fn literal(text: &str, may_be_in_label: bool) -> Option<Required> {
 }
 
 /// Joins the most selective requirement of each alternative.
-fn of_alternatives(parts: &[Condition]) -> Option<Required> {
+fn of_alternatives(parts: &[Condition], formats: &Formats) -> Option<Required> {
     let mut all = Required::default();
     for part in parts {
-        let best = of(part).into_iter().max_by_key(selectivity)?;
+        let best = of(part, formats).into_iter().max_by_key(selectivity)?;
         all.any_of.extend(best.any_of);
         all.may_be_in_label |= best.may_be_in_label;
     }

@@ -102,11 +102,12 @@ impl FieldParser {
     pub(crate) fn parse(
         self,
         line: &[u8],
+        metadata: &[(&str, &str)],
         sink: &mut impl FieldSink,
         scratch: &mut FieldScratch,
     ) -> Option<Flow> {
         match self {
-            FieldParser::Entry => Some(entry_fields(line, sink, &mut scratch.entry)),
+            FieldParser::Entry => Some(entry_fields(line, metadata, sink, &mut scratch.entry)),
             FieldParser::Named(_) => Some(Flow::Continue),
             FieldParser::Json => json::fields(line, sink, &mut scratch.json).ok(),
             FieldParser::Logfmt { strict, keep_empty } => {
@@ -141,8 +142,13 @@ impl FieldParser {
 }
 
 /// Passes the fields of a line to `sink`, except those with the names of reserved labels.
-pub(super) fn entry_fields(line: &[u8], sink: &mut impl FieldSink, scratch: &mut EntryScratch) -> Flow {
-    entry::scan(line, scratch, &mut |mut field| match field.name {
+pub(super) fn entry_fields(
+    line: &[u8],
+    metadata: &[(&str, &str)],
+    sink: &mut impl FieldSink,
+    scratch: &mut EntryScratch,
+) -> Flow {
+    entry::scan(line, metadata, scratch, &mut |mut field| match field.name {
         name if name.starts_with("__") && name.ends_with("__") => Flow::Continue,
         name => sink.add(name, |out| field.write(out)),
     })

@@ -13,7 +13,7 @@ pub(crate) const DEPTH_MAX: usize = 64;
 
 /// Why an object could not be read to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(super) enum JsonError {
+pub(crate) enum JsonError {
     #[error("Value looks like object, but can't find closing '}}' symbol")]
     Object,
     #[error("Value is array, but can't find closing ']' symbol")]
@@ -31,7 +31,7 @@ pub(super) enum JsonError {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     String,
     Number,
     Object,
@@ -42,9 +42,9 @@ pub(super) enum Kind {
 
 /// A raw value from the line. A string has no quotes but keeps its escapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Value<'j> {
-    pub(super) kind: Kind,
-    pub(super) raw: &'j [u8],
+pub(crate) struct Value<'j> {
+    pub(crate) kind: Kind,
+    pub(crate) raw: &'j [u8],
 }
 
 /// Walks over the members of an object.
@@ -159,7 +159,7 @@ pub(super) fn elements<'j>(
 }
 
 /// The value at or after `at`, and where it ends.
-pub(super) fn value_at(data: &[u8], at: usize) -> Result<(Value<'_>, usize), JsonError> {
+pub(crate) fn value_at(data: &[u8], at: usize) -> Result<(Value<'_>, usize), JsonError> {
     let start = skip_space(data, at).ok_or(JsonError::Malformed)?;
     let (kind, end) = match data[start] {
         b'"' => {
@@ -198,7 +198,7 @@ pub(crate) fn skip_space(data: &[u8], at: usize) -> Option<usize> {
 }
 
 /// Returns the offset of the closing quote of the string that starts at `at`, and whether the string has escapes.
-pub(super) fn string_end(data: &[u8], at: usize) -> Option<(usize, bool)> {
+pub(crate) fn string_end(data: &[u8], at: usize) -> Option<(usize, bool)> {
     let mut at = at;
     let mut escaped = false;
     loop {

@@ -149,7 +149,7 @@ impl Step {
                 return true;
             }
             Step::Parser(Parser::Logfmt(logfmt), gates) => (logfmt.field_parser(), gates),
-            _ => return self.run(b"", labels, needs, scratch),
+            _ => return self.run(b"", &[], labels, needs, scratch),
         };
         let mut extract = Extract { labels, needs, gates };
         extract.satisfied()
@@ -165,6 +165,7 @@ impl Step {
     pub(crate) fn run(
         &self,
         original: &[u8],
+        metadata: &[(&str, &str)],
         labels: &mut LabelSet,
         needs: &Needs,
         scratch: &mut Scratch,
@@ -175,7 +176,7 @@ impl Step {
             Step::LineFilter(filter) => return filter.passes(current),
             Step::LabelFilter(filter) => return filter.passes(labels),
             Step::Parser(parser, gates) => {
-                return parser.run(original, &mut Extract { labels, needs, gates }, scratch);
+                return parser.run(original, metadata, &mut Extract { labels, needs, gates }, scratch);
             }
             Step::LabelFormat(format) => {
                 format.apply(current, labels, *times, &mut scratch.label_format);
@@ -208,7 +209,13 @@ impl Step {
 impl Parser {
     /// As in Loki, a parser is skipped, and reports no errors, once no more labels are needed. `unpack` always runs,
     /// because it also changes the line.
-    fn run(&self, original: &[u8], extract: &mut Extract<'_>, scratch: &mut Scratch) -> bool {
+    fn run(
+        &self,
+        original: &[u8],
+        metadata: &[(&str, &str)],
+        extract: &mut Extract<'_>,
+        scratch: &mut Scratch,
+    ) -> bool {
         if !matches!(self, Parser::Unpack) && (extract.needs.nothing() || extract.satisfied()) {
             return true;
         }
@@ -217,7 +224,7 @@ impl Parser {
         match self {
             Parser::Json => json(current, extract, &mut scratch.json),
             Parser::Named(named) => named.apply(current, extract, &mut scratch.json, &mut scratch.logfmt),
-            Parser::Entry => entry_fields(current, extract, &mut scratch.entry) != Flow::Drop,
+            Parser::Entry => entry_fields(current, metadata, extract, &mut scratch.entry) != Flow::Drop,
             Parser::Logfmt(logfmt) => logfmt.apply(current, extract, &mut scratch.logfmt),
             Parser::Pattern(source) => pattern(source, current, extract),
             Parser::Regexp(regexp, slot) => {

@@ -177,6 +177,8 @@ fn the_fields_of_log_formats_are_masked_in_place() {
         "[mask: {fields: [user, client_ip, path]}]",
         &[
             "Jan  5 10:00:00 web sshd[1]: Failed password for «web» from «192.0.2.1» port 22 ssh2",
+            r#"{"log":"Invalid user «jos\u00e9\/x» from «192.0.2.1»"}"#,
+            "The audit log was cleared.#012Subject:#012#011Account Name:#011«admin»#012#011Domain Name:#011EXAMPLE",
             r#"proxy [today] "GET «/a/b»?c=1 HTTP/1.1" 200 5"#,
         ],
     );

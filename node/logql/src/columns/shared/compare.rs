@@ -30,14 +30,14 @@ pub(super) struct Comparer {
 
 impl Comparer {
     /// Whether a format changes the fields of a line without color codes.
-    pub(super) fn has_format(&mut self, line: &[u8]) -> bool {
-        self.scratch.entry.has_format(line)
+    pub(super) fn has_format(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> bool {
+        self.scratch.entry.has_format(line, metadata)
     }
 
-    pub(super) fn read(&mut self, line: &[u8], table: &mut Table<'_>) -> Syntax {
+    pub(super) fn read(&mut self, line: &[u8], metadata: &[(&str, &str)], table: &mut Table<'_>) -> Syntax {
         self.folded.reset();
         table.mentions.add_text(self.folded.of(line));
-        self.add_search_fields(line, table);
+        self.add_search_fields(line, metadata, table);
 
         let is_json = skip_space(line, 0).is_some_and(|at| line[at] == b'{');
         let parser = if is_json {
@@ -48,7 +48,7 @@ impl Comparer {
         let may_have_fields = is_json || memchr::memchr(b'=', line).is_some();
         let mut sink =
             Comparison { table, values: &mut self.values, text: &mut self.text, size: LineSize::default() };
-        let has_failed = may_have_fields && parser.parse(line, &mut sink, &mut self.scratch).is_none();
+        let has_failed = may_have_fields && parser.parse(line, &[], &mut sink, &mut self.scratch).is_none();
 
         for missed in self.values.drain(..).filter(|value| value.place.is_some()) {
             table.fields[missed.field].differs = true;
@@ -61,10 +61,10 @@ impl Comparer {
         }
     }
 
-    fn add_search_fields(&mut self, line: &[u8], table: &mut Table<'_>) {
+    fn add_search_fields(&mut self, line: &[u8], metadata: &[(&str, &str)], table: &mut Table<'_>) {
         let mut size = LineSize::default();
 
-        entry::scan(line, &mut self.scratch.entry, &mut |mut found| {
+        entry::scan(line, metadata, &mut self.scratch.entry, &mut |mut found| {
             if let Some(field) = table.field(found.name, false) {
                 let start = table.decoded.len();
                 found.write(&mut table.decoded);

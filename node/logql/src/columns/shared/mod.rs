@@ -44,7 +44,7 @@ pub fn is_structured<'l>(lines: impl Iterator<Item = &'l [u8]>) -> bool {
     let mut scratch = EntryScratch::default();
     let vote = |line: &[u8]| {
         let mut has_field = false;
-        let flow = entry::scan(line, &mut scratch, &mut |field| {
+        let flow = entry::scan(line, &[], &mut scratch, &mut |field| {
             let is_second = std::mem::replace(&mut has_field, true);
             if is_second || field.syntax == entry::Syntax::Json { Flow::Done } else { Flow::Continue }
         });
@@ -89,9 +89,10 @@ impl<'t> BlockFields<'t> {
         };
 
         let text = self.valid_text.map_or_else(|| str::from_utf8(bytes).ok(), |text| text.get(line));
-        let scanned =
-            text.filter(|_| !self.comparer.has_format(bytes)).and_then(|text| self.scanner.read(text, table));
-        let syntax = scanned.unwrap_or_else(|| self.comparer.read(bytes, table));
+        let scanned = text
+            .filter(|_| !self.comparer.has_format(bytes, metadata))
+            .and_then(|text| self.scanner.read(text, table));
+        let syntax = scanned.unwrap_or_else(|| self.comparer.read(bytes, metadata, table));
 
         let exceptions = &mut table.exceptions;
         if syntax == Syntax::Text {

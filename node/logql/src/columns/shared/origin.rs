@@ -4,6 +4,7 @@ use super::layout::Syntax::{self, BrokenJson, Json, Text};
 use super::layout::{FieldInfo, Layout, column_name};
 use crate::columns::evaluate::Column;
 use crate::columns::plan::Source;
+use crate::formats::Formats;
 use crate::pipeline::Pipeline;
 use crate::search::applies;
 use crate::stage::fields::FieldParser;
@@ -82,12 +83,13 @@ impl<C: Column> Column for View<C> {
 pub(in crate::columns) struct Resolver<'a> {
     pub(in crate::columns) layout: &'a Layout<'a>,
     pub(in crate::columns) pipeline: &'a Pipeline,
+    pub(in crate::columns) formats: &'a Formats,
 }
 
 impl Resolver<'_> {
     pub(in crate::columns) fn origin(&self, source: &Source) -> Option<Origin> {
         match source {
-            _ if source.custom_formats(self.pipeline.formats()).is_some() => None,
+            _ if source.custom_formats(self.formats).is_some() => None,
             Source::Metadata(name) => self.listed(name, true)?.is_none().then_some(Origin::ABSENT),
             Source::Field(parser, name) => self.field(*parser, name),
             Source::Errors(parser) => self.errors(*parser),

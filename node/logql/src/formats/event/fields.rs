@@ -1,7 +1,8 @@
 //! Combines the captures, the derived values and the pairs of a line into its fields.
 //!
 //! A name that a format sets has no other value, so that text in the line cannot forge it. Only a fallback, such as the syslog
-//! header with its `host`, leaves the message's own value in first place.
+//! header with its `host`, leaves the message's own value in first place. A document around the message keeps its own values
+//! in first place too, because its message may come from a remote user.
 
 use std::net::IpAddr;
 
@@ -12,26 +13,34 @@ use crate::formats::set::{Formats, MessageId};
 use crate::ip::without_mapping;
 use crate::stage::entry::general::Syntax;
 
+/// If a document has one of these fields, its message cannot add another value.
+const IDENTITY_FIELDS: [&str; 6] = ["client_ip", "dest_ip", "user", "action", "outcome", "status"];
+
 impl Event {
     /// Reads the fields of a recognized line.
     pub(crate) fn read_fields(&mut self, formats: &Formats) {
-        let is_fallback = |id: MessageId| !id.is_custom && formats.format(id).definition.fallback;
+        let is_fallback = |id: MessageId| !id.is_custom && formats.message(id).is_fallback;
         self.read_pairs(formats);
         self.fields.clear();
 
         self.add_layers(formats, 0, |id| id.is_custom);
-        self.add_layers(formats, 0, |id| !id.is_custom && !is_fallback(id));
+        let custom = self.fields.len();
+        let named = self.named;
+        self.add_layers(formats, 0, |id| Some(id) == named);
+        self.add_layers(formats, 0, |id| !id.is_custom && !is_fallback(id) && Some(id) != named);
         self.add_format_name(formats, |id| !id.is_custom && !is_fallback(id));
         self.add_format_name(formats, |id| id.is_custom);
 
         let own = self.fields.len();
-        for pair in &self.pairs {
-            if self.fields[..own]
-                .iter()
-                .all(|field| self.names[field.name.clone()] != self.names[pair.name.clone()])
-            {
-                self.fields.push(pair.clone());
+        for text in self.texts.iter().filter(|text| !text.is_hidden && !text.is_wrapper) {
+            for pair in &self.pairs[text.pairs.clone()] {
+                if !self.is_replaced(pair, own) {
+                    self.fields.push(pair.clone());
+                }
             }
+        }
+        if self.texts.iter().any(|text| text.is_wrapper) {
+            self.insert_wrappers(custom, own > 0);
         }
 
         self.add_layers(formats, self.fields.len(), is_fallback);
@@ -39,6 +48,46 @@ impl Event {
             self.add_format_name(formats, |id| formats.message(id).changes_fields);
         }
         self.fields.retain(|field| !field.text.is_empty() || field.syntax != Syntax::Bare);
+    }
+
+    /// Whether one of the first fields has the name of a pair. A search ignores case, so `User=root` gives way to `user` too.
+    fn is_replaced(&self, pair: &Value, fields: usize) -> bool {
+        let name = &self.names[pair.name.clone()];
+
+        self.fields[..fields].iter().any(|field| {
+            let own = &self.names[field.name.clone()];
+
+            own.eq_ignore_ascii_case(name)
+                && (own == name || pair.syntax != Syntax::Json && !field.text.is_empty())
+        })
+    }
+
+    /// Inserts the fields of the documents around the message after those of the custom formats.
+    fn insert_wrappers(&mut self, custom: usize, has_format: bool) {
+        let inner = self.fields.split_off(custom);
+        let mut identities: Vec<&str> = Vec::new();
+
+        for pair in
+            self.texts.iter().filter(|text| text.is_wrapper).flat_map(|text| &self.pairs[text.pairs.clone()])
+        {
+            let name = &self.names[pair.name.clone()];
+            if self.is_replaced(pair, custom) || has_format && name == FORMAT_FIELD {
+                continue;
+            }
+
+            if IDENTITY_FIELDS.contains(&name)
+                && is_present(&self.text[pair.text.clone()])
+                && !identities.contains(&name)
+            {
+                identities.push(name);
+            }
+            self.fields.push(pair.clone());
+        }
+
+        let is_free = |field: &Value| {
+            !identities.iter().any(|name| name.eq_ignore_ascii_case(&self.names[field.name.clone()]))
+        };
+        self.fields.extend(inner.into_iter().filter(is_free));
     }
 
     /// The result of [`Self::read_fields`]. The values are decoded.

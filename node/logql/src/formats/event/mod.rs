@@ -3,14 +3,18 @@
 //! A line has *layers*: an envelope such as a syslog header, the format of its message, and so on. Finding them takes one
 //! pass of a DFA. Captures and pairs cost much more, so they are read only once a value needs them.
 
+mod conditions;
 mod fields;
+mod unwrap;
 
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
+use self::unwrap::Context;
 use super::backtrack::CaptureScratch;
 use super::derived::Derived;
+use super::document::Document;
 use super::format::{Format, Message};
 use super::pattern::Role;
 use super::set::{Formats, MessageId};
@@ -19,8 +23,6 @@ use crate::stage::entry::general::{self, GeneralScratch, Syntax};
 use crate::stage::entry::{colors, escapes};
 use crate::stage::extract::Flow;
 
-/// The maximum number of nested messages.
-const DEPTH_MAX: usize = 5;
 /// The pairs of a recognized line are ignored once their names have this size. Nested JSON repeats its prefixes in each.
 const NAME_BYTES_MAX: usize = 2 << 20;
 
@@ -33,8 +35,32 @@ struct Layer {
     text: Place,
     /// The length of the match.
     matched: usize,
+    /// The index of the text whose pairs its derived values read. It is `None` if they read only metadata.
+    scope: Option<usize>,
     /// Its part of [`Event::captures`], once that is known.
     captures: Option<Range<usize>>,
+}
+
+/// A text with pairs of its own: the line, or a decoded part of it.
+#[derive(Debug, Default)]
+struct Text {
+    place: Place,
+    /// The part of an outer text that it stands for.
+    source: Place,
+    /// Whether its values end at the next key.
+    is_spaced: bool,
+    /// Whether its pairs are no fields.
+    is_hidden: bool,
+    /// Whether it is a document around a message.
+    is_wrapper: bool,
+    /// Its part of [`Event::pairs`].
+    pairs: Range<usize>,
+}
+
+impl Text {
+    fn copy(place: Place, source: Place) -> Self {
+        Text { place, source, ..Text::default() }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -57,8 +83,17 @@ pub struct Event {
     captures: Vec<Value>,
     /// The captured text, which may come from a remote user and therefore has no pairs.
     protected: Vec<Place>,
-    /// The parts that have pairs of their own, each with whether their values end at the next key.
-    inner_texts: Vec<(Place, bool)>,
+    /// The first one is the line.
+    texts: Vec<Text>,
+    /// The index of the text that has the message.
+    current_text: usize,
+    /// The innermost document, and the index of its text.
+    document: Document,
+    document_text: Option<usize>,
+    /// The program's message that has matched by its values. Only messages of the same format can follow it.
+    named: Option<MessageId>,
+    /// The structured metadata, if a layer can read it.
+    metadata: Vec<Value>,
     /// The JSON fields and the pairs.
     pairs: Vec<Value>,
     has_read_pairs: bool,
@@ -75,7 +110,7 @@ pub struct Event {
 impl Formats {
     /// Reads a line, and returns whether any format recognizes it.
     pub fn read(&self, line: &[u8], event: &mut Event) -> bool {
-        let is_recognized = self.read_time(line, event);
+        let is_recognized = self.read_layers(line, event, false);
 
         if is_recognized {
             event.level = event.read_level(self);
@@ -84,20 +119,26 @@ impl Formats {
         is_recognized
     }
 
-    /// Like [`Self::read`], but finds only the formats and the time.
+    /// Like [`Self::read`], but finds only the formats and the time of the line itself, not those of a line that it wraps.
     pub fn read_time(&self, line: &[u8], event: &mut Event) -> bool {
-        let is_recognized = event.recognize(self, colors::strip(line, &mut Vec::new()));
+        self.read_layers(line, event, true)
+    }
+
+    fn read_layers(&self, line: &[u8], event: &mut Event, is_literal: bool) -> bool {
+        event.start(colors::strip(line, &mut Vec::new()));
+        event.unwrap(Context { formats: self, metadata: &[], is_literal });
 
         event.fields.clear();
         event.level = None;
         event.formats.clear();
         event.formats.extend(event.layers.iter().map(|layer| self.format(layer.id).clone()));
+        event.formats.dedup_by(|inner, outer| Arc::ptr_eq(inner, outer));
         event.time = event.first(self, |message| message.time.as_deref(), |_, place| Some(place));
 
         let outer = event.time.clone();
         let unless_outer = |_: &[u8], place: Place| Some(place).filter(|place| outer.as_ref() != Some(place));
         event.inner_time = event.first(self, |message| message.time.as_deref(), unless_outer);
-        is_recognized
+        !event.layers.is_empty()
     }
 }
 
@@ -137,66 +178,51 @@ impl Event {
         &self.text[self.message.clone()]
     }
 
-    /// Finds the layers of a line without color codes, and returns whether it has any.
-    pub(crate) fn recognize(&mut self, formats: &Formats, line: &[u8]) -> bool {
-        let trimmed = line.trim_ascii_end();
-        let mut custom = formats.find_custom(trimmed);
-        let mut built_in = Formats::find_built_in(trimmed);
+    /// Whether the innermost message has a format, and not only its envelopes.
+    #[doc(hidden)]
+    pub fn is_whole(&self) -> bool {
+        self.named.is_some() || self.layers.last().is_some_and(|layer| layer.text == self.message)
+    }
 
-        self.layers.clear();
-        self.message = 0..0;
-        if custom.is_none() && built_in.is_none() {
-            return false;
-        }
-
+    /// Unwraps a line without color codes, and returns whether it has layers or inner pairs.
+    pub(crate) fn recognize(&mut self, formats: &Formats, line: &[u8], metadata: &[(&str, &str)]) -> bool {
         self.start(line);
-        self.message = 0..trimmed.len();
-        for _ in 0..DEPTH_MAX {
-            let inner =
-                [custom, built_in].into_iter().flatten().find_map(|found| self.add_layer(formats, found));
-            let Some(inner) = inner else { break };
+        self.unwrap(Context { formats, metadata, is_literal: false });
 
-            let text = self.text[inner.clone()].trim_ascii_end();
-            let has_custom = self
-                .layers
-                .iter()
-                .any(|layer| layer.id.is_custom && !formats.format(layer.id).definition.fallback);
-            self.message = inner.start..inner.start + text.len();
-            custom = if has_custom { None } else { formats.find_custom(text) };
-            built_in = Formats::find_built_in(text);
-        }
-        true
+        !self.layers.is_empty() || self.has_inner_pairs()
     }
 
     fn start(&mut self, line: &[u8]) {
         line.clone_into(&mut self.text);
         self.line_bytes = line.len();
+        self.layers.clear();
         self.names.clear();
         self.captures.clear();
         self.protected.clear();
-        self.inner_texts.clear();
+        self.texts.clear();
+        self.document.clear();
+        self.document_text = None;
+        self.named = None;
+        self.metadata.clear();
         self.pairs.clear();
         self.has_read_pairs = false;
-    }
 
-    /// Returns the message inside the layer, if it has one.
-    fn add_layer(&mut self, formats: &Formats, (id, matched): (MessageId, usize)) -> Option<Place> {
-        let message = formats.message(id);
-        let rest = self.message.start + matched..self.message.end;
-        self.layers.push(Layer { id, text: self.message.clone(), matched, captures: None });
-
-        let inner = if message.has_inner_text { self.capture(formats, self.layers.len() - 1) } else { None };
-        inner.or(message.pattern.ends_with_message.then_some(rest))
+        self.enter(Text::copy(0..line.len(), 0..0));
     }
 
     /// Whether the line can have other fields than the general scan finds.
     pub(crate) fn changes_fields(&self, formats: &Formats) -> bool {
-        self.layers.iter().any(|layer| formats.message(layer.id).changes_fields)
+        self.has_inner_pairs() || self.layers.iter().any(|layer| formats.message(layer.id).changes_fields)
     }
 
     /// Whether the line can have pairs that the general scan does not find.
     pub(crate) fn has_inner_pairs(&self) -> bool {
-        !self.inner_texts.is_empty()
+        self.texts[1..].iter().any(|text| !text.is_hidden)
+    }
+
+    /// Whether the line is a document around a message.
+    pub(crate) fn is_wrapper(&self) -> bool {
+        self.texts[0].is_wrapper
     }
 
     /// Reads the captures of a layer, unless that is done. Returns the message among them.
@@ -211,10 +237,8 @@ impl Event {
         {
             let place = layer.text.start + found.start..layer.text.start + found.end;
             // A custom format must not change other fields than its own, whose columns stay valid.
-            let is_protected = match role {
-                Role::Field(_) => !layer.id.is_custom && message.changes_fields,
-                other => *other != Role::Message,
-            };
+            let is_protected =
+                matches!(role, Role::Field(_)) && !layer.id.is_custom && message.changes_fields;
             self.protected.extend(is_protected.then(|| place.clone()));
 
             match role {
@@ -227,15 +251,17 @@ impl Event {
                 }
                 Role::Message => inner = Some(place),
                 Role::JsonMessage => {
-                    let decoded = decode_message(&mut self.text, place, &mut self.spare);
-                    self.inner_texts.push((decoded.clone(), false));
+                    let decoded = decode_string(&mut self.text, place.clone(), &mut self.spare);
+                    self.current_text = self.texts.len();
+                    self.texts.push(Text::copy(decoded.clone(), place));
                     inner = Some(decoded);
                 }
                 Role::Pairs | Role::SpacedPairs => {
                     // The copy is outside the protected text.
                     let copy = self.text.len()..self.text.len() + place.len();
-                    self.text.extend_from_within(place);
-                    self.inner_texts.push((copy, *role == Role::SpacedPairs));
+                    self.text.extend_from_within(place.clone());
+                    self.texts
+                        .push(Text { is_spaced: *role == Role::SpacedPairs, ..Text::copy(copy, place) });
                 }
             }
         }
@@ -252,35 +278,41 @@ impl Event {
         for layer in 0..self.layers.len() {
             self.capture(formats, layer);
         }
+        self.protected
+            .extend(self.texts[1..].iter().filter(|text| !text.is_hidden).map(|text| text.source.clone()));
         self.protected.sort_unstable_by_key(|place| place.start);
 
         let Event { text, names, pairs, protected, general, spare: values, .. } = self;
         values.clear();
-        let mut add = |mut field: general::Field<'_>| {
-            let start = text.len() + values.len();
-            values.extend_from_slice(field.value());
-            pairs.push(Value {
-                name: push_name(names, field.name),
-                text: start..text.len() + values.len(),
-                syntax: field.syntax,
-            });
+        for part in &mut self.texts {
+            part.pairs.start = pairs.len();
+            let mut add = |mut field: general::Field<'_>| {
+                let start = text.len() + values.len();
+                values.extend_from_slice(field.value());
+                pairs.push(Value {
+                    name: push_name(names, field.name),
+                    text: start..text.len() + values.len(),
+                    syntax: field.syntax,
+                });
 
-            if names.len() < NAME_BYTES_MAX { Flow::Continue } else { Flow::Done }
-        };
+                if names.len() < NAME_BYTES_MAX { Flow::Continue } else { Flow::Done }
+            };
 
-        for (place, is_spaced) in [&(0..self.line_bytes, false)].into_iter().chain(&self.inner_texts) {
-            if *is_spaced {
-                general::scan_spaced(&text[place.clone()], general, &mut add);
+            if part.is_spaced {
+                general::scan_spaced(&text[part.place.clone()], general, &mut add);
             } else {
-                general::scan(&text[..place.end], place.start, protected, general, &mut add);
+                general::scan(&text[..part.place.end], part.place.start, protected, general, &mut add);
             }
+            part.pairs.end = pairs.len();
         }
         text.append(values);
     }
 
     /// The result of [`Self::read_pairs`].
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &[u8], Syntax)> {
-        self.pairs.iter().map(|value| self.resolve(value))
+        let texts = self.texts.iter().filter(|text| !text.is_hidden);
+
+        texts.flat_map(|text| &self.pairs[text.pairs.clone()]).map(|value| self.resolve(value))
     }
 
     fn resolve(&self, value: &Value) -> (&str, &[u8], Syntax) {
@@ -292,8 +324,7 @@ impl Event {
         self.spare.clone_from(&self.text);
         self.protected.iter().for_each(|place| self.spare[place.clone()].fill(b'_'));
 
-        let inner = self.inner_texts.iter().map(|(place, _)| &self.spare[place.clone()]);
-        [&self.spare[..self.line_bytes]].into_iter().chain(inner)
+        self.texts.iter().filter(|text| !text.is_hidden).map(|text| &self.spare[text.place.clone()])
     }
 
     /// The level in the line's header.
@@ -318,7 +349,7 @@ impl Event {
             let value = value_of(message)?;
 
             self.capture(formats, layer);
-            if value.reads(&|name| !message.pattern.has_capture(name)) {
+            if value.reads(&|name| !message.has_capture(name)) {
                 self.read_pairs(formats);
             }
             let place = self.evaluate(value, message, layer)?;
@@ -327,12 +358,21 @@ impl Event {
     }
 
     fn evaluate(&mut self, value: &Derived, message: &Message, layer: usize) -> Option<Place> {
-        let captures =
-            &self.captures[self.layers[layer].captures.clone().expect("the captures have been read")];
+        let Layer { id, scope, captures, .. } = &self.layers[layer];
+        let captures = &self.captures[captures.clone().expect("the captures have been read")];
+        let own = scope.map(|text| self.texts[text].pairs.clone()).unwrap_or_default();
+
+        // An envelope has its own `time` or `level`, and the text of a message must not stand in for a named value.
+        let (first, second): (&[Value], &[Value]) = match message.values.is_empty() {
+            false => (&self.pairs[own], &self.metadata),
+            true if id.is_custom => (&self.pairs[own.start..], &self.pairs[..own.start]),
+            true => (&self.pairs[own.start..], &[]),
+        };
 
         value.evaluate(&mut self.text, &|text, name| {
-            let source = if message.pattern.has_capture(name) { captures } else { &self.pairs };
-            let found = source.iter().find(|value| self.names[value.name.clone()] == *name)?;
+            let sources = if message.has_capture(name) { [captures, &[]] } else { [first, second] };
+            let found =
+                sources.into_iter().flatten().find(|value| self.names[value.name.clone()] == *name)?;
 
             is_present(&text[found.text.clone()]).then(|| found.text.clone())
         })
@@ -350,7 +390,7 @@ fn push_name(names: &mut String, name: &str) -> Range<usize> {
 }
 
 /// Appends the decoded contents of a JSON string.
-fn decode_message(text: &mut Vec<u8>, place: Place, buffer: &mut Vec<u8>) -> Place {
+fn decode_string(text: &mut Vec<u8>, place: Place, buffer: &mut Vec<u8>) -> Place {
     let start = text.len();
 
     if escapes::decode(&text[place.clone()], buffer) {

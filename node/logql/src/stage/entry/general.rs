@@ -1,11 +1,11 @@
 //! The general scan, which finds fields without knowing the format of a line.
 //!
-//! One pass finds JSON objects, `key=value` pairs and the request of an access log, wherever they are in the line. It
+//! One pass finds JSON objects and `key=value` pairs, wherever they are in the line. It
 //! never fails: after invalid JSON, it continues at the error. Text in quotes has no fields.
 
 use std::ops::{ControlFlow, Range};
 
-use super::{access_log, escapes, pairs};
+use super::{escapes, pairs};
 use crate::stage::extract::Flow;
 use crate::stage::json_scan::{DEPTH_MAX, skip_space, string_end};
 use crate::stage::text::push_name;
@@ -72,7 +72,6 @@ pub(crate) fn scan(
         offset: at,
         skipped,
         has_open_quote: false,
-        had_request: false,
         name,
         decoded,
         visit,
@@ -106,9 +105,8 @@ struct Scanner<'a> {
     /// The position of the line in the text to which `skipped` refers.
     offset: usize,
     skipped: &'a [Range<usize>],
-    /// These two keep the time linear: neither search is repeated in a line.
+    /// This keeps the time linear: a failed search for a quote is not repeated in a line.
     has_open_quote: bool,
-    had_request: bool,
     name: &'a mut String,
     decoded: &'a mut Vec<u8>,
     visit: &'a mut dyn FnMut(Field<'_>) -> Flow,
@@ -128,7 +126,7 @@ impl<'a> Scanner<'a> {
                 b'{' if self.is_at_object() => drop(self.json(0)?),
                 b'{' => self.at += 1,
                 b'=' => self.pair(before)?,
-                _ => self.quotation()?,
+                _ => self.skip_quotation(),
             }
         }
         ControlFlow::Continue(())
@@ -183,23 +181,13 @@ impl<'a> Scanner<'a> {
         self.emit(value, syntax)
     }
 
-    fn quotation(&mut self) -> ControlFlow<Flow> {
-        let before = &self.line[..self.at];
+    fn skip_quotation(&mut self) {
         // An example is `5" disk`.
-        if before.last().is_some_and(u8::is_ascii_alphanumeric) {
+        if self.line[..self.at].last().is_some_and(u8::is_ascii_alphanumeric) {
             self.at += 1;
-        } else if let Some(request) = self.string()
-            && before.ends_with(b"] ")
-            && !std::mem::replace(&mut self.had_request, true)
-        {
-            for (name, value) in
-                access_log::fields(before, request, &self.line[self.at..]).into_iter().flatten()
-            {
-                name.clone_into(self.name);
-                self.emit(value, Syntax::Bare)?;
-            }
+        } else {
+            self.string();
         }
-        ControlFlow::Continue(())
     }
 
     fn pair(&mut self, before: &[u8]) -> ControlFlow<Flow> {

@@ -1,6 +1,5 @@
 //! The fields of a line in any format, as the search and `| __fields__="*"` see them.
 
-pub(crate) mod access_log;
 pub(crate) mod colors;
 pub(crate) mod escapes;
 pub(crate) mod general;
@@ -36,20 +35,21 @@ impl EntryScratch {
     }
 
     /// Whether a format changes the fields of a line without color codes.
-    pub(crate) fn has_format(&mut self, line: &[u8]) -> bool {
-        self.event.recognize(&self.formats, line) && self.event.changes_fields(&self.formats)
+    pub(crate) fn has_format(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> bool {
+        self.event.recognize(&self.formats, line, metadata) && self.event.changes_fields(&self.formats)
     }
 }
 
 /// Visits the fields of a line while `visit` returns [`Flow::Continue`], and returns its last result.
 pub(crate) fn scan(
     line: &[u8],
+    metadata: &[(&str, &str)],
     scratch: &mut EntryScratch,
     visit: &mut dyn FnMut(Field<'_>) -> Flow,
 ) -> Flow {
     let EntryScratch { formats, event, general, plain } = scratch;
     let line = colors::strip(line, plain);
-    if !event.recognize(formats, line) || !event.changes_fields(formats) {
+    if !event.recognize(formats, line, metadata) || !event.changes_fields(formats) {
         return general::scan(line, 0, &[], general, visit);
     }
 

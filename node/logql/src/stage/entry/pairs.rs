@@ -11,12 +11,13 @@ pub(crate) fn key_before(text: &[u8]) -> Option<&[u8]> {
     (key[0].is_ascii_alphabetic() || b"_@".contains(&key[0])).then_some(key)
 }
 
+pub(crate) fn starts_with_pair(text: &[u8]) -> bool {
+    text.iter().position(|byte| !is_key_byte(byte)).is_some_and(|at| at > 0 && text[at] == b'=')
+}
+
 /// The value without quotes at the start of a text. It ends before a space, a bracket that it has not opened, or the
 /// next pair of a list such as `a=1,b=2`, and excludes the punctuation of a sentence.
 pub(crate) fn bare_value(text: &[u8]) -> &[u8] {
-    let starts_pair = |text: &[u8]| {
-        text.iter().position(|byte| !is_key_byte(byte)).is_some_and(|at| at > 0 && text[at] == b'=')
-    };
     // The pairs in a URL or a distinguished name belong to the value.
     let (mut depth, mut has_pairs, mut end) = (0_usize, false, 0_usize);
     while let Some(byte) = text.get(end) {
@@ -25,7 +26,7 @@ pub(crate) fn bare_value(text: &[u8]) -> &[u8] {
             b')' | b']' | b'}' if depth == 0 => break,
             b')' | b']' | b'}' => depth -= 1,
             b'?' | b'=' => has_pairs = true,
-            b',' | b';' | b'&' | b'|' if !has_pairs && starts_pair(&text[end + 1..]) => break,
+            b',' | b';' | b'&' | b'|' if !has_pairs && starts_with_pair(&text[end + 1..]) => break,
             ..=b' ' => break,
             _ => {}
         }

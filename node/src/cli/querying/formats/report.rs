@@ -37,7 +37,6 @@ pub(super) struct Report {
     is_in_multiline_event: bool,
     groups: BTreeMap<(Coverage, String), Group>,
     event: Event,
-    inner_event: Event,
 }
 
 impl Report {
@@ -49,7 +48,6 @@ impl Report {
             is_in_multiline_event: false,
             groups: BTreeMap::new(),
             event: Event::default(),
-            inner_event: Event::default(),
         }
     }
 
@@ -82,8 +80,7 @@ impl Report {
 
         // A custom format can match a whole line in which a built-in one sees only a header.
         let is_custom = |format: &Arc<Format>| !built_in().iter().any(|other| Arc::ptr_eq(other, format));
-        let is_whole = self.event.formats().iter().any(is_custom)
-            || self.formats.read_time(self.event.message(), &mut self.inner_event);
+        let is_whole = self.event.formats().iter().any(is_custom) || self.event.is_whole();
 
         if is_whole { Coverage::Whole } else { Coverage::Envelope }
     }

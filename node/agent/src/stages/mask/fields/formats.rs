@@ -123,11 +123,32 @@ fn value_at(range: Range<usize>) -> Value {
     Value { range, quote: None }
 }
 
-/// A decoded value as it is, and with the escapes of JSON and of CEF.
+/// A decoded value as it is, and with the escapes of JSON encoders, of CEF and of rsyslog.
 fn spellings(value: &str) -> BTreeSet<String> {
-    let escaped = value.replace('\\', r"\\");
+    let json = |text: &str| {
+        let quoted = serde_json::Value::from(text).to_string();
+        quoted[1..quoted.len() - 1].to_owned()
+    };
+    let with_codes = |is_escaped: fn(char) -> bool| -> String {
+        let spell = |c: char| match is_escaped(c) {
+            true => c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect(),
+            false => c.to_string(),
+        };
+        json(value).chars().map(spell).collect()
+    };
+    let ascii = with_codes(|c| !c.is_ascii());
 
-    BTreeSet::from([value.to_owned(), escaped.replace('"', "\\\""), escaped.replace('=', r"\=")])
+    BTreeSet::from([
+        value.to_owned(),
+        json(value),
+        json(&json(value)),
+        json(value).replace('/', r"\/"),
+        with_codes(|c| matches!(c, '<' | '>' | '&')),
+        ascii.replace('/', r"\/"),
+        ascii,
+        value.replace('\\', r"\\").replace('=', r"\="),
+        value.replace('\t', "#011").replace('\n', "#012").replace('\r', "#015"),
+    ])
 }
 
 /// The occurrences of a value that are not part of a longer word or of an escape.
@@ -140,7 +161,11 @@ fn occurrences<'a>(line: &'a [u8], word: &'a str) -> impl Iterator<Item = Range<
             let before = &line[..found.start];
             let is_escaped = before.iter().rev().take(2).take_while(|byte| **byte == b'\\').count() == 1
                 && line.starts_with(b"{");
-            let is_start = !before.last().is_some_and(is_word) || matches!(before, [.., b'\\', b'n' | b't']);
+            let is_start = !before.last().is_some_and(is_word)
+                || matches!(
+                    before,
+                    [.., b'\\', b'n' | b't'] | [.., b'#', b'0', b'1', _] | [.., b'\\', b'u', _, _, _, _]
+                );
 
             is_start && !is_escaped && !line.get(found.end).is_some_and(is_word)
         })

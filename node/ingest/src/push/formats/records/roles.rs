@@ -2,24 +2,12 @@
 //!
 //! Each list is in order of priority. A name with dots matches both a nested field and a key that contains dots.
 
+use grapevine_logql::formats::MESSAGE_FIELDS;
 use grapevine_logql::severity;
 
 use super::options::{CHANNEL, HOST, INDEX, Options, Protocol, SERVICE_NAME, SOURCETYPE};
 use crate::timestamp;
 
-const MESSAGE_FIELDS: [&str; 11] = [
-    "message",
-    "msg",
-    "Message",
-    "MESSAGE",
-    "@message",
-    "_msg",
-    "RenderingInfo.Message",
-    "body.text",
-    "Body",
-    "log",
-    "line",
-];
 const EVENT_ID_FIELDS: [&str; 3] = ["winlog.event_id", "System.EventID", "EventID"];
 /// The computer of a Windows event comes first, because `host.name` may be the collector of forwarded events.
 const HOST_FIELDS: [&str; 13] = [
