@@ -143,6 +143,15 @@ fn the_hour_that_occurs_twice_keeps_its_order() {
 }
 
 #[test]
+fn lines_stay_in_the_second_of_two_equal_hours() {
+    Import::new().check(&[
+        ("2025-10-26T00:58", "2025-10-26 02:58:00 a"),
+        ("2025-10-26T01:02", "2025-10-26 02:02:00 b"),
+        ("2025-10-26T01:59", "2025-10-26 02:59:00 c"),
+    ]);
+}
+
+#[test]
 fn dates_without_a_year_are_counted_back_from_the_end_of_the_file() {
     let mut import = Import::new();
     import.check(&[
@@ -216,6 +225,19 @@ fn a_format_file_supplies_the_time_and_the_events() {
 
     std::fs::write(import.dir.path().join("till.toml"), definition).unwrap();
     assert_eq!(import.run(&text, &flags), [("2025-09-22T04:51:00Z".to_owned(), text)]);
+}
+
+#[test]
+fn the_time_layout_of_a_format_applies_only_to_its_lines() {
+    let definition =
+        "name = 'till'\ntime_layout = '%d/%m/%y %T'\n[[messages]]\npattern = '%{DATESTAMP:time} TILL'\n";
+    let mut import = Import::new();
+    std::fs::write(import.dir.path().join("till.toml"), definition).unwrap();
+
+    let stored =
+        import.run("22/09/25 06:51:00 TILL open\n25/09/23 06:51:00 other\n", &["--format-file=till.toml"]);
+    let times = Vec::from_iter(stored.into_iter().map(|(time, _)| time));
+    assert_eq!(times, ["2025-09-22T04:51:00Z", "2025-09-23T04:51:00Z"]);
 }
 
 #[test]

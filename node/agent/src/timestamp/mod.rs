@@ -13,12 +13,12 @@ mod zone;
 use std::collections::BTreeMap;
 
 use grapevine_logql::formats::Event;
+use grapevine_logql::timestamp::{COMMON, DATES, TimeFormat, UNIX};
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 use regex::bytes::{Captures, Regex};
 use serde_json::value::RawValue;
 
-use self::format::{COMMON, DATES, TimeFormat, UNIX};
 pub(crate) use self::header::is_indented;
 #[doc(hidden)]
 pub use self::value::{FIELDS, of_text, of_value};
@@ -225,15 +225,29 @@ impl LineClock {
     /// The timestamp that a format names, or else the first one. Later ones are part of the message.
     fn find(&self, line: &[u8], event: &Event) -> Option<Candidate> {
         let is_own = |found: &Candidate| !self.is_mentioned(line, event, found);
-        if let Some(TimeFormat(format)) = &self.format {
-            let find =
-                |text| format.captures_iter(text).find_map(|found| self.candidate(&found, Style::Other));
-            return event.time().and_then(find).or_else(|| find(line).filter(is_own));
+        let is_start = !event.formats().iter().any(|format| format.is_continuation(line));
+        let captured = event.time().filter(|_| is_start);
+        let declared = || {
+            let text = captured?;
+            let found =
+                event.formats().iter().find_map(|format| self.in_layout(format.time_layout()?, text))?;
+
+            Some(Candidate { start: memchr::memmem::find(line, text).unwrap_or(0), ..found })
+        };
+
+        if let Some(format) = &self.format {
+            let given = event.time().and_then(|text| self.in_layout(format, text));
+            return given.or_else(declared).or_else(|| self.in_layout(format, line).filter(is_own));
         }
 
-        let is_start = !event.formats().iter().any(|format| format.is_continuation(line));
-        let captured = event.time().filter(|_| is_start).and_then(|text| self.in_capture(line, text));
-        captured.or_else(|| self.in_json_field(line)).or_else(|| self.in_text(prefix(line)).filter(is_own))
+        declared()
+            .or_else(|| self.in_capture(line, captured?))
+            .or_else(|| self.in_json_field(line))
+            .or_else(|| self.in_text(prefix(line)).filter(is_own))
+    }
+
+    fn in_layout(&self, layout: &TimeFormat, text: &[u8]) -> Option<Candidate> {
+        layout.regex().captures_iter(text).find_map(|found| self.candidate(&found, Style::Other))
     }
 
     /// Whether a timestamp is part of a message, such as a line of an SQL statement.
@@ -373,8 +387,10 @@ impl LineClock {
         let step = self.previous.map_or(i64::MAX, |previous| first.saturating_sub(previous.time));
         // A quiet log shows no step back, but its modification time dates its last line.
         let is_last_write = step > DISORDER_MAX_NS && self.written.abs_diff(second) < 10_000_000_000;
+        let has_begun =
+            self.previous.is_some_and(|previous| zone::changes_between(first, previous.time, self.zone()));
 
-        (step < -DISORDER_MAX_NS || is_last_write).then_some(second)
+        (has_begun || step < -DISORDER_MAX_NS || is_last_write).then_some(second)
     }
 }
 
@@ -470,6 +486,7 @@ mod tests {
     #[test]
     fn zone_names_and_short_offsets_are_applied() {
         check("2025-09-22 04:51:01.5 CEST [7] LOG: x", "2025-09-22T02:51:01.5Z");
+        check("Sep 22 04:51:01 MESZ: x", "2025-09-22T02:51:01Z");
         check("2025-09-22 04:51:01 PDT x", "2025-09-22T11:51:01Z");
         check("2025-09-22 04:51:01 +03 [7] LOG: x", "2025-09-22T01:51:01Z");
         check("Mon Sep 22 04:51:01 JST 2025 x", "2025-09-21T19:51:01Z");

@@ -17,8 +17,8 @@ const NAMES: &[(i8, &[&str])] = &[
     (-5, &["EST", "CDT"]),
     (-4, &["EDT"]),
     (0, &["Z", "UTC", "GMT", "WET"]),
-    (1, &["CET", "WEST", "WAT"]),
-    (2, &["CEST", "EET", "SAST"]),
+    (1, &["CET", "MEZ", "WEST", "WAT"]),
+    (2, &["CEST", "MESZ", "EET", "SAST"]),
     (3, &["EEST", "MSK"]),
     (8, &["HKT", "SGT", "AWST"]),
     (9, &["JST", "KST"]),
@@ -45,6 +45,13 @@ pub(super) fn of_formats(formats: &[Arc<Format>]) -> Option<TimeZone> {
     let custom = formats.iter().find(|format| format.time_zone().is_some() && is_custom(format));
 
     TimeZone::get(custom.or(formats.first())?.time_zone()?).ok()
+}
+
+/// Whether the zone's clocks are changed after `start`, and not after `end`.
+pub(super) fn changes_between(start: i64, end: i64, zone: &TimeZone) -> bool {
+    let next = Timestamp::from_nanosecond(start.into()).ok().and_then(|start| zone.following(start).next());
+
+    next.is_some_and(|change| change.timestamp().as_nanosecond() <= i128::from(end))
 }
 
 /// The later instant at which the zone's clocks show the same time again, because summer time ends.
