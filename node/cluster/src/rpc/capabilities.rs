@@ -57,6 +57,18 @@ pub fn lacks_log_formats(version: &str) -> bool {
     ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release))
 }
 
+/// Whether a node or a site with this version is known to lack the built-in formats and the syntax of release 0.5.0.
+pub fn lacks_current_formats(version: &str) -> bool {
+    lacks_log_formats(version) || version.starts_with("0.4.")
+}
+
+/// Returns a member of the cluster that [lacks the current formats](lacks_current_formats), even if it is down.
+pub fn node_without_current_formats(view: &View) -> Option<NodeId> {
+    let mut members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
+
+    members.find(|peer| lacks_current_formats(&peer.profile.build)).map(|peer| peer.id.clone())
+}
+
 /// Whether a call failed because the node does not have the method.
 pub fn lacks_method(error: &CallError) -> bool {
     matches!(error, CallError::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownMethod)

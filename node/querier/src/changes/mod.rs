@@ -40,7 +40,7 @@ use self::ranking::Evidence;
 pub use self::ranking::Verdict;
 pub use self::report::Change;
 use self::subquery::{ChangeSubquery, Pass, PassResult, SURVEY_BYTES_MAX};
-use crate::formats::older_releases::is_older;
+use crate::formats::older_releases::OlderRelease;
 use crate::response::error::QueryError;
 use crate::subquery::Subquery;
 use crate::{Querier, QueryContext};
@@ -215,8 +215,10 @@ impl Run<'_> {
         };
         let view = cluster.view();
         let members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
+        let older = members
+            .filter(|peer| OlderRelease::of_node(&view, &peer.id) == Some(OlderRelease::WithoutFormats));
 
-        self.warn(members.filter(|peer| is_older(&view, &peer.id)).map(|peer| {
+        self.warn(older.map(|peer| {
             format!("node `{}` runs a release that cannot take part in a comparison; upgrade it", peer.id)
         }));
     }

@@ -1,15 +1,15 @@
-//! Queries to nodes and sites whose release has no log formats.
+//! Queries to nodes and sites whose release has older log formats, or none.
 //!
-//! They reject the stage with the custom formats, so they get the query without it. The result has a warning if formats could
+//! They get the query without the custom formats that they would reject. The result has a warning if the current formats could
 //! have selected other lines or added fields. The level that a search for words shows is not worth one.
 
 use std::net::IpAddr;
 
-use grapevine_cluster::rpc::capabilities::lacks_log_formats;
+use grapevine_cluster::rpc::capabilities::{lacks_current_formats, lacks_log_formats};
 use grapevine_gossip::membership::View;
 use grapevine_gossip::ring::NodeId;
 use grapevine_logql::ast::{LabelFilter, LogExpr, MatchOp, Matcher, Stage};
-use grapevine_logql::formats::{are_used_by, is_stage};
+use grapevine_logql::formats::{Formats, are_used_by, is_stage};
 use grapevine_logql::level::LEVEL_LABEL;
 use grapevine_logql::search;
 
@@ -21,12 +21,52 @@ use crate::sites::warnings::SiteWarning;
 use crate::subquery::Subquery;
 
 /// The text of a warning, after the name of the node or the site.
-const DETAIL: &str =
-    "runs a release without log formats; results may be missing lines and fields until it is upgraded";
+const DETAIL: &str = "runs a release without the current log formats; results may be missing lines and fields until it is upgraded";
 /// The names of search terms that are not fields, and that older releases evaluate differently.
 const SPECIAL_NAMES: [&str; 3] = ["level", "message", "word"];
 
-/// Whether a release without formats may select other lines for a query, or give them other fields.
+/// How the log formats of a node or a site differ from ours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OlderRelease {
+    /// Before release 0.4.0.
+    WithoutFormats,
+    /// Release 0.4.0, which recognizes fewer lines and rejects newer syntax.
+    WithFewerFormats,
+}
+
+impl OlderRelease {
+    fn of_version(version: &str) -> Option<Self> {
+        if lacks_log_formats(version) {
+            return Some(Self::WithoutFormats);
+        }
+        lacks_current_formats(version).then_some(Self::WithFewerFormats)
+    }
+
+    pub(crate) fn of_node(view: &View, node: &NodeId) -> Option<Self> {
+        Self::of_version(&view.peer(node)?.profile.build)
+    }
+
+    /// The query for this release, if it differs.
+    pub(crate) fn query(self, log: &LogExpr) -> Option<LogExpr> {
+        let stage = log.stages.iter().find(|stage| is_stage(stage))?;
+        if self == Self::WithoutFormats {
+            return Some(without_formats(log));
+        }
+
+        let formats = Formats::of_stage(stage)?.ok()?;
+        let supported = formats.custom().iter().filter(|format| !format.needs_release_0_5());
+        let sources = Vec::from_iter(supported.map(|format| format.source()));
+
+        (sources.len() < formats.custom().len()).then(|| with_formats(log, &sources))
+    }
+
+    /// The subquery for this release, if it differs.
+    pub(crate) fn subquery<Q: Subquery>(self, subquery: &Q) -> Result<Option<Q>, QueryError> {
+        subquery.log().and_then(|log| self.query(&log)).map(|log| subquery.with_log(log)).transpose()
+    }
+}
+
+/// Whether an older release may select other lines for a query, or give them other fields.
 pub(crate) fn needs_formats(log: &LogExpr) -> bool {
     let is_affected = |stage: &Stage| match (stage, search::text_of(stage)) {
         (_, Some(text)) => has_named_term(text) || has_address(text),
@@ -53,18 +93,6 @@ fn has_address(text: &str) -> bool {
     words.any(|word| word.parse::<IpAddr>().is_ok())
 }
 
-/// Whether the release of a node has no log formats.
-pub(crate) fn is_older(view: &View, node: &NodeId) -> bool {
-    view.peer(node).is_some_and(|peer| lacks_log_formats(&peer.profile.build))
-}
-
-/// The subquery for an older node, if it differs.
-pub(crate) fn for_older_node<Q: Subquery>(subquery: &Q) -> Result<Option<Q>, QueryError> {
-    let log = subquery.log().filter(|log| log.stages.iter().any(is_stage));
-
-    log.map(|log| subquery.with_log(without_formats(&log))).transpose()
-}
-
 pub(crate) fn node_warning(node: &NodeId) -> Warning {
     Warning::about(Kind::Incomplete, node.as_str(), format!("node `{node}` {DETAIL}"))
 }
@@ -74,18 +102,22 @@ pub(crate) fn for_site(target: &Target, log: &LogExpr) -> (Option<LogExpr>, Opti
     let has_stage = log.stages.iter().any(is_stage);
     let is_needed = needs_formats(log);
 
-    if (has_stage || is_needed) && lacks_log_formats(&target.links.version(&target.site)) {
+    if (has_stage || is_needed)
+        && let Some(release) = OlderRelease::of_version(&target.links.version(&target.site))
+    {
         let warning = is_needed.then(|| SiteWarning::partial(&target.site, DETAIL));
-        return (has_stage.then(|| without_formats(log)), warning);
+        return (release.query(log), warning);
     }
 
-    // The hub knows the version of only one node of the site. An older one must fail instead of omitting lines.
-    ((is_needed && !has_stage).then(|| with_empty_stage(log)), None)
+    // The hub knows the version of only one node of the site. One without formats must fail instead of omitting lines.
+    ((is_needed && !has_stage).then(|| with_formats(log, &[])), None)
 }
 
-fn with_empty_stage(log: &LogExpr) -> LogExpr {
-    let matcher = Matcher { name: "__formats__".to_owned(), op: MatchOp::Equal, value: "[]".to_owned() };
-    let mut log = log.clone();
+/// Replaces the custom formats of a query.
+fn with_formats(log: &LogExpr, sources: &[&str]) -> LogExpr {
+    let value = serde_json::to_string(sources).expect("strings can be serialized");
+    let matcher = Matcher { name: "__formats__".to_owned(), op: MatchOp::Equal, value };
+    let mut log = without_formats(log);
 
     log.stages.push(Stage::LabelFilter(LabelFilter::Text(matcher)));
     log
@@ -93,9 +125,28 @@ fn with_empty_stage(log: &LogExpr) -> LogExpr {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_logql::formats::Formats;
     use grapevine_logql::parse::parse_log;
 
-    use super::needs_formats;
+    use super::{OlderRelease, needs_formats};
+
+    #[test]
+    fn an_older_release_gets_only_the_formats_that_it_supports() {
+        let plain = "name = 'till'\n[[messages]]\npattern = 'till %{int:till}'\n";
+        let grok = "name = 'door'\n[[messages]]\npattern = 'door %{INT:door}'\n";
+        let query = |sources: &[&str]| {
+            let mut log = parse_log(r#"{a="b"} | __search__="till=1""#).unwrap();
+            log.stages.extend(Formats::with_custom(sources).unwrap().stage());
+            log
+        };
+        let sent =
+            |version: &str, sources: &[&str]| OlderRelease::of_version(version)?.query(&query(sources));
+
+        assert_eq!(sent("0.3.0", &[grok, plain]), Some(query(&[])));
+        assert_eq!(sent("0.4.0", &[grok, plain]), Some(query(&[plain])));
+        assert_eq!(sent("0.4.0", &[plain]), None);
+        assert_eq!(sent(env!("CARGO_PKG_VERSION"), &[grok, plain]), None);
+    }
 
     #[test]
     fn only_searches_for_words_and_plain_logql_work_without_formats() {

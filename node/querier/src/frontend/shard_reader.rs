@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::Querier;
-use crate::formats::older_releases::{for_older_node, is_older, needs_formats, node_warning};
+use crate::formats::older_releases::{OlderRelease, needs_formats, node_warning};
 use crate::read_repair::{Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, UnconfirmedItem};
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
@@ -157,8 +157,9 @@ impl ShardReader {
         piece: &SubqueryContext,
         receiving: &Semaphore,
     ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
-        let is_older = querier.neighbours.get().is_some_and(|cluster| is_older(&cluster.view(), &self.node));
-        let changed = if is_older { for_older_node(question)? } else { None };
+        let older =
+            querier.neighbours.get().and_then(|cluster| OlderRelease::of_node(&cluster.view(), &self.node));
+        let changed = older.map_or(Ok(None), |release| release.subquery(question))?;
         let question = changed.as_ref().unwrap_or(question);
 
         let reader = |error: &dyn ToString| ShardError::Reader(error.to_string());
@@ -166,7 +167,7 @@ impl ShardReader {
         let (found, mut notes) =
             self.exchange(querier, address, (Q::METHOD, body), question, piece, receiving).await?;
 
-        if is_older && question.log().is_some_and(|log| needs_formats(&log)) {
+        if older.is_some() && question.log().is_some_and(|log| needs_formats(&log)) {
             notes.warnings.push(node_warning(&self.node));
         }
         Ok((found, notes))

@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::metric_job::{MetricJob, MetricWorker};
 use crate::Querier;
 use crate::columns::ColumnScan;
-use crate::formats::older_releases::for_older_node;
+use crate::formats::older_releases::OlderRelease;
 use crate::formats::rewrite::{checked_text, replace_log};
 use crate::request::context::QueryContext;
 use crate::request::memory::reserve_compiled;
@@ -493,7 +493,7 @@ impl SiteSubquery for MetricSubquery {
     }
 
     fn text(&self) -> String {
-        let without_formats = for_older_node(self).ok().flatten();
+        let without_formats = OlderRelease::WithoutFormats.subquery(self).ok().flatten();
 
         without_formats.as_ref().unwrap_or(self).query.to_string()
     }

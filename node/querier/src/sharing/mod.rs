@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::assignment::{Assignment, assign, large_streams, text_bytes};
 use self::named_task::{NamedTask, ScanRequest};
-use crate::formats::older_releases::is_older;
+use crate::formats::older_releases::OlderRelease;
 use crate::frontend::cluster_view::ClusterView;
 use crate::frontend::shard_reader::ShardReader;
 use crate::response::diagnostics::QueryDiagnostics;
@@ -225,7 +225,8 @@ async fn call<Q: Subquery>(
     node: NodeId,
     assignment: &Assignment,
 ) -> Option<(NodeId, Q::Found, Stats)> {
-    if is_older(&cluster.view(), &node) && subquery.log().is_some_and(|log| are_used_by(&log.stages)) {
+    let is_older = OlderRelease::of_node(&cluster.view(), &node).is_some();
+    if is_older && subquery.log().is_some_and(|log| are_used_by(&log.stages)) {
         return None;
     }
 

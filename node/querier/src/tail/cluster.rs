@@ -40,8 +40,7 @@ use super::sites::SiteTail;
 use super::wire::{Batch, CALL_TIMEOUT, MISSED_MAX};
 pub use super::wire::{TailRequest, TailResponse};
 use crate::Querier;
-use crate::formats::older_releases::{is_older, needs_formats};
-use crate::formats::rewrite::without_formats;
+use crate::formats::older_releases::{OlderRelease, needs_formats};
 use crate::frontend::cluster_view::ClusterView;
 use crate::response::error::QueryError;
 use crate::response::result::LogLine;
@@ -191,11 +190,15 @@ impl Querier {
             tail.tasks.spawn(site.run(confirmation()));
         }
         if let Some(neighbours) = neighbours {
+            let request_for = |release: OlderRelease| {
+                self.tail_request(tenant, release.query(log).as_ref().unwrap_or(log), &options)
+            };
             let peers = PeerTails {
                 views: neighbours.changes(),
                 neighbours,
                 request: self.tail_request(tenant, log, &options)?,
-                older_request: self.tail_request(tenant, &without_formats(log), &options)?,
+                request_without_formats: request_for(OlderRelease::WithoutFormats)?,
+                request_with_fewer_formats: request_for(OlderRelease::WithFewerFormats)?,
                 needs_formats: needs_formats(log),
                 sender,
                 by_content: tail.sent_lines.by_content(),
@@ -314,8 +317,9 @@ struct PeerTails {
     neighbours: Arc<dyn ClusterView>,
     /// The method and the body of a subscription call.
     request: (Method, Bytes),
-    /// The same for a node without log formats.
-    older_request: (Method, Bytes),
+    /// The same for nodes of older releases.
+    request_without_formats: (Method, Bytes),
+    request_with_fewer_formats: (Method, Bytes),
     needs_formats: bool,
     sender: mpsc::Sender<Batch>,
     views: watch::Receiver<Arc<View>>,
@@ -386,12 +390,16 @@ impl PeerTails {
                 continue;
             }
 
-            let is_older = is_older(&view, &peer.id);
-            if is_older && self.needs_formats {
+            let older = OlderRelease::of_node(&view, &peer.id);
+            if older.is_some() && self.needs_formats {
                 lock(&self.gaps).on_older_node(&peer.id);
             }
 
-            let request = if is_older { self.older_request.clone() } else { self.request.clone() };
+            let request = match older {
+                Some(OlderRelease::WithoutFormats) => self.request_without_formats.clone(),
+                Some(OlderRelease::WithFewerFormats) => self.request_with_fewer_formats.clone(),
+                None => self.request.clone(),
+            };
             let (ready, listens) = oneshot::channel();
             let (neighbours, sender) = (self.neighbours.clone(), self.sender.clone());
             let ear =

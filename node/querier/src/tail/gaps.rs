@@ -19,7 +19,7 @@ const LEFT_OUT: &str = "omitted older entries from a node that runs release 0.1.
 pub(crate) struct Gaps {
     unheard: BTreeSet<NodeId>,
     untold: BTreeMap<NodeId, String>,
-    /// The nodes without log formats, each with whether the client has been warned.
+    /// The nodes without the current log formats, each with whether the client has been warned.
     older_nodes: BTreeMap<NodeId, bool>,
     absent_sites: BTreeSet<String>,
     /// The latest warning about each site.
@@ -55,7 +55,7 @@ impl Gaps {
         }
     }
 
-    /// Records that a node has no log formats, although the query needs them.
+    /// Records that a node lacks the current log formats, although the query needs them.
     pub(crate) fn on_older_node(&mut self, node: &NodeId) {
         self.older_nodes.entry(node.clone()).or_default();
     }
