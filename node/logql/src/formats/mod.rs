@@ -27,6 +27,8 @@ mod envelope_tests;
 mod event;
 mod format;
 mod grok;
+#[cfg(test)]
+mod login_tests;
 mod matcher;
 mod pattern;
 #[cfg(test)]
