@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
@@ -33,6 +34,39 @@ impl Daemon {
         });
         until("a server", || TcpStream::connect(("127.0.0.1", port)).ok());
         Daemon { process, said }
+    }
+
+    /// Starts rsyslog from the unpacked packages in `debian`. It applies `rules` to what it receives on a TCP port.
+    pub fn rsyslog(debian: &Path, dir: &Path, port: u16, rules: &str) -> Self {
+        let config = dir.join("rsyslog.conf");
+        let input = format!(r#"input(type="imtcp" address="127.0.0.1" port="{port}")"#);
+        std::fs::write(&config, format!("module(load=\"imtcp\")\n{input}\n{rules}\n")).unwrap();
+
+        let libraries = debian.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
+        let mut command = Command::new(debian.join("usr/sbin/rsyslogd"));
+        command.args(["-n", "-iNONE", "-f"]).arg(config).arg("-M").arg(libraries.join("rsyslog"));
+
+        Daemon::start(command.env("LD_LIBRARY_PATH", libraries), port)
+    }
+
+    /// Starts syslog-ng from the unpacked packages in `debian`, with the driver `source` on a TCP port.
+    pub fn syslog_ng(debian: &Path, dir: &Path, port: u16, source: &str, destinations: &str) -> Self {
+        let source = format!(r#"{source}(ip("127.0.0.1") port({port}) keep-hostname(yes));"#);
+        let config =
+            format!("@version: 3.38\nlog {{ source {{ {source} }}; destination {{ {destinations} }}; }};\n");
+        std::fs::write(dir.join("syslog-ng.conf"), config).unwrap();
+
+        let multiarch = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
+        let libraries =
+            ["usr/lib/syslog-ng", &format!("usr/{multiarch}"), &multiarch].map(|path| debian.join(path));
+        let mut command = Command::new(debian.join("usr/sbin/syslog-ng"));
+        command.env("LD_LIBRARY_PATH", std::env::join_paths(libraries).unwrap()).args(["-F", "--no-caps"]);
+        command.arg("--module-path").arg(debian.join("usr/lib/syslog-ng/3.38"));
+        for (flag, file) in [("-f", "syslog-ng.conf"), ("-R", "persist"), ("-p", "pid"), ("-c", "control")] {
+            command.arg(flag).arg(dir.join(file));
+        }
+
+        Daemon::start(&mut command, port)
     }
 
     /// The lines of its standard output so far.

@@ -60,18 +60,10 @@ fn rsyslog_forwards_to_a_node_as_it_does_by_default_and_as_rfc_5424_has_it() {
     let (data, port, relay) = (TempDir::new().unwrap(), free_port(), free_port());
     let node = Serve::on(data.path()).set("syslog.listen_address", &format!("127.0.0.1:{port}")).start();
     let config = format!(
-        "module(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{relay}\")\nlocal0.* @127.0.0.1:{port}\n\
+        "local0.* @127.0.0.1:{port}\n\
          local1.* @@127.0.0.1:{port}\nlocal2.* @@(o)127.0.0.1:{port};RSYSLOG_SyslogProtocol23Format\n"
     );
-    std::fs::write(data.path().join("rsyslog.conf"), config).unwrap();
-    let libraries = debian.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
-    let mut rsyslog = Command::new(debian.join("usr/sbin/rsyslogd"));
-    rsyslog
-        .args(["-n", "-iNONE", "-f"])
-        .arg(data.path().join("rsyslog.conf"))
-        .arg("-M")
-        .arg(libraries.join("rsyslog"));
-    let _rsyslog = Daemon::start(rsyslog.env("LD_LIBRARY_PATH", libraries), relay);
+    let _rsyslog = Daemon::rsyslog(&debian, data.path(), relay, &config);
     let facilities = ["local0", "local1", "local2"];
     for (facility, form) in facilities.into_iter().zip(["--rfc3164", "--rfc3164", "--rfc5424"]) {
         let to = [form, "--tcp", "--server=127.0.0.1", &format!("--port={relay}"), "--tag=till"];
@@ -89,21 +81,9 @@ fn syslog_ng_forwards_in_both_formats_and_with_octet_counts() {
     let (data, port, relay) = (TempDir::new().unwrap(), free_port(), free_port());
     let node = Serve::on(data.path()).set("syslog.listen_address", &format!("127.0.0.1:{port}")).start();
     let to = format!("\"127.0.0.1\" port({port})");
-    let config = format!(
-        "@version: 3.38\nlog {{ source {{ network(ip(\"127.0.0.1\") port({relay}) keep-hostname(yes)); }};\n\
-         destination {{ network({to} persist-name(\"bsd\")); syslog({to}); network({to} transport(\"udp\")); }}; }};\n"
-    );
-    std::fs::write(data.path().join("syslog-ng.conf"), config).unwrap();
-    let multiarch = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
-    let libraries =
-        ["usr/lib/syslog-ng", &format!("usr/{multiarch}"), &multiarch].map(|path| debian.join(path));
-    let mut command = Command::new(&program);
-    command.env("LD_LIBRARY_PATH", std::env::join_paths(libraries).unwrap()).args(["-F", "--no-caps"]);
-    command.arg("--module-path").arg(debian.join("usr/lib/syslog-ng/3.38"));
-    for (flag, file) in [("-f", "syslog-ng.conf"), ("-R", "persist"), ("-p", "pid"), ("-c", "control")] {
-        command.arg(flag).arg(data.path().join(file));
-    }
-    let _syslog_ng = Daemon::start(&mut command, relay);
+    let destinations =
+        format!(r#"network({to} persist-name("bsd")); syslog({to}); network({to} transport("udp"));"#);
+    let _syslog_ng = Daemon::syslog_ng(debian, data.path(), relay, "network", &destinations);
     let mut sender = TcpStream::connect(("127.0.0.1", relay)).unwrap();
     sender.write_all(b"<14>Nov 14 22:13:20 shop till[7]: {\"paid\": true}\n").unwrap();
     assert_eq!(texts(&node, r#"{host="shop", app="till"} | proc_id="7""#, 3), [r#"{"paid": true}"#; 3]);

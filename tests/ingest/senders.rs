@@ -81,19 +81,10 @@ fn splunk_logging_is_read_back_exactly_and_reports_a_wrong_token() {
 fn rsyslog(debian: &Path, dir: &Path, node: &Client, settings: &str, messages: &[&str]) -> Daemon {
     let (port, url) = (free_port(), node.url());
     let config = format!(
-        "module(load=\"imtcp\")\ninput(type=\"imtcp\" address=\"127.0.0.1\" port=\"{port}\")\n\
-         module(load=\"omelasticsearch\")\n\
+        "module(load=\"omelasticsearch\")\n\
          local0.* action(type=\"omelasticsearch\" server=\"{url}/elasticsearch/\" {settings})\n"
     );
-    std::fs::write(dir.join("rsyslog.conf"), config).unwrap();
-    let libraries = debian.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH));
-    let mut command = Command::new(debian.join("usr/sbin/rsyslogd"));
-    command
-        .args(["-n", "-iNONE", "-f"])
-        .arg(dir.join("rsyslog.conf"))
-        .arg("-M")
-        .arg(libraries.join("rsyslog"));
-    let daemon = Daemon::start(command.env("LD_LIBRARY_PATH", libraries), port);
+    let daemon = Daemon::rsyslog(debian, dir, port, &config);
     // Like many devices, this sender has only whole seconds.
     let time = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second()).unwrap();
     let frames =

@@ -3,6 +3,7 @@
 mod commands;
 mod masking;
 mod queries;
+mod senders;
 mod storage;
 
 use serde_json::json;
