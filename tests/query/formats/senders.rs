@@ -243,6 +243,16 @@ fn upload_journal(node: &Client, entries: &[Entry]) {
     post(node, "/upload", "application/vnd.fdo.journal", body);
 }
 
+/// The manual's configuration of rsyslog, for the node at `url`.
+fn elasticsearch_recipe(url: &str) -> String {
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/manual/senders.md")).unwrap();
+    let start = manual.find(r#"module(load="omelasticsearch")"#).unwrap();
+    let (recipe, _) = manual[start..].split_once("```").unwrap();
+    let (before, after) = recipe.split_once("http://logs.example.net:3100").unwrap();
+
+    [before, url, after].concat()
+}
+
 #[test]
 fn fields_are_the_same_in_each_protocol() {
     let mut comparison = Comparison::start();
@@ -298,25 +308,23 @@ fn fields_are_the_same_through_rsyslog() {
     let dir = TempDir::new().unwrap();
     let mut comparison = Comparison::start();
     let port = comparison.syslog_port;
-    let elasticsearch = format!(
-        r#"action(type="omelasticsearch" server="{}/elasticsearch/" bulkmode="on"
-                  queue.type="linkedlist" action.resumeRetryCount="-1")"#,
-        comparison.node.url()
-    );
+    let recipe = elasticsearch_recipe(&comparison.node.url());
 
-    for (name, action) in [
-        ("the default template", format!("@@127.0.0.1:{port}")),
-        ("RFC 5424", format!("@@(o)127.0.0.1:{port};RSYSLOG_SyslogProtocol23Format")),
-        ("omelasticsearch", elasticsearch),
+    for (name, rules, keeps_tag) in [
+        ("the default template", format!("*.* @@127.0.0.1:{port}"), true),
+        ("RFC 5424", format!("*.* @@(o)127.0.0.1:{port};RSYSLOG_SyslogProtocol23Format"), true),
+        ("omelasticsearch without a template", recipe.replace(r#"template="grapevine""#, ""), false),
+        ("omelasticsearch", recipe, true),
     ] {
         let relay = free_port();
-        let rules = format!("module(load=\"omelasticsearch\")\nlocal0.* {action}");
-        let _rsyslog = Daemon::rsyslog(&debian, dir.path(), relay, &rules);
+        let _rsyslog = Daemon::rsyslog(&debian, dir.path(), relay, &format!("syslog.* stop\n{rules}"));
 
         comparison.check(name, Samples::All, |_, entries| send_syslog(relay, RFC_3164, entries));
-        comparison.check(&format!("{name}, untagged"), Samples::Untagged, |_, entries| {
-            send_syslog(relay, UNTAGGED, entries)
-        });
+        if keeps_tag {
+            comparison.check(&format!("{name}, untagged"), Samples::Untagged, |_, entries| {
+                send_syslog(relay, UNTAGGED, entries)
+            });
+        }
     }
     comparison.finish();
 }
