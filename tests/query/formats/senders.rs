@@ -221,7 +221,11 @@ fn send_syslog(port: u16, header: &str, entries: &[Entry]) {
 }
 
 fn export_otlp(node: &Client, entries: &[Entry]) {
-    let record = |(second, line): &Entry| json!({"timeUnixNano": (second * SECOND_NS).to_string(), "body": {"stringValue": line}});
+    let record = |(second, line): &Entry| {
+        let time = (second * SECOND_NS).to_string();
+
+        json!({"timeUnixNano": time, "body": {"stringValue": line}})
+    };
     let records = Vec::from_iter(entries.iter().map(record));
     let body = json!({"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]});
 

@@ -21,7 +21,8 @@ use crate::sites::warnings::SiteWarning;
 use crate::subquery::Subquery;
 
 /// The text of a warning, after the name of the node or the site.
-const DETAIL: &str = "runs a release without the current log formats; results may be missing lines and fields until it is upgraded";
+const DETAIL: &str =
+    "lacks the current log formats; results may be missing lines and fields until it is upgraded";
 /// The names of search terms that are not fields, and that older releases evaluate differently.
 const SPECIAL_NAMES: [&str; 3] = ["level", "message", "word"];
 
