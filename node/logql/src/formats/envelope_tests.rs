@@ -117,6 +117,14 @@ fn the_message_of_a_document_cannot_forge_its_fields() {
 }
 
 #[test]
+fn the_json_of_an_application_is_not_unwrapped() {
+    let line =
+        json!({"app": "shop", "level": "info", "msg": "request done", "time": 1, "type": "a", "user_id": 7});
+
+    assert!(super::ordinary::is_ordinary(line.to_string().as_bytes()));
+}
+
+#[test]
 fn a_field_wins_over_a_pair_that_differs_in_case() {
     let line = "sudo:   deploy : TTY=pts/0 ; PWD=/srv ; USER=root ; COMMAND=/usr/bin/id";
 

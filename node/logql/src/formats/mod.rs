@@ -12,6 +12,7 @@
 //! set          the built-in formats and those of a tenant
 //! document     looks up the values of a JSON document
 //! transport    what relays and collectors do to a message
+//! ordinary     recognizes JSON that needs no unwrapping
 //! requests     finds the request of an access log inside a line
 //! event        unwraps a line, and applies a set to it
 //! samples      checks the samples of a definition
@@ -30,6 +31,7 @@ mod grok;
 #[cfg(test)]
 mod login_tests;
 mod matcher;
+mod ordinary;
 mod pattern;
 #[cfg(test)]
 mod reference;

@@ -11,6 +11,21 @@ use super::pattern::Pattern;
 /// A timestamp, the container of `docker compose logs`, or that of `kubectl logs --prefix`.
 const PREFIX: &str = r"(?:(?:%{datetime}|\[%{datetime}\]):?|[\w.-]+ +\||\[pod/[^ \]]+\])[ \t]+%{message}";
 
+/// The labels, metadata and fields into which shippers put the name of the program.
+pub(super) const PROGRAM_FIELDS: [&str; 11] = [
+    "app",
+    "app_name",
+    "appname",
+    "ident",
+    "original_app",
+    "program",
+    "PROGRAM",
+    "programname",
+    "service_name",
+    "syslog_identifier",
+    "SYSLOG_IDENTIFIER",
+];
+
 /// The length of a prefix that has no fields.
 pub(super) fn prefix_length(text: &[u8]) -> Option<usize> {
     static MATCHER: LazyLock<Matcher> = LazyLock::new(|| {
@@ -30,22 +45,8 @@ pub(super) fn trim_start(text: &[u8], place: Range<usize>) -> Range<usize> {
     place.end - rest.len()..place.end
 }
 
-/// Whether shippers put the name of the program into a label, metadata or a field with this name.
 pub(super) fn names_program(name: &[u8]) -> bool {
-    matches!(
-        name,
-        b"app"
-            | b"app_name"
-            | b"appname"
-            | b"ident"
-            | b"original_app"
-            | b"program"
-            | b"PROGRAM"
-            | b"programname"
-            | b"service_name"
-            | b"syslog_identifier"
-            | b"SYSLOG_IDENTIFIER"
-    )
+    PROGRAM_FIELDS.iter().any(|known| known.as_bytes() == name)
 }
 
 /// Whether the name of a program is really the first word of its message. Relays cause this for devices that send no tag.

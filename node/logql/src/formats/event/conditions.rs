@@ -1,6 +1,7 @@
 //! Tests what a format requires besides its pattern: named values, a program or a selector.
 //!
-//! A named value comes from the innermost JSON document, or else from the structured metadata. Custom formats also see labels.
+//! A named value comes from the innermost JSON document, or without one from the structured metadata. Custom formats see both,
+//! and also labels.
 
 use super::unwrap::Context;
 use super::{Event, Place, Value, decode_string, push_name};
@@ -19,10 +20,10 @@ fn words(name: &str) -> impl Iterator<Item = &str> {
 impl Event {
     /// Adds the first built-in message whose values match, and returns whether there is one.
     pub(super) fn apply_values(&mut self, context: Context<'_>) -> bool {
-        let roots = context
-            .metadata
-            .iter()
-            .fold(self.document.roots, |roots, (name, _)| roots | root_of(name.as_bytes()));
+        let roots = match self.document_text {
+            Some(_) => self.document.roots,
+            None => context.metadata.iter().fold(0, |roots, (name, _)| roots | root_of(name.as_bytes())),
+        };
         let mut candidates = BY_VALUES.iter().filter(|(required, _)| required & !roots == 0);
         let Some(found) = candidates.find_map(|(_, id)| self.test(context, *id)) else { return false };
 
@@ -127,6 +128,10 @@ impl Event {
                 return Some(member.value);
             }
             return Some(decode_string(&mut self.text, member.value, &mut self.spare));
+        }
+
+        if self.document_text.is_some() && !id.is_custom {
+            return None;
         }
 
         let labels = context.formats.labels().filter(|_| id.is_custom);

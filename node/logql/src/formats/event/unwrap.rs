@@ -8,6 +8,7 @@
 
 use super::{Event, Layer, Place, Text, decode_string};
 use crate::formats::document::is_document;
+use crate::formats::ordinary::is_ordinary;
 use crate::formats::set::{EMBEDDED, Formats, MessageId};
 use crate::formats::{requests, transport};
 use crate::stage::entry::pairs::starts_with_pair;
@@ -38,6 +39,10 @@ impl Event {
             }
 
             let has_document = self.named.is_none() && is_document(self.message());
+            if has_document && depth == 0 && self.is_ordinary_document(context) {
+                return;
+            }
+
             if has_document {
                 self.document.read(&self.text, self.message.clone());
                 self.document_text = Some(self.current_text);
@@ -53,6 +58,12 @@ impl Event {
             let Some(inner) = inner else { break };
             self.message = inner;
         }
+    }
+
+    fn is_ordinary_document(&self, context: Context<'_>) -> bool {
+        context.formats.custom().is_empty()
+            && self.first_word(context).is_none()
+            && is_ordinary(self.message())
     }
 
     /// Returns the message of the document that was read.
