@@ -122,7 +122,13 @@ const STRFTIME: &[(&str, &str)] = &[
     ("%M", MINUTE),
     ("%S", SECOND),
     ("%f", r"(?<f>\d{1,9})"),
+    ("%3f", r"(?<f>\d{3})"),
+    ("%6f", r"(?<f>\d{6})"),
+    ("%9f", r"(?<f>\d{9})"),
     ("%.f", FRACTION),
+    ("%.3f", FRACTION),
+    ("%.6f", FRACTION),
+    ("%.9f", FRACTION),
     ("%L", r"(?<L>\d{1,3})"),
     ("%p", HALF_DAY),
     ("%z", OFFSET),
@@ -212,4 +218,20 @@ impl TimeFormat {
 
 fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     RegexBuilder::new(pattern).unicode(false).build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TimeFormat;
+
+    #[test]
+    fn a_fraction_can_have_a_width() {
+        for (layout, text) in
+            [("%F %T:%3f", "2026-09-22 04:51:01:458"), ("%F %T%.3f", "2026-09-22 04:51:01.458")]
+        {
+            let format = TimeFormat::parse(layout).unwrap();
+
+            assert_eq!(&format.0.captures(text.as_bytes()).unwrap()["f"], b"458");
+        }
+    }
 }
