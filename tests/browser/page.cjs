@@ -154,7 +154,8 @@ async function byMouse(page, site) {
   await page.mouse.down();
   await page.mouse.move(bars.x + bars.width * 0.5, bars.y + 20, { steps: 5 });
   await page.mouse.up();
-  await shows(page, /^\d\d:\d\d – \d\d:\d\d$/);
+  // Shortly after midnight, the range starts on the previous day, and shows its date.
+  await shows(page, /^(\d+ \w{3} (\d{4} )?)?\d\d:\d\d – \d\d:\d\d$/);
 }
 
 async function waysOut(page, site) {
