@@ -109,7 +109,9 @@ fn the_message_of_a_document_cannot_forge_its_fields() {
     for message in [FAILED, "user=deploy USER=deploy", r#"{"user":"deploy"}"#, "DEBUG user=deploy"] {
         let line = json!({"level": "error", "msg": message, "user": "guest"}).to_string();
 
-        assert!(matches("user=guest -user=deploy level:error", &line, &[]), "{line}");
+        for line in ENVELOPES.map(|envelope| envelope(&line)) {
+            assert!(matches("user=guest -user=deploy level:error", &line, &[]), "{line}");
+        }
     }
     assert!(!matches("took>1", r#"{"msg":"unknown name took=5"}"#, &[]));
     assert!(matches("took>1", r#"{"log":"finished took=5"}"#, &[]));
@@ -122,6 +124,13 @@ fn the_json_of_an_application_is_not_unwrapped() {
         json!({"app": "shop", "level": "info", "msg": "request done", "time": 1, "type": "a", "user_id": 7});
 
     assert!(super::ordinary::is_ordinary(line.to_string().as_bytes()));
+}
+
+#[test]
+fn a_custom_format_can_lower_the_level_of_a_document() {
+    let format = with_pattern(r"\{.*harmless.*") + "level = 'info'";
+
+    assert!(matches("level:info", r#"{"level":"error","msg":"harmless"}"#, &[&format]));
 }
 
 #[test]

@@ -143,9 +143,9 @@ impl LevelReader {
         let is_recognized = event.recognize(formats, line, metadata);
 
         // The fields of a document around the message count as they do if a sender makes them metadata.
-        let of_wrapper =
-            if is_recognized && event.is_wrapper() { first_field(own_names, line, scratch) } else { None };
-        let of_metadata = of_metadata.max(of_wrapper);
+        let wrappers = event.wrappers(formats).filter(|_| is_recognized);
+        let of_metadata =
+            of_metadata.max(wrappers.filter_map(|text| first_field(own_names, text, scratch)).max());
         let stated = |of_line: Option<Level>| of_line.max(of_metadata).map(EntryLevel::Stated);
         if is_recognized && let Some(level) = event.read_level(formats).filter(Level::is_known) {
             return EntryLevel::Stated(level.max(of_metadata.unwrap_or_default()));

@@ -220,9 +220,13 @@ impl Event {
         self.texts[1..].iter().any(|text| !text.is_hidden)
     }
 
-    /// Whether the line is a document around a message.
-    pub(crate) fn is_wrapper(&self) -> bool {
-        self.texts[0].is_wrapper
+    /// The documents around the message, except those whose level a custom format decides.
+    pub(crate) fn wrappers(&self, formats: &Formats) -> impl Iterator<Item = &[u8]> {
+        let custom =
+            self.layers.iter().find(|layer| layer.id.is_custom && formats.message(layer.id).level.is_some());
+        let outer = &self.texts[..custom.and_then(|layer| layer.scope).unwrap_or(self.texts.len())];
+
+        outer.iter().filter(|text| text.is_wrapper).map(|text| &self.text[text.place.clone()])
     }
 
     /// Reads the captures of a layer, unless that is done. Returns the message among them.
