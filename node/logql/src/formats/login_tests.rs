@@ -210,3 +210,10 @@ fn a_failed_vpn_login_on_a_fortigate_keeps_its_own_action() {
 
     assert!(matches("action=ssl-login-fail outcome:failure", line, &[]));
 }
+
+#[test]
+fn a_rejected_vpn_user_of_fortigate_is_a_login_and_keeps_its_own_action() {
+    let line = r#"date=2026-09-22 time=04:51:01 logid="0101039426" action="ssl-login-fail" remip=192.0.2.7"#;
+
+    assert!(matches("action:login action=ssl-login-fail outcome=failure", line, &[]));
+}

@@ -115,8 +115,18 @@ impl Event {
     fn add_derived(&mut self, fields: &[(String, Derived)], message: &Message, layer: usize, first: usize) {
         for (name, value) in fields {
             if let Some(text) = self.evaluate(value, message, layer) {
-                let name = push_name(&mut self.names, name);
-                self.add(Value { name, text, syntax: Syntax::Bare }, first);
+                let is_translation = !self.layers[layer].id.is_custom
+                    && matches!(value, Derived::Lookup { from, .. } if from == name);
+                let original =
+                    is_translation.then(|| self.evaluate(&Derived::copy_of(name), message, layer)).flatten();
+                let field = Value { name: push_name(&mut self.names, name), text, syntax: Syntax::Bare };
+                let count = self.fields.len();
+
+                // If a built-in format translates the line's own value into a common one, searches find both.
+                self.add(field.clone(), first);
+                if let Some(text) = original.filter(|_| self.fields.len() > count) {
+                    self.fields.insert(count, Value { text, ..field });
+                }
             }
         }
     }
