@@ -68,14 +68,15 @@ impl Ledger {
         }
     }
 
-    /// Compares all lines that a node returns with the written lines.
+    /// Compares all lines that a node returns with the written lines. A missing line goes before a surplus one.
     pub fn verify<'a>(&self, lines: impl Iterator<Item = &'a str>) -> Option<Wrong> {
         let state = lock(&self.0);
         let mut owed = state.written.clone();
+        let mut surplus = None;
         for line in lines {
             match owed.get_mut(line) {
                 Some(0) if state.may_double => {}
-                None | Some(0) => return Some(Wrong::Surplus(line.to_owned())),
+                None | Some(0) => surplus = surplus.or(Some(line)),
                 Some(times) => *times -= 1,
             }
         }
@@ -90,7 +91,9 @@ impl Ledger {
                 }
             }
         }
-        owed.into_iter().find(|(_, times)| *times > 0).map(|(line, _)| Wrong::Missing(line))
+
+        let missing = owed.into_iter().find(|(_, times)| *times > 0).map(|(line, _)| Wrong::Missing(line));
+        missing.or_else(|| surplus.map(|line| Wrong::Surplus(line.to_owned())))
     }
 }
 
@@ -121,6 +124,7 @@ mod tests {
         assert_eq!(verify("a a b"), None);
         assert_eq!(verify("a b"), Some(Wrong::Missing("a".into())));
         assert_eq!(verify("a a b b"), Some(Wrong::Surplus("b".into())));
+        assert_eq!(verify("a b b"), Some(Wrong::Missing("a".into())));
         ledger.excuse_doubles();
         assert_eq!((verify("a a b b"), verify("a a b c")), (None, Some(Wrong::Surplus("c".into()))));
     }
