@@ -41,12 +41,14 @@ const MODULES: &[&str] = &[
 ];
 
 /// Parts of the names of those tests among them that need another program.
-const EXCEPTIONS: [&str; 5] = [
+const EXCEPTIONS: [&str; 7] = [
     "s3_conforms",
     "requests_in_sqlite",
     "damage_in_a_bucket",
     "a_bucket_is_imported",
     "a_bucket_with_a_private_ca",
+    "the_same_through_rsyslog",
+    "the_same_through_syslog_ng",
 ];
 
 /// The quick tests as a filterset of `cargo nextest`.
