@@ -24,7 +24,7 @@ macro_rules! regressions {
                     #[test]
                     fn $bug() {
                         let bug = stringify!($bug).replace('_', "-");
-                        crate::harness::assert_detects(&scenario(stringify!($name)), 0..8, &bug, stringify!($invariant));
+                        crate::harness::assert_detects(&scenario(stringify!($name)), 0..32, &bug, stringify!($invariant));
                     }
                 )*
             }

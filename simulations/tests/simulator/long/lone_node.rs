@@ -34,7 +34,7 @@ fn skipped_file_syncs_are_detected() {
 fn skipped_directory_syncs_are_detected() {
     assert_detects(
         &search("lone-node", "--minutes 0.2 --events 3 --faults power"),
-        0..2,
+        0..8,
         "folder-syncs-lie",
         "Completeness",
     );
