@@ -151,7 +151,7 @@ async function sitesView(page, hub) {
   await page.getByRole("link", { name: "shop" }).press("Enter");
   await shows(page, `${LINES_PER_SITE + 1} lines`);
   await page.setViewportSize(PHONE.viewport);
-  await page.getByLabel("Remove site filter").click();
+  await page.getByLabel("Remove filter site").click();
   await notice(page, "mill").click();
   await accessible(page, "a hub on a phone");
 

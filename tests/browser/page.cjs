@@ -105,7 +105,7 @@ async function narrow(page, site) {
   await page.locator("aside").getByRole("button", { name: "sshd", exact: true }).click();
   await shows(page, "service is sshd");
   await shows(page, "200 lines");
-  await page.getByRole("button", { name: "Remove service filter" }).click();
+  await page.getByRole("button", { name: "Remove filter service" }).click();
   await page.locator("aside li", { hasText: "sshd" }).hover();
   await page.locator("aside").getByRole("button", { name: "not sshd" }).click();
   await shows(page, "service is not sshd");

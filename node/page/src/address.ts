@@ -2,8 +2,9 @@
 
 import { tenant } from "./api";
 import { groupNames } from "./charts/measure";
+import { fromTerms } from "./filters";
 import { identity, siteOf, type Line } from "./line";
-import type { Kept, Source } from "./query";
+import { termOf, type Kept, type Source } from "./query";
 import type { Sort } from "./sorting";
 import { DAY, last, readRange, zone, type Range } from "./when";
 
@@ -57,7 +58,7 @@ export interface Search {
   readonly params: Readonly<Record<string, string>>;
 }
 
-const RESERVED = new Set("q is not t from to view columns whole first context_first sort_by live around scope with by page heading zone tenant".split(" "));
+const RESERVED = new Set("q is not or term t from to view columns whole first context_first sort_by live around scope with by page heading zone tenant".split(" "));
 const DEFAULT_RANGE = "1h";
 export const COLUMN_WIDTH = 16;
 const isName = (name: string): boolean => /^[a-zA-Z_]\w*$/.test(name);
@@ -85,18 +86,29 @@ function readKept(text: string, not: boolean): Kept[] {
   return isName(name) ? [{ name, value, not, source: source === "embedded" ? "any" : (source as Source) }] : [];
 }
 
-type Filters = Pick<Search, "text" | "kept">;
+export type Filters = Pick<Search, "text" | "kept">;
 
 /** The URL parameters for the search text and the clicked filters. */
 export function writeFilters({ text, kept }: Filters): string {
-  return new URLSearchParams([...(text ? [["q", text]] : []), ...kept.map((one) => [one.not ? "not" : "is", keptText(one)])]).toString();
+  const pairsOf = (one: Kept): string[][] => (one.source === "term"
+    ? [["term", termOf(one)]]
+    : [[one.not ? "not" : "is", keptText(one)], ...(one.others ?? []).map((value) => ["or", value])]);
+
+  return new URLSearchParams([...(text ? [["q", text]] : []), ...kept.flatMap(pairsOf)]).toString();
 }
 
 export function readFilters(given: URLSearchParams): Filters {
-  return {
-    text: given.get("q") ?? "",
-    kept: [...given].flatMap(([name, value]) => (name === "is" || name === "not" ? readKept(value, name === "not") : [])),
-  };
+  const kept: Kept[] = [];
+  for (const [name, value] of given) {
+    const previous = kept.at(-1);
+    if (name === "is" || name === "not") kept.push(...readKept(value, name === "not"));
+    else if (name === "term") kept.push(...fromTerms(value));
+    else if (name === "or" && value && previous?.name) {
+      kept[kept.length - 1] = { ...previous, others: [...(previous.others ?? []), value] };
+    }
+  }
+
+  return { text: given.get("q") ?? "", kept };
 }
 
 /** Returns the URL fragment. With `isSaved`, a relative range omits its absolute times, so that it ends when the search is opened. */

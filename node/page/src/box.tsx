@@ -1,10 +1,10 @@
 // The search box: search terms or LogQL, the filters that were added by clicking, and the time range picker.
 
 import { Component, type JSX } from "preact";
-import { mistake, offers, spoken, type Offer, type Offers } from "./complete";
+import { FilterChips } from "./chips";
+import { mistake, offers, type Offer, type Offers } from "./complete";
 import type { Facet } from "./counts";
-import { oneLine } from "./line";
-import { isLogQL, type Kept } from "./query";
+import { isLogQL, isMetric, type Kept } from "./query";
 import { TimePicker } from "./time-picker";
 import type { Range } from "./when";
 
@@ -25,7 +25,7 @@ interface Props {
   /** Called when the user pauses while typing. */
   type(text: string): void;
   keep(kept: Kept): void;
-  drop(kept: Kept): void;
+  setFilters(kept: Kept[]): void;
   leave(): void;
   choose(range: Range): void;
 }
@@ -40,14 +40,6 @@ interface State {
 /** The debounce delay for searching while typing. */
 const PAUSE_MS = 250;
 const QUIET: Offers = { from: 0, items: [] };
-
-const FILTER_VALUE_MAX = 48;
-
-/** A filter in words, such as "service is not shop". A long value is shortened in the middle. */
-export function describeFilter({ name, value, not }: Kept): string {
-  const short = value.length > FILTER_VALUE_MAX ? `${value.slice(0, FILTER_VALUE_MAX / 2)}…${value.slice(-FILTER_VALUE_MAX / 2)}` : value;
-  return `${spoken(name)} is ${not ? "not " : ""}${oneLine(short) || "empty"}`;
-}
 
 export class Box extends Component<Props, State> {
   override state: State = { text: this.props.text, offers: QUIET, chosen: -1, isTyping: false };
@@ -145,7 +137,7 @@ export class Box extends Component<Props, State> {
     else if (event.key === "Escape") {
       if (items.length) this.setState({ offers: QUIET });
       else this.input?.blur();
-    } else if (event.key === "Backspace" && !this.text && this.props.kept.length) this.props.drop(this.props.kept.at(-1) as Kept);
+    } else if (event.key === "Backspace" && !this.text && this.props.kept.length) this.props.setFilters(this.props.kept.slice(0, -1));
     else return;
     event.preventDefault();
     event.stopPropagation();
@@ -169,12 +161,7 @@ export class Box extends Component<Props, State> {
       <form role="search" ref={(form) => void (this.form = form)} onSubmit={(event) => event.preventDefault()} onFocusOut={this.left}>
         {(around || kept.length > 0) && <span class="chips">
           {around && <span class="chip"><span>{around}</span><button type="button" aria-label="Close context" onClick={this.props.leave}>×</button></span>}
-          {kept.map((one) => (
-            <span class={one.not ? "chip not" : "chip"} key={`${one.name} ${one.value} ${one.not}`}>
-              <span class="path"><bdi>{describeFilter(one)}</bdi></span>
-              <button type="button" aria-label={`Remove ${spoken(one.name)} filter`} onClick={() => this.props.drop(one)}>×</button>
-            </span>
-          ))}
+          <FilterChips filters={kept} isMetric={isMetric(asked) && isLogQL(asked)} change={this.props.setFilters} />
         </span>}
         <span class="typed">
           <input ref={(input) => void (this.input = input)} value={text} placeholder="Search text, field:value or LogQL" autocomplete="off" autocapitalize="off" spellcheck={false}

@@ -2,10 +2,10 @@
 
 import { Component, type JSX } from "preact";
 import { ask, base, type StreamsAnswer } from "./api";
-import { describeFilter } from "./box";
 import { CopyButton } from "./clipboard";
 import { labelNames, near } from "./complete";
 import { countOf } from "./counts";
+import { describeFilter } from "./filters";
 import { clean, hostOf, linesOf, serviceOf, type Line } from "./line";
 import { fetcherOf } from "./loader";
 import { findMissingFields } from "./missing-fields";

@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { readFilters, writeFilters } from "./address";
 import { tenant } from "./api";
-import { describeFilter } from "./box";
+import { describeFilter } from "./filters";
 import { Menu } from "./menu";
 import { page } from "./page";
 import { session } from "./session";

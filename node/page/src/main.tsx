@@ -86,7 +86,7 @@ function Top(): JSX.Element {
           when={search.around ? "Any time" : search.live ? "Now" : ""} error={error?.status === 400 ? error.message : ""} asked={search.text} facets={counts?.facets ?? []}
           around={line ? `context of ${clock(line.ms)}${hostOf(line) && ` on ${hostOf(line)}`}` : search.around ? "context" : ""}
           ask={(text) => (search.around ? page.go({ around: { ...search.around, text } }) : page.go({ text }))}
-          type={(text) => void page.type(text)} keep={keep} drop={(kept) => page.drop(kept)} leave={() => page.go({ around: undefined })}
+          type={(text) => void page.type(text)} keep={keep} setFilters={(kept) => page.refine({ kept })} leave={() => page.go({ around: undefined })}
           choose={(range) => page.go({ range, live: false, around: undefined })} />
         <History />
         {!page.isMetric && <button type="button" class="do" onClick={() => page.go({ live: !search.live, around: undefined, view: "lines" })}>{search.live ? "Stop live tail" : "Live tail"}</button>}

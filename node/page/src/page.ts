@@ -4,6 +4,7 @@ import { COLUMN_WIDTH, contextOf, isSearchView, read, write, type Around, type S
 import { ask, hub, Refused, timestamp, type StreamsAnswer } from "./api";
 import { countOf, Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
+import { fromTerms, withFilter } from "./filters";
 import { hostLabel, hostOf, identity, levelOf, linesOf, OTLP_HOST, tone, type Line } from "./line";
 import { ColumnLoader, fetchLineFields, type Fetched } from "./line-fields";
 import { categorized, Live, type State } from "./live";
@@ -173,8 +174,8 @@ class Page {
   private withFilter(filters: readonly Kept[], filter: Kept): readonly Kept[] {
     // A selector would miss the lines that have this name as metadata or as a field.
     const mixed = filter.source === "label" ? this.feed?.lines.find(({ more }) => more?.[filter.name] !== undefined) : undefined;
-    const others = filters.filter((one) => one.name !== filter.name || (filter.not && one.not && one.value !== filter.value));
-    return [...others, mixed ? { ...filter, source: mixed.parsed?.[filter.name] === undefined ? "line" : "any" } : filter];
+    const source = !mixed ? filter.source : mixed.parsed?.[filter.name] === undefined ? "line" : "any";
+    return withFilter(filters, { ...filter, source });
   }
 
   keep(added: Kept | Kept[], view: View = this.search.view): void {
@@ -188,8 +189,10 @@ class Page {
     else this.refine(changes);
   }
 
-  drop(kept: Kept): void {
-    this.go({ kept: this.search.kept.filter((one) => one !== kept) });
+  /** Adds search terms as filters, and shows their lines. `changes` can choose another view or time range. */
+  addTerms(terms: string, changes: Partial<Search> = {}): void {
+    const kept = fromTerms(terms).reduce<readonly Kept[]>(withFilter, this.search.kept);
+    this.refine({ kept, around: undefined, view: "lines", ...changes });
   }
 
   toggleColumn(name: string): void {

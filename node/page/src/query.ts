@@ -1,13 +1,15 @@
 // Builds a LogQL query from the search text and the filters that were added by clicking.
 
 /** Where a value comes from: a stream label, the line's structured metadata, or any of these and the fields in its text.
- * In a filter, "json" and "logfmt" mean the same as "any". */
-export type Source = "label" | "line" | "json" | "logfmt" | "any";
+ * In a filter, "json" and "logfmt" mean the same as "any". With "term", the value is a search term and the name is empty. */
+export type Source = "label" | "line" | "json" | "logfmt" | "any" | "term";
 
 /** A filter that keeps or excludes a value. */
 export interface Kept {
   readonly name: string;
   readonly value: string;
+  /** Further values, any of which also matches. */
+  readonly others?: readonly string[];
   readonly not: boolean;
   readonly source: Source;
 }
@@ -78,7 +80,26 @@ export function testedNames(text: string): string[] {
 
 export const escaped = (word: string): string => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
-const matcher = ({ name, value, not }: Kept): string => `${name}${not ? "!=" : "="}${quoted(value)}`;
+export const valuesOf = ({ value, others = [] }: Kept): string[] => [value, ...others];
+
+function matcher(filter: Kept): string {
+  const { name, value, others, not } = filter;
+  if (!others) return `${name}${not ? "!=" : "="}${quoted(value)}`;
+
+  return `${name}${not ? "!~" : "=~"}${quoted(valuesOf(filter).map(escaped).join("|"))}`;
+}
+
+/** The text of a filter whose source is "term". */
+export const termOf = ({ value, not }: Kept): string => (!not ? value : /^[\w"(]/.test(value) ? `-${value}` : `NOT ${value}`);
+
+/** Joins the typed terms and those of the filters. The typed ones come last, because they can be unfinished. */
+export function withTerms(text: string, kept: readonly Kept[]): string {
+  const terms = kept.filter(({ source }) => source === "term").map(termOf);
+  if (!terms.length) return text;
+
+  // At the start of a search, an operator is an ordinary word.
+  return [...terms, text.trim().replace(/^(OR|AND|[|&]{2}|[<>=!~:]+)(?=\s|$)/, '"$1"')].join(" ").trim();
+}
 
 /** Where each selector of a query ends, braces within quotes aside. */
 function selectorEnds(query: string): number[] {
@@ -113,13 +134,16 @@ export const searchStage = (terms: string): string => ` | __search__=${quoted(te
 export const parserFor = (...sources: readonly Source[]): string => (sources.some((source) => source !== "label" && source !== "line") ? FIELDS_STAGE : "");
 
 function stages(kept: readonly Kept[]): string {
-  return parserFor(...kept.map((one) => one.source)) + kept.map((one) => ` | ${matcher(one)}`).join("");
+  const condition = (one: Kept): string =>
+    valuesOf(one).map((value) => `${one.name}${one.not ? "!=" : "="}${quoted(value)}`).join(one.not ? " and " : " or ");
+
+  return parserFor(...kept.map((one) => one.source)) + kept.map((one) => ` | ${condition(one)}`).join("");
 }
 
 /** The LogQL for the text of the search box and the filters. */
 export function logql(text: string, kept: readonly Kept[]): string {
   const labels = kept.filter((one) => one.source === "label");
-  const others = stages(kept.filter((one) => one.source !== "label"));
+  const others = stages(kept.filter((one) => one.source !== "label" && one.source !== "term"));
   if (isLogQL(text)) {
     let query = text.trim();
     if (labels.length) {
@@ -128,11 +152,13 @@ export function logql(text: string, kept: readonly Kept[]): string {
         query = query.slice(0, end) + (isEmpty ? "" : ", ") + labels.map(matcher).join(", ") + query.slice(end);
       }
     }
-    return isMetric(query) ? query : query + others;
+
+    const terms = withTerms("", kept);
+    return isMetric(query) ? query : query + (terms && searchStage(terms)) + others;
   }
   // A selector needs at least one matcher that rejects the empty value.
   const all = labels.some((one) => !one.not && one.value) ? [] : [`${SERVICE}=~".+"`];
-  return `{${[...all, ...labels.map(matcher)].join(", ")}}${searchStage(text)}${others}`;
+  return `{${[...all, ...labels.map(matcher)].join(", ")}}${searchStage(withTerms(text, kept))}${others}`;
 }
 
 /** An expression for the text to highlight. It uses only literals, because a shared link could contain a slow expression. */

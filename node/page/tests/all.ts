@@ -2,6 +2,7 @@
 import "./before";
 import "./when";
 import "./query";
+import "./filters";
 import "./rows";
 import "./line";
 import "./details";

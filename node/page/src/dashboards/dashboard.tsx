@@ -5,6 +5,7 @@ import { useState } from "preact/hooks";
 import { saveFile } from "../download";
 import { FormDialog } from "../form-dialog";
 import { messageOf, SharedWarnings } from "../loader";
+import { withFilter } from "../filters";
 import { page } from "../page";
 import { may } from "../session";
 import { last } from "../when";
@@ -15,7 +16,7 @@ import { addPanel, EMPTY, isEqual, NEW_PANEL, setDefaults, type Dashboard, type 
 import { NameDialog } from "./name-dialogs";
 import type { Scope } from "./panel";
 import { PanelEditor } from "./panel-editor";
-import { parseRange, readSettings, withFilter } from "./settings";
+import { parseRange, readSettings } from "./settings";
 import { setFilters, setRange, Toolbar } from "./toolbar";
 
 interface Props {

@@ -1,26 +1,16 @@
-// Lists label filters, and adds one.
+// The dialog that adds a label filter.
 
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { ask } from "../api";
 import { recentBounds } from "../charts/long-ranges";
 import { Select, TextInput } from "../charts/controls";
-import { spoken } from "../complete";
 import { FormDialog } from "../form-dialog";
 import { SERVICE, type Kept } from "../query";
 import type { Range } from "../when";
 
 /** A longer list of suggestions makes the browser slow. */
 const SUGGESTIONS_MAX = 1000;
-
-export function FilterChips({ filters, change }: { readonly filters: readonly Kept[]; change(filters: Kept[]): void }): JSX.Element {
-  return (
-    <>{filters.map((filter) => {
-      const text = `${spoken(filter.name)} ${filter.not ? "is not" : "is"} ${filter.value}`;
-      return <span class="chip"><span>{text}</span><button type="button" aria-label={`Remove filter ${text}`} onClick={() => change(filters.filter((one) => one !== filter))}>×</button></span>;
-    })}</>
-  );
-}
 
 function useSuggestions(path: string, range: Range): string[] {
   const [names, setNames] = useState<string[]>([]);

@@ -4,9 +4,9 @@ import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { MeasureControls, Select, TextInput } from "../charts/controls";
 import { isMetricQuery } from "../charts/measure";
+import { FilterChips } from "../chips";
 import { FormDialog } from "../form-dialog";
 import { logql } from "../query";
-import { FilterChips } from "./filters";
 import { PANEL_TYPES, panelMeasure, titleOf, upgraded, type Panel } from "./model";
 import { PanelContent, problemOf, type Scope } from "./panel";
 

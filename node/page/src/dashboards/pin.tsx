@@ -4,6 +4,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Select, TextInput } from "../charts/controls";
 import { measureOf } from "../charts/view";
+import { asText } from "../filters";
 import { page } from "../page";
 import { may } from "../session";
 import { createDashboard, editDashboard, listDashboards } from "./client";
@@ -17,7 +18,11 @@ let lastTarget = "";
 function currentPanel(): Panel {
   const { search, isMetric } = page;
   const type = isMetric || search.view === "chart" ? "chart" : search.view === "values" ? "top" : "lines";
-  return { ...NEW_PANEL, ...measureOf(search), type, query: search.text, filters: search.kept };
+
+  // A saved filter has one name and one value, so the other filters become part of the query.
+  const filters = search.kept.filter(({ source, others }) => source !== "term" && !others);
+  const query = asText(search.text, search.kept.filter((filter) => !filters.includes(filter)));
+  return { ...NEW_PANEL, ...measureOf(search), type, query, filters };
 }
 
 function PinDialog({ names, done, close }: { readonly names: readonly string[]; done(): void; close(): void }): JSX.Element {

@@ -35,7 +35,3 @@ export function readSettings(params: Search["params"], defaults: Settings): Sett
     filters: parseFilters(params.filters ?? "") ?? defaults.filters,
   };
 }
-
-/** Adds a filter. It replaces those on the same name, except that several values can be excluded. */
-export const withFilter = (filters: readonly Kept[], added: Kept): Kept[] =>
-  [...filters.filter(({ name, value, not }) => name !== added.name || (not && added.not && value !== added.value)), added];

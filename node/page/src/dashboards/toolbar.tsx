@@ -2,13 +2,15 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { FilterChips } from "../chips";
+import { withFilter } from "../filters";
 import type { Kept } from "../query";
 import { TimePicker } from "../time-picker";
 import { SECOND, type Range } from "../when";
-import { FilterChips, FilterDialog } from "./filters";
+import { FilterDialog } from "./filters";
 import { override } from "./links";
 import type { Settings } from "./model";
-import { formatRange, withFilter } from "./settings";
+import { formatRange } from "./settings";
 
 const REFRESH_SECONDS = [0, 5, 10, 30, 60, 300, 900];
 

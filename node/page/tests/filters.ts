@@ -1,0 +1,47 @@
+// Tests the filters that clicks add to a search.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { readFilters, writeFilters } from "../src/address";
+import { asText, describeFilter, fromTerms, ofTerm, withAlternative, withFilter } from "../src/filters";
+import { logql, phrase, termOf, type Kept } from "../src/query";
+import { texts } from "./seeded";
+
+const host = (value: string, not = false): Kept => ({ name: "host", value, not, source: "label" });
+const PARTS = ['"', "\\", "(", ")", " ", "OR", "NOT", "-", "a", "<_>", "[", " TO ", "&", "|", "}", "\n"];
+
+test("each condition of a search becomes a filter", () => {
+  const filters = fromTerms('a OR b -log_pattern="x (<_>" n:[1 TO 2] -(c d) --force');
+
+  assert.deepEqual(filters.map(describeFilter), ["(a OR b)", "pattern is not x (<_>", "n:[1 TO 2]", "not (c d)", "--force"]);
+  assert.equal(termOf(ofTerm("--force", true)), "NOT --force");
+});
+
+test("any text survives in a term and in the URL", () => {
+  for (const text of texts(PARTS, 5000, 9)) {
+    const terms = [ofTerm(`log_pattern=${phrase(text)}`, true), ofTerm(phrase(text))];
+    assert.deepEqual(fromTerms(asText("", terms)), terms);
+
+    const search = { text, kept: [...terms, { ...host(text), others: [`${text}b`] }] };
+    assert.deepEqual(readFilters(new URLSearchParams(writeFilters(search))), search);
+  }
+});
+
+test("unfinished typed terms do not change the meaning of a filter", () => {
+  assert.equal(asText("(b OR", [ofTerm("a")]), "a (b OR");
+  assert.equal(asText("OR b", [ofTerm("a")]), 'a "OR" b');
+  assert.equal(asText('{a="b"}', [ofTerm("c", true)]), '{a="b"} | __search__="-c"');
+});
+
+test("several values of a name are alternatives", () => {
+  const both = withAlternative([host("a.1")], host("b c"));
+
+  assert.equal(logql("{}", both), String.raw`{host=~"a\\.1|b c"}`);
+  assert.equal(logql("{}", both.map((one) => ({ ...one, not: true, source: "line" }))), '{} | host!="a.1" and host!="b c"');
+  assert.equal(asText("x", both), '(host=a.1 OR host="b c") x');
+  assert.deepEqual(withFilter(both, host("a.1", true)), [host("b c")]);
+  assert.deepEqual(withFilter(both, host("d")), [host("d")]);
+});
+
+test("a term replaces only its own negation", () => {
+  assert.deepEqual(withFilter(fromTerms("a -b"), ofTerm("b")), fromTerms("a b"));
+});
