@@ -41,9 +41,17 @@ usage: cargo xtask COMMAND
                       box's queries on first and later use, the cost of ingestion, and the latency of a short query
                       beside twenty long ones; the options are those of --structured, and --s3 and --merged need
                       --search
+  bench --month [--days N] [--mb N] [--corpus DIR] [--old FILE] [--clickhouse PYTHON|off] [--keep DIR] [--only TEXT]
+        [--print-queries] [--binary FILE] [-- SERVE-OPTIONS]
+                      push 28 days of a site's plain-text logs (350 MB a day, or --mb in all), print the cost of
+                      ingestion and of the web UI's searches beside ClickHouse, and fail if their totals differ;
+                      --corpus repeats the `*.log` files in DIR instead, with searches for Loghub's samples,
+                      --clickhouse names a Python that has `chdb` instead of installing it, and the other options are
+                      those of --structured
   bench --protocols [--old FILE] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
                       send the same lines (50 MB) in each ingestion protocol, and print the CPU time per byte
-  bench --plain [--hard] [--s3] [--cold] [--mb N] [--binary FILE] [--peer URL] [--peer-pid N] [-- SERVE-OPTIONS]
+  bench --plain [--hard] [--s3] [--cold] [--mb N] [--corpus DIR] [--binary FILE] [--peer URL] [--peer-pid N]
+        [-- SERVE-OPTIONS]
                       push a gigabyte of text, run six queries and print the resource usage; --hard uses a more
                       demanding load, --s3 stores packs in a local S3 server, --cold repeats the queries with cold
                       caches, and --peer runs the same benchmark against Loki or VictoriaLogs; each implies --plain

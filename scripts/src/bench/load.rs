@@ -33,9 +33,9 @@ pub(crate) enum Shape {
 }
 
 /// One kind of log.
-struct Kind {
-    name: String,
-    lines: Vec<Vec<u8>>,
+pub(super) struct Kind {
+    pub(super) name: String,
+    pub(super) lines: Vec<Vec<u8>>,
 }
 
 /// Generates the batches in order.
@@ -178,7 +178,7 @@ fn vary_digits(line: &mut [u8], random: &mut Random) {
     }
 }
 
-fn read_corpus(folder: &Path) -> Result<Vec<Kind>> {
+pub(super) fn read_corpus(folder: &Path) -> Result<Vec<Kind>> {
     let mut files: Vec<_> = std::fs::read_dir(folder)
         .with_context(|| format!("read `{}`", folder.display()))?
         .map(|entry| Ok(entry?.path()))
@@ -240,7 +240,7 @@ pub(super) mod proto {
         varint(out, value);
     }
 
-    fn varint(out: &mut Vec<u8>, mut value: u64) {
+    pub(crate) fn varint(out: &mut Vec<u8>, mut value: u64) {
         while value >= 0x80 {
             out.push(value as u8 | 0x80);
             value >>= 7;

@@ -13,8 +13,10 @@ mod death;
 mod faults;
 mod join;
 mod load;
+mod month;
 mod multiply;
 mod needle;
+mod node;
 mod rebuild;
 mod rules;
 mod scale;
@@ -86,7 +88,7 @@ struct Options {
     rate: u64,
     /// The number of nodes.
     members: usize,
-    /// A different binary for the nodes without clients, or for the comparison in `--structured`.
+    /// A different binary for the nodes without clients, or for comparison.
     old: Option<String>,
     /// Only measure an upgrade, a backup and a restore.
     upgrade: bool,
@@ -102,9 +104,19 @@ struct Options {
     search: bool,
     /// Measure only the CPU time of each ingestion protocol.
     protocols: bool,
-    /// Store the ingested structured load in this directory, or reuse it from there.
+    /// Measure only the searches on a month of plain text.
+    month: bool,
+    /// The number of days of that load.
+    days: u32,
+    /// Take the plain-text lines from the logs in this directory.
+    corpus: Option<PathBuf>,
+    /// A Python interpreter that has `chdb`, or `off`.
+    clickhouse: Option<String>,
+    /// Print the requests and the SQL of each search.
+    print_queries: bool,
+    /// Store the ingested load in this directory, or reuse it from there.
     keep: Option<PathBuf>,
-    /// Run only the structured queries whose name contains this text.
+    /// Run only the queries whose name contains this text.
     only: Option<String>,
     /// Measure this binary instead of building one.
     binary: Option<String>,
@@ -153,6 +165,9 @@ pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
         }
         if let Some(days) = options.aged {
             return aged::measure(&options, days).await;
+        }
+        if options.month {
+            return Box::pin(month::measure(&options)).await;
         }
         if options.protocols {
             return structured::protocols::measure(&options).await;
@@ -211,6 +226,11 @@ fn read(arguments: &[&str]) -> Result<Options> {
         structured: search.then_some(Layout::Flat),
         search,
         protocols,
+        month: false,
+        days: month::DAYS,
+        corpus: None,
+        clickhouse: None,
+        print_queries: false,
         keep: None,
         only: None,
         binary: None,
@@ -230,6 +250,11 @@ fn read(arguments: &[&str]) -> Result<Options> {
                 let is_nested = words.next_if_eq(&&"nested").is_some();
                 options.structured = Some(if is_nested { Layout::Nested } else { Layout::Flat });
             }
+            "--month" => options.month = true,
+            "--days" => options.days = value()?.parse().context("--days")?,
+            "--corpus" => options.corpus = Some(PathBuf::from(value()?)),
+            "--clickhouse" => options.clickhouse = Some((*value()?).to_owned()),
+            "--print-queries" => options.print_queries = true,
             "--keep" => options.keep = Some(PathBuf::from(value()?)),
             "--only" => options.only = Some((*value()?).to_owned()),
             "--cluster" | "--plain" | "--protocols" | "--search" => {}
@@ -256,6 +281,18 @@ fn read(arguments: &[&str]) -> Result<Options> {
     if options.aged.is_some() {
         options.extra.extend(aged::SETTINGS.map(str::to_owned));
     }
+    if options.month {
+        ensure!((1..=30).contains(&options.days), "--days must be between 1 and 30");
+        ensure!(!options.s3, "--month cannot be combined with --s3");
+        if !arguments.contains(&"--mb") {
+            options.text_mb = month::DAY_MB * u64::from(options.days);
+        }
+        options.extra.splice(..0, month::SETTINGS.map(str::to_owned));
+    } else if let Some(flag) =
+        ["--days", "--clickhouse", "--print-queries"].iter().find(|flag| arguments.contains(flag))
+    {
+        bail!("{flag} requires --month");
+    }
     let others = options.s3 || options.cold || options.peer.is_some();
     ensure!(
         !(cluster && others),
@@ -266,8 +303,8 @@ fn read(arguments: &[&str]) -> Result<Options> {
         "--times requires --needle and cannot be combined with --s3"
     );
     ensure!(
-        options.structured.is_some() || options.keep.is_none() && options.only.is_none(),
-        "--keep and --only require --search or --structured"
+        options.month || options.structured.is_some() || options.keep.is_none() && options.only.is_none(),
+        "--keep and --only require --month, --search or --structured"
     );
     Ok(options)
 }
@@ -361,7 +398,7 @@ impl Plan {
     fn new(options: &Options) -> Self {
         const DAY_NS: i64 = 86_400_000_000_000;
         let corpus = root().join("../shared/corpus");
-        let corpus = corpus.is_dir().then_some(corpus);
+        let corpus = options.corpus.clone().or(corpus.is_dir().then_some(corpus));
         let now = wall_now_ns();
         let end_ns = if options.merged { now - now % DAY_NS - DAY_NS * 3 / 2 } else { now };
         Plan { corpus, start_ns: end_ns - (SPAN_S + 60) * 1_000_000_000, end_ns }

@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::generator::{DAY_S, Generator, Layout, SECOND_NS};
-use super::node::Node;
 use super::queries::STEP_S;
+use crate::bench::node::Node;
 use crate::bench::{Options, wall_now_ns};
 
 /// The resources that ingestion and its background work used.
@@ -70,7 +70,7 @@ impl Dataset {
         // The rename ensures that an interrupted ingestion is never reused.
         let partial = tempfile::tempdir_in(&self.folder)?;
         let mut node = Node::start(binary, partial.path(), options).await?;
-        let cpu_ms = node.ingest(self.load).await?;
+        let cpu_ms = node.ingest(self.load.batches()).await?;
         let cost = IngestCost { cpu_ms, peak_rss_mib: node.server.peak_rss_mib() };
         node.server.stop()?;
         drop(node);

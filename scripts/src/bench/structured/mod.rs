@@ -6,7 +6,6 @@
 
 mod dataset;
 mod generator;
-mod node;
 mod overload;
 pub(super) mod protocols;
 mod queries;
@@ -15,10 +14,10 @@ mod results;
 use anyhow::{Context, Result, ensure};
 
 use super::Options;
+use super::node::Node;
 use crate::run::{command, run};
 use dataset::Dataset;
 pub(super) use generator::Layout;
-use node::Node;
 use queries::{Phase, Query, Request};
 use results::QueryResult;
 

@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::cell;
 use super::generator::DAY_S;
-use super::node::Node;
 use super::queries::STEP_S;
 use super::results::QueryResult;
+use crate::bench::node::Node;
 use crate::bench::server::Target;
 
 const PATH: &str = "/loki/api/v1/query_range";

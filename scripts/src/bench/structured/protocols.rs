@@ -12,8 +12,8 @@ use tokio::net::TcpStream;
 
 use super::cell;
 use super::generator::{Generator, Layout, SECOND_NS};
-use super::node::Node;
 use crate::bench::load::proto;
+use crate::bench::node::Node;
 use crate::bench::{Options, wall_now_ns};
 
 const BATCH_LINES: usize = 2000;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::generator::Generator;
+use crate::bench::load::Batch;
 use crate::bench::server::Server;
 use crate::bench::store::Store;
 use crate::bench::{Options, push_all, stored_bytes};
@@ -51,9 +51,9 @@ impl Node {
     }
 
     /// Pushes and flushes the load. Returns the CPU time in ms, including the background work that follows.
-    pub(super) async fn ingest(&self, load: Generator) -> Result<f64> {
+    pub(super) async fn ingest(&self, load: impl Iterator<Item = Batch>) -> Result<f64> {
         let (target, before) = (&self.server.target, self.cpu_ms()?);
-        push_all(std::slice::from_ref(target), load.batches()).await?;
+        push_all(std::slice::from_ref(target), load).await?;
         target.flush().await?;
         self.finish_background_work().await?;
         target.flush().await?;
