@@ -46,8 +46,12 @@ pub(super) const fn root_of(name: &[u8]) -> Roots {
     1 << (hash.wrapping_mul(0x9e37_79b1) >> 25)
 }
 
-pub(super) fn is_document(text: &[u8]) -> bool {
-    text.strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""))
+/// Whether a label or metadata has the value that a format calls `name`. A search calls `t.$date` `t__date`, but a sender's
+/// metadata has it as `t_date`.
+pub(super) fn is_named(label: &str, name: &str) -> bool {
+    let [label, name] = [label, name].map(|text| text.split('_').filter(|word| !word.is_empty()));
+
+    label.eq(name)
 }
 
 #[derive(Clone, Debug)]

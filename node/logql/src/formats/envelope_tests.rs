@@ -123,7 +123,24 @@ fn the_json_of_an_application_is_not_unwrapped() {
     let line =
         json!({"app": "shop", "level": "info", "msg": "request done", "time": 1, "type": "a", "user_id": 7});
 
-    assert!(super::ordinary::is_ordinary(line.to_string().as_bytes()));
+    let is_ordinary = |custom: &[&str]| {
+        super::ordinary::is_ordinary(line.to_string().as_bytes(), &Formats::with_custom(custom).unwrap())
+    };
+
+    assert!(is_ordinary(&[]));
+    assert!(is_ordinary(&[&with_pattern("door %{int:door}")]));
+    assert!(!is_ordinary(&[&with_pattern("request %{word:result}")]));
+    assert!(!is_ordinary(&[&with_pattern(".*shop.*")]));
+    assert!(!is_ordinary(&["name = 'a'\n[[messages]]\nvalues.type = 'a'"]));
+}
+
+#[test]
+fn a_value_has_one_name_in_documents_metadata_and_labels() {
+    let format = "name = 'a'\n[[messages]]\nvalues.t__kind = 'door'\nfields.day = '{t__date}'";
+
+    assert!(matches("day=monday", r#"{"t":{"$kind":"door","$date":"monday"}}"#, &[format]));
+    assert!(matches_entry("day=monday", &[], "x", &[("t_date", "monday"), ("t_kind", "door")], &[format]));
+    assert!(matches_entry("day=monday", &[("t_kind", "door")], "x", &[("t_date", "monday")], &[format]));
 }
 
 #[test]

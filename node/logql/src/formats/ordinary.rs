@@ -1,4 +1,4 @@
-//! Recognizes ordinary JSON, in which no built-in format can find anything, with one search for a few keys.
+//! Recognizes ordinary JSON, in which no format can find anything, with one search for a few keys.
 //!
 //! Most JSON logs are of this kind, and reading their members would take longer than extracting their columns.
 
@@ -61,9 +61,12 @@ fn first_word(pattern: &Pattern) -> String {
         .collect()
 }
 
-/// Returns true only if unwrapping a document would find neither a built-in format nor inner pairs.
-pub(super) fn is_ordinary(document: &[u8]) -> bool {
+/// Returns true only if unwrapping a document would find neither a format nor inner pairs.
+pub(super) fn is_ordinary(document: &[u8], formats: &Formats) -> bool {
     let (searcher, keys) = &*KEYS;
+    if formats.conditional_before(None).next().is_some() || formats.find_custom(document).is_some() {
+        return false;
+    }
 
     searcher.find_iter(document).all(|found| {
         let (before, after) = document.split_at(found.end());
@@ -77,16 +80,19 @@ pub(super) fn is_ordinary(document: &[u8]) -> bool {
             (_, None) => true,
             (Key::Program, Some((rest, Some((end, _))))) => !is_first_word(&rest[..end]),
             (Key::Message, Some((rest, Some((end, _))))) => {
-                !before.ends_with(b"\"log\"") && is_sentence(&rest[..end])
+                !before.ends_with(b"\"log\"") && is_sentence(&rest[..end], formats)
             }
         }
     })
 }
 
-fn is_sentence(message: &[u8]) -> bool {
-    let message = message[trim_start(message, 0..message.len())].trim_ascii_end();
+fn is_sentence(untrimmed: &[u8], formats: &Formats) -> bool {
+    let untrimmed = untrimmed.trim_ascii_end();
+    let message = &untrimmed[trim_start(untrimmed, 0..untrimmed.len())];
 
     Formats::find_built_in(message).is_none()
+        && formats.find_custom(message).is_none()
+        && (message.len() == untrimmed.len() || formats.find_custom(untrimmed).is_none())
         && prefix_length(message).is_none()
         && !starts_with_pair(message)
         && !message.contains(&b'#')

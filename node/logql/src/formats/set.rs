@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::built_in::built_in;
 use super::definition::FormatError;
 use super::derived::FORMAT_FIELD;
-use super::document::{Roots, root_of};
+use super::document::{Roots, is_named, root_of};
 use super::format::{Format, Message, PATTERN_BYTES_MAX};
 use super::matcher::Matcher;
 use super::pattern::Pattern;
@@ -201,7 +201,7 @@ impl Formats {
 
         let is_read = |name: &str| {
             let mut values = self.conditional().iter().flat_map(|id| &self.message(*id).values);
-            names_program(name.as_bytes()) || values.any(|value| value.name == name)
+            names_program(name.as_bytes()) || values.any(|value| is_named(name, &value.name))
         };
         let is_selected =
             |format: &Arc<Format>| format.selector.as_ref().is_none_or(|own| own.matches(labels));

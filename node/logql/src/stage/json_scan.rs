@@ -190,6 +190,11 @@ fn token_end(data: &[u8], start: usize) -> usize {
     data[start..].iter().position(ends).map_or(data.len(), |len| start + len)
 }
 
+/// Whether a text starts like an object with a member.
+pub(crate) fn is_document(text: &[u8]) -> bool {
+    text.strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""))
+}
+
 /// Where the first byte at or after `at` is that is not space.
 pub(crate) fn skip_space(data: &[u8], at: usize) -> Option<usize> {
     let space = |b: &u8| matches!(b, b' ' | b'\n' | b'\r' | b'\t');

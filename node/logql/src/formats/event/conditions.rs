@@ -5,17 +5,13 @@
 
 use super::unwrap::Context;
 use super::{Event, Place, Value, decode_string, push_name};
-use crate::formats::document::{is_document, root_of};
+use crate::formats::document::{is_named, root_of};
 use crate::formats::format::{FIRST_WORD, PROGRAM};
 use crate::formats::pattern::{Pattern, Role};
 use crate::formats::set::{BY_VALUES, MessageId};
 use crate::formats::transport::{is_first_word, names_program};
 use crate::stage::entry::general::Syntax;
-
-/// A search calls `t.$date` `t__date`, but a sender's metadata has it as `t_date`.
-fn words(name: &str) -> impl Iterator<Item = &str> {
-    name.split('_').filter(|word| !word.is_empty())
-}
+use crate::stage::json_scan::is_document;
 
 impl Event {
     /// Adds the first built-in message whose values match, and returns whether there is one.
@@ -70,18 +66,31 @@ impl Event {
         if message.has_pattern && !message.values.is_empty() && is_document(self.message()) {
             return None;
         }
-        for value in message.values.iter().filter(|value| value.is_required) {
-            let length = self.text.len();
-            let place = self.named_value(context, id, &value.name)?;
-            let found = value.pattern.find(&self.text[place]);
 
+        let length = self.text.len();
+        self.matched_values.clear();
+        let has_values = (0..message.values.len())
+            .filter(|value| message.values[*value].is_required)
+            .all(|value| self.match_value(context, id, value).is_some());
+
+        let end = has_values.then(|| message.pattern.find(self.message())).flatten();
+        if end.is_none() {
             self.text.truncate(length);
-            found?;
         }
-        Some((id, message.pattern.find(self.message())?))
+        Some((id, end?))
     }
 
-    /// Like [`Self::add_layer`], with the captures of the message's values.
+    /// Adds a value of a message to [`Self::matched_values`], if it matches.
+    fn match_value(&mut self, context: Context<'_>, id: MessageId, index: usize) -> Option<()> {
+        let value = &context.formats.message(id).values[index];
+        let place = self.named_value(context, id, &value.name)?;
+        let end = value.pattern.find(&self.text[place.clone()])?;
+
+        self.matched_values.push((index, place, end));
+        Some(())
+    }
+
+    /// Like [`Self::add_layer`], with the captures of the message's values. It must be the last one that was tested.
     fn add_with_values(&mut self, context: Context<'_>, found: (MessageId, usize)) -> Option<Place> {
         let values = &context.formats.message(found.0).values;
         let first = self.captures.len();
@@ -90,11 +99,15 @@ impl Event {
             return inner;
         }
 
-        for value in values.iter().filter(|value| !value.pattern.roles.is_empty()) {
-            let Some(place) = self.named_value(context, found.0, &value.name) else { continue };
-            let Some(end) = value.pattern.find(&self.text[place.clone()]) else { continue };
-
-            for (role, part) in value.pattern.captures(&self.text[place.clone()], end, &mut self.scratch) {
+        for optional in (0..values.len()).filter(|value| !values[*value].is_required) {
+            self.match_value(context, found.0, optional);
+        }
+        for (value, place, end) in
+            self.matched_values.drain(..).filter(|(value, ..)| !values[*value].pattern.roles.is_empty())
+        {
+            for (role, part) in
+                values[value].pattern.captures(&self.text[place.clone()], end, &mut self.scratch)
+            {
                 let Role::Field(name) = role else {
                     unreachable!("the pattern of a value captures only fields")
                 };
@@ -136,7 +149,7 @@ impl Event {
 
         let labels = context.formats.labels().filter(|_| id.is_custom);
         let (_, value) =
-            context.metadata.iter().copied().chain(labels).find(|(other, _)| words(other).eq(words(name)))?;
+            context.metadata.iter().copied().chain(labels).find(|(other, _)| is_named(other, name))?;
         Some(self.append(value))
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use self::unwrap::Context;
 use super::backtrack::CaptureScratch;
 use super::derived::Derived;
-use super::document::Document;
+use super::document::{Document, is_named};
 use super::format::{Format, Message};
 use super::pattern::Role;
 use super::set::{Formats, MessageId};
@@ -92,6 +92,10 @@ pub struct Event {
     document_text: Option<usize>,
     /// The program's message that has matched by its values. Only messages of the same format can follow it.
     named: Option<MessageId>,
+    /// For the message that was tested last, the index and the place of each matching value, and the end of its match.
+    matched_values: Vec<(usize, Place, usize)>,
+    /// The texts on which the built-in patterns were tested, and the results.
+    tested: Vec<(Place, Option<(MessageId, usize)>)>,
     /// The structured metadata, if a layer can read it.
     metadata: Vec<Value>,
     /// The JSON fields and the pairs.
@@ -203,6 +207,7 @@ impl Event {
         self.document.clear();
         self.document_text = None;
         self.named = None;
+        self.tested.clear();
         self.metadata.clear();
         self.pairs.clear();
         self.has_read_pairs = false;
@@ -367,17 +372,24 @@ impl Event {
         let own = scope.map(|text| self.texts[text].pairs.clone()).unwrap_or_default();
 
         // An envelope has its own `time` or `level`, and the text of a message must not stand in for a named value.
-        let (first, second): (&[Value], &[Value]) = match message.values.is_empty() {
-            false => (&self.pairs[own], &self.metadata),
-            true if id.is_custom => (&self.pairs[own.start..], &self.pairs[..own.start]),
-            true => (&self.pairs[own.start..], &[]),
+        let (first, second, metadata): (&[Value], &[Value], &[Value]) = match message.values.is_empty() {
+            false => (&self.pairs[own], &[], &self.metadata),
+            true if id.is_custom => (&self.pairs[own.start..], &self.pairs[..own.start], &[]),
+            true => (&self.pairs[own.start..], &[], &[]),
         };
 
         value.evaluate(&mut self.text, &|text, name| {
-            let sources = if message.has_capture(name) { [captures, &[]] } else { [first, second] };
-            let found =
-                sources.into_iter().flatten().find(|value| self.names[value.name.clone()] == *name)?;
+            let is_it = |value: &&Value| self.names[value.name.clone()] == *name;
+            let is_alike = |value: &&Value| is_named(&self.names[value.name.clone()], name);
 
+            let found = match captures.iter().find(is_it) {
+                Some(capture) => capture,
+                None => [first, second, metadata]
+                    .into_iter()
+                    .find_map(|values| values.iter().find(is_it))
+                    .or_else(|| metadata.iter().find(is_alike))
+                    .filter(|_| !message.has_capture(name))?,
+            };
             is_present(&text[found.text.clone()]).then(|| found.text.clone())
         })
     }

@@ -7,11 +7,11 @@
 //! on that.
 
 use super::{Event, Layer, Place, Text, decode_string};
-use crate::formats::document::is_document;
 use crate::formats::ordinary::is_ordinary;
 use crate::formats::set::{EMBEDDED, Formats, MessageId};
 use crate::formats::{requests, transport};
 use crate::stage::entry::pairs::starts_with_pair;
+use crate::stage::json_scan::is_document;
 
 /// The maximum number of nested envelopes.
 const DEPTH_MAX: usize = 8;
@@ -39,7 +39,7 @@ impl Event {
             }
 
             let has_document = self.named.is_none() && is_document(self.message());
-            if has_document && depth == 0 && self.is_ordinary_document(context) {
+            if has_document && depth == 0 && self.is_ordinary_document(context, &untrimmed) {
                 return;
             }
 
@@ -60,10 +60,21 @@ impl Event {
         }
     }
 
-    fn is_ordinary_document(&self, context: Context<'_>) -> bool {
-        context.formats.custom().is_empty()
+    fn is_ordinary_document(&self, context: Context<'_>, untrimmed: &Place) -> bool {
+        (*untrimmed == self.message || context.formats.custom().is_empty())
             && self.first_word(context).is_none()
-            && is_ordinary(self.message())
+            && is_ordinary(self.message(), context.formats)
+    }
+
+    /// The first built-in message that matches a text. A text that was tested after a prefix is often the next message.
+    fn find_built_in(&mut self, place: Place) -> Option<(MessageId, usize)> {
+        if let Some((_, found)) = self.tested.iter().find(|(other, _)| *other == place) {
+            return *found;
+        }
+
+        let found = Formats::find_built_in(&self.text[place.clone()]);
+        self.tested.push((place, found));
+        found
     }
 
     /// Returns the message of the document that was read.
@@ -93,7 +104,7 @@ impl Event {
     /// Returns the message inside the current text, if it has one.
     fn apply_built_in(&mut self, context: Context<'_>) -> Option<Place> {
         let formats = context.formats;
-        let found = self.find_repaired(context).or_else(|| Formats::find_built_in(self.message()));
+        let found = self.find_repaired(context).or_else(|| self.find_built_in(self.message.clone()));
         if let Some(named) = self.named {
             return self.add_layer(formats, found.filter(|(id, _)| id.format == named.format)?);
         }
@@ -158,18 +169,18 @@ impl Event {
         for _ in 0..PREFIXES_MAX {
             rest.start += transport::prefix_length(&self.text[rest.clone()])?;
 
-            let text = &self.text[rest.clone()];
-            let inner = Formats::find_built_in(text);
             let is_better = match found {
-                None => inner.is_some() || is_document(text),
+                None => is_document(&self.text[rest.clone()]) || self.find_built_in(rest.clone()).is_some(),
                 // The name of a container is no log prefix. A timestamp stays, because the format reads it.
                 Some(found) if is_certain(found) => {
                     !self.message()[..rest.start - self.message.start].contains(&b':')
                 }
                 Some((_, end)) => {
-                    inner.is_some_and(is_certain)
-                        && !Formats::find_built_in(self.message()[end..].trim_ascii_start())
-                            .is_some_and(is_certain)
+                    let own =
+                        self.message.end - self.message()[end..].trim_ascii_start().len()..self.message.end;
+
+                    self.find_built_in(rest.clone()).is_some_and(is_certain)
+                        && !self.find_built_in(own).is_some_and(is_certain)
                 }
             };
             if is_better {

@@ -7,7 +7,7 @@ use std::ops::{ControlFlow, Range};
 
 use super::{escapes, pairs};
 use crate::stage::extract::Flow;
-use crate::stage::json_scan::{DEPTH_MAX, skip_space, string_end};
+use crate::stage::json_scan::{DEPTH_MAX, is_document, skip_space, string_end};
 use crate::stage::text::push_name;
 
 /// A field with a longer name is ignored. Nested JSON repeats its prefixes in every name.
@@ -123,7 +123,7 @@ impl<'a> Scanner<'a> {
 
             self.name.clear();
             match self.line[self.at] {
-                b'{' if self.is_at_object() => drop(self.json(0)?),
+                b'{' if is_document(&self.line[self.at..]) => drop(self.json(0)?),
                 b'{' => self.at += 1,
                 b'=' => self.pair(before)?,
                 _ => self.skip_quotation(),
@@ -161,10 +161,6 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    fn is_at_object(&self) -> bool {
-        self.line[self.at..].strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""))
-    }
-
     /// Reads a string in double quotes. If it is not closed, only the quote is consumed.
     fn string(&mut self) -> Option<&'a [u8]> {
         self.at += 1;
@@ -193,7 +189,7 @@ impl<'a> Scanner<'a> {
     fn pair(&mut self, before: &[u8]) -> ControlFlow<Flow> {
         self.at += 1;
         let rest = &self.line[self.at..];
-        let key = pairs::key_before(before).filter(|_| !rest.starts_with(b"=") && !self.is_at_object());
+        let key = pairs::key_before(before).filter(|_| !rest.starts_with(b"=") && !is_document(rest));
         let Some(key) = key else { return ControlFlow::Continue(()) };
         push_name(self.name, key);
         if rest.starts_with(b"\"") {
