@@ -1,45 +1,26 @@
 //! Finds the captures of a pattern that is known to match.
 //!
 //! The engines of `regex-automata` that report captures take a step for each byte, which is most of the cost of a format.
-//! Log patterns consist of literals and of runs of one class, which this engine reads in tight loops. It gives up after a
-//! number of steps that is linear in the text, and the caller then uses the library.
+//! Log patterns consist of literals and of runs of one class, which this engine reads in tight loops. The next byte decides
+//! most choices, so few are kept for later. The engine gives up after a number of steps that is linear in the text, and the
+//! caller then uses the library.
 
 use regex_automata::util::primitives::NonMaxUsize;
-use regex_syntax::hir::{Class, Hir, HirKind, Look, Repetition};
 
-const INSTRUCTIONS_MAX: usize = 4096;
+use super::program::{Choice, END, Instruction, Program, Run};
+
 /// These two limit the time, and the size of the stack.
 const STEPS_PER_BYTE: usize = 32;
 const STEPS_MAX: usize = 1 << 16;
 
-type ByteSet = Box<[bool; 256]>;
-
-#[derive(Debug)]
-enum Instruction {
-    Literal(Box<[u8]>),
-    /// As many bytes of a set as possible.
-    Run {
-        set: ByteSet,
-        min: usize,
-        max: usize,
-    },
-    /// Continues at the first instruction, or else at the second.
-    Split(usize, usize),
-    Jump(usize),
-    Save(usize),
-    End,
-    WordBoundary,
-}
-
-#[derive(Debug)]
-enum Frame {
-    /// Continues with an instruction at each position from `at` down to `last`.
-    Retry {
-        next: usize,
-        at: usize,
-        last: usize,
-    },
-    Restore(usize, Option<NonMaxUsize>),
+/// Continues with an instruction at each position from `at` down to `last`.
+#[derive(Clone, Copy, Debug)]
+struct Retry {
+    next: usize,
+    at: usize,
+    last: usize,
+    /// The number of saved positions that stay valid.
+    saved: usize,
 }
 
 /// Buffers kept from line to line.
@@ -47,188 +28,115 @@ enum Frame {
 pub(super) struct CaptureScratch {
     /// The start and the end of each group.
     pub(super) slots: Vec<Option<NonMaxUsize>>,
-    stack: Vec<Frame>,
+    /// The slots and the positions on the current path.
+    saved: Vec<(usize, usize)>,
+    stack: Vec<Retry>,
 }
 
-#[derive(Debug)]
-pub(super) struct Program(Vec<Instruction>);
-
 impl Program {
-    /// Returns `None` for an expression that is large or unusual.
-    pub(super) fn compile(hir: &Hir) -> Option<Self> {
-        let mut program = Program(Vec::new());
-
-        program.add(hir).map(|()| program)
-    }
-
-    fn push(&mut self, instruction: Instruction) -> Option<()> {
-        (self.0.len() < INSTRUCTIONS_MAX).then(|| self.0.push(instruction))
-    }
-
-    /// Reserves the place of an instruction whose target is not known yet.
-    fn reserve(&mut self) -> Option<usize> {
-        self.push(Instruction::End).map(|()| self.0.len() - 1)
-    }
-
-    fn add(&mut self, hir: &Hir) -> Option<()> {
-        match hir.kind() {
-            HirKind::Empty => Some(()),
-            HirKind::Literal(literal) => self.push(Instruction::Literal(literal.0.clone())),
-            HirKind::Class(_) => self.push(Instruction::Run { set: byte_set(hir)?, min: 1, max: 1 }),
-            HirKind::Look(Look::End) => self.push(Instruction::End),
-            HirKind::Look(Look::WordAscii) => self.push(Instruction::WordBoundary),
-            HirKind::Look(_) => None,
-            HirKind::Concat(parts) => parts.iter().try_for_each(|part| self.add(part)),
-            HirKind::Alternation(branches) => self.add_alternation(branches),
-            HirKind::Repetition(repetition) => self.add_repetition(repetition),
-            HirKind::Capture(group) => {
-                self.push(Instruction::Save(2 * group.index as usize))?;
-                self.add(&group.sub)?;
-                self.push(Instruction::Save(2 * group.index as usize + 1))
-            }
-        }
-    }
-
-    fn add_alternation(&mut self, branches: &[Hir]) -> Option<()> {
-        let (last, others) = branches.split_last()?;
-        let mut jumps = Vec::new();
-
-        for branch in others {
-            let split = self.reserve()?;
-            self.add(branch)?;
-            jumps.push(self.reserve()?);
-            self.0[split] = Instruction::Split(split + 1, self.0.len());
-        }
-        self.add(last)?;
-
-        for jump in jumps {
-            self.0[jump] = Instruction::Jump(self.0.len());
-        }
-        Some(())
-    }
-
-    fn add_repetition(&mut self, Repetition { min, max, greedy, sub }: &Repetition) -> Option<()> {
-        if *greedy && let Some(set) = byte_set(sub) {
-            return self.push(Instruction::Run {
-                set,
-                min: *min as usize,
-                max: max.map_or(usize::MAX, |max| max as usize),
-            });
-        }
-        if *max != Some(1) && sub.properties().minimum_len()? == 0 {
-            return None;
-        }
-
-        (0..*min).try_for_each(|_| self.add(sub))?;
-        let mut splits = Vec::new();
-        for _ in 0..max.map_or(1, |max| max - min) {
-            splits.push(self.reserve()?);
-            self.add(sub)?;
-        }
-        if max.is_none() {
-            self.push(Instruction::Jump(splits[0]))?;
-        }
-
-        let end = self.0.len();
-        for split in splits {
-            self.0[split] =
-                if *greedy { Instruction::Split(split + 1, end) } else { Instruction::Split(end, split + 1) };
-        }
-        Some(())
-    }
-
     /// Fills the slots of the match that ends at `end`. Returns `None` if it has given up.
-    pub(super) fn run(&self, text: &[u8], end: usize, scratch: &mut CaptureScratch) -> Option<()> {
-        let CaptureScratch { slots, stack } = scratch;
-        let is_word =
-            |at: usize| text.get(at).is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
-        let mut steps_left = (self.0.len() + STEPS_PER_BYTE * end).min(STEPS_MAX);
-        let mut next: usize = 0;
+    pub(super) fn run(&self, whole: &[u8], end: usize, scratch: &mut CaptureScratch) -> Option<()> {
+        let CaptureScratch { slots, saved, stack } = scratch;
+        let text = &whole[..end];
+        let mut steps_left = (self.nodes.len() + STEPS_PER_BYTE * end).min(STEPS_MAX);
+        let mut next = self.start;
         let mut at: usize = 0;
         stack.clear();
+        saved.clear();
 
-        while let Some(instruction) = self.0.get(next) {
-            let rest = &text[at..end];
+        loop {
+            let node = &self.nodes[next];
             let start = at;
-            let mut holds = true;
-            next += 1;
+            next = node.next;
 
-            match instruction {
-                Instruction::Literal(literal) => {
-                    at += literal.iter().zip(rest).take_while(|(a, b)| a == b).count();
-                    holds = at - start == literal.len();
+            let holds = match &node.instruction {
+                Instruction::Fixed(sets) => {
+                    at += sets
+                        .iter()
+                        .zip(&text[at..])
+                        .take_while(|(set, byte)| set.has(usize::from(**byte)))
+                        .count();
+                    at - start == sets.len()
                 }
-                Instruction::Run { set, min, max } => {
-                    let rest = &rest[..rest.len().min(*max)];
-                    at += rest.iter().position(|byte| !set[usize::from(*byte)]).unwrap_or(rest.len());
-                    holds = at - start >= *min;
-                    if at - start > *min {
-                        stack.push(Frame::Retry { next, at: at - 1, last: start + min });
+                Instruction::Run(run) => {
+                    at += run.length_in(&text[at..]);
+                    if run.is_ambiguous && at - start > run.min {
+                        stack.push(Retry { next, at: at - 1, last: start + run.min, saved: saved.len() });
                     }
+                    at - start >= run.min
                 }
-                Instruction::Split(first, second) => {
-                    stack.push(Frame::Retry { next: *second, at, last: at });
-                    next = *first;
-                }
-                Instruction::Jump(target) => next = *target,
+                Instruction::Split { other, choices } => loop {
+                    match choices[symbol(text, at)] {
+                        Choice::Repeat => at += 1,
+                        Choice::Neither => break false,
+                        Choice::Only(target) => {
+                            next = usize::from(target);
+                            break true;
+                        }
+                        Choice::Both => {
+                            stack.push(Retry { next: *other, at, last: at, saved: saved.len() });
+                            break true;
+                        }
+                    }
+                },
                 Instruction::Save(slot) => {
-                    stack.push(Frame::Restore(
-                        *slot,
-                        std::mem::replace(&mut slots[*slot], NonMaxUsize::new(at)),
-                    ));
+                    saved.push((*slot, at));
+                    true
                 }
-                Instruction::End => holds = at == text.len(),
-                Instruction::WordBoundary => holds = is_word(at) != at.checked_sub(1).is_some_and(is_word),
-            }
+                Instruction::End => at == whole.len(),
+                Instruction::WordBoundary => is_word(whole.get(at)) != is_word(whole[..at].last()),
+                Instruction::Match => break,
+            };
 
             steps_left = steps_left.checked_sub(1 + at - start)?;
             if !holds {
-                (next, at) = self.backtrack(text, stack, slots)?;
+                let retry = self.backtrack(text, stack)?;
+                saved.truncate(retry.saved);
+                (next, at) = (retry.next, retry.at);
             }
         }
+
+        saved.iter().for_each(|(slot, at)| slots[*slot] = NonMaxUsize::new(*at));
         Some(())
     }
 
-    /// The instruction and the position of the next attempt.
-    fn backtrack(
-        &self,
-        text: &[u8],
-        stack: &mut Vec<Frame>,
-        slots: &mut [Option<NonMaxUsize>],
-    ) -> Option<(usize, usize)> {
+    /// The next attempt.
+    fn backtrack(&self, text: &[u8], stack: &mut Vec<Retry>) -> Option<Retry> {
         loop {
-            match stack.pop()? {
-                Frame::Restore(slot, value) => slots[slot] = value,
-                Frame::Retry { next, at, last } => {
-                    let found = match &self.0[next..] {
-                        [Instruction::Literal(literal), ..]
-                        | [Instruction::Save(_), Instruction::Literal(literal), ..] => {
-                            (last..at + 1).rfind(|at| text.get(*at) == literal.first())
-                        }
-                        _ => Some(at),
-                    };
-                    let Some(at) = found else { continue };
+            let retry = stack.pop()?;
+            let first = &self.first[retry.next];
+            let Some(at) = (retry.last..retry.at + 1).rfind(|at| first.has(symbol(text, *at))) else {
+                continue;
+            };
 
-                    if at > last {
-                        stack.push(Frame::Retry { next, at: at - 1, last });
-                    }
-                    return Some((next, at));
-                }
+            if at > retry.last {
+                stack.push(Retry { at: at - 1, ..retry });
             }
+            return Some(Retry { at, ..retry });
         }
     }
 }
 
-fn byte_set(hir: &Hir) -> Option<ByteSet> {
-    let class = match hir.kind() {
-        HirKind::Class(Class::Bytes(class)) => class.clone(),
-        HirKind::Class(Class::Unicode(class)) => class.to_byte_class()?,
-        _ => return None,
-    };
+impl Run {
+    fn length_in(&self, text: &[u8]) -> usize {
+        let text = &text[..text.len().min(self.max)];
+        let stop = match self.stops[..] {
+            [_, _, _, ..] => text.iter().position(|byte| !self.set[usize::from(*byte)]),
+            [one, other] => memchr::memchr2(one, other, text),
+            [only] => memchr::memchr(only, text),
+            [] => None,
+        };
 
-    let mut set = Box::new([false; 256]);
-    class.iter().for_each(|range| set[usize::from(range.start())..=usize::from(range.end())].fill(true));
-    Some(set)
+        stop.unwrap_or(text.len())
+    }
+}
+
+fn symbol(text: &[u8], at: usize) -> usize {
+    text.get(at).map_or(END, |byte| usize::from(*byte))
+}
+
+fn is_word(byte: Option<&u8>) -> bool {
+    byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
 }
 
 #[cfg(test)]
@@ -263,6 +171,21 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_samples_never_need_the_library() {
+        for format in built_in() {
+            for pattern in format.messages.iter().map(|message| &message.pattern) {
+                let program = Program::compile(&pattern.hir).unwrap();
+                let mut scratch = CaptureScratch { slots: vec![None; 300], ..CaptureScratch::default() };
+
+                for line in format.sample_lines() {
+                    let Some(end) = pattern.find(line.as_bytes()) else { continue };
+                    assert!(program.run(line.as_bytes(), end, &mut scratch).is_some(), "{line}");
+                }
+            }
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
 
@@ -274,7 +197,7 @@ mod tests {
 
             for text in texts {
                 let mut expected = vec![None; regex.group_info().slot_len()];
-                let mut scratch = CaptureScratch { slots: expected.clone(), stack: Vec::new() };
+                let mut scratch = CaptureScratch { slots: expected.clone(), ..CaptureScratch::default() };
 
                 if regex.search_slots(&Input::new(&text).anchored(Anchored::Yes), &mut expected).is_some()
                     && program.run(text.as_bytes(), expected[1].unwrap().get(), &mut scratch).is_some()

@@ -3,7 +3,6 @@
 //! Skip indexes rely on the letters and digits of a value being in the line. In the built-in formats, only a few names
 //! have other values, which [`may_be_generated`] knows. A set of custom formats lists its own constant fields.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::definition::ValueDefinition;
@@ -73,7 +72,7 @@ pub(super) enum Part {
 #[derive(Debug)]
 pub(super) enum Derived {
     Template(Vec<Part>),
-    Lookup { from: String, values: BTreeMap<String, String> },
+    Lookup { from: String, values: Vec<(String, String)> },
     FirstOf(Vec<Derived>),
 }
 
@@ -92,7 +91,7 @@ impl Derived {
             ValueDefinition::Lookup { from, values } => {
                 check_field_name(from)?;
                 values.values().try_for_each(|value| check_constant(target, value))?;
-                Ok(Derived::Lookup { from: from.clone(), values: values.clone() })
+                Ok(Derived::Lookup { from: from.clone(), values: Vec::from_iter(values.clone()) })
             }
             ValueDefinition::FirstOf(all) => all
                 .iter()
@@ -118,7 +117,7 @@ impl Derived {
         match self {
             _ if !constants(field).is_empty() => false,
             Derived::Template(parts) => matches!(parts[..], [Part::Literal(_)]),
-            Derived::Lookup { values, .. } => values.values().any(|value| !value.is_empty()),
+            Derived::Lookup { values, .. } => values.iter().any(|(_, value)| !value.is_empty()),
             Derived::FirstOf(all) => all.iter().any(|one| one.has_own_constant(field)),
         }
     }
@@ -136,7 +135,9 @@ impl Derived {
             Derived::Lookup { from, values } => {
                 let key = &text[field(text, from)?];
                 let found = values.iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(key));
-                text.extend_from_slice(found.map(|(_, value)| value).or(values.get("*"))?.as_bytes());
+                text.extend_from_slice(
+                    found.or_else(|| values.iter().find(|(known, _)| known == "*"))?.1.as_bytes(),
+                );
             }
             Derived::Template(parts) => {
                 for part in parts {

@@ -33,6 +33,14 @@ pub(super) struct ValuePattern {
     pub(super) is_required: bool,
 }
 
+/// The level or the time of a message.
+#[derive(Debug)]
+pub(super) struct HeaderValue {
+    pub(super) value: Arc<Derived>,
+    /// Whether it needs more than the captures.
+    pub(super) reads_pairs: bool,
+}
+
 /// One kind of line of a format.
 #[derive(Debug)]
 pub(super) struct Message {
@@ -41,8 +49,8 @@ pub(super) struct Message {
     pub(super) has_pattern: bool,
     pub(super) values: Vec<ValuePattern>,
     pub(super) fields: Vec<(String, Derived)>,
-    pub(super) level: Option<Arc<Derived>>,
-    pub(super) time: Option<Arc<Derived>>,
+    pub(super) level: Option<HeaderValue>,
+    pub(super) time: Option<HeaderValue>,
     /// Whether a line with it can have other fields than the general scan finds.
     pub(super) changes_fields: bool,
     /// Whether it has a message or pairs anywhere but at its end.
@@ -217,7 +225,7 @@ impl Format {
 
 /// Whether a capture is a field of the line.
 pub(super) fn is_visible(name: &str) -> bool {
-    !name.starts_with('_') && ![LEVEL, TIME, FORMAT_FIELD].contains(&name)
+    !name.starts_with('_') && !matches!(name, LEVEL | TIME | FORMAT_FIELD)
 }
 
 fn parse_selector(text: &str) -> Result<Selector, String> {
@@ -356,13 +364,19 @@ impl Compiler<'_> {
             pattern.has_capture(name) || values.iter().any(|value| value.pattern.has_capture(name))
         };
         let captured = |name: &str| has_capture(name).then(|| Arc::new(Derived::copy_of(name)));
+        let header =
+            |value: Arc<Derived>| HeaderValue { reads_pairs: value.reads(&|name| !has_capture(name)), value };
         let has_inner_text = has_inner_text(&pattern);
         let is_embedded = message.embedded == Some(true);
 
         Ok(Message {
             fields: self.fields(&message.fields)?,
-            level: self.optional(LEVEL, message.level.as_ref())?.or(level).or_else(|| captured(LEVEL)),
-            time: self.optional(TIME, message.time.as_ref())?.or(time).or_else(|| captured(TIME)),
+            level: self
+                .optional(LEVEL, message.level.as_ref())?
+                .or(level)
+                .or_else(|| captured(LEVEL))
+                .map(header),
+            time: self.optional(TIME, message.time.as_ref())?.or(time).or_else(|| captured(TIME)).map(header),
             changes_fields: has_inner_text
                 || !self.definition.fallback
                 || !values.is_empty()

@@ -5,6 +5,7 @@
 //! ```text
 //! definition   the TOML file, as it is written
 //! pattern      expands placeholders into a regular expression
+//! program      compiles a pattern for `backtrack`
 //! backtrack    finds the captures of a match
 //! derived      values that are computed from other fields
 //! format       a compiled definition
@@ -33,6 +34,7 @@ mod login_tests;
 mod matcher;
 mod ordinary;
 mod pattern;
+mod program;
 #[cfg(test)]
 mod reference;
 pub(crate) mod requests;

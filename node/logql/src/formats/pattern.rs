@@ -10,8 +10,9 @@ use regex_automata::{Anchored, Input, PatternID};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Dot, Hir, HirKind, Look};
 
-use super::backtrack::{CaptureScratch, Program};
+use super::backtrack::CaptureScratch;
 use super::grok;
+use super::program::Program;
 use crate::timestamp::DATETIME;
 
 /// The maximum nesting of placeholders.
@@ -167,6 +168,16 @@ impl Pattern {
         self.names().any(|other| other == name)
     }
 
+    /// The longest literal outside all groups, which each match contains. It may be empty.
+    pub(super) fn required_literal(&self) -> &[u8] {
+        let HirKind::Concat(parts) = self.hir.kind() else { return &[] };
+        let literals = parts
+            .iter()
+            .filter_map(|part| if let HirKind::Literal(text) = part.kind() { Some(&*text.0) } else { None });
+
+        literals.max_by_key(|text| text.len()).unwrap_or_default()
+    }
+
     fn compiled(&self) -> &Compiled {
         self.compiled.get_or_init(|| {
             // The matcher has already found the match, so a DFA would only repeat its work.
@@ -209,7 +220,6 @@ impl Pattern {
         scratch.slots.resize(regex.group_info().slot_len(), None);
 
         if program.as_ref().and_then(|program| program.run(text, end, scratch)).is_none() {
-            scratch.slots.fill(None);
             regex.search_slots(&Input::new(text).range(..end).anchored(Anchored::Yes), &mut scratch.slots);
         }
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, LazyLock, Mutex};
 
+use memchr::memmem::Finder;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::built_in::built_in;
@@ -14,7 +15,6 @@ use super::derived::FORMAT_FIELD;
 use super::document::{Roots, is_named, root_of};
 use super::format::{Format, Message, PATTERN_BYTES_MAX};
 use super::matcher::Matcher;
-use super::pattern::Pattern;
 use super::transport::{is_first_word, names_program};
 use crate::ast::{self, LabelFilter, MatchOp, Stage};
 use crate::cancellation::is_cancelled;
@@ -27,18 +27,31 @@ pub(crate) const FORMATS_LABEL: &str = "__formats__";
 const CUSTOM_BYTES_MAX: usize = 48 << 10;
 /// The number of compiled sets that are kept.
 const CACHED_SETS_MAX: usize = 16;
+/// A shorter literal occurs in too many lines to rule out a pattern.
+const LITERAL_BYTES_MIN: usize = 4;
 /// The keys of a definition that a query does not need.
 const UNUSED_KEYS: [&str; 8] =
     ["samples", "description", "search", "time_zone", "time_layout", "multiline", "continuation", "prelude"];
 
 /// The built-in messages that match a text from its start.
-static BY_TEXT: LazyLock<Index> = LazyLock::new(|| {
-    let (ids, patterns): (_, Vec<&Pattern>) = by_priority(built_in(), false)
+static BY_TEXT: LazyLock<TextIndex> = LazyLock::new(|| {
+    let (prefixed, others): (Vec<_>, Vec<_>) = by_priority(built_in(), false)
         .filter(|(_, message)| message.values.is_empty() && !message.is_embedded)
-        .map(|(id, message)| (id, &message.pattern))
-        .unzip();
+        .partition(|(_, message)| {
+            message.has_prefix && message.pattern.required_literal().len() >= LITERAL_BYTES_MIN
+        });
+    let index = |messages: &[(MessageId, &Message)]| Index {
+        matcher: Matcher::unlimited(messages.iter().map(|(_, message)| &message.pattern)),
+        ids: messages.iter().map(|(id, _)| *id).collect(),
+    };
 
-    Index { matcher: Matcher::unlimited(patterns.into_iter()), ids }
+    TextIndex {
+        prefixed: prefixed
+            .iter()
+            .map(|one| (Finder::new(one.1.pattern.required_literal()), index(&[*one])))
+            .collect(),
+        others: index(&others),
+    }
 });
 /// The built-in messages that match named values, each with the roots of the names that it requires.
 pub(super) static BY_VALUES: LazyLock<Vec<(Roots, MessageId)>> = LazyLock::new(|| {
@@ -55,10 +68,11 @@ pub(super) static EMBEDDED: LazyLock<MessageId> = LazyLock::new(|| {
     by_priority(built_in(), false).find(|(_, message)| message.is_embedded).expect("`access-log` has it").0
 });
 
-/// A message of a format in a set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A message of a format in a set. Of two built-in or two custom ones, the lower one has priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MessageId {
     pub(super) is_custom: bool,
+    is_in_fallback: bool,
     pub(super) format: usize,
     message: usize,
 }
@@ -75,12 +89,19 @@ impl Index {
     }
 }
 
+struct TextIndex {
+    /// A pattern that starts with any text would keep the DFA reading most sentences, so a search for its literal comes first.
+    prefixed: Vec<(Finder<'static>, Index)>,
+    others: Index,
+}
+
 fn by_priority(formats: &[Arc<Format>], is_custom: bool) -> impl Iterator<Item = (MessageId, &Message)> {
     let mut order: Vec<usize> = (0..formats.len()).collect();
     order.sort_by_key(|format| formats[*format].definition.fallback);
 
     order.into_iter().flat_map(move |format| {
-        let ids = (0..).map(move |message| MessageId { is_custom, format, message });
+        let is_in_fallback = formats[format].definition.fallback;
+        let ids = (0..).map(move |message| MessageId { is_custom, is_in_fallback, format, message });
         ids.zip(&formats[format].messages)
     })
 }
@@ -297,7 +318,14 @@ impl Formats {
 
     /// The first message that matches a text, and the end of the match.
     pub(super) fn find_built_in(text: &[u8]) -> Option<(MessageId, usize)> {
-        BY_TEXT.find(text)
+        let TextIndex { prefixed, others } = &*BY_TEXT;
+        let found = others.find(text);
+
+        let better = prefixed.iter().take_while(|(_, index)| found.is_none_or(|(id, _)| index.ids[0] < id));
+        better
+            .filter(|(literal, _)| literal.find(text).is_some())
+            .find_map(|(_, index)| index.find(text))
+            .or(found)
     }
 
     fn conditional(&self) -> &[MessageId] {
@@ -306,9 +334,7 @@ impl Formats {
 
     /// The custom messages with conditions that can apply to the stream, and have priority over another message.
     pub(super) fn conditional_before(&self, other: Option<MessageId>) -> impl Iterator<Item = MessageId> {
-        let rank = |id: MessageId| (self.format(id).definition.fallback, id.format, id.message);
-        let is_before =
-            move |id: &MessageId| !is_cancelled() && other.is_none_or(|other| rank(*id) < rank(other));
+        let is_before = move |id: &MessageId| !is_cancelled() && other.is_none_or(|other| *id < other);
         let is_selected =
             |id: &MessageId| self.stream.as_ref().is_none_or(|stream| stream.selected[id.format]);
 
@@ -326,6 +352,7 @@ impl Formats {
         }
     }
 
+    #[inline]
     pub(super) fn message(&self, id: MessageId) -> &Message {
         &self.format(id).messages[id.message]
     }

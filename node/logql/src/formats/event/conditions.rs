@@ -4,7 +4,7 @@
 //! and also labels.
 
 use super::unwrap::Context;
-use super::{Event, Place, Value, decode_string, push_name};
+use super::{Event, Place, Value, decode_string};
 use crate::formats::document::{is_named, root_of};
 use crate::formats::format::{FIRST_WORD, PROGRAM};
 use crate::formats::pattern::{Pattern, Role};
@@ -113,11 +113,7 @@ impl Event {
                 };
                 let text = place.start + part.start..place.start + part.end;
 
-                self.captures.push(Value {
-                    name: push_name(&mut self.names, name),
-                    text,
-                    syntax: Syntax::Bare,
-                });
+                self.captures.push(Value::new(&mut self.names, name, text, Syntax::Bare));
             }
         }
         self.layers.last_mut().expect("the layer was just added").captures = Some(first..self.captures.len());
@@ -125,11 +121,7 @@ impl Event {
         if self.metadata.is_empty() {
             for (name, value) in context.metadata {
                 let text = self.append(value);
-                self.metadata.push(Value {
-                    name: push_name(&mut self.names, name),
-                    text,
-                    syntax: Syntax::Bare,
-                });
+                self.metadata.push(Value::new(&mut self.names, name, text, Syntax::Bare));
             }
         }
         inner

@@ -6,10 +6,10 @@
 
 use std::net::IpAddr;
 
-use super::{Event, Place, Value, is_present, push_name};
+use super::{Event, Layer, Place, Value, is_present, name_bit};
 use crate::formats::derived::{Derived, FORMAT_FIELD};
 use crate::formats::format::{Message, is_visible};
-use crate::formats::set::{Formats, MessageId};
+use crate::formats::set::Formats;
 use crate::ip::without_mapping;
 use crate::stage::entry::general::Syntax;
 
@@ -19,22 +19,23 @@ const IDENTITY_FIELDS: [&str; 6] = ["client_ip", "dest_ip", "user", "action", "o
 impl Event {
     /// Reads the fields of a recognized line.
     pub(crate) fn read_fields(&mut self, formats: &Formats) {
-        let is_fallback = |id: MessageId| !id.is_custom && formats.message(id).is_fallback;
+        let is_program = |layer: &Layer| !layer.id.is_custom && !layer.is_generic;
         self.read_pairs(formats);
         self.fields.clear();
+        self.field_names = 0;
 
-        self.add_layers(formats, 0, |id| id.is_custom);
+        self.add_layers(formats, 0, |layer| layer.id.is_custom);
         let custom = self.fields.len();
         let named = self.named;
-        self.add_layers(formats, 0, |id| Some(id) == named);
-        self.add_layers(formats, 0, |id| !id.is_custom && !is_fallback(id) && Some(id) != named);
-        self.add_format_name(formats, |id| !id.is_custom && !is_fallback(id));
-        self.add_format_name(formats, |id| id.is_custom);
+        self.add_layers(formats, 0, |layer| Some(layer.id) == named);
+        self.add_layers(formats, 0, |layer| is_program(layer) && Some(layer.id) != named);
+        self.add_format_name(formats, is_program);
+        self.add_format_name(formats, |layer| layer.id.is_custom);
 
         let own = self.fields.len();
         for text in self.texts.iter().filter(|text| !text.is_hidden && !text.is_wrapper) {
             for pair in &self.pairs[text.pairs.clone()] {
-                if !self.is_replaced(pair, own) {
+                if self.field_names & pair.bit == 0 || !self.is_replaced(pair, own) {
                     self.fields.push(pair.clone());
                 }
             }
@@ -43,9 +44,11 @@ impl Event {
             self.insert_wrappers(custom, own > 0);
         }
 
-        self.add_layers(formats, self.fields.len(), is_fallback);
+        self.add_layers(formats, self.fields.len(), |layer| {
+            layer.is_generic && formats.message(layer.id).changes_fields
+        });
         if own == 0 {
-            self.add_format_name(formats, |id| formats.message(id).changes_fields);
+            self.add_format_name(formats, |layer| formats.message(layer.id).changes_fields);
         }
         self.fields.retain(|field| !field.text.is_empty() || field.syntax != Syntax::Bare);
     }
@@ -54,7 +57,7 @@ impl Event {
     fn is_replaced(&self, pair: &Value, fields: usize) -> bool {
         let name = &self.names[pair.name.clone()];
 
-        self.fields[..fields].iter().any(|field| {
+        self.fields[..fields].iter().filter(|field| field.bit == pair.bit).any(|field| {
             let own = &self.names[field.name.clone()];
 
             own.eq_ignore_ascii_case(name)
@@ -96,10 +99,10 @@ impl Event {
     }
 
     /// Adds the fields of some layers, starting with the innermost. Of the fields from `first` on, each name has one value.
-    fn add_layers(&mut self, formats: &Formats, first: usize, is_selected: impl Fn(MessageId) -> bool) {
+    fn add_layers(&mut self, formats: &Formats, first: usize, is_selected: impl Fn(&Layer) -> bool) {
         for layer in (0..self.layers.len()).rev() {
             let id = self.layers[layer].id;
-            if !is_selected(id) {
+            if !is_selected(&self.layers[layer]) {
                 continue;
             }
 
@@ -119,7 +122,7 @@ impl Event {
                     && matches!(value, Derived::Lookup { from, .. } if from == name);
                 let original =
                     is_translation.then(|| self.evaluate(&Derived::copy_of(name), message, layer)).flatten();
-                let field = Value { name: push_name(&mut self.names, name), text, syntax: Syntax::Bare };
+                let field = Value::new(&mut self.names, name, text, Syntax::Bare);
                 let count = self.fields.len();
 
                 // If a built-in format translates the line's own value into a common one, searches find both.
@@ -132,33 +135,36 @@ impl Event {
     }
 
     /// An invalid value is added as an empty one, which still hides the pairs of its name.
+    #[inline]
     fn add(&mut self, value: Value, first: usize) {
         let name = &self.names[value.name.clone()];
-        let is_same = |field: &Value| !field.text.is_empty() && self.names[field.name.clone()] == *name;
+        let is_same = |field: &Value| {
+            field.bit == value.bit && !field.text.is_empty() && self.names[field.name.clone()] == *name
+        };
 
-        if is_visible(name) && !self.fields[first..].iter().any(is_same) {
+        if is_visible(name)
+            && (self.field_names & value.bit == 0 || !self.fields[first..].iter().any(is_same))
+        {
+            self.field_names |= value.bit;
             let text = normalize(name, &self.text, value.text).unwrap_or_default();
             self.fields.push(Value { text, ..value });
         }
     }
 
-    fn add_format_name(&mut self, formats: &Formats, is_selected: impl Fn(MessageId) -> bool) {
-        let Some(layer) = self.layers.iter().rfind(|layer| is_selected(layer.id)) else { return };
+    fn add_format_name(&mut self, formats: &Formats, is_selected: impl Fn(&Layer) -> bool) {
+        let Some(layer) = self.layers.iter().rfind(|layer| is_selected(layer)) else { return };
         let start = self.text.len();
 
         self.text.extend_from_slice(formats.format(layer.id).name().as_bytes());
-        self.fields.push(Value {
-            name: push_name(&mut self.names, FORMAT_FIELD),
-            text: start..self.text.len(),
-            syntax: Syntax::Bare,
-        });
+        self.field_names |= name_bit(FORMAT_FIELD);
+        self.fields.push(Value::new(&mut self.names, FORMAT_FIELD, start..self.text.len(), Syntax::Bare));
     }
 }
 
 /// The common names for addresses hold nothing else, and have neither a zone nor the prefix `::ffff:`.
 fn normalize(name: &str, text: &[u8], place: Place) -> Option<Place> {
     let value = &text[place.clone()];
-    if !matches!(name, "client_ip" | "dest_ip") {
+    if !matches!(name, "client_ip" | "dest_ip") || is_ipv4(value) {
         return is_present(value).then_some(place);
     }
 
@@ -167,4 +173,38 @@ fn normalize(name: &str, text: &[u8], place: Place) -> Option<Place> {
     let start = place.end - unmapped.len();
 
     address.parse::<IpAddr>().is_ok().then(|| start..start + address.len())
+}
+
+/// Accepts the same texts as the standard library's parser, in a fraction of its time.
+fn is_ipv4(mut text: &[u8]) -> bool {
+    for is_last in [false, false, false, true] {
+        let ([b'2', b'5', b'0'..=b'5', rest @ ..]
+        | [b'2', b'0'..=b'4', b'0'..=b'9', rest @ ..]
+        | [b'1', b'0'..=b'9', b'0'..=b'9', rest @ ..]
+        | [b'1'..=b'9', b'0'..=b'9', rest @ ..]
+        | [b'0'..=b'9', rest @ ..]) = text
+        else {
+            return false;
+        };
+
+        match rest {
+            [b'.', rest @ ..] => text = rest,
+            _ => return is_last && rest.is_empty(),
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use proptest::proptest;
+
+    proptest! {
+        #[test]
+        fn an_address_is_what_the_standard_library_accepts(text in r"([12]?[0-6]{1,2}\.){2,4}[0-6]{0,3}") {
+            assert_eq!(super::is_ipv4(text.as_bytes()), text.parse::<Ipv4Addr>().is_ok());
+        }
+    }
 }

@@ -6,16 +6,18 @@
 mod conditions;
 mod fields;
 mod unwrap;
+mod value;
 
 use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
 use self::unwrap::Context;
+use self::value::{NameSet, Value, name_bit};
 use super::backtrack::CaptureScratch;
 use super::derived::Derived;
 use super::document::{Document, is_named};
-use super::format::{Format, Message};
+use super::format::{Format, HeaderValue, Message};
 use super::pattern::Role;
 use super::set::{Formats, MessageId};
 use crate::search::level::Level;
@@ -32,6 +34,8 @@ type Place = Range<usize>;
 #[derive(Debug)]
 struct Layer {
     id: MessageId,
+    /// Whether it is a built-in fallback, such as a header.
+    is_generic: bool,
     text: Place,
     /// The length of the match.
     matched: usize,
@@ -61,14 +65,6 @@ impl Text {
     fn copy(place: Place, source: Place) -> Self {
         Text { place, source, ..Text::default() }
     }
-}
-
-#[derive(Clone, Debug)]
-struct Value {
-    /// A range of [`Event::names`].
-    name: Range<usize>,
-    text: Place,
-    syntax: Syntax,
 }
 
 /// What the formats make of one line. Its buffers are kept from line to line.
@@ -102,6 +98,8 @@ pub struct Event {
     pairs: Vec<Value>,
     has_read_pairs: bool,
     fields: Vec<Value>,
+    /// The names of the fields that the formats have set.
+    field_names: NameSet,
     formats: Vec<Arc<Format>>,
     level: Option<Level>,
     time: Option<Place>,
@@ -137,11 +135,11 @@ impl Formats {
         event.formats.clear();
         event.formats.extend(event.layers.iter().map(|layer| self.format(layer.id).clone()));
         event.formats.dedup_by(|inner, outer| Arc::ptr_eq(inner, outer));
-        event.time = event.first(self, |message| message.time.as_deref(), |_, place| Some(place));
+        event.time = event.first(self, |message| message.time.as_ref(), |_, place| Some(place));
 
         let outer = event.time.clone();
         let unless_outer = |_: &[u8], place: Place| Some(place).filter(|place| outer.as_ref() != Some(place));
-        event.inner_time = event.first(self, |message| message.time.as_deref(), unless_outer);
+        event.inner_time = event.first(self, |message| message.time.as_ref(), unless_outer);
         !event.layers.is_empty()
     }
 }
@@ -252,11 +250,7 @@ impl Event {
 
             match role {
                 Role::Field(name) => {
-                    self.captures.push(Value {
-                        name: push_name(&mut self.names, name),
-                        text: place,
-                        syntax: Syntax::Bare,
-                    });
+                    self.captures.push(Value::new(&mut self.names, name, place, Syntax::Bare));
                 }
                 Role::Message => inner = Some(place),
                 Role::JsonMessage => {
@@ -294,21 +288,32 @@ impl Event {
         let Event { text, names, pairs, protected, general, spare: values, .. } = self;
         values.clear();
         for part in &mut self.texts {
-            part.pairs.start = pairs.len();
+            let source = &text[part.place.clone()];
+            part.pairs = pairs.len()..pairs.len();
+            if memchr::memchr2(b'=', b'{', source).is_none() {
+                continue;
+            }
+
+            // Only captures have a place in the line. One copy serves all pairs without escapes.
+            let copy = text.len() + values.len();
+            values.extend_from_slice(source);
             let mut add = |mut field: general::Field<'_>| {
-                let start = text.len() + values.len();
-                values.extend_from_slice(field.value());
-                pairs.push(Value {
-                    name: push_name(names, field.name),
-                    text: start..text.len() + values.len(),
-                    syntax: field.syntax,
-                });
+                let value = field.value();
+                let start = match value.first().and_then(|first| source.element_offset(first)) {
+                    Some(offset) => copy + offset,
+                    None => {
+                        values.extend_from_slice(value);
+                        text.len() + values.len() - value.len()
+                    }
+                };
+                let place = start..start + value.len();
+                pairs.push(Value::new(names, field.name, place, field.syntax));
 
                 if names.len() < NAME_BYTES_MAX { Flow::Continue } else { Flow::Done }
             };
 
             if part.is_spaced {
-                general::scan_spaced(&text[part.place.clone()], general, &mut add);
+                general::scan_spaced(source, general, &mut add);
             } else {
                 general::scan(&text[..part.place.end], part.place.start, protected, general, &mut add);
             }
@@ -338,32 +343,33 @@ impl Event {
 
     /// The level in the line's header.
     pub(crate) fn read_level(&mut self, formats: &Formats) -> Option<Level> {
-        self.first(formats, |message| message.level.as_deref(), |text, place| Level::of_word(&text[place]))
+        self.first(formats, |message| message.level.as_ref(), |text, place| Level::of_word(&text[place]))
     }
 
     /// The first valid value of the layers. Custom formats go first, and then the outer ones.
     fn first<T>(
         &mut self,
         formats: &Formats,
-        value_of: fn(&Message) -> Option<&Derived>,
+        value_of: fn(&Message) -> Option<&HeaderValue>,
         parse: impl Fn(&[u8], Place) -> Option<T>,
     ) -> Option<T> {
         let count = self.layers.len();
-        let mut order =
-            [true, false].into_iter().flat_map(|is_custom| (0..count).map(move |layer| (is_custom, layer)));
+        let passes = if formats.custom().is_empty() { count..2 * count } else { 0..2 * count };
 
-        order.find_map(|(is_custom, layer)| {
-            let message =
-                formats.message(Some(self.layers[layer].id).filter(|id| id.is_custom == is_custom)?);
-            let value = value_of(message)?;
+        passes.map(|step| step.checked_sub(count).map_or((true, step), |layer| (false, layer))).find_map(
+            |(is_custom, layer)| {
+                let message =
+                    formats.message(Some(self.layers[layer].id).filter(|id| id.is_custom == is_custom)?);
+                let HeaderValue { value, reads_pairs } = value_of(message)?;
 
-            self.capture(formats, layer);
-            if value.reads(&|name| !message.has_capture(name)) {
-                self.read_pairs(formats);
-            }
-            let place = self.evaluate(value, message, layer)?;
-            parse(&self.text, place)
-        })
+                self.capture(formats, layer);
+                if *reads_pairs {
+                    self.read_pairs(formats);
+                }
+                let place = self.evaluate(value, message, layer)?;
+                parse(&self.text, place)
+            },
+        )
     }
 
     fn evaluate(&mut self, value: &Derived, message: &Message, layer: usize) -> Option<Place> {
@@ -379,7 +385,8 @@ impl Event {
         };
 
         value.evaluate(&mut self.text, &|text, name| {
-            let is_it = |value: &&Value| self.names[value.name.clone()] == *name;
+            let bit = name_bit(name);
+            let is_it = |value: &&Value| value.bit == bit && self.names[value.name.clone()] == *name;
             let is_alike = |value: &&Value| is_named(&self.names[value.name.clone()], name);
 
             let found = match captures.iter().find(is_it) {
@@ -398,11 +405,6 @@ impl Event {
 /// Logs write a hyphen where they have no value.
 fn is_present(value: &[u8]) -> bool {
     !matches!(value, b"" | b"-")
-}
-
-fn push_name(names: &mut String, name: &str) -> Range<usize> {
-    names.push_str(name);
-    names.len() - name.len()..names.len()
 }
 
 /// Appends the decoded contents of a JSON string.

@@ -222,7 +222,15 @@ impl Event {
         let rest = self.message.start + matched..self.message.end;
         let scope = if message.values.is_empty() { Some(self.current_text) } else { self.document_text };
 
-        self.layers.push(Layer { id, text: self.message.clone(), matched, scope, captures: None });
+        let is_generic = !id.is_custom && message.is_fallback;
+        self.layers.push(Layer {
+            id,
+            is_generic,
+            text: self.message.clone(),
+            matched,
+            scope,
+            captures: None,
+        });
         if !id.is_custom {
             self.show_texts();
         }

@@ -90,7 +90,7 @@ pub(crate) fn scan_spaced(
 
     for (key, value) in pairs::spaced(text) {
         name.clear();
-        push_name(name, key);
+        pairs::push_key(name, key);
         pairs::unescape_spaced(value, decoded);
 
         if visit(Field::without_escapes(name, decoded, Syntax::Bare)) != Flow::Continue {
@@ -191,7 +191,7 @@ impl<'a> Scanner<'a> {
         let rest = &self.line[self.at..];
         let key = pairs::key_before(before).filter(|_| !rest.starts_with(b"=") && !is_document(rest));
         let Some(key) = key else { return ControlFlow::Continue(()) };
-        push_name(self.name, key);
+        pairs::push_key(self.name, key);
         if rest.starts_with(b"\"") {
             return self.string_value(Syntax::Quoted);
         }

@@ -1,7 +1,26 @@
 //! Finds the ends of the keys and values of `key=value` pairs, which may be part of a sentence.
 
+static KEY_BYTES: [bool; 256] = alphanumeric_or(b"_.-@/");
+/// The usual bytes of a value, which cannot end it.
+static PLAIN_BYTES: [bool; 256] = alphanumeric_or(b"_.-@/:");
+
+const fn alphanumeric_or(mut others: &[u8]) -> [bool; 256] {
+    let mut set = [false; 256];
+    let mut byte: u8 = 0;
+
+    while byte.is_ascii() {
+        set[byte as usize] = byte.is_ascii_alphanumeric();
+        byte += 1;
+    }
+    while let [byte, rest @ ..] = others {
+        set[*byte as usize] = true;
+        others = rest;
+    }
+    set
+}
+
 fn is_key_byte(byte: &u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"_.-@/".contains(byte)
+    KEY_BYTES[usize::from(*byte)]
 }
 
 /// The key at the end of a text, without the hyphens of a command line flag.
@@ -19,20 +38,34 @@ pub(crate) fn starts_with_pair(text: &[u8]) -> bool {
 /// next pair of a list such as `a=1,b=2`, and excludes the punctuation of a sentence.
 pub(crate) fn bare_value(text: &[u8]) -> &[u8] {
     // The pairs in a URL or a distinguished name belong to the value.
-    let (mut depth, mut has_pairs, mut end) = (0_usize, false, 0_usize);
-    while let Some(byte) = text.get(end) {
+    let mut has_pairs = false;
+    let mut depth: usize = 0;
+    let mut end = text.iter().position(|byte| !PLAIN_BYTES[usize::from(*byte)]).unwrap_or(text.len());
+
+    while let Some(byte) = text.get(end).filter(|byte| **byte > b' ') {
         match byte {
             b'(' | b'[' | b'{' => depth += 1,
             b')' | b']' | b'}' if depth == 0 => break,
             b')' | b']' | b'}' => depth -= 1,
             b'?' | b'=' => has_pairs = true,
             b',' | b';' | b'&' | b'|' if !has_pairs && starts_with_pair(&text[end + 1..]) => break,
-            ..=b' ' => break,
             _ => {}
         }
         end += 1;
     }
-    &text[..text[..end].iter().rposition(|byte| !b",;.:".contains(byte)).map_or(end, |last| last + 1)]
+    &text[..text[..end]
+        .iter()
+        .rposition(|byte| !matches!(byte, b',' | b';' | b'.' | b':'))
+        .map_or(end, |last| last + 1)]
+}
+
+/// Appends the name of a [`key_before`], which is ASCII and does not start with a digit.
+pub(super) fn push_key(name: &mut String, key: &[u8]) {
+    static NAME_BYTES: [bool; 256] = alphanumeric_or(b"");
+
+    key.iter().for_each(|byte| {
+        name.push(if NAME_BYTES[usize::from(*byte)] { char::from(byte & 0x7f) } else { '_' })
+    });
 }
 
 /// The keys and values of a text in which a value ends at the next word that is followed by `=`.
