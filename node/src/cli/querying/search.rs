@@ -21,6 +21,10 @@ static LOGQL: LazyLock<Regex> = LazyLock::new(|| {
         .expect("the expression is valid")
 });
 
+/// Text in double quotes, such as a pattern, which may look like LogQL.
+static PHRASE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r#"(?s)"([^"\\]|\\.)*""#).expect("the expression is valid"));
+
 /// Short flags with a number, without the dash. Unknown ones must fail instead of silently excluding lines.
 static NUMERIC_FLAG: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^q?([a-zA-Z][0-9]+|[ABC](=[0-9]+)?)$").expect("the expression is valid"));
@@ -28,7 +32,8 @@ static NUMERIC_FLAG: LazyLock<Regex> =
 /// Whether a query is meant as LogQL. `502` and `2026-12-18` are valid arithmetic, but are meant as text.
 fn is_logql(query: &str, is_metric: bool) -> bool {
     let is_sum = query.contains(['+', '*']) || is_metric;
-    LOGQL.is_match(query) || parse(query).is_ok() && (is_sum || query.contains(['{', '(']))
+    let outline = PHRASE.replace_all(query, "\"\"");
+    LOGQL.is_match(&outline) || parse(query).is_ok() && (is_sum || query.contains(['{', '(']))
 }
 
 /// The LogQL for the positional arguments. `is_metric` says that the flags ask for a metric query.
@@ -86,6 +91,7 @@ mod tests {
         {
             assert!(!is_logql(search, false), "{search}");
         }
+        assert!(!is_logql(r#"log_pattern="call({id=<_>})""#, false));
         assert!(is_logql("502", true));
     }
 }
