@@ -123,8 +123,11 @@ fn check_panel(Panel { function, field, by, filters, .. }: &Panel) -> Result<()>
         *function == Function::Count || !field.is_empty(),
         "every `function` except `count` needs a `field`"
     );
-    let optional = [field, by].into_iter().filter(|name| !name.is_empty());
-    optional.chain(filters.iter().map(|filter| &filter.name)).try_for_each(|name| check_name(name))
+
+    let field = Some(field.as_str()).filter(|name| !name.is_empty());
+    let groups = by.split(',').filter(|_| !by.is_empty());
+    let filtered = filters.iter().map(|filter| filter.name.as_str());
+    field.into_iter().chain(groups).chain(filtered).try_for_each(check_name)
 }
 
 /// Names become part of LogQL queries, where they cannot be quoted.
@@ -155,6 +158,7 @@ mod tests {
             (with_panel(json!({"type": "pie"})), "unknown variant `pie`"),
             (with_panel(json!({"function": "p95"})), "panel 2: every `function`"),
             (with_panel(json!({"by": "a) or (b"})), "panel 2: invalid name"),
+            (with_panel(json!({"by": "a,b,"})), "panel 2: invalid name \"\""),
             (with_panel(json!({"field": "1st"})), "panel 2: invalid name"),
             (with_panel(json!({"query": "x".repeat(BYTES_MAX)})), "too large"),
         ] {
