@@ -79,7 +79,7 @@ async function histogram(page, lines, { from, to, width }) {
     for (let at = 0; at < count; at++) {
       svg.dispatchEvent(new PointerEvent("pointermove", { clientX: left + ((at + 0.5) * width) / count }));
       await Promise.resolve();
-      texts.push(document.querySelector(".ticks small").textContent.split(": ")[1]);
+      texts.push(document.querySelector(".times .caption").textContent.split(": ")[1]);
     }
     return texts;
   };
@@ -89,10 +89,14 @@ async function histogram(page, lines, { from, to, width }) {
   await leadsTo(page, svg, bars[at], { position: { x: ((at + 0.5) * (await svg.boundingBox()).width) / bars.length, y: 20 } });
 }
 
-async function sidebar(page, lines) {
+async function sidebar(page, lines, { ofAllHosts }) {
   const items = (name) => page.locator(`aside section:has(h2:text-is("${name}")) li`);
   const names = ["level", "host", "route"];
-  for (const name of names) await becomes(async () => (await cells(items(name), ".value", "small")).sort(), tally(groupBy(lines, (line) => line[name])));
+  for (const name of names) {
+    const expected = tally(groupBy(name === "host" ? ofAllHosts : lines, (line) => line[name]));
+    await becomes(async () => (await cells(items(name), ".value", "small")).sort(), expected);
+  }
+
   const name = pick(names);
   const value = pick(lines.filter((line) => line[name]))[name];
   await leadsTo(page, items(name).filter({ hasText: value }).locator("small"), lines.filter((line) => line[name] === value));
@@ -161,13 +165,16 @@ void run({}, async ({ site, newPage }) => {
     const [to, app, [search, matches]] = [from + length, `round${round}`, SEARCHES[(SEED + round) % SEARCHES.length]];
     const stored = generate(from, to, width);
     await push(site, [...groupBy(stored, ({ host }) => host)].map(([host, lines]) => [{ app, host }, lines.map(({ t, text, level }) => [t, text, { detected_level: level }])]));
-    const lines = stored.filter((line) => ns(from) <= line.t && line.t < ns(to) && matches(line));
+    const inRange = stored.filter(({ t }) => ns(from) <= t && t < ns(to));
+    const lines = inRange.filter(matches);
+    // The list of hosts ignores the filter on the host.
+    const ofAllHosts = inRange.filter((line) => matches({ ...line, host: "" }));
     const hash = `${search}&is=app:${app}&from=${new Date(from).toISOString()}&to=${new Date(to).toISOString()}&columns=route&by=route`;
     step(`seed ${SEED}: ${lines.length} lines for ${hash}`);
     await page.goto(`${site.url}#${hash}`);
     await lists(page, lines.toReversed());
     await button(page, "Newest first").click();
     await lists(page, lines);
-    for (const check of [histogram, sidebar, download, topValues, patterns]) await check(page, lines, { from, to, width });
+    for (const check of [histogram, sidebar, download, topValues, patterns]) await check(page, lines, { from, to, width, ofAllHosts });
   }
 });

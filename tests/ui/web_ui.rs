@@ -62,6 +62,11 @@ fn a_silent_host_is_found_silenced_and_retired_in_a_browser() {
     run_script("hosts.cjs");
 }
 
+#[test]
+fn clicks_change_the_filters_and_the_time_range_in_a_browser() {
+    run_script("filters.cjs");
+}
+
 fn run_script(name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
     if !Path::new(CHROMIUM).exists() {

@@ -3,7 +3,7 @@
 import { Component, type JSX } from "preact";
 import type { Counts } from "./counts";
 import { grouped, many } from "./number";
-import { ticks } from "./ticks";
+import { scaleLabel, scaleTop, ticks } from "./ticks";
 import { brief, lasted, zone } from "./when";
 
 interface Props {
@@ -11,6 +11,8 @@ interface Props {
   readonly counts: Counts;
   readonly isLive: boolean;
   readonly isPartial: boolean;
+  /** Whether the list is shown, whose position the histogram marks. */
+  readonly hasList: boolean;
   zoom(from: number, to: number): void;
 }
 
@@ -21,7 +23,7 @@ interface State {
   width: number;
 }
 
-const HEIGHT = 46;
+const HEIGHT = 80;
 
 export class Bars extends Component<Props, State> {
   override state: State = { drag: undefined, over: -1, width: 0 };
@@ -47,8 +49,8 @@ export class Bars extends Component<Props, State> {
     return state !== this.state || this.stateOf(next) !== this.drawn || next.counts !== this.props.counts;
   }
 
-  private stateOf({ counts, isPartial, isLive }: Readonly<Props>): string {
-    return `${counts.changes} ${isLive} ${zone.name} ${isPartial}`;
+  private stateOf({ counts, isPartial, isLive, hasList }: Readonly<Props>): string {
+    return `${counts.changes} ${isLive} ${zone.name} ${isPartial} ${hasList}`;
   }
 
   override componentDidUpdate(): void {
@@ -67,7 +69,7 @@ export class Bars extends Component<Props, State> {
     const { newest, oldest } = this.shown;
     const from = bars[0]?.at ?? 0;
     const at = (moment: number): number => Math.min(bars.length, Math.max(0, (moment - from) / step));
-    const hasSeen = newest > 0 && newest >= from && oldest < from + bars.length * step;
+    const hasSeen = this.props.hasList && newest > 0 && newest >= from && oldest < from + bars.length * step;
     this.mark?.setAttribute("x", String(Math.min(at(oldest), bars.length - 0.5)));
     this.mark?.setAttribute("width", String(hasSeen ? Math.max(0.5, at(newest) - at(oldest)) : 0));
   }
@@ -114,8 +116,9 @@ export class Bars extends Component<Props, State> {
     const count = pointed ? pointed.error + pointed.warn + pointed.other : 0;
     const bad = pointed ? [pointed.error && many(pointed.error, "error"), pointed.warn && many(pointed.warn, "warning")].filter(Boolean).join(", ") : "";
     const interval = lasted(step).replace(/^an? /, "");
-    const says = pointed ? `${brief(Math.max(pointed.at, counts.from))}: ${grouped(count)}${bad && `, ${bad}`}` : counts.total ? `up to ${grouped(most)} per ${interval}` : "";
-    const height = (lines: number): number => (lines ? Math.max(1, (lines / most) * HEIGHT) : 0);
+    const says = pointed ? `${brief(Math.max(pointed.at, counts.from))}: ${grouped(count)}${bad && `, ${bad}`}` : `Lines per ${interval}`;
+    const top = scaleTop(most);
+    const height = (lines: number): number => (lines ? Math.max(1, (lines / top) * HEIGHT) : 0);
     const stack = bars.map((bar, at) => {
       const [error, warn, other] = [height(bar.error), height(bar.warn), height(bar.other)];
       const rect = (kind: string, high: number, below: number) => high > 0 && <rect class={kind} x={at + 0.1} y={HEIGHT - below - high} width={0.8} height={high} />;
@@ -123,11 +126,14 @@ export class Bars extends Component<Props, State> {
     });
     return (
       <div class="times">
+        <small class="caption">{says}</small>
+        <div class="scale" aria-hidden="true">{[top, top / 2, 0].map((count) => <span>{scaleLabel(count)}</span>)}</div>
         <svg ref={(svg) => void (this.svg = svg)} viewBox={`0 0 ${Math.max(1, bars.length)} ${HEIGHT + 3}`} preserveAspectRatio="none" role="img"
           aria-label={`Log volume by level, up to ${many(most, "line")} per ${interval}`}
           onPointerDown={this.down} onPointerMove={this.move} onPointerUp={this.up} onPointerLeave={() => this.setState({ over: -1 })}>
           {pointed && <rect class="over" x={over} y={0} width={1} height={HEIGHT} />}
           {isPartial && <rect class="missing" x={0} y={0} width={bars.length} height={HEIGHT} />}
+          <path class="grid" d={`M0 .5H${bars.length}M0 ${HEIGHT / 2}H${bars.length}`} />
           {stack}
           {unread > 0 && <rect class="unread" x={0} y={0} width={unread} height={HEIGHT} />}
           {drag && <rect class="drag" x={Math.min(...drag)} y={0} width={Math.abs(drag[0] - drag[1]) + 1} height={HEIGHT} />}
@@ -136,7 +142,6 @@ export class Bars extends Component<Props, State> {
         </svg>
         {isPartial && <small class="warn">incomplete</small>}
         <div class="ticks" aria-hidden="true">
-          <small>{says}</small>
           {ticks(from, to, width).map(({ at, text }) => <span key={at} style={{ left: `${((at - from) / (to - from)) * 100}%` }}>{text}</span>)}
         </div>
       </div>

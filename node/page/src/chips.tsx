@@ -19,7 +19,7 @@ export function FilterChips({ filters, isMetric, change }: Props): JSX.Element {
     return (
       <span class={`chip${filter.not ? " not" : ""}${isIgnored ? " ignored" : ""}`}>
         <span title={isIgnored ? "Only label filters apply to a metric query" : typedForm(filter)}>
-          {subject}<bdi>{value.split(/(<_>)/).map((part) => (part === "<_>" ? <i>{part}</i> : part))}</bdi>
+          {subject}<bdi>{value.split(/(<[_*]>)/).map((part, at) => (at % 2 ? <i>{part}</i> : part))}</bdi>
         </span>
         <button type="button" class="invert" title={filter.not ? "Show only these lines" : "Hide these lines"}
           aria-label={`Invert filter ${describeFilter(filter)}`}

@@ -4,7 +4,7 @@ import { ask, bounds, hub, instantBefore, isAborted, Refused, type NumbersAnswer
 import { findMixedLabels } from "./extraction";
 import { overRange, perInterval, type Span } from "./intervals";
 import { tone, type Tone } from "./line";
-import { fetcherOf, type Fetcher } from "./loader";
+import { fetcherOf, messageOf, type Fetcher } from "./loader";
 import { LEVEL, SERVICE, SITE, type Source } from "./query";
 import { warningsOf, type Warning } from "./warnings";
 import { DAY, HOUR, MINUTE, SECOND } from "./when";
@@ -27,6 +27,9 @@ export interface Facet {
   readonly source: Source;
   /** Whether rarer values may have been left out. */
   readonly isTruncated?: boolean;
+  /** Whether the values are still being counted. */
+  readonly isPending?: boolean;
+  readonly warning?: string;
 }
 
 const STEPS = [10, 20, 50, 100, 200, 500, 1, 2, 5, 10, 15, 30].map((step, place) => (place < 6 ? step : step * SECOND))
@@ -82,8 +85,9 @@ export class Counts {
     this.stopping.abort();
   }
 
-  /** The names of labels come from the month before `sampleEnd`. */
-  async count(sampleEnd = this.to): Promise<void> {
+  /** The names of labels come from the month before `sampleEnd`. `unfiltered` has the query that counts the values of each
+   * name that the search filters by. */
+  async count(sampleEnd = this.to, unfiltered: ReadonlyMap<string, string> = new Map()): Promise<void> {
     const began = performance.now();
     let width = this.to - this.from <= AT_ONCE ? this.bars.length : 4;
     try {
@@ -101,7 +105,9 @@ export class Counts {
       }
       this.isDone = true;
       this.changed();
-      await this.values(sampleEnd);
+      await this.values(sampleEnd, unfiltered);
+      this.changed();
+      await Promise.all([...unfiltered].map(([name, query]) => this.countAlternatives(name, query)));
     } catch (error) {
       if (!isAborted(error)) this.problem = error instanceof Refused ? error.message : String(error);
     }
@@ -138,7 +144,7 @@ export class Counts {
     this.total++;
   }
 
-  private async values(sampleEnd: number): Promise<void> {
+  private async values(sampleEnd: number, unfiltered: ReadonlyMap<string, string>): Promise<void> {
     if (!this.total) return;
     const names = await this.labels(sampleEnd);
     const by = [...new Set([LEVEL, ...(hub.hasSites ? [SITE] : []), ...names])];
@@ -147,7 +153,9 @@ export class Counts {
     try {
       // One query counts all labels. The node rejects it if there are too many series.
       const series = await overRange(this.fetcher, (window) => `sum by (${by.join(", ")}) (count_over_time(${this.query} ${window}))`, this);
-      this.facets = tidy(by.map((name) => ({ name, values: tally(series, name), source: sourceOf(name) })));
+      this.facets = tidy(by.map((name) => (
+        { name, values: tally(series, name), source: sourceOf(name), isPending: unfiltered.has(name) }
+      )));
     } catch (error) {
       if (!(error instanceof Refused) || error.status !== 400) throw error;
       for (const name of by) {
@@ -155,6 +163,27 @@ export class Counts {
         this.changed();
       }
     }
+  }
+
+  /** Replaces the values of a label with those that it has without its own filters. */
+  private async countAlternatives(name: string, query: string): Promise<void> {
+    const selected = this.facets.find((facet) => facet.name === name);
+    if (!selected) return;
+
+    // These queries read other streams, so their warnings do not apply to the search.
+    let warning = "";
+    const fetcher = fetcherOf(this.stopping.signal, ({ text }) => (warning = text));
+    let facet = selected;
+    try {
+      const mixed = await findMixedLabels(fetcher, query, [name], this);
+      facet = await topValues(fetcher, name, mixed.length ? "line" : "label", query, this);
+    } catch (error) {
+      if (isAborted(error)) throw error;
+      warning = messageOf(error);
+    }
+
+    this.facets = this.facets.map((one) => (one === selected ? { ...facet, warning, isPending: false } : one));
+    this.changed();
   }
 
   private async labels(sampleEnd: number): Promise<string[]> {
@@ -167,7 +196,10 @@ export class Counts {
     const useful = (found.detectedLabels ?? []).filter(({ label, cardinality }) => label !== SERVICE && label !== LEVEL && cardinality <= CARDINALITY_MAX);
     const rank = (label: string): number => (/^(host|hostname|instance|node|machine)$/.test(label) ? 0 : 1);
     useful.sort((one, other) => rank(one.label) - rank(other.label) || one.cardinality - other.cardinality);
-    return [SERVICE, ...useful.slice(0, LABELS).map(({ label }) => label)];
+
+    // The order must not depend on the filters, or a list would move when one of its values is selected.
+    const names = useful.slice(0, LABELS).map(({ label }) => label).sort();
+    return [SERVICE, ...names.sort((one, other) => rank(one) - rank(other))];
   }
 }
 
@@ -202,10 +234,10 @@ function tally(series: readonly Series[], name: string): Valued[] {
 /** Omits labels that repeat the values of an earlier one, such as the label that `service_name` is derived from. */
 function tidy(facets: readonly Facet[]): Facet[] {
   const seen = new Set<string>();
-  return facets.filter(({ name, values }) => {
+  return facets.filter(({ name, values, isPending }) => {
     const said = values.map(([value, count]) => `${value} ${count}`);
     const isNews = said.some((one) => !seen.has(one));
     said.forEach((one) => seen.add(one));
-    return isNews || name === LEVEL || (name === SITE && hub.hasSites);
+    return isNews || isPending || name === LEVEL || (name === SITE && hub.hasSites);
   }).filter(({ values }) => values.length);
 }

@@ -7,7 +7,8 @@ import { page } from "./page";
 const KEYS: readonly (readonly [string, string])[] = [
   ["/", "search"], ["j k", "select the next or previous line"], ["d", "show or hide the line's details"], ["Enter", "show the line's context"],
   ["Esc", "back"], ["w", "toggle line wrapping"], ["o", "oldest or newest first"],
-  ["t", "time range"], ["f", "start or stop live tail"], ["Space", "pause or resume live tail; otherwise page down"], ["c", "copy the line"],
+  ["t", "time range"], ["[ ]", "earlier or later"], ["-", "zoom out"],
+  ["f", "start or stop live tail"], ["Space", "pause or resume live tail; otherwise page down"], ["c", "copy the line"],
   ["l", "lines"], ["x", "what changed"], ["p", "patterns"], ["h", "query history"], ["?", "help"],
 ];
 

@@ -3,13 +3,14 @@
 import { render, type JSX } from "preact";
 import { aroundText, contextOf, isSearchView, write, type Search, type View } from "./address";
 import { AlertsView } from "./alerts/view";
-import { needsLogin, tenant } from "./api";
+import { base, needsLogin, tenant } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
 import { Changes } from "./changes/view";
 import { MeasureView } from "./charts/view";
 import { copy, CopyButton } from "./clipboard";
 import { Cluster } from "./cluster";
+import { commandOf } from "./command";
 import { mistake } from "./complete";
 import { DashboardsView } from "./dashboards/view";
 import { searchAll } from "./details/actions";
@@ -27,6 +28,7 @@ import { NavBar } from "./nav";
 import { page } from "./page";
 import { Patterns } from "./patterns/view";
 import { marker, type Kept } from "./query";
+import { RangeButtons } from "./range-buttons";
 import { currentRows } from "./rows";
 import { SavedSearches } from "./saved";
 import { hasSession, isLoggedOut, loadSession, mayRead, syncSession } from "./session";
@@ -89,7 +91,7 @@ function Top(): JSX.Element {
           type={(text) => void page.type(text)} keep={keep} setFilters={(kept) => page.refine({ kept })} leave={() => page.go({ around: undefined })}
           choose={(range) => page.go({ range, live: false, around: undefined })} />
         <History />
-        {!page.isMetric && <button type="button" class="do" onClick={() => page.go({ live: !search.live, around: undefined, view: "lines" })}>{search.live ? "Stop live tail" : "Live tail"}</button>}
+        {!page.isMetric && <button type="button" class={search.live ? "do" : "do secondary"} onClick={() => page.go({ live: !search.live, around: undefined, view: "lines" })}>{search.live ? "Stop live tail" : "Live tail"}</button>}
       </div>}
     </header>
   );
@@ -101,12 +103,12 @@ function Side(): JSX.Element {
   return (
     <aside aria-label="Filters" class={isNarrowing ? "open" : ""}>
       {isNarrowing && <button type="button" class="do close" onClick={() => { isNarrowing = false; draw(); }}>Done</button>}
+      {isLines && !search.around && <SavedSearches search={search} open={(hash) => void (location.hash = hash)} />}
       {isLines && around && <ThisLine key={around.line.t} line={around.line} keep={keep} ask={ask} />}
       {isLines && !search.around && counts && <>
-        <Facets facets={counts.facets} keep={keep} />
+        <Facets facets={counts.facets} isLoading={!counts.isSettled && !search.live && !page.error} kept={search.kept} keep={keep} />
         {feed && feed.lines.length > 0 && !search.live && counts.isSettled && <Fields key={feed.id} feed={feed} total={counts.isDone && !page.warnings.length ? counts.total : Infinity} columns={search.columns} keep={keep} column={(name) => page.toggleColumn(name)} />}
       </>}
-      {isLines && !search.around && <SavedSearches search={search} open={(hash) => void (location.hash = hash)} />}
     </aside>
   );
 }
@@ -151,7 +153,6 @@ function Lines(): JSX.Element {
   };
   return (
     <>
-      {counts && !search.around && <Bars key={`bars ${feed?.id}`} own={(one) => void (bars = one)} counts={counts} isLive={search.live} isPartial={withoutSites(page.warnings).length > 0} zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
       {values?.problem && <p class="warn partial" role="alert">
         Failed to load the values marked with ?: {values.problem.slice(0, 300)} <button type="button" class="do" onClick={() => values.retry()}>Retry</button>
       </p>}
@@ -168,6 +169,20 @@ function Lines(): JSX.Element {
         {page.details && <Details line={page.details} extracted={page.detailsFields} search={search} href={link(page.details)} close={closeDetails} />}
       </div>
     </>
+  );
+}
+
+/** The histogram, and the buttons that change its time range. */
+function Timeline(): JSX.Element {
+  const { counts, feed, search, error } = page;
+
+  return (
+    <div class="timeline">
+      {!search.live && <RangeButtons range={search.range} choose={(range) => page.go({ range })} />}
+      {counts && !(error && !feed?.lines.length) && <Bars key={feed?.id} own={(one) => void (bars = one)} counts={counts}
+        isLive={search.live} isPartial={withoutSites(page.warnings).length > 0} hasList={search.view === "lines"}
+        zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
+    </div>
   );
 }
 
@@ -188,6 +203,7 @@ function Main(): JSX.Element {
     <>
       <Head search={search} narrow={() => { isNarrowing = true; draw(); }} />
       <SitesNotice />
+      {!search.around && <Timeline />}
       {error && !(error.status === 400 && mistake(search.text, error.message)) && <div class="page"><p class="error" role="alert">{error.message.slice(0, 1000)}</p>
         {/org id/.test(error.message) && <TenantForm />}
         {error.status !== 400 && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}</div>}
@@ -207,10 +223,13 @@ function Main(): JSX.Element {
 /** The search as LogQL. A click shows all of a long query. */
 function GeneratedQuery(): JSX.Element {
   const query = (page.search.around && page.feed?.query) || page.query;
+  const command = commandOf({ ...page.search, range: { ...page.search.range, ...page.span } }, base.href, tenant.name);
+
   return (
     <div class="logql">
       <button type="button" title="The search as LogQL" aria-expanded={isQueryExpanded} onClick={() => { isQueryExpanded = !isQueryExpanded; draw(); }}><code>{query}</code></button>
       <CopyButton text={query}>Copy LogQL</CopyButton>
+      {!page.search.around && <CopyButton text={command}>Copy command</CopyButton>}
     </div>
   );
 }
@@ -303,6 +322,7 @@ const globalKeys: Record<string, () => void> = {
     box?.focus();
   },
   t: () => press(".when"),
+  ...Object.fromEntries(["[", "]", "-"].map((key) => [key, () => press(`[aria-keyshortcuts="${key}"]`)])),
   "?": showHelp,
 };
 

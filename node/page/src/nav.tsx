@@ -1,6 +1,7 @@
 // The navigation bar: links to the main views, the theme switch and the user.
 
 import type { ComponentChildren, JSX } from "preact";
+import { useState } from "preact/hooks";
 import { isSearchView, write, type View } from "./address";
 import { AlertsBadge } from "./alerts/badge";
 import { hub } from "./api";
@@ -35,6 +36,9 @@ function Tab({ view, children }: { view: View; children: ComponentChildren }): J
 }
 
 export function NavBar(): JSX.Element {
+  // On a phone, the style sheet hides the secondary controls of the whole page until this is set.
+  const [isExpanded, setExpanded] = useState(false);
+
   return (
     <div class="navbar">
       <a class="name" href="./">Grapevine</a>
@@ -47,6 +51,8 @@ export function NavBar(): JSX.Element {
         <Tab view="cluster">Cluster{session.clustered && may("admin") && <NodesDown />}</Tab>
         <Tab view="manual">Docs</Tab>
       </nav>
+      <button type="button" class="more-controls" aria-label="More controls" aria-expanded={isExpanded}
+        onClick={() => setExpanded(!isExpanded)}>⋯</button>
       <select aria-label="Theme" value={currentTheme()} onChange={(event) => setTheme(event.currentTarget.value as Theme)}>
         {THEMES.map((theme) => <option key={theme} value={theme}>{THEME_NAMES[theme]} theme</option>)}
       </select>

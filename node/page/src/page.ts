@@ -4,12 +4,12 @@ import { COLUMN_WIDTH, contextOf, isSearchView, read, write, type Around, type S
 import { ask, hub, Refused, timestamp, type StreamsAnswer } from "./api";
 import { countOf, Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
-import { fromTerms, withFilter } from "./filters";
+import { fromTerms, PATTERN, withAlternative, withFilter } from "./filters";
 import { hostLabel, hostOf, identity, levelOf, linesOf, OTLP_HOST, tone, type Line } from "./line";
 import { ColumnLoader, fetchLineFields, type Fetched } from "./line-fields";
 import { categorized, Live, type State } from "./live";
 import { findOldest, hasLinesInMonth } from "./oldest";
-import { FIELDS_STAGE, isLogQL, isMetric, logql, ofSite, SITE, type Kept } from "./query";
+import { FIELDS_STAGE, isLogQL, isMetric, logql, ofSite, SITE, withTerms, type Kept } from "./query";
 import { bySite, condensed, summarize } from "./sites/warnings";
 import { SORTED_LINES, type Sort } from "./sorting";
 import { distinct, warningsOf, type SiteWarning, type Warning } from "./warnings";
@@ -95,9 +95,21 @@ class Page {
     return logql(this.search.text, this.search.kept);
   }
 
+  /** For each filtered name, the query without the filters on it. A hub must not query the sites that the user has left out. */
+  get unfilteredQueries(): Map<string, string> {
+    const { text, kept } = this.search;
+    const names = kept.map(({ name }) => name).filter((name) => name && !(hub.hasSites && name === SITE));
+    return new Map(names.map((name) => [name, logql(text, kept.filter((one) => one.name !== name))]));
+  }
+
   /** A query that returns the line in the detail panel. The filter of a context may exclude its own line. */
   get detailsQuery(): string {
     return this.search.around ? logql("", []) : (this.feed?.query ?? this.query);
+  }
+
+  private get highlighted(): string {
+    const { text, kept } = this.search;
+    return isLogQL(text) ? text : withTerms(text, kept.filter(({ value, not }) => !not && !value.startsWith(PATTERN)));
   }
 
   get isMetric(): boolean {
@@ -171,15 +183,15 @@ class Page {
     else this.refine(around ? { around: { ...around, isOldestFirst: !around.isOldestFirst } } : { isOldestFirst: !this.isOldestFirst });
   }
 
-  private withFilter(filters: readonly Kept[], filter: Kept): readonly Kept[] {
+  private withSource(filter: Kept): Kept {
     // A selector would miss the lines that have this name as metadata or as a field.
     const mixed = filter.source === "label" ? this.feed?.lines.find(({ more }) => more?.[filter.name] !== undefined) : undefined;
     const source = !mixed ? filter.source : mixed.parsed?.[filter.name] === undefined ? "line" : "any";
-    return withFilter(filters, { ...filter, source });
+    return { ...filter, source };
   }
 
   keep(added: Kept | Kept[], view: View = this.search.view): void {
-    const kept = [added].flat().reduce((filters, filter) => this.withFilter(filters, filter), this.search.kept);
+    const kept = [added].flat().map((filter) => this.withSource(filter)).reduce<readonly Kept[]>(withFilter, this.search.kept);
     const changes: Partial<Search> = { kept, around: undefined, view: isSearchView(view) ? view : "lines" };
     const { range, live, around } = this.search;
 
@@ -187,6 +199,11 @@ class Page {
     if (this.details && this.details.ms < range.from && !live) this.go({ ...changes, range: { words: "", from: this.details.ms, to: range.to } });
     else if (around || (this.details && this.details.ms >= range.to)) this.go(changes);
     else this.refine(changes);
+  }
+
+  /** Selects a value in addition to the selected values of its name. */
+  addAlternative(filter: Kept): void {
+    this.refine({ kept: withAlternative(this.search.kept, this.withSource(filter)) });
   }
 
   /** Adds search terms as filters, and shows their lines. `changes` can choose another view or time range. */
@@ -248,8 +265,8 @@ class Page {
     if (!this.isSearch || this.feed !== this.found) this.feed = this.counts = undefined;
     this.live = this.liveGaps = this.around = this.selected = this.error = this.span = undefined;
     [this.waiting, this.came, this.isPaused, this.liveState] = [[], 0, false, ""];
-    const { view, around, live, text } = this.search;
-    if (!this.feed) this.sought = around ? around.text : text;
+    const { view, around, live } = this.search;
+    if (!this.feed) this.sought = around ? around.text : this.highlighted;
     if (!isSearchView(view)) return this.draw();
     if (around) void this.startAround(around);
     else if (this.isMetric && this.search.range.words !== "all") this.draw();
@@ -266,11 +283,11 @@ class Page {
   /** Creates the feed and the counts of the search. They replace the previous results when the first lines arrive, or after
    * `STAY_MS`. */
   private find(from: number, to: number, step: number): { feed: Feed; counts: Counts } {
-    const { turn, search: { text, live, columns } } = this;
+    const { turn, highlighted, search: { live, columns } } = this;
     const counts = new Counts(this.query, from, to, step, this.draw);
     const show = (): void => {
       clearTimeout(this.timer);
-      [this.feed, this.found, this.counts, this.sought] = [feed, feed, counts, text];
+      [this.feed, this.found, this.counts, this.sought] = [feed, feed, counts, highlighted];
     };
     // A live tail is too fast to fetch the fields for its columns afterwards.
     const feed = new Feed(this.query + (live && columns.length ? FIELDS_STAGE : ""), from, to, () => {
@@ -316,7 +333,7 @@ class Page {
     else this.isEmpty = false;
     // The lines are drawn first.
     await new Promise((done) => setTimeout(done, COUNT_AFTER_MS));
-    if (turn === this.turn) await Promise.all([counts.count(feed.sampleEnd), this.loadForSort(feed)]);
+    if (turn === this.turn) await Promise.all([counts.count(feed.sampleEnd, this.unfilteredQueries), this.loadForSort(feed)]);
   }
 
   private async loadForSort(feed: Feed): Promise<void> {

@@ -13,15 +13,18 @@ interface Saved {
 interface State {
   known: Saved[] | undefined;
   isNaming: boolean;
+  isExpanded: boolean;
   /** The search whose deletion awaits confirmation. Deleting it affects all users. */
   leaving: string;
   error: string;
 }
 
 const PATH = "searches";
+/** A longer list would push the filters out of view. */
+const COLLAPSED_MAX = 4;
 
 export class SavedSearches extends Component<{ readonly search: Search; open(hash: string): void }, State> {
-  override state: State = { known: undefined, isNaming: false, leaving: "", error: "" };
+  override state: State = { known: undefined, isNaming: false, isExpanded: false, leaving: "", error: "" };
 
   override componentDidMount(): void {
     void this.load();
@@ -36,7 +39,7 @@ export class SavedSearches extends Component<{ readonly search: Search; open(has
   private async tell(method: string, name: string, search?: string): Promise<void> {
     try {
       await change(method, `${PATH}/${encodeURIComponent(name)}`, search === undefined ? undefined : { search });
-      this.setState({ isNaming: false, error: "" });
+      this.setState({ isNaming: false, isExpanded: true, error: "" });
     } catch (error) {
       this.setState({ error: error instanceof Refused ? error.message : String(error) });
     }
@@ -50,21 +53,25 @@ export class SavedSearches extends Component<{ readonly search: Search; open(has
   };
 
   override render(): JSX.Element | null {
-    const { known, isNaming, leaving, error } = this.state;
+    const { known, isNaming, isExpanded, leaving, error } = this.state;
     if (!known || (!known.length && !may("write"))) return null;
     return (
       <section>
         <h2>Saved searches</h2>
         <ul>
-          {known.map(({ name, search }) => (
+          {known.slice(0, isExpanded ? undefined : COLLAPSED_MAX).map(({ name, search }) => (
             <li key={name}>
               <button type="button" class="value" onClick={() => this.props.open(search)}>{name}</button>
               {may("write") && <button type="button" class="not" onClick={() => (leaving === name ? void this.tell("DELETE", name) : this.setState({ leaving: name }))} onBlur={() => this.setState({ leaving: "" })}>
                 {leaving === name ? "confirm" : "delete"}<span class="unseen"> {name}</span></button>}
             </li>
           ))}
-          {!isNaming && may("write") && <li><button type="button" class="value" onClick={() => this.setState({ isNaming: true })}>Save this search</button></li>}
         </ul>
+        {!isNaming && may("write")
+          && <button type="button" class="do" onClick={() => this.setState({ isNaming: true })}>Save this search</button>}
+        {known.length > COLLAPSED_MAX && <button type="button" class="do" onClick={() => this.setState({ isExpanded: !isExpanded })}>
+          {isExpanded ? "Show fewer" : "Show all"}
+        </button>}
         {isNaming && <form class="name-it" onSubmit={this.save} onKeyDown={(event) => event.key === "Escape" && this.setState({ isNaming: false })}>
           <input name="name" aria-label="Search name" placeholder="Name, then Enter" maxLength={100} ref={(input) => input?.focus()} />
         </form>}

@@ -1,4 +1,4 @@
-// The sidebar: label and field values of the results or of one line. Clicking a value filters by it; `not` excludes it.
+// The sidebar: label and field values of the results or of one line.
 
 import { Component, type JSX } from "preact";
 import { hub } from "./api";
@@ -7,68 +7,22 @@ import { recentBounds } from "./charts/long-ranges";
 import { spoken } from "./complete";
 import { countOf, topValues, type Facet } from "./counts";
 import { detectFields, findExtraction, type DetectedField } from "./extraction";
+import { FacetValues } from "./facet-values";
 import type { Feed } from "./feed";
 import { commonFirst, repeatsLabel } from "./field-names";
-import { oneLine, tone, type Line } from "./line";
+import { oneLine, type Line } from "./line";
 import { fetcherOf, messageOf } from "./loader";
 import { grouped } from "./number";
+import { page } from "./page";
 import { LEVEL, parserFor, SERVICE, type Kept } from "./query";
 import { similarLines } from "./similar";
-import { withCode } from "./warning";
 import type { Warning } from "./warnings";
 import { HOUR, QUERY_LENGTH_MAX, type Range } from "./when";
 
-/** The number of values that a list starts with, and that each click adds. */
-const VALUES = 6;
-const VALUES_STEP = 50;
 const FIELDS = 8;
 
 /** The number of lines in which fields are detected. */
 const sampleSize = (): number => (hub.hasSites ? 100 : 500);
-
-/** Paths are truncated at the start, because they usually differ at the end. */
-const isPath = (value: string): boolean => /^\/.*\//.test(value);
-
-interface ValuesProps extends Facet {
-  readonly warning?: string;
-  keep(kept: Kept): void;
-}
-
-/** The most frequent values of a label or field. The list can be expanded, and then searched. */
-class Values extends Component<ValuesProps, { limit: number; filter: string }> {
-  override state = { limit: VALUES, filter: "" };
-
-  override render({ name, source, values, isTruncated, warning, keep }: ValuesProps): JSX.Element {
-    const { limit, filter } = this.state;
-    const isExpanded = limit > VALUES;
-    const matching = values.filter(([value]) => value.toLowerCase().includes(filter.toLowerCase()));
-    const more = Math.min(VALUES_STEP, matching.length - limit);
-    const kept = (value: string, not: boolean): Kept => ({ name, value, not, source: name === LEVEL ? "line" : source });
-    return (
-      <section>
-        <h2>{spoken(name)}</h2>
-        {warning && <small class="warn">Partial result: {withCode(warning)}</small>}
-        {isExpanded && <input class="input" type="search" value={filter} placeholder="Find a value" aria-label={`Find a value of ${spoken(name)}`}
-          onInput={(event) => this.setState({ filter: event.currentTarget.value })} />}
-        <ul>
-          {matching.slice(0, limit).map(([value, count]) => (
-            <li key={value}>
-              <button type="button" class="value" title={oneLine(value)} onClick={() => keep(kept(value, false))}>
-                {name === LEVEL && <i class={tone(value)} />}{isPath(value) ? <span class="path"><bdi>{oneLine(value)}</bdi></span> : oneLine(value)}
-              </button>
-              <button type="button" class="not" onClick={() => keep(kept(value, true))}>not<span class="unseen"> {value}</span></button>
-              <small class="count" onClick={() => keep(kept(value, false))}>{grouped(count)}</small>
-            </li>
-          ))}
-        </ul>
-        {isTruncated && more <= 0 && <p><small>Only the most frequent values are listed. Search for <code>{name}:value</code> to find another.</small></p>}
-        {values.length > VALUES && <button type="button" class="do" onClick={() => this.setState(more > 0 ? { limit: limit + VALUES_STEP } : { limit: VALUES, filter: "" })}>
-          {more > 0 ? `Show ${more} more` : "Show fewer"}
-        </button>}
-      </section>
-    );
-  }
-}
 
 interface FieldsProps {
   readonly feed: Feed;
@@ -81,7 +35,7 @@ interface FieldsProps {
 
 interface FieldsState {
   fields: DetectedField[];
-  values: Readonly<Record<string, Omit<ValuesProps, "keep">>>;
+  values: Readonly<Record<string, Facet>>;
   isAll: boolean;
   status: "deferred" | "loading" | "loaded";
 }
@@ -118,8 +72,9 @@ export class Fields extends Component<FieldsProps, FieldsState> {
       if (this.state.values[name]) continue;
       let warning = "";
       const fetcher = fetcherOf(this.leaving.signal, ({ text }) => (warning = text));
-      const facet = await findExtraction(fetcher, feed.query, [name], feed)
-        .then(async (source) => ({ ...(await topValues(fetcher, name, source, `${feed.query}${parserFor(source)} | ${name}!=""`, feed)), warning }))
+      const query = page.unfilteredQueries.get(name) ?? feed.query;
+      const facet = await findExtraction(fetcher, query, [name], feed)
+        .then(async (source) => ({ ...(await topValues(fetcher, name, source, `${query}${parserFor(source)} | ${name}!=""`, feed)), warning }))
         .catch((error: unknown) => ({ name, values: [], source: "any" as const, warning: messageOf(error) }));
       this.setState(({ values }) => ({ values: { ...values, [name]: facet } }));
     }
@@ -133,7 +88,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
     if (!fields.length && !hub.hasSites) return null;
     return (
       <>
-        {columns.map(({ name }) => values[name]?.values?.length || values[name]?.warning ? <Values key={name} {...values[name]} keep={keep} /> : null)}
+        {columns.map(({ name }) => values[name]?.values?.length || values[name]?.warning ? <FacetValues key={name} {...values[name]} keep={keep} /> : null)}
         <section>
           <h2>Fields as columns</h2>
           {status === "deferred" ? <button type="button" class="do" onClick={() => void this.load()}>Detect fields</button>
@@ -153,16 +108,25 @@ export class Fields extends Component<FieldsProps, FieldsState> {
 
 interface FacetsProps {
   readonly facets: readonly Facet[];
+  readonly isLoading: boolean;
+  readonly kept: readonly Kept[];
   keep(kept: Kept): void;
 }
 
+/** The previous values stay without their counts while a search runs, so that the user can select several in a row. */
 export class Facets extends Component<FacetsProps> {
-  override shouldComponentUpdate(next: Readonly<FacetsProps>): boolean {
-    return next.facets !== this.props.facets;
+  private shown: readonly Facet[] = [];
+
+  override shouldComponentUpdate({ facets, isLoading, kept }: Readonly<FacetsProps>): boolean {
+    return facets !== this.props.facets || isLoading !== this.props.isLoading || kept !== this.props.kept;
   }
 
-  override render({ facets, keep }: FacetsProps): JSX.Element {
-    return <>{facets.map((facet) => <Values key={facet.name} {...facet} keep={keep} />)}</>;
+  override render({ facets, isLoading, keep }: FacetsProps): JSX.Element {
+    const previous = this.shown.map((facet) => ({ ...facet, isPending: true }));
+    const current = facets.map((facet) => (facet.isPending && previous.find(({ name }) => name === facet.name)) || facet);
+    this.shown = isLoading && !facets.length ? previous : current;
+
+    return <>{this.shown.map((facet) => <FacetValues key={facet.name} {...facet} keep={keep} />)}</>;
   }
 }
 

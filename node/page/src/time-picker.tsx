@@ -2,7 +2,7 @@
 
 import { Component, type JSX } from "preact";
 import { page } from "./page";
-import { calendarRange, dayName, last, ownZone, readRange, shown, zone, type Range } from "./when";
+import { calendarRange, dayName, last, ownZone, readRange, shown, typedRange, zone, type Range } from "./when";
 
 const PRESETS = ["15m", "1h", "6h", "24h", "7d", "30d"];
 const CALENDAR_PRESETS = ["Previous week", "Previous month"];
@@ -14,8 +14,8 @@ interface Props {
   choose(range: Range): void;
 }
 
-export class TimePicker extends Component<Props, { isOpen: boolean; time: string }> {
-  override state = { isOpen: false, time: "" };
+export class TimePicker extends Component<Props, { isOpen: boolean; text: string; initial: string }> {
+  override state = { isOpen: false, text: "", initial: "" };
   private input: HTMLInputElement | null = null;
   private button: HTMLButtonElement | null = null;
 
@@ -24,9 +24,20 @@ export class TimePicker extends Component<Props, { isOpen: boolean; time: string
     this.props.choose(range);
   }
 
+  private toggle(): void {
+    const initial = typedRange(this.props.range);
+    this.setState({ isOpen: !this.state.isOpen, text: initial, initial }, () => {
+      this.input?.focus();
+      this.input?.select();
+    });
+  }
+
   private setZone(name: string): void {
     zone.name = name;
     page.go({}, true);
+
+    const initial = typedRange(this.props.range);
+    if (this.state.text === this.state.initial) this.setState({ text: initial, initial });
 
     // A calendar period starts at another time in the new zone.
     const period = calendarRange(this.props.range.words);
@@ -44,14 +55,15 @@ export class TimePicker extends Component<Props, { isOpen: boolean; time: string
     return (
       <div class="time-picker" tabIndex={-1} onKeyDown={this.onKeyDown} onFocusOut={(event) => event.currentTarget.contains(event.relatedTarget as Node | null) || this.setState({ isOpen: false })}>
         <button type="button" class="when" ref={(button) => void (this.button = button)} aria-expanded={isOpen} aria-haspopup="dialog"
-          onClick={() => this.setState({ isOpen: !isOpen, time: "" }, () => this.input?.focus())}>{label || shown(range)}</button>
+          onClick={() => this.toggle()}>{label || shown(range)}</button>
         {isOpen && this.menu()}
       </div>
     );
   }
 
   private menu(): JSX.Element {
-    const { time } = this.state;
+    const { text, initial } = this.state;
+    const time = text === initial ? "" : text;
     const found = time ? readRange(time) : [];
     const onEnter = (event: KeyboardEvent): void => {
       if (event.key !== "Enter") return;
@@ -64,8 +76,8 @@ export class TimePicker extends Component<Props, { isOpen: boolean; time: string
     };
     return (
       <div class="fits time" role="dialog" aria-label="Time range">
-        <input ref={(input) => void (this.input = input)} value={time} aria-label="Enter a time range" placeholder="monday 3pm, November, 9:00 to 9:30" onKeyDown={onEnter}
-          onInput={(event) => this.setState({ time: event.currentTarget.value })} />
+        <input ref={(input) => void (this.input = input)} value={text} aria-label="Enter a time range" placeholder="monday 3pm, November, 9:00 to 9:30" onKeyDown={onEnter}
+          onInput={(event) => this.setState({ text: event.currentTarget.value })} />
         {time && !found.length && <p class="error" role="status">Invalid time range. Enter a duration, or a past time or month.</p>}
         <ul>
           {found.map(({ says, range }, at) => <li key={says}><button type="button" onClick={() => this.choose(range)}>{says}</button>{at === 0 && <small>Enter</small>}</li>)}
@@ -74,6 +86,7 @@ export class TimePicker extends Component<Props, { isOpen: boolean; time: string
           {!time && CALENDAR_PRESETS.map((words) => <li key={words}><button type="button" onClick={() => this.choose(last(words))}>{words}</button><small>{shown(last(words))}</small></li>)}
           {!time && <li><button type="button" onClick={() => this.choose(last("all"))}>All time</button><small>or type all</small></li>}
         </ul>
+        {!time && <p><small>Examples: monday 3pm, November, 9:00 to 9:30</small></p>}
         <label>Time zone <select value={zone.name || ownZone()} onChange={(event) => this.setZone(event.currentTarget.value)}>
           {zones().map((name) => <option key={name} value={name}>{name}</option>)}
         </select></label>

@@ -140,6 +140,13 @@ export function shown(range: Range, now = Date.now()): string {
   return monthLabel(range) ?? (isNow ? `Since ${brief(range.from, now)}` : `${brief(range.from, now)} – ${to}`);
 }
 
+/** A range as the user could type it. */
+export function typedRange({ words, from, to }: Range, now = Date.now()): string {
+  if (words && Math.abs(last(words, now).to - to) < 2 * MINUTE) return words;
+
+  return [from, to].map((at) => local(at).replace("T", " ").replace(/(:00)?\.000$/, "")).join(" to ");
+}
+
 const UNITS: Readonly<Record<string, [number, string]>> = {
   s: [SECOND, "second"], m: [MINUTE, "minute"], h: [HOUR, "hour"], d: [DAY, "day"], w: [7 * DAY, "week"], y: [365 * DAY, "year"],
 };

@@ -1,6 +1,7 @@
 // All tests of what does not need a browser.
 import "./before";
 import "./when";
+import "./range-steps";
 import "./query";
 import "./filters";
 import "./rows";

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { readFilters, writeFilters } from "../src/address";
 import { asText, describeFilter, fromTerms, ofTerm, withAlternative, withFilter } from "../src/filters";
+import { fromLogQL } from "../src/from-logql";
 import { logql, phrase, termOf, type Kept } from "../src/query";
 import { texts } from "./seeded";
 
@@ -40,6 +41,21 @@ test("several values of a name are alternatives", () => {
   assert.equal(asText("x", both), '(host=a.1 OR host="b c") x');
   assert.deepEqual(withFilter(both, host("a.1", true)), [host("b c")]);
   assert.deepEqual(withFilter(both, host("d")), [host("d")]);
+});
+
+test("a search is recovered from its LogQL", () => {
+  for (const text of texts([...PARTS, "@", "=", ","], 3000, 9)) {
+    const user: Kept = { name: "user", value: `${text}a`, others: ["b"], not: false, source: "any" };
+    const search = { text: text.trim(), kept: [{ ...host("a.1", true), others: ["b"] }, host(text), user] };
+    assert.deepEqual(fromLogQL(logql(search.text, search.kept)), search);
+  }
+});
+
+test("LogQL that no search can express stays as it is", () => {
+  const stages = ['|= "c"', "| json", '| c="d" or e="f"', '| c=~"d.*"', '| detected_level="error"', '| c="\\x41"', '| __any__="c"'];
+  for (const text of ["timeout", '{a=~".+"}', ...stages.map((stage) => `{a="b"} ${stage}`)]) {
+    assert.deepEqual(fromLogQL(text), { text, kept: [] });
+  }
 });
 
 test("a term replaces only its own negation", () => {

@@ -1,7 +1,7 @@
 // Tests the labels of the histogram's time axis.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ticks } from "../src/ticks";
+import { scaleLabel, scaleTop, ticks } from "../src/ticks";
 import { DAY, SECOND } from "../src/when";
 import { seeded } from "./seeded";
 import { inZone } from "./zone";
@@ -25,6 +25,10 @@ test("the labels of the axis never overlap or leave it", () => {
 
     assert.ok(right > 0 && right <= width, `${length} ms and ${width} px`);
   }
+});
+
+test("the scale ends at a round number above the highest bar", () => {
+  assert.deepEqual([0, 3, 9, 101, 1300, 2_400_000].map(scaleTop).map(scaleLabel), ["2", "4", "10", "120", "1.6k", "3M"]);
 });
 
 test("midnight is labeled with its date, also after the clocks change", () => inZone("Europe/Berlin", () => {

@@ -4,6 +4,7 @@ import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { write } from "../address";
 import type { Labels } from "../api";
+import { fromLogQL } from "../from-logql";
 import { clean } from "../line";
 import { ShortLine } from "../line-text";
 import { grouped } from "../number";
@@ -40,7 +41,7 @@ export function Warnings({ texts }: { texts: readonly string[] }): JSX.Element {
 }
 
 export function SearchLink({ query, range = page.search.range, children }: { query: string; range?: Range; children: string }): JSX.Element {
-  return <a class="do" href={`#${write({ ...page.search, view: "lines", text: query, kept: [], range })}`}>{children}</a>;
+  return <a class="do" href={`#${write({ ...page.search, view: "lines", ...fromLogQL(query), range })}`}>{children}</a>;
 }
 
 export function DocsLink({ heading, children }: { heading: string; children: string }): JSX.Element {

@@ -38,10 +38,17 @@ const isolated = (values: Curve["values"]): number[] =>
 function draw(box: HTMLElement, { library, times, curves, partial, unit, zoom, hover }: CanvasProps): uPlot {
   const grid = { stroke: computedColor(box, "var(--rule)"), width: 1 };
   const axis = { stroke: computedColor(box, "var(--low)"), grid, ticks: { show: false }, font: "11px Inter, system-ui, sans-serif" };
-  const series = curves.map(({ color, values }): uPlot.Series => {
-    const stroke = computedColor(box, color);
-    return { stroke, width: 1.5, points: { show: false, fill: stroke, filter: isolated(values) } };
-  });
+
+  // A line to a partial interval would look like a fall, so its value is a separate, hollow point.
+  const whole = curves.map(({ values }) => values.map((value, index) => (partial.includes(index) ? null : value)));
+  const cut = curves.map(({ values }) => values.map((value, index) => (partial.includes(index) ? value : null)));
+  const strokes = curves.map(({ color }) => computedColor(box, color));
+  const hollow = { show: true, size: 5, fill: computedColor(box, "var(--paper)") };
+  const series: uPlot.Series[] = [
+    ...strokes.map((stroke, at) => ({ stroke, width: 1.5, points: { show: false, fill: stroke, filter: isolated(whole[at] ?? []) } })),
+    ...strokes.map((stroke) => ({ stroke, paths: () => null, points: hollow })),
+  ];
+
   const select = (plot: uPlot): void => {
     const { left, width } = plot.select;
     if (width > 3) zoom({ words: "", from: Math.floor(plot.posToVal(left, "x")), to: Math.ceil(plot.posToVal(left + width, "x")) });
@@ -67,8 +74,8 @@ function draw(box: HTMLElement, { library, times, curves, partial, unit, zoom, h
       { ...axis, size: (_, labels) => 12 + 7 * Math.max(3, ...(labels ?? []).map(({ length }) => length)), values: (_, ticks) => ticks.map((value) => formatValue(value, unit)) },
     ],
     series: [{}, ...series],
-    hooks: { draw: [shadePartial], setSelect: [select], setCursor: [(plot) => hover(plot.cursor.idx ?? undefined)] },
-  }, [[...times], ...curves.map(({ values }) => values)], box);
+    hooks: { drawClear: [shadePartial], setSelect: [select], setCursor: [(plot) => hover(plot.cursor.idx ?? undefined)] },
+  }, [[...times], ...whole, ...cut], box);
 }
 
 export function Canvas(props: CanvasProps): JSX.Element {

@@ -1,6 +1,6 @@
 // The controls that choose a measure. They suggest the labels and fields of the query's lines.
 
-import type { JSX } from "preact";
+import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useId, useState } from "preact/hooks";
 import { labelNames } from "../complete";
 import { detectFields, type DetectedField } from "../extraction";
@@ -65,14 +65,14 @@ function NameSelect({ label, value, change, names, empty }: InputProps<string> &
 interface Props extends DataRequest {
   /** What is shown. It decides which controls apply. */
   readonly type: "number" | "top" | "chart";
-  /** Whether to offer a second name to group by. */
-  readonly hasSeveralGroups?: boolean;
+  /** Further controls. */
+  readonly children?: ComponentChildren;
   change(measure: Measure): void;
 }
 
 const WITHOUT_GROUPS = { top: "", chart: "Nothing" } as const;
 
-export function MeasureControls({ query, range, measure, type, hasSeveralGroups, change }: Props): JSX.Element {
+export function MeasureControls({ query, range, measure, type, children, change }: Props): JSX.Element {
   const [labels, setLabels] = useState<string[]>([]);
   const [fields, setFields] = useState<DetectedField[]>([]);
   useEffect(() => {
@@ -87,7 +87,7 @@ export function MeasureControls({ query, range, measure, type, hasSeveralGroups,
   const withUnit = (field: string): Measure => ({ ...measure, field, unit: UNIT_OF_TYPE[fields.find(({ label }) => label === field)?.type ?? ""] ?? measure.unit });
 
   const names = [SERVICE, ...labels, ...parsed].sort(commonFirst);
-  const [first = "", ...others] = hasSeveralGroups ? groupNames(measure.by) : [measure.by];
+  const [first = "", ...others] = groupNames(measure.by);
   const groupBy = (...parts: string[]): void => change({ ...measure, by: groupNames(parts.join()).join() });
 
   return (
@@ -98,7 +98,8 @@ export function MeasureControls({ query, range, measure, type, hasSeveralGroups,
         <Select label="Format" value={measure.unit} options={UNITS} change={(unit) => change({ ...measure, unit })} />
       </>}
       {type !== "number" && <NameSelect label="Group by" value={first} names={names} empty={WITHOUT_GROUPS[type]} change={(name) => (name ? groupBy(name, ...others) : groupBy())} />}
-      {hasSeveralGroups && first && <NameSelect label="Then by" value={others.join()} names={names.filter((name) => name !== first)} empty="Nothing" change={(name) => groupBy(first, name)} />}
+      {type !== "number" && first && <NameSelect label="Then by" value={others.join()} names={names.filter((name) => name !== first)} empty="Nothing" change={(name) => groupBy(first, name)} />}
+      {children}
     </div>
   );
 }

@@ -6,7 +6,7 @@ import { inBars } from "../counts";
 import { dropEmpty, findExtraction, type Extraction } from "../extraction";
 import { overRange, perInterval, windowOf, type Windowed } from "../intervals";
 import type { Fetcher } from "../loader";
-import { parserFor, quoted } from "../query";
+import { escaped, parserFor, quoted } from "../query";
 import { findSpellings, respell } from "../spelling";
 import { SECOND, type Range } from "../when";
 import { groupNames, isAdditive, isMetricQuery, metricQuery, type Measure } from "./measure";
@@ -16,6 +16,10 @@ export interface DataRequest {
   readonly query: string;
   readonly measure: Measure;
   readonly range: Range;
+  /** Whether the groups with the lowest results come first. */
+  readonly isAscending?: boolean;
+  /** Keeps the groups that have this text in a value, in any case. */
+  readonly containing?: string;
 }
 
 export interface Group {
@@ -60,16 +64,53 @@ async function extractionOf(fetcher: Fetcher, { query, measure, range }: DataReq
   return measure.function === "count" ? findExtraction(fetcher, query, groupNames(measure.by), range) : "any";
 }
 
-const windowed = ({ query, measure }: DataRequest, stages: string): Windowed => (window) => (isMetricQuery(query) ? query : metricQuery(query + stages + dropEmpty(groupNames(measure.by)), measure, window));
+function windowed({ query, measure, containing }: DataRequest, stages: string): Windowed {
+  if (isMetricQuery(query)) return () => query;
 
-/** The groups with the highest values over the whole range, in descending order. */
+  const names = groupNames(measure.by);
+  const tests = containing ? names.map((name) => `${name}=~${quoted(`(?is).*${escaped(containing)}.*`)}`).join(" or ") : "";
+  return (window) => metricQuery(query + stages + (tests && ` | ${tests}`) + dropEmpty(names), measure, window);
+}
+
+/** The stage that keeps the lines of these groups. */
+function onlyGroups(by: string, groups: readonly Group[]): string {
+  const tests = groups.map(({ labels }) => groupNames(by).map((name) => `${name}=${quoted(labels[name] ?? "")}`).join(" and "));
+  return ` | (${tests.join(") or (")})`;
+}
+
+/** The number of groups, without the one that has no value. */
+export async function countGroups(fetcher: Fetcher, request: DataRequest, extraction: Extraction): Promise<number> {
+  const hasValue = groupNames(request.measure.by).map((name) => `${name}!=""`).join(" or ");
+  const query = windowed(request, `${parserFor(extraction)} | ${hasValue}`);
+  const [count] = await overRange(fetcher, (window) => `count(${query(window)})`, request.range);
+  return Number(count?.value?.[1] ?? 0);
+}
+
+/** For each group, its result in each interval of the histogram. */
+export async function fetchTrends(
+  fetcher: Fetcher, request: DataRequest, extraction: Extraction, groups: readonly Group[],
+): Promise<number[][]> {
+  const { range, measure: { by } } = request;
+  const { from, to, step } = inBars(range.from, range.to);
+  const series = await perInterval(fetcher, windowed(request, parserFor(extraction) + onlyGroups(by, groups)), range, step);
+  const names = groupNames(by);
+
+  return groups.map(({ labels }) => {
+    const samples = series.find(({ metric }) => names.every((name) => metric[name] === labels[name]))?.values ?? [];
+    const byIndex = new Map(samples.map(([end, value]) => [Math.round((end * SECOND - from) / step) - 1, Number(value)]));
+    return Array.from({ length: (to - from) / step }, (_, index) => byIndex.get(index) ?? 0);
+  });
+}
+
+/** The groups with the highest or lowest results over the whole range, in that order. */
 export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit: number, known?: Extraction): Promise<{ groups: Group[]; extraction: Extraction }> {
   const extraction = known ?? await extractionOf(fetcher, request);
   const query = windowed(request, parserFor(extraction));
+  const [select, sign] = request.isAscending ? ["bottomk", -1] : ["topk", 1];
   // The user's own query is not wrapped, so that the positions in its errors are correct.
-  const series = await overRange(fetcher, isMetricQuery(request.query) ? query : (window) => `topk(${limit}, ${query(window)})`, request.range);
+  const series = await overRange(fetcher, isMetricQuery(request.query) ? query : (window) => `${select}(${limit}, ${query(window)})`, request.range);
   const groups = series.map(({ metric, value }) => ({ labels: metric, value: Number(value?.[1]) }));
-  return { groups: groups.sort((one, other) => other.value - one.value).slice(0, limit), extraction };
+  return { groups: groups.sort((one, other) => sign * (other.value - one.value)).slice(0, limit), extraction };
 }
 
 /** All series, or the largest ones if there are more than `limits.max_query_series`. */
@@ -86,8 +127,7 @@ async function fetchSeries(fetcher: Fetcher, request: DataRequest, step: number)
     const [{ groups }, [count]] = await Promise.all([
       fetchGroups(fetcher, request, Math.min(SERIES_MAX, limit), extraction), overRange(fetcher, (window) => `count(${all(window)})`, range),
     ]);
-    const matchers = ({ labels }: Group): string => `(${groupNames(by).map((name) => `${name}=${quoted(labels[name] ?? "")}`).join(" and ")})`;
-    const query = windowed(request, `${parserFor(extraction)} | ${groups.map(matchers).join(" or ")}`);
+    const query = windowed(request, parserFor(extraction) + onlyGroups(by, groups));
     return { series: await perInterval(fetcher, query, range, step), total: Number(count?.value?.[1]), query };
   }
 }

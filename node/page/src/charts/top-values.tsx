@@ -1,17 +1,19 @@
-// A table of the values of labels or fields with the highest results.
+// A table of the values of labels or fields with the highest or lowest results.
 
 import type { JSX } from "preact";
+import { hub, type Params, type WarningFields } from "../api";
 import { labelNames, spoken } from "../complete";
 import type { CsvRow } from "../csv";
 import { findMixedLabels, type Extraction } from "../extraction";
 import type { Fetcher } from "../loader";
-import { grouped } from "../number";
+import { grouped, many } from "../number";
 import { LEVEL, SERVICE, type Kept, type Source } from "../query";
 import { TableDownload } from "../table-download";
-import type { Warning } from "../warnings";
-import { fetchGroups, seriesLimit, seriesName, type DataRequest, type Group } from "./data";
+import { warningsOf, type Warning } from "../warnings";
+import { countGroups, fetchGroups, fetchTrends, seriesLimit, seriesName, type DataRequest, type Group } from "./data";
 import { formatValue, FUNCTIONS, groupNames, isAdditive, isMetricQuery, unitOf, withBaseUnit } from "./measure";
 import { NoData } from "./no-data";
+import { Trend } from "./trend";
 
 /** Limits the size of the response for a download. `limits.max_query_series` is usually lower. */
 const DOWNLOAD_ROWS_MAX = 100_000;
@@ -39,17 +41,31 @@ async function allGroups(fetcher: Fetcher, request: DataRequest, extraction: Ext
   }
 }
 
-/** A click on a value calls `filter`, and a click on its result calls `showLines`. */
-export async function loadTopValues(fetcher: Fetcher, request: DataRequest, limit: number, filter: (kept: Kept) => void, showLines: (kept: Kept[]) => void): Promise<JSX.Element> {
-  const { measure } = request;
+interface Options {
+  readonly limit: number;
+  /** Adds the number of distinct values and the trends, which take further queries. */
+  readonly isDetailed?: boolean;
+  /** Sorts the listed rows by their names. */
+  readonly isAlphabetical?: boolean;
+  /** Called for a click on a value. */
+  filter(kept: Kept): void;
+  /** Called for a click on a result. */
+  showLines(kept: Kept[]): void;
+}
+
+export async function loadTopValues(fetcher: Fetcher, request: DataRequest, options: Options): Promise<JSX.Element> {
+  const { limit, isDetailed, isAlphabetical, filter, showLines } = options;
+  const { measure, containing, isAscending } = request;
   const { groups, extraction } = await fetchGroups(fetcher, request, limit + 1);
-  if (!groups.length) return <NoData measure={measure} />;
+  if (!groups.length) {
+    return containing ? <p role="status">No value contains “{containing}”.</p> : <NoData measure={measure} />;
+  }
 
   const isMetric = isMetricQuery(request.query);
   const isCut = groups.length > limit;
   const hasShares = !isMetric && isAdditive(measure) && groups.every(({ value }) => value >= 0);
   // The total must include the groups that are not listed.
-  const all = hasShares && isCut ? (await fetchGroups(fetcher, { ...request, measure: { ...measure, by: "" } }, 1)).groups : groups;
+  const all = hasShares && (isCut || containing) ? (await fetchGroups(fetcher, { ...request, measure: { ...measure, by: "" } }, 1)).groups : groups;
   const total = all.reduce((sum, { value }) => sum + value, 0) || 1;
   const largest = Math.max(...groups.map(({ value }) => Math.abs(value) || 0));
 
@@ -58,6 +74,25 @@ export async function loadTopValues(fetcher: Fetcher, request: DataRequest, limi
   const filtersOf = ({ labels }: Group): Kept[] => columns.map(({ name, source }) => ({ name, value: labels[name] ?? "", not: false, source }));
   const headings = isMetric ? ["series"] : names.map(spoken);
   const resultHeading = isMetric ? "value" : measure.function === "count" ? "lines" : FUNCTIONS[measure.function].toLowerCase();
+
+  const rows = groups.slice(0, limit);
+  const nameOf = ({ labels }: Group): string => names.map((name) => labels[name] ?? "").join(" ").trim();
+  if (isAlphabetical) rows.sort((one, other) => nameOf(one).localeCompare(nameOf(other), "en", { numeric: true }));
+
+  const noun = names.length > 1 ? "distinct combination" : "distinct value";
+  const listed = many(groups.filter(({ labels }) => names.some((name) => labels[name])).length, noun);
+  const distinct = isDetailed && isCut
+    ? await countGroups(fetcher, request, extraction).then((count) => many(count, noun), () => `At least ${listed}`)
+    : listed;
+  const cutNotice = isCut && `Showing the ${isAscending ? "bottom" : "top"} ${limit}.`;
+
+  // The trends arrive after the warnings have been shown, so partial ones are not drawn.
+  const strict: Fetcher = async <R,>(path: string, params: Params): Promise<R> => {
+    const response = await fetcher<R & WarningFields>(path, params);
+    if (warningsOf(response).length) throw new Error("the result is partial");
+    return response;
+  };
+  const trends = isDetailed && !hub.hasSites && fetchTrends(strict, request, extraction, rows).catch(() => undefined);
 
   const csvRows = async (downloader: Fetcher, warn: (warning: Warning) => void): Promise<CsvRow[]> => [
     [...headings, withBaseUnit(resultHeading, measure), ...(hasShares ? ["share (%)"] : [])],
@@ -72,30 +107,41 @@ export async function loadTopValues(fetcher: Fetcher, request: DataRequest, limi
     const text = formatValue(group.value, unitOf(measure));
     return isMetric ? text : <button type="button" class="count" title="Show these lines" onClick={() => showLines(filtersOf(group))}>{text}</button>;
   };
-  const nameCells = (group: Group): (JSX.Element | string)[] => {
-    if (isMetric) return [seriesName(group.labels) || "all"];
-    return filtersOf(group).map((kept) => (kept.value ? <button type="button" class="do" title={kept.value} onClick={() => filter(kept)}>{kept.value}</button> : <small>none</small>));
+  const nameCells = (group: Group): JSX.Element[] => {
+    if (isMetric) return [<td class="group">{seriesName(group.labels) || "all"}</td>];
+    return filtersOf(group).map((kept) => (
+      <td class="group" aria-label={kept.value || "none"}><div>
+        {kept.value
+          ? <button type="button" class="do" title={kept.value} onClick={() => filter(kept)}>{kept.value}</button>
+          : <small>none</small>}
+        <button type="button" class="exclude" aria-label={`Exclude ${kept.value || "none"}`}
+          onClick={() => filter({ ...kept, not: true })} />
+      </div></td>
+    ));
   };
 
   return (
     <>
+      {isDetailed && <p class="distinct">{distinct}{containing && ` with “${containing}”`}. {cutNotice}</p>}
       <table class="top-values" style={{ "--names": String(headings.length) }}>
         <thead><tr>
           {headings.map((heading) => <th scope="col">{heading}</th>)}
           <th scope="col" class="n">{resultHeading}</th>
           {hasShares && <th scope="col" class="n">share</th>}
-          <th scope="col"><span class="unseen">relative size</span></th>
+          <th scope="col" class="size"><span class="unseen">relative size</span></th>
+          {trends && <th scope="col">trend</th>}
         </tr></thead>
-        <tbody>{groups.slice(0, limit).map((group) => (
+        <tbody>{rows.map((group, index) => (
           <tr key={JSON.stringify(group.labels)}>
-            {nameCells(group).map((content) => <td class="group">{content}</td>)}
+            {nameCells(group)}
             <td class="n">{resultCell(group)}</td>
             {hasShares && <td class="n">{((100 * group.value) / total).toFixed(1)}%</td>}
-            <td><svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true"><rect width={Math.abs(group.value) / largest || 0} height="1" /></svg></td>
+            <td class="size"><svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true"><rect width={Math.abs(group.value) / largest || 0} height="1" /></svg></td>
+            {trends && <td class="over-time"><Trend values={trends.then((all) => all?.[index])} /></td>}
           </tr>
         ))}</tbody>
       </table>
-      {isCut && <small>Showing the top {limit}.</small>}
+      {isCut && !isDetailed && <small>{cutNotice}</small>}
       <TableDownload name="top-values" time={request.range.from} rows={csvRows} />
     </>
   );

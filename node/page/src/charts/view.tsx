@@ -11,12 +11,13 @@ import type { Warning } from "../warnings";
 import { zone, type Range } from "../when";
 import { resolveRange } from "./long-ranges";
 import { loadChart } from "./chart";
-import { MeasureControls } from "./controls";
+import { MeasureControls, Select, TextInput } from "./controls";
 import { resolveMeasure } from "./data";
 import { isMetricQuery, LINE_COUNT, readMeasure, type Measure } from "./measure";
 import { loadTopValues } from "./top-values";
 
 const ROWS_MAX = 100;
+const ORDERS = { "": "Highest first", lowest: "Lowest first", name: "By name" };
 
 export function measureOf({ text, params, by, view }: Search): Measure {
   if (isMetricQuery(text)) return LINE_COUNT;
@@ -33,25 +34,43 @@ export function MeasureView({ range }: { readonly range: Range }): JSX.Element {
   const measure = measureOf(search);
   const request = { query, measure, range };
   const type = isMetric || search.view === "chart" ? "chart" : "top";
+  const { order = "", containing = "" } = search.params;
+
+  const setParams = (params: Search["params"]): void => page.go({ params: { ...page.search.params, ...params } }, true);
+  const setMeasure = (next: Measure): void => {
+    const { by, params } = searchWith(next);
+    page.go({ by, params: { ...params, order, containing: by === measure.by ? containing : "" } }, true);
+  };
 
   const load = async (fetcher: Fetcher, warn: (warning: Warning) => void): Promise<JSX.Element | null> => {
     const resolved = await resolveMeasure(fetcher, request);
     if (resolved.by !== measure.by || resolved.field !== measure.field) {
       // This loads the view again. The controls, a pinned panel and a new alert then have the corrected names too.
-      page.go(searchWith(resolved), true);
+      setMeasure(resolved);
       return null;
     }
 
     return type === "top"
-      ? loadTopValues(fetcher, request, ROWS_MAX, (kept) => page.keep(kept), (kept) => page.keep(kept, "lines"))
+      ? loadTopValues(fetcher, { ...request, containing, isAscending: order === "lowest" }, {
+        limit: ROWS_MAX,
+        isDetailed: true,
+        isAlphabetical: order === "name",
+        filter: (kept) => page.keep(kept),
+        showLines: (kept) => page.keep(kept, "lines"),
+      })
       : loadChart(fetcher, { ...request, range: await resolveRange(search.range, warn) }, (zoomed) => page.go({ range: zoomed }), (text) => page.go({ text, kept: [], view: "lines" }));
   };
 
   return (
     <div class="page measure-view">
-      {!isMetric && <MeasureControls {...request} type={type} hasSeveralGroups change={(next) => page.go(searchWith(next), true)} />}
+      {!isMetric && <MeasureControls {...request} type={type} change={setMeasure}>
+        {type === "top" && <>
+          <Select<string> label="Order" value={order} options={ORDERS} change={(order) => setParams({ order })} />
+          <TextInput label="Value contains" value={containing} change={(containing) => setParams({ containing })} />
+        </>}
+      </MeasureControls>}
       {measure.function === "count" || measure.field
-        ? <OfferTable.Provider value={offerTable}><Loader key={JSON.stringify([type, measure])} inputs={[turn, zone.name]} load={load} /></OfferTable.Provider>
+        ? <OfferTable.Provider value={offerTable}><Loader key={JSON.stringify([type, measure])} inputs={[turn, zone.name, order, containing]} load={load} /></OfferTable.Provider>
         : <p>Choose a numeric field.</p>}
     </div>
   );

@@ -5,7 +5,7 @@ import { blank, contextOf, type Search } from "../address";
 import { newestLines, resolveRange } from "../charts/long-ranges";
 import { loadChart } from "../charts/chart";
 import { fetchGroups, resolveMeasure, type DataRequest } from "../charts/data";
-import { formatValue, groupNames, isMetricQuery, unitOf } from "../charts/measure";
+import { formatValue, isMetricQuery, unitOf } from "../charts/measure";
 import { NoData } from "../charts/no-data";
 import { loadTopValues } from "../charts/top-values";
 import { searchWith } from "../charts/view";
@@ -78,7 +78,7 @@ async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<
   switch (panel.type) {
     case "lines": return loadLines(fetcher, request, search);
     case "number": return loadNumber(fetcher, request, search);
-    case "top": return loadTopValues(fetcher, request, TOP_VALUES_MAX, filter, showLines);
+    case "top": return loadTopValues(fetcher, request, { limit: TOP_VALUES_MAX, filter, showLines });
     case "chart": return loadChart(fetcher, request, (range) => scope.zoom?.(range));
     case "silent": return loadSilentHosts(fetcher, search);
     default: throw new Error("This type of panel needs a newer release of Grapevine.");
@@ -87,8 +87,7 @@ async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<
 
 /** Why the settings of a panel do not fit together, or an empty string. */
 export function problemOf(panel: Panel): string {
-  const { function: name, field, by } = panelMeasure(panel);
-  if (groupNames(by).length > 1) return "A panel can group by only one name. Choose one, or enter a metric query.";
+  const { function: name, field } = panelMeasure(panel);
   if (name !== "count" && !field) return "Choose a numeric field.";
   return isMetricQuery(panel.query) && (panel.type === "lines" || panel.type === "silent") ? "This type of panel cannot show a metric query." : "";
 }

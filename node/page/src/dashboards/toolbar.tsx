@@ -5,6 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import { FilterChips } from "../chips";
 import { withFilter } from "../filters";
 import type { Kept } from "../query";
+import { RangeButtons } from "../range-buttons";
 import { TimePicker } from "../time-picker";
 import { SECOND, type Range } from "../when";
 import { FilterDialog } from "./filters";
@@ -37,6 +38,7 @@ export function Toolbar({ settings: { filters, refresh_seconds: seconds }, range
   return (
     <div class="dashboard-toolbar">
       <TimePicker range={range} choose={setRange} />
+      <RangeButtons range={range} choose={setRange} />
       <button type="button" class="button" onClick={refresh}>Refresh</button>
       <select class="input" aria-label="Auto-refresh" value={seconds} onChange={(event) => override({ refresh: event.currentTarget.value })}>
         {[...new Set([...REFRESH_SECONDS, seconds])].map((one) => <option key={one} value={one}>{intervalName(one)}</option>)}

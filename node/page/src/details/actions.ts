@@ -2,9 +2,10 @@
 
 import type { Search } from "../address";
 import { ask, bounds } from "../api";
+import { ofTerm } from "../filters";
 import type { Line } from "../line";
 import { page } from "../page";
-import { isLogQL, phrase, quoted } from "../query";
+import { phrase } from "../query";
 import { HOUR, type Range } from "../when";
 import type { Field } from "./fields";
 import { traceSearch, type Trace } from "./trace";
@@ -22,10 +23,7 @@ export function searchAll(line: Line, search: Partial<Search>): void {
 }
 
 export function filterBy({ name, value, source, raw }: Field, not: boolean): void {
-  if (raw === undefined) return page.keep({ name, value, not, source });
-  const { text } = page.search;
-  const term = isLogQL(text) ? `${not ? "!=" : "|="} ${quoted(raw)}` : `${not ? "-" : ""}${phrase(raw)}`;
-  page.go({ text: `${text} ${term}`.trim(), around: undefined });
+  page.keep(raw === undefined ? { name, value, not, source } : ofTerm(phrase(raw), not));
 }
 
 export function showAllWith(line: Line, { name, value, source, raw, isComputed }: Field): void {
