@@ -29,6 +29,8 @@ pub mod line_selector;
 pub mod lines;
 pub mod log_select;
 pub mod memory;
+#[doc(hidden)]
+pub mod message;
 mod names;
 mod number;
 pub mod parse;

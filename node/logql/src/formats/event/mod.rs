@@ -5,6 +5,7 @@
 
 mod conditions;
 mod fields;
+mod message;
 mod unwrap;
 mod value;
 

@@ -1,0 +1,64 @@
+//! The message of a line: what it says, without its envelope, its time and its variable parts.
+//!
+//! A message depends on one line alone, so all nodes and periods agree on it. Patterns, What changed and the search term
+//! `log_pattern` use this definition. Messages are stored in columns, so a change here needs a new version of the columns.
+
+mod known;
+mod template;
+mod words;
+
+pub use self::template::{ANY_WORD, Template, is_word, tokens};
+use crate::formats::{Event, Formats};
+use crate::stage::entry::pairs::starts_with_pair;
+
+/// Stands for a number, an ID, a path or a name.
+pub const PLACEHOLDER: &str = "<_>";
+/// The maximum size of a message. A higher value tells more long lines apart, and takes more space.
+pub const MESSAGE_BYTES_MAX: usize = 200;
+/// The message of a request is this prefix, the status and the method.
+pub const REQUEST_PREFIX: &str = "HTTP ";
+
+/// The rank of a field that holds the message of a structured line. The lowest one is used.
+pub(crate) fn field_rank(name: &str) -> Option<usize> {
+    match name {
+        "msg" => Some(0),
+        "message" => Some(1),
+        "Message" => Some(2),
+        "MESSAGE" => Some(3),
+        "_message" => Some(4),
+        "_mt" => Some(5),
+        "_m" => Some(6),
+        "short_message" => Some(7),
+        "event" => Some(8),
+        "error" => Some(9),
+        "err" => Some(10),
+        _ => None,
+    }
+}
+
+/// Replaces the contents of `out` with the message of a line without color codes. The message is never empty.
+///
+/// `field` is the value of the field with the lowest [`field_rank`]. `event` is given if the line is recognized, and its fields
+/// have been read if the formats change them.
+pub(crate) fn write(line: &[u8], field: Option<&[u8]>, event: Option<(&Event, &Formats)>, out: &mut String) {
+    out.clear();
+
+    let text = event.map_or(line, |(event, _)| event.message()).trim_ascii_start();
+    let field = field.filter(|field| !field.is_empty());
+    let is_structured = starts_with_pair(text)
+        || text.strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""));
+
+    let is_known = event.is_some_and(|(event, formats)| {
+        event.changes_fields(formats) && known::write(event, formats, is_structured, field, out)
+    });
+    if !is_known {
+        match field {
+            _ if !is_structured => words::push_text(text, out),
+            Some(field) => words::push_text(field, out),
+            None => words::push_keys(text, out),
+        }
+    }
+
+    words::finish(out);
+    assert!((1..=MESSAGE_BYTES_MAX).contains(&out.len()));
+}
