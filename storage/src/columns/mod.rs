@@ -6,7 +6,9 @@
 //! **Invariant:** columns are a cache. They are never synced, and a missing or damaged record reads as absent.
 
 mod bundle;
+mod codes;
 mod decimal;
+mod dictionary;
 mod file;
 mod summary;
 #[cfg(test)]

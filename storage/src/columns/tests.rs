@@ -25,6 +25,8 @@ fn rows() -> impl Strategy<Value = Vec<Option<String>>> {
     let of = |value: &'static str| prop::collection::vec(prop::option::weighted(0.9, value), 0..300);
     prop_oneof![
         of("[ab]?"),
+        of("(a|a|a|a|a|a|[b-z])"),
+        of("(0|1|10|10|255|255|01)\\.[0-9]\\.0\\.25[0-6]"),
         of("-?[1-9][0-9]{0,5}(\\.[0-9]{1,3})?"),
         of("[-+.0-9e]{0,4}"),
         of("/shop/items/.{0,6}")
@@ -36,6 +38,11 @@ proptest! {
     fn values_read_back_and_the_summary_excludes_none(rows in rows()) {
         let record = encode(&rows);
         assert_eq!(decode(&record, rows.len()).as_ref(), Some(&rows));
+
+        let values = Codec::default().decode(&record, rows.len()).unwrap().unwrap();
+        for (code, count) in (0..).zip(values.rows_by_code().unwrap_or_default()) {
+            assert_eq!(values.codes().iter().filter(|other| **other == code).count(), *count as usize);
+        }
         assert!(rows.iter().flatten().all(|value| Codec::may_contain(&record, value)));
     }
 
@@ -81,6 +88,16 @@ fn a_block_with_too_much_distinct_text_has_no_column_and_may_contain_anything() 
     let rows: Vec<_> = (0..3).map(|n| Some(n.to_string().repeat(400_000))).collect();
     let record = encode(&rows);
     assert!(Codec::default().decode(&record, 3).unwrap().is_none() && Codec::may_contain(&record, "x"));
+}
+
+#[test]
+fn an_address_takes_four_bytes_and_a_usual_value_one_bit() {
+    let addresses = Vec::from_iter((0..1000).map(|n| Some(format!("203.{}.113.{}", n / 10, n % 10))));
+    let levels =
+        Vec::from_iter((0..1000).map(|n| Some(if n % 100 == 0 { format!("l{n}") } else { "info".into() })));
+
+    assert!(encode(&addresses).len() < 4200);
+    assert!(encode(&levels).len() < 220);
 }
 
 const PACK: PackId = PackId(7);

@@ -2,60 +2,44 @@
 //!
 //! ```text
 //! record     := 0 u8                                                        (the block has no usable column)
-//!             | type u8 (1 text, 2 decimal) | summary length | summary | values | dictionary | codes
-//! dictionary := stored length | inflated length, 0 if not deflated | each value: length and bytes, or a decimal
-//! codes      := lowest code | for each row, code − lowest, in as few bits as the highest needs, low bits first
+//!             | type and flags u8 | summary length | summary | values | dictionary | counts, if flagged | codes
+//! dictionary := stored length | inflated length, 0 if not deflated | see `dictionary`
+//! counts     := the number of rows with each code
 //! ```
 //!
 //! Numbers are varints. Code 0 means that the row has no value, and code `n` is the dictionary's `n`th value.
 
 use std::collections::HashMap;
 use std::fmt;
+use std::net::Ipv4Addr;
+use std::sync::OnceLock;
 
 use foldhash::fast::RandomState;
 use libdeflater::{CompressionLvl, Compressor, Decompressor};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::codes::{self, PackedCodes};
 use super::decimal::Decimal;
+use super::dictionary::{ADDRESS, DECIMAL, Dictionary, TEXT, Texts};
 use super::summary;
 use crate::pack::FormatError;
-use crate::pack::cursor::{Cursor, put_string, put_varint};
+use crate::pack::cursor::{Cursor, put_varint};
 use crate::pack::limits::BLOCK_ENTRIES_MAX;
 
 const PART: &str = "derived column";
 const UNUSABLE: u8 = 0;
-const TEXT: u8 = 1;
-const DECIMAL: u8 = 2;
+const HAS_COUNTS: u8 = 0x10;
+const IS_PREDICTED: u8 = 0x20;
+const TYPE_MASK: u8 = !(HAS_COUNTS | IS_PREDICTED);
 
+/// A column with more values stores no counts, which would be nearly as large as its codes.
+const COUNTED_VALUES_MAX: usize = 127;
 /// A block with more bytes of distinct values gets no column. Reading it would be no faster than reading the text.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 /// The size of the largest dictionary, in which each value has a length of up to three bytes.
 const DICTIONARY_BYTES_MAX: usize = VALUE_BYTES_MAX + 3 * BLOCK_ENTRIES_MAX;
 /// A smaller dictionary is not compressed, because starting the decompressor would take longer than reading it.
 const DEFLATED_BYTES_MIN: usize = 1024;
-
-/// The distinct values of a column as text.
-#[derive(Clone, Debug, Default)]
-struct Texts {
-    text: String,
-    ends: Vec<u32>,
-}
-
-impl Texts {
-    fn push(&mut self, value: &str) {
-        self.text.push_str(value);
-        self.ends.push(self.text.len() as u32);
-    }
-
-    fn get(&self, index: usize) -> &str {
-        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
-        &self.text[start as usize..self.ends[index] as usize]
-    }
-
-    fn iter(&self) -> impl Iterator<Item = &str> {
-        (0..self.ends.len()).map(|index| self.get(index))
-    }
-}
 
 /// Collects the values of a column, row by row.
 #[derive(Debug, Default)]
@@ -82,6 +66,12 @@ impl ValuesBuilder {
     /// Adds the next row's value, or `None` if it has none.
     pub fn push(&mut self, value: Option<&str>) {
         let Some(value) = value.filter(|_| !self.is_unusable) else { return self.codes.push(0) };
+        if let Some(last @ 1..) = self.codes.last().copied()
+            && self.values.get(last as usize - 1) == value
+        {
+            return self.codes.push(last);
+        }
+
         let (hash, next) = (xxh3_128(value.as_bytes()), self.hashes.len() as u32 + 1);
         let code = *self.known.entry(hash).or_insert(next);
         if code == next {
@@ -110,27 +100,36 @@ impl ValuesBuilder {
 #[derive(Clone, Debug)]
 pub struct Values {
     dictionary: Dictionary,
-    codes: Vec<u32>,
-}
-
-#[derive(Clone, Debug)]
-enum Dictionary {
-    Text(Texts),
-    Decimal(Vec<Decimal>),
+    counts: Option<Vec<u32>>,
+    packed: PackedCodes,
+    /// Many queries need only the dictionary and the counts.
+    codes: OnceLock<Vec<u32>>,
 }
 
 impl Values {
     /// The code of each row. It is 0 if the row has no value, and at most [`Self::distinct`].
+    #[inline]
     pub fn codes(&self) -> &[u32] {
-        &self.codes
+        self.codes.get_or_init(|| self.packed.unpack())
     }
 
     /// The number of distinct values.
+    #[inline]
     pub fn distinct(&self) -> u32 {
-        match &self.dictionary {
-            Dictionary::Text(texts) => texts.ends.len() as u32,
-            Dictionary::Decimal(decimals) => decimals.len() as u32,
-        }
+        self.dictionary.len() as u32
+    }
+
+    /// The number of rows with each code, if the column has few values.
+    #[doc(hidden)]
+    pub fn rows_by_code(&self) -> Option<&[u32]> {
+        self.counts.as_deref()
+    }
+
+    /// The value as an address, if the column stores it as one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn ipv4_address(&self, code: u32) -> Option<Ipv4Addr> {
+        self.dictionary.address(code as usize - 1)
     }
 
     /// The text of a value. `buffer` is scratch space.
@@ -138,14 +137,7 @@ impl Values {
     /// # Panics
     /// If the code is 0 or above [`Self::distinct`].
     pub fn text<'a>(&'a self, code: u32, buffer: &'a mut String) -> &'a str {
-        match &self.dictionary {
-            Dictionary::Text(texts) => texts.get(code as usize - 1),
-            Dictionary::Decimal(decimals) => {
-                buffer.clear();
-                decimals[code as usize - 1].write(buffer);
-                buffer
-            }
-        }
+        self.dictionary.text(code as usize - 1, buffer)
     }
 
     /// The value as a number, if the column stores numbers.
@@ -155,7 +147,7 @@ impl Values {
     #[inline]
     pub fn number(&self, code: u32) -> Option<f64> {
         match &self.dictionary {
-            Dictionary::Text(_) => None,
+            Dictionary::Text(_) | Dictionary::Address(..) => None,
             Dictionary::Decimal(decimals) => Some(decimals[code as usize - 1].value()),
         }
     }
@@ -178,25 +170,38 @@ impl fmt::Debug for Codec {
 impl Codec {
     /// Encodes the rows that a builder has collected.
     pub fn encode(&mut self, builder: &ValuesBuilder) -> Vec<u8> {
+        self.encode_with_summary(builder, true)
+    }
+
+    /// Like [`Self::encode`]. A column in which nothing looks up whole values needs no summary.
+    #[doc(hidden)]
+    pub fn encode_with_summary(&mut self, builder: &ValuesBuilder, has_summary: bool) -> Vec<u8> {
         if builder.is_unusable {
             return vec![UNUSABLE];
         }
-        let decimals: Option<Vec<Decimal>> = builder.values.iter().map(Decimal::parse).collect();
-        let mut dictionary = Vec::new();
-        match &decimals {
-            Some(decimals) => decimals.iter().for_each(|decimal| put_varint(&mut dictionary, decimal.0)),
-            None => builder.values.iter().for_each(|value| put_string(&mut dictionary, value)),
-        }
-        let mut record = vec![if decimals.is_some() { DECIMAL } else { TEXT }];
-        let summary = summary::build(&builder.hashes);
+
+        let (kind, dictionary) = builder.values.encode();
+        let mut record = vec![kind];
+        // The skip indexes find an address.
+        let summary = summary::build(if has_summary && kind != ADDRESS { &builder.hashes } else { &[] });
         put_varint(&mut record, summary.len() as u64);
         record.extend(summary);
         put_varint(&mut record, builder.hashes.len() as u64);
-        let deflated = if decimals.is_none() { self.deflate(&dictionary) } else { None };
+        let deflated = if kind == TEXT { self.deflate(&dictionary) } else { None };
         put_varint(&mut record, deflated.map_or(dictionary.len(), <[u8]>::len) as u64);
         put_varint(&mut record, deflated.map_or(0, |_| dictionary.len()) as u64);
         record.extend_from_slice(deflated.unwrap_or(&dictionary));
-        pack_codes(&builder.codes, builder.hashes.len() as u32, &mut record);
+
+        let mut counts = vec![0_u32; builder.hashes.len() + 1];
+        builder.codes.iter().for_each(|code| counts[*code as usize] += 1);
+        if builder.hashes.len() <= COUNTED_VALUES_MAX {
+            record[0] |= HAS_COUNTS;
+            counts.iter().for_each(|rows| put_varint(&mut record, (*rows).into()));
+        }
+
+        if codes::encode(&builder.codes, &counts, &mut record) {
+            record[0] |= IS_PREDICTED;
+        }
         record
     }
 
@@ -224,19 +229,21 @@ impl Codec {
         if rows > BLOCK_ENTRIES_MAX || distinct as usize > rows {
             return Err(cursor.error("invalid number of values"));
         }
-        let mut values = Cursor::new(PART, self.dictionary(&mut cursor)?);
-        let dictionary = if kind == DECIMAL {
-            let mut decimals = Vec::with_capacity(distinct as usize);
-            (0..distinct).try_for_each(|_| values.varint().map(|bits| decimals.push(Decimal(bits))))?;
-            Dictionary::Decimal(decimals)
-        } else {
-            let mut texts = Texts::default();
-            texts.text.reserve(values.remaining());
-            (0..distinct).try_for_each(|_| values.string().map(|value| texts.push(value)))?;
-            Dictionary::Text(texts)
-        };
-        values.finish()?;
-        Ok(Some(Values { dictionary, codes: unpack_codes(cursor, distinct, rows)? }))
+
+        let dictionary =
+            Dictionary::read(kind, Cursor::new(PART, self.dictionary(&mut cursor)?), distinct as usize)?;
+        let counts: Option<Vec<u32>> = (record[0] & HAS_COUNTS != 0)
+            .then(|| (0..=distinct).map(|_| cursor.varint_u32()).collect())
+            .transpose()?;
+        if counts
+            .as_ref()
+            .is_some_and(|counts| counts.iter().copied().map(u64::from).sum::<u64>() != rows as u64)
+        {
+            return Err(cursor.error("the counts do not add up to the rows"));
+        }
+
+        let packed = PackedCodes::read(cursor, record[0] & IS_PREDICTED != 0, distinct, rows)?;
+        Ok(Some(Values { dictionary, counts, packed, codes: OnceLock::new() }))
     }
 
     fn dictionary<'a, 'r: 'a>(&'a mut self, cursor: &mut Cursor<'r>) -> Result<&'a [u8], FormatError> {
@@ -268,53 +275,12 @@ impl Codec {
 
 /// Reads the type and the summary of a usable record.
 fn header<'r>(cursor: &mut Cursor<'r>) -> Result<Option<(u8, &'r [u8])>, FormatError> {
-    match cursor.u8()? {
+    match cursor.u8()? & TYPE_MASK {
         UNUSABLE => Ok(None),
-        kind @ (TEXT | DECIMAL) => {
+        kind @ (TEXT | DECIMAL | ADDRESS) => {
             let length = cursor.count(1)?;
             Ok(Some((kind, cursor.take(length)?)))
         }
         _ => Err(cursor.error("unknown type")),
     }
-}
-
-fn code_bits(lowest: u32, highest: u32) -> u32 {
-    u32::BITS - (highest - lowest).leading_zeros()
-}
-
-fn pack_codes(codes: &[u32], highest: u32, out: &mut Vec<u8>) {
-    let lowest = codes.iter().copied().min().unwrap_or(0);
-    put_varint(out, lowest.into());
-    let (width, mut pending, mut bits) = (code_bits(lowest, highest), 0_u64, 0);
-    for code in codes {
-        pending |= u64::from(code - lowest) << bits;
-        bits += width;
-        if bits >= u32::BITS {
-            out.extend((pending as u32).to_le_bytes());
-            (pending, bits) = (pending >> u32::BITS, bits - u32::BITS);
-        }
-    }
-    out.extend_from_slice(&pending.to_le_bytes()[..bits.div_ceil(8) as usize]);
-}
-
-fn unpack_codes(mut cursor: Cursor<'_>, highest: u32, rows: usize) -> Result<Vec<u32>, FormatError> {
-    let lowest = cursor.varint_u32()?;
-    if lowest > highest {
-        return Err(cursor.error("invalid code"));
-    }
-    let width = code_bits(lowest, highest) as usize;
-    let packed = cursor.take((rows * width).div_ceil(8))?;
-    let invalid = cursor.error("invalid code");
-    cursor.finish()?;
-    if width == 0 {
-        return Ok(vec![lowest; rows]);
-    }
-    // A code has at most 17 bits, so the four bytes from its first one contain it.
-    let padded = [packed, &[0; 4]].concat();
-    let code = |row: usize| {
-        let word = padded[row * width / 8..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word));
-        lowest + (word >> (row * width % 8) & ((1 << width) - 1))
-    };
-    let codes: Vec<u32> = (0..rows).map(code).collect();
-    if codes.iter().fold(0, |most, code| most.max(*code)) > highest { Err(invalid) } else { Ok(codes) }
 }
