@@ -98,13 +98,13 @@ fn text_lookup(required: &Required) -> Option<ParsedLabel> {
     ParsedLabel::with_literals(&required.any_of, scope)
 }
 
-/// The lookup for a value that `__fields__` may have extracted. Only its letters and digits are sure to be in the line.
+/// The lookup for a value that `__fields__` may have extracted. Only its words are sure to be in the line.
 fn field_lookup(name: &str, value: &str) -> Option<ParsedLabel> {
     if formats::is_generated(name, value) {
         return None;
     }
 
-    let longest = value.split(|c: char| !c.is_ascii_alphanumeric()).max_by_key(|run| run.len())?;
+    let longest = search::verbatim_part(value);
     ParsedLabel::with_literals(
         &[longest.get(..48).unwrap_or(longest).to_owned()],
         TextScope::MetadataAndLabels,

@@ -6,6 +6,7 @@
 //! `::1` at the end of a line.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use thiserror::Error;
@@ -53,6 +54,13 @@ impl IpMatcher {
         }
         let shared = from.octets().into_iter().zip(to.octets()).take_while(|(from, to)| from == to);
         Some(shared.map(|(octet, _)| format!("{octet}.")).collect())
+    }
+
+    /// The matching addresses as numbers, if they are IPv4 addresses.
+    pub(crate) fn ipv4_range(&self) -> Option<RangeInclusive<u32>> {
+        let Some((IpAddr::V4(from), IpAddr::V4(to))) = self.range else { return None };
+
+        Some(from.to_bits()..=to.to_bits())
     }
 
     /// Whether the text contains a matching address.

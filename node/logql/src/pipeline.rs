@@ -23,7 +23,6 @@ use crate::compile_error::CompileError;
 use crate::formats::{self, Formats};
 use crate::labels::{DUPLICATE_SUFFIX, LabelSet};
 use crate::level::{self, LEVEL_LABEL, LevelSources};
-use crate::search::column::SearchValues;
 use crate::search::{SearchFilter, StreamSearch, is_fields_stage};
 use crate::stage::extract::Needs;
 use crate::stage::fields::{FieldParser, Fields};
@@ -199,7 +198,7 @@ pub struct Outcome<'o> {
     pub labels: &'o LabelSet,
 }
 
-impl StreamPipeline<'_> {
+impl<'p> StreamPipeline<'p> {
     /// Runs the stages on a line with its timestamp in nanoseconds and its structured metadata. Returns `None` if a
     /// stage drops the line.
     pub fn process<'o>(
@@ -233,14 +232,8 @@ impl StreamPipeline<'_> {
         self.run_steps(rest, (line, None), metadata, run)
     }
 
-    /// Everything about the stream that can affect the search.
-    pub(crate) fn search_inputs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.search.iter().flat_map(|search| search.stream_inputs())
-    }
-
-    /// Whether the search accepts a row, or `None` if that depends on its text. Call this before [`Self::replay`].
-    pub(crate) fn replay_search(&mut self, values: &SearchValues<'_>) -> Option<bool> {
-        self.search.as_mut().map_or(Some(true), |search| search.replay(values))
+    pub(crate) fn search(&mut self) -> Option<&mut StreamSearch<'p>> {
+        self.search.as_deref_mut()
     }
 
     /// Like [`run`](Self::run) for the pipeline of a column plan, on the fields that were read from the line earlier.

@@ -1,8 +1,6 @@
 //! Divides the rows of a block into classes with equal values, so that the pipeline's outcome is looked up once per class.
 
-use xxhash_rust::xxh3::xxh3_128_with_seed;
-
-use super::evaluate::Column;
+use super::block::{Column, only_code};
 
 /// The sample value for each code of one column, or `None` where the value is missing or invalid.
 pub(super) struct Numbers {
@@ -10,28 +8,24 @@ pub(super) struct Numbers {
     pub(super) by_code: Vec<Option<f64>>,
 }
 
-impl Numbers {
-    pub(super) fn of_row<C: Column>(&self, columns: &[C], row: usize) -> Option<f64> {
-        self.by_code[columns[self.column].codes()[row] as usize]
-    }
-}
-
 /// The classes of one block. All valid `numbers` count as one value.
-pub(super) struct RowClasses<'b, C> {
-    columns: &'b [C],
-    numbers: Option<&'b Numbers>,
+pub(super) struct RowClasses<'b> {
+    /// For each column, the code of each row, or else the only one.
+    codes: Vec<Result<&'b [u32], u32>>,
     /// The class of each row.
     pub(super) of_row: Vec<u32>,
     /// An upper bound on the classes. It exceeds the number of rows by at most one.
     pub(super) count: usize,
-    buffer: String,
 }
 
-impl<'b, C: Column> RowClasses<'b, C> {
+impl<'b> RowClasses<'b> {
     /// Numbers the combinations of codes. If there can be more combinations than rows, each row is its own class.
-    pub(super) fn new(columns: &'b [C], numbers: Option<&'b Numbers>, rows: usize) -> Self {
+    pub(super) fn new<C: Column>(columns: &[&'b C], numbers: Option<&Numbers>, rows: usize) -> Self {
+        let codes: Vec<_> =
+            columns.iter().map(|column| only_code(*column).map_or_else(|| Ok(column.codes()), Err)).collect();
+
         let (mut of_row, mut count) = (vec![0; rows], 1_usize);
-        for (index, column) in columns.iter().enumerate().filter(|(_, column)| column.distinct() > 0) {
+        for (index, column) in columns.iter().enumerate().filter(|(index, _)| codes[*index].is_ok()) {
             // Valid numbers get the digit 0, and a missing value and each invalid one the following digits.
             let digits = numbers.filter(|numbers| numbers.column == index).map(|numbers| {
                 let mut last = 0;
@@ -53,23 +47,11 @@ impl<'b, C: Column> RowClasses<'b, C> {
             }
             count *= radix;
         }
-        RowClasses { columns, numbers, of_row, count, buffer: String::new() }
+        RowClasses { codes, of_row, count }
     }
 
-    /// Adds the hashes of a row's values to `seed`. Unlike a class, the result is also valid in other blocks.
-    pub(super) fn key(&mut self, seed: u128, row: usize) -> u128 {
-        let mut key = seed;
-        for (index, column) in self.columns.iter().enumerate() {
-            let is_number =
-                |numbers: &Numbers| numbers.column == index && numbers.of_row(self.columns, row).is_some();
-            let value = match column.codes()[row] {
-                0 => continue,
-                // No text has this byte.
-                _ if self.numbers.is_some_and(is_number) => &[0xFF],
-                code => column.text(code, &mut self.buffer).as_bytes(),
-            };
-            key = key.wrapping_add(xxh3_128_with_seed(value, index as u64));
-        }
-        key
+    /// The code of a row in each column.
+    pub(super) fn codes(&self, row: usize) -> impl Fn(usize) -> u32 {
+        move |column| self.codes[column].map_or_else(|only| only, |codes| codes[row])
     }
 }

@@ -4,50 +4,28 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128_with_seed};
 
-use super::classes::{Numbers, RowClasses};
+use super::block::{Column, LazyBlock, Loaded};
+use super::classes::RowClasses;
 use super::extractor::Extractor;
+use super::matches::{BlockSearch, Matches, Truth};
 use super::plan::{ColumnPlan, Goal, Source};
-use super::shared::{Layout, Origin, Resolver};
-use crate::eval_error::EvalError;
+use super::shared::{CommonColumns, Layout, Origin, Resolver};
 use crate::formats::Formats;
 use crate::labels::DUPLICATE_SUFFIX;
-use crate::leaf_scan::{LeafScan, Replayed};
 use crate::level::{LEVEL_LABEL, LevelSources};
 use crate::pipeline::{Options, StreamPipeline};
-use crate::range::{Accumulator, SeriesId};
+use crate::range::SeriesId;
 use crate::reservation::Reservation;
-use crate::search::column::SearchValues;
 use crate::stage::fields::{FieldParser, Fields};
 
 /// The memory of one remembered outcome, including the spare capacity of its table.
 const OUTCOME_BYTES: usize = 80;
 
-/// The dictionary-encoded values of one column in one block.
-pub trait Column {
-    /// The code of each row: 0 if the row has no value, and otherwise at most [`Self::distinct`].
-    fn codes(&self) -> &[u32];
-    /// The number of distinct values.
-    fn distinct(&self) -> u32;
-    /// The text of the value with this code. `buffer` is scratch space.
-    fn text<'a>(&'a self, code: u32, buffer: &'a mut String) -> &'a str;
-    /// The value with this code as a number, if that is known without parsing it.
-    fn number(&self, code: u32) -> Option<f64>;
-}
-
-/// The columns of one block.
-#[derive(Debug)]
-pub struct Block<C> {
-    /// The timestamp of each row.
-    pub timestamps: Vec<i64>,
-    /// The columns, in the order of [`StreamColumns::names`]. Each has a code for every timestamp.
-    pub columns: Vec<C>,
-}
-
 /// What a pipeline does with a combination of values.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Outcome {
+pub(super) enum Outcome {
     Dropped,
     /// The row passes the filters of a plan that only selects rows, or may pass them.
     Selected,
@@ -71,7 +49,12 @@ impl Outcomes {
         Outcomes { known: HashMap::default(), count_max: bytes_max / OUTCOME_BYTES, memory }
     }
 
-    fn insert(&mut self, key: u128, outcome: Outcome) -> Outcome {
+    #[inline]
+    pub(super) fn get(&self, key: u128) -> Option<Outcome> {
+        self.known.get(&key).copied()
+    }
+
+    pub(super) fn insert(&mut self, key: u128, outcome: Outcome) -> Outcome {
         if self.known.len() >= self.count_max || self.memory.grow(OUTCOME_BYTES).is_err() {
             self.known = HashMap::default();
             self.memory.shrink(self.memory.bytes());
@@ -81,20 +64,13 @@ impl Outcomes {
     }
 }
 
-/// The samples of some blocks. They are added to the result only once it is certain that no line is needed.
-#[derive(Debug, Default)]
-struct Found {
-    /// A series, a timestamp and a value.
-    samples: Vec<(SeriesId, i64, f64)>,
-    /// If the query only counts lines: a series, an elementary interval and a number of lines.
-    counts: Vec<(SeriesId, usize, u64)>,
-}
-
 /// A plan for the blocks of one stream.
 #[derive(Debug)]
 pub struct StreamColumns<'p> {
-    plan: &'p ColumnPlan,
+    pub(super) plan: &'p ColumnPlan,
     sources: Vec<&'p Source>,
+    /// Those that the stages after the search read, each with its index.
+    pub(super) label_sources: Vec<(usize, &'p Source)>,
     pipeline: StreamPipeline<'p>,
     formats: Formats,
     levels: Option<Arc<LevelSources>>,
@@ -103,7 +79,7 @@ pub struct StreamColumns<'p> {
     /// The plan's required values that no stream label has.
     required: Vec<&'p str>,
     /// The unwrapped label, if its value can come only from a column and nothing else reads it.
-    value_label: Option<&'p str>,
+    pub(super) value_label: Option<&'p str>,
     buffers: Vec<String>,
 }
 
@@ -121,17 +97,26 @@ impl ColumnPlan {
             self.sources.iter().filter(|source| detects_level || **source != Source::Level).collect();
         let relevant = labels.iter().copied().filter(|(name, _)| self.names.contains(*name));
         let own_level = own_level.filter(|_| self.names.contains(LEVEL_LABEL)).map(|level| ("", level));
-        let pipeline = pipeline.stream(labels, options);
+        let mut pipeline = pipeline.stream(labels, options);
+        let search_level = pipeline
+            .search()
+            .filter(|_| self.names.contains(LEVEL_LABEL))
+            .map(|search| ("", search.stream_level().word()));
         let mut seed = Xxh3::with_seed(u64::from(levels.is_some()));
-        for text in
-            relevant.chain(own_level).chain(pipeline.search_inputs()).flat_map(|(name, value)| [name, value])
-        {
+        for text in relevant.chain(own_level).chain(search_level).flat_map(|(name, value)| [name, value]) {
             seed.update(&text.len().to_le_bytes());
             seed.update(text.as_bytes());
         }
         let required = self.required.iter().map(String::as_str);
+        let is_label = |(_, source): &(usize, &Source)| match source {
+            Source::Search(_) | Source::Message => false,
+            Source::SearchLevel => self.names.contains(LEVEL_LABEL),
+            _ => true,
+        };
+
         StreamColumns {
             plan: self,
+            label_sources: sources.iter().copied().enumerate().filter(is_label).collect(),
             buffers: vec![String::new(); sources.len()],
             sources,
             pipeline,
@@ -153,11 +138,18 @@ impl<'p> StreamColumns<'p> {
     /// The origin of each column in a block with this layout.
     #[doc(hidden)]
     pub fn origins(&self, layout: Option<&[u8]>) -> Vec<Origin> {
+        self.origins_with_shapes(layout, false)
+    }
+
+    /// The same for a block that may have [shapes](LazyBlock::shapes), with which fewer searches need columns of their own.
+    #[doc(hidden)]
+    pub fn origins_with_shapes(&self, layout: Option<&[u8]>, has_shapes: bool) -> Vec<Origin> {
         let layout = layout.and_then(Layout::decode);
         let resolver = layout.as_ref().map(|layout| Resolver {
             layout,
             pipeline: self.plan.goal.pipeline(),
             formats: &self.formats,
+            has_shapes,
         });
 
         self.sources
@@ -182,7 +174,9 @@ impl<'p> StreamColumns<'p> {
             Source::Errors(parser) => {
                 named(parser).is_none_or(|named| named.has_plain_paths()).then(Vec::new)
             }
-            Source::Metadata(_) | Source::Level | Source::SearchLevel | Source::Length => None,
+            Source::Metadata(_) | Source::Level | Source::SearchLevel | Source::Message | Source::Length => {
+                None
+            }
         };
 
         columns.iter().filter_map(fields_of).reduce(|all, more| [all, more].concat())
@@ -209,172 +203,130 @@ impl<'p> StreamColumns<'p> {
     /// # Panics
     /// If the plan [aggregates](ColumnPlan::aggregates).
     pub fn select<C: Column>(&mut self, columns: &[C], rows: usize, outcomes: &mut Outcomes) -> Vec<usize> {
+        self.select_lazily(&Loaded { rows, timestamps: &[], columns }, outcomes)
+            .expect("the caller passes all columns")
+    }
+
+    /// Like [`Self::select`]. Returns `None` if a column is needed but not available.
+    #[doc(hidden)]
+    pub fn select_lazily(&mut self, block: &impl LazyBlock, outcomes: &mut Outcomes) -> Option<Vec<usize>> {
         assert!(!self.plan.aggregates(), "the plan must select rows");
-        let mut classes = RowClasses::new(columns, None, rows);
+        let matches = self.search(block).map_or(Matches::All(Truth::Yes), |mut search| search.by_columns());
+        if matches.are_all(Truth::No) {
+            return Some(Vec::new());
+        }
+
+        let truths = matches.into_rows(block.rows());
+        let columns = self.label_columns(block)?;
+        let classes = RowClasses::new(&columns, None, truths.len());
         let mut of_class: Vec<Option<Outcome>> = vec![None; classes.count];
         let is_selected = |row: &usize| {
             let outcome = of_class[classes.of_row[*row] as usize].get_or_insert_with(|| {
-                let key = classes.key(self.seed, *row);
-                outcomes.known.get(&key).copied().unwrap_or_else(|| {
-                    let passes = self.replay(columns, *row, false, |pipeline, metadata, fields| {
-                        pipeline.replay(metadata, fields)
-                    });
+                let codes = classes.codes(*row);
+                let key = self.key(&columns, &codes, None);
+
+                outcomes.get(key).unwrap_or_else(|| {
+                    let passes = self.replay(&columns, &codes, StreamPipeline::replay);
                     outcomes
                         .insert(key, if passes == Some(false) { Outcome::Dropped } else { Outcome::Selected })
                 })
             });
             *outcome == Outcome::Selected
         };
-        (0..rows).filter(is_selected).collect()
+        Some((0..truths.len()).filter(|row| truths[*row] != Truth::No).filter(is_selected).collect())
     }
 
-    /// Adds the samples of some blocks to `into`, and returns their number. Returns `None`, and adds nothing, if the
-    /// lines must be processed instead. `outcomes` must always be used with the same accumulator.
-    ///
-    /// # Errors
-    /// The accumulator has reached its limits.
-    ///
-    /// # Panics
-    /// If the plan does not [aggregate](ColumnPlan::aggregates).
-    pub fn aggregate<C: Column>(
+    /// The rows that the searches accept, or `None` if lines are needed but not available.
+    #[doc(hidden)]
+    pub fn matching_rows(&mut self, block: &impl LazyBlock) -> Option<Vec<usize>> {
+        let truths = self.exact_matches(block)?.into_rows(block.rows());
+
+        Some((0..truths.len()).filter(|row| truths[*row] == Truth::Yes).collect())
+    }
+
+    /// The `detected_level` for a value in the column of levels, if the plan has a search.
+    #[doc(hidden)]
+    pub fn level_name(&mut self, cell: &str) -> Option<&'static str> {
+        Some(self.pipeline.search()?.level_of_cell(cell).name())
+    }
+
+    /// Whether custom formats or labels can give the lines other fields than the shared columns have.
+    #[doc(hidden)]
+    pub fn has_own_formats(&self) -> bool {
+        Source::Message.custom_formats(&self.formats).is_some()
+    }
+
+    /// Starts to read the common columns of a block with the formats of this stream.
+    #[doc(hidden)]
+    pub fn common_columns<'t>(&self, text: &'t [u8]) -> CommonColumns<'t> {
+        CommonColumns::with_formats(text, self.levels.as_deref(), &self.formats)
+    }
+
+    fn search<'b, B: LazyBlock>(&mut self, block: &'b B) -> Option<BlockSearch<'_, 'b, 'p, B>> {
+        Some(BlockSearch { search: self.pipeline.search()?, sources: &self.sources, block })
+    }
+
+    pub(super) fn exact_matches<'b, B: LazyBlock>(&mut self, block: &'b B) -> Option<Matches<'b, B::Column>> {
+        self.search(block).map_or(Some(Matches::All(Truth::Yes)), |mut search| search.exactly())
+    }
+
+    pub(super) fn label_columns<'b, B: LazyBlock>(&self, block: &'b B) -> Option<Vec<&'b B::Column>> {
+        self.label_sources.iter().map(|(index, _)| block.column(*index)).collect()
+    }
+
+    /// The hash of the values with these codes. Unlike the codes, it is also valid in other blocks. All values of the
+    /// `number_column` count as one.
+    #[inline]
+    pub(super) fn key<C: Column>(
         &mut self,
-        blocks: &[Block<C>],
-        outcomes: &mut Outcomes,
-        into: &mut Accumulator,
-    ) -> Result<Option<u64>, EvalError> {
-        let Goal::Samples { scan, .. } = &self.plan.goal else { panic!("the plan must aggregate") };
-        let mut found = Found::default();
-        for block in blocks {
-            if !self.collect(scan, block, (outcomes, into), &mut found)? {
-                return Ok(None);
-            }
+        columns: &[&C],
+        codes: &impl Fn(usize) -> u32,
+        number_column: Option<usize>,
+    ) -> u128 {
+        let mut key = self.seed;
+
+        for (index, column) in columns.iter().enumerate().filter(|(index, _)| codes(*index) > 0) {
+            let hash = |value: &[u8]| xxh3_128_with_seed(value, index as u64);
+
+            // No text has the byte 0xFF.
+            key = key.wrapping_add(match column.ipv4_address(codes(index)).map(|address| address.octets()) {
+                _ if number_column == Some(index) => hash(&[0xFF]),
+                Some([a, b, c, d]) => hash(&[0xFF, a, b, c, d]),
+                None => hash(column.text(codes(index), &mut self.buffers[index]).as_bytes()),
+            });
         }
-        found
-            .counts
-            .iter()
-            .try_for_each(|(series, interval, lines)| into.add_count(*series, *interval, *lines))?;
-        found.samples.iter().try_for_each(|(series, ts, value)| into.add(*series, *ts, *value))?;
-        Ok(Some(found.samples.len() as u64 + found.counts.iter().map(|(.., lines)| lines).sum::<u64>()))
+        key
     }
 
-    /// Adds the samples of one block to `found`. Returns `false` if its lines must be processed instead.
-    fn collect<C: Column>(
+    /// Calls `run` with the values that have these codes. Returns `None` if they do not determine the outcome.
+    pub(super) fn replay<C: Column, T>(
         &mut self,
-        scan: &LeafScan,
-        Block { timestamps, columns }: &Block<C>,
-        (outcomes, into): (&mut Outcomes, &mut Accumulator),
-        found: &mut Found,
-    ) -> Result<bool, EvalError> {
-        let (numbers, counts_lines) = (self.numbers(scan, columns), into.counts_lines());
-        let mut classes = RowClasses::new(columns, numbers.as_ref(), timestamps.len());
-        // The outcome of each class, and the index of its latest count.
-        let mut of_class: Vec<(Option<Outcome>, Option<usize>)> = vec![(None, None); classes.count];
-        for (interval, rows) in into.windows().covered_rows(timestamps) {
-            let first_count = found.counts.len();
-            for row in rows {
-                let (known, latest_count) = &mut of_class[classes.of_row[row] as usize];
-                let outcome = match *known {
-                    Some(outcome) => outcome,
-                    None => {
-                        let key = classes.key(self.seed, row);
-                        *known.insert(match outcomes.known.get(&key) {
-                            Some(outcome) => *outcome,
-                            None => outcomes.insert(key, self.sample(scan, columns, row, into)?),
-                        })
-                    }
-                };
-                match outcome {
-                    Outcome::Dropped => {}
-                    Outcome::Sample(series, _) if counts_lines => match *latest_count {
-                        Some(index) if index >= first_count => found.counts[index].2 += 1,
-                        _ => {
-                            *latest_count = Some(found.counts.len());
-                            found.counts.push((series, interval, 1));
-                        }
-                    },
-                    Outcome::Sample(series, value) => {
-                        let own = numbers.as_ref().and_then(|numbers| numbers.of_row(columns, row));
-                        found.samples.push((series, timestamps[row], own.unwrap_or(value)));
-                    }
-                    Outcome::Selected | Outcome::Undecided => return Ok(false),
-                }
-            }
-        }
-        Ok(true)
-    }
-
-    /// Converts the dictionary of the column that holds the samples' values, if there is exactly one such column.
-    fn numbers<C: Column>(&mut self, scan: &LeafScan, columns: &[C]) -> Option<Numbers> {
-        let holds_values = |column: &usize| match self.sources[*column] {
-            Source::Length => true,
-            source => {
-                self.value_label.is_some()
-                    && source.label() == self.value_label
-                    && columns[*column].distinct() > 0
-            }
-        };
-        let mut candidates = (0..columns.len()).filter(holds_values);
-        let column = candidates.next().filter(|_| candidates.next().is_none())?;
-        let (values, buffer) = (&columns[column], &mut self.buffers[column]);
-        let is_plain = scan.unwrap().is_none_or(|unwrap| unwrap.takes_numbers());
-        let number = |code: u32| match (values.number(code).filter(|_| is_plain), scan.unwrap()) {
-            (Some(number), _) => Some(number),
-            (None, Some(unwrap)) => unwrap.convert(values.text(code, buffer)),
-            (None, None) => values.text(code, buffer).parse().ok(),
-        };
-        Some(Numbers {
-            column,
-            by_code: [None].into_iter().chain((1..=values.distinct()).map(number)).collect(),
-        })
-    }
-
-    fn sample<C: Column>(
-        &mut self,
-        scan: &LeafScan,
-        columns: &[C],
-        row: usize,
-        into: &mut Accumulator,
-    ) -> Result<Outcome, EvalError> {
-        let replayed = self.replay(columns, row, Ok(Replayed::Dropped), |pipeline, metadata, fields| {
-            scan.replay(pipeline, metadata, fields, into)
-        });
-        Ok(match replayed.transpose()? {
-            Some(Replayed::Dropped) => Outcome::Dropped,
-            Some(Replayed::Sample(series, value)) => Outcome::Sample(series, value),
-            Some(Replayed::NeedsLine) | None => Outcome::Undecided,
-        })
-    }
-
-    /// Calls `run` with the values of one row, unless the search has `dropped` it. Returns `None` if the values do not
-    /// determine the outcome.
-    fn replay<C: Column, T>(
-        &mut self,
-        columns: &[C],
-        row: usize,
-        dropped: T,
+        columns: &[&C],
+        codes: &dyn Fn(usize) -> u32,
         run: impl FnOnce(&mut StreamPipeline<'p>, &[(&str, &str)], &Fields<'_>) -> T,
     ) -> Option<T> {
-        let (mut metadata, mut fields, mut search) = (Vec::new(), Fields::default(), SearchValues::default());
-        for ((source, column), buffer) in self.sources.iter().zip(columns).zip(&mut self.buffers) {
-            let value = match column.codes()[row] {
+        let mut metadata = Vec::new();
+        let mut fields = Fields::default();
+        let mut search_level = None;
+
+        for (index, ((_, source), buffer)) in self.label_sources.iter().zip(&mut self.buffers).enumerate() {
+            let value = match codes(index) {
                 0 => continue,
-                code => column.text(code, buffer),
+                code => columns[index].text(code, buffer),
             };
             match source {
                 Source::Metadata(name) => metadata.push((name.as_str(), value)),
                 Source::Field(parser, name) => fields.values.push((*parser, name.as_str(), value)),
                 Source::Errors(parser) => fields.failed.push((*parser, value)),
-                Source::Search(name) => search.fields.push((name, value)),
-                Source::SearchLevel => search.level = Some(value),
+                Source::SearchLevel => search_level = Some(value),
                 Source::Level => fields.level = Some(value),
-                Source::Length => {}
+                Source::Length | Source::Search(_) | Source::Message => {}
             }
         }
-        match self.pipeline.replay_search(&search) {
-            Some(false) => return Some(dropped),
-            None if self.plan.aggregates() => return None,
-            _ => {}
+        if let Some(search) = self.pipeline.search() {
+            search.set_level(search_level);
         }
+
         // The fields `a` and `a_extracted` can both become the label `a_extracted`, and the first in the line wins.
         let mut bare =
             fields.values.iter().filter_map(|(of, name, _)| Some((of, name.strip_suffix(DUPLICATE_SUFFIX)?)));

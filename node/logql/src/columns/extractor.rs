@@ -74,7 +74,7 @@ impl<'p> Extractor<'p> {
         let mut extractor = Extractor {
             slots: Vec::new(),
             parsers: Vec::new(),
-            search_levels: LevelReader::new(levels.as_deref(), formats),
+            search_levels: LevelReader::new(levels.as_deref()),
             levels,
             formats: formats.clone(),
             scratch: FieldScratch::new(formats),
@@ -155,7 +155,13 @@ impl<'p> Extractor<'p> {
                 },
                 (_, _, None) => return Extracted::NeedsText,
                 (Source::SearchLevel, _, Some(line)) => {
-                    slot.set(|text| self.search_levels.of_entry(line, metadata).encode(text));
+                    slot.set(|text| {
+                        self.search_levels.of_entry(&mut self.scratch.entry, line, metadata).encode(text)
+                    });
+                    None
+                }
+                (Source::Message, _, Some(line)) => {
+                    slot.set(|text| self.scratch.entry.read_message(line, metadata, text));
                     None
                 }
                 (Source::Length, _, Some(line)) => {

@@ -8,17 +8,29 @@
 //! **Invariant:** the result equals that of processing each line. Wherever the fields do not determine the outcome, the
 //! caller is told to process the lines.
 
+mod aggregate;
+mod block;
 mod cheap_fields;
 mod classes;
 mod evaluate;
 mod extractor;
+#[cfg(test)]
+mod lazy_tests;
+mod matches;
 mod plan;
 mod shared;
 #[cfg(test)]
 mod tests;
 
-pub use self::evaluate::{Block, Column, Outcomes, StreamColumns};
+pub use self::block::{Block, Column};
+#[doc(hidden)]
+pub use self::block::{LazyBlock, LineTest};
+pub use self::evaluate::{Outcomes, StreamColumns};
 pub use self::extractor::{Extracted, Extractor};
 pub use self::plan::{ColumnPlan, RowsNeeded};
 #[doc(hidden)]
-pub use self::shared::{BlockFields, Cells, Origin, RULES_VERSION, View, is_structured};
+pub use self::shared::{
+    BlockFields, Cells, CommonColumns, ListedField, Origin, RULES_VERSION, View, is_structured, listed_fields,
+};
+#[doc(hidden)]
+pub use crate::search::shape::ShapeReader;

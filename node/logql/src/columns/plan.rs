@@ -33,6 +33,8 @@ pub(super) enum Source {
     Search(String),
     /// The level that a search sees in the line's metadata and text.
     SearchLevel,
+    /// The message of the line.
+    Message,
     /// The length of the line in bytes.
     Length,
 }
@@ -57,6 +59,7 @@ impl Source {
             }
             Source::Search(name) => formats.digest_for_field(|field| search::applies(name, field)),
             Source::SearchLevel => formats.digest_for_level(),
+            Source::Message => formats.digest_for_field(|_| true),
             _ => None,
         }
     }
@@ -65,9 +68,12 @@ impl Source {
     pub(super) fn label(&self) -> Option<&str> {
         match self {
             Source::Metadata(name) | Source::Field(_, name) => Some(name),
-            Source::Errors(_) | Source::Level | Source::Search(_) | Source::SearchLevel | Source::Length => {
-                None
-            }
+            Source::Errors(_)
+            | Source::Level
+            | Source::Search(_)
+            | Source::SearchLevel
+            | Source::Message
+            | Source::Length => None,
         }
     }
 }
@@ -81,6 +87,7 @@ impl fmt::Display for Source {
             Source::Level => f.write_str("level"),
             Source::Search(name) => write!(f, "search field `{name}`"),
             Source::SearchLevel => f.write_str("search level"),
+            Source::Message => f.write_str("message"),
             Source::Length => f.write_str("line length"),
         }
     }
@@ -92,7 +99,7 @@ pub enum RowsNeeded {
     /// The series are not grouped by a list of labels.
     #[error("the result depends on all labels of each line")]
     AllLabels,
-    /// The query has a line filter, or searches for a word.
+    /// The query has a line filter.
     #[error("a line filter needs the text")]
     LineFilter,
     /// The query has a stage that columns cannot represent.
@@ -123,6 +130,10 @@ pub(super) enum Goal {
 }
 
 impl Goal {
+    fn searches_text(&self) -> bool {
+        self.pipeline().search().is_some_and(|search| search.has_text)
+    }
+
     pub(super) fn pipeline(&self) -> &Pipeline {
         match self {
             Goal::Samples { scan, .. } => scan.pipeline(),
@@ -159,9 +170,6 @@ impl ColumnPlan {
             return Err(RowsNeeded::Label);
         }
         let scan = Box::new(LeafScan::compile(leaf).map_err(|_| RowsNeeded::Stage)?);
-        if scan.pipeline().search().is_some_and(|search| search.has_text) {
-            return Err(RowsNeeded::LineFilter);
-        }
         let (names, mut sources) = sources(scan.pipeline(), &leaf.stages)?;
         let errors = parsers(&leaf.stages).into_iter().filter(FieldParser::can_fail).map(Source::Errors);
         sources.extend(errors.filter(|errors| !sources.contains(errors)).collect::<Vec<_>>());
@@ -222,15 +230,23 @@ impl ColumnPlan {
 
     /// The plans that read only the level: that of LogQL, and that of a search.
     pub fn of_levels() -> [Self; 2] {
-        let filter = |name: &str| {
-            Stage::LabelFilter(LabelFilter::Text(Matcher {
-                name: name.to_owned(),
-                op: MatchOp::Equal,
-                value: String::new(),
-            }))
-        };
-        let stages = [filter(LEVEL_LABEL), filter(search::SEARCH_LABEL)];
+        let stages = [empty_filter(LEVEL_LABEL), empty_filter(search::SEARCH_LABEL)];
         [1, 2].map(|count| Self::of_filters(&stages[..count]).expect("columns support a filter on the level"))
+    }
+
+    /// Plans only the searches of a pipeline. The first two columns are the level and the message.
+    #[doc(hidden)]
+    pub fn of_messages(stages: &[Stage]) -> Self {
+        let kept = stages.iter().filter(|stage| search::text_of(stage).is_some() || formats::is_stage(stage));
+        let kept: Vec<Stage> = kept.cloned().chain([empty_filter(search::SEARCH_LABEL)]).collect();
+        let pipeline = Pipeline::compile(&kept, &Wanted::Only(BTreeSet::new()))
+            .expect("searches have no steps that can fail");
+
+        let fields =
+            pipeline.search().into_iter().flat_map(|search| &search.fields).cloned().map(Source::Search);
+        let sources =
+            [Source::SearchLevel, Source::Message].into_iter().chain(fields).take(COLUMNS_MAX).collect();
+        ColumnPlan { goal: Goal::Rows(pipeline), sources, names: BTreeSet::new(), required: Vec::new() }
     }
 
     fn new(
@@ -240,6 +256,7 @@ impl ColumnPlan {
         stages: &[Stage],
     ) -> Result<Self, RowsNeeded> {
         match sources.len() {
+            0 if matches!(goal, Goal::Samples { .. }) && goal.searches_text() => {}
             0 => return Err(RowsNeeded::NoField),
             1..=COLUMNS_MAX => {}
             _ => return Err(RowsNeeded::TooManyColumns),
@@ -259,7 +276,7 @@ impl ColumnPlan {
 
     /// Whether the query searches for words or phrases, which spare most lines from being parsed.
     pub fn searches_text(&self) -> bool {
-        self.goal.pipeline().search().is_some_and(|search| search.has_text)
+        self.goal.searches_text()
     }
 
     /// Whether building its columns always needs the text of the lines. The level may come from metadata.
@@ -271,8 +288,18 @@ impl ColumnPlan {
 /// Lists the columns.
 impl fmt::Display for ColumnPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.sources.iter().map(Source::to_string).collect::<Vec<_>>().join(", "))
+        let shapes = self.searches_text().then(|| "shapes".to_owned());
+
+        f.write_str(&self.sources.iter().map(Source::to_string).chain(shapes).collect::<Vec<_>>().join(", "))
     }
+}
+
+fn empty_filter(name: &str) -> Stage {
+    Stage::LabelFilter(LabelFilter::Text(Matcher {
+        name: name.to_owned(),
+        op: MatchOp::Equal,
+        value: String::new(),
+    }))
 }
 
 fn check_stage(stage: &Stage) -> Result<(), RowsNeeded> {
@@ -324,6 +351,7 @@ fn sources(pipeline: &Pipeline, stages: &[Stage]) -> Result<(BTreeSet<String>, V
         Some(search) => {
             sources.extend(search.fields.iter().cloned().map(Source::Search));
             sources.extend((reads_level || search.has_level).then_some(Source::SearchLevel));
+            sources.extend(search.has_message.then_some(Source::Message));
         }
     }
     Ok((names, sources))

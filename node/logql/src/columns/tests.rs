@@ -1,5 +1,6 @@
 //! Compares evaluation on columns, and the reuse of fragments, with processing each line, on generated logs and queries.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop, prop_oneof, proptest};
@@ -22,8 +23,21 @@ use crate::reservation::Reservation;
 const SECOND: i64 = 1_000_000_000;
 const NAMES: [&str; 10] = ["a", "a", "b", "n", "n", "a_extracted", "o_a", "app", "level", "detected_level"];
 const VALUES: [&str; 10] = ["1", "1", "2.50", "-3", "x", "x", "", "5s", "WARNING", "y z"];
-const OTHER_TERMS: [&str; 7] =
-    ["plain", "plain", "word:x", "message:x", "host=x", "log_format:own", "outcome=failure"];
+const OTHER_TERMS: [&str; 13] = [
+    "\"y z\"",
+    "warn*",
+    "2.5",
+    "5s",
+    "log_pattern=\"an error in plain text\"",
+    "user:x",
+    "plain",
+    "plain",
+    "word:x",
+    "message:x",
+    "host=x",
+    "log_format:own",
+    "outcome=failure",
+];
 /// Custom formats: one that adds fields, one with a level, and an envelope.
 const PATTERNS: [&str; 3] =
     [r#"%{name:a}="%{quoted:n}.*"#, r#"\w+="(?<level>WARNING)?.*"#, r#""%{pairs}" %{message}"#];
@@ -38,10 +52,20 @@ pub(super) struct Line {
 pub(super) struct Texts {
     values: Vec<String>,
     codes: Vec<u32>,
+    counts: Vec<u32>,
+}
+
+thread_local! {
+    static CODE_READS: Cell<usize> = const { Cell::new(0) };
 }
 
 impl Texts {
-    fn push(&mut self, value: Option<&str>) {
+    /// How often this thread has read the codes of any column since the last call.
+    pub(super) fn take_code_reads() -> usize {
+        CODE_READS.take()
+    }
+
+    pub(super) fn push(&mut self, value: Option<&str>) {
         let code = value.map_or(0, |value| {
             if !self.values.iter().any(|known| known == value) {
                 self.values.push(value.to_owned());
@@ -49,12 +73,23 @@ impl Texts {
             self.values.iter().position(|known| known == value).unwrap() as u32 + 1
         });
         self.codes.push(code);
+        self.counts.resize(self.values.len() + 1, 0);
+        self.counts[code as usize] += 1;
     }
 }
 
 impl Column for Texts {
     fn codes(&self) -> &[u32] {
+        CODE_READS.set(CODE_READS.get() + 1);
         &self.codes
+    }
+
+    fn rows_by_code(&self) -> Option<&[u32]> {
+        (self.values.len() <= 2).then_some(&self.counts)
+    }
+
+    fn ipv4_address(&self, code: u32) -> Option<std::net::Ipv4Addr> {
+        self.values[code as usize - 1].parse().ok()
     }
 
     fn distinct(&self) -> u32 {
@@ -134,7 +169,7 @@ fn pairs(most: usize) -> impl Strategy<Value = Vec<(&'static str, &'static str)>
     prop::collection::vec((name, select(&VALUES[..])), 0..=most)
 }
 
-fn line() -> impl Strategy<Value = Line> {
+pub(super) fn line() -> impl Strategy<Value = Line> {
     let json = |pairs: &[(&str, &str)]| {
         let member = |(name, value): &(&str, &str)| match (*name, value.parse::<f64>()) {
             ("o_a", _) => format!(r#""o":{{"a":"{value}"}}"#),
@@ -181,7 +216,7 @@ fn filter() -> impl Strategy<Value = String> {
     prop_oneof![3 => one(), 1 => two]
 }
 
-fn search() -> impl Strategy<Value = String> {
+pub(super) fn search() -> impl Strategy<Value = String> {
     let test =
         select(&[":x", "=x", "=1", "!=1", " > 0", ":*", ":warn", ">=error", ":[1 TO 3]", r#"=~"w.*|1""#][..]);
     let field = (select(&NAMES[..]), test).prop_map(|(name, test)| format!("{name}{test}"));
@@ -229,7 +264,7 @@ fn stages() -> impl Strategy<Value = String> {
         .prop_map(|(first, rest)| first.into_iter().chain(rest).map(|stage| format!(" | {stage}")).collect())
 }
 
-fn metric_query() -> impl Strategy<Value = String> {
+pub(super) fn metric_query() -> impl Strategy<Value = String> {
     let forms = [
         "sum by (BY) (count_over_time(LOG [10s]))",
         "sum by (BY) (count_over_time(LOG | drop __error__ [3s]))",
@@ -251,7 +286,7 @@ fn metric_query() -> impl Strategy<Value = String> {
 /// Streams with their blocks.
 type Streams = Vec<(Vec<(&'static str, &'static str)>, Vec<Vec<Line>>)>;
 
-fn streams() -> impl Strategy<Value = Streams> {
+pub(super) fn streams() -> impl Strategy<Value = Streams> {
     let own = prop::option::of((select(&NAMES[..]), select(&["1", "x", "err"][..])));
     let labels = own
         .prop_map(|own| own.into_iter().filter(|(name, _)| *name != "app").chain([("app", "x")]).collect());
@@ -269,16 +304,16 @@ pub(super) fn leaf(query: &str, discover_levels: bool) -> Option<Leaf> {
     }
 }
 
-fn timestamps(block: usize, lines: &[Line]) -> Vec<i64> {
+pub(super) fn timestamps(block: usize, lines: &[Line]) -> Vec<i64> {
     (0..lines.len()).map(|row| (block * 5 + row) as i64 * SECOND).collect()
 }
 
-fn accumulator(leaf: &Leaf, from: i64, to: i64) -> Accumulator {
+pub(super) fn accumulator(leaf: &Leaf, from: i64, to: i64) -> Accumulator {
     let steps = Steps::range(from * SECOND, to * SECOND, 4 * SECOND).unwrap();
     Accumulator::new(leaf, leaf.windows(&steps), EvalLimits::DEFAULT)
 }
 
-fn add_lines(
+pub(super) fn add_lines(
     scan: &LeafScan,
     labels: &[(&str, &str)],
     options: &Options,

@@ -13,17 +13,9 @@ use super::field::{FieldTerm, OPERATOR_BYTES};
 const SEPARATOR: char = '\u{1f}';
 const MARKER: &str = "\u{1e}";
 
-/// The cells of one row.
-#[derive(Debug, Default)]
-pub(crate) struct SearchValues<'a> {
-    pub(crate) level: Option<&'a str>,
-    /// The name and the cell of each field that has one.
-    pub(crate) fields: Vec<(&'a str, &'a str)>,
-}
-
 /// Whether a value is free of the bytes that structure a cell.
-pub(crate) fn is_storable(value: &str) -> bool {
-    !value.bytes().any(|byte| matches!(byte, 0x1e | 0x1f))
+pub(crate) fn is_storable(value: impl AsRef<[u8]>) -> bool {
+    !value.as_ref().iter().any(|byte| matches!(byte, 0x1e | 0x1f))
 }
 
 /// Adds a value to a cell, which is `is_set` if it has one already.
@@ -58,23 +50,16 @@ pub(crate) fn push_operators(cell: &mut String, name: &Finder<'_>, text: &[u8]) 
     }
 }
 
-/// Tests a term on a cell, given its result for the stream's labels. Returns `None` if the text is needed.
-pub(super) fn test(
-    term: &FieldTerm,
-    of_labels: Option<bool>,
-    cell: Option<&str>,
-    folded: &mut Vec<u8>,
-) -> Option<bool> {
-    if of_labels.is_none() && term.searches_text() && cell.is_none_or(|cell| cell.starts_with(MARKER)) {
-        return None;
-    }
-
-    let Some(cell) = cell.filter(|_| of_labels != Some(true)) else { return of_labels.or(Some(false)) };
+/// Whether a term accepts a value in a cell, or `None` if the values could not be stored.
+pub(crate) fn has_match(term: &FieldTerm, cell: &str, folded: &mut Vec<u8>) -> Option<bool> {
     match cell.strip_prefix(MARKER) {
         None => Some(cell.split(SEPARATOR).any(|value| term.accepts(value, folded))),
-        Some("") => None,
-        Some(operators) => {
-            (of_labels.is_some() || !operators.as_bytes().contains(&term.operator())).then_some(false)
-        }
+        Some(operators) => (!operators.is_empty()).then_some(false),
     }
+}
+
+/// Whether a cell has no value, but its entry may have a term as text.
+pub(crate) fn may_spell(term: &FieldTerm, cell: &str) -> bool {
+    cell.strip_prefix(MARKER)
+        .is_some_and(|operators| term.searches_text() || operators.as_bytes().contains(&term.operator()))
 }

@@ -1,6 +1,7 @@
 //! A search term with a name, such as `level:error`, `status=502` or `took>1s`.
 
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
 
 use memchr::memmem::Finder;
 
@@ -13,6 +14,7 @@ use crate::ip::{IpMatcher, without_mapping};
 use crate::level::LEVEL_LABEL;
 use crate::re2::Re2;
 use crate::severity::Severity;
+use crate::stage::entry::colors::is_word_byte;
 use crate::stage::label_filter::holds;
 use crate::value::{parse_bytes, parse_duration, parse_number};
 
@@ -112,8 +114,7 @@ pub(crate) struct FieldTerm {
     source: TextPattern,
     /// The first byte of the operator in `source`.
     operator: u8,
-    /// The longest run of ASCII letters and digits in the value. JSON and logfmt encoders do not escape those, so a line
-    /// without it is not parsed.
+    /// The [verbatim part](verbatim_part) of the value. A line without it is not parsed.
     literal: Finder<'static>,
 }
 
@@ -122,8 +123,8 @@ impl FieldTerm {
     pub(super) fn new(prefix: Prefix<'_>, value: &Value<'_>, test: Test) -> Self {
         let name = prefix.name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let is_verbatim = matches!(test, Test::Equals(_) | Test::HasWord(..));
-        let runs = value.text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|_| is_verbatim);
-        let literal = runs.max_by_key(|run| run.len()).unwrap_or_default().to_ascii_lowercase();
+        let literal =
+            if is_verbatim { verbatim_part(&value.text).to_ascii_lowercase() } else { String::new() };
         let literal = if may_be_generated(&name, &literal) { "" } else { &literal };
         let address = value.text.parse().ok().filter(|_| is_verbatim && !value.text.contains('.'));
         let literal = if address.is_some() { literal.trim_start_matches('0') } else { literal };
@@ -143,7 +144,7 @@ impl FieldTerm {
     }
 
     /// The normalized name.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
@@ -189,14 +190,35 @@ impl FieldTerm {
         }
     }
 
+    /// The IPv4 addresses that the term accepts, if it names one or a network.
+    pub(crate) fn ipv4_range(&self) -> Option<RangeInclusive<u32>> {
+        match &self.test {
+            Test::Network(network) => network.ipv4_range(),
+            Test::Equals(_) | Test::HasWord(..) => {
+                self.value.parse().ok().map(Ipv4Addr::to_bits).map(|bits| bits..=bits)
+            }
+            Test::Compare(..) | Test::Regex(_) => None,
+        }
+    }
+
+    /// Whether the term may be [spelled](Self::is_spelled_in) in an entry with this shape.
+    pub(crate) fn may_be_spelled_in_shape(&self, shape: &[u8]) -> bool {
+        let pattern = match &self.test {
+            Test::HasWord(pattern, _) if self.searches_text() => pattern,
+            _ => &self.source,
+        };
+
+        pattern.is_in_shape(shape) != Some(false)
+    }
+
     /// Whether the term looks for a word in the text of an entry that lacks the field.
-    pub(super) fn searches_text(&self) -> bool {
+    pub(crate) fn searches_text(&self) -> bool {
         matches!(self.name.as_str(), WORD | MESSAGE)
             && matches!(&self.test, Test::HasWord(pattern, _) if pattern.literals().any(|text| !text.is_empty()))
     }
 
     /// Whether few entries have the field, so that its column would decide nothing.
-    pub(super) fn is_word_search(&self) -> bool {
+    pub(crate) fn is_word_search(&self) -> bool {
         self.name == WORD && self.searches_text()
     }
 
@@ -217,6 +239,13 @@ impl FieldTerm {
                 && Family::of(&self.value).is_none_or(|family| family.is_whole(b"", after))
         })
     }
+}
+
+/// The longest part of a field's value that its entry contains as it is. No encoder escapes ASCII letters, digits and `._-`.
+pub fn verbatim_part(value: &str) -> &str {
+    let runs = value.split(|c: char| !c.is_ascii() || !is_word_byte(c as u8));
+
+    runs.max_by_key(|run| run.len()).unwrap_or_default()
 }
 
 /// Mail servers write values in angle brackets, and some programs write `::ffff:` before an IPv4 address. A search needs neither.

@@ -1,8 +1,7 @@
-//! Tests entries against the searches of a pipeline, either on their text or on the values of columns.
+//! Tests entries against the searches of a pipeline. `columns::matches` does so for whole blocks.
 
 use std::collections::BTreeSet;
 
-use super::column::{self, SearchValues};
 use super::field::{FieldTerm, WORD, applies};
 use super::level::{EntryLevel, Level, LevelReader};
 use super::parse::{Condition, Term, parse};
@@ -21,7 +20,8 @@ pub(crate) struct SearchFilter {
     /// The names of the fields that it tests.
     pub(crate) fields: BTreeSet<String>,
     pub(crate) has_level: bool,
-    /// Whether it has words or phrases, which columns cannot decide.
+    pub(crate) has_message: bool,
+    /// Whether it has words or phrases.
     pub(crate) has_text: bool,
 }
 
@@ -33,14 +33,19 @@ impl SearchFilter {
         let all: Vec<Condition> = stages.iter().filter_map(|stage| text_of(stage)).map(compile).collect();
         stages.retain(|stage| text_of(stage).is_none());
         let condition = (!all.is_empty()).then_some(Condition::All(all))?;
-        let (mut fields, mut has_level, mut has_text) = (BTreeSet::new(), false, false);
+
+        let mut fields = BTreeSet::new();
+        let mut has_level = false;
+        let mut has_message = false;
+        let mut has_text = false;
         condition.visit(&mut |term| match term {
             Term::Text(_) => has_text = true,
             Term::Field(term) if term.is_word_search() => has_text = true,
             Term::Level(_) => has_level = true,
+            Term::Message(_) => has_message = true,
             Term::Field(term) => fields.extend([term.name().to_owned()]),
         });
-        Some(SearchFilter { condition, fields, has_level, has_text })
+        Some(SearchFilter { condition, fields, has_level, has_message, has_text })
     }
 
     /// The first byte of the operator of each term with this name.
@@ -61,18 +66,22 @@ impl SearchFilter {
         levels: Option<&LevelSources>,
         formats: &Formats,
     ) -> StreamSearch<'_> {
-        let levels = LevelReader::new(levels, formats);
+        let levels = LevelReader::new(levels);
         let tested = labels.iter().filter(|(name, _)| {
             self.fields.iter().map(String::as_str).chain([WORD]).any(|field| applies(field, name))
         });
         StreamSearch {
             condition: &self.condition,
             labels: tested.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
-            has_other_sources: formats.labels().next().is_some()
-                || self.fields.iter().any(|name| formats.has_constant(name)),
+            generated: Vec::from_iter(
+                self.fields
+                    .iter()
+                    .filter(|name| formats.labels().next().is_some() || formats.has_constant(name)),
+            ),
             stream_level: levels.of_pairs(labels),
             levels,
             level: None,
+            message: String::new(),
             line: FoldedLine::default(),
             folded: Vec::new(),
             value: String::new(),
@@ -87,28 +96,35 @@ pub(crate) struct StreamSearch<'p> {
     condition: &'p Condition,
     /// The labels that the search tests.
     labels: Vec<(String, String)>,
-    /// Whether a format can take the value of a field from a label or from its definition.
-    has_other_sources: bool,
+    /// The fields whose value a format can take from a label or from its definition.
+    generated: Vec<&'p String>,
     stream_level: Option<Level>,
     levels: LevelReader,
     /// The level of the current entry, once it is known.
     level: Option<EntryLevel>,
+    message: String,
     line: FoldedLine,
     folded: Vec<u8>,
     value: String,
     parser: EntryScratch,
 }
 
-impl StreamSearch<'_> {
-    /// Everything about the stream that can affect the result.
-    pub(crate) fn stream_inputs(&self) -> impl Iterator<Item = (&str, &str)> {
-        borrowed(&self.labels).chain([("", self.stream_level.unwrap_or_default().word())])
+impl<'p> StreamSearch<'p> {
+    pub(crate) fn condition(&self) -> &'p Condition {
+        self.condition
+    }
+
+    /// The level that the stream's labels state.
+    pub(crate) fn stream_level(&self) -> Level {
+        self.stream_level.unwrap_or_default()
     }
 
     /// Whether an entry matches.
     pub(crate) fn passes(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> bool {
         self.level = None;
         self.line.reset();
+
+        let mut has_message = false;
         let holds = self.condition.evaluate(&mut |term| {
             Some(match term {
                 Term::Text(pattern) => {
@@ -116,30 +132,38 @@ impl StreamSearch<'_> {
                         || self.any_value(metadata, |value| pattern.is_in_metadata(value))
                 }
                 Term::Level(levels) => levels.contains(&self.level(line, metadata)),
+                Term::Message(template) => {
+                    if !std::mem::replace(&mut has_message, true) {
+                        self.parser.read_message(line, metadata, &mut self.message);
+                    }
+                    template.matches(&self.message)
+                }
                 Term::Field(term) => self.has_field(term, line, metadata),
             })
         });
         holds == Some(true)
     }
 
-    /// Whether the entry with these column values matches, or `None` if that depends on its text.
-    pub(crate) fn replay(&mut self, values: &SearchValues<'_>) -> Option<bool> {
-        self.level = values.level.map(EntryLevel::decode);
-        self.condition.evaluate(&mut |term| match term {
-            Term::Text(_) => None,
-            Term::Field(term) if term.is_word_search() => None,
-            Term::Level(levels) => Some(levels.contains(&self.level?.in_stream(self.stream_level))),
-            Term::Field(term) => {
-                let of_labels = term.test_pairs(borrowed(&self.labels), &mut self.folded);
-                let cell = values.fields.iter().find(|(name, _)| *name == term.name());
-                column::test(term, of_labels, cell.map(|(_, cell)| *cell), &mut self.folded)
-            }
-        })
+    /// Whether a label of the stream matches a term, or `None` if it has none of that name.
+    pub(crate) fn test_labels(&mut self, term: &FieldTerm) -> Option<bool> {
+        term.test_pairs(borrowed(&self.labels), &mut self.folded)
+    }
+
+    /// The level of an entry with this value in the column of levels.
+    pub(crate) fn level_of_cell(&self, cell: &str) -> Level {
+        EntryLevel::decode(cell).in_stream(self.stream_level)
+    }
+
+    /// Starts on an entry of which at most the value in the column of levels is known.
+    pub(crate) fn set_level(&mut self, cell: Option<&str>) {
+        self.level = cell.map(EntryLevel::decode);
     }
 
     /// The level of the entry that was tested last.
     pub(crate) fn level(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> Level {
-        self.level.get_or_insert_with(|| self.levels.of_entry(line, metadata)).in_stream(self.stream_level)
+        self.level
+            .get_or_insert_with(|| self.levels.of_entry(&mut self.parser, line, metadata))
+            .in_stream(self.stream_level)
     }
 
     fn any_value(&mut self, metadata: &[(&str, &str)], matches: impl Fn(&[u8]) -> bool) -> bool {
@@ -156,7 +180,7 @@ impl StreamSearch<'_> {
         let literal = term.literal();
         let may_be_in_line = literal.needle().is_empty() || literal.find(self.line.of(line)).is_some();
         if !may_be_in_line
-            && !self.has_other_sources
+            && !self.generated.iter().any(|name| *name == term.name())
             && !self.any_value(metadata, |value| literal.find(value).is_some())
         {
             return false;

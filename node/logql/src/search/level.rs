@@ -4,10 +4,9 @@
 //! header of its format goes before its fields. If none states a level, the first level word in the text decides.
 
 use crate::ast::CompareOp;
-use crate::formats::{Event, Formats};
 use crate::level::{LEVEL_LABEL, LevelSources, UNKNOWN};
 use crate::severity::{FIELDS, Severity};
-use crate::stage::entry::colors;
+use crate::stage::entry::EntryScratch;
 use crate::stage::entry::general::{self, GeneralScratch, Syntax};
 use crate::stage::extract::Flow;
 use crate::stage::label_filter::holds;
@@ -105,22 +104,13 @@ type Candidate = (bool, usize, Level);
 pub(crate) struct LevelReader {
     /// The tenant's `log_level_fields`, unless they are the default. They go before the usual names.
     own_names: Vec<String>,
-    formats: Formats,
-    event: Box<Event>,
     scratch: GeneralScratch,
-    plain: Vec<u8>,
 }
 
 impl LevelReader {
-    pub(crate) fn new(sources: Option<&LevelSources>, formats: &Formats) -> Self {
+    pub(crate) fn new(sources: Option<&LevelSources>) -> Self {
         let own = sources.map(LevelSources::fields).filter(|names| *names != crate::level::USUAL_FIELDS);
-        LevelReader {
-            own_names: own.unwrap_or_default().to_vec(),
-            formats: formats.clone(),
-            event: Box::default(),
-            scratch: GeneralScratch::default(),
-            plain: Vec::new(),
-        }
+        LevelReader { own_names: own.unwrap_or_default().to_vec(), scratch: GeneralScratch::default() }
     }
 
     /// The level that labels or metadata state.
@@ -130,17 +120,39 @@ impl LevelReader {
         stated.min().map(|(.., level)| level)
     }
 
-    pub(crate) fn of_entry(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> EntryLevel {
-        let level = self.without_priority(line, metadata);
+    pub(crate) fn of_entry(
+        &mut self,
+        entry: &mut EntryScratch,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+    ) -> EntryLevel {
+        entry.recognize(line, metadata);
+        self.of_recognized(entry, line, metadata)
+    }
+
+    /// The level of the line that `entry` has just recognized.
+    pub(crate) fn of_recognized(
+        &mut self,
+        entry: &mut EntryScratch,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+    ) -> EntryLevel {
+        let level = self.without_priority(entry, line, metadata);
 
         priority(line).map_or(level, |priority| EntryLevel::Stated(priority.max(level.in_stream(None))))
     }
 
-    fn without_priority(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> EntryLevel {
+    fn without_priority(
+        &mut self,
+        entry: &mut EntryScratch,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+    ) -> EntryLevel {
         let of_metadata = self.of_pairs(metadata);
-        let LevelReader { own_names, formats, event, scratch, plain } = self;
-        let line = colors::strip(line, plain);
-        let is_recognized = event.recognize(formats, line, metadata);
+        let LevelReader { own_names, scratch } = self;
+        let EntryScratch { formats, event, plain, is_recognized, .. } = entry;
+        let line = plain.of(line);
+        let is_recognized = *is_recognized;
 
         // The fields of a document around the message count as they do if a sender makes them metadata.
         let wrappers = event.wrappers(formats).filter(|_| is_recognized);

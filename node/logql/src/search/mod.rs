@@ -12,6 +12,7 @@ pub(crate) mod level;
 mod lex;
 mod parse;
 mod required;
+pub(crate) mod shape;
 mod strict;
 #[cfg(test)]
 mod tests;
@@ -19,9 +20,11 @@ mod text;
 
 use std::collections::BTreeSet;
 
-pub(crate) use self::field::{OPERATOR_BYTES, applies};
+#[doc(hidden)]
+pub use self::field::verbatim_part;
+pub(crate) use self::field::{FieldTerm, OPERATOR_BYTES, applies};
 pub(crate) use self::filter::{SearchFilter, StreamSearch};
-pub(crate) use self::parse::{needs_version_2, parse};
+pub(crate) use self::parse::{Condition, Term, needs_version_2, parse};
 pub use self::required::{Required, required};
 #[doc(hidden)]
 pub use self::required::{RequiredValue, required_values, required_with};
@@ -49,7 +52,7 @@ pub fn field_names(search: &str) -> Vec<String> {
 
     if let Ok(condition) = parse(search) {
         condition.visit(&mut |term| {
-            if let parse::Term::Field(term) = term {
+            if let Term::Field(term) = term {
                 names.insert(term.name().to_owned());
             }
         });

@@ -16,6 +16,7 @@ use super::level::Level;
 use super::lex::{Lexer, Operator, Prefix, Token, Value, is_lucene_escape};
 use super::text::TextPattern;
 use crate::ast::CompareOp;
+use crate::message::Template;
 use crate::re2::Re2;
 use crate::regex_cost;
 use crate::stage::entry::pairs::bare_value;
@@ -29,6 +30,8 @@ pub(super) const DEPTH_MAX: usize = 32;
 const REGEX_BYTES_MAX: usize = 2 << 20;
 /// `_exists_:user` means `user:*`.
 const EXISTS: &str = "_exists_:";
+/// `log_pattern="Started <_>"` selects the lines with a message.
+const PATTERN: &str = "log_pattern";
 
 /// An invalid search.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,6 +57,8 @@ pub(crate) enum Term {
     Field(Box<FieldTerm>),
     /// The entry has one of these levels.
     Level(Vec<Level>),
+    /// The line has this message.
+    Message(Template),
 }
 
 /// A condition on an entry.
@@ -229,6 +234,12 @@ impl<'s> Parser<'s> {
             Operator::Compare(op) if op != CompareOp::NotEqual => op,
             _ => CompareOp::Equal,
         };
+        if prefix.name == PATTERN
+            && op == CompareOp::Equal
+            && !matches!(prefix.operator, Operator::Regex { .. })
+        {
+            return Ok(Condition::Term(Term::Message(Template::new(&value.text))));
+        }
         if let Some(levels) = levels(prefix, &[(op, &value.text)]) {
             return Ok(levels);
         }

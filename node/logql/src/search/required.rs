@@ -53,7 +53,7 @@ fn of(condition: &Condition, formats: &Formats) -> Vec<Required> {
         Condition::Term(Term::Field(term)) => {
             Vec::from_iter(literal(&String::from_utf8_lossy(term.literal().needle()), true))
         }
-        Condition::Not(_) | Condition::Term(Term::Level(_)) => Vec::new(),
+        Condition::Not(_) | Condition::Term(Term::Level(_) | Term::Message(_)) => Vec::new(),
         Condition::All(parts) => parts.iter().flat_map(|part| of(part, formats)).collect(),
         Condition::Any(parts) => Vec::from_iter(of_alternatives(parts, formats)),
     }

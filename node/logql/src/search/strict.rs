@@ -92,7 +92,7 @@ fn check_levels(condition: &Condition) -> Result<(), String> {
     let result_at = |level: Level| {
         condition.evaluate(&mut |term| match term {
             Term::Level(levels) => Some(levels.contains(&level)),
-            Term::Text(_) | Term::Field(_) => None,
+            Term::Text(_) | Term::Field(_) | Term::Message(_) => None,
         })
     };
 

@@ -55,6 +55,21 @@ fn words_match_escaped_text_in_both_forms() {
 }
 
 #[test]
+fn a_field_requires_as_much_text_as_its_value_alone() {
+    for value in ["192.0.2.7", "web-12.example.org", "svc_backup"] {
+        assert_eq!(required(&format!("client:{value}"))[0].any_of, [value]);
+    }
+}
+
+#[test]
+fn a_pattern_selects_the_lines_with_its_message() {
+    let stored = ["stored block 17", r#"{"msg":"stored block 4711","n":1}"#];
+
+    check(r#"log_pattern="stored block <_>""#, &stored, &["stored block 17 twice"]);
+    check(r#"log_pattern!="stored block <_>""#, &["served block 17"], &stored);
+}
+
+#[test]
 fn large_integers_are_compared_exactly() {
     let [below, equal, above] =
         ["v=1763556497161513789", r#"{"v":1763556497161513790}"#, "v=1763556497161513791"];
@@ -177,13 +192,13 @@ fn searches_past_the_limits_and_other_uses_of_the_name_are_rejected() {
 }
 
 #[test]
-fn a_metric_query_reads_the_lines_and_its_subqueries_use_the_reserved_operator() {
+fn a_metric_query_searches_the_text_and_its_subqueries_use_the_reserved_operator() {
     let expr = parse(&format!("sum(count_over_time({} | json | n=1 [1m]))", query("a"))).unwrap();
     assert!(to_query(&expr).contains(r#"__search__=="a""#));
     assert_eq!(parse(&to_query(&expr)).unwrap(), expr);
     let Expr::Sample(sample) = expr else { panic!("expected a metric query") };
     let plan = MetricPlan::new(&sample, PlanOptions { discover_levels: false }).unwrap();
-    ColumnPlan::of_leaf(&plan.leaves[0]).unwrap_err();
+    assert!(ColumnPlan::of_leaf(&plan.leaves[0]).unwrap().searches_text());
 }
 
 #[test]

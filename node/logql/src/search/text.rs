@@ -1,9 +1,12 @@
 //! Case-insensitive text patterns with the wildcard `*`. They are matched in linear time against [folded](fold) text.
 
+use std::sync::OnceLock;
+
 use memchr::memmem::Finder;
 
 use super::address::Family;
 use super::lex::Value;
+use super::shape::KeptParts;
 use crate::ip::IpMatcher;
 use crate::stage::entry::{colors, escapes};
 
@@ -80,12 +83,18 @@ pub(crate) struct TextPattern {
     address: Option<Family>,
     /// Set if the pattern stands for the addresses of a network. The only piece is then their common start.
     network: Option<IpMatcher>,
+    kept_parts: OnceLock<KeptParts>,
 }
 
 impl TextPattern {
     fn new<'p>(pieces: impl IntoIterator<Item = &'p str>) -> Self {
         let finder = |piece: &str| Finder::new(fold(piece.as_bytes(), &mut Vec::new())).into_owned();
-        TextPattern { pieces: pieces.into_iter().map(finder).collect(), address: None, network: None }
+        TextPattern {
+            pieces: pieces.into_iter().map(finder).collect(),
+            address: None,
+            network: None,
+            kept_parts: OnceLock::new(),
+        }
     }
 
     pub(super) fn of_network(network: IpMatcher) -> Self {
@@ -157,6 +166,13 @@ impl TextPattern {
         self.is_between(value, |before, after| {
             !ends_in_word(before) && !after.first().is_some_and(u8::is_ascii_alphanumeric)
         })
+    }
+
+    /// Whether the pattern occurs in an entry with this shape, or `None` if that depends on the blanked text.
+    pub(crate) fn is_in_shape(&self, shape: &[u8]) -> Option<bool> {
+        let kept = self.kept_parts.get_or_init(|| KeptParts::of(self.literals()));
+
+        if kept.are_whole { Some(self.is_in(shape)) } else { (!kept.are_in(shape)).then_some(false) }
     }
 
     /// Whether the pattern matches the whole text.

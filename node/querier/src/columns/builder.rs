@@ -1,45 +1,29 @@
 //! Builds the columns of one block: those that a query lacks, or all that are cheap to store.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use grapevine_base::planted;
-use grapevine_logql::columns::{BlockFields, Extracted, Extractor, is_structured};
+use grapevine_logql::columns::{BlockFields, CommonColumns, Extracted, Extractor};
+use grapevine_logql::level::LevelSources;
 use grapevine_storage::columns::{Codec, ValuesBuilder, encode_bundle, encode_timestamps};
-use grapevine_storage::pack::column::Column;
-use grapevine_storage::pack::{BlockReader, FormatError, Lines, Metadata, TextBuffer};
+use grapevine_storage::pack::FormatError;
 
-use super::records::{BlockRecords, LAYOUT, Needs, Records, TIMESTAMPS, find, key_of};
+use super::common::CommonBuilder;
+use super::lines::BlockLines;
+use super::records::{BlockRecords, LAYOUT, Needs, Records, SHAPES, TIMESTAMPS, find, key_of};
 use crate::response::result::Stats;
 use crate::select::stored_blocks::StoredBlock;
-
-/// A bundle has no column whose distinct values take more bytes for each line, such as messages and trace IDs. It would be
-/// nearly as large as its part of the pack.
-const VALUE_BYTES_PER_LINE_MAX: usize = 12;
-/// The limits of the fields in a bundle, which every query on columns reads whole. The most frequent ones come first.
-const BUNDLE_FIELDS_MAX: usize = 128;
-const FIELD_BYTES_MAX: usize = 96 << 10;
 
 /// Buffers for extracting columns.
 #[derive(Debug, Default)]
 pub(super) struct BlockBuilder {
-    reader: BlockReader,
-    codec: Codec,
-    metadata: Metadata,
-    text: TextBuffer,
-    /// The lines of the current block. It is empty until the text is decompressed.
-    lines: Vec<Range<usize>>,
+    pub(super) lines: BlockLines,
+    pub(super) codec: Codec,
+    pub(super) common: CommonBuilder,
     values: Vec<ValuesBuilder>,
     shared_values: ValuesBuilder,
 }
 
 impl BlockBuilder {
-    pub(super) fn timestamps(&mut self, block: &StoredBlock) -> Result<Vec<i64>, FormatError> {
-        let mut timestamps = Vec::new();
-        self.reader.timestamps(&block.header, &Column::parse(&block.column)?, &mut timestamps)?;
-        Ok(timestamps)
-    }
-
     /// Completes the records of a query, and returns the new ones. The text is decompressed only if one depends on it.
     pub(super) fn complete(
         &mut self,
@@ -49,11 +33,11 @@ impl BlockBuilder {
         stats: &mut Stats,
     ) -> Result<Records, FormatError> {
         let mut built = Records::new();
-        self.begin(block, stats)?;
+        self.lines.begin(block, stats)?;
 
         if let Some(wanted) = needs.stream.shared_fields(&records.missing_shared()) {
-            self.inflate(block, stats)?;
-            built = self.shared_columns(Some(wanted));
+            self.lines.inflate(block, stats)?;
+            built = self.shared_columns(wanted);
             built.retain(|(key, _)| records.get(*key).is_none());
             records.add(needs, &built);
             built.retain(|(key, _)| records.get(*key).is_some());
@@ -64,86 +48,61 @@ impl BlockBuilder {
         Ok(built)
     }
 
-    /// Builds a bundle with the inputs of some queries, and with the fields if the block is structured.
+    /// Builds a bundle with the common columns, and with the inputs of some queries.
     pub(super) fn bundle(
         &mut self,
         block: &StoredBlock,
         queries: &[Needs<'_>],
+        levels: Option<&LevelSources>,
         stats: &mut Stats,
     ) -> Result<Bytes, FormatError> {
-        self.begin(block, stats)?;
-        self.inflate(block, stats)?;
+        self.lines.begin(block, stats)?;
+        self.lines.inflate(block, stats)?;
 
-        let has_fields = !self.metadata.is_empty()
-            || is_structured(self.lines.iter().filter_map(|line| self.text.get(line.clone())));
-        let mut built = if has_fields { self.shared_columns(None) } else { Records::new() };
-
+        let mut built = self.common_columns(levels);
         for needs in queries {
-            let records = BlockRecords::load(needs, &mut |key| find(&built, key));
+            let records = BlockRecords::load(needs, None, &mut |key| find(&built, key));
             built.extend(self.own_columns(block, needs, &records, stats)?);
         }
         Ok(encode_bundle(&built))
     }
 
-    fn begin(&mut self, block: &StoredBlock, stats: &mut Stats) -> Result<(), FormatError> {
-        self.lines.clear();
-        self.metadata = self.reader.metadata(&block.header, &Column::parse(&block.column)?)?;
-        stats.metadata_bytes += self.metadata.memory_bytes() as u64;
-        Ok(())
-    }
-
-    /// Decompresses the text once.
-    fn inflate(&mut self, block: &StoredBlock, stats: &mut Stats) -> Result<(), FormatError> {
-        if !self.lines.is_empty() {
-            return Ok(());
+    fn common_columns(&mut self, levels: Option<&LevelSources>) -> Records {
+        let lines = &self.lines;
+        let rows = lines.places.len();
+        if (0..rows).any(|row| lines.line(row).is_none()) {
+            return Records::new();
         }
 
-        let member = block.member.as_ref().expect("the text is loaded if a missing column may need it");
-        let header = self.reader.inflate(member, &mut self.text)?;
-        stats.compressed_bytes += member.len() as u64;
-        stats.text_bytes += self.text.len() as u64;
-
-        let mut ends = Vec::new();
-        let has_ends =
-            self.reader.line_ends(&header, &Column::parse(&block.column)?, &self.text, &mut ends)?;
-        // A line that the text lacks is out of bounds, which leaves the block without columns.
-        let lines =
-            Lines::new(&self.text, has_ends.then_some(&ends[..])).chain(std::iter::repeat(0..usize::MAX));
-        self.lines.extend(lines.take(block.header.entries as usize));
-        Ok(())
-    }
-
-    /// The layout, and the columns of the `wanted` fields, or else those that fit into a bundle.
-    fn shared_columns(&mut self, wanted: Option<Vec<String>>) -> Records {
-        let is_bundle = wanted.is_none();
-        let limit = |limit: usize| if is_bundle { limit } else { usize::MAX };
-
-        let mut fields = BlockFields::new(&self.text, wanted);
+        let mut columns = CommonColumns::new(&lines.text, levels);
         let mut pairs = Vec::new();
-        for (row, line) in self.lines.iter().enumerate() {
+        for (row, place) in lines.places.iter().enumerate() {
             pairs.clear();
-            pairs.extend(self.metadata.pairs(row));
-            let is_skipped = planted::is("skips-first-line-of-columns") && is_bundle && row == 0;
-            fields.read(if is_skipped { 0..0 } else { line.clone() }, &pairs);
+            pairs.extend(lines.metadata.pairs(row));
+            let is_skipped = row == 0 && planted::is("skips-first-line-of-columns");
+            self.common.push(columns.read(if is_skipped { 0..0 } else { place.clone() }, &pairs, &[]));
         }
 
-        let value_bytes_max = limit(VALUE_BYTES_PER_LINE_MAX * self.lines.len());
-        let mut room = limit(FIELD_BYTES_MAX);
-        let mut built: Records = vec![(*LAYOUT, fields.layout().into())];
-        for (name, mut values) in fields.columns().take(limit(BUNDLE_FIELDS_MAX)) {
-            let builder = &mut self.shared_values;
-            builder.clear();
-            let is_cheap = values.all(|value| {
-                builder.push(value);
-                builder.value_bytes() <= value_bytes_max
-            });
+        let mut built = self.common.finish(&columns, rows, &mut self.codec);
+        built.extend(self.common.shapes(lines, &mut self.codec).map(|record| (*SHAPES, record)));
+        built
+    }
 
-            if let Some(record) =
-                is_cheap.then(|| self.codec.encode(builder)).filter(|record| record.len() <= room)
-            {
-                room -= record.len();
-                built.push((key_of(&name), record.into()));
-            }
+    /// The layout, and the columns of some fields.
+    fn shared_columns(&mut self, wanted: Vec<String>) -> Records {
+        let mut fields = BlockFields::new(&self.lines.text, Some(wanted));
+        let mut pairs = Vec::new();
+        for (row, place) in self.lines.places.iter().enumerate() {
+            pairs.clear();
+            pairs.extend(self.lines.metadata.pairs(row));
+            fields.read(place.clone(), &pairs);
+        }
+
+        let mut built: Records = vec![(*LAYOUT, fields.layout().into())];
+        for (name, values) in fields.columns() {
+            self.shared_values.clear();
+            values.for_each(|value| self.shared_values.push(value));
+            built.push((key_of(&name), self.codec.encode(&self.shared_values).into()));
         }
         built
     }
@@ -158,7 +117,7 @@ impl BlockBuilder {
     ) -> Result<Records, FormatError> {
         let mut built = Records::new();
         if records.lacks_timestamps(needs) {
-            built.push((*TIMESTAMPS, encode_timestamps(&self.timestamps(block)?)?.into()));
+            built.push((*TIMESTAMPS, encode_timestamps(&self.lines.timestamps(block)?)?.into()));
         }
 
         let missing: Vec<usize> = records.missing().collect();
@@ -170,7 +129,7 @@ impl BlockBuilder {
         let mut extractor = needs.stream.extractor(&missing);
         let mut extracted = self.fill(&mut extractor, rows);
         if extracted == Extracted::NeedsText {
-            self.inflate(block, stats)?;
+            self.lines.inflate(block, stats)?;
             extracted = self.fill(&mut extractor, rows);
         }
         if extracted != Extracted::Values {
@@ -190,9 +149,9 @@ impl BlockBuilder {
         let mut pairs = Vec::new();
         for row in 0..rows {
             pairs.clear();
-            pairs.extend(self.metadata.pairs(row));
+            pairs.extend(self.lines.metadata.pairs(row));
 
-            match extractor.read(self.lines.get(row).and_then(|line| self.text.get(line.clone())), &pairs) {
+            match extractor.read(self.lines.line(row), &pairs) {
                 Extracted::Values => self
                     .values
                     .iter_mut()

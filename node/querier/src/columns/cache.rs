@@ -15,6 +15,7 @@ use grapevine_storage::index::{Day, Index, PackId};
 
 use super::report::RowReason;
 use crate::scan::lru::Cache;
+use crate::scan::packs::Packs;
 use crate::select::PackedChunk;
 use crate::select::scan_task::ScanTask;
 
@@ -63,12 +64,13 @@ impl ColumnCache {
         self.room.store(bytes, Ordering::Relaxed);
     }
 
-    /// Has the other columns of a pack built in the background.
-    pub(super) fn request(&self, pack: PackId) {
+    /// Has the common columns of a task's pack built in the background, unless that needs a download, which costs money.
+    pub(super) fn request(&self, packs: &Packs, work: &ScanTask) {
         let mut requested = lock(&self.requested);
 
-        if requested.len() < REQUESTED_MAX {
-            requested.insert(pack);
+        if requested.len() < REQUESTED_MAX && self.accepts(work).is_ok() && !packs.is_remote_from(work.first)
+        {
+            requested.extend(work.chunk().map(|chunk| chunk.pack));
         }
     }
 

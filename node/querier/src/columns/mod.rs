@@ -6,10 +6,14 @@
 
 mod builder;
 pub mod cache;
+mod common;
+mod lazy;
+mod lines;
 pub mod prebuild;
 mod records;
 mod report;
 pub(crate) mod result_cache;
+pub(crate) mod rows;
 mod worker;
 
 use std::ops::Range;
@@ -18,17 +22,19 @@ use std::sync::Arc;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::budget;
 use grapevine_logql::ast::Stage;
-use grapevine_logql::columns::{Block, Column, ColumnPlan, RowsNeeded};
+use grapevine_logql::columns::{ColumnPlan, RowsNeeded};
 use grapevine_logql::plan::Leaf;
 use grapevine_logql::range::Accumulator;
 use grapevine_logql::reservation::Reservation;
-use grapevine_storage::columns::{Codec, Values, decode_timestamps};
+use grapevine_storage::columns::Codec;
 
 use self::cache::ColumnCache;
-use self::records::{BlockRecords, Input, Needs, TIMESTAMPS};
+use self::lazy::LazyTask;
+use self::records::{BlockRecords, Needs};
 pub(crate) use self::report::ColumnReport;
 use self::report::RowReason;
 pub(crate) use self::worker::ColumnWorker;
+use super::Querier;
 use super::request::pipeline_options::OptionsOf;
 use super::response::error::QueryError;
 use super::response::result::Stats;
@@ -52,6 +58,7 @@ pub(crate) struct ColumnScan {
     has_line_filter: bool,
     words: Option<Arc<WordFilter>>,
     cache: Arc<ColumnCache>,
+    packs: Arc<Packs>,
     options: OptionsOf,
 }
 
@@ -72,57 +79,37 @@ pub(crate) struct ScanState<'a> {
     pub(crate) sums: Option<&'a mut Accumulator>,
 }
 
-/// Lets the evaluator read the storage crate's columns.
-struct Decoded(Values);
-
-impl Column for Decoded {
-    fn codes(&self) -> &[u32] {
-        self.0.codes()
-    }
-
-    fn distinct(&self) -> u32 {
-        self.0.distinct()
-    }
-
-    fn text<'a>(&'a self, code: u32, buffer: &'a mut String) -> &'a str {
-        self.0.text(code, buffer)
-    }
-
-    fn number(&self, code: u32) -> Option<f64> {
-        self.0.number(code)
-    }
-}
-
 impl ColumnScan {
     /// Plans the use of columns for a log query.
-    pub(crate) fn of_stages(stages: &[Stage], cache: Arc<ColumnCache>, options: OptionsOf) -> Self {
-        let plan = ColumnPlan::of_filters(stages).map(Arc::new);
-        let has_line_filter = plan.as_ref().is_ok_and(|plan| plan.searches_text())
-            || stages.iter().any(|stage| matches!(stage, Stage::LineFilter(_)));
-        ColumnScan {
-            plan,
-            not_aggregated: None,
-            has_line_filter,
-            words: WordFilter::of(stages).map(Arc::new),
-            cache,
-            options,
-        }
+    pub(crate) fn of_stages(stages: &[Stage], querier: &Querier, options: OptionsOf) -> Self {
+        Self::new(ColumnPlan::of_filters(stages), stages, querier, options)
     }
 
     /// Plans the use of columns for one leaf of a metric query.
-    pub(crate) fn of_leaf(leaf: &Leaf, cache: Arc<ColumnCache>, options: OptionsOf) -> Self {
+    pub(crate) fn of_leaf(leaf: &Leaf, querier: &Querier, options: OptionsOf) -> Self {
         match ColumnPlan::of_leaf(leaf) {
-            Ok(plan) => ColumnScan {
-                plan: Ok(Arc::new(plan)),
-                not_aggregated: None,
-                has_line_filter: false,
-                words: None,
-                cache,
-                options,
-            },
             Err(reason) => {
-                ColumnScan { not_aggregated: Some(reason), ..Self::of_stages(&leaf.stages, cache, options) }
+                ColumnScan { not_aggregated: Some(reason), ..Self::of_stages(&leaf.stages, querier, options) }
             }
+            plan => Self::new(plan, &leaf.stages, querier, options),
+        }
+    }
+
+    fn new(
+        plan: Result<ColumnPlan, RowsNeeded>,
+        stages: &[Stage],
+        querier: &Querier,
+        options: OptionsOf,
+    ) -> Self {
+        ColumnScan {
+            has_line_filter: plan.as_ref().is_ok_and(ColumnPlan::searches_text)
+                || stages.iter().any(|stage| matches!(stage, Stage::LineFilter(_))),
+            plan: plan.map(Arc::new),
+            not_aggregated: None,
+            words: WordFilter::of(stages).map(Arc::new),
+            cache: querier.columns.clone(),
+            packs: querier.packs.clone(),
+            options,
         }
     }
 
@@ -131,17 +118,24 @@ impl ColumnScan {
         self.plan.is_ok()
     }
 
-    /// Evaluates a task on cached columns, without reading its pack. Returns whether that has completed the task.
+    /// Evaluates a task on cached columns, without reading its text. Returns whether that has completed the task.
     ///
     /// # Errors
     /// The query has reached a limit.
     pub(crate) fn scan_cached(&self, work: &ScanTask, state: &mut ScanState<'_>) -> Result<bool, QueryError> {
+        // The Bloom filter of a local chunk excludes a rare word sooner.
+        if self.words.is_some() && !self.packs.is_remote() {
+            return Ok(false);
+        }
+
         let Ok((_, mut needs)) = self.start(work) else { return Ok(false) };
         let records = state.columns.load(&self.cache, work, &needs);
-        if !records.iter().all(|block| block.is_complete(&needs)) {
-            return Ok(planted::is(Bug::TrustsMissingColumns));
+        if planted::is(Bug::TrustsMissingColumns) && !records.iter().all(|block| block.is_complete(&needs)) {
+            return Ok(true);
         }
-        let is_done = matches!(evaluate(work, &mut needs, &records, state)?, Verdict::Done);
+
+        // The columns that exist may already exclude all rows.
+        let is_done = matches!(self.evaluate((work, None), &mut needs, &records, state)?, Ok(Verdict::Done));
         state.columns.report.cached_blocks += if is_done { work.block_count() } else { 0 };
         Ok(is_done)
     }
@@ -188,6 +182,16 @@ impl ColumnScan {
         };
         let mut records = state.columns.load(&self.cache, work, &needs);
         let is_cached = records.iter().all(|block| block.is_complete(&needs));
+
+        // A log query usually reads too little of a pack to justify that.
+        if plan.aggregates()
+            && (plan.parses_text() || plan.searches_text())
+            && records.iter().any(|block| block.bundle.is_none())
+        {
+            self.cache.request(packs, work);
+        }
+
+        let _blocks = reserve_blocks(work)?;
         if !is_cached {
             // Columns that are used only once pay off only if they spare the text.
             let obstacle =
@@ -195,7 +199,7 @@ impl ColumnScan {
             if let Some(reason) = obstacle.err().filter(|_| plan.parses_text() || self.has_line_filter) {
                 return Ok(Ok(Verdict::Rows(reason)));
             }
-            let _memory = (reserve_blocks(work)?, reserve(work, &needs)?);
+            let _memory = reserve(work, &needs)?;
             let built = match state.columns.complete(
                 (packs, work, fetched),
                 &needs,
@@ -208,23 +212,73 @@ impl ColumnScan {
             if obstacle.is_ok() {
                 state.columns.store(&self.cache, work, &built);
             }
-
-            // A log query usually reads too little of a pack to justify that, and a download costs money.
-            if let Some(chunk) = work
-                .chunk()
-                .filter(|_| plan.aggregates() && plan.parses_text() && !packs.is_remote_from(work.first))
-            {
-                self.cache.request(chunk.pack);
-            }
         }
-        let verdict = evaluate(work, &mut needs, &records, state)?;
+
+        let verdict = self.evaluate((work, Some(fetched)), &mut needs, &records, state)?;
         let report = &mut state.columns.report;
         match verdict {
-            Verdict::Rows(_) => {}
+            Ok(Verdict::Rows(_)) | Err(_) => {}
             _ if is_cached => report.cached_blocks += work.block_count(),
             _ => report.built_blocks += work.block_count(),
         }
-        Ok(Ok(verdict))
+        Ok(verdict)
+    }
+
+    /// Evaluates the records of a task. Once it is fetched, its lines decide what the columns leave open in a search.
+    fn evaluate(
+        &self,
+        (work, fetched): (&ScanTask, Option<&Fetched>),
+        needs: &mut Needs<'_>,
+        records: &[BlockRecords],
+        state: &mut ScanState<'_>,
+    ) -> Result<Result<Verdict, Unreadable>, QueryError> {
+        let _memory = reserve(work, needs)?;
+        let stream = &mut needs.stream;
+        let ColumnWorker { builder, outcomes, .. } = &mut *state.columns;
+        let stats = &mut state.scanner.stats;
+        let task = LazyTask::new(
+            (&self.packs, work, fetched),
+            self.words.as_deref(),
+            builder.get_or_insert_default(),
+            stats,
+        );
+
+        let may_match = |block: &BlockRecords| {
+            stream.may_match(|column, value| {
+                let input = &block.inputs[column];
+                input.is_missing()
+                    || input.record.as_ref().is_some_and(|record| Codec::may_contain(record, value))
+            })
+        };
+        let blocks = Vec::from_iter(
+            task.blocks(records).into_iter().map(|block| may_match(block.records).then_some(block)),
+        );
+
+        let passed = match state.sums.as_deref_mut().filter(|_| self.not_aggregated.is_none()) {
+            Some(sums) => {
+                stream.aggregate_lazily(&Vec::from_iter(blocks.into_iter().flatten()), outcomes, sums)?
+            }
+            None => {
+                let rows = blocks.into_iter().map(|block| {
+                    block.map_or(Some(Vec::new()), |block| stream.select_lazily(&block, outcomes))
+                });
+                match rows.collect::<Option<Vec<_>>>() {
+                    Some(rows) if !rows.iter().all(Vec::is_empty) => return Ok(Ok(Verdict::Selected(rows))),
+                    rows => rows.map(|_| 0),
+                }
+            }
+        };
+
+        let Some(lines_passed) = passed else {
+            return Ok(task.check().map(|()| Verdict::Rows(RowReason::Irregular)));
+        };
+        stats.merge(&Stats {
+            blocks: work.block_count(),
+            lines: work.entries(),
+            lines_passed,
+            ..Stats::default()
+        });
+        Ok(Ok(Verdict::Done))
     }
 
     /// Applies the plan to a task's stream, if the task can be evaluated on columns.
@@ -238,7 +292,7 @@ impl ColumnScan {
         }
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
         let stream = plan.stream(&labels, &self.options.of(&work.stream.tenant));
-        Ok((plan, Needs::new(stream, plan.aggregates())))
+        Ok((plan, Needs::new(stream, plan.aggregates() && self.packs.is_remote())))
     }
 
     /// The `explain` lines: which path the query took, and why.
@@ -259,52 +313,6 @@ impl ColumnScan {
 
 fn reserve(work: &ScanTask, needs: &Needs<'_>) -> Result<Reservation, QueryError> {
     Ok(budget::reserve(work.entries() as usize * (ROW_BYTES + CELL_BYTES * needs.keys.len()))?)
-}
-
-/// Evaluates complete records. A record that cannot be decoded counts as irregular, so the lines decide.
-fn evaluate(
-    work: &ScanTask,
-    needs: &mut Needs<'_>,
-    records: &[BlockRecords],
-    state: &mut ScanState<'_>,
-) -> Result<Verdict, QueryError> {
-    assert!(records.iter().all(|block| block.is_complete(needs)), "a missing record would read as no value");
-
-    let _memory = reserve(work, needs)?;
-    let stream = &mut needs.stream;
-    let ColumnWorker { codec, outcomes, .. } = &mut *state.columns;
-    let (mut blocks, mut selected) = (Vec::new(), Vec::new());
-    for (block, rows) in records.iter().zip(work.block_entries()) {
-        let record = |column: usize| block.inputs[column].record.as_ref();
-        if !stream
-            .may_match(|column, value| record(column).is_some_and(|record| Codec::may_contain(record, value)))
-        {
-            selected.push(Vec::new());
-            continue;
-        }
-        let decode = |Input { origin, record }: &Input| match record {
-            Some(record) => Some(origin.view(Some(Decoded(codec.decode(record, rows).ok()??)), rows)),
-            None => Some(origin.view(None, rows)),
-        };
-        let Some(columns) = block.inputs.iter().map(decode).collect::<Option<Vec<_>>>() else {
-            return Ok(Verdict::Rows(RowReason::Irregular));
-        };
-        match block.get(*TIMESTAMPS).map(|record| decode_timestamps(&record, rows)) {
-            None => selected.push(stream.select(&columns, rows, outcomes)),
-            Some(Ok(timestamps)) => blocks.push(Block { timestamps, columns }),
-            Some(Err(_)) => return Ok(Verdict::Rows(RowReason::Irregular)),
-        }
-    }
-    let passed = match state.sums.as_deref_mut().filter(|_| !blocks.is_empty()) {
-        Some(sums) => stream.aggregate(&blocks, outcomes, sums)?,
-        None if selected.iter().all(Vec::is_empty) => Some(0),
-        None => return Ok(Verdict::Selected(selected)),
-    };
-    let Some(lines_passed) = passed else { return Ok(Verdict::Rows(RowReason::Irregular)) };
-    let scanned =
-        Stats { blocks: work.block_count(), lines: work.entries(), lines_passed, ..Stats::default() };
-    state.scanner.stats.merge(&scanned);
-    Ok(Verdict::Done)
 }
 
 /// A task for some blocks of a task with one part. `blocks` counts from the first block of that part.

@@ -1,4 +1,4 @@
-//! Builds the columns of a new pack before a query needs them: the levels, and the fields of structured lines.
+//! Builds the common columns of a new pack before a query needs them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, Snapsho
 use grapevine_storage::scan::LineFilter;
 
 use super::cache::{ColumnCache, is_worth_caching};
-use super::records::Needs;
+use super::records::{FORMER_BUNDLE, Needs};
 use super::worker::ColumnWorker;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
@@ -55,6 +55,9 @@ impl ColumnPrebuilder {
         let options = Options { levels: self.limits.of(&record.tenant).level_sources(), now: 0 };
         let cache = self.cache.clone();
         let plan = move || {
+            // It usually does not exist, and is otherwise deleted with the pack.
+            day.columns().remove(pack, *FORMER_BUNDLE).ok();
+
             let levels = ColumnPlan::of_levels();
             let filter = LineFilter::new(&[]).expect("an empty filter is valid");
             let record = Arc::new(record);
@@ -162,10 +165,17 @@ impl Job for BuildJob {
         (scanner, worker): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let queries =
-            self.levels.each_ref().map(|plan| Needs::new(plan.stream(&labels, &self.options), true));
+        let queries = self
+            .levels
+            .each_ref()
+            .map(|plan| Needs::new(plan.stream(&labels, &self.options), packs.is_remote()));
 
-        let built = worker.build_bundles((packs, work, fetched), &queries, &mut scanner.stats);
+        let built = worker.build_bundles(
+            (packs, work, fetched),
+            &queries,
+            self.options.levels.as_deref(),
+            &mut scanner.stats,
+        );
         Ok(built.map(|built| worker.store(&self.cache, work, &built)))
     }
 }

@@ -4,13 +4,17 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use grapevine_logql::columns::{Cells, Origin, RULES_VERSION, StreamColumns};
-use grapevine_storage::columns::ColumnKey;
+use grapevine_storage::columns::{ColumnKey, find_in_bundle};
 use xxhash_rust::xxh3::xxh3_128;
 
 pub(super) static TIMESTAMPS: LazyLock<ColumnKey> = LazyLock::new(|| key_of("timestamps"));
 pub(super) static LAYOUT: LazyLock<ColumnKey> = LazyLock::new(|| key_of("layout"));
+pub(super) static SHAPES: LazyLock<ColumnKey> = LazyLock::new(|| key_of("shapes"));
 /// All records of a block that were built in the background.
-pub(super) static BUNDLE: LazyLock<ColumnKey> = LazyLock::new(|| key_of("bundle"));
+pub(super) static BUNDLE: LazyLock<ColumnKey> = LazyLock::new(|| key_of("common columns"));
+/// The bundle of release 0.4.0, which can be larger than its pack.
+pub(super) static FORMER_BUNDLE: LazyLock<ColumnKey> =
+    LazyLock::new(|| ColumnKey(xxh3_128(b"0.4.0\nbundle")));
 
 /// The key of a column with this name.
 pub(super) fn key_of(name: &str) -> ColumnKey {
@@ -30,6 +34,7 @@ pub(super) struct Needs<'p> {
     pub(super) stream: StreamColumns<'p>,
     /// The key of each input where it has a column of its own.
     pub(super) keys: Vec<ColumnKey>,
+    /// Whether the timestamps get a column, because reading them from the pack could take a request.
     pub(super) has_timestamps: bool,
 }
 
@@ -46,30 +51,46 @@ pub(super) struct Input {
     pub(super) record: Option<Bytes>,
 }
 
+impl Input {
+    pub(super) fn is_missing(&self) -> bool {
+        self.record.is_none() && !matches!(self.origin.cells, Cells::Constant(_))
+    }
+}
+
 /// The inputs of a query in one block.
 #[derive(Debug)]
 pub(super) struct BlockRecords {
     pub(super) inputs: Vec<Input>,
+    pub(super) bundle: Option<Bytes>,
+    pub(super) shapes: Option<Bytes>,
     found: Records,
 }
 
 impl BlockRecords {
-    /// Collects the records that `read` has.
-    pub(super) fn load(needs: &Needs<'_>, read: &mut dyn FnMut(ColumnKey) -> Option<Bytes>) -> Self {
+    /// Collects the records that the bundle or `read` has.
+    pub(super) fn load(
+        needs: &Needs<'_>,
+        bundle: Option<Bytes>,
+        read: &mut dyn FnMut(ColumnKey) -> Option<Bytes>,
+    ) -> Self {
+        let bundled = |key: ColumnKey| find_in_bundle(bundle.as_ref()?, key);
+        let shapes = bundled(*SHAPES);
         let mut found = Records::new();
-        let mut read = |key: ColumnKey| read(key).inspect(|record| found.push((key, record.clone())));
+        let mut read = |key: ColumnKey| {
+            bundled(key).or_else(|| read(key)).inspect(|record| found.push((key, record.clone())))
+        };
 
         if needs.has_timestamps {
             read(*TIMESTAMPS);
         }
-        let origins = needs.stream.origins(read(*LAYOUT).as_deref());
+        let origins = needs.stream.origins_with_shapes(read(*LAYOUT).as_deref(), shapes.is_some());
 
         let input = |(origin, own): (Origin, &ColumnKey)| match &origin.cells {
             Cells::Constant(_) => Input { origin, record: None },
             Cells::Own => Input { origin, record: read(*own) },
             Cells::Shared(name) => match read(key_of(name)) {
                 record @ Some(_) => Input { origin, record },
-                // Release 0.3.0 built a column for each input.
+                // Another query may have needed a column of its own.
                 None => match read(*own) {
                     None => Input { origin, record: None },
                     record => Input { origin: Origin::OWN, record },
@@ -78,12 +99,12 @@ impl BlockRecords {
         };
         let inputs = origins.into_iter().zip(&needs.keys).map(input).collect();
 
-        BlockRecords { inputs, found }
+        BlockRecords { inputs, bundle, shapes, found }
     }
 
     /// Adds new records. A layout among them changes which others are needed.
     pub(super) fn add(&mut self, needs: &Needs<'_>, built: &Records) {
-        *self = Self::load(needs, &mut |key| find(built, key).or_else(|| self.get(key)));
+        *self = Self::load(needs, self.bundle.clone(), &mut |key| find(built, key).or_else(|| self.get(key)));
     }
 
     pub(super) fn get(&self, key: ColumnKey) -> Option<Bytes> {
@@ -92,10 +113,7 @@ impl BlockRecords {
 
     /// The indexes of the inputs that lack their records.
     pub(super) fn missing(&self) -> impl Iterator<Item = usize> {
-        let is_missing =
-            |input: &Input| input.record.is_none() && !matches!(input.origin.cells, Cells::Constant(_));
-
-        (0..self.inputs.len()).filter(move |index| is_missing(&self.inputs[*index]))
+        (0..self.inputs.len()).filter(|index| self.inputs[*index].is_missing())
     }
 
     /// Those of them that have a shared column, or may have one as long as the layout is unknown.

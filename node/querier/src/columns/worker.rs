@@ -6,7 +6,8 @@ use bytes::Bytes;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::lock;
 use grapevine_logql::columns::Outcomes;
-use grapevine_storage::columns::{Codec, ColumnFile, ColumnKey, ColumnStore, find_in_bundle};
+use grapevine_logql::level::LevelSources;
+use grapevine_storage::columns::{ColumnFile, ColumnKey, ColumnStore};
 use grapevine_storage::index::PackId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
@@ -52,25 +53,22 @@ impl OpenPack {
 /// The state of one worker of a query.
 #[derive(Debug)]
 pub(crate) struct ColumnWorker {
-    pub(super) codec: Codec,
     pub(super) outcomes: Outcomes,
     pub(crate) report: ColumnReport,
     pack: Option<OpenPack>,
-    /// Created on first use, because most queries build no columns.
-    builder: Option<Box<BlockBuilder>>,
+    /// Created on first use, because many queries read no columns.
+    pub(super) builder: Option<Box<BlockBuilder>>,
 }
 
 impl ColumnWorker {
     /// Creates the state of a worker that may use `spare_bytes` of memory to be faster.
     pub(crate) fn new(spare_bytes: usize) -> Self {
         let outcomes = Outcomes::new(spare_bytes.min(OUTCOME_BYTES_MAX), budget::reservation());
-        ColumnWorker {
-            codec: Codec::default(),
-            outcomes,
-            report: ColumnReport::default(),
-            pack: None,
-            builder: None,
-        }
+        ColumnWorker { outcomes, report: ColumnReport::default(), pack: None, builder: None }
+    }
+
+    pub(super) fn builder(&mut self) -> &mut BlockBuilder {
+        self.builder.get_or_insert_default()
     }
 
     fn open(&mut self, cache: &ColumnCache, chunk: &PackedChunk) -> &mut OpenPack {
@@ -97,20 +95,20 @@ impl ColumnWorker {
         needs: &Needs<'_>,
     ) -> Vec<BlockRecords> {
         if let Some(block) = unflushed_id(work) {
-            return vec![BlockRecords::load(needs, &mut |key| lock(&cache.unflushed).get(&(block, key.0)))];
+            return vec![BlockRecords::load(needs, None, &mut |key| {
+                lock(&cache.unflushed).get(&(block, key.0))
+            })];
         }
 
         let bundles = self.bundles(cache, work).unwrap_or_default();
         let mut read = |block: usize, key: ColumnKey| {
-            bundles.get(block).and_then(|bundle| find_in_bundle(bundle, key)).or_else(|| {
-                let (chunk, blocks) = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
-                let number = blocks.start + block;
-                self.open(cache, chunk).read(key, chunk.chunk.number, number..number + 1)?.pop()
-            })
+            let (chunk, blocks) = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
+            let number = blocks.start + block;
+            self.open(cache, chunk).read(key, chunk.chunk.number, number..number + 1)?.pop()
         };
 
         (0..work.block_count() as usize)
-            .map(|block| BlockRecords::load(needs, &mut |key| read(block, key)))
+            .map(|block| BlockRecords::load(needs, bundles.get(block).cloned(), &mut |key| read(block, key)))
             .collect()
     }
 
@@ -127,7 +125,7 @@ impl ColumnWorker {
     ) -> Result<Vec<Records>, Unreadable> {
         let missing: Vec<usize> = records.iter().flat_map(BlockRecords::missing).collect();
         let blocks = work.stored_blocks(packs, fetched, needs.stream.extractor(&missing).may_need_text())?;
-        let builder = self.builder.get_or_insert_default();
+        let builder = self.builder();
 
         let built =
             blocks.iter().zip(records).map(|(block, records)| builder.complete(block, needs, records, stats));
@@ -142,14 +140,15 @@ impl ColumnWorker {
         &mut self,
         (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
         queries: &[Needs<'_>],
+        levels: Option<&LevelSources>,
         stats: &mut Stats,
     ) -> Result<Vec<Records>, Unreadable> {
         let blocks = work.stored_blocks(packs, fetched, true)?;
-        let builder = self.builder.get_or_insert_default();
+        let builder = self.builder();
 
         let built = blocks
             .iter()
-            .map(|block| builder.bundle(block, queries, stats).map(|bundle| vec![(*BUNDLE, bundle)]));
+            .map(|block| builder.bundle(block, queries, levels, stats).map(|bundle| vec![(*BUNDLE, bundle)]));
         built.collect::<Result<_, _>>().map_err(|error| work.damaged(packs, error))
     }
 
@@ -185,10 +184,10 @@ impl ColumnWorker {
         (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
         rows: &[Vec<usize>],
     ) -> Result<(Range<usize>, Vec<i64>), Unreadable> {
-        let (builder, mut selected) = (self.builder.get_or_insert_default(), Vec::new());
+        let (builder, mut selected) = (self.builder(), Vec::new());
         let blocks = work.stored_blocks(packs, fetched, false)?;
         for (block, rows) in blocks.iter().zip(rows).filter(|(_, rows)| !rows.is_empty()) {
-            let timestamps = builder.timestamps(block).map_err(|error| work.damaged(packs, error))?;
+            let timestamps = builder.lines.timestamps(block).map_err(|error| work.damaged(packs, error))?;
             selected.extend(rows.iter().filter_map(|row| timestamps.get(*row)));
         }
         selected.sort_unstable();

@@ -24,7 +24,7 @@ use crate::subquery::Subquery;
 const DETAIL: &str =
     "lacks the current log formats; results may be missing lines and fields until it is upgraded";
 /// The names of search terms that are not fields, and that older releases evaluate differently.
-const SPECIAL_NAMES: [&str; 3] = ["level", "message", "word"];
+const SPECIAL_NAMES: [&str; 4] = ["level", "log_pattern", "message", "word"];
 
 /// How the log formats of a node or a site differ from ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -441,7 +441,7 @@ impl Subquery for LogSubquery {
         let options = OptionsOf::of_piece(piece);
         let (parsed_labels, best) = (pushdown::parsed_labels(&log.stages)?, Mutex::default());
         let job = Arc::new(LineJob { pipeline, filter, parsed_labels, span, limit, options, best });
-        let columns = ColumnScan::of_stages(&log.stages, querier.columns.clone(), job.options.clone());
+        let columns = ColumnScan::of_stages(&log.stages, querier, job.options.clone());
         let scan_job = Arc::new(LogJob { rows: job.clone(), columns });
         let workers =
             querier.workers(|| LogWorker { scanner: Scanner::new(), columns: querier.column_worker() });

@@ -33,7 +33,7 @@ impl WordFilter {
     }
 
     /// Searches a text. `folded` is scratch space.
-    pub(super) fn find(&self, text: &[u8], folded: &mut Vec<u8>) -> Hits {
+    pub(crate) fn find(&self, text: &[u8], folded: &mut Vec<u8>) -> Hits {
         folded.clear();
         folded.extend(text.iter().map(u8::to_ascii_lowercase));
 
@@ -50,7 +50,7 @@ impl WordFilter {
     }
 
     /// Whether each entry has a word in its metadata. It is empty if none has.
-    pub(super) fn find_in_metadata(&self, metadata: &Metadata) -> Vec<bool> {
+    pub(crate) fn find_in_metadata(&self, metadata: &Metadata) -> Vec<bool> {
         let hits = self.find(metadata.text().as_bytes(), &mut Vec::new());
 
         if hits.is_any_in(0..metadata.text().len()) {
@@ -63,10 +63,10 @@ impl WordFilter {
 
 /// A bit for each byte of a text at which a word starts.
 #[derive(Debug)]
-pub(super) struct Hits(Vec<u64>);
+pub(crate) struct Hits(Vec<u64>);
 
 impl Hits {
-    pub(super) fn is_any_in(&self, range: Range<usize>) -> bool {
+    pub(crate) fn is_any_in(&self, range: Range<usize>) -> bool {
         (range.start / 64..range.end.div_ceil(64)).any(|index| {
             let from = range.start.max(index * 64);
             let bits = self.0[index] >> (from % 64);

@@ -5,8 +5,9 @@ use std::ops::Range;
 use super::layout::Syntax;
 use super::table::{Table, Value};
 use crate::columns::extractor::{LABELS_MAX, LINE_BYTES_MAX};
+use crate::formats::Formats;
 use crate::search::{FoldedLine, column};
-use crate::stage::entry;
+use crate::stage::entry::EntryScratch;
 use crate::stage::extract::Flow;
 use crate::stage::fields::{FieldParser, FieldScratch, FieldSink};
 use crate::stage::json_scan::skip_space;
@@ -26,20 +27,36 @@ pub(super) struct Comparer {
     folded: FoldedLine,
     values: Vec<FirstValue>,
     text: String,
+    /// Whether only the common fields are wanted from the text format of a program.
+    skips_other_fields: bool,
 }
 
 impl Comparer {
-    /// Whether a format changes the fields of a line without color codes.
-    pub(super) fn has_format(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> bool {
-        self.scratch.entry.has_format(line, metadata)
+    pub(super) fn of_common_fields(formats: &Formats) -> Self {
+        Comparer {
+            scratch: FieldScratch::new(formats),
+            skips_other_fields: formats.custom().is_empty(),
+            ..Comparer::default()
+        }
     }
 
-    pub(super) fn read(&mut self, line: &[u8], metadata: &[(&str, &str)], table: &mut Table<'_>) -> Syntax {
+    pub(super) fn entry(&mut self) -> &mut EntryScratch {
+        &mut self.scratch.entry
+    }
+
+    /// Reads the line that [`Self::entry`] has just recognized.
+    pub(super) fn read(&mut self, line: &[u8], table: &mut Table<'_>) -> Syntax {
         self.folded.reset();
         table.mentions.add_text(self.folded.of(line));
-        self.add_search_fields(line, metadata, table);
 
         let is_json = skip_space(line, 0).is_some_and(|at| line[at] == b'{');
+        if self.skips_other_fields && !is_json && self.scratch.entry.has_program_format() {
+            table.exceptions.logfmt = table.exceptions.logfmt || memchr::memchr(b'=', line).is_some();
+            self.add_common_fields(line, table);
+            return Syntax::Text;
+        }
+
+        self.add_search_fields(line, table);
         let parser = if is_json {
             FieldParser::Json
         } else {
@@ -61,10 +78,30 @@ impl Comparer {
         }
     }
 
-    fn add_search_fields(&mut self, line: &[u8], metadata: &[(&str, &str)], table: &mut Table<'_>) {
+    /// Lists all fields, but neither compares them with `logfmt` nor keeps the values of most.
+    fn add_common_fields(&mut self, line: &[u8], table: &mut Table<'_>) {
         let mut size = LineSize::default();
 
-        entry::scan(line, metadata, &mut self.scratch.entry, &mut |mut found| {
+        self.scratch.entry.visit_fields(line, &mut |mut found| {
+            if let Some(index) = table.field(found.name, false) {
+                let field = &mut table.fields[index];
+                let start = table.decoded.len();
+                if field.keep_if_common() {
+                    found.write(&mut table.decoded);
+                }
+
+                field.differs = true;
+                field.is_repeated |= !column::is_storable(found.value());
+                table.add(index, Value::Decoded(start..table.decoded.len()));
+            }
+            size.add(found.name, table)
+        });
+    }
+
+    fn add_search_fields(&mut self, line: &[u8], table: &mut Table<'_>) {
+        let mut size = LineSize::default();
+
+        self.scratch.entry.visit_fields(line, &mut |mut found| {
             if let Some(field) = table.field(found.name, false) {
                 let start = table.decoded.len();
                 found.write(&mut table.decoded);

@@ -9,6 +9,7 @@
 //! compare   runs the parsers on any other line, and records their differences; text formats take this path
 //! ```
 
+mod common;
 mod compare;
 mod layout;
 mod mentions;
@@ -21,13 +22,14 @@ mod tests;
 use std::cmp::Reverse;
 use std::ops::Range;
 
+pub use self::common::{CommonColumns, ListedField, listed_fields};
 use self::compare::Comparer;
 pub(super) use self::layout::Layout;
 use self::layout::Syntax;
 pub(super) use self::origin::Resolver;
 pub use self::origin::{Cells, Origin, View};
 use self::scanner::Scanner;
-use self::table::Table;
+use self::table::{Field, Table};
 use super::extractor::LINE_BYTES_MAX;
 use crate::stage::entry::{self, EntryScratch};
 use crate::stage::extract::Flow;
@@ -80,19 +82,32 @@ impl<'t> BlockFields<'t> {
 
     /// Reads the next line, given its place in the text.
     pub fn read(&mut self, line: Range<usize>, metadata: &[(&'t str, &'t str)]) {
+        match self.text.get(line.clone()).filter(|_| !self.table.is_irregular) {
+            Some(bytes) => {
+                let has_format = self.comparer.entry().recognize(bytes, metadata);
+                self.read_recognized(line, has_format, metadata, &[]);
+            }
+            None => self.table.is_irregular = true,
+        }
+    }
+
+    fn read_recognized(
+        &mut self,
+        line: Range<usize>,
+        has_format: bool,
+        metadata: &[(&'t str, &'t str)],
+        labels: &[(&'t str, &'t str)],
+    ) {
         let table = &mut self.table;
-        let bytes =
-            self.text.get(line.clone()).filter(|bytes| bytes.len() <= LINE_BYTES_MAX && !table.is_irregular);
-        let Some(bytes) = bytes else {
-            table.is_irregular = true;
-            return;
-        };
+        let bytes = &self.text[line.clone()];
+        table.is_irregular |= bytes.len() > LINE_BYTES_MAX;
+        if table.is_irregular {
+            return table.end_row(Syntax::Text);
+        }
 
         let text = self.valid_text.map_or_else(|| str::from_utf8(bytes).ok(), |text| text.get(line));
-        let scanned = text
-            .filter(|_| !self.comparer.has_format(bytes, metadata))
-            .and_then(|text| self.scanner.read(text, table));
-        let syntax = scanned.unwrap_or_else(|| self.comparer.read(bytes, metadata, table));
+        let scanned = text.filter(|_| !has_format).and_then(|text| self.scanner.read(text, table));
+        let syntax = scanned.unwrap_or_else(|| self.comparer.read(bytes, table));
 
         let exceptions = &mut table.exceptions;
         if syntax == Syntax::Text {
@@ -104,6 +119,7 @@ impl<'t> BlockFields<'t> {
         exceptions.logfmt_options |= scanned != Some(Syntax::Text);
 
         table.add_metadata(metadata);
+        table.add_labels(labels);
         table.end_row(syntax);
     }
 
@@ -114,13 +130,17 @@ impl<'t> BlockFields<'t> {
 
     /// The name of each column and its value in each line, starting with the column that has the most values.
     pub fn columns(&self) -> impl Iterator<Item = (String, impl Iterator<Item = Option<&str>>)> {
+        let fields = self.fields_with_cells().into_iter();
+
+        fields.map(|field| (layout::column_name(&field.name, field.is_metadata), self.table.values(field)))
+    }
+
+    fn fields_with_cells(&self) -> Vec<&Field<'t>> {
         let table = &self.table;
         let mut fields: Vec<_> =
             table.fields.iter().filter(|field| field.has_cells() && !table.is_irregular).collect();
-        fields.sort_by_key(|field| Reverse(field.rows));
 
+        fields.sort_by_key(|field| Reverse(field.rows));
         fields
-            .into_iter()
-            .map(|field| (layout::column_name(&field.name, field.is_metadata), table.values(field)))
     }
 }

@@ -1,8 +1,11 @@
 //! Derives the inputs of a query from the layout of a block and its shared columns.
 
+use std::net::Ipv4Addr;
+use std::sync::OnceLock;
+
 use super::layout::Syntax::{self, BrokenJson, Json, Text};
 use super::layout::{FieldInfo, Layout, column_name};
-use crate::columns::evaluate::Column;
+use crate::columns::block::Column;
 use crate::columns::plan::Source;
 use crate::formats::Formats;
 use crate::pipeline::Pipeline;
@@ -30,25 +33,29 @@ pub struct Origin {
     pub cells: Cells,
     /// Runs of lines, each with whether their values count. It is empty if all do.
     mask: Vec<(bool, u32)>,
+    /// See [`Column::may_be_spelled`].
+    may_be_spelled: bool,
 }
 
 impl Origin {
     /// The origin that is valid for any input and any block.
-    pub const OWN: Origin = Origin { cells: Cells::Own, mask: Vec::new() };
-    const ABSENT: Origin = Origin { cells: Cells::Constant(None), mask: Vec::new() };
+    pub const OWN: Origin = Origin { cells: Cells::Own, mask: Vec::new(), may_be_spelled: false };
+    const ABSENT: Origin = Origin { cells: Cells::Constant(None), mask: Vec::new(), may_be_spelled: false };
 
     /// The input, given the stored column unless the cells are constant.
     pub fn view<C: Column>(&self, stored: Option<C>, rows: usize) -> View<C> {
         let constant = if let Cells::Constant(value) = self.cells { value } else { None };
-        let mut codes = match &stored {
-            Some(_) if self.mask.is_empty() => return View { stored, constant, codes: None },
-            Some(stored) => stored.codes().to_vec(),
-            None => vec![u32::from(constant.is_some()); rows],
-        };
+        let mut constant_rows = [0; 2];
+        constant_rows[usize::from(constant.is_some())] = rows as u32;
 
-        let counts = self.mask.iter().flat_map(|(counts, rows)| std::iter::repeat_n(*counts, *rows as usize));
-        codes.iter_mut().zip(counts).for_each(|(code, counts)| *code *= u32::from(counts));
-        View { stored, constant, codes: Some(codes) }
+        View {
+            stored,
+            constant,
+            constant_rows,
+            mask: self.mask.clone(),
+            may_be_spelled: self.may_be_spelled,
+            codes: OnceLock::new(),
+        }
     }
 }
 
@@ -57,13 +64,47 @@ impl Origin {
 pub struct View<C> {
     stored: Option<C>,
     constant: Option<&'static str>,
-    /// `None` if they are those of the stored column.
-    codes: Option<Vec<u32>>,
+    /// Without a stored column and a mask, the number of rows with each code.
+    constant_rows: [u32; 2],
+    mask: Vec<(bool, u32)>,
+    may_be_spelled: bool,
+    /// Unused if they are those of the stored column.
+    codes: OnceLock<Vec<u32>>,
 }
 
 impl<C: Column> Column for View<C> {
     fn codes(&self) -> &[u32] {
-        self.codes.as_deref().or(self.stored.as_ref().map(C::codes)).unwrap_or_default()
+        if let Some(stored) = self.stored.as_ref().filter(|_| self.mask.is_empty()) {
+            return stored.codes();
+        }
+
+        self.codes.get_or_init(|| {
+            let constant =
+                || vec![u32::from(self.constant.is_some()); self.constant_rows.iter().sum::<u32>() as usize];
+            let mut codes = self.stored.as_ref().map_or_else(constant, |stored| stored.codes().to_vec());
+
+            let counts =
+                self.mask.iter().flat_map(|(counts, rows)| std::iter::repeat_n(*counts, *rows as usize));
+            codes.iter_mut().zip(counts).for_each(|(code, counts)| *code *= u32::from(counts));
+            codes
+        })
+    }
+
+    #[inline]
+    fn ipv4_address(&self, code: u32) -> Option<Ipv4Addr> {
+        self.stored.as_ref()?.ipv4_address(code)
+    }
+
+    fn rows_by_code(&self) -> Option<&[u32]> {
+        match &self.stored {
+            _ if !self.mask.is_empty() => None,
+            Some(stored) => stored.rows_by_code(),
+            None => Some(&self.constant_rows[..=self.distinct() as usize]),
+        }
+    }
+
+    fn may_be_spelled(&self) -> bool {
+        self.may_be_spelled
     }
 
     fn distinct(&self) -> u32 {
@@ -84,6 +125,8 @@ pub(in crate::columns) struct Resolver<'a> {
     pub(in crate::columns) layout: &'a Layout<'a>,
     pub(in crate::columns) pipeline: &'a Pipeline,
     pub(in crate::columns) formats: &'a Formats,
+    /// Whether the block's shapes can tell which lines spell out a term.
+    pub(in crate::columns) has_shapes: bool,
 }
 
 impl Resolver<'_> {
@@ -94,7 +137,7 @@ impl Resolver<'_> {
             Source::Field(parser, name) => self.field(*parser, name),
             Source::Errors(parser) => self.errors(*parser),
             Source::Search(name) => self.search(name),
-            Source::Level | Source::SearchLevel | Source::Length => None,
+            Source::Level | Source::SearchLevel | Source::Message | Source::Length => None,
         }
     }
 
@@ -112,7 +155,7 @@ impl Resolver<'_> {
             _ => self.layout.runs.iter().map(|(syntax, rows)| (kinds.contains(syntax), *rows)).collect(),
         };
 
-        Origin { cells, mask }
+        Origin { cells, mask, may_be_spelled: false }
     }
 
     fn column(&self, kinds: &[Syntax], field: Option<&FieldInfo<'_>>) -> Origin {
@@ -193,7 +236,9 @@ impl Resolver<'_> {
         }
 
         let is_in_all = field.is_some_and(|field| u64::from(field.rows) == self.layout.rows(ALL));
-        (is_in_all || !self.may_be_spelled(name)).then(|| self.column(ALL, field))
+        let may_be_spelled = !is_in_all && self.may_be_spelled(name);
+
+        (self.has_shapes || !may_be_spelled).then(|| Origin { may_be_spelled, ..self.column(ALL, field) })
     }
 
     /// Whether a line without a field may have a term with its name as text.

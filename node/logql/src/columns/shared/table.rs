@@ -5,10 +5,12 @@ use std::ops::Range;
 
 use foldhash::fast::RandomState;
 
+use super::common::is_common;
 use super::layout::{Exceptions, FieldInfo, Layout, Syntax};
 use super::mentions::Mentions;
 use crate::columns::extractor::LABELS_MAX;
 use crate::labels::ERROR_LABEL;
+use crate::message::field_rank;
 use crate::search::{applies, column, fold};
 
 /// The limits of the names that a layout lists. Each query on the block reads all of them.
@@ -22,6 +24,16 @@ pub(super) enum Value<'t> {
     Decoded(Range<usize>),
 }
 
+impl Value<'_> {
+    #[inline]
+    fn text<'a>(&'a self, decoded: &'a str) -> &'a str {
+        match self {
+            Value::Text(text) => text,
+            Value::Decoded(range) => &decoded[range.clone()],
+        }
+    }
+}
+
 /// See [`FieldInfo`].
 #[derive(Debug, Default)]
 pub(super) struct Field<'t> {
@@ -31,6 +43,8 @@ pub(super) struct Field<'t> {
     pub(super) path: Option<String>,
     pub(super) is_repeated: bool,
     pub(super) differs: bool,
+    pub(super) is_common: bool,
+    message_rank: Option<usize>,
     last_row: Option<u32>,
     /// The rows that have a value, if the field is wanted.
     cells: Option<Vec<(u32, Value<'t>)>>,
@@ -39,6 +53,14 @@ pub(super) struct Field<'t> {
 impl Field<'_> {
     pub(super) fn has_cells(&self) -> bool {
         self.cells.is_some() && self.rows > 0
+    }
+
+    /// Discards the values unless the field is a common one or may hold the message. Returns whether it keeps them.
+    pub(super) fn keep_if_common(&mut self) -> bool {
+        let is_kept = self.is_common || self.message_rank.is_some();
+
+        self.cells.take_if(|_| !is_kept);
+        is_kept
     }
 }
 
@@ -55,7 +77,9 @@ pub(super) struct Table<'t> {
     /// The indexes of the fields, and of the metadata. The maps are never iterated.
     by_name: [HashMap<String, usize, RandomState>; 2],
     runs: Vec<(Syntax, u32)>,
-    row: u32,
+    pub(super) row: u32,
+    /// The best field for the message since this was reset, with its rank.
+    pub(super) message: Option<(usize, Value<'t>)>,
     folded: Vec<u8>,
 }
 
@@ -82,6 +106,8 @@ impl<'t> Table<'t> {
         self.fields.push(Field {
             name: name.to_owned(),
             is_metadata,
+            is_common: is_common(name),
+            message_rank: field_rank(name).filter(|_| !is_metadata),
             cells: is_wanted.then(Vec::new),
             ..Field::default()
         });
@@ -95,6 +121,12 @@ impl<'t> Table<'t> {
         if field.last_row.replace(self.row) == Some(self.row) {
             field.is_repeated = true;
             return false;
+        }
+
+        if let Some(rank) =
+            field.message_rank.filter(|rank| self.message.as_ref().is_none_or(|(best, _)| rank < best))
+        {
+            self.message = Some((rank, value.clone()));
         }
 
         field.rows += 1;
@@ -119,6 +151,22 @@ impl<'t> Table<'t> {
         }
     }
 
+    /// Adds values that a pipeline has given the current line, where it has no such fields. They are not its message.
+    pub(super) fn add_labels(&mut self, labels: &[(&'t str, &'t str)]) {
+        let message = self.message.take();
+
+        for (name, value) in labels {
+            if let Some(field) = self.field(name, false) {
+                self.add(field, Value::Text(value));
+            }
+        }
+        self.message = message;
+    }
+
+    pub(super) fn message_field(&self) -> Option<&str> {
+        self.message.as_ref().map(|(_, value)| value.text(&self.decoded))
+    }
+
     pub(super) fn end_row(&mut self, syntax: Syntax) {
         match self.runs.last_mut() {
             Some((last, rows)) if *last == syntax => *rows += 1,
@@ -135,10 +183,7 @@ impl<'t> Table<'t> {
         let decoded = self.decoded.as_str();
         let mut cells = field.cells.as_deref().unwrap_or_default().iter().peekable();
 
-        (0..self.row).map(move |row| match &cells.next_if(|(at, _)| *at == row)?.1 {
-            Value::Text(text) => Some(*text),
-            Value::Decoded(range) => Some(&decoded[range.clone()]),
-        })
+        (0..self.row).map(move |row| Some(cells.next_if(|(at, _)| *at == row)?.1.text(decoded)))
     }
 
     pub(super) fn layout(&self) -> Option<Layout<'_>> {

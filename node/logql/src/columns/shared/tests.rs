@@ -7,6 +7,7 @@ use proptest::sample::{Index, select};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Cells, RULES_VERSION, is_structured};
+use crate::columns::lazy_tests::common_columns;
 use crate::columns::tests::{Line, block, leaf, options, own_column, shared_columns};
 use crate::columns::{Column, ColumnPlan};
 use crate::formats::{Event, Formats, built_in};
@@ -259,7 +260,12 @@ fn text_with_an_occasional_pair_is_not_structured() {
 fn the_version_of_the_rules_changes_with_any_value() {
     let levels = ColumnPlan::of_levels();
     let mut digest = Xxh3::new();
-    built_in().iter().for_each(|format| digest.update(format.source().as_bytes()));
+    for format in built_in() {
+        digest.update(format.source().as_bytes());
+        digest.update(
+            format!("{:?}", common_columns(&block(&Vec::from_iter(format.sample_lines())), true)).as_bytes(),
+        );
+    }
 
     let with_keys = [KEYS, ODD_KEYS, &["level", "severity"]].concat().into_iter().map(|key| (key, "WARN"));
     for (key, value) in with_keys.chain([VALUES, ODD_VALUES].concat().into_iter().map(|value| ("a", value))) {
@@ -279,5 +285,5 @@ fn the_version_of_the_rules_changes_with_any_value() {
         }
     }
 
-    assert_eq!((RULES_VERSION, digest.digest()), ("0.5.0", 5_099_230_210_066_739_125), "change both");
+    assert_eq!((RULES_VERSION, digest.digest()), ("0.5.0", 12_745_729_006_925_597_204), "change both");
 }

@@ -308,6 +308,49 @@ async fn the_first_query_on_a_new_pack_reads_text_only_for_long_unique_values() 
 }
 
 #[tokio::test]
+async fn words_clients_and_messages_of_plain_text_are_counted_without_reading_it() {
+    let bed = Testbed::new(NOW, &[]).await;
+    let line = |n: i64| match n % 3 {
+        0 => format!("Failed password for account{} from 192.0.{}.{} port {n} ssh2", n % 7, n % 5, n % 251),
+        1 => format!("Accepted password for deploy from 2001:db8::{} port {n} ssh2", n % 2 + 1),
+        _ => format!("ERROR timeout of transaction: {n} {}", "and so on ".repeat(300)),
+    };
+    let all = Vec::from_iter((0..1200).map(|n| (0, START + n * SECOND / 2, line(n), Vec::new())));
+    push(&bed, &all).await;
+    bed.flush().await;
+    bed.node.housekeeper.slice(0).await.unwrap();
+
+    for (search, needs_text) in [
+        ("timeout", false),
+        (r#"\"failed password\" OR -account"#, false),
+        ("client_ip:192.0.3.3", false),
+        ("client_ip:192.0.2.0/24 OR client_ip:2001:db8::1", false),
+        ("action:login outcome:failure", false),
+        (r#"-log_pattern=\"Failed password for <_> from <_> port <_>\""#, false),
+        ("account3", true),
+        ("client_port>600", true),
+    ] {
+        assert_eq!(reads_text(&bed, &volume(search)).await, needs_text, "{search}");
+        check(&bed, &all, &volume(search)).await;
+    }
+}
+
+#[tokio::test]
+async fn the_columns_of_the_previous_release_are_replaced_after_a_search_for_a_word() {
+    let (bed, all) = with_large_packs(&[], &[(0, 300)]).await;
+    let current = column_files(&bed).remove(0);
+    let (pack, _) = current.to_str().unwrap().rsplit_once('-').unwrap();
+    let former = format!("{pack}-{:032x}", xxhash_rust::xxh3::xxh3_128(b"0.4.0\nbundle"));
+    std::fs::rename(&current, former).unwrap();
+
+    check(&bed, &all, &volume("status")).await;
+    bed.node.housekeeper.slice(0).await.unwrap();
+
+    assert_eq!(column_files(&bed), [current]);
+    assert!(!reads_text(&bed, &volume("user")).await);
+}
+
+#[tokio::test]
 async fn evicted_columns_are_built_again_only_after_a_query_has_needed_one() {
     let (bed, _) = with_large_packs(&[], &[(0, 300)]).await;
     column_files(&bed).iter().for_each(|path| std::fs::remove_file(path).unwrap());

@@ -1,0 +1,104 @@
+//! The data of a block as the evaluator reads it.
+
+use std::net::Ipv4Addr;
+
+/// The dictionary-encoded values of one column in one block.
+pub trait Column {
+    /// The code of each row: 0 if the row has no value, and otherwise at most [`Self::distinct`].
+    fn codes(&self) -> &[u32];
+    /// The number of distinct values.
+    fn distinct(&self) -> u32;
+    /// The text of the value with this code. `buffer` is scratch space.
+    fn text<'a>(&'a self, code: u32, buffer: &'a mut String) -> &'a str;
+    /// The value with this code as a number, if that is known without parsing it.
+    fn number(&self, code: u32) -> Option<f64>;
+
+    /// The value with this code as an address, if that is known without parsing it.
+    #[doc(hidden)]
+    fn ipv4_address(&self, _code: u32) -> Option<Ipv4Addr> {
+        None
+    }
+
+    /// The number of rows with each code, if that is known without reading the codes.
+    #[doc(hidden)]
+    fn rows_by_code(&self) -> Option<&[u32]> {
+        None
+    }
+
+    /// Whether a row without a value may have a search term with the column's name as text.
+    #[doc(hidden)]
+    fn may_be_spelled(&self) -> bool {
+        false
+    }
+}
+
+/// The code of all rows, if they are known to have the same one.
+pub(super) fn only_code(column: &impl Column) -> Option<u32> {
+    if column.distinct() == 0 {
+        return Some(0);
+    }
+
+    let mut used = (0_u32..).zip(column.rows_by_code()?).filter(|(_, rows)| **rows > 0);
+    used.next().filter(|_| used.next().is_none()).map(|(code, _)| code)
+}
+
+/// The columns of one block.
+#[derive(Debug)]
+pub struct Block<C> {
+    /// The timestamp of each row.
+    pub timestamps: Vec<i64>,
+    /// The columns, in the order of [`StreamColumns::names`](super::StreamColumns::names). Each has a code for every timestamp.
+    pub columns: Vec<C>,
+}
+
+/// Whether a search accepts a line with its metadata.
+pub type LineTest<'a> = dyn FnMut(&[u8], &[(&str, &str)]) -> bool + 'a;
+
+/// A block whose parts are read only when they are needed. A method returns `None` if its part is not available.
+pub trait LazyBlock {
+    type Column: Column;
+
+    fn rows(&self) -> usize;
+    /// The first and the last timestamp.
+    fn time_range(&self) -> (i64, i64);
+    fn timestamps(&self) -> Option<&[i64]>;
+    /// The column with this index in [`StreamColumns::names`](super::StreamColumns::names).
+    fn column(&self, index: usize) -> Option<&Self::Column>;
+
+    /// The results of a [`ShapeReader`](super::ShapeReader).
+    fn shapes(&self) -> Option<&Self::Column> {
+        None
+    }
+
+    /// Those of some rows that pass a test.
+    fn filter_lines(&self, _rows: Vec<usize>, _test: &mut LineTest<'_>) -> Option<Vec<usize>> {
+        None
+    }
+}
+
+/// A block that has been read already.
+pub(super) struct Loaded<'a, C> {
+    pub(super) rows: usize,
+    pub(super) timestamps: &'a [i64],
+    pub(super) columns: &'a [C],
+}
+
+impl<C: Column> LazyBlock for Loaded<'_, C> {
+    type Column = C;
+
+    fn rows(&self) -> usize {
+        self.rows
+    }
+
+    fn time_range(&self) -> (i64, i64) {
+        self.timestamps.first().copied().zip(self.timestamps.last().copied()).unwrap_or_default()
+    }
+
+    fn timestamps(&self) -> Option<&[i64]> {
+        Some(self.timestamps)
+    }
+
+    fn column(&self, index: usize) -> Option<&C> {
+        self.columns.get(index)
+    }
+}

@@ -1,0 +1,195 @@
+//! Gives the evaluator the blocks of a scan task. Columns are decoded, and the pack is read, only when it asks for them.
+
+use std::cell::{OnceCell, RefCell};
+use std::net::Ipv4Addr;
+
+use bytes::Bytes;
+use grapevine_logql::columns::{Column, LazyBlock, LineTest, Origin, View};
+use grapevine_storage::columns::{Values, decode_timestamps};
+use grapevine_storage::pack::FormatError;
+
+use super::builder::BlockBuilder;
+use super::records::{BlockRecords, TIMESTAMPS};
+use crate::response::result::Stats;
+use crate::scan::packs::Packs;
+use crate::scan::words::WordFilter;
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::select::stored_blocks::StoredBlock;
+
+/// Lets the evaluator read the storage crate's columns.
+pub(super) struct Decoded(Values);
+
+impl Column for Decoded {
+    fn codes(&self) -> &[u32] {
+        self.0.codes()
+    }
+
+    fn distinct(&self) -> u32 {
+        self.0.distinct()
+    }
+
+    fn text<'a>(&'a self, code: u32, buffer: &'a mut String) -> &'a str {
+        self.0.text(code, buffer)
+    }
+
+    fn number(&self, code: u32) -> Option<f64> {
+        self.0.number(code)
+    }
+
+    #[inline]
+    fn ipv4_address(&self, code: u32) -> Option<Ipv4Addr> {
+        self.0.ipv4_address(code)
+    }
+
+    fn rows_by_code(&self) -> Option<&[u32]> {
+        self.0.rows_by_code()
+    }
+}
+
+/// What the blocks of a task that [is a sealed run](ScanTask::is_sealed_run) share.
+pub(super) struct LazyTask<'a> {
+    packs: &'a Packs,
+    work: &'a ScanTask,
+    /// `None` before the task's data is fetched. Only the timestamps of a local pack are available then.
+    fetched: Option<&'a Fetched>,
+    words: Option<&'a WordFilter>,
+    buffers: RefCell<(&'a mut BlockBuilder, &'a mut Stats)>,
+    /// Without and with the text.
+    stored: [OnceCell<Option<Vec<StoredBlock>>>; 2],
+    failure: OnceCell<Unreadable>,
+}
+
+impl<'a> LazyTask<'a> {
+    pub(super) fn new(
+        (packs, work, fetched): (&'a Packs, &'a ScanTask, Option<&'a Fetched>),
+        words: Option<&'a WordFilter>,
+        builder: &'a mut BlockBuilder,
+        stats: &'a mut Stats,
+    ) -> Self {
+        let buffers = RefCell::new((builder, stats));
+
+        LazyTask {
+            packs,
+            work,
+            fetched,
+            words,
+            buffers,
+            stored: Default::default(),
+            failure: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn blocks<'t>(&'t self, records: &'t [BlockRecords]) -> Vec<TaskBlock<'t, 'a>> {
+        let (source, range) = &self.work.parts[0];
+        let times = source.times();
+
+        let block = |(number, (records, rows)): (usize, (&'t BlockRecords, usize))| TaskBlock {
+            task: self,
+            number,
+            records,
+            rows,
+            time_range: times[range.start + number],
+            columns: records.inputs.iter().map(|_| OnceCell::new()).collect(),
+            shapes: OnceCell::new(),
+            timestamps: OnceCell::new(),
+        };
+        records.iter().zip(self.work.block_entries()).enumerate().map(block).collect()
+    }
+
+    /// Fails if a part was not available because the pack could not be read.
+    pub(super) fn check(&self) -> Result<(), Unreadable> {
+        self.failure.get().cloned().map_or(Ok(()), Err)
+    }
+
+    fn decode(&self, record: &Bytes, rows: usize) -> Option<Values> {
+        self.buffers.borrow_mut().0.codec.decode(record, rows).ok()?
+    }
+
+    fn read<T>(
+        &self,
+        block: usize,
+        with_text: bool,
+        read: impl FnOnce(&StoredBlock, &mut BlockBuilder, &mut Stats) -> Result<T, FormatError>,
+    ) -> Option<T> {
+        if self.fetched.is_none() && (with_text || self.packs.is_remote()) {
+            return None;
+        }
+
+        let fail = |unreadable: Unreadable| self.failure.get_or_init(|| unreadable);
+        let load = || {
+            self.work
+                .stored_blocks(self.packs, self.fetched.unwrap_or(&Vec::new()), with_text)
+                .map_err(fail)
+                .ok()
+        };
+        let blocks =
+            self.stored[1].get().unwrap_or_else(|| self.stored[usize::from(with_text)].get_or_init(load));
+
+        let (builder, stats) = &mut *self.buffers.borrow_mut();
+        read(blocks.as_ref()?.get(block)?, builder, stats)
+            .map_err(|error| fail(self.work.damaged(self.packs, error)))
+            .ok()
+    }
+}
+
+/// One block of a task. A record that cannot be decoded is not available, so the lines decide.
+pub(super) struct TaskBlock<'t, 'a> {
+    task: &'t LazyTask<'a>,
+    number: usize,
+    pub(super) records: &'t BlockRecords,
+    rows: usize,
+    time_range: (i64, i64),
+    columns: Vec<OnceCell<Option<View<Decoded>>>>,
+    shapes: OnceCell<Option<View<Decoded>>>,
+    timestamps: OnceCell<Option<Vec<i64>>>,
+}
+
+impl TaskBlock<'_, '_> {
+    fn view(&self, origin: &Origin, record: &Bytes) -> Option<View<Decoded>> {
+        Some(origin.view(Some(Decoded(self.task.decode(record, self.rows)?)), self.rows))
+    }
+}
+
+impl LazyBlock for TaskBlock<'_, '_> {
+    type Column = View<Decoded>;
+
+    fn rows(&self) -> usize {
+        self.rows
+    }
+
+    fn time_range(&self) -> (i64, i64) {
+        self.time_range
+    }
+
+    fn timestamps(&self) -> Option<&[i64]> {
+        let read = || match self.records.get(*TIMESTAMPS) {
+            Some(record) => decode_timestamps(&record, self.rows).ok(),
+            None => self.task.read(self.number, false, |block, builder, _| builder.lines.timestamps(block)),
+        };
+
+        self.timestamps.get_or_init(read).as_deref().filter(|timestamps| timestamps.len() == self.rows)
+    }
+
+    fn column(&self, index: usize) -> Option<&Self::Column> {
+        let input = Some(&self.records.inputs[index]).filter(|input| !input.is_missing())?;
+        let decode = || match &input.record {
+            Some(record) => self.view(&input.origin, record),
+            None => Some(input.origin.view(None, self.rows)),
+        };
+
+        self.columns[index].get_or_init(decode).as_ref()
+    }
+
+    fn shapes(&self) -> Option<&Self::Column> {
+        self.shapes.get_or_init(|| self.view(&Origin::OWN, self.records.shapes.as_ref()?)).as_ref()
+    }
+
+    fn filter_lines(&self, mut rows: Vec<usize>, test: &mut LineTest<'_>) -> Option<Vec<usize>> {
+        self.task.read(self.number, true, |block, builder, stats| {
+            builder.lines.begin(block, stats)?;
+            builder.lines.inflate(block, stats)?;
+            builder.lines.retain(&mut rows, self.task.words, test);
+            Ok(rows)
+        })
+    }
+}

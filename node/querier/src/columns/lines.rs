@@ -1,0 +1,89 @@
+//! Decompresses one block at a time, for access to its lines by their row.
+
+use std::ops::Range;
+
+use grapevine_logql::columns::LineTest;
+use grapevine_storage::pack::column::Column;
+use grapevine_storage::pack::{BlockReader, FormatError, Lines, Metadata, TextBuffer};
+
+use crate::response::result::Stats;
+use crate::scan::words::WordFilter;
+use crate::select::stored_blocks::StoredBlock;
+
+/// The current block.
+#[derive(Debug, Default)]
+pub(super) struct BlockLines {
+    reader: BlockReader,
+    pub(super) metadata: Metadata,
+    pub(super) text: TextBuffer,
+    /// The place of each line in the text. It is empty until the text is decompressed.
+    pub(super) places: Vec<Range<usize>>,
+    folded: Vec<u8>,
+}
+
+impl BlockLines {
+    pub(super) fn timestamps(&mut self, block: &StoredBlock) -> Result<Vec<i64>, FormatError> {
+        let mut timestamps = Vec::new();
+        self.reader.timestamps(&block.header, &Column::parse(&block.column)?, &mut timestamps)?;
+        Ok(timestamps)
+    }
+
+    /// Reads the metadata of the next block.
+    pub(super) fn begin(&mut self, block: &StoredBlock, stats: &mut Stats) -> Result<(), FormatError> {
+        self.places.clear();
+        self.metadata = self.reader.metadata(&block.header, &Column::parse(&block.column)?)?;
+        stats.metadata_bytes += self.metadata.memory_bytes() as u64;
+        Ok(())
+    }
+
+    /// Decompresses the text once.
+    pub(super) fn inflate(&mut self, block: &StoredBlock, stats: &mut Stats) -> Result<(), FormatError> {
+        if !self.places.is_empty() {
+            return Ok(());
+        }
+
+        let member = block.member.as_ref().expect("the text is loaded if a missing column may need it");
+        let header = self.reader.inflate(member, &mut self.text)?;
+        stats.compressed_bytes += member.len() as u64;
+        stats.text_bytes += self.text.len() as u64;
+
+        let mut ends = Vec::new();
+        let has_ends =
+            self.reader.line_ends(&header, &Column::parse(&block.column)?, &self.text, &mut ends)?;
+        // A line that the text lacks is out of bounds, which leaves the block without columns.
+        let lines =
+            Lines::new(&self.text, has_ends.then_some(&ends[..])).chain(std::iter::repeat(0..usize::MAX));
+        self.places.extend(lines.take(block.header.entries as usize));
+        Ok(())
+    }
+
+    pub(super) fn line(&self, row: usize) -> Option<&[u8]> {
+        self.text.get(self.places.get(row)?.clone())
+    }
+
+    /// Keeps the rows that have the words of a search and pass its test.
+    pub(super) fn retain(
+        &mut self,
+        rows: &mut Vec<usize>,
+        words: Option<&WordFilter>,
+        test: &mut LineTest<'_>,
+    ) {
+        let hits = words
+            .map(|words| (words.find(&self.text, &mut self.folded), words.find_in_metadata(&self.metadata)));
+        let mut pairs = Vec::new();
+
+        rows.retain(|row| {
+            let Some(line) = self.line(*row) else { return false };
+            if let Some((in_text, in_metadata)) = &hits
+                && !in_text.is_any_in(self.places[*row].clone())
+                && in_metadata.get(*row) != Some(&true)
+            {
+                return false;
+            }
+
+            pairs.clear();
+            pairs.extend(self.metadata.pairs(*row));
+            test(line, &pairs)
+        });
+    }
+}

@@ -1,0 +1,272 @@
+//! Reads the messages, levels and common fields of a query's lines, about one block at a time.
+//!
+//! They come from the bundle of a block where that suffices. Other lines are parsed into the same columns.
+
+use std::collections::BTreeSet;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use grapevine_base::pushdown::{self, ParsedLabel};
+use grapevine_base::runtime::budget;
+use grapevine_logql::ast::Stage;
+use grapevine_logql::columns::{ColumnPlan, LazyBlock, listed_fields};
+use grapevine_logql::labels::Category;
+use grapevine_logql::pipeline::{Pipeline, Wanted};
+use grapevine_logql::{formats, search};
+use grapevine_storage::columns::{Codec, ColumnKey, Values, find_in_bundle};
+use grapevine_storage::pack::Metadata;
+use grapevine_storage::scan::LineFilter;
+
+use super::builder::BlockBuilder;
+use super::cache::ColumnCache;
+use super::lazy::LazyTask;
+use super::records::{LAYOUT, Needs, find, key_of};
+use super::worker::ColumnWorker;
+use crate::Querier;
+use crate::request::pipeline_options::OptionsOf;
+use crate::response::error::{QueryError, stage_error};
+use crate::scan::executor::reserve_blocks;
+use crate::scan::packs::Packs;
+use crate::scan::words::WordFilter;
+use crate::scan::{Scanner, Span};
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+
+/// The size at which a batch of lines is parsed. Its distinct messages always fit into a column.
+const BATCH_ROWS: usize = 2048;
+const BATCH_BYTES: usize = 256 << 10;
+/// The memory of a row with its columns.
+const ROW_BYTES: usize = 256;
+
+/// Some consecutive lines of one stream.
+#[derive(Debug)]
+pub(crate) struct Rows {
+    /// The rows that are in the span and pass the stages.
+    pub(crate) selected: Vec<usize>,
+    pub(crate) timestamps: Vec<i64>,
+    pub(crate) messages: Values,
+    /// The `detected_level` of each row, as a search sees it.
+    pub(crate) levels: Vec<&'static str>,
+    /// Fields, structured metadata and the labels of parsers.
+    pub(crate) fields: Vec<(String, Values)>,
+    /// The names that occur in these rows, but have no column.
+    pub(crate) omitted: Vec<String>,
+}
+
+/// The plan of one query.
+#[derive(Debug)]
+pub(crate) struct RowScan {
+    pub(crate) filter: LineFilter,
+    pub(crate) parsed_labels: Vec<ParsedLabel>,
+    plan: ColumnPlan,
+    pipeline: Pipeline,
+    has_only_searches: bool,
+    words: Option<Arc<WordFilter>>,
+    span: Span,
+    cache: Arc<ColumnCache>,
+    options: OptionsOf,
+    with_fields: bool,
+}
+
+/// Lines that wait to be parsed.
+#[derive(Default)]
+struct Batch {
+    text: Vec<u8>,
+    places: Vec<Range<usize>>,
+    timestamps: Vec<i64>,
+    metadata: Metadata,
+    labels: Metadata,
+}
+
+impl Batch {
+    fn is_full(&self) -> bool {
+        self.places.len() == BATCH_ROWS
+            || self.text.len() + self.metadata.memory_bytes() + self.labels.memory_bytes() >= BATCH_BYTES
+    }
+}
+
+type Visit<'a> = dyn FnMut(&Rows) -> Result<(), QueryError> + 'a;
+
+impl RowScan {
+    pub(crate) fn new(
+        stages: &[Stage],
+        span: Span,
+        querier: &Querier,
+        options: OptionsOf,
+        with_fields: bool,
+    ) -> Result<Self, QueryError> {
+        let is_search = |stage: &Stage| {
+            search::text_of(stage).is_some() || search::is_fields_stage(stage) || formats::is_stage(stage)
+        };
+        let only_filters =
+            stages.iter().all(|stage| matches!(stage, Stage::LineFilter(_) | Stage::LabelFilter(_)));
+        let wanted = if with_fields && !only_filters { Wanted::All } else { Wanted::Only(BTreeSet::new()) };
+
+        Ok(RowScan {
+            pipeline: Pipeline::compile(stages, &wanted)
+                .map_err(|error| QueryError::Bad(stage_error(stages, &error)))?,
+            filter: pushdown::of_stages(stages)?.filter,
+            parsed_labels: pushdown::parsed_labels(stages)?,
+            plan: ColumnPlan::of_messages(stages),
+            has_only_searches: stages.iter().all(is_search),
+            words: WordFilter::of(stages).map(Arc::new),
+            span,
+            cache: querier.columns.clone(),
+            options,
+            with_fields,
+        })
+    }
+
+    /// Visits the rows of a task in order.
+    ///
+    /// # Errors
+    /// The outer error ends the whole query. Unreadable data is the inner error.
+    pub(crate) fn read(
+        &self,
+        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        scanner: &mut Scanner,
+        worker: &mut ColumnWorker,
+        visit: &mut Visit<'_>,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let _blocks = reserve_blocks(work)?;
+        let _rows = budget::reserve(ROW_BYTES * work.block_entries().max().unwrap_or(0))?;
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let options = self.options.of(&work.stream.tenant);
+        let mut needs = Needs::new(self.plan.stream(&labels, &options), false);
+
+        if let Some(blocks) = self.of_bundles((packs, work, fetched), &mut needs, scanner, worker) {
+            scanner.stats.blocks += work.block_count();
+            scanner.stats.lines += work.entries();
+            for rows in blocks {
+                scanner.stats.lines_passed += rows.selected.len() as u64;
+                visit(&rows)?;
+            }
+            return Ok(Ok(()));
+        }
+
+        let mut stages = self.pipeline.stream(&labels, &options);
+        let mut batch = Batch::default();
+        let mut passed: u64 = 0;
+        let mut finish = |batch: Batch| {
+            passed += batch.places.len() as u64;
+            visit(&self.of_batch(batch, &mut needs, worker.builder()))
+        };
+
+        scanner.words.clone_from(&self.words);
+        let read = work.lines(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
+            if let Some(outcome) = stages.process(line.timestamp, line.line, line.metadata) {
+                let parsed = outcome.labels.visible().filter(|label| label.category == Category::Parsed);
+                batch.labels.push(&Vec::from_iter(parsed.map(|label| (label.name, label.value))));
+                batch.metadata.push(line.metadata);
+                batch.timestamps.push(line.timestamp);
+                batch.places.push(batch.text.len()..batch.text.len() + line.line.len());
+                batch.text.extend_from_slice(line.line);
+            }
+
+            let finished = if batch.is_full() { finish(std::mem::take(&mut batch)) } else { Ok(()) };
+            finished.map_or_else(ControlFlow::Break, ControlFlow::Continue)
+        });
+
+        if let Ok(ControlFlow::Break(error)) = read {
+            return Err(error);
+        }
+        if !batch.places.is_empty() {
+            finish(batch)?;
+        }
+        scanner.stats.lines_passed += passed;
+        Ok(read.map(drop))
+    }
+
+    /// The blocks that have selected rows, or `None` if the lines must be parsed.
+    fn of_bundles(
+        &self,
+        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        needs: &mut Needs<'_>,
+        scanner: &mut Scanner,
+        worker: &mut ColumnWorker,
+    ) -> Option<Vec<Rows>> {
+        if !self.has_only_searches || !work.is_sealed_run() || needs.stream.has_own_formats() {
+            return None;
+        }
+
+        let records = worker.load(&self.cache, work, needs);
+        if records.iter().any(|block| block.bundle.is_none()) {
+            self.cache.request(packs, work);
+            return None;
+        }
+
+        let task = LazyTask::new(
+            (packs, work, Some(fetched)),
+            self.words.as_deref(),
+            worker.builder(),
+            &mut scanner.stats,
+        );
+        let mut codec = Codec::default();
+        let mut all = Vec::new();
+        for block in task.blocks(&records) {
+            let mut selected = needs.stream.matching_rows(&block)?;
+            if selected.is_empty() {
+                continue;
+            }
+
+            let timestamps = block.timestamps()?.to_vec();
+            let record = |key: ColumnKey| find_in_bundle(block.records.bundle.as_ref()?, key);
+            selected.retain(|row| self.span.contains(timestamps[*row]));
+            all.push(self.decode(selected, timestamps, &record, needs, &mut codec)?);
+        }
+        Some(all)
+    }
+
+    fn of_batch(&self, batch: Batch, needs: &mut Needs<'_>, builder: &mut BlockBuilder) -> Rows {
+        let rows = batch.places.len();
+        let mut columns = needs.stream.common_columns(&batch.text);
+
+        for (row, place) in batch.places.into_iter().enumerate() {
+            let [metadata, labels] =
+                [&batch.metadata, &batch.labels].map(|all| Vec::from_iter(all.pairs(row)));
+            builder.common.push(columns.read(place, &metadata, &labels));
+            columns.ignore_irregular_line();
+        }
+
+        let built = builder.common.finish(&columns, rows, &mut builder.codec);
+        self.decode(
+            (0..rows).collect(),
+            batch.timestamps,
+            &|key| find(&built, key),
+            needs,
+            &mut builder.codec,
+        )
+        .expect("the levels, the messages and the layout have just been encoded")
+    }
+
+    fn decode(
+        &self,
+        selected: Vec<usize>,
+        timestamps: Vec<i64>,
+        record: &dyn Fn(ColumnKey) -> Option<Bytes>,
+        needs: &mut Needs<'_>,
+        codec: &mut Codec,
+    ) -> Option<Rows> {
+        let mut column = |key: ColumnKey| codec.decode(&record(key)?, timestamps.len()).ok()?;
+        let levels = column(needs.keys[0])?;
+        let messages = column(needs.keys[1])?;
+
+        let names = (1..=levels.distinct())
+            .map(|code| needs.stream.level_name(levels.text(code, &mut String::new())));
+        let names: Vec<&str> = [Some("")].into_iter().chain(names).collect::<Option<_>>()?;
+        let levels = levels.codes().iter().map(|code| names[*code as usize]).collect();
+
+        let mut listed = if self.with_fields { listed_fields(&record(*LAYOUT)?)? } else { Vec::new() };
+        let mut fields = Vec::new();
+        let mut omitted = Vec::new();
+        listed.sort_by(|one, other| one.name.cmp(&other.name));
+        // If both a field and metadata have a name, neither column has all its values.
+        for same in listed.chunk_by(|one, other| one.name == other.name) {
+            match column(key_of(&same[0].column)).filter(|_| same.len() == 1) {
+                Some(values) => fields.push((same[0].name.clone(), values)),
+                None => omitted.push(same[0].name.clone()),
+            }
+        }
+        Some(Rows { selected, timestamps, messages, levels, fields, omitted })
+    }
+}
