@@ -26,6 +26,8 @@ mod lex;
 pub mod limits;
 #[doc(hidden)]
 pub mod line_selector;
+#[doc(hidden)]
+pub mod line_summary;
 pub mod lines;
 pub mod log_select;
 pub mod memory;

@@ -56,6 +56,7 @@ pub(super) struct Definition {
     pub(super) fallback: bool,
     pub(super) level: Option<Spanned<ValueDefinition>>,
     pub(super) time: Option<Spanned<ValueDefinition>>,
+    pub(super) summary: Option<Spanned<ValueDefinition>>,
     #[serde(default)]
     pub(super) define: BTreeMap<String, String>,
     #[serde(default)]
@@ -90,6 +91,7 @@ pub(super) struct MessageDefinition {
     pub(super) fields: FieldDefinitions,
     pub(super) level: Option<Spanned<ValueDefinition>>,
     pub(super) time: Option<Spanned<ValueDefinition>>,
+    pub(super) summary: Option<Spanned<ValueDefinition>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -112,4 +114,5 @@ pub(super) struct Sample {
     pub(super) fields: BTreeMap<String, Spanned<String>>,
     pub(super) level: Option<Spanned<String>>,
     pub(super) time: Option<Spanned<String>>,
+    pub(super) summary: Option<Spanned<String>>,
 }

@@ -67,6 +67,7 @@ pub(super) struct Member {
 pub(super) struct Document {
     pub(super) members: Vec<Member>,
     pub(super) roots: Roots,
+    pub(super) place: Range<usize>,
 }
 
 impl Document {
@@ -77,6 +78,7 @@ impl Document {
 
     pub(super) fn read(&mut self, text: &[u8], object: Range<usize>) {
         self.clear();
+        self.place = object.clone();
 
         for member in members(text, object) {
             self.roots |= root_of(&text[member.key.clone()]);

@@ -9,6 +9,7 @@ use super::definition::{Definition, FieldDefinitions, FormatError, MessageDefini
 use super::derived::{Derived, FORMAT_FIELD, LEVEL, TIME};
 use super::matcher::Matcher;
 use super::pattern::{Pattern, Role, check_field_name};
+use super::summary::Summary;
 use crate::parse::parse_matchers;
 use crate::selector::Selector;
 use crate::timestamp::TimeFormat;
@@ -51,6 +52,7 @@ pub(super) struct Message {
     pub(super) fields: Vec<(String, Derived)>,
     pub(super) level: Option<HeaderValue>,
     pub(super) time: Option<HeaderValue>,
+    pub(super) summary: Option<Summary>,
     /// Whether a line with it can have other fields than the general scan finds.
     pub(super) changes_fields: bool,
     /// Whether it has a message or pairs anywhere but at its end.
@@ -83,6 +85,7 @@ pub struct Format {
     pub(super) messages: Vec<Message>,
     /// The fields that are derived for all messages.
     pub(super) fields: Vec<(String, Derived)>,
+    pub(super) summary: Option<Summary>,
     pub(super) pattern_bytes: usize,
     pub(super) program: Option<Pattern>,
     pub(super) selector: Option<Selector>,
@@ -121,6 +124,7 @@ impl Format {
             source: source.to_owned(),
             messages: messages.collect::<Result<_, _>>()?,
             fields: compiler.fields(&definition.fields)?,
+            summary: compiler.summary(definition.summary.as_ref())?,
             program: definition.program.as_ref().map(|text| compiler.pattern(text)).transpose()?,
             selector: compiler.setting(definition.selector.as_ref(), parse_selector)?,
             time_layout: compiler.setting(definition.time_layout.as_ref(), TimeFormat::parse)?,
@@ -151,13 +155,19 @@ impl Format {
     /// Whether release 0.4.0 rejects the definition.
     #[doc(hidden)]
     pub fn needs_release_0_5(&self) -> bool {
-        let Definition { time_layout, program, selector, tabs, messages, .. } = &self.definition;
+        let Definition { time_layout, program, selector, tabs, messages, summary, samples, .. } =
+            &self.definition;
         let has_new_key = |message: &MessageDefinition| {
-            message.values.is_some() || message.optional_values.is_some() || message.embedded.is_some()
+            message.values.is_some()
+                || message.optional_values.is_some()
+                || message.embedded.is_some()
+                || message.summary.is_some()
         };
 
         [time_layout, program, selector].into_iter().any(Option::is_some)
             || tabs.is_some()
+            || summary.is_some()
+            || samples.iter().any(|sample| sample.summary.is_some())
             || messages.iter().map(Spanned::get_ref).any(has_new_key)
             || self.constant_fields().next().is_some()
             || self.patterns().any(|pattern| pattern.has_new_syntax)
@@ -319,6 +329,12 @@ impl Compiler<'_> {
         Derived::compile(target, value.get_ref()).map_err(|message| self.error(value, message))
     }
 
+    fn summary(&self, value: Option<&Spanned<ValueDefinition>>) -> Result<Option<Summary>, FormatError> {
+        value
+            .map(|value| Summary::compile(value.get_ref()).map_err(|message| self.error(value, message)))
+            .transpose()
+    }
+
     fn optional(
         &self,
         target: &str,
@@ -377,6 +393,7 @@ impl Compiler<'_> {
                 .or_else(|| captured(LEVEL))
                 .map(header),
             time: self.optional(TIME, message.time.as_ref())?.or(time).or_else(|| captured(TIME)).map(header),
+            summary: self.summary(message.summary.as_ref())?,
             changes_fields: has_inner_text
                 || !self.definition.fallback
                 || !values.is_empty()

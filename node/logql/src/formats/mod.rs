@@ -8,6 +8,7 @@
 //! program      compiles a pattern for `backtrack`
 //! backtrack    finds the captures of a match
 //! derived      values that are computed from other fields
+//! summary      the templates for the short form of a line
 //! format       a compiled definition
 //! matcher      finds the first of many patterns that matches
 //! set          the built-in formats and those of a tenant
@@ -40,6 +41,7 @@ mod reference;
 pub(crate) mod requests;
 mod samples;
 mod set;
+pub(crate) mod summary;
 #[cfg(test)]
 mod tests;
 mod transport;

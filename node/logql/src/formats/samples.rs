@@ -23,11 +23,11 @@ impl Format {
 
         self.definition.samples.iter().try_for_each(|sample| {
             formats.read(sample.line.get_ref().as_bytes(), &mut event);
-            self.compare(sample, &event)
+            self.compare(sample, &event, formats)
         })
     }
 
-    fn compare(&self, sample: &Sample, event: &Event) -> Result<(), FormatError> {
+    fn compare(&self, sample: &Sample, event: &Event, formats: &Formats) -> Result<(), FormatError> {
         let error = |at: &Spanned<String>, message: String| {
             Err(FormatError::at(self.source(), at.span().start, message))
         };
@@ -43,6 +43,9 @@ impl Format {
         }
         for (name, expected) in &sample.fields {
             check(name, expected, &event.fields().find(|(other, _)| other == name).unwrap_or_default().1)?;
+        }
+        if let Some(expected) = &sample.summary {
+            check("summary", expected, &event.summary(formats).unwrap_or_default().to_string())?;
         }
         if let Some(expected) = &sample.time {
             check("time", expected, &String::from_utf8_lossy(event.time().unwrap_or_default()))?;

@@ -30,8 +30,17 @@ const CACHED_SETS_MAX: usize = 16;
 /// A shorter literal occurs in too many lines to rule out a pattern.
 const LITERAL_BYTES_MIN: usize = 4;
 /// The keys of a definition that a query does not need.
-const UNUSED_KEYS: [&str; 8] =
-    ["samples", "description", "search", "time_zone", "time_layout", "multiline", "continuation", "prelude"];
+const UNUSED_KEYS: [&str; 9] = [
+    "samples",
+    "description",
+    "search",
+    "time_zone",
+    "time_layout",
+    "multiline",
+    "continuation",
+    "prelude",
+    "summary",
+];
 
 /// The built-in messages that match a text from its start.
 static BY_TEXT: LazyLock<TextIndex> = LazyLock::new(|| {
@@ -373,5 +382,9 @@ fn strip(source: &str) -> String {
     let Ok(mut table) = source.parse::<toml::Table>() else { return source.to_owned() };
 
     table.retain(|key, _| !UNUSED_KEYS.contains(&key));
+    let messages = table.get_mut("messages").and_then(toml::Value::as_array_mut);
+    for message in messages.into_iter().flatten().filter_map(toml::Value::as_table_mut) {
+        message.remove("summary");
+    }
     table.to_string()
 }

@@ -59,6 +59,12 @@ fn each_built_in_format_passes_its_samples_and_has_a_search_that_finds_one() {
 
         assert_eq!(format.check_samples_with(&Formats::default()), Ok(()), "{}", format.name());
         assert_eq!(format.constant_fields().next(), None, "skip indexes would hide it");
+        assert_eq!(
+            format.summary.is_some() || format.messages.iter().any(|message| message.summary.is_some()),
+            format.definition.samples.iter().any(|sample| sample.summary.is_some()),
+            "a sample of {} must test its summary",
+            format.name()
+        );
         assert!(!format.search().is_empty() && !format.description().is_empty(), "{}", format.name());
         assert!(format.sample_lines().any(|line| matches(format.search(), line, &[])), "{}", format.name());
     }

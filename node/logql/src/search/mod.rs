@@ -8,6 +8,7 @@ mod address;
 pub(crate) mod column;
 mod field;
 mod filter;
+pub(crate) mod highlight;
 pub(crate) mod level;
 mod lex;
 mod parse;

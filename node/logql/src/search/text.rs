@@ -103,6 +103,10 @@ impl TextPattern {
         TextPattern { network: Some(network), ..start }
     }
 
+    pub(super) fn network(&self) -> Option<&IpMatcher> {
+        self.network.as_ref()
+    }
+
     pub(super) fn literal(text: &str) -> Self {
         Self::new([text])
     }

@@ -4,12 +4,14 @@
 
 pub(crate) mod older_releases;
 pub(crate) mod rewrite;
+#[doc(hidden)]
+pub mod summaries;
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use grapevine_logql::ast::{LogExpr, MatchOp, Matcher, Stage};
-use grapevine_logql::formats::{are_used_by, is_stage};
+use grapevine_logql::formats::{Formats, are_used_by, is_stage};
 
 use crate::response::warnings::Warnings;
 use crate::{Querier, TENANT_LABEL};
@@ -21,6 +23,12 @@ pub type FormatStage = Result<Option<Stage>, String>;
 pub trait FormatSource: Send + Sync + std::fmt::Debug {
     /// The current formats of a tenant.
     fn stage<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, FormatStage>;
+
+    /// The same formats with their summaries, which the stage lacks. This may compile them, so it must not run on the runtime.
+    #[doc(hidden)]
+    fn with_summaries(&self, _tenant: &str) -> Formats {
+        Formats::default()
+    }
 }
 
 impl Querier {

@@ -10,14 +10,14 @@ pub(crate) use grapevine_logql::cancellation::is_cancelled;
 
 /// The cancellation flag of one scan.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cancellation(Arc<AtomicBool>);
+pub(crate) struct Cancellation(Arc<AtomicBool>);
 
 /// Cancels a scan when it is dropped.
-pub(super) struct CancelOnDrop(pub(super) Cancellation);
+pub(crate) struct CancelOnDrop(pub(crate) Cancellation);
 
 impl Cancellation {
     /// Runs a turn, whose line filters and pipelines stop matching once the scan is cancelled.
-    pub(super) fn run<T>(&self, turn: impl FnOnce() -> T) -> T {
+    pub(crate) fn run<T>(&self, turn: impl FnOnce() -> T) -> T {
         let _line_filters = grapevine_storage::scan::CancellationScope::enter(self.0.clone());
         let _pipelines = grapevine_logql::cancellation::CancellationScope::enter(self.0.clone());
 

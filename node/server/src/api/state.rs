@@ -1,6 +1,6 @@
 //! The state of the handlers. Each handler extracts the components that it uses as `State<…>`.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::extract::FromRef;
 use axum::http::StatusCode;
@@ -17,6 +17,7 @@ use grapevine_cluster::doctor::Doctor;
 use grapevine_cluster::reporting::status::Holds;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_querier::Querier;
+use grapevine_querier::formats::summaries::Summaries;
 use grapevine_querier::sites::progress::Progress;
 use grapevine_storage::index::Index;
 use serde_json::{Value as Json, json};
@@ -35,6 +36,8 @@ use crate::ruler::Ruler;
 tokio::task_local! {
     /// Receives the intermediate results of a request whose response is streamed.
     pub(super) static PROGRESS: watch::Sender<Progress>;
+    /// Receives the request for summaries, which the intermediate results have too.
+    pub(super) static SUMMARIES: Arc<OnceLock<Summaries>>;
 }
 
 /// The node behind the routes. A custom router that mounts these handlers must use this as its state.

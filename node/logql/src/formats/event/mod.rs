@@ -4,6 +4,7 @@
 //! pass of a DFA. Captures and pairs cost much more, so they are read only once a value needs them.
 
 mod conditions;
+mod display;
 mod fields;
 mod message;
 mod unwrap;

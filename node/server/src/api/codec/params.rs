@@ -163,6 +163,10 @@ impl Params {
         self.get("explain") == Some("true")
     }
 
+    pub(crate) fn wants_summaries(&self) -> bool {
+        self.get("summaries") == Some("true")
+    }
+
     /// The LogQL text, or an empty string, which the parser rejects. A query that was percent-encoded twice is decoded
     /// again. It is recognized by having `%7B` but no opening brace.
     pub fn query(&self) -> String {

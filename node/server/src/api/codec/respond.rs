@@ -6,6 +6,7 @@ use std::io::Write;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_logql::line_summary::LineSummary;
 use grapevine_logql::series::{QueryValue, SeriesLabels, format_value};
 use grapevine_querier::response::recorder::WarningFields;
 use grapevine_querier::response::result::{LineLabels, LogLine, QueryResult, Stats, Value};
@@ -61,7 +62,7 @@ fn gzip(body: &[u8]) -> Vec<u8> {
 /// Encodes a query result. `categorize` groups labels by category, and `next` is the cursor of the next page of a
 /// paginated result.
 pub fn query_body(answer: &QueryResult, categorize: bool, next: Option<String>) -> Vec<u8> {
-    query_body_with_details(answer, categorize, next, &WarningFields::default())
+    query_body_with_details(answer, categorize, next, &[], &WarningFields::default())
 }
 
 /// Adds the warnings to a response body, if there are any.
@@ -72,11 +73,12 @@ pub fn with_warnings(mut body: Json, warnings: &[String]) -> Json {
     body
 }
 
-/// Like [`query_body`], with the fields that describe the warnings.
+/// Like [`query_body`], with the summaries of the lines and the fields that describe the warnings.
 pub(crate) fn query_body_with_details(
     answer: &QueryResult,
     categorize: bool,
     next: Option<String>,
+    summaries: &[LineSummary],
     WarningFields { warning_details, site_warnings }: &WarningFields,
 ) -> Vec<u8> {
     let mut out = Vec::with_capacity(4096);
@@ -94,7 +96,7 @@ pub(crate) fn query_body_with_details(
     }
     out.extend_from_slice(br#","result":"#);
     match &answer.value {
-        Value::Lines(lines) => write_streams(&mut out, lines, categorize),
+        Value::Lines(lines) => write_summarized_streams(&mut out, lines, summaries, categorize),
         Value::Numbers(numbers) => write_numbers(&mut out, numbers),
     }
     out.extend_from_slice(br#","stats":"#);
@@ -126,19 +128,44 @@ pub(crate) fn query_body_with_details(
 
 /// Writes lines grouped by labels. Each group keeps the order of the result.
 pub fn write_streams(out: &mut Vec<u8>, lines: &[LogLine], categorize: bool) {
-    let mut groups: BTreeMap<Vec<(&str, &str)>, Vec<&LogLine>> = BTreeMap::new();
-    for line in lines {
+    write_summarized_streams(out, lines, &[], categorize);
+}
+
+/// A line with its summary, if the client has requested those.
+type Entry<'l> = (&'l LogLine, Option<&'l LineSummary>);
+
+/// Like [`write_streams`]. `summaries` is empty, or has one for each line.
+pub(crate) fn write_summarized_streams(
+    out: &mut Vec<u8>,
+    lines: &[LogLine],
+    summaries: &[LineSummary],
+    categorize: bool,
+) {
+    let mut groups: BTreeMap<Vec<(&str, &str)>, Vec<Entry<'_>>> = BTreeMap::new();
+    for (at, line) in lines.iter().enumerate() {
         let key = if categorize { borrowed(&line.labels.stream) } else { line.labels.merged() };
-        groups.entry(key).or_default().push(line);
+        groups.entry(key).or_default().push((line, summaries.get(at)));
     }
     list(out, groups, |out, (labels, lines)| write_stream(out, &labels, lines, categorize));
 }
 
 /// Writes lines in their original order. Each run with the same labels becomes a stream, so a stream may repeat.
 pub fn write_runs(out: &mut Vec<u8>, lines: &[LogLine], categorize: bool) {
+    write_summarized_runs(out, lines, &[], categorize);
+}
+
+/// Like [`write_runs`]. `summaries` is empty, or has one for each line.
+pub(crate) fn write_summarized_runs(
+    out: &mut Vec<u8>,
+    lines: &[LogLine],
+    summaries: &[LineSummary],
+    categorize: bool,
+) {
+    let mut summaries = summaries.iter();
+
     list(out, runs(lines), |out, run| {
         let labels = if categorize { borrowed(&run[0].labels.stream) } else { run[0].labels.merged() };
-        write_stream(out, &labels, run, categorize);
+        write_stream(out, &labels, run.iter().map(|line| (line, summaries.next())), categorize);
     });
 }
 
@@ -150,7 +177,7 @@ pub fn runs(lines: &[LogLine]) -> impl Iterator<Item = &[LogLine]> {
 fn write_stream<'l>(
     out: &mut Vec<u8>,
     labels: &[(&str, &str)],
-    lines: impl IntoIterator<Item = &'l LogLine>,
+    lines: impl IntoIterator<Item = Entry<'l>>,
     categorize: bool,
 ) {
     out.extend_from_slice(br#"{"stream":"#);
@@ -160,20 +187,25 @@ fn write_stream<'l>(
     out.push(b'}');
 }
 
-fn write_line(out: &mut Vec<u8>, line: &LogLine, categorize: bool) {
+fn write_line(out: &mut Vec<u8>, (line, summary): Entry<'_>, categorize: bool) {
     write!(out, "[\"{}\",", line.timestamp).expect("a Vec takes whatever is written to it");
     write(out, &String::from_utf8_lossy(&line.line));
-    if categorize {
-        out.push(b',');
-        write_categories(out, &line.labels);
+    if categorize || summary.is_some() {
+        out.extend_from_slice(b",{");
+        if let Some(summary) = summary {
+            out.extend_from_slice(br#""summary":"#);
+            write(out, summary);
+        }
+        if categorize {
+            write_categories(out, &line.labels, summary.is_none());
+        }
+        out.push(b'}');
     }
     out.push(b']');
 }
 
-fn write_categories(out: &mut Vec<u8>, labels: &LineLabels) {
-    out.push(b'{');
+fn write_categories(out: &mut Vec<u8>, labels: &LineLabels, mut first: bool) {
     let categories = [("structuredMetadata", &labels.metadata), ("parsed", &labels.parsed)];
-    let mut first = true;
     for (name, pairs) in categories.iter().filter(|(_, pairs)| !pairs.is_empty()) {
         if !std::mem::take(&mut first) {
             out.push(b',');
@@ -182,7 +214,6 @@ fn write_categories(out: &mut Vec<u8>, labels: &LineLabels) {
         out.push(b':');
         write_labels(out, &borrowed(pairs));
     }
-    out.push(b'}');
 }
 
 fn write_numbers(out: &mut Vec<u8>, numbers: &QueryValue) {

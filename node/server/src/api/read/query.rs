@@ -10,10 +10,11 @@ use grapevine_logql::ast::{Expr, Matcher};
 use grapevine_logql::parse::{parse, parse_selector};
 use grapevine_logql::print::pretty;
 use grapevine_logql::range::Steps;
+use grapevine_querier::formats::summaries::Summaries;
 use grapevine_querier::label_queries::series::LabelResult;
 use grapevine_querier::response::error::QueryError;
 use grapevine_querier::response::recorder::WarningFields;
-use grapevine_querier::response::result::QueryResult;
+use grapevine_querier::response::result::{QueryResult, Value};
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::stream::Labels;
@@ -29,7 +30,7 @@ use crate::api::codec::request::Tenants;
 pub use crate::api::codec::respond::with_warnings;
 use crate::api::codec::respond::{json as respond, json_bytes, query_body_with_details};
 use crate::api::middleware::memory::{encoded_bytes, hold_text, hold_tree, json_bytes_of, labels_json_bytes};
-use crate::api::state::QueryService;
+use crate::api::state::{QueryService, SUMMARIES};
 
 type Result<T> = std::result::Result<T, ApiError>;
 
@@ -62,6 +63,7 @@ pub async fn range(
     let tags = partial::tags(&headers);
     let in_part = partial::is_wanted(tags);
     let range = RangeParams { in_part, tags: tags.to_owned(), ..params.range(service.env.clock.now())? };
+    let summaries = requested_summaries(&service, &tenants, &params);
     let (mut answer, next) = match range.cursor.clone() {
         None => (answer_range(&service, &tenants, range).await?, None),
         Some(cursor) => cursor::page(&service, &tenants, range, &cursor).await?,
@@ -69,13 +71,29 @@ pub async fn range(
     strict::check_answer(&service, &answer)?;
     partial::cut(&mut answer, asker(&service, &tenants).limits.answer_series_max);
     volume_chart::name_levels(&mut answer, tags);
-    let body =
-        encode(&service, &headers, answer, categorize(&headers), next.map(|next| next.to_string())).await?;
+    let body = encode(
+        &service,
+        &headers,
+        answer,
+        categorize(&headers),
+        next.map(|next| next.to_string()),
+        summaries,
+    )
+    .await?;
     let mut response = json_bytes(&service.env.exec, &headers, body).await;
     if let Some(link) = next.and_then(|next| next.link("/loki/api/v1/query_range", &params)) {
         response.headers_mut().insert(header::LINK, link);
     }
     Ok(response)
+}
+
+fn requested_summaries(service: &QueryService, tenants: &Tenants, params: &Params) -> Option<Summaries> {
+    let query = params.wants_summaries().then(|| Querier::parse(&params.query()).ok())??;
+    let summaries = Summaries::new(&service.querier, &service.env.exec, &tenants.0, &query)?;
+
+    // Only a streamed response has a receiver.
+    let _ = SUMMARIES.try_with(|receiver| receiver.set(summaries.clone()).is_ok());
+    Some(summaries)
 }
 
 /// Encodes a result within the query's memory, and off the runtime if it is large. Fails if the result has gaps that
@@ -86,14 +104,25 @@ async fn encode(
     answer: QueryResult,
     categorize: bool,
     next: Option<String>,
+    summaries: Option<Summaries>,
 ) -> Result<Vec<u8>> {
     const BLOCKING_BYTES_MIN: usize = 1 << 20;
+    /// The memory of a summary, besides a copy of its line.
+    const SUMMARY_BYTES: usize = 1024;
     let bytes = encoded_bytes(&answer);
     hold_text(bytes)?;
     let details = service.querier.describe_warnings(&answer.warnings);
     completeness::check(headers, &answer.warnings, &details)?;
 
-    let encode = move || query_body_with_details(&answer, categorize, next, &details);
+    let summaries = match &answer.value {
+        Value::Lines(lines) if summaries.is_some() => {
+            hold_text(bytes + lines.len() * SUMMARY_BYTES)?;
+            Summaries::of(summaries.as_ref(), lines).await
+        }
+        _ => Vec::new(),
+    };
+
+    let encode = move || query_body_with_details(&answer, categorize, next, &summaries, &details);
     Ok(if bytes < BLOCKING_BYTES_MIN { encode() } else { service.env.exec.run(Lane::Scan, encode).await })
 }
 
@@ -175,7 +204,8 @@ pub async fn instant(
         service.querier.numbers(&asker, &expr, &Steps::instant(params.time)).await?
     };
     strict::check_answer(&service, &answer)?;
-    Ok(json_bytes(&service.env.exec, &headers, encode(&service, &headers, answer, false, None).await?).await)
+    Ok(json_bytes(&service.env.exec, &headers, encode(&service, &headers, answer, false, None, None).await?)
+        .await)
 }
 
 /// Parses the bare stream selector that the label endpoints accept.

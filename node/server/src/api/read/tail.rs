@@ -12,7 +12,9 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use grapevine_ingest::ingester::subscribers::Missed;
 use grapevine_logql::ast::{Expr, LogExpr};
+use grapevine_logql::line_summary::LineSummary;
 use grapevine_logql::pipeline::Options;
+use grapevine_querier::formats::summaries::Summaries;
 use grapevine_querier::request::memory::compiled_bytes;
 use grapevine_querier::response::result::{LogLine, Value};
 use grapevine_querier::tail::cluster::{TailEvent, TailSubscription};
@@ -27,7 +29,7 @@ use super::query::{asker, categorize};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
 use crate::api::codec::request::Tenants;
-use crate::api::codec::respond::{runs, write_runs};
+use crate::api::codec::respond::{runs, write_summarized_runs};
 use crate::api::codec::time::go_error;
 use crate::api::state::QueryService;
 
@@ -66,6 +68,7 @@ struct TailParams {
     limit: u32,
     delay: Duration,
     shape: Shape,
+    wants_summaries: bool,
 }
 
 fn tail_params(params: &Params, now: i64, shape: Shape) -> Result<TailParams, ApiError> {
@@ -80,9 +83,14 @@ fn tail_params(params: &Params, now: i64, shape: Shape) -> Result<TailParams, Ap
         }
     };
     match u64::try_from(delay) {
-        Ok(seconds) if delay <= DELAY_MAX => {
-            Ok(TailParams { expr, start, limit, delay: Duration::from_secs(seconds), shape })
-        }
+        Ok(seconds) if delay <= DELAY_MAX => Ok(TailParams {
+            expr,
+            start,
+            limit,
+            delay: Duration::from_secs(seconds),
+            shape,
+            wants_summaries: params.wants_summaries(),
+        }),
         _ => Err(ApiError::bad(format!("delay_for can't be greater than {DELAY_MAX}"))),
     }
 }
@@ -214,10 +222,12 @@ async fn follow(
     socket: &mut WebSocket,
 ) -> Result<(), EndReason> {
     let Tail { log, mut tailer, mut following } = tail;
+    let summaries = Summaries::new(&service.querier, &service.env.exec, &tenants.0, &tail_params.expr);
+    let summaries = summaries.as_ref().filter(|_| tail_params.wants_summaries);
     let began = Instant::now();
     let (lines, warnings) = history(service, tenants, tail_params, log).await?;
     tailer.note_past(&lines);
-    send_lines(socket, tail_params.shape, &lines, &[]).await?;
+    send_lines(socket, tail_params.shape, summaries, &lines, &[]).await?;
     warn(service, socket, &warnings).await?;
     let mut ping = interval(PING_INTERVAL);
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -260,7 +270,7 @@ async fn follow(
         let now = began.elapsed();
         let is_due = tailer.next_due().is_some_and(|first| first + gather <= now);
         let lines = if is_due { tailer.due(now) } else { Vec::new() };
-        send_lines(socket, tail_params.shape, &lines, &missed).await?;
+        send_lines(socket, tail_params.shape, summaries, &lines, &missed).await?;
         warn(service, socket, &warnings).await?;
     }
 }
@@ -283,20 +293,22 @@ async fn send(socket: &mut WebSocket, message: Message) -> Result<(), EndReason>
 async fn send_lines(
     socket: &mut WebSocket,
     shape: Shape,
+    summaries: Option<&Summaries>,
     lines: &[LogLine],
     missed: &[Missed],
 ) -> Result<(), EndReason> {
     let mut missed = missed;
     let mut parts = lines.chunks(FRAME_LINES_MAX).peekable();
     while parts.peek().is_some() || !missed.is_empty() {
-        let text = frame(shape, parts.next().unwrap_or_default(), missed);
+        let part = parts.next().unwrap_or_default();
+        let text = frame(shape, part, &Summaries::of(summaries, part).await, missed);
         missed = &[];
         send(socket, Message::Text(text.into())).await?;
     }
     Ok(())
 }
 
-fn frame(shape: Shape, lines: &[LogLine], missed: &[Missed]) -> String {
+fn frame(shape: Shape, lines: &[LogLine], summaries: &[LineSummary], missed: &[Missed]) -> String {
     let dropped: Vec<Json> = missed.iter().map(|missed| dropped(shape, missed)).collect();
     if shape == Shape::Legacy {
         let dropped = if dropped.is_empty() { Json::Null } else { Json::Array(dropped) };
@@ -304,7 +316,7 @@ fn frame(shape: Shape, lines: &[LogLine], missed: &[Missed]) -> String {
         return json!({"streams": streams, "dropped_entries": dropped}).to_string();
     }
     let mut out = br#"{"streams":"#.to_vec();
-    write_runs(&mut out, lines, shape == Shape::Categorized);
+    write_summarized_runs(&mut out, lines, summaries, shape == Shape::Categorized);
     if shape == Shape::Categorized {
         out.extend_from_slice(br#","encodingFlags":["categorize-labels"]"#);
     }
@@ -361,7 +373,7 @@ mod tests {
     }
 
     fn read(shape: Shape, lines: &[LogLine], missed: &[Missed]) -> Json {
-        serde_json::from_str(&frame(shape, lines, missed)).unwrap()
+        serde_json::from_str(&frame(shape, lines, &[], missed)).unwrap()
     }
 
     #[test]

@@ -22,7 +22,8 @@ pub(crate) static QUERIES: Section = Section {
             description: "Runs a log or metric query over a time range. Parameters: `query`, the time \
                 range, `limit` (default 100), `direction`, `step` and `interval`. The extensions \
                 `cursor=start` and `explain=true` turn on pagination and return the query plan. With \
-                `Accept: application/x-ndjson`, a [hub](sites.md) sends lines as its sites respond.",
+                `Accept: application/x-ndjson`, a [hub](sites.md) sends lines as its sites respond. \
+                `summaries=true` adds a [summary](querying.md#summaries) to each line.",
         },
         Route {
             methods: "GET POST",
@@ -38,7 +39,7 @@ pub(crate) static QUERIES: Section = Section {
             handler: |methods| on(methods, tail::tail),
             class: Class::UNBUDGETED_QUERY,
             description: "Streams new entries over a WebSocket (live tail). Parameters: `query`, `start`, \
-                `limit` and `delay_for` (at most 5 seconds).",
+                `limit`, `summaries` and `delay_for` (at most 5 seconds).",
         },
         Route {
             methods: "GET POST",

@@ -31,7 +31,7 @@ pub(crate) struct CustomFormats {
     exec: Exec,
     /// The definitions that were last compiled for each tenant, and the result.
     stages: Mutex<BTreeMap<String, (Definitions, FormatStage)>>,
-    /// The same for the ingest pipeline.
+    /// The same for the ingest pipeline and for summaries.
     sets: Mutex<BTreeMap<String, (Definitions, Vec<Formats>)>>,
     /// Held from the check of a set until it is stored.
     saving: tokio::sync::Mutex<()>,
@@ -110,6 +110,13 @@ impl FormatSource for CustomFormats {
             lock(&self.stages).insert(tenant.to_owned(), (current, stage.clone()));
             stage
         })
+    }
+
+    fn with_summaries(&self, tenant: &str) -> Formats {
+        match &self.sets(tenant)[..] {
+            [all] => all.clone(),
+            _ => Formats::default(),
+        }
     }
 }
 

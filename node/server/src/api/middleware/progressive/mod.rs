@@ -5,7 +5,7 @@
 //! the query has the same policy, memory account, audit record and metrics as without it.
 
 use std::io::{self, Write};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
@@ -17,6 +17,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use grapevine_querier::formats::summaries::Summaries;
 use grapevine_querier::response::result::LogLine;
 use grapevine_querier::sites::progress::Progress;
 use serde_json::json;
@@ -26,9 +27,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::memory::{json_bytes_of, labels_json_bytes};
 use crate::api::codec::header::text;
-use crate::api::codec::respond::{takes_gzip, write_streams};
+use crate::api::codec::respond::{takes_gzip, write_summarized_streams};
 use crate::api::read::query::categorize;
-use crate::api::state::PROGRESS;
+use crate::api::state::{PROGRESS, SUMMARIES};
 use crate::node::Node;
 
 const NDJSON: &str = "application/x-ndjson";
@@ -85,6 +86,7 @@ async fn respond(query: impl Future<Output = Response> + Send + 'static, encodin
 struct RunningQuery {
     task: JoinSet<Response>,
     progress: watch::Receiver<Progress>,
+    summaries: Arc<OnceLock<Summaries>>,
     next_snapshot: Instant,
     categorize: bool,
 }
@@ -97,6 +99,8 @@ enum Event {
 impl RunningQuery {
     fn start(query: impl Future<Output = Response> + Send + 'static, categorize: bool) -> Self {
         let (sender, progress) = watch::channel(Progress::default());
+        let summaries: Arc<OnceLock<Summaries>> = Arc::default();
+        let query = SUMMARIES.scope(summaries.clone(), query);
         let mut task = JoinSet::new();
         task.spawn(async move {
             let response = PROGRESS.scope(sender.clone(), query).await;
@@ -104,7 +108,7 @@ impl RunningQuery {
             sender.send_replace(Progress::default());
             response
         });
-        RunningQuery { task, progress, next_snapshot: Instant::now(), categorize }
+        RunningQuery { task, progress, summaries, next_snapshot: Instant::now(), categorize }
     }
 
     /// Waits for the next event. There are none after [`Event::Finished`].
@@ -119,10 +123,12 @@ impl RunningQuery {
                 response = self.task.join_next() => return response?.ok().map(Event::Finished),
                 Ok(()) = changed => {}
             }
-            let progress = self.progress.borrow_and_update();
+            let progress = truncated(&self.progress.borrow_and_update());
             if !progress.pending.is_empty() {
                 self.next_snapshot = Instant::now() + SNAPSHOT_INTERVAL;
-                return Some(Event::Snapshot(snapshot(&progress, self.categorize)));
+                return Some(Event::Snapshot(
+                    snapshot(&progress, self.summaries.get(), self.categorize).await,
+                ));
             }
         }
     }
@@ -142,18 +148,27 @@ impl Event {
     }
 }
 
-fn snapshot(progress: &Progress, categorize: bool) -> Vec<u8> {
+/// A copy with the lines that fit a snapshot.
+fn truncated(progress: &Progress) -> Progress {
     let mut bytes = 0;
     let fits = |line: &&LogLine| {
         bytes += json_bytes_of(&line.line) + labels_json_bytes(line.labels.merged().into_iter());
         bytes <= SNAPSHOT_BYTES_MAX
     };
-    let count = progress.lines.iter().take_while(fits).count();
+
+    Progress {
+        lines: progress.lines.iter().take_while(fits).cloned().collect(),
+        pending: progress.pending.clone(),
+    }
+}
+
+async fn snapshot(progress: &Progress, summaries: Option<&Summaries>, categorize: bool) -> Vec<u8> {
+    let summaries = Summaries::of(summaries, &progress.lines).await;
     let pending: serde_json::Value = progress.pending.iter().map(|name| &**name).collect();
     let start =
         format!(r#"{{"status":"pending","pending":{pending},"data":{{"resultType":"streams","result":"#);
     let mut out = start.into_bytes();
-    write_streams(&mut out, &progress.lines[..count], categorize);
+    write_summarized_streams(&mut out, &progress.lines, &summaries, categorize);
     out.extend_from_slice(b"}}");
     out
 }

@@ -1,0 +1,217 @@
+//! What a list shows of a line: its summary or its message, its pattern, and the values that the query has matched.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::ast::Stage;
+use crate::formats::Formats;
+use crate::formats::summary::shortened;
+use crate::search::highlight::Highlighter;
+use crate::search::level::Level;
+use crate::stage::entry::EntryScratch;
+use crate::stage::extract::Flow;
+
+/// The maximum number of matched values of a line.
+const MATCHES_MAX: usize = 8;
+/// A longer message is not worth repeating in a response.
+const MESSAGE_BYTES_MAX: usize = 32 << 10;
+
+/// The `summary` of an entry in a response.
+#[derive(Debug, Default, Serialize)]
+pub struct LineSummary {
+    /// The value of `log_pattern`.
+    pattern: String,
+    /// The two parts of the format's summary.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    text: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    detail: String,
+    /// Without a summary, the line without its envelopes, if it has any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    message: String,
+    /// What the envelopes say besides the time, and the status.
+    #[serde(flatten)]
+    values: BTreeMap<&'static str, String>,
+    /// Names and values. An address in a network has no name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    matches: Vec<(String, String)>,
+}
+
+impl LineSummary {
+    fn add_match(&mut self, name: &str, value: &str) {
+        let value = shortened(value.as_bytes());
+
+        if !value.is_empty()
+            && self.matches.len() < MATCHES_MAX
+            && self.matches.iter().all(|(_, known)| *known != value)
+        {
+            self.matches.push((name.to_owned(), value.into_owned()));
+        }
+    }
+}
+
+/// Summarizes the lines that a query has returned.
+#[derive(Debug)]
+pub struct Summarizer {
+    highlighter: Highlighter,
+    entry: EntryScratch,
+}
+
+impl Summarizer {
+    /// Whether a pipeline returns the stored lines. Other lines have the form that the user has chosen, and no pattern.
+    pub fn applies_to(stages: &[Stage]) -> bool {
+        !stages.iter().any(|stage| matches!(stage, Stage::LineFormat(_) | Stage::Unpack))
+    }
+
+    /// Starts on the lines of a pipeline.
+    pub fn new(stages: &[Stage]) -> Self {
+        Summarizer { highlighter: Highlighter::new(stages), entry: EntryScratch::default() }
+    }
+
+    /// Summarizes a line of the stream with these labels.
+    pub fn summarize(
+        &mut self,
+        formats: &Formats,
+        labels: &[(&str, &str)],
+        line: &[u8],
+        metadata: &[(&str, &str)],
+    ) -> LineSummary {
+        let Summarizer { highlighter, entry } = self;
+        let mut summary = LineSummary::default();
+        entry.formats = formats.for_stream(labels);
+        entry.read_message(line, metadata, &mut summary.pattern);
+
+        entry.visit_fields(line, &mut |mut field| {
+            let name = field.name;
+            let value = String::from_utf8_lossy(field.value());
+
+            if highlighter.matches_field(name, &value) {
+                summary.add_match(name, &value);
+            }
+            if name == "status" {
+                summary.values.entry("status").or_insert_with(|| shortened(value.as_bytes()).into_owned());
+            }
+            Flow::Continue
+        });
+
+        let EntryScratch { formats, event, plain, .. } = entry;
+        let line = plain.of(line);
+        highlighter
+            .addresses(&String::from_utf8_lossy(line))
+            .for_each(|address| summary.add_match("", address));
+
+        event.read_fields(formats);
+        let values = [
+            ("level", event.read_level(formats).map(Level::word).map(str::as_bytes)),
+            ("host", event.header_value("host")),
+            ("program", event.header_value("program").or_else(|| event.container())),
+            ("repeated", event.header_value("repeated")),
+        ];
+        summary.values.extend(
+            values.into_iter().filter_map(|(name, value)| Some((name, shortened(value?).into_owned()))),
+        );
+
+        let message = event.displayed_text(formats);
+        if let Some(form) = event.summary(formats) {
+            summary.text = form.text;
+            summary.detail = form.detail;
+        } else if message != line.trim_ascii() && message.len() <= MESSAGE_BYTES_MAX {
+            summary.message = String::from_utf8_lossy(message).into_owned();
+        }
+        summary
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::{any, proptest};
+    use proptest::sample::{Index, select};
+    use serde_json::{Value, json};
+
+    use super::Summarizer;
+    use crate::formats::{Formats, built_in};
+    use crate::parse::parse_log;
+
+    const HEADER: &str = "Sep 22 04:51:01 gate app[7]: ";
+    const REQUEST: &str = r#"192.0.2.7 - - [22/Sep/2026:04:51:01 +0000] "GET /cart HTTP/1.1" 502 17"#;
+
+    fn summary(search: &str, line: impl AsRef<[u8]>) -> Value {
+        let log = parse_log(&format!(r#"{{a="b"}} | __search__={search:?}"#)).unwrap();
+
+        json!(Summarizer::new(&log.stages).summarize(&Formats::default(), &[], line.as_ref(), &[]))
+    }
+
+    #[test]
+    fn a_message_loses_only_its_envelopes_and_its_time() {
+        let document = r#"{"msg":"paid","user":"guest"}"#;
+        let embedded = format!("access of {REQUEST}");
+
+        for message in ["disk full", document, &embedded] {
+            assert_eq!(summary("", message)["message"], Value::Null);
+
+            for line in [
+                format!("{HEADER}{message}"),
+                json!({"log": message}).to_string(),
+                format!("2026-09-22 04:51:01 {message}"),
+            ] {
+                assert_eq!(summary("", &line)["message"], message, "{line}");
+            }
+        }
+
+        for (header, message) in [
+            ("[Tue Sep 22 04:51:01 2026]", "[error] [client 192.0.2.7] File does not exist: /a"),
+            ("Sep 22 04:51:01", "Backup finished in time"),
+            ("2026-09-22T04:51:01+02:00", "read config: done"),
+            ("2026-09-22 04:51:01,120 - shop - WARNING -", "slow reply"),
+            ("2026-09-22 04:51:01", "POST /cart"),
+        ] {
+            assert_eq!(summary("", format!("{header} {message}"))["message"], message);
+        }
+    }
+
+    #[test]
+    fn the_values_of_removed_headers_are_reported() {
+        assert_eq!(
+            summary("", format!("{HEADER}message repeated 5 times: [ ERROR disk full]")),
+            json!({
+                "pattern": "disk full", "message": "disk full",
+                "host": "gate", "program": "app", "repeated": "5", "level": "error",
+            })
+        );
+        assert_eq!(summary("", format!("web-1  | {REQUEST}"))["program"], "web-1");
+    }
+
+    #[test]
+    fn the_fields_of_a_shipper_do_not_replace_those_of_a_summary() {
+        let line = json!({"path": "/var/log/access.log", "message": REQUEST}).to_string();
+
+        assert_eq!(summary("", line)["text"], "502 GET /cart");
+    }
+
+    #[test]
+    fn the_values_of_terms_without_a_negation_are_matches() {
+        assert_eq!(
+            summary("status>=500 OR size>99 OR -method=GET", REQUEST)["matches"],
+            json!([["status", "502"]])
+        );
+        assert_eq!(
+            summary("10.0.0.0/8 2001:db8::/32", "from 110.0.0.1, 10.0.0.1:22 and [2001:db8::7]:22")["matches"],
+            json!([["", "10.0.0.1"], ["", "2001:db8::7"]])
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn any_part_of_a_sample_has_a_pattern(
+            line in select(Vec::from_iter(built_in().iter().flat_map(|format| format.sample_lines()))),
+            end in any::<Index>(),
+        ) {
+            for line in [line.to_owned(), format!("{HEADER}{line}"), json!({"message": line}).to_string()] {
+                for part in [line.as_bytes(), &line.as_bytes()[..end.index(line.len())]] {
+                    assert_ne!(summary("0.0.0.0/0 user:*", part)["pattern"], "");
+                }
+            }
+        }
+    }
+}
