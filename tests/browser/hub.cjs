@@ -87,10 +87,11 @@ async function hangingSite(page, hub) {
 async function accessControl(_, hub) {
   step("snapshots obey the user's selectors, and a client that leaves is audited as cancelled");
   sites.ferry.node.process.kill("SIGSTOP");
-  const response = await fetch(hub.url + rangePath('{app="pos"}'), { headers: { ...as("ada"), Accept: "application/x-ndjson" } });
+  const response = await fetch(hub.url + rangePath('{app="pos"}') + "&summaries=true", { headers: { ...as("ada"), Accept: "application/x-ndjson" } });
   let body = "";
   for await (const piece of response.body.pipeThrough(new TextDecoderStream())) if (/"pending":\["ferry"\].*shop-0.*\n/.test((body += piece))) break;
   assert.match(body, /shop-0/);
+  assert.match(body, /"summary":\{"pattern"/);
   assert.doesNotMatch(body, /mill/);
   await eventually(async () => (await get(hub, rangePath('{__audit__="query", outcome="canceled"} | json | user="ada"'))).data.result.length);
   sites.ferry.node.process.kill("SIGCONT");

@@ -28,6 +28,11 @@ fn the_fields_of_formats_are_shown_and_placeholders_become_fields() {
 }
 
 #[test]
+fn rows_show_summaries_and_keep_their_matches_and_originals() {
+    run_script("rows.cjs");
+}
+
+#[test]
 fn navigation_history_themes_and_logout_work_in_a_browser() {
     run_script("navigation.cjs");
 }

@@ -164,11 +164,28 @@ export interface WarningFields {
   siteWarnings?: SiteWarningJson[];
 }
 
+/** What the node understood of a line. See "Summaries" in querying.md. */
+export interface LineSummary {
+  readonly pattern: string;
+  readonly text?: string;
+  readonly detail?: string;
+  readonly message?: string;
+  readonly host?: string;
+  readonly program?: string;
+  readonly level?: string;
+  readonly repeated?: string;
+  readonly status?: string;
+  readonly matches?: readonly (readonly [name: string, value: string])[];
+}
+
+/** The parameter for lines that become rows. Their summaries arrive with them, so a row never changes once it is shown. */
+export const SUMMARIES: Params = { summaries: "true" };
+
 export interface StreamsAnswer extends WarningFields {
   data: {
     resultType: string;
     next?: string;
-    result: { stream: Record<string, string>; values: [string, string, { structuredMetadata?: Labels; parsed?: Labels }?][] }[];
+    result: { stream: Record<string, string>; values: [string, string, { structuredMetadata?: Labels; parsed?: Labels; summary?: LineSummary }?][] }[];
   };
 }
 

@@ -2,7 +2,7 @@
 //
 // The list always runs from high to low positions. A position is a timestamp in nanoseconds, which is mirrored for oldest-first order.
 
-import { hub, isAborted, Refused, timestamp, toNs, type StreamsAnswer } from "./api";
+import { hub, isAborted, Refused, SUMMARIES, timestamp, toNs, type StreamsAnswer } from "./api";
 import { countOf } from "./counts";
 import { identity, linesOf, sorted, type Line } from "./line";
 import { findOldest, type Oldest } from "./oldest";
@@ -35,11 +35,14 @@ export interface Note {
 
 const padded = (t: bigint): string => (t < 0n ? 0n : t).toString().padStart(19, "0");
 
+/** The characters that a line keeps in memory. */
+const sizeOf = ({ text, summary }: Line): number => text.length + (summary?.message ?? summary?.detail ?? "").length;
+
 /** The number of lines that fit the limits, counted from the newest or the oldest. One line always fits. */
 export function fitting(lines: readonly Line[], most: number, characters: number, isFromOldest = false): number {
   let count = 0;
   for (let left = characters; count < lines.length && count < most; count++) {
-    left -= lines[isFromOldest ? lines.length - 1 - count : count]?.text.length ?? 0;
+    left -= sizeOf(lines[isFromOldest ? lines.length - 1 - count : count] as Line);
     if (left < 0) break;
   }
   return Math.min(lines.length, Math.max(1, count));
@@ -62,6 +65,8 @@ export class Feed {
   isComplete = false;
   isExhausted = false;
   tookMs = 0;
+  /** Whether the lines become rows, which need summaries. */
+  isDisplayed = true;
   /** The sites that have not yet responded to the request for more lines. */
   pending: readonly string[] = [];
   /** Whether lines that appear at the top come from slower sites, rather than from scrolling up. */
@@ -276,7 +281,7 @@ export class Feed {
 
   private async page(low: bigint, high: bigint, limit: number, isForward: boolean, cursor = "start"): Promise<StreamsAnswer> {
     const [start, end] = this.mirrored(low, high);
-    const params = { query: this.query, start: timestamp(start), end: timestamp(end), limit, direction: isForward ? "forward" : "backward" };
+    const params = { ...(this.isDisplayed && SUMMARIES), query: this.query, start: timestamp(start), end: timestamp(end), limit, direction: isForward ? "forward" : "backward" };
     if (!this.hasCursors) return this.pageWithout(params, limit);
     try {
       return await askLines({ ...params, cursor }, this.stopping.signal, isForward === this.isForward ? this.preview : undefined);
@@ -321,7 +326,7 @@ export class Feed {
   private add(found: Line[]): void {
     // Copying the array for each page would cause garbage collection pauses.
     this.lines.push(...found);
-    this.characters += found.reduce((sum, one) => sum + one.text.length, 0);
+    this.characters += found.reduce((sum, one) => sum + sizeOf(one), 0);
     if (!this.isFull(LINES_MAX, CHARACTERS_MAX)) return;
     let count = this.lines.length - fitting(this.lines, LINES_MAX * 0.75, CHARACTERS_MAX * 0.75, true);
     while (count < this.lines.length - 1 && this.lines[count]?.t === this.lines[count - 1]?.t) count++;
@@ -338,7 +343,7 @@ export class Feed {
     while (at < this.lines.length && this.position(this.lines[at] as Line) >= this.position(lowest)) at++;
     const mixed = at === 0 ? [...found] : sorted([...found, ...this.lines.slice(0, at)], this.isForward);
     this.lines = mixed.concat(at === 0 ? this.lines : this.lines.slice(at));
-    this.characters += found.reduce((sum, one) => sum + one.text.length, 0);
+    this.characters += found.reduce((sum, one) => sum + sizeOf(one), 0);
     if (!this.isFull(most, characters)) return;
     let keep = fitting(this.lines, most * 0.9, characters * 0.9);
     while (keep > 1 && this.lines[keep]?.t === this.lines[keep - 1]?.t) keep--;
@@ -358,7 +363,7 @@ export class Feed {
   }
 
   private forget(gone: readonly Line[]): void {
-    this.characters -= gone.reduce((sum, one) => sum + one.text.length, 0);
+    this.characters -= gone.reduce((sum, one) => sum + sizeOf(one), 0);
   }
 
   /** Records that the live tail has delivered the lines up to this time. */

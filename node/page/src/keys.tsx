@@ -6,7 +6,7 @@ import { page } from "./page";
 
 const KEYS: readonly (readonly [string, string])[] = [
   ["/", "search"], ["j k", "select the next or previous line"], ["d", "show or hide the line's details"], ["Enter", "show the line's context"],
-  ["Esc", "back"], ["w", "toggle line wrapping"], ["o", "oldest or newest first"],
+  ["Esc", "back"], ["w", "original lines or summaries"], ["o", "oldest or newest first"],
   ["t", "time range"], ["[ ]", "earlier or later"], ["-", "zoom out"],
   ["f", "start or stop live tail"], ["Space", "pause or resume live tail; otherwise page down"], ["c", "copy the line"],
   ["l", "lines"], ["x", "what changed"], ["p", "patterns"], ["h", "query history"], ["?", "help"],
@@ -24,9 +24,9 @@ const SYNTAX: readonly (readonly [string, string])[] = [
 /** The shortcuts that the footer shows in the current state. */
 export function shownKeys(search: Search, hasLines: boolean): readonly (readonly [string, string])[] {
   if (!hasLines) return [["/", "search"]];
-  if (search.around) return [["/", "search"], ["j k", "move"], ["d", "details"], ["Esc", "back"], ["w", "wrap lines"]];
+  if (search.around) return [["/", "search"], ["j k", "move"], ["d", "details"], ["Esc", "back"], ["w", "originals"]];
   const moves = [["/", "search"], ["j k", "move"], ["d", "details"], ["Enter", "context"]] as const;
-  return search.live ? [...moves, ["Space", "pause or resume"]] : [...moves, ["w", "wrap lines"]];
+  return search.live ? [...moves, ["Space", "pause or resume"]] : [...moves, ["w", "originals"]];
 }
 
 export class Help extends Component<{ close(): void }> {

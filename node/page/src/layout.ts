@@ -9,7 +9,9 @@ const CONTEXT = `(?: *${BRACKETS}| +(?:\\d+|<_>|---))*`;
 const SEPARATED_LOGGER = /(?:[\w$]*\.[\w.$]+(?::\d+)?|\w+:\d+) +[:-]/.source;
 /** Without such a separator, only a qualified class counts. A file, a host or an exception is part of the message. */
 const CLASS = /(?![\w.$]*(?:Exception|Error)\b)(?:(?:[a-z]\w*|<_>)\.)+[A-Z][\w.$]*:?/.source;
-const PREFIX = new RegExp(`^${TIME}(?:${BRACKETS} +)?${LEVEL}${CONTEXT}(?: +${SEPARATED_LOGGER}| +${CLASS}| *${BRACKETS}(?: +[:-])?) +`);
+/** OpenStack's logger and request context. */
+const REQUEST = /[\w.]+ \[(?:-|(?:None )?req-[^\]\n]*)\]/.source;
+const PREFIX = new RegExp(`^${TIME}(?:${BRACKETS} +)?${LEVEL}${CONTEXT}(?: +${SEPARATED_LOGGER}| +${REQUEST}| +${CLASS}| *${BRACKETS}(?: +[:-])?) +`);
 
 /** Limits the time that matching can take. A longer prefix stays before its message. */
 const PREFIX_MAX = 500;

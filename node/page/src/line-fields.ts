@@ -28,6 +28,7 @@ async function fetchFields(query: string, lines: readonly Line[], isForward: boo
 
   const times = lines.map(({ ms }) => ms);
   const feed = new Feed(query + FIELDS_STAGE, Math.min(...times), Math.max(...times) + 1, () => undefined, isForward);
+  feed.isDisplayed = false;
   const stop = (): void => feed.stop();
   signal.addEventListener("abort", stop);
 

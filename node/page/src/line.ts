@@ -1,6 +1,6 @@
 // A log line's source, level and display form. Log content is untrusted and is only ever rendered as text.
 
-import { hub, type Labels, type StreamsAnswer } from "./api";
+import { hub, type Labels, type LineSummary, type StreamsAnswer } from "./api";
 import { LEVEL, SERVICE, SITE } from "./query";
 
 export interface Line {
@@ -16,6 +16,7 @@ export interface Line {
   readonly more: Labels | undefined;
   /** The part of `more` that the query extracted or computed. */
   readonly parsed: Labels | undefined;
+  readonly summary: LineSummary | undefined;
 }
 
 let made = 0;
@@ -26,16 +27,16 @@ const nanoseconds = (t: string): string => t.padStart(19, "0");
 const LEVELS = new Map(["unknown", "debug", "info", "warn", "error"].map((level) => [level, { [LEVEL]: level }]));
 const shared = (more: Labels): Labels => (Object.keys(more).length === 1 && LEVELS.get(more[LEVEL] ?? "")) || more;
 
-export function line(t: string, text: string, stream: Labels, more?: Labels, parsed?: Labels): Line {
+export function line(t: string, text: string, stream: Labels, more?: Labels, parsed?: Labels, summary?: LineSummary): Line {
   const padded = nanoseconds(t);
-  return { id: ++made, t: padded, ms: Number(padded.slice(0, -6)), text, stream, more: more && shared(more), parsed };
+  return { id: ++made, t: padded, ms: Number(padded.slice(0, -6)), text, stream, more: more && shared(more), parsed, summary };
 }
 
 /** The lines of a response, in the direction of its query. */
 export function linesOf(answer: StreamsAnswer, isForward = false): Line[] {
   const lines = answer.data.result.flatMap(({ stream, values }) => values.map(([t, text, others]) => {
     const more = others?.parsed ? { ...others.structuredMetadata, ...others.parsed } : others?.structuredMetadata;
-    return line(t, text, stream, more, others?.parsed);
+    return line(t, text, stream, more, others?.parsed, others?.summary);
   }));
   return sorted(lines, isForward);
 }
@@ -62,7 +63,9 @@ export function tone(level: string): Tone {
   return /^warn/i.test(level) ? "warn" : "";
 }
 
-export const levelOf = (one: Line): string => one.more?.[LEVEL] ?? one.stream[LEVEL] ?? one.stream.level ?? "";
+type Labelled = Pick<Line, "stream" | "more">;
+
+export const levelOf = (one: Labelled): string => one.more?.[LEVEL] ?? one.stream[LEVEL] ?? one.stream.level ?? "";
 
 /** Only warnings and errors are shown, so that they stand out. */
 export const levelShown = (one: Line): string => (tone(levelOf(one)) ? levelOf(one) : "");
@@ -75,10 +78,10 @@ export const OTLP_HOST = "host_name";
 
 /** The host label of a stream. */
 export const hostLabel = (stream: Labels): string | undefined => HOSTS.find((name) => stream[name]);
-export const hostOf = (one: Line): string => one.stream[hostLabel(one.stream) ?? OTLP_HOST] ?? one.more?.[OTLP_HOST] ?? "";
+export const hostOf = (one: Labelled): string => one.stream[hostLabel(one.stream) ?? OTLP_HOST] ?? one.more?.[OTLP_HOST] ?? "";
 /** The site of a line. It is empty for a hub's own lines, and undefined on a node without sites. */
 export const siteOf = (one: Line): string | undefined => (hub.hasSites ? (one.stream[SITE] ?? "") : undefined);
-export const serviceOf = (one: Line): string => {
+export const serviceOf = (one: Labelled): string => {
   const name = one.stream[SERVICE] ?? "";
   return name === "unknown_service" ? "" : name;
 };
@@ -111,6 +114,9 @@ export interface Ink {
   readonly to: number;
   readonly as: string;
 }
+
+/** The class of a 5xx status. */
+export const FAILED = "failed";
 
 /** Maximum number of styled spans in a line. */
 const INKS_MAX = 200;
@@ -180,6 +186,8 @@ export interface Piece {
   readonly at?: number;
   /** The CSS classes of its ANSI style. */
   readonly as?: string;
+  /** The URL of which it is a part. */
+  readonly href?: string;
 }
 
 // A timestamp at the start of a line. It is dimmed, because the list has a column for the time.
@@ -195,18 +203,20 @@ export function pieces(text: string, sought: RegExp | undefined, start = 0): Pie
   for (let match = sought.exec(text); match && found.length < 200; match = sought.exec(text)) {
     if (!match[0]) break;
     if (match.index > at) found.push({ text: text.slice(at, match.index), at: start + at });
-    found.push({ text: match[0], is: "found" });
+    found.push({ text: match[0], is: "found", at: start + match.index });
     at = match.index + match[0].length;
   }
   if (at < text.length) found.push({ text: text.slice(at), at: start + at });
   return found;
 }
 
-/** Applies ANSI styles to the pieces that are not highlighted. */
+/** Applies ANSI styles to the pieces. A highlighted one stays whole. */
 export function coloured(parts: readonly Piece[], inks: readonly Ink[]): Piece[] {
   return parts.flatMap((part) => {
     if (part.at === undefined) return [part];
     const { text, at } = part;
+    if (part.is) return [inks.some(({ from, to, as }) => as === FAILED && from <= at && at < to) ? { ...part, as: FAILED } : part];
+
     const found: Piece[] = [];
     let done = 0;
     for (const { from, to, as } of inks) {
@@ -283,11 +293,4 @@ export function cut(parts: readonly Piece[], places: readonly number[]): Piece[]
     at += part.text.length;
     return { ...part, text: text + part.text.slice(from) };
   });
-}
-
-/** A pattern in which each word with a digit is a placeholder. */
-export function patternOf(text: string): string {
-  const short = text.slice(0, 300).split("\n")[0] ?? "";
-  const holes = short.replace(/<\w+>/g, "<_>").replace(/[\w.\-]*\d[\w.\-]*/g, "<_>").replace(/(<_>)([^\s\w]{0,2}<_>)+/g, "<_>");
-  return text.length > short.length || /\n/.test(text) ? `${holes.replace(/<_>$/, "")}<_>` : holes;
 }

@@ -8,10 +8,12 @@ import { Columns } from "./columns";
 import { BREAK, breaks, clean, coloured, cut, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
 import type { ColumnLoader } from "./line-fields";
 import { piece } from "./line-text";
+import { soughtIn } from "./matches";
 import { many } from "./number";
 import { isTold, type Row } from "./rows";
 import type { Sort } from "./sorting";
 import { shortForm } from "./summary";
+import { linked } from "./urls";
 import { withCode } from "./warning";
 import { clock } from "./when";
 
@@ -310,7 +312,7 @@ export class List extends Component<Shown, Place> {
     else if (getSelection()?.isCollapsed !== false) this.props.inspect(row);
   };
 
-  /** A selection of several rows copies the original lines, not their shortened form. */
+  /** A selection of whole rows copies the original lines, not their shortened form. */
   private readonly onCopy = (event: ClipboardEvent): void => {
     const selection = getSelection();
     const ends = [selection?.anchorNode, selection?.focusNode].map((node) => {
@@ -319,7 +321,8 @@ export class List extends Component<Shown, Place> {
     });
     const [from, to] = [Math.min(...ends), Math.max(...ends)];
     const chosen = selection?.toString() ?? "";
-    if (from < 0 || from === to) {
+    const shown = this.box?.querySelector(`li[data-at="${from}"] p`)?.textContent?.trim();
+    if (from < 0 || (from === to && !(shown && chosen.includes(shown)))) {
       if (!chosen.includes(BREAK)) return;
       event.clipboardData?.setData("text/plain", chosen.replaceAll(BREAK, ""));
       event.preventDefault();
@@ -400,8 +403,10 @@ export class List extends Component<Shown, Place> {
     const { selected, expanded, centre, whole, sought, columns, actions } = this.props;
     const isOpen = whole || row === expanded || row === centre;
     const text = isOpen ? this.wholeText(row).trimEnd() : "";
-    let shown = isOpen ? pieces(text, sought) : this.collapsed(row);
+    let shown = isOpen ? pieces(text, soughtIn(row.summary, sought)) : this.collapsed(row);
     if (isOpen && row.text.includes("\x1b[")) shown = coloured(shown, inked(row.text).inks);
+    // A collapsed row has no links, because a click anywhere on it must open the details.
+    if (isOpen) shown = linked(shown);
     if (isOpen || this.state.isNarrow) {
       const places = breaks(isOpen ? text : shown.map((one) => one.text).join(""), this.characters);
       shown = cut(shown, isOpen ? places : places.slice(0, NARROW_ROWS - 1));

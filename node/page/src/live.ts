@@ -1,6 +1,6 @@
 // Live tail: receives lines over a WebSocket, and fills gaps with range queries.
 
-import { address, ask, fitsSocket, hub, isAborted, type Labels, toNs, type StreamsAnswer, type WarningFields } from "./api";
+import { address, ask, fitsSocket, hub, isAborted, type Labels, type LineSummary, SUMMARIES, toNs, type StreamsAnswer, type WarningFields } from "./api";
 import { hostOf, HOSTS, line, linesOf, siteOf, sorted, type Line } from "./line";
 import { LEVEL, logql, ofSite, SERVICE } from "./query";
 import { bySite, withoutSites } from "./sites/warnings";
@@ -20,7 +20,7 @@ export interface Heard {
 }
 
 interface Frame extends WarningFields {
-  streams?: { stream: Record<string, string>; values: [string, string][] }[] | null;
+  streams?: { stream: Record<string, string>; values: [string, string, { summary?: LineSummary }?][] }[] | null;
   dropped_entries?: { timestamp: string }[] | null;
 }
 
@@ -48,7 +48,7 @@ const tailed = new WeakSet<Line>();
 export async function categorized(one: Line, query: string): Promise<Line> {
   if (!tailed.has(one)) return one;
   const site = siteOf(one);
-  const params = { query: site === undefined ? query : logql(query, [ofSite(site)]), start: one.t, end: (BigInt(one.t) + 1n).toString(), limit: PAGE };
+  const params = { query: site === undefined ? query : logql(query, [ofSite(site)]), start: one.t, end: (BigInt(one.t) + 1n).toString(), limit: PAGE, ...SUMMARIES };
   const found = await ask<StreamsAnswer>("loki/api/v1/query_range", params).then(linesOf, () => []);
   return found.find(({ text, stream }) => text === one.text && Object.entries(stream).every(([name, value]) => (one.stream[name] ?? one.more?.[name]) === value)) ?? one;
 }
@@ -101,7 +101,7 @@ export class Live {
   private connect(): void {
     if (this.ended) return;
     if (this.isPolling) return void this.poll();
-    const url = address("loki/api/v1/tail", { query: this.query, start: toNs(Date.now()).toString(), limit: 5000 });
+    const url = address("loki/api/v1/tail", { query: this.query, start: toNs(Date.now()).toString(), limit: 5000, ...SUMMARIES });
     url.protocol = url.protocol === "https:" ? "wss:" : "ws:";
     const socket = new WebSocket(url);
     this.socket = socket;
@@ -166,7 +166,7 @@ export class Live {
     const [found, warnings]: [Line[], Warning[]] = [[], []];
     const end = toNs(Date.now() + LATE).toString();
     for (let [page, cursor] = [0, "start"]; page < PAGES_MAX && cursor; page++) {
-      const params = { query, start: toNs(from).toString(), end, limit: PAGE, direction: "backward", cursor };
+      const params = { query, start: toNs(from).toString(), end, limit: PAGE, direction: "backward", cursor, ...SUMMARIES };
       const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", params, this.stopping.signal);
       found.push(...linesOf(answer));
       warnings.push(...warningsOf(answer));
@@ -199,7 +199,7 @@ export class Live {
   private frame(frame: Frame): void {
     const lines = (frame.streams ?? []).flatMap(({ stream, values }) => {
       const [own, more] = apart(stream, this.hostFields.get(stream[SERVICE]) ?? []);
-      return values.map(([t, text]) => line(t, text, own, more));
+      return values.map(([t, text, others]) => line(t, text, own, more, undefined, others?.summary));
     });
     for (const one of lines) tailed.add(one);
     this.held = this.held.concat(lines);

@@ -13,7 +13,6 @@ import { Cluster } from "./cluster";
 import { commandOf } from "./command";
 import { mistake } from "./complete";
 import { DashboardsView } from "./dashboards/view";
-import { searchAll } from "./details/actions";
 import { Details } from "./details/panel";
 import { Fresh, Nothing } from "./empty";
 import { Head } from "./head";
@@ -33,7 +32,7 @@ import { currentRows } from "./rows";
 import { SavedSearches } from "./saved";
 import { hasSession, isLoggedOut, loadSession, mayRead, syncSession } from "./session";
 import { Facets, Fields, ThisLine } from "./side";
-import { similarLines } from "./similar";
+import { SimilarButtons } from "./similar";
 import { SitesNotice } from "./sites/notice";
 import { SitesView } from "./sites/view";
 import { withoutSites } from "./sites/warnings";
@@ -61,7 +60,7 @@ const keep = (kept: Kept): void => {
   page.keep(kept);
 };
 
-const ask = (text: string, range: Range): void => page.go({ text, range, kept: [], around: undefined, live: false, view: "lines" });
+const ask = (kept: readonly Kept[], range: Range): void => page.go({ text: "", range, kept, around: undefined, live: false, view: "lines" });
 
 const showsLogin = (): boolean => needsLogin(page.error) || (isLoggedOut() && !page.error && !page.feed?.lines.length);
 /** Whether the search box and the sidebar are shown. */
@@ -119,7 +118,7 @@ function actions(line: Line): JSX.Element {
       <button type="button" class="do" onClick={() => page.select(line, true)}>Details</button>
       <CopyButton text={line.text}>Copy line</CopyButton>
       <CopyButton text={location.href}>Copy link</CopyButton>
-      <button type="button" class="do" onClick={() => searchAll(line, { text: similarLines(line) })}>Similar lines</button>
+      <SimilarButtons line={line} />
     </div>
   );
 }

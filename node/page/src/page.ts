@@ -1,7 +1,7 @@
 // The UI's state and the actions that change it. Components only render it.
 
 import { COLUMN_WIDTH, contextOf, isSearchView, read, write, type Around, type Search, type View } from "./address";
-import { ask, hub, Refused, timestamp, type StreamsAnswer } from "./api";
+import { ask, hub, Refused, SUMMARIES, timestamp, type StreamsAnswer } from "./api";
 import { countOf, Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
 import { fromTerms, PATTERN, withAlternative, withFilter } from "./filters";
@@ -422,7 +422,7 @@ class Page {
     try {
       const t = BigInt(around.t);
       const params = { query: logql("", around.site === undefined ? [] : [ofSite(around.site)]), start: timestamp(t), end: timestamp(t + 1n), limit: 1000, direction: "backward" };
-      const response = await ask<StreamsAnswer>("loki/api/v1/query_range", params);
+      const response = await ask<StreamsAnswer>("loki/api/v1/query_range", { ...params, ...SUMMARIES });
       const found = linesOf(response);
       const line = found.find((one) => identity(one) === around.id) ?? found[0];
       if (turn !== this.turn) return;

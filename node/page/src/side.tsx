@@ -14,7 +14,7 @@ import { oneLine, type Line } from "./line";
 import { fetcherOf, messageOf } from "./loader";
 import { grouped } from "./number";
 import { page } from "./page";
-import { LEVEL, parserFor, SERVICE, type Kept } from "./query";
+import { LEVEL, logql, parserFor, SERVICE, type Kept } from "./query";
 import { similarLines } from "./similar";
 import type { Warning } from "./warnings";
 import { HOUR, QUERY_LENGTH_MAX, type Range } from "./when";
@@ -133,7 +133,7 @@ export class Facets extends Component<FacetsProps> {
 interface LineProps {
   readonly line: Line;
   keep(kept: Kept): void;
-  ask(query: string, range: Range): void;
+  ask(kept: readonly Kept[], range: Range): void;
 }
 
 /** The hour that ends with a line, or an earlier one. */
@@ -145,7 +145,7 @@ export class ThisLine extends Component<LineProps, { now?: string; before?: stri
     const count = async (hours: number): Promise<string> => {
       const { from, to } = hourBefore(this.props.line, hours);
       const warnings: Warning[] = [];
-      return grouped(await countOf(similarLines(this.props.line), from, to, warnings)) + (warnings.length ? "+" : "");
+      return grouped(await countOf(logql("", similarLines(this.props.line)), from, to, warnings)) + (warnings.length ? "+" : "");
     };
     count(0).then((now) => this.setState({ now }), () => undefined);
     count(1).then((before) => this.setState({ before }), () => undefined);

@@ -1,8 +1,9 @@
-// The short form of a line: its message first, the other fields dimmed, and a mark in place of a stack trace.
+// The short form of a line: its summary or message first, the other fields dimmed, and a mark in place of a stack trace.
 
 import { findJson } from "./details/json";
 import { layoutPrefix } from "./layout";
-import { clean, coloured, folded, inked, IS_ID, SHOWN_MAX, type Line, type Piece } from "./line";
+import { clean, coloured, FAILED, folded, hostOf, inked, IS_ID, levelOf, oneLine, serviceOf, SHOWN_MAX, tone, type Ink, type Line, type Piece } from "./line";
+import { hiddenMatches, soughtIn, wholeValue } from "./matches";
 import { pairsOf, type Pair } from "./pairs";
 
 /** The names of the message, in order of preference. */
@@ -49,24 +50,77 @@ function summarize(text: string): Summary {
   };
 }
 
+type Shown = Pick<Line, "text"> & Partial<Line>;
+
+/** The node's summary or message, if there is one. A line with its own colors keeps them. */
+function fromNode({ text, summary }: Shown): Summary | undefined {
+  if (summary?.text) return { message: summary.text.replace(/\s*\n\s*/g, " "), rest: oneLine(summary.detail ?? ""), hidden: extraLines(text) };
+  if (!summary?.message || text.includes("\x1b[")) return undefined;
+
+  // The thread and the logger follow the message.
+  const start = text.lastIndexOf(summary.message);
+  const context = start < 0 ? "" : layoutPrefix(text).slice(start);
+  const inner = summarize(summary.message.slice(context.length));
+  return { ...inner, rest: `${inner.rest} ${context.replace(/[\s:-]+$/, "")}`.trim() };
+}
+
+/** What the removed headers say, and neither the columns nor the message do. */
+function headerOf({ summary }: Shown, columns: readonly string[], message: string): string {
+  const { host = "", program = "", level = "", repeated } = summary ?? {};
+  const isNew = (value: string): boolean => Boolean(value) && !columns.includes(value);
+  const source = [host, program].filter(isNew).join(" ");
+  const hasLevel = !tone(level) || tone(columns[0] ?? "") || message.toLowerCase().includes(level);
+
+  return oneLine([source && `${source}: `, !hasLevel && `${level}: `, repeated && `${repeated}× `].filter(Boolean).join(""));
+}
+
+/** Adds the color of a 5xx status to styles that are in order. */
+function withStatus(inks: readonly Ink[], text: string, status = ""): readonly Ink[] {
+  const from = /^5\d\d$/.test(status) ? text.search(wholeValue(status)) : -1;
+  if (from < 0) return inks;
+
+  const before = inks.map((ink) => ({ ...ink, to: Math.min(ink.to, from) }));
+  return [...before, { from, to: from + status.length, as: FAILED }, ...inks];
+}
+
+function compose(line: Shown, words: RegExp | undefined, width: number): Piece[] {
+  const { text, more, stream = {} } = line;
+  const understood = fromNode(line);
+  const summary = understood ?? summarize(text);
+  const sought = soughtIn(line.summary, words);
+  const columns = [levelOf, hostOf, serviceOf].map((column) => column({ stream, more }));
+
+  const header = understood ? headerOf(line, columns, summary.message) : "";
+  const message = inked(header + summary.message);
+  const rest = clean(summary.rest);
+  const visible = [...columns, message.text, rest].join(" ");
+
+  // If the match is in the stack trace, the row shows that line of it too.
+  const stack = sought && summary.hidden && `${message.text} ${rest}`.search(sought) < 0 ? clean(text).split(/\n|\\n/).slice(understood ? 1 : 0) : [];
+  const matching = sought && stack.find((one) => one.match(sought)?.some((match) => !IS_ID.test(match)));
+  const excerpts = sought && understood ? hiddenMatches(clean(text), `${visible} ${matching ?? ""}`, line.summary, sought) : [];
+  const shown = [message.text, ...excerpts, rest].filter(Boolean).join("  ") + (matching ? ` ⏎ ${matching.trim()}` : "");
+
+  const hidden = summary.hidden + extraLines(`.\n${more?.exception_stacktrace ?? ""}`);
+  const mark = hidden ? ` +${hidden} ${hidden === 1 ? "line" : "lines"}` : "";
+  const inks = [{ from: 0, to: header.length, as: "dim" }, ...message.inks, { from: message.text.length, to: shown.length, as: "dim" }];
+  const parts = coloured(folded(shown, sought, width - mark.length, message.text.length), withStatus(inks, shown, line.summary?.status));
+
+  return mark ? [...parts, { text: mark, is: "more" }] : parts;
+}
+
 /** Visible rows are rendered again in each frame while the list scrolls. */
-const cache = new Map<string, Summary>();
+const cache = new Map<Shown, { key: string; parts: Piece[] }>();
 const CACHED_MAX = 300;
 
 /** The short form in at most `width` characters. */
-export function shortForm({ text, more }: Pick<Line, "text"> & Partial<Line>, sought: RegExp | undefined, width: number): Piece[] {
+export function shortForm(line: Shown, sought: RegExp | undefined, width: number): Piece[] {
+  const key = `${width} ${sought?.source ?? ""}`;
+  const known = cache.get(line);
+  if (known?.key === key) return known.parts;
+
+  const parts = compose(line, sought, width);
   if (cache.size > CACHED_MAX) cache.clear();
-  const summary = cache.get(text) ?? summarize(text);
-  if (text.length <= JSON_MAX) cache.set(text, summary);
-  const hidden = summary.hidden + extraLines(`.\n${more?.exception_stacktrace ?? ""}`);
-  const mark = hidden ? ` +${hidden} ${hidden === 1 ? "line" : "lines"}` : "";
-  const message = inked(summary.message);
-  let shown = [message.text, clean(summary.rest)].filter(Boolean).join("  ");
-  if (sought && summary.hidden && shown.search(sought) < 0) {
-    // The match is in the stack trace, so the row shows that line of it too.
-    const matching = clean(text).split(/\n|\\n/).find((line) => line.match(sought)?.some((match) => !IS_ID.test(match)));
-    if (matching) shown += ` ⏎ ${matching.trim()}`;
-  }
-  const inks = [...message.inks, { from: message.text.length, to: shown.length, as: "dim" }];
-  return [...coloured(folded(shown, sought, width - mark.length, message.text.length), inks), ...(mark ? [{ text: mark, is: "more" } as const] : [])];
+  if (line.text.length <= JSON_MAX) cache.set(line, { key, parts });
+  return parts;
 }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { BREAK, breaks, clean, coloured, cut, folded, inked, patternOf, pieces, rowsOf, type Piece } from "../src/line";
+import { BREAK, breaks, clean, coloured, cut, folded, inked, pieces, rowsOf, type Piece } from "../src/line";
 import { marker } from "../src/query";
 import { texts } from "./seeded";
 
@@ -52,8 +52,4 @@ test("a text takes as many rows as are counted, none of them too long, and loses
     assert.equal(rows.length, rowsOf(text, 12), JSON.stringify([text, shown]));
     assert.equal(shown.replaceAll(BREAK, ""), whole);
   }
-});
-
-test("lines that differ in their numbers have one pattern", () => {
-  assert.equal(patternOf("Failed password for root from 112.95.230.3 port 45378 ssh2"), "Failed password for root from <_> port <_> <_>");
 });

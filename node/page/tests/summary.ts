@@ -1,9 +1,10 @@
-// Tests the short form of lines, and the search for similar lines.
+// Tests the short form of lines, and their links.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { LineSummary } from "../src/api";
 import { marker } from "../src/query";
-import { messageExpression } from "../src/similar";
 import { shortForm } from "../src/summary";
+import { linked } from "../src/urls";
 import { texts } from "./seeded";
 
 const ID = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -40,10 +41,37 @@ test("a short form always fits one row", () => {
   }
 });
 
-test("lines are similar if their messages differ only in numbers", () => {
-  const matches = (line: string, ...others: string[]): boolean[] => others.map((other) => new RegExp(messageExpression(line) ?? "").test(other));
-  assert.deepEqual(matches(`{"user":"ada","msg":"order 17 (eu) failed"}`, `{"msg":"order a-9 (eu) failed","x":1}`, `{"user":"ada","msg":"order 17 (eu) paid"}`), [true, false]);
-  assert.deepEqual(matches("msg=ok a=b", "a=c msg=ok", "msg=okay"), [true, false]);
+function summarized(text: string, summary: Partial<LineSummary>, search = ""): string {
+  const parts = shortForm({ text, stream: { host: "gate" }, summary: { pattern: "", ...summary } }, marker(search), 200);
+  return parts.map((part) => (part.is === "found" ? `«${part.text}»` : part.text)).join("");
+}
+
+test("a row keeps what a removed header says, unless a column shows it", () => {
+  assert.equal(summarized("", { message: "full", host: "gate", program: "cron" }), "cron: full");
+  assert.equal(summarized("", { message: "full", host: "db", level: "error", repeated: "5" }), "db: error: 5× full");
+  assert.equal(summarized("04:55:00.123 INFO [main] c.e.Shop - paid", { message: "[main] c.e.Shop - paid" }), "paid  [main] c.e.Shop");
+});
+
+test("a row adds the matches that its summary hides", () => {
+  const text = "gate MAC=aa:bb SRC=10.0.0.1 DST=10.0.0.12 TTL=12";
+  const summary = { text: "10.0.0.1 to 10.0.0.12" };
+
+  assert.equal(summarized(text, summary, "gate bb"), "10.0.0.1 to 10.0.0.12  MAC=aa:«bb»");
+  assert.equal(summarized(text, { ...summary, matches: [["", "10.0.0.1"], ["TTL", "12"], ["action", "block"]] }), "«10.0.0.1» to 10.0.0.12  TTL=«12»");
+});
+
+test("only plain HTTP URLs are links, and the text stays the same", () => {
+  const links = (...parts: string[]): string[] => linked(parts.map((text) => ({ text }))).flatMap(({ href }) => href ?? []);
+
+  assert.deepEqual(links("(see https://a.example/x?y=1)."), ["https://a.example/x?y=1"]);
+  assert.deepEqual(links("http://a.", "example/f(x) "), Array(2).fill("http://a.example/f(x)"));
+  assert.deepEqual(links("javascript:f() file:///a https://a.example@b.example https://\u0430.example http://..."), []);
+
+  for (const text of texts(["http://", "javascript:", "a.b", "/", ")", "@", " ", "."], 2000, 10)) {
+    const parts = linked([{ text }]);
+    assert.equal(parts.map((part) => part.text).join(""), text);
+    assert.ok(parts.every((part) => !part.href || (part.href === part.text && new URL(part.href).protocol === "http:")), text);
+  }
 });
 
 test("the message comes before the time, level, thread and logger of common layouts", () => {
@@ -55,6 +83,7 @@ test("the message comes before the time, level, thread and logger of common layo
     "18-Oct-2026 18:01:47.978 SEVERE [main] org.example.Pool.open",
     "2026-10-18T18:01:47.978+02:00  INFO 1 --- [shop] [   main] c.e.Pool     :",
     "2026-10-18 18:01:47 ERROR Pool:42 -",
+    "2026-10-18 18:01:47.978 2931 INFO nova.compute.manager [req-7 - - -]",
     "<_> <_> INFO [main] org.example.Pool:",
   ]) {
     assert.equal(row(`${prefix} a.txt: no pool`).replace(/[«»]/g, ""), `a.txt: no pool${prefix}`);

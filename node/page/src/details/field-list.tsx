@@ -3,6 +3,7 @@
 import { Component, type JSX } from "preact";
 import { CopyButton } from "../clipboard";
 import { clean, oneLine, SHOWN_MAX, type Line } from "../line";
+import { withLinks } from "../line-text";
 import { many } from "../number";
 import { page } from "../page";
 import { filterBy, showAllWith } from "./actions";
@@ -28,7 +29,7 @@ export class LongText extends Component<{ readonly text: string; readonly isJson
     const more = Math.min(text.length - length, 3 * length);
     return (
       <>
-        <pre tabIndex={0}>{isJson && parts.length === 1 ? parts.map(highlighted) : parts}</pre>
+        <pre tabIndex={0}>{isJson && parts.length === 1 ? parts.map(highlighted) : parts.map(withLinks)}</pre>
         {more > 0 && <button type="button" class="do" onClick={() => this.setState({ length: length + more })}>Show {many(more, "more character")}</button>}
       </>
     );
@@ -46,7 +47,7 @@ function FieldRow({ line, field }: { line: Line; field: Field }): JSX.Element {
   return (
     <div class={isBlock ? "block" : ""}>
       <dt>{title}</dt>
-      <dd class="field-value">{isBlock ? <LongText text={value} /> : clean(value)}</dd>
+      <dd class="field-value">{isBlock ? <LongText text={value} /> : withLinks(clean(value))}</dd>
       <dd class="field-actions">
         {action(`Filter by this ${title}`, `${CIRCLE}M5 8h6M8 5v6`, () => filterBy(field, false))}
         {action(`Exclude this ${title}`, `${CIRCLE}M5 8h6`, () => filterBy(field, true))}

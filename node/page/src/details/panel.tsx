@@ -8,9 +8,9 @@ import type { Line } from "../line";
 import type { Fetched } from "../line-fields";
 import { page } from "../page";
 import { PARSED_MAX } from "../pairs";
-import { similarLines } from "../similar";
+import { SimilarButtons } from "../similar";
 import { clock, dayName } from "../when";
-import { rangeAround, searchAll, showTrace } from "./actions";
+import { rangeAround, showTrace } from "./actions";
 import { FieldList, LongText } from "./field-list";
 import { fieldsOf } from "./fields";
 import { findJson, indented } from "./json";
@@ -74,7 +74,7 @@ export class Details extends Component<Props, State> {
         </div>
         <div class="details-actions">
           <button type="button" class="do" onClick={() => page.open(line)}>Show context</button>
-          <button type="button" class="do" onClick={() => searchAll(line, { text: similarLines(line) })}>Similar lines</button>
+          <SimilarButtons line={line} />
           <CopyButton text={line.text}>Copy line</CopyButton>
           <CopyButton text={new URL(href, location.href).href}>Copy link</CopyButton>
         </div>
