@@ -49,8 +49,8 @@ const MERGED_CHUNKS_MAX: u32 = 64 << 10;
 /// The memory that a compaction takes for each chunk, and for its buffers.
 const CHUNK_MEMORY_BYTES: usize = 3 << 10;
 const BUFFER_BYTES: usize = 4 << 20;
-/// The two byte limits while a day is still written to. The compacted packs stay small, so they are compacted again,
-/// at a higher compression level, once the day is over.
+/// The two byte limits while a day is still written to. The compacted packs stay small, so they are compacted again
+/// once the day is over.
 const HOT_SMALL_BYTES: u64 = SMALL_BYTES / 4;
 const HOT_MERGED_BYTES_MAX: u64 = SMALL_BYTES - HOT_SMALL_BYTES;
 /// A pack of at least this size is not rewritten while it is this many times as large as all smaller ones together.
@@ -60,9 +60,6 @@ const FINISHED_FACTOR: u64 = 16;
 const SMALL_PACKS_MIN: usize = 8;
 /// How long after its end a day still counts as being written to. Heads are flushed by age within this time.
 const SETTLED_AFTER_NS: i64 = 3 * 3_600_000_000_000;
-/// The compression level for a day that is over. It saves 4% over the ingest level, for a one-time cost of twice the
-/// CPU.
-const COLD_LEVEL: u8 = 8;
 
 /// A pack that is considered for compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,7 +101,7 @@ pub fn plan(packs: Vec<Candidate>, day_is_over: bool) -> Vec<Batch> {
 }
 
 /// Whether a day is unlikely to receive more entries.
-fn is_over(day: Day, now: i64) -> bool {
+pub(super) fn is_over(day: Day, now: i64) -> bool {
     day.timestamps().end().saturating_add(SETTLED_AFTER_NS) < now
 }
 
@@ -128,7 +125,7 @@ fn without_large_packs(mut packs: Vec<Candidate>) -> Vec<Candidate> {
 
 /// Leaves out each tenant's packs that a few late lines are no reason to rewrite. A cold pack, which must be downloaded and
 /// uploaded, waits until the smaller ones are half as large together.
-fn without_finished(mut packs: Vec<Candidate>, is_cold: bool) -> Vec<Candidate> {
+pub(super) fn without_finished(mut packs: Vec<Candidate>, is_cold: bool) -> Vec<Candidate> {
     let (bytes_min, factor) = match is_cold && !planted::is("rewrites-cold-days") {
         true => (0, 2),
         false => (FINISHED_BYTES_MIN, FINISHED_FACTOR),
@@ -458,11 +455,8 @@ impl PackCompaction {
         }
         let (spool, now) = (self.storage.spool.clone(), self.storage.env.clock.now());
         let (retention, sees_all) = (self.retention.clone(), self.storage.ownership.sees_all());
-        // Recompression is slow, so keep it off the small pool that pushes wait for.
-        let (level, lane) = match Level::new(COLD_LEVEL).filter(|_| is_over(day, now)) {
-            Some(level) => (level, Lane::Disk),
-            None => (Level::default(), Lane::Seal),
-        };
+        // A whole day takes long, so keep it off the small pool that pushes wait for.
+        let lane = if is_over(day, now) { Lane::Disk } else { Lane::Seal };
         let work = move || {
             let files = paths.iter().map(|path| Ok(PackReader::open(File::open(path)?)?));
             let readers = files.collect::<anyhow::Result<Vec<_>>>()?;
@@ -476,7 +470,8 @@ impl PackCompaction {
                     keep.extend(live.map(|stream| stream.id));
                 }
             }
-            let mut summary = spool.merge(tenant, day, &readers, |id| keep.contains(&id), level)?;
+            let mut summary =
+                spool.merge(tenant, day, &readers, |id| keep.contains(&id), Level::default())?;
             let old: Vec<PackId> = batch.iter().map(|pack| pack.id).collect();
             if needs_new_id {
                 summary = with_unused_id(&index, &spool, tenant, summary, &old)?;
@@ -601,7 +596,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn compacted_packs_of_an_active_day_stay_small_enough_to_be_recompressed_later() {
+    fn compacted_packs_of_an_active_day_stay_small_enough_to_be_compacted_again() {
         check((1..=8).map(|id| pack(id, "a", 32)).collect(), false, &[]);
         check((1..=8).map(|id| pack(id, "a", 12)).collect(), false, &[&[1, 2, 3, 4], &[5, 6, 7, 8]]);
     }

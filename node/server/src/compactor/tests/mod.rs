@@ -17,6 +17,7 @@ use grapevine_ingest::push::request::Endpoint;
 use grapevine_querier::select::select;
 use grapevine_querier::subquery::completeness::incomplete_days;
 use grapevine_storage::index::{Day, TimeRange};
+use grapevine_storage::pack::PackReader;
 
 use super::Compactor;
 use crate::distributor::PushHeaders;
@@ -133,6 +134,34 @@ async fn small_packs_of_a_past_day_are_compacted_and_deleted_after_the_grace_per
 }
 
 #[tokio::test]
+async fn compaction_of_a_past_day_copies_large_blocks_unchanged() {
+    let bed = Bed::new(&[]).await;
+    let line = Vec::from_iter((0..10_000_u64).map(|n| (n * n).to_string())).join(" ");
+    for hour in 1..3 {
+        bed.set_time(DAY, hour);
+        bed.push(&["a"], &line).await;
+    }
+    let blocks = || {
+        let mut blocks = Vec::new();
+        for path in bed.objects() {
+            let pack = PackReader::open(std::fs::File::open(path).unwrap()).unwrap();
+            for chunk in pack.directory().unwrap().chunks() {
+                blocks.extend(pack.chunk(chunk).unwrap().blocks.iter().map(|block| block.member().to_vec()));
+            }
+        }
+        blocks
+    };
+    let before = blocks();
+
+    bed.set_time(Day(DAY.0 + 1), 12);
+    bed.keeper().compact().await.unwrap();
+    bed.node.ingester.flush_all().await.unwrap();
+
+    assert_eq!(blocks().len(), 2 * before.len());
+    assert!(blocks().iter().all(|block| before.contains(block)));
+}
+
+#[tokio::test]
 async fn a_compaction_that_fails_on_a_disk_error_succeeds_once_the_disk_recovers() {
     let bed = Bed::new(&[]).await;
     for line in ["one", "two"] {
@@ -174,7 +203,7 @@ async fn expired_streams_are_hidden_then_rewritten_and_whole_days_dropped() {
     bed.keeper().expire().await.unwrap();
     let objects = bed.objects();
     assert_eq!((objects.len(), bed.found()), (1, pairs(&[("long", 1)])));
-    let pack = grapevine_storage::pack::PackReader::open(std::fs::File::open(&objects[0]).unwrap()).unwrap();
+    let pack = PackReader::open(std::fs::File::open(&objects[0]).unwrap()).unwrap();
     assert_eq!(pack.directory().unwrap().streams.len(), 1, "the rewritten pack holds what has not expired");
 
     bed.set_time(Day(DAY.0 + 5), 1);
