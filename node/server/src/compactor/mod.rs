@@ -255,6 +255,7 @@ impl Compactor {
                 storage: storage.clone(),
                 unreadable: unsliceable,
                 columns: None,
+                postponed: Default::default(),
                 metrics: metrics.clone(),
                 worker: background.slice.clone(),
             },
@@ -384,7 +385,8 @@ impl Compactor {
                 ingester.wake_shipper();
                 merged
             }),
-            background.slice.keep(Rhythm::every(MAINTENANCE_INTERVAL), || self.slice(self.slicer.least())),
+            background.slice.keep(Rhythm::every(MAINTENANCE_INTERVAL), || self
+                .build_search_index(self.slicer.least(), !background.slice.is_requested())),
             background
                 .scrub
                 .keep(Rhythm::every(SCRUB_INTERVAL), || self.scrub(background.scrub.is_requested())),
@@ -469,11 +471,16 @@ impl Compactor {
         self.rebuilder.damage_of(object_key, bytes).await
     }
 
+    #[cfg(test)]
     pub(crate) async fn slice(&self, filter_bytes_min: u64) -> anyhow::Result<()> {
+        self.build_search_index(filter_bytes_min, false).await
+    }
+
+    async fn build_search_index(&self, filter_bytes_min: u64, may_postpone: bool) -> anyhow::Result<()> {
         let disk = &self.disk_space.limits;
         let evicted =
             OptionFuture::from(self.column_eviction.as_ref().map(|columns| columns.evict(disk))).await;
-        self.slicer.slice(disk, filter_bytes_min).await.and(evicted.unwrap_or(Ok(())))
+        self.slicer.slice(disk, filter_bytes_min, may_postpone).await.and(evicted.unwrap_or(Ok(())))
     }
 
     pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {

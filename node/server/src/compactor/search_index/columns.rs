@@ -45,6 +45,10 @@ impl NewPackColumns {
         self.is_enabled.store(Extension::of(config).disk.background_columns, Ordering::Relaxed);
     }
 
+    pub(super) fn has_started(&self) -> bool {
+        lock(&self.visited).is_some()
+    }
+
     /// Runs one round. `packs` starts with the newest.
     pub(super) async fn build(&self, packs: Vec<IndexedPack>, worker: &Worker) -> anyhow::Result<()> {
         for IndexedPack { id: pack, record, index: day } in self

@@ -3,6 +3,7 @@
 //! chunk store, and few chunks that contain no match.
 
 pub(super) mod columns;
+mod postponed;
 mod sidecar;
 
 use std::cmp::Reverse;
@@ -52,6 +53,7 @@ pub(crate) struct SearchIndexer {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) worker: Arc<Worker>,
     pub(crate) columns: Option<NewPackColumns>,
+    pub(crate) postponed: postponed::PostponedPacks,
 }
 
 /// A sidecar that exists or would be useful.
@@ -112,15 +114,26 @@ impl SearchIndexer {
     }
 
     /// Runs one round over all days. No bit-sliced filters are built while all Bloom filters total less than `least`
-    /// bytes.
-    pub(crate) async fn slice(&self, disk: &Disk, least: u64) -> anyhow::Result<()> {
+    /// bytes. With `may_postpone`, packs that are about to be compacted wait for the next round.
+    pub(crate) async fn slice(&self, disk: &Disk, least: u64, may_postpone: bool) -> anyhow::Result<()> {
         let (env, storage, disk) = (self.storage.env.clone(), self.storage.clone(), disk.clone());
         let plan = move || {
             let (all, packs) = candidates(&storage)?;
             anyhow::Ok((make_room(all, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least)?, packs))
         };
-        let ((mut wanted, lacks_space), packs) = self.storage.env.exec.run(Lane::Disk, plan).await?;
+        let ((mut wanted, lacks_space), mut packs) = self.storage.env.exec.run(Lane::Disk, plan).await?;
         self.report_space(lacks_space);
+
+        if may_postpone {
+            let records = packs.iter().map(|pack| (pack.id, &pack.record));
+            let skipped = self.postponed.select(records, self.storage.env.clock.now());
+            wanted.retain(|wanted| !skipped.contains(&wanted.pack));
+            // The first round must see every pack, or it would later mistake old ones for new.
+            if self.columns.as_ref().is_some_and(NewPackColumns::has_started) {
+                packs.retain(|pack| !skipped.contains(&pack.id));
+            }
+        }
+
         wanted.retain(|wanted| !lock(&self.unreadable).contains(&wanted.pack));
         let (total, mut known) = (wanted.len() as u64, None);
         for (done, wanted) in (1..).zip(wanted).take_while(|_| !self.worker.is_paused()) {
