@@ -1,5 +1,6 @@
 //! `grapevine help TOPIC`: a page of the manual.
 
+pub(super) mod groups;
 #[cfg(test)]
 mod reference;
 pub(super) mod topics;

@@ -12,6 +12,7 @@ use super::{csv_separator, global_flags};
 use crate::cli::alerting::silence;
 use crate::cli::client::saved;
 use crate::cli::exit::Exit;
+use crate::cli::help::groups;
 use crate::cli::ingest::join;
 use crate::cli::membership::host;
 use crate::cli::querying::{changes, formats, search};
@@ -61,7 +62,7 @@ pub(crate) enum Invocation {
 
 /// All commands and flags, for parsing, help, completions and the reference.
 pub(crate) fn definition() -> clap::Command {
-    csv_separator::attach(join::attach(AddedCommand::augment_subcommands(Cli::command())))
+    groups::attach(csv_separator::attach(join::attach(AddedCommand::augment_subcommands(Cli::command()))))
 }
 
 /// Parses a command line. Arguments are rewritten only if they are invalid as given.

@@ -1,0 +1,68 @@
+//! Groups the commands in `grapevine --help` by task. Clap has only one heading for all of them.
+
+use clap::Command;
+
+const GROUPS: [(&str, &[&str]); 9] = [
+    ("Run a server", &["demo", "setup", "serve", "config"]),
+    ("Search logs", &["query", "tail", "changes", "labels", "series", "formats"]),
+    ("Send logs", &["agent", "host", "push", "import", "pipeline"]),
+    ("Manage alerts", &["alert", "rules", "silence"]),
+    ("Manage users", &["user", "hash"]),
+    ("Check the nodes", &["doctor", "capacity", "workers", "clock"]),
+    ("Manage clusters and sites", &["cluster", "ring", "upgrade", "leave", "replace", "site"]),
+    ("Back up and repair data", &["backup", "restore", "store", "damage", "fsck", "index", "pack"]),
+    // Clap appends `help` to the last group.
+    ("Get help", &["completions", "man"]),
+];
+
+/// Replaces the list of commands in the program's help.
+pub(crate) fn attach(program: Command) -> Command {
+    let names = GROUPS.iter().flat_map(|(_, names)| names.iter());
+    let rows = names.filter_map(|name| {
+        Some(Command::new(*name).about(program.find_subcommand(name)?.get_about()?.clone()))
+    });
+    // Clap aligns the descriptions, and wraps them to the terminal.
+    let list = Command::new("")
+        .subcommands(rows)
+        .max_term_width(100)
+        .help_template("{subcommands}")
+        .render_help()
+        .to_string();
+
+    let style = *program.get_styles().get_header();
+    let heading = |title: &str| format!("\n{style}{title}:{style:#}\n");
+
+    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    for line in list.lines() {
+        let group = GROUPS.iter().find(|(_, names)| line.starts_with(&format!("  {} ", names[0])));
+        template.extend(group.map(|(title, _)| heading(title)));
+        template.extend([line, "\n"]);
+    }
+    program.help_template(template + &heading("Options") + "{options}{after-help}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::GROUPS;
+    use crate::cli::program::extension::definition;
+
+    #[test]
+    fn each_command_is_listed_once_under_its_task() {
+        let mut program = definition();
+        let help = program.render_help().to_string();
+
+        for name in
+            program.get_subcommands().filter(|command| !command.is_hide_set()).map(clap::Command::get_name)
+        {
+            assert_eq!(
+                help.matches(&format!("\n  {name} ")).count(),
+                1,
+                "`{name}` must be in one group:\n{help}"
+            );
+        }
+        for (title, names) in GROUPS {
+            assert!(help.contains(&format!("\n\n{title}:\n  {} ", names[0])), "{title}:\n{help}");
+        }
+        assert!(help.contains("--version") && help.contains("Exit codes"), "{help}");
+    }
+}
