@@ -34,7 +34,7 @@ fn a_demo_over_files_answers_from_them_and_a_second_one_finds_the_first_ones_lin
     std::fs::write(logs.join("app.log"), lines).unwrap();
     // The search term comes from line 32, and the errors are counted by file.
     let parts =
-        ["Ingested 60 lines", r#"|= "worker31""#, "worker31 request timed out", " 60 lines  ", "app.log"];
+        ["Ingested 60 lines", "\n  worker31\n", "worker31 request timed out", " 60 lines  ", "app.log"];
     check(&demo(dir.path(), &logs), &parts);
     check(&demo(dir.path(), &logs), &parts);
     let cache = dir.path().join("grapevine/demo/packs");
@@ -47,5 +47,5 @@ fn a_machine_without_logs_gets_made_up_ones() {
     let logs = dir.path().join("logs");
     std::fs::create_dir(&logs).unwrap();
     let printed = demo(dir.path(), &logs);
-    check(&printed, &["Found no readable logs", "sum by (unit)", "sample logs"]);
+    check(&printed, &["Found no readable logs", "count them by unit", "sample logs"]);
 }

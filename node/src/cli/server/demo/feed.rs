@@ -11,11 +11,13 @@ use tokio::sync::mpsc;
 use crate::cli::client::Client;
 use crate::cli::output::LabelMap;
 
-/// Limits on what the demo reads: at worst a minute of work, and less than 100 MB on disk.
+/// Limits on what the demo reads: at worst a minute of work, and less than 200 MB on disk.
 pub(super) const LINES_MAX: usize = 500_000;
 pub(super) const BYTES_MAX: usize = 128 << 20;
 /// Maximum number of distinct UTC days. Each day has its own index.
-const DAYS_MAX: usize = 60;
+const DAYS_MAX: usize = 400;
+/// Maximum number of days that one file adds, so that a file of several years leaves room for the others.
+const FILE_DAYS_MAX: usize = 60;
 /// Maximum size of a line. Longer lines are truncated.
 pub(super) const LINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of lines in a push, and in the queue.
@@ -75,6 +77,24 @@ impl Outlet {
         self.records.blocking_send(record).map_err(|_| Enough)
     }
 
+    /// Sends the records of a file. If they have too many days, the oldest ones are dropped.
+    pub(super) fn put_file(&mut self, records: Vec<Record>) -> Result<(), Enough> {
+        let day_of = |record: &Record| record.timestamp.div_euclid(DAY_NS);
+        let new_days: BTreeSet<i64> =
+            records.iter().map(day_of).filter(|day| !self.days.contains(day)).collect();
+        let room = FILE_DAYS_MAX.min(DAYS_MAX - self.days.len());
+
+        self.is_incomplete |= new_days.len() > room;
+        self.days.extend(new_days.into_iter().rev().take(room));
+
+        for record in records {
+            if self.days.contains(&day_of(&record)) {
+                self.put(record)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Like `put`, for async callers.
     ///
     /// # Errors
@@ -99,7 +119,8 @@ impl Outlet {
         self.is_incomplete.then(|| {
             format!(
                 "Some lines were skipped. The demo reads at most {LINES_MAX} lines and {} MiB from {DAYS_MAX} different \
-                 days, and only a part of a large file. Use `grapevine agent` or `grapevine push` to ingest everything.\n",
+                 days, and only a part of a file that is large or has more than {FILE_DAYS_MAX} days. \
+                 Use `grapevine agent` or `grapevine push` to ingest everything.\n",
                 BYTES_MAX >> 20
             )
         })
@@ -204,7 +225,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::{
-        BATCH_BYTES_MAX, DAY_NS, DAYS_MAX, Enough, LINE_BYTES_MAX, LINES_MAX, Record, channel, parts,
+        BATCH_BYTES_MAX, DAY_NS, DAYS_MAX, Enough, FILE_DAYS_MAX, LINE_BYTES_MAX, LINES_MAX, Record, channel,
+        parts,
     };
     use crate::cli::output::LabelMap;
 
@@ -225,6 +247,18 @@ mod tests {
         assert_eq!(long.line.len(), LINE_BYTES_MAX);
         outlet.lines = LINES_MAX;
         assert_eq!(outlet.admit(record(0, String::new())), Err(Enough));
+    }
+
+    #[test]
+    fn a_file_of_many_years_keeps_its_newest_days_and_leaves_room() {
+        let (mut outlet, mut records) = channel();
+        for days in [0..1000, 1000..1001] {
+            outlet.put_file(days.map(|day| record(day * DAY_NS, String::new())).collect()).unwrap();
+        }
+
+        let days = std::iter::from_fn(|| records.try_recv().ok()).map(|record| record.timestamp / DAY_NS);
+        assert!(days.eq(1000 - FILE_DAYS_MAX as i64..1001));
+        assert!(outlet.limit_notice().is_some());
     }
 
     #[test]

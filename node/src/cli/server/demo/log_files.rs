@@ -45,8 +45,8 @@ pub(super) struct LogFile {
     host: String,
     clock: LineClock,
     boundaries: Boundaries,
-    /// The event that the next chunk may continue.
-    unfinished: Option<Record>,
+    /// The events that are not sent yet. The next chunk may continue the last one.
+    events: Vec<Record>,
     /// `None` until the file is known to contain text.
     tracker: Option<Tracker>,
 }
@@ -71,7 +71,7 @@ pub(super) fn read(root: &Path, host: &str, outlet: &mut Outlet) -> Vec<LogFile>
             host: host.to_owned(),
             clock,
             boundaries: Boundaries::default(),
-            unfinished: None,
+            events: Vec::new(),
             tracker: None,
         };
         let can_grow = file.read_existing(&mut budget, outlet).unwrap_or(false);
@@ -177,15 +177,13 @@ impl LogFile {
         self.track_from(offset);
         self.scan();
         while offset < end
+            && self.events.len() <= LINES_MAX
             && let Some(chunk) = self.next_chunk()
         {
             budget.lines = budget.lines.saturating_sub(chunk.lines.texts.len());
             budget.bytes = budget.bytes.saturating_sub(chunk.offset.saturating_sub(offset) as usize);
             offset = chunk.offset;
-            if self.send(chunk, outlet) == Err(Enough) {
-                budget.lines = 0;
-                break;
-            }
+            self.add_events(chunk);
         }
         if self.flush(outlet) == Err(Enough) {
             budget.lines = 0;
@@ -206,13 +204,13 @@ impl LogFile {
             let Some(chunk) = self.next_chunk() else { break };
             let modified = SystemDisk.stat(&self.path).map(|stat| stat.modified);
             self.clock.handle_written(modified.unwrap_or_else(|_| SystemClock.now()));
-            self.send(chunk, outlet)?;
+            self.add_events(chunk);
         }
         self.flush(outlet)
     }
 
     fn flush(&mut self, outlet: &mut Outlet) -> Result<(), Enough> {
-        self.unfinished.take().map_or(Ok(()), |record| outlet.put(record))
+        outlet.put_file(std::mem::take(&mut self.events))
     }
 
     fn track_from(&mut self, offset: u64) {
@@ -237,8 +235,8 @@ impl LogFile {
         self.tracker.as_mut()?.read(SystemClock.now())
     }
 
-    /// Sends the events with the times that are written in them. Long ones are split, and blank lines are skipped.
-    fn send(&mut self, chunk: Chunk, outlet: &mut Outlet) -> Result<(), Enough> {
+    /// Adds the events with the times that are written in them. Long ones are split, and blank lines are skipped.
+    fn add_events(&mut self, chunk: Chunk) {
         // The demo saves no positions. The next run reads the lines again, and the node deduplicates them.
         chunk.lines.receipts.settle();
         let mut labels = LabelMap::clone(&chunk.labels);
@@ -255,22 +253,19 @@ impl LogFile {
                 let event = recognizer.read(line.as_bytes());
                 let (timestamp, found) = self.clock.read_event(line.as_bytes(), event);
 
-                match (self.boundaries.classify(line.as_bytes(), event, found), &mut self.unfinished) {
+                match (self.boundaries.classify(line.as_bytes(), event, found), self.events.last_mut()) {
                     (Boundary::Continuation, Some(record))
                         if record.line.len() + line.len() < LINE_BYTES_MAX =>
                     {
                         record.line.extend(["\n", line])
                     }
                     _ => {
-                        self.flush(outlet)?;
-                        self.unfinished =
-                            Some(Record { labels: labels.clone(), timestamp, line: line.to_owned() });
+                        self.events.push(Record { labels: labels.clone(), timestamp, line: line.to_owned() })
                     }
                 }
                 rest = after;
             }
         }
-        Ok(())
     }
 }
 

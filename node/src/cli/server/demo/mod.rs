@@ -262,15 +262,18 @@ fn try_next(address: SocketAddr, packs: &Path, questions: &Questions) -> Result<
     let addr = if place::is_usual(address) { String::new() } else { format!(" --addr http://{address}") };
     let (grep, needle, packs) = (questions.grep(), &questions.needle, packs.display());
     let since = questions.since(SystemClock.now());
+    let ui_path = questions.ui_path(SystemClock.now());
     print(format_args!(
         "
 The node keeps running and ingesting these logs until you press Ctrl-C. Try this in another terminal:
-  {program} tail{addr} '{{job=~\".+\"}}'
-  {program} query{addr} --since {since} '{grep}'
-  {program} labels{addr} job
+  {program} query{addr} --since {since} {needle}
+  {program} query{addr} --since {since} 'level>=warn -timeout'
+  {program} tail{addr} level:error
+  {program} labels{addr} --since {since} service_name
+  {program} help search
   curl -sG http://{address}/loki/api/v1/query_range -d since={since} --data-urlencode 'query={grep}'
   find {packs} -name '*.gz' -exec zgrep -h {needle} {{}} +
-Open the web UI at http://{address}
+Open the web UI at http://{address}{ui_path}
 In Grafana, add a Loki data source with the URL http://{address}
 "
     ))

@@ -35,6 +35,10 @@ const STEPS: [(i64, &str); 10] = [
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// The length range of a search term. Shorter words are too common, and longer ones are unlikely to be words.
 const WORD_BYTES: std::ops::RangeInclusive<usize> = 5..=40;
+/// The search for problems. Many programs log them without a level.
+const PROBLEMS: &str = r#"level>=error OR fail OR timeout OR "timed out""#;
+/// The web UI starts with the last hour. It should still have lines when the user opens it.
+const RECENT_NS: i64 = 30 * 60 * 1_000_000_000;
 
 /// The parameters of the example queries.
 #[derive(Debug)]
@@ -108,9 +112,13 @@ impl Questions {
         format!("{}d", (now - self.start).max(0) / 86_400_000_000_000 + 1)
     }
 
+    /// What to append to the web UI's address so that it opens on lines.
+    pub(super) fn ui_path(&self, now: i64) -> &'static str {
+        if now.saturating_sub(self.end) < RECENT_NS { "" } else { "/#t=all" }
+    }
+
     fn count(&self) -> String {
-        let (by, (_, step)) = (self.by, self.step);
-        format!(r#"sum by ({by}) (count_over_time({{job=~".+"}} |~ "(?i)error|fail|timed? ?out" [{step}]))"#)
+        format!("sum by ({}) (count_over_time({} [{}]))", self.by, search(PROBLEMS), self.step.1)
     }
 
     fn rate(&self) -> String {
@@ -122,11 +130,17 @@ impl Questions {
     /// # Errors
     /// A request to the node fails.
     pub async fn ask(&self, client: &Client) -> Result<()> {
-        self.show(client, "Search all logs for one word, newest first", &self.grep(), newest_lines).await?;
-        let title = format!("Count errors by {} every {}", self.by, self.step.1);
+        let title = format!("Search all logs for one word, newest first:\n  {}", self.needle);
+        self.show(client, &title, &search(&self.needle), newest_lines).await?;
+
+        let title = format!(
+            "Search for problems, and count them by {} every {}:\n  {PROBLEMS}",
+            self.by, self.step.1
+        );
         self.show(client, &title, &self.count(), |result| self.curves(result, "lines")).await?;
-        let title = "Log rate, computed from timestamps alone";
-        self.show(client, title, &self.rate(), |result| self.curves(result, "lines/s peak")).await
+
+        let title = format!("Compute the log rate with LogQL:\n  {}", self.rate());
+        self.show(client, &title, &self.rate(), |result| self.curves(result, "lines/s peak")).await
     }
 
     async fn show(
@@ -140,7 +154,7 @@ impl Questions {
         let end = if query.starts_with('{') { self.end } else { self.end + self.step_ns() };
         let parameters = [
             ("query", query.to_owned()),
-            ("start", self.start.to_string()),
+            ("start", self.first_point().to_string()),
             ("end", end.to_string()),
             ("step", self.step.1.to_owned()),
             ("limit", LINES_SHOWN.to_string()),
@@ -150,7 +164,7 @@ impl Questions {
         let took = began.elapsed().as_secs_f64() * 1e3;
         let Summary { total_bytes_processed: bytes, total_lines_processed: lines } =
             answer.data.stats.summary;
-        say(format_args!("\n{title}:\n  {query}\n{}", fit_terminal(&print(answer.data.result)?)))?;
+        say(format_args!("\n{title}\n{}", fit_terminal(&print(answer.data.result)?)))?;
         say(format_args!("  took {took:.1} ms; scanned {lines} lines, {}\n", megabytes(bytes)))?;
         for warning in answer.warnings {
             say(format_args!("  warning: {warning}\n"))?;
@@ -162,16 +176,21 @@ impl Questions {
         self.step.0 * 1_000_000_000
     }
 
+    /// The node evaluates a query at multiples of the step.
+    fn first_point(&self) -> i64 {
+        self.start - self.start.rem_euclid(self.step_ns())
+    }
+
     /// Draws one curve per series, largest first.
     fn curves(&self, result: Value, unit: &str) -> Result<String> {
         let series: Vec<Series> =
             serde_json::from_value(result).context("failed to parse the series in the response")?;
-        let points = usize::try_from((self.end - self.start) / self.step_ns()).unwrap_or(0) + 2;
+        let points = usize::try_from((self.end - self.first_point()) / self.step_ns()).unwrap_or(0) + 2;
         let mut curves: Vec<(f64, Vec<f64>, String)> = Vec::new();
         for one in series {
             let mut curve = vec![0.0; points];
             for (time, value) in one.values {
-                let at = ((time - self.start as f64 / 1e9) / self.step.0 as f64).round();
+                let at = ((time - self.first_point() as f64 / 1e9) / self.step.0 as f64).round();
                 if let Some(point) = curve.get_mut(at.max(0.0) as usize) {
                     *point = value.parse().with_context(|| format!("invalid sample value `{value}`"))?;
                 }
@@ -196,6 +215,11 @@ impl Questions {
         }
         Ok(if curves.is_empty() { "  no results\n".to_owned() } else { text })
     }
+}
+
+/// The LogQL query for a search in all logs.
+fn search(terms: &str) -> String {
+    format!(r#"{{job=~".+"}} | __search__={terms:?}"#)
 }
 
 fn newest_lines(result: Value) -> Result<String> {
@@ -306,6 +330,21 @@ mod tests {
         ]);
         let text = newest_lines(streams).unwrap();
         assert_eq!(text, "  1970-01-01T00:00:02Z /b  new [2J\n  1970-01-01T00:00:01Z a  old\n");
+    }
+
+    #[test]
+    fn the_newest_interval_is_counted() {
+        let fed = Fed { span: Some((20_000_000_000, 70_000_000_000)), ..Fed::default() };
+        let series = json!([{"metric": {"unit": "a"}, "values": [[60.0, "1"], [120.0, "7"]]}]);
+
+        assert!(Questions::new(&fed).curves(series, "lines").unwrap().contains(" 8 lines"));
+    }
+
+    #[test]
+    fn the_web_ui_opens_on_all_time_if_the_logs_are_old() {
+        let questions = Questions::new(&Fed::default());
+
+        assert_eq!([1, 3_600_000_000_000].map(|now| questions.ui_path(now)), ["", "/#t=all"]);
     }
 
     #[test]
