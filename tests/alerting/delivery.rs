@@ -126,6 +126,7 @@ fn an_alert_reaches_alertmanager_mailboxes_and_prometheus_with_its_lines() {
         (&"BackupFailed".into(), &"db1".into())
     );
     assert!(alert["annotations"]["lines"].as_str().unwrap().ends_with(LINE), "{alert}");
+    assert!(alert["generatorURL"].as_str().unwrap().ends_with("&simple=1"));
     assert!(
         alert["generatorURL"].as_str().unwrap().starts_with("http://logs.example.net:3100/#q="),
         "{alert}"

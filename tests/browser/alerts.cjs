@@ -86,6 +86,7 @@ async function createRule(page, site) {
   await usable(page, "active");
   await page.getByRole("link", { name: "Show lines" }).click();
   await shows(page, "3 lines");
+  await page.waitForURL(/#q=declined&is=app%3Ashop&/);
   await page.getByRole("link", { name: /Alerts\s*1\s+firing/ }).click();
 }
 

@@ -13,6 +13,7 @@ import "./condition";
 import "./dashboards";
 import "./download";
 import "./anchors";
+import "./simple-search";
 import "./sites";
 import "./summary";
 import "./patterns";

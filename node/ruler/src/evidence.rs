@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use grapevine_logql::ast::{
     Expr, LabelFilter, LogExpr, MatchOp, Matcher, RangeAggregation, RangeOp, SampleExpr, Stage,
 };
+use grapevine_logql::parse::parse;
 use grapevine_logql::print::to_query;
 
 use crate::evaluate::Line;
@@ -49,9 +50,12 @@ impl Evidence {
         Some(Evidence { log, start: end.saturating_sub(back), end })
     }
 
-    /// The query as LogQL text.
+    /// The query as LogQL text. It is spelled as users write it, unless that would change its meaning.
     pub fn query(&self) -> String {
-        to_query(&Expr::Log(self.log.clone()))
+        let expr = Expr::Log(self.log.clone());
+        let canonical = expr.to_string();
+
+        if parse(&canonical).is_ok_and(|parsed| parsed == expr) { canonical } else { to_query(&expr) }
     }
 }
 
@@ -139,6 +143,17 @@ mod tests {
             Some((r#"{a="b"} | a="b""#, 60)),
         );
         check("vector(1)", &[], None);
+    }
+
+    #[test]
+    fn a_search_keeps_its_spelling_and_a_size_its_value() {
+        let search = r#"{a="b"} | __search__="level>=warn (x OR y)" | __fields__="*""#;
+        check(&format!("rate({search} [1m])"), &[], Some((search, 60)));
+
+        let sized = r#"{a="b"} | size>1234B"#;
+        let evidence =
+            Evidence::of(&parse(&format!("rate({sized} [1m])")).unwrap(), &Labels::new(), 0).unwrap();
+        assert_eq!(parse(&evidence.query()).unwrap(), parse(sized).unwrap());
     }
 
     #[test]

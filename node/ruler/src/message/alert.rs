@@ -24,6 +24,8 @@ pub fn link(alert: &Alert, external_url: &str) -> String {
     let mut pairs = url::form_urlencoded::Serializer::new(String::new());
     pairs.append_pair("q", &proof.query);
     pairs.append_pair("from", &rfc3339(proof.from)).append_pair("to", &rfc3339(proof.to + 1_000_000));
+    // The web UI then shows the query as a simple search, if it is one.
+    pairs.append_pair("simple", "1");
     format!("{base}/#{}", pairs.finish())
 }
 
