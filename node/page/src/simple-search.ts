@@ -25,7 +25,9 @@ function alternatives(expression: string): string[] {
   return texts.map(escaped).join("|") === expression ? texts : [];
 }
 
-function parse(query: string): Filters | undefined {
+function parse(printed: string): Filters | undefined {
+  // The node puts joined matchers in parentheses. They do not matter, because a filter has only one kind of operator.
+  const query = printed.replace(/("(?:[^"\\]|\\.)*")|\( | \)/g, "$1");
   const matches = [...query.matchAll(MATCHER)];
   if (matches.map(([whole]) => whole).join("") !== query.replace(/\}$/, "")) return undefined;
 

@@ -17,6 +17,8 @@ test("a search survives the conversion to LogQL and back", () => {
 });
 
 test("a filter keeps all its values", () => {
+  assert.deepEqual(simpleSearch('{app="shop"} | ( ( a!="1" , a!="( 2" ) , a!="3" )').kept[1]?.others, ["( 2", "3"]);
+
   for (const source of ["label", "line", "any"] as const) {
     for (const not of [false, true]) {
       const kept = [{ ...SHOP, others: ["a.b", "c|d"], not, source }];
