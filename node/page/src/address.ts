@@ -5,7 +5,7 @@ import { groupNames } from "./charts/measure";
 import { fromTerms } from "./filters";
 import { identity, siteOf, type Line } from "./line";
 import { termOf, type Kept, type Source } from "./query";
-import { simpleSearch } from "./simple-search";
+import { fromLogQL } from "./from-logql";
 import type { Sort } from "./sorting";
 import { DAY, last, readRange, zone, type Range } from "./when";
 
@@ -164,7 +164,7 @@ export function read(hash: string, isFresh: boolean): Search {
   const scope = (["site", "host", "stream"] as const).find((one) => one === get("scope")) ?? "all";
   const [, minus, sortName] = /^(-?)(\w+)$/.exec(get("sort_by")) ?? [];
   return {
-    ...(get("simple") ? simpleSearch(get("q")) : readFilters(given)),
+    ...(get("simple") ? fromLogQL(get("q")) : readFilters(given)),
     range: isRange && !(isFresh && words) ? { words, from, to } : asked,
     view: VIEWS.find((view) => view === get("view")) ?? "lines",
     columns: readColumns(get("columns")),

@@ -1,66 +1,77 @@
-// Recovers the terms and filters of a search from its LogQL, such as the query of an alert.
+// Recovers the search text and the filters from the LogQL that was built from them, so that an alert opens as a simple search.
 
 import type { Filters } from "./address";
-import { escaped, isLogQL, LEVEL, SERVICE, type Kept, type Source } from "./query";
+import { escaped, FIELDS_STAGE, isLogQL, LEVEL, SERVICE, type Kept } from "./query";
 
-const STRING = /"(?:[^"\\]|\\.)*"/g;
-const CONDITION = new RegExp(`(\\w+) ?(==?|!=|=~|!~) ?(${STRING.source})`, "g");
-/** The supported queries, with `@` for each condition. */
-const SHAPE = /^\{(@(?:,@)*)\}(?:\|@(?:or@)*)*$/;
+/** A matcher with the text before it. Earlier releases print the search stages with `==`. */
+const MATCHER = /(^\{|, | (?:or|and|,) |\}? \| (?:drop )?)(\w+)(==|=~|!~|!=|=)("(?:[^"\\]|\\.)*")/gy;
 
-function filterOf(name: string, operator: string, text: string, source: Source): Kept | undefined {
-  const not = operator.startsWith("!");
-  if (!operator.endsWith("~")) return { name, value: text, not, source };
-
-  const values = text.split("|").map((part) => part.replace(/\\(.)/g, "$1"));
-  const [value = "", ...others] = values;
-  const isList = source === "label" && others.length > 0 && values.every(Boolean) && values.map(escaped).join("|") === text;
-  return isList ? { name, value, others, not, source } : undefined;
+/** Returns undefined for the escapes that only LogQL has. */
+function unquoted(text: string): string | undefined {
+  try {
+    return JSON.parse(text) as string;
+  } catch {
+    return undefined;
+  }
 }
 
-function parse(query: string): Filters | undefined {
-  const shape = query.replace(CONDITION, "@").replace(/\s/g, "");
-  const labelCount = SHAPE.exec(shape)?.[1]?.split(",").length;
-  if (!labelCount) return undefined;
+/** The texts of an expression that only lists alternatives. */
+function alternatives(expression: string): string[] {
+  const texts = (expression.match(/(?:\\.|[^\\|])+/g) ?? []).map((text) => text.replace(/\\(.)/g, "$1"));
+  return texts.map(escaped).join("|") === expression ? texts : [];
+}
 
-  const separators = shape.split("@");
+function parse(printed: string): Filters | undefined {
+  // The node puts joined matchers in parentheses. They do not matter, because a filter has only one kind of operator.
+  const query = printed.replace(/("(?:[^"\\]|\\.)*")|\( | \)/g, "$1");
+  const matches = [...query.matchAll(MATCHER)];
+  if (matches.map(([whole]) => whole).join("") !== query.replace(/\}$/, "")) return undefined;
+
   const kept: Kept[] = [];
   let text: string | undefined;
-  let source: Source = "line";
-  let hasAllServices = false;
+  let source: Kept["source"] = "label";
+  let selectsAll = false;
+  // The filter that the next matcher can add a value to.
+  let open: Kept | undefined;
+  for (const [, before = "", name = "", operator = "", literal = ""] of matches) {
+    const value = unquoted(literal);
+    const not = operator.startsWith("!");
+    if (value === undefined || (before === ", " && source !== "label")) return undefined;
+    if (before.startsWith("}")) source = "line";
 
-  for (const [index, [, name = "", operator = "", literal = ""]] of [...query.matchAll(CONDITION)].entries()) {
-    const value = JSON.parse(literal) as string;
-    const isLabel = index < labelCount;
-    const isEqual = /^=+$/.test(operator);
-    const isAlone = separators[index + 1] !== "or";
+    const previous: Kept | undefined = open;
+    open = undefined;
 
-    if (separators[index] === "or") {
-      const previous = kept.pop();
-      if (previous?.name !== name || previous.not || !previous.value || !isEqual || !value) return undefined;
-      kept.push({ ...previous, others: [...(previous.others ?? []), value] });
-    } else if (isLabel && name + operator + value === `${SERVICE}=~.+`) hasAllServices = true;
-    else if (/^__search\d*__$/.test(name) && isEqual && isAlone && text === undefined) text = value;
-    else if (name === "__fields__" && value === "*" && isAlone && kept.every((one) => one.source === "label")) source = "any";
-    else {
-      const filter = filterOf(name, operator, value, isLabel ? "label" : source);
-      if (!filter || name.startsWith("__")) return undefined;
-      kept.push(filter);
+    if (operator === "=~" && source === "label" && name === SERVICE && value === ".+") {
+      selectsAll = true;
+    } else if (operator.endsWith("~")) {
+      const [first = "", ...others] = alternatives(value);
+      if (source !== "label" || !others.length) return undefined;
+      kept.push({ name, value: first, others, not, source });
+    } else if (/^ (or|and|,) $/.test(before)) {
+      if (previous?.name !== name || previous.not !== not || not === (before === " or ")) return undefined;
+      if (!previous.value || !value) return undefined;
+      open = { ...previous, others: [...previous.others ?? [], value] };
+      kept[kept.length - 1] = open;
+    } else if (before.endsWith("drop ")) {
+      if (not || value) return undefined;
+    } else if (before === "} | " && /^__search\d*__$/.test(name) && !not) {
+      text = value;
+    } else if (` | ${name}=${literal}` === FIELDS_STAGE && !not) {
+      // A search extracts fields before all filters, so an earlier filter would match more lines.
+      if (kept.some((one) => one.source === "line" && one.name !== LEVEL)) return undefined;
+      source = "any";
+    } else if (name.startsWith("__") || (name === LEVEL && text === undefined)) {
+      return undefined;
+    } else if (!kept.some((one) => one.name === name && one.value === value && !one.others && !one.not && !not && value)) {
+      open = { name, value, not, source };
+      kept.push(open);
     }
   }
 
-  // A search has its own definition of levels.
-  const changesLevels = text === undefined && kept.some(({ name }) => name === LEVEL);
-  const hasStreams = hasAllServices || kept.some((one) => one.source === "label" && !one.not && one.value);
-  return hasStreams && !changesLevels && !isLogQL(text ?? "") ? { text: text ?? "", kept } : undefined;
+  const needsAll = !kept.some((one) => one.source === "label" && !one.not && one.value);
+  return selectsAll === needsAll && !isLogQL(text ?? "") ? { text: text ?? "", kept } : undefined;
 }
 
-/** A query that no search can express stays as it is. */
-export function fromLogQL(query: string): Filters {
-  try {
-    return parse(query) ?? { text: query, kept: [] };
-  } catch {
-    // LogQL has more escapes than JSON.
-    return { text: query, kept: [] };
-  }
-}
+/** The simple search that selects the same lines as a query, or else the query itself. */
+export const fromLogQL = (query: string): Filters => parse(query) ?? { text: query, kept: [] };

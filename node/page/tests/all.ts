@@ -13,7 +13,7 @@ import "./condition";
 import "./dashboards";
 import "./download";
 import "./anchors";
-import "./simple-search";
+import "./from-logql";
 import "./sites";
 import "./summary";
 import "./patterns";

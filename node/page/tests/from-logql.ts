@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { read } from "../src/address";
 import { logql, type Kept } from "../src/query";
-import { simpleSearch } from "../src/simple-search";
+import { fromLogQL } from "../src/from-logql";
 
 const SHOP: Kept = { name: "app", value: "shop", not: false, source: "label" };
 
@@ -12,17 +12,17 @@ test("a search survives the conversion to LogQL and back", () => {
   const pieces = ["", "a", "\"", "\\", "}", " | b=", ", ", "é", "\n", "__search__"];
   for (const value of pieces.flatMap((one) => pieces.map((other) => one + other))) {
     const filters: Kept[][] = [[], [SHOP], [{ ...SHOP, value, not: true }], [{ ...SHOP, value, source: "line" }], [SHOP, { name: "user", value, not: true, source: "any" }]];
-    for (const kept of filters) assert.deepEqual(simpleSearch(logql(value, kept)), { text: value.trim(), kept });
+    for (const kept of filters) assert.deepEqual(fromLogQL(logql(value, kept)), { text: value.trim(), kept });
   }
 });
 
 test("a filter keeps all its values", () => {
-  assert.deepEqual(simpleSearch('{app="shop"} | ( ( a!="1" , a!="( 2" ) , a!="3" )').kept[1]?.others, ["( 2", "3"]);
+  assert.deepEqual(fromLogQL('{app="shop"} | ( ( a!="1" , a!="( 2" ) , a!="3" )').kept[1]?.others, ["( 2", "3"]);
 
   for (const source of ["label", "line", "any"] as const) {
     for (const not of [false, true]) {
       const kept = [{ ...SHOP, others: ["a.b", "c|d"], not, source }];
-      assert.deepEqual(simpleSearch(logql("x", kept)), { text: "x", kept });
+      assert.deepEqual(fromLogQL(logql("x", kept)), { text: "x", kept });
     }
   }
 });
@@ -40,5 +40,5 @@ test("other queries stay as they are", () => {
     "", "timeout", '{a=~"b|c.*"}', '{a="b"} |= "c"', '{a="b"} | json | c="d"', '{a="b"} | c="d" or e="f"', '{a="\\x00"}', '{a="b"} | drop c="d"',
     '{a="b"} | detected_level="error"', '{a="b"} | c="d" | __fields__="*" | e="f"', '{a="b"} | __search__="c" | __search__="d"',
     '{a="b"} | __search__="{c="', '{service_name=~".+", a="b"}', 'rate({a="b"}[1m])',
-  ]) assert.deepEqual(simpleSearch(text), { text, kept: [] });
+  ]) assert.deepEqual(fromLogQL(text), { text, kept: [] });
 });
