@@ -20,7 +20,8 @@ use super::{DAY_S, SECOND_NS};
 
 const CLIENTS: usize = 60_000;
 const USERS: usize = 900;
-const NOUN: &str = "{order|product|cart|customer|invoice|payment|shipment|review|coupon|article|category|refund|address|report|image|offer}";
+const NOUN: &str = "{order|product|cart|customer|invoice|payment|shipment|review|coupon|article|\
+                    category|refund|address|report|image|offer}";
 const PATHS: [&str; 4] = [
     "/{noun}s/{1-90000}",
     "/static/{noun}.{hex}{hex}.{js|css|png|webp}",
