@@ -67,6 +67,9 @@ impl SeriesLabels {
 
     /// Only the labels whose name passes.
     pub fn filtered(&self, keep: impl Fn(&str) -> bool) -> Self {
+        if self.iter().all(|(name, _)| keep(name)) {
+            return self.clone();
+        }
         self.iter().filter(|(name, _)| keep(name)).collect()
     }
 

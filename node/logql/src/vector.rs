@@ -44,22 +44,29 @@ pub(crate) fn aggregate(
 }
 
 fn group(grouping: Option<&Grouping>, input: StepMatrix) -> Groups {
-    let mut groups = Groups::new();
-    for series in input.series {
-        groups.entry(key(grouping, &series.labels)).or_default().push(series);
+    let no_labels = SeriesLabels::default();
+    let key_of = |series: &StepSeries| {
+        grouping.map_or_else(|| no_labels.clone(), |grouping| key(grouping, &series.labels))
+    };
+    let mut keyed = Vec::from_iter(input.series.into_iter().map(|series| (key_of(&series), series)));
+    // The keys are usually in order already, so this is much faster than inserting each into the map.
+    keyed.sort_by(|a, b| a.0.cmp(&b.0));
+
+    let mut groups: Vec<(SeriesLabels, Vec<StepSeries>)> = Vec::new();
+    for (key, series) in keyed {
+        match groups.last_mut() {
+            Some((last, members)) if *last == key => members.push(series),
+            _ => groups.push((key, vec![series])),
+        }
     }
-    groups
+    Groups::from_iter(groups)
 }
 
 /// The labels of the group a series belongs to.
-fn key(grouping: Option<&Grouping>, labels: &SeriesLabels) -> SeriesLabels {
-    match grouping {
-        None => SeriesLabels::default(),
-        Some(Grouping { without, labels: listed }) => {
-            let kept = labels.filtered(|name| listed.iter().any(|label| label == name) != *without);
-            if *without { kept.without_empty() } else { kept }
-        }
-    }
+fn key(Grouping { without, labels: listed }: &Grouping, labels: &SeriesLabels) -> SeriesLabels {
+    let kept = labels.filtered(|name| listed.iter().any(|label| label == name) != *without);
+
+    if *without { kept.without_empty() } else { kept }
 }
 
 #[cfg(test)]

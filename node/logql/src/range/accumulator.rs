@@ -1,6 +1,8 @@
 //! Accumulates the lines of one leaf and turns them into series.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+
+use foldhash::fast::RandomState;
 
 use super::cell::{Bytes, Cell as _, Count, Placed};
 use super::cells::{Cells, Kind, with_cell};
@@ -33,7 +35,8 @@ pub struct Accumulator {
     pub(super) windows: Windows,
     limits: EvalLimits,
     pub(super) series: Vec<Entry>,
-    by_hash: BTreeMap<u64, Vec<u32>>,
+    /// By hash and by the number of earlier series with that hash. The map is never iterated.
+    by_hash: HashMap<(u64, u32), u32, RandomState>,
     /// The bytes counted toward the state limit.
     bytes: usize,
     /// The memory in use: the state, and the overhead that the limit does not count.
@@ -79,7 +82,7 @@ impl Accumulator {
             windows,
             limits,
             series: Vec::new(),
-            by_hash: BTreeMap::new(),
+            by_hash: HashMap::default(),
             bytes: 0,
             memory: Reservation::default(),
             origin: 0,
@@ -146,17 +149,17 @@ impl Accumulator {
         hash: u64,
         labels: impl Iterator<Item = (&'a str, &'a str)> + Clone,
     ) -> Result<SeriesId, EvalError> {
-        let found = self
-            .by_hash
-            .get(&hash)
-            .and_then(|ids| ids.iter().find(|&&id| self.series[id as usize].labels.is(labels.clone())));
-        match found {
-            Some(&id) => Ok(SeriesId(id)),
-            None => self.insert(hash, labels.collect()),
+        let mut key = (hash, 0);
+        while let Some(&id) = self.by_hash.get(&key) {
+            if self.series[id as usize].labels.is(labels.clone()) {
+                return Ok(SeriesId(id));
+            }
+            key.1 += 1;
         }
+        self.insert(key, labels.collect())
     }
 
-    fn insert(&mut self, hash: u64, labels: SeriesLabels) -> Result<SeriesId, EvalError> {
+    fn insert(&mut self, key: (u64, u32), labels: SeriesLabels) -> Result<SeriesId, EvalError> {
         let limit = self.limits.leaf_series_max;
         let id = u32::try_from(self.series.len()).map_err(|_| EvalError::TooManyGroups { limit })?;
         if self.series.len() >= limit {
@@ -165,8 +168,8 @@ impl Accumulator {
         self.charge(labels.joined_bytes() + SERIES_BYTES)?;
         let windows = if self.series.is_empty() { self.windows.bytes() } else { 0 };
         self.memory.grow(windows + SERIES_OVERHEAD_BYTES)?;
-        self.series.push(Entry { labels, hash, cells: self.kind.cells(), is_recorded: false });
-        self.by_hash.entry(hash).or_default().push(id);
+        self.series.push(Entry { labels, hash: key.0, cells: self.kind.cells(), is_recorded: false });
+        self.by_hash.insert(key, id);
         Ok(SeriesId(id))
     }
 
