@@ -75,6 +75,10 @@ impl IpMatcher {
 
     fn is_in(&self, text: &[u8], reads_mapped: bool) -> bool {
         let Some((from, to)) = &self.range else { return false };
+        if from.is_ipv4() && !text.contains(&b'.') {
+            return false;
+        }
+
         // Families do not mix: all IPv4 addresses sort before all IPv6 ones.
         let fits = |address: IpAddr| *from <= address && address <= *to;
         let mut at = 0;

@@ -125,22 +125,26 @@ impl Aggregation<'_, '_> {
         let constants: Vec<Option<u32>> = columns.iter().map(|column| only_code(*column)).collect();
         let mut tally = Tally::new(key.map_or(0, C::distinct) as usize + 1);
         let mut known = vec![None; tally.lines.len()];
+        let is_match = |code: &u32| truths.is_none_or(|truths| truths[*code as usize] == Truth::Yes);
 
         for (interval, rows) in intervals {
             match (key, key.and_then(C::rows_by_code).filter(|_| rows.len() == block_rows)) {
                 (None, _) => tally.add(0, 0, rows.len() as u32),
-                (_, Some(counts)) => {
-                    (0_u32..).zip(counts).for_each(|(code, lines)| tally.add(code, 0, *lines))
-                }
-                (Some(key), None) => key.codes()[rows.clone()].iter().for_each(|code| tally.add(*code, 0, 1)),
+                (_, Some(counts)) => (0_u32..)
+                    .zip(counts)
+                    .filter(|(code, _)| is_match(code))
+                    .for_each(|(code, lines)| tally.add(code, 0, *lines)),
+                (Some(key), None) => key.codes()[rows.clone()]
+                    .iter()
+                    .copied()
+                    .filter(is_match)
+                    .for_each(|code| tally.add(code, 0, 1)),
             }
 
             for (code, _, lines) in tally.drain() {
-                if truths.is_none_or(|truths| truths[code as usize] == Truth::Yes) {
-                    let codes = |column: usize| constants[column].unwrap_or(code);
-                    let sample = self.sample(&mut known[code as usize], columns, &codes, None)?;
-                    self.counts.extend(sample.map(|(series, _)| (series, *interval, lines)));
-                }
+                let codes = |column: usize| constants[column].unwrap_or(code);
+                let sample = self.sample(&mut known[code as usize], columns, &codes, None)?;
+                self.counts.extend(sample.map(|(series, _)| (series, *interval, lines)));
             }
         }
         Ok(())

@@ -26,6 +26,7 @@ use grapevine_logql::columns::{ColumnPlan, RowsNeeded};
 use grapevine_logql::plan::Leaf;
 use grapevine_logql::range::Accumulator;
 use grapevine_logql::reservation::Reservation;
+use grapevine_logql::search;
 use grapevine_storage::columns::Codec;
 
 use self::cache::ColumnCache;
@@ -57,6 +58,8 @@ pub(crate) struct ColumnScan {
     /// Whether a line filter spares most lines from being parsed, so that building columns would slow the query down.
     has_line_filter: bool,
     words: Option<Arc<WordFilter>>,
+    /// Whether a search requires text by which Bloom filters may exclude chunks.
+    has_literal: bool,
     cache: Arc<ColumnCache>,
     packs: Arc<Packs>,
     options: OptionsOf,
@@ -106,6 +109,10 @@ impl ColumnScan {
                 || stages.iter().any(|stage| matches!(stage, Stage::LineFilter(_))),
             plan: plan.map(Arc::new),
             not_aggregated: None,
+            has_literal: stages
+                .iter()
+                .filter_map(search::text_of)
+                .any(|text| !search::required(text).is_empty()),
             words: WordFilter::of(stages).map(Arc::new),
             cache: querier.columns.clone(),
             packs: querier.packs.clone(),
@@ -123,8 +130,8 @@ impl ColumnScan {
     /// # Errors
     /// The query has reached a limit.
     pub(crate) fn scan_cached(&self, work: &ScanTask, state: &mut ScanState<'_>) -> Result<bool, QueryError> {
-        // The Bloom filter of a local chunk excludes a rare word sooner.
-        if self.words.is_some() && !self.packs.is_remote() {
+        // The Bloom filter of a local chunk excludes a rare value sooner.
+        if self.has_literal && !self.packs.is_remote() {
             return Ok(false);
         }
 
