@@ -84,6 +84,12 @@ impl ValuesBuilder {
         self.codes.push(code);
     }
 
+    /// The number of distinct values so far.
+    #[doc(hidden)]
+    pub fn distinct(&self) -> usize {
+        self.hashes.len()
+    }
+
     /// The size of the distinct values so far.
     #[doc(hidden)]
     pub fn value_bytes(&self) -> usize {

@@ -7,11 +7,14 @@ use grapevine_logql::level::LevelSources;
 use grapevine_storage::columns::{Codec, ValuesBuilder, encode_bundle, encode_timestamps};
 use grapevine_storage::pack::FormatError;
 
-use super::common::CommonBuilder;
+use super::common::{CommonBuilder, SMALL_BYTES};
 use super::lines::BlockLines;
 use super::records::{BlockRecords, LAYOUT, Needs, Records, SHAPES, TIMESTAMPS, find, key_of};
 use crate::response::result::Stats;
 use crate::select::stored_blocks::StoredBlock;
+
+/// The messages and the shapes each take at most this percentage of their compressed block. Free text needs more.
+const TEXT_PERCENT_MAX: usize = 25;
 
 /// Buffers for extracting columns.
 #[derive(Debug, Default)]
@@ -59,7 +62,7 @@ impl BlockBuilder {
         self.lines.begin(block, stats)?;
         self.lines.inflate(block, stats)?;
 
-        let mut built = self.common_columns(levels);
+        let mut built = self.common_columns(block, levels);
         for needs in queries {
             let records = BlockRecords::load(needs, None, &mut |key| find(&built, key));
             built.extend(self.own_columns(block, needs, &records, stats)?);
@@ -67,7 +70,7 @@ impl BlockBuilder {
         Ok(encode_bundle(&built))
     }
 
-    fn common_columns(&mut self, levels: Option<&LevelSources>) -> Records {
+    fn common_columns(&mut self, block: &StoredBlock, levels: Option<&LevelSources>) -> Records {
         let lines = &self.lines;
         let rows = lines.places.len();
         if (0..rows).any(|row| lines.line(row).is_none()) {
@@ -85,6 +88,11 @@ impl BlockBuilder {
 
         let mut built = self.common.finish(&columns, rows, &mut self.codec);
         built.extend(self.common.shapes(lines, &mut self.codec).map(|record| (*SHAPES, record)));
+
+        let of_text = [key_of(&columns.names()[1]), *SHAPES];
+        let bytes_max = 2 * SMALL_BYTES
+            + (block.header.member_length as usize + block.column.len()) / 100 * TEXT_PERCENT_MAX;
+        built.retain(|(key, record)| record.len() <= bytes_max || !of_text.contains(key));
         built
     }
 

@@ -14,9 +14,12 @@ const VALUE_BYTES_PER_LINE_MAX: usize = 12;
 const FIELDS_MAX: usize = 128;
 const FIELD_BYTES_MAX: usize = 96 << 10;
 /// The distinct shapes of a block take at most this percentage of its text. With more, searching the text is nearly as fast.
-const SHAPES_PERCENT_MAX: usize = 25;
+const SHAPES_PERCENT_MAX: usize = 50;
+/// The shapes are given up early if the first rows have nearly as many, as in an access log with varied paths and browsers.
+const SAMPLE_ROWS: usize = 256;
+const SAMPLE_SHAPES_MAX: usize = 224;
 /// Distinct values of this size are always kept, so that the limits above do not depend on chance in a small block.
-const SMALL_BYTES: usize = 512;
+pub(super) const SMALL_BYTES: usize = 512;
 
 /// Buffers that are kept from block to block.
 #[derive(Debug, Default)]
@@ -71,7 +74,9 @@ impl CommonBuilder {
             pairs.clear();
             pairs.extend(lines.metadata.pairs(row));
             self.values.push(Some(&self.shapes.read(lines.line(row)?, &pairs)));
-            if self.values.value_bytes() > bytes_max {
+            if self.values.value_bytes() > bytes_max
+                || row < SAMPLE_ROWS && self.values.distinct() > SAMPLE_SHAPES_MAX
+            {
                 return None;
             }
         }
