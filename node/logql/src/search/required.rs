@@ -62,10 +62,18 @@ fn of(condition: &Condition, formats: &Formats) -> Vec<Required> {
 /// Requires a text, or else an escape of one of its non-ASCII characters.
 fn literal(text: &str, may_be_in_label: bool) -> Option<Required> {
     let start: String = text.chars().take(LITERAL_CHARACTERS_MAX).collect();
-    let escapable = start.chars().filter(|c| !c.is_ascii()).flat_map(|c| c.to_uppercase().chain([c]));
+    let escapable = start
+        .chars()
+        .filter(|c| !c.is_ascii())
+        .flat_map(|c| c.to_uppercase().chain([c]).chain(other_capital(c)));
     let escapes: BTreeSet<String> = escapable.map(escape_start).collect();
     let any_of = [start].into_iter().chain(escapes).collect();
     (!text.is_empty()).then_some(Required { any_of, may_be_in_label })
+}
+
+/// The character that has this lower case without being its upper case, such as the signs for ohm and angstrom.
+fn other_capital(lower: char) -> Option<char> {
+    ['\u{2126}', '\u{212b}', '\u{1e9e}'].into_iter().find(|capital| capital.to_lowercase().eq([lower]))
 }
 
 /// Joins the most selective requirement of each alternative.

@@ -70,6 +70,14 @@ fn a_pattern_selects_the_lines_with_its_message() {
 }
 
 #[test]
+fn the_escaped_sign_of_a_unit_is_not_pruned() {
+    for (search, line) in [("47ω", r"47\u2126"), ("47\u{212b}", r"47\u212b")] {
+        check(search, &[line], &["47"]);
+        assert!(required(search)[0].any_of.iter().any(|literal| line.contains(literal)), "{search}");
+    }
+}
+
+#[test]
 fn large_integers_are_compared_exactly() {
     let [below, equal, above] =
         ["v=1763556497161513789", r#"{"v":1763556497161513790}"#, "v=1763556497161513791"];
