@@ -32,8 +32,10 @@ const WARNINGS_MAX: usize = 4;
 /// How long a push may take when it must succeed.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The query reads every line, but returns only its number. It uses the columns that were built in the background.
-const QUERY: &str =
-    r#"{app="mill"} |= "line=" | logfmt | n="1" | keep app, unit | line_format "{{ __line__ | trunc 12 }}""#;
+const QUERY: &str = concat!(
+    r#"{app="mill"} |= "line=" | __search__="line" | logfmt | n="1" | keep app, unit"#,
+    r#" | line_format "{{ __line__ | trunc 12 }}""#
+);
 
 #[derive(Debug, Default)]
 pub(super) struct Clients {
