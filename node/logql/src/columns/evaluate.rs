@@ -88,7 +88,7 @@ impl ColumnPlan {
     pub fn stream(&self, labels: &[(&str, &str)], options: &Options) -> StreamColumns<'_> {
         let (pipeline, value_label) = match &self.goal {
             Goal::Samples { scan, value_label } => (scan.pipeline(), value_label.as_deref()),
-            Goal::Rows(pipeline) => (pipeline, None),
+            Goal::Rows(pipeline) => (&**pipeline, None),
         };
         let levels = options.levels.as_ref();
         let own_level = levels.and_then(|levels| levels.of_labels(labels.iter().copied()));

@@ -126,7 +126,7 @@ pub(super) enum Goal {
         value_label: Option<String>,
     },
     /// The rows that pass these label filters.
-    Rows(Pipeline),
+    Rows(Box<Pipeline>),
 }
 
 impl Goal {
@@ -225,7 +225,7 @@ impl ColumnPlan {
         let pipeline = Pipeline::compile_asking(Asked::InTurn, &kept, &Wanted::Only(BTreeSet::new()))
             .map_err(|_| RowsNeeded::Stage)?;
         let (names, sources) = sources(&pipeline, &kept)?;
-        Self::new(Goal::Rows(pipeline), sources, names, &kept)
+        Self::new(Goal::Rows(pipeline.into()), sources, names, &kept)
     }
 
     /// The plans that read only the level: that of LogQL, and that of a search.
@@ -246,7 +246,12 @@ impl ColumnPlan {
             pipeline.search().into_iter().flat_map(|search| &search.fields).cloned().map(Source::Search);
         let sources =
             [Source::SearchLevel, Source::Message].into_iter().chain(fields).take(COLUMNS_MAX).collect();
-        ColumnPlan { goal: Goal::Rows(pipeline), sources, names: BTreeSet::new(), required: Vec::new() }
+        ColumnPlan {
+            goal: Goal::Rows(pipeline.into()),
+            sources,
+            names: BTreeSet::new(),
+            required: Vec::new(),
+        }
     }
 
     fn new(
