@@ -73,6 +73,8 @@ pub(super) fn write(
         return false;
     }
 
+    // The prefix of PostgreSQL can start with a pair too.
+    let is_structured = is_structured && meaning.format != b"postgresql";
     let is_packet = matches!(meaning.format, b"netfilter" | b"filterlog")
         || matches!(meaning.action, b"block" | b"allow") && !meaning.destination.is_empty();
     if is_packet || is_structured || matches!(meaning.format, b"windows" | b"cef") {

@@ -5,6 +5,8 @@
 
 mod known;
 mod template;
+#[cfg(test)]
+mod tests;
 mod words;
 
 pub use self::template::{ANY_WORD, Template, is_word, tokens};
@@ -45,8 +47,9 @@ pub(crate) fn write(line: &[u8], field: Option<&[u8]>, event: Option<(&Event, &F
 
     let text = event.map_or(line, |(event, _)| event.message()).trim_ascii_start();
     let field = field.filter(|field| !field.is_empty());
-    let is_structured = starts_with_pair(text)
-        || text.strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""));
+    let record = without_time(text);
+    let is_structured = starts_with_pair(record)
+        || record.strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""));
 
     let is_known = event.is_some_and(|(event, formats)| {
         event.changes_fields(formats) && known::write(event, formats, is_structured, field, out)
@@ -55,10 +58,20 @@ pub(crate) fn write(line: &[u8], field: Option<&[u8]>, event: Option<(&Event, &F
         match field {
             _ if !is_structured => words::push_text(text, out),
             Some(field) => words::push_text(field, out),
-            None => words::push_keys(text, out),
+            None => words::push_keys(record, out),
         }
     }
 
     words::finish(out);
     assert!((1..=MESSAGE_BYTES_MAX).contains(&out.len()));
+}
+
+/// Skips up to two words that start with a digit, as a date and a time do.
+fn without_time(text: &[u8]) -> &[u8] {
+    (0..2).fold(text, |text, _| match text {
+        [b'0'..=b'9', ..] => {
+            text.iter().take(40).position(|byte| *byte == b' ').map_or(text, |end| &text[end + 1..])
+        }
+        _ => text,
+    })
 }
