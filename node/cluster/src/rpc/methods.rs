@@ -148,7 +148,7 @@ pub const FORMATS: Method = first(106);
 // Release 0.4.0 used method 107.
 /// Announces packs that were deleted without a replacement.
 pub const DELETED_PACKS: Method = first(108);
-/// Counts the messages, labels and fields of one period of a comparison.
+/// The predecessor of [`COUNT_MESSAGES`] in release 0.4.0, which had other messages. It is rejected with an explanation.
 pub const COUNT_CHANGES: Method = first(109);
 /// Returns a digest of the entries of each stream in a pack.
 #[doc(hidden)]
@@ -165,6 +165,9 @@ pub const HOSTS: Method = first(113);
 /// Syncs what the nodes have seen of hosts.
 #[doc(hidden)]
 pub const HOST_SIGHTINGS: Method = first(114);
+/// Counts the messages, labels and fields of each source in one period.
+#[doc(hidden)]
+pub const COUNT_MESSAGES: Method = first(115);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -192,6 +195,7 @@ const ADDED: &[Method] = &[
     FIRST_TIMES,
     HOSTS,
     HOST_SIGHTINGS,
+    COUNT_MESSAGES,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -1,217 +1,213 @@
-//! Counts lines for either pass, and writes the query that selects the lines which were counted for a subject.
+//! Counts the rows of a stream by their dictionary codes, so that a text is looked up once for many lines.
 
-use grapevine_logql::ast::{Expr, LabelFilter, LogExpr, MatchOp, Matcher, Stage};
-use grapevine_logql::labels::Category;
-use grapevine_logql::level::LEVEL_LABEL;
-use grapevine_logql::parse::parse_log;
-use grapevine_logql::pipeline::{Outcome, Wanted};
-use grapevine_logql::print::to_query;
-use grapevine_logql::quote::quote;
-use grapevine_logql::re2::{Re2, RegexError};
-use grapevine_logql::search::is_fields_stage;
-use memchr::memmem::Finder;
+use grapevine_logql::value::parse_duration;
+use grapevine_storage::columns::Values;
 
-use super::counts::{Counts, Kind, Period, Subject};
-use super::survey::Survey;
-use super::tally::Tally;
-use super::template::{self, WILDCARD};
+use super::counts::{Counts, WARN_BIT};
+use super::numbers::{RANGES, range_of};
+use super::subquery::{Detail, Pass};
+use super::table::{SERVICE_LABEL, Scale, Source, SourceWriter, Table, VALUE_BYTES_MAX};
+use super::vocabulary::{is_comparable, is_identifier};
+use crate::columns::rows::Rows;
+use crate::patterns::timestamp;
+use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL};
 
-/// The fields that hold the message of a structured line, in order of preference.
-const MESSAGE_FIELDS: [&str; 8] =
-    ["msg", "message", "Message", "MESSAGE", "_message", "_mt", "_m", "short_message"];
-/// The last words of the names of fields whose values change without any cause.
-const VOLATILE_NAMES: [&str; 10] =
-    ["ts", "time", "timestamp", "date", "datetime", "day", "hour", "minute", "pid", "procid"];
-/// A longer value is text, and not something to group by.
-const VALUE_BYTES_MAX: usize = 200;
+/// If a block has more values of a field, only those in at least this fraction of its rows are counted.
+const FREQUENT_ONE_IN: u64 = 64;
 
-/// A log query that also extracts the fields of its lines.
-pub(super) fn with_fields(log: &LogExpr) -> LogExpr {
-    let mut log = log.clone();
-    if !log.stages.iter().any(is_fields_stage) {
-        log.stages.push(Stage::LabelFilter(LabelFilter::Text(equal("__fields__", "*"))));
-    }
-    log
+/// Counts the rows of one stream.
+pub(super) struct Counter<'a> {
+    pass: Pass,
+    labels: &'a [(&'a str, &'a str)],
+    source: Source,
+    /// The lines of each message code in the current interval. All are empty between intervals.
+    messages: Vec<Counts>,
+    /// The codes that have lines in `messages`.
+    used: Vec<u32>,
+    /// The lines of each code of the current field.
+    values: Vec<u64>,
+    buffer: String,
 }
 
-pub(super) fn equal(name: &str, value: &str) -> Matcher {
-    Matcher { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned() }
-}
-
-impl Subject {
-    /// Whether a survey could have this subject. Its name becomes part of a query.
-    pub(super) fn is_valid(&self) -> bool {
-        is_plain_name(&self.name)
-            && (self.kind != Kind::Message
-                || self.value.len() <= template::TEMPLATE_BYTES_MAX + WILDCARD.len())
-    }
-
-    pub(super) fn reads_field(&self) -> bool {
-        self.kind != Kind::Label && !self.name.is_empty()
-    }
-
-    /// The query for a message, with line filters for its longer words, so that the skip indexes apply to a field too.
-    pub(super) fn indexed_query(&self, log: &LogExpr) -> String {
-        let words = self.value.split(|c: char| !c.is_ascii_alphabetic()).filter(|word| word.len() > 3);
-        words.fold(self.query(log), |query, word| query + " |= " + &quote(word))
-    }
-
-    /// The query for the lines that [`Filter::accepts`].
-    pub(super) fn query(&self, log: &LogExpr) -> String {
-        let Subject { kind, name, value } = self;
-        let mut log = if self.reads_field() { with_fields(log) } else { log.clone() };
-        log.selector.extend((*kind == Kind::Label).then(|| equal(name, value)));
-
-        // The usual text is easier to read, but it rounds sizes.
-        let usual = Some(log.to_string()).filter(|text| parse_log(text).is_ok_and(|parsed| parsed == log));
-        let log = usual.unwrap_or_else(|| to_query(&Expr::Log(log)));
-
-        match kind {
-            Kind::Message if name.is_empty() => format!("{log} |~ {}", quote(&template::regex(value))),
-            Kind::Message => format!("{log} | {name}=~{}", quote(&template::regex(value))),
-            Kind::Field => format!("{log} | {name}={}", quote(value)),
-            Kind::Label | Kind::Total => log,
+impl<'a> Counter<'a> {
+    pub(super) fn new(pass: Pass, labels: &'a [(&'a str, &'a str)]) -> Self {
+        let source = Source::of(labels);
+        Counter {
+            pass,
+            labels,
+            source,
+            messages: Vec::new(),
+            used: Vec::new(),
+            values: Vec::new(),
+            buffer: String::new(),
         }
     }
-}
 
-/// Recognizes the lines of a subject.
-struct Filter {
-    subject: Subject,
-    /// For a message: its longest literal, which excludes most lines quickly, and its expression.
-    message: Option<(Finder<'static>, Re2)>,
-}
-
-impl Filter {
-    fn new(subject: &Subject) -> Result<Self, RegexError> {
-        let mut message = None;
-        if subject.kind == Kind::Message {
-            let literals = subject.value.split(WILDCARD).flat_map(|text| text.split(' '));
-            let longest = literals.max_by_key(|text| text.len()).unwrap_or_default();
-            message = Some((Finder::new(longest).into_owned(), Re2::new(&template::regex(&subject.value))?));
-        }
-        Ok(Filter { subject: subject.clone(), message })
-    }
-
-    fn accepts(&self, stream: &[(&str, &str)], line: &Outcome<'_>) -> bool {
-        let Subject { kind, name, value } = &self.subject;
-        let field = || line.labels.get(name).unwrap_or_default();
-
-        match (&self.message, kind) {
-            (Some((literal, regex)), _) => {
-                let text = if name.is_empty() { line.line } else { field().as_bytes() };
-                literal.find(text).is_some() && regex.is_match(text)
-            }
-            (None, Kind::Label) => stream.contains(&(name, value)),
-            (None, Kind::Field) => field() == value,
-            (None, _) => true,
-        }
-    }
-}
-
-/// The counts of one pass over one period. Only one of the two tables is filled.
-#[derive(Debug)]
-pub(super) struct Tables {
-    pub(super) survey: Survey,
-    pub(super) tally: Tally,
-    template: String,
-    matches: Vec<usize>,
-    /// The lines since the last call of [`Counter::end_stream`].
-    stream_lines: Counts,
-}
-
-impl Tables {
-    pub(super) fn new(subjects: usize, bytes_max: usize) -> Self {
-        Tables {
-            survey: Survey::new(bytes_max),
-            tally: Tally::new(subjects),
-            template: String::new(),
-            matches: Vec::new(),
-            stream_lines: Counts::default(),
-        }
-    }
-}
-
-/// Counts the given subjects exactly, or surveys all if none is given.
-pub(super) struct Counter {
-    period: Period,
-    filters: Vec<Filter>,
-}
-
-impl Counter {
-    pub(super) fn new(period: Period, subjects: &[Subject]) -> Result<Self, RegexError> {
-        Ok(Counter { period, filters: subjects.iter().map(Filter::new).collect::<Result<_, _>>()? })
-    }
-
-    /// The fields that the pipeline must extract.
-    pub(super) fn wanted(&self) -> Wanted {
-        let subjects = self.filters.iter().map(|filter| &filter.subject);
-        let names = subjects.filter(|subject| subject.reads_field()).map(|subject| subject.name.clone());
-
-        if self.filters.is_empty() { Wanted::All } else { Wanted::Only(names.collect()) }
-    }
-
-    pub(super) fn add(
-        &self,
-        stream: &[(&str, &str)],
-        timestamp: i64,
-        line: &Outcome<'_>,
-        tables: &mut Tables,
-    ) {
-        let bucket = self.period.bucket(timestamp);
-        if self.filters.is_empty() {
-            return survey_line(line, bucket, tables);
-        }
-
-        tables.matches.clear();
-        tables.matches.extend((0..self.filters.len()).filter(|at| self.filters[*at].accepts(stream, line)));
-        tables.tally.add_line(&tables.matches, timestamp, bucket);
-    }
-
-    /// Counts the labels of the lines that were added since the last call.
-    pub(super) fn end_stream(stream: &[(&str, &str)], tables: &mut Tables) {
-        let lines = std::mem::take(&mut tables.stream_lines);
-        if lines.total() == 0 {
+    pub(super) fn add(&mut self, rows: &Rows, table: &mut Table) {
+        if rows.selected.is_empty() {
             return;
         }
 
-        tables.survey.add(Kind::Total, "", "", &lines);
-        for (name, value) in stream.iter().filter(|(name, _)| is_plain_name(name)) {
-            tables.survey.add(Kind::Label, name, value, &lines);
+        let Pass { period, buckets, detail, .. } = self.pass;
+        let mut writer = table.source(&self.source);
+        self.messages.resize_with(rows.messages.distinct() as usize + 1, Counts::default);
+
+        let mut rest = &rows.selected[..];
+        while let Some(first) = rest.first() {
+            let bucket = period.bucket(rows.timestamps[*first], buckets);
+            let end = period.bucket_start(bucket + 1, buckets);
+            let (interval, later) =
+                rest.split_at(rest.partition_point(|row| rows.timestamps[*row] < end).max(1));
+
+            self.add_messages(rows, interval, bucket, &mut writer);
+            rest = later;
+        }
+
+        if detail == Detail::Fields {
+            self.add_labels(rows.selected.len() as u64, &mut writer);
+            for (name, values) in &rows.fields {
+                let label = name.strip_suffix("_extracted").unwrap_or(name);
+
+                if is_comparable(name) && self.labels.iter().all(|(name, _)| *name != label) {
+                    self.add_field(name, values, &rows.selected, &mut writer);
+                }
+            }
+        }
+    }
+
+    fn add_messages(
+        &mut self,
+        rows: &Rows,
+        interval: &[usize],
+        bucket: usize,
+        writer: &mut SourceWriter<'_>,
+    ) {
+        let codes = rows.messages.codes();
+        for &row in interval {
+            let counts = &mut self.messages[codes[row] as usize];
+            if counts.lines == 0 {
+                counts.first = rows.timestamps[row];
+                self.used.push(codes[row]);
+            }
+
+            let level = level_bit(rows.levels[row]);
+            counts.lines += 1;
+            counts.errors += u64::from(level > WARN_BIT);
+            counts.levels |= level;
+            counts.last = rows.timestamps[row];
+        }
+
+        for code in self.used.drain(..) {
+            let counts = std::mem::take(&mut self.messages[code as usize]);
+            let add = |sum: &mut Counts| {
+                sum.add(&counts);
+                sum.add_to_bucket(bucket, counts.lines as u32);
+            };
+
+            add(&mut writer.counts.total);
+            if code > 0 && self.pass.detail != Detail::Lines {
+                writer.message(rows.messages.text(code, &mut self.buffer), counts.errors > 0, add);
+            }
+        }
+    }
+
+    fn add_labels(&self, lines: u64, writer: &mut SourceWriter<'_>) {
+        let known = [SERVICE_LABEL, SITE_LABEL, FORWARDED_LABEL, &self.source.service.host_label];
+
+        for (name, value) in self.labels {
+            let is_source = known.contains(name) || *value == self.source.service.name;
+
+            if !is_source && is_comparable(name) && value.len() <= VALUE_BYTES_MAX {
+                writer.field(Scale::Label, name, |field| {
+                    field.lines += lines;
+                    field.add_value(value, lines);
+                });
+            }
+        }
+    }
+
+    fn add_field(&mut self, name: &str, values: &Values, selected: &[usize], writer: &mut SourceWriter<'_>) {
+        let codes = values.codes();
+        self.values.clear();
+        self.values.resize(values.distinct() as usize + 1, 0);
+        selected.iter().for_each(|row| self.values[codes[*row] as usize] += 1);
+
+        if !is_identifier(name) {
+            self.take_numbers(name, values, writer);
+        }
+
+        let lines: u64 = self.values[1..].iter().sum();
+        if lines == 0 {
+            return;
+        }
+
+        let is_varied = self.values.iter().filter(|lines| **lines > 0).count() as u64 > FREQUENT_ONE_IN;
+        let lines_min = if is_varied { lines / FREQUENT_ONE_IN + 1 } else { 1 };
+        writer.field(Scale::Text, name, |field| {
+            field.lines += lines;
+
+            for (code, lines) in (0..).zip(&self.values).skip(1).filter(|(_, lines)| **lines >= lines_min) {
+                let text = values.text(code, &mut self.buffer);
+                if (1..=VALUE_BYTES_MAX).contains(&text.len()) && timestamp::length(text.as_bytes()).is_none()
+                {
+                    field.add_value(text, *lines);
+                }
+            }
+        });
+    }
+
+    /// Counts the numbers and durations of the current field, and removes them from its values.
+    fn take_numbers(&mut self, name: &str, values: &Values, writer: &mut SourceWriter<'_>) {
+        let mut scales = [[(0, 0.0); RANGES]; 2];
+
+        for (code, lines) in (0..).zip(&mut self.values).skip(1).filter(|(_, lines)| **lines > 0) {
+            let number = values.number(code).map(|number| (number, false));
+            let Some((number, has_unit)) = number.or_else(|| quantity(values.text(code, &mut self.buffer)))
+            else {
+                continue;
+            };
+
+            let range = &mut scales[usize::from(has_unit)][range_of(number)];
+            range.1 += number * *lines as f64;
+            range.0 += std::mem::take(lines);
+        }
+
+        for (scale, ranges) in [Scale::Number, Scale::Duration].into_iter().zip(&scales) {
+            let lines: u64 = ranges.iter().map(|range| range.0).sum();
+
+            if lines > 0 {
+                writer.field(scale, name, |field| {
+                    field.lines += lines;
+                    (0..)
+                        .zip(ranges)
+                        .filter(|(_, range)| range.0 > 0)
+                        .for_each(|(at, range)| field.add_range(at, *range));
+                });
+            }
         }
     }
 }
 
-fn survey_line(line: &Outcome<'_>, bucket: usize, tables: &mut Tables) {
-    let has_errors = matches!(line.labels.get(LEVEL_LABEL), Some("error" | "critical" | "fatal"));
-    let mut one = Counts { has_errors, ..Counts::default() };
-    one.buckets[bucket] = 1;
-    tables.stream_lines.add(&one);
-
-    let field =
-        |name| line.labels.get(name).filter(|text| !text.is_empty()).map(|text| (name, text.as_bytes()));
-    let (message_name, message) = MESSAGE_FIELDS.into_iter().find_map(field).unwrap_or(("", line.line));
-    template::write(message, &mut tables.template);
-    tables.survey.add(Kind::Message, message_name, &tables.template, &one);
-
-    for label in line.labels.visible().filter(|label| label.category != Category::Stream) {
-        if label.name != message_name && is_comparable(label.name, label.value) {
-            tables.survey.add(Kind::Field, label.name, label.value, &one);
+/// A number or a duration in seconds, and whether it is a duration.
+fn quantity(text: &str) -> Option<(f64, bool)> {
+    match text.as_bytes() {
+        [b'0'..=b'9', .., b's' | b'm' | b'h'] => Some((parse_duration(text).ok()? as f64 / 1e9, true)),
+        [b'0'..=b'9' | b'-', ..] => {
+            Some((text.parse().ok().filter(|number: &f64| number.is_finite())?, false))
         }
+        _ => None,
     }
 }
 
-fn is_comparable(name: &str, value: &str) -> bool {
-    let last_word = name.rsplit('_').next().unwrap_or(name);
-
-    (1..=VALUE_BYTES_MAX).contains(&value.len())
-        && is_plain_name(name)
-        && !VOLATILE_NAMES.iter().any(|volatile| volatile.eq_ignore_ascii_case(last_word))
-        && crate::patterns::timestamp::length(value.as_bytes()).is_none()
-}
-
-fn is_plain_name(name: &str) -> bool {
-    name.len() <= VALUE_BYTES_MAX
-        && !name.starts_with("__")
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+fn level_bit(level: &str) -> u8 {
+    match level {
+        "trace" => 1,
+        "debug" => 1 << 1,
+        "info" => 1 << 2,
+        "warn" => WARN_BIT,
+        "error" => 1 << 4,
+        "critical" => 1 << 5,
+        "fatal" => 1 << 6,
+        _ => 0,
+    }
 }

@@ -1,9 +1,16 @@
 //! What a comparison counts, and how the counts of a period are kept.
 
+use std::ops::Range;
+
 use bincode::{Decode, Encode};
 
-/// The number of intervals of a period. Their counts show how bursty the lines are.
-pub(super) const BUCKETS: usize = 12;
+/// The number of intervals of a period. Their counts show when lines occur, and how bursty they are.
+pub(super) const BUCKETS: usize = 24;
+/// The maximum number of periods in the history, each of which is one interval. With ten minutes each, they exceed a day.
+pub(super) const HISTORY_PERIODS_MAX: usize = 156;
+/// The levels, in the order of their bits in [`Counts::levels`].
+pub(super) const LEVELS: [&str; 7] = ["trace", "debug", "info", "warn", "error", "critical", "fatal"];
+pub(super) const WARN_BIT: u8 = 1 << 3;
 
 /// A time range in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -22,9 +29,38 @@ impl Period {
         Period { start: self.start.saturating_sub(offset), end: self.end.saturating_sub(offset) }
     }
 
-    pub(super) fn bucket(self, timestamp: i64) -> usize {
-        let position = timestamp.saturating_sub(self.start) as f64 / self.length() as f64;
-        ((position * BUCKETS as f64) as usize).min(BUCKETS - 1)
+    /// The interval of a timestamp, if the period is divided into so many.
+    pub(super) fn bucket(self, timestamp: i64, buckets: usize) -> usize {
+        let offset = timestamp.saturating_sub(self.start).max(0) as u128;
+        (offset * buckets as u128 / self.length().max(1) as u128).min(buckets as u128 - 1) as usize
+    }
+
+    /// The first timestamp of an interval.
+    pub(super) fn bucket_start(self, bucket: usize, buckets: usize) -> i64 {
+        let offset = (self.length().max(0) as u128 * bucket.min(buckets) as u128).div_ceil(buckets as u128);
+        self.start.saturating_add(offset as i64)
+    }
+}
+
+/// The periods of a comparison.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timeline {
+    pub(super) selected: Period,
+    pub(super) baseline: Period,
+    /// The number of periods directly before the baseline that were read.
+    pub(super) history_periods: usize,
+    /// How many of them lie before the first line. They say nothing about what is usual.
+    pub(super) empty_periods: usize,
+}
+
+impl Timeline {
+    pub(super) fn history(self) -> Period {
+        let length = self.baseline.length().saturating_mul(self.history_periods as i64);
+        Period { start: self.baseline.start.saturating_sub(length), end: self.baseline.start }
+    }
+
+    pub(super) fn known_periods(self) -> Range<usize> {
+        self.empty_periods..self.history_periods
     }
 }
 
@@ -38,67 +74,106 @@ pub enum Kind {
     Total,
 }
 
-/// The lines that have one message, or one value of a label or a field.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub(super) struct Subject {
-    pub(super) kind: Kind,
-    /// The label or the field. It is empty for a message that is the whole line.
-    pub(super) name: String,
-    /// The value, or the template of a message.
-    pub(super) value: String,
-}
-
-/// The lines of a subject in one period.
-#[derive(Clone, Copy, Debug, Default, Encode, Decode)]
+/// Some lines of one period.
+#[derive(Clone, Debug, Default, Encode, Decode)]
 pub(super) struct Counts {
-    pub(super) buckets: [u64; BUCKETS],
-    /// Whether any has the level `error` or a higher one.
-    pub(super) has_errors: bool,
+    pub(super) lines: u64,
+    /// The lines with the level `error` or a higher one.
+    pub(super) errors: u64,
+    /// One bit for each of [`LEVELS`] that occurs.
+    pub(super) levels: u8,
+    /// The timestamps of the first and the last line, if there are lines.
+    pub(super) first: i64,
+    pub(super) last: i64,
+    /// The lines of each interval. Empty ones at the end are left out.
+    pub(super) buckets: Vec<u32>,
 }
 
 impl Counts {
-    pub(super) fn total(&self) -> u64 {
-        self.buckets.into_iter().fold(0, u64::saturating_add)
+    pub(super) fn bucket(&self, bucket: usize) -> u32 {
+        self.buckets.get(bucket).copied().unwrap_or(0)
     }
 
-    /// The number of intervals that have lines.
-    pub(super) fn bursts(&self) -> u64 {
-        self.buckets.iter().filter(|lines| **lines > 0).count() as u64
+    pub(super) fn chart(&self) -> [u32; BUCKETS] {
+        std::array::from_fn(|bucket| self.bucket(bucket))
     }
 
     pub(super) fn add(&mut self, other: &Counts) {
-        for (own, other) in self.buckets.iter_mut().zip(other.buckets) {
-            *own = own.saturating_add(other);
+        if other.lines == 0 {
+            return;
         }
-        self.has_errors |= other.has_errors;
+
+        self.first = if self.lines == 0 { other.first } else { self.first.min(other.first) };
+        self.last = if self.lines == 0 { other.last } else { self.last.max(other.last) };
+        self.lines = self.lines.saturating_add(other.lines);
+        self.errors = self.errors.saturating_add(other.errors);
+        self.levels |= other.levels;
+
+        for (bucket, lines) in other.buckets.iter().enumerate().rev() {
+            self.add_to_bucket(bucket, *lines);
+        }
+    }
+
+    pub(super) fn add_to_bucket(&mut self, bucket: usize, lines: u32) {
+        if self.buckets.len() <= bucket {
+            self.buckets.reserve_exact(bucket + 1 - self.buckets.len());
+            self.buckets.resize(bucket + 1, 0);
+        }
+        self.buckets[bucket] = self.buckets[bucket].saturating_add(lines);
     }
 }
 
-/// The lines of a subject in both periods.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct CountPair {
+/// The same kind of lines in all periods.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Series {
     pub(super) selected: Counts,
     pub(super) baseline: Counts,
+    pub(super) history: Counts,
 }
 
-impl CountPair {
-    pub(super) fn add(&mut self, other: &CountPair) {
+impl Series {
+    pub(super) fn sum<'a>(parts: impl IntoIterator<Item = &'a Series>) -> Series {
+        let mut sum = Series::default();
+        parts.into_iter().for_each(|part| sum.add(part));
+        sum
+    }
+
+    pub(super) fn add(&mut self, other: &Series) {
         self.selected.add(&other.selected);
         self.baseline.add(&other.baseline);
+        self.history.add(&other.history);
     }
 
     /// The numbers of lines in the selected period and in the baseline.
     pub(super) fn totals(&self) -> (f64, f64) {
-        (self.selected.total() as f64, self.baseline.total() as f64)
+        (self.selected.lines as f64, self.baseline.lines as f64)
+    }
+
+    /// Whether the selected period or the baseline has lines.
+    pub(super) fn is_present(&self) -> bool {
+        self.selected.lines > 0 || self.baseline.lines > 0
     }
 
     pub(super) fn is_rise(&self) -> bool {
-        self.selected.total() > self.baseline.total()
+        self.selected.lines > self.baseline.lines
     }
 
-    /// The factor of the change. It is finite for an empty baseline too.
-    pub(super) fn ratio(&self) -> f64 {
-        let (selected, baseline) = self.totals();
-        (selected + 1.0) / (baseline + 1.0)
+    pub(super) fn is_new(&self) -> bool {
+        self.selected.lines > 0 && self.baseline.lines == 0
+    }
+
+    pub(super) fn is_gone(&self) -> bool {
+        self.selected.lines == 0 && self.baseline.lines > 0
+    }
+
+    /// The earlier periods that have lines. The baseline has the highest number.
+    pub(super) fn earlier_periods(&self) -> impl Iterator<Item = usize> {
+        let history = (0..self.history.buckets.len()).filter(|period| self.history.bucket(*period) > 0);
+        history.chain((self.baseline.lines > 0).then_some(HISTORY_PERIODS_MAX))
+    }
+
+    /// The highest count of an earlier period.
+    pub(super) fn peak(&self) -> u64 {
+        self.history.buckets.iter().map(|lines| u64::from(*lines)).fold(self.baseline.lines, u64::max)
     }
 }

@@ -1,90 +1,96 @@
-//! Joins the templates that differ only in names, such as those of users and hosts, into families.
+//! Joins the messages that differ only in names, such as those of users and hosts, into families.
+//!
+//! Two families differ in their punctuation, or in a word that is constant in both. The template of a family therefore matches no
+//! message of another one, and its count is exact.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::counts::CountPair;
-use super::template::{self, WILDCARD};
+use grapevine_logql::message::{ANY_WORD, PLACEHOLDER, REQUEST_PREFIX, is_word, tokens};
 
-/// A position with this many different words is a variable. Fewer are different messages, as with `up` and `down`.
+use super::vocabulary::is_meaningful;
+
+/// A position with this many different words is a variable. Fewer are different messages.
 const VARIANTS_MIN: usize = 4;
-/// The percentage of the words that all templates of a family share.
+/// A position with this many is a variable even if the messages have little else in common.
+const FREE_TEXT_VARIANTS_MIN: usize = 64;
+/// The percentage of the words that all messages of a family share.
 const SHARED_PERCENT_MIN: usize = 55;
 
-/// The templates of one message.
-pub(super) struct Family<'a> {
-    pub(super) template: String,
-    pub(super) counts: CountPair,
-    pub(super) members: Vec<(&'a str, CountPair)>,
-}
-
 struct Member<'a> {
-    template: &'a str,
-    /// The words and wildcards.
+    text: &'a str,
     words: Vec<&'a str>,
-    counts: CountPair,
 }
 
-/// Divides the templates of each shape at their least variable word, until the rest is one message.
-pub(super) fn group<'a>(templates: &[(&'a str, CountPair)]) -> Vec<Family<'a>> {
-    let mut shapes: BTreeMap<String, Vec<Member<'_>>> = BTreeMap::new();
-    for &(template, counts) in templates {
-        let words = template::tokens(template).filter(|token| template::is_word(token) || *token == WILDCARD);
-        let member = Member { template, words: words.collect(), counts };
-        shapes.entry(template::shape(template)).or_default().push(member);
+/// Divides the messages with the same punctuation at their least variable word, until the rest is one family. Templates of
+/// earlier families may be among the messages.
+pub(super) fn group<'a>(messages: impl Iterator<Item = &'a str>) -> Vec<Vec<&'a str>> {
+    let mut shapes: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for text in messages {
+        let shape = tokens(text).map(|token| if is_word(token) { "w" } else { token });
+        shapes.entry(shape.collect()).or_default().push(text);
     }
 
-    let mut pending: Vec<_> = shapes.into_values().collect();
+    let member =
+        |text: &'a str| Member { text, words: tokens(text).filter(|token| is_word(token)).collect() };
     let mut families = Vec::new();
-    while let Some(members) = pending.pop() {
-        let Some(position) = dividing_position(&members) else {
-            families.push(family_of(&members));
-            continue;
-        };
+    for texts in shapes.into_values() {
+        let mut pending = vec![Vec::from_iter(texts.into_iter().map(member))];
 
-        let mut parts: BTreeMap<&str, Vec<Member<'_>>> = BTreeMap::new();
-        for member in members {
-            parts.entry(member.words[position]).or_default().push(member);
+        while let Some(members) = pending.pop() {
+            let Some(position) = dividing_position(&members) else {
+                families.push(members.iter().map(|member| member.text).collect());
+                continue;
+            };
+
+            let mut parts: BTreeMap<&str, Vec<Member<'_>>> = BTreeMap::new();
+            for member in members {
+                parts.entry(member.words[position]).or_default().push(member);
+            }
+            pending.extend(parts.into_values());
         }
-        pending.extend(parts.into_values());
     }
     families
 }
 
 fn dividing_position(members: &[Member<'_>]) -> Option<usize> {
+    let [first, _, ..] = members else { return None };
     let mut shared = 0;
     let mut varying = Vec::new();
-    for (position, word) in members[0].words.iter().enumerate() {
-        match BTreeSet::from_iter(members.iter().map(|member| member.words[position])).len() {
-            1 => shared += usize::from(*word != WILDCARD),
-            variants => varying.push((variants, position)),
+
+    for (position, word) in first.words.iter().enumerate() {
+        let variants = BTreeSet::from_iter(members.iter().map(|member| member.words[position]));
+
+        if variants.contains(ANY_WORD) {
+            continue;
+        } else if variants.len() == 1 {
+            shared += usize::from(*word != PLACEHOLDER);
+        } else if variants.iter().filter(|word| is_meaningful(word)).count() * 3 >= variants.len() {
+            return Some(position);
+        } else {
+            varying.push((variants.len(), position));
         }
     }
 
     let &(variants, position) = varying.iter().min()?;
-    let is_similar = shared * 100 >= (shared + varying.len()) * SHARED_PERCENT_MIN;
-    // A few lines of a new message must add up, even if they name only two hosts.
-    let is_new_and_rare = members
-        .iter()
-        .all(|member| member.counts.baseline.total() == 0 && member.counts.selected.total() < 3);
-    let is_free_text = shared > 0 && variants >= VARIANTS_MIN.pow(3) && variants * 2 > members.len();
+    let is_similar =
+        variants >= VARIANTS_MIN && shared * 100 >= (shared + varying.len()) * SHARED_PERCENT_MIN;
+    let is_free_text = shared > 0 && variants >= FREE_TEXT_VARIANTS_MIN && variants * 2 > members.len();
+    let is_method =
+        first.text.starts_with(REQUEST_PREFIX) && first.words.len() == 3 && shared == 2 && position == 2;
 
-    let is_family = is_free_text || is_similar && (variants >= VARIANTS_MIN || is_new_and_rare);
-    (!is_family).then_some(position)
+    (!is_similar && !is_free_text && !is_method).then_some(position)
 }
 
-fn family_of<'a>(members: &[Member<'a>]) -> Family<'a> {
-    let mut union = members[0].template.to_owned();
-    let mut counts = CountPair::default();
-    for member in members {
-        union = template::union(&union, member.template);
-        counts.add(&member.counts);
-    }
+/// The template that matches some members of one family.
+pub(super) fn template<'a>(mut members: impl Iterator<Item = &'a str>) -> String {
+    let mut common = Vec::from_iter(tokens(members.next().unwrap_or_default()));
 
-    let mut template = String::new();
-    template::write(union.as_bytes(), &mut template);
-    Family {
-        template,
-        counts,
-        members: members.iter().map(|member| (member.template, member.counts)).collect(),
+    for member in members {
+        for (own, other) in common.iter_mut().zip(tokens(member)) {
+            if *own != other {
+                *own = ANY_WORD;
+            }
+        }
     }
+    common.concat()
 }

@@ -1,121 +1,147 @@
-//! "What changed": compares the lines of a query in a selected period with those in a baseline.
+//! What changed and Patterns: the messages of a selected period by source, compared with those of a baseline.
 //!
-//! 1. A survey of each period counts all messages and values in limited memory. It only nominates candidates.
-//! 2. A second pass counts the candidates in both periods, with the filters of the queries that the result contains. What the
-//!    survey has dropped or grouped badly can thus hide a change, but cannot make a count or the word "new" wrong.
-//! 3. While anything stands out, the same pass reads periods before the baseline, to recognize periodic jobs and bursts.
-//! 4. A new message with few lines is looked up in a much longer period, which the skip indexes make affordable.
+//! 1. One pass over each period counts the messages of each source exactly, and estimates the values of its fields.
+//! 2. One pass over the *history*, the time before the baseline, shows which differences are usual.
+//! 3. The few values and numbers that seem to have changed are counted with the queries of their rows.
+//! 4. The rows are grouped and ordered, and the first ones get a sample line.
 //!
-//! Only this file, `history` and `subquery` do I/O.
+//! Only this file, `coverage` and `subquery` do I/O.
 
-mod candidates;
 mod counter;
 mod counts;
+mod coverage;
 mod families;
-mod history;
+mod fields;
+mod findings;
+mod numbers;
 mod ranking;
+mod released;
 mod report;
+mod selection;
+mod services;
 mod significance;
 pub(crate) mod subquery;
-mod survey;
-mod tally;
-mod template;
+mod table;
 #[cfg(test)]
 mod tests;
+mod vocabulary;
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
 use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_gossip::membership::State;
 use grapevine_logql::ast::LogExpr;
+use grapevine_logql::parse::parse_log;
+use grapevine_logql::reservation::Reservation;
 use grapevine_macros::compile_once;
 use tokio::time::Instant;
 
-use self::candidates::Candidate;
-use self::counts::Subject;
+use self::counts::{BUCKETS, HISTORY_PERIODS_MAX, Timeline};
 pub use self::counts::{Kind, Period};
-use self::ranking::Evidence;
+use self::findings::Finding;
 pub use self::ranking::Verdict;
-pub use self::report::Change;
-use self::subquery::{ChangeSubquery, Pass, PassResult, SURVEY_BYTES_MAX};
-use crate::formats::older_releases::OlderRelease;
+pub use self::released::{Change, ChangeQuery, Comparison};
+pub use self::report::{Assessment, Report, Row};
+use self::significance::RATIO_MIN;
+use self::subquery::{ChangeSubquery, Detail, Pass, TABLE_BYTES_MAX};
+use self::table::Table;
 use crate::response::error::QueryError;
+use crate::response::result::{LogLine, Value};
 use crate::subquery::Subquery;
-use crate::{Querier, QueryContext};
+use crate::{LogQuery, Querier, QueryContext};
 
 const HOUR: i64 = 3_600_000_000_000;
 const DAY: i64 = 24 * HOUR;
 
-/// A request for a comparison.
-#[derive(Clone, Debug)]
-pub struct ChangeQuery {
-    pub log: LogExpr,
-    pub selected: Period,
-    pub baseline: Period,
-    /// Those of [`history_periods`] that the query may read.
-    pub history: Vec<Period>,
-    /// The first of [`lookback_periods`] that the query may read.
-    pub lookback: Option<Period>,
-}
+/// The history is shortened to about this many lines, but not below two periods.
+const HISTORY_LINES: u64 = 3_000_000;
+/// The maximum number of nominations that are counted, and of mere details among them. Each reads its source again.
+const NOMINATIONS_MAX: usize = 12;
+const DETAILS_MAX: usize = 3;
+/// The maximum number of sample lines, their size, and the time for all. Each needs a small query.
+const SAMPLES_MAX: usize = 60;
+const SAMPLE_BYTES_MAX: usize = 1000;
+const SAMPLES_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The result of a comparison.
-#[derive(Clone, Debug, Default)]
-pub struct Comparison {
-    /// The most significant first.
-    pub changes: Vec<Change>,
-    pub count: u64,
-    pub baseline_count: u64,
-    /// The periods before the baseline that were read.
-    pub history: Vec<Period>,
-    /// Whether there were too many messages, label values or changes to consider all.
-    pub is_truncated: bool,
-    /// If there are any, the counts are lower bounds, and nothing is known to be new or gone.
-    pub warnings: Vec<String>,
-}
-
-/// The periods that show what is ordinary: the three before the baseline, and the latest ones before it that have the same
-/// hourly and daily jobs as the selected period.
-pub fn history_periods(selected: Period, baseline: Period) -> Vec<Period> {
-    let offset = selected.start.saturating_sub(baseline.start);
-    let before = |periods: i64| offset.saturating_add(selected.length().saturating_mul(periods));
-    let aligned = |unit: i64| before(1).saturating_add(unit - 1) / unit * unit;
-
-    let offsets = BTreeSet::from([before(1), before(2), before(3), aligned(HOUR), aligned(DAY)]);
-    offsets.into_iter().map(|offset| selected.earlier_by(offset)).filter(|period| period.start >= 0).collect()
-}
-
-/// The periods in which a new message with few lines may be looked up, the longest first.
+/// The choices for the history of a baseline, the longest first. That one includes the daily jobs of the day before.
 pub fn lookback_periods(baseline: Period) -> [Period; 2] {
-    [72, 12].map(|periods| {
+    let periods = ((DAY + 2 * HOUR) / baseline.length().max(1)).clamp(3, HISTORY_PERIODS_MAX as i64);
+
+    [periods, 2].map(|periods| {
         let start = baseline.earlier_by(baseline.length().saturating_mul(periods)).start.max(0);
         Period { start, end: baseline.start }
     })
 }
 
 impl Querier {
-    /// Runs a comparison. All its passes together have one query timeout.
+    /// Compares two periods. It may read one of [`lookback_periods`] too. All passes together have one query timeout.
     #[doc(hidden)]
     #[compile_once]
-    pub async fn changes(
+    pub async fn compare(
         &self,
         context: &QueryContext,
-        query: ChangeQuery,
-    ) -> Result<Comparison, QueryError> {
-        let deadline = Instant::now() + context.timeout;
-        let mut run = Run { querier: self, context, query, deadline, result: Comparison::default() };
+        log: LogExpr,
+        selected: Period,
+        baseline: Period,
+        lookback: Option<Period>,
+    ) -> Result<Report, QueryError> {
+        let mut run = Run::new(self, context, log);
+        let pass = Pass { baseline_start: Some(baseline.start), ..run.pass(selected, Detail::Fields) };
+        let now = run.read_required(run.log.clone(), pass).await?;
+        let before = run.read_required(run.log.clone(), Pass { period: baseline, ..pass }).await?;
 
-        let candidates = run.survey().await?;
-        if run.result.count > 0 {
-            run.check_baseline().await?;
-        }
-        if candidates.iter().any(Candidate::may_have_changed) {
-            run.verify(candidates).await?;
+        run.report.count = now.total().lines;
+        run.report.baseline_count = before.total().lines;
+        run.report.baseline = Some(baseline);
+        if run.report.count > 0 {
+            run.check_baseline(selected, baseline).await?;
         }
 
-        run.name_older_nodes();
-        Ok(run.result)
+        let mut timeline = Timeline { selected, baseline, history_periods: 0, empty_periods: 0 };
+        let history = run.read_history(&mut timeline, lookback).await?;
+        let find = move || {
+            let services = services::join([now, before, history]);
+            Vec::from_iter(services.iter().map(|service| findings::find(service, timeline)))
+        };
+        let found = self.env.exec.run(Lane::Scan, find).await;
+        run.report.is_truncated |= found.iter().any(|(_, is_truncated)| *is_truncated);
+
+        let (mut findings, nominations): (Vec<_>, Vec<_>) = found
+            .into_iter()
+            .flat_map(|(findings, _)| findings)
+            .partition(|finding| finding.subject.is_counted());
+        findings.extend(run.count_nominations(nominations, timeline).await?);
+
+        run.finish(move |log| report::changes(&ranking::rank(findings, timeline), log)).await
+    }
+
+    /// Counts the messages of a period by service. The baseline is left out if it cannot be read whole.
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn messages(
+        &self,
+        context: &QueryContext,
+        log: LogExpr,
+        selected: Period,
+        baseline: Option<Period>,
+    ) -> Result<Report, QueryError> {
+        let mut run = Run::new(self, context, log);
+        let now = run.read_required(run.log.clone(), run.pass(selected, Detail::Messages)).await?;
+
+        let mut before = Table::default();
+        if let Some(period) = baseline
+            && let Some(table) =
+                run.read_optional(run.log.clone(), run.pass(period, Detail::Messages)).await?
+            && table.sources.values().all(|source| !source.lacks_messages)
+        {
+            before = table;
+            run.report.baseline = baseline;
+        }
+
+        run.report.count = now.total().lines;
+        run.report.baseline_count = before.total().lines;
+        run.finish(move |log| report::patterns(&services::join([now, before, Table::default()]), log)).await
     }
 }
 
@@ -123,12 +149,21 @@ impl Querier {
 struct Run<'a> {
     querier: &'a Querier,
     context: &'a QueryContext,
-    query: ChangeQuery,
+    log: LogExpr,
     deadline: Instant,
-    result: Comparison,
+    /// The memory of the tables, and of what is derived from them.
+    memory: Reservation,
+    report: Report,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    fn new(querier: &'a Querier, context: &'a QueryContext, log: LogExpr) -> Self {
+        let deadline = Instant::now() + context.timeout;
+        let log = selection::as_search(log);
+
+        Run { querier, context, log, deadline, memory: budget::reservation(), report: Report::default() }
+    }
+
     /// The context of the next step, with the remaining time.
     fn context(&self) -> QueryContext {
         QueryContext {
@@ -139,87 +174,181 @@ impl Run<'_> {
 
     fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
         for warning in warnings {
-            if !self.result.warnings.contains(&warning) && !planted::is("hides-comparison-warnings") {
-                self.result.warnings.push(warning);
+            if !self.report.warnings.contains(&warning) && !planted::is("hides-comparison-warnings") {
+                self.report.warnings.push(warning);
             }
         }
     }
 
+    fn pass(&self, period: Period, detail: Detail) -> Pass {
+        let table_bytes = TABLE_BYTES_MAX.min(self.querier.env.exec.budget().query_bytes_max() / 12);
+        Pass { period, buckets: BUCKETS, detail, table_bytes, baseline_start: None }
+    }
+
     async fn read(
-        &self,
-        period: Period,
-        subjects: &[Subject],
-    ) -> Result<(PassResult, Vec<String>), QueryError> {
-        let ChangeQuery { log, baseline, .. } = &self.query;
-        let (querier, context) = self.querier.route(&self.context(), [&log.selector[..]])?;
-
-        let survey_bytes = SURVEY_BYTES_MAX.min(querier.env.exec.budget().query_bytes_max() / 32);
-        let reads_fields = subjects.is_empty() || subjects.iter().any(Subject::reads_field);
-        let subquery = ChangeSubquery {
-            log: if reads_fields { counter::with_fields(log) } else { log.clone() },
-            pass: Pass { period, subjects: subjects.to_vec(), survey_bytes, baseline_start: baseline.start },
-        };
-
+        &mut self,
+        context: QueryContext,
+        subquery: ChangeSubquery,
+    ) -> Result<(Table, Vec<String>), QueryError> {
+        let (querier, context) = self.querier.route(&context, [&subquery.log.selector[..]])?;
         let result = Box::pin(querier.look_up(&context, subquery.range(), &subquery)).await?;
-        Ok((result.found, result.warnings))
+
+        self.memory.grow(3 * result.found.table.bytes())?;
+        Ok((result.found.table, result.warnings))
     }
 
-    /// Reads the selected period and the baseline.
-    async fn read_both(&mut self, subjects: &[Subject]) -> Result<[PassResult; 2], QueryError> {
-        let (selected, warnings) = self.read(self.query.selected, subjects).await?;
+    /// Reads counts that the result contains.
+    async fn read_required(&mut self, log: LogExpr, pass: Pass) -> Result<Table, QueryError> {
+        let (table, warnings) = self.read(self.context(), ChangeSubquery { log, pass }).await?;
         self.warn(warnings);
 
-        let (baseline, warnings) = self.read(self.query.baseline, subjects).await?;
-        self.warn(warnings);
-        Ok([selected, baseline])
+        if table.sources.values().any(|source| source.lacks_messages) {
+            self.warn(["there are too many different messages to count all; narrow the search".to_owned()]);
+        }
+        self.report.is_truncated |=
+            table.sources.values().any(|source| source.lacks_messages || source.lacks_fields);
+        Ok(table)
     }
 
-    async fn survey(&mut self) -> Result<Vec<Candidate>, QueryError> {
-        let mut both = self.read_both(&[]).await?;
-        let is_truncated = both.iter().any(|one| one.tables.survey.is_truncated);
-        let _working = budget::reserve(both.iter().map(|one| 4 * one.tables.survey.bytes()).sum())?;
+    /// Reads counts that only refine the result, unless that is too expensive or they lack more than the result does.
+    async fn read_optional(&mut self, log: LogExpr, pass: Pass) -> Result<Option<Table>, QueryError> {
+        let mut context = self.context();
+        context.timeout /= 3;
 
-        let choose = move || candidates::choose(&both[0].tables.survey.take(), &both[1].tables.survey.take());
-        let (candidates, omitted) = self.querier.env.exec.run(Lane::Scan, choose).await;
-
-        self.result.is_truncated = is_truncated || omitted > 0;
-        self.result.count = candidates[0].estimate.selected.total();
-        self.result.baseline_count = candidates[0].estimate.baseline.total();
-        Ok(candidates)
+        match self.read(context, ChangeSubquery { log, pass }).await {
+            Ok((table, warnings)) => {
+                Ok(warnings.iter().all(|text| self.report.warnings.contains(text)).then_some(table))
+            }
+            Err(QueryError::TimedOut | QueryError::TooManyStreams) => Ok(None),
+            Err(error) if error.is_too_large() => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
-    async fn verify(&mut self, candidates: Vec<Candidate>) -> Result<(), QueryError> {
-        let subjects: Vec<Subject> = candidates.iter().map(|candidate| candidate.subject.clone()).collect();
-        let [selected, baseline] = self.read_both(&subjects).await?.map(|one| one.tables.tally);
+    fn history_pass(&self, timeline: Timeline, detail: Detail) -> Pass {
+        Pass { buckets: timeline.history_periods, ..self.pass(timeline.history(), detail) }
+    }
 
-        // Lines may have arrived since the survey.
-        self.result.count = selected.counts[0].total();
-        self.result.baseline_count = baseline.counts[0].total();
-
-        // The history only refines the verdicts, so it must not make the comparison time out.
-        self.deadline -= self.context().timeout / 2;
-        let mut evidence = Evidence::new(candidates, selected, baseline);
-        match self.add_history(&mut evidence, &subjects).await {
-            Ok(()) | Err(QueryError::TimedOut) => {}
-            Err(error) => return Err(error),
+    /// Reads the history, and adds it to the timeline.
+    async fn read_history(
+        &mut self,
+        timeline: &mut Timeline,
+        lookback: Option<Period>,
+    ) -> Result<Table, QueryError> {
+        let allowed = lookback.map_or(0, |lookback| lookback.length() / timeline.baseline.length().max(1));
+        let affordable =
+            (HISTORY_LINES / self.report.baseline_count.max(1)).clamp(2, HISTORY_PERIODS_MAX as u64);
+        let history_periods = allowed.clamp(0, affordable as i64) as usize;
+        if history_periods == 0 || self.report.count == 0 && self.report.baseline_count == 0 {
+            return Ok(Table::default());
         }
 
-        self.result.changes = report::changes(&evidence, &self.query.log);
-        Ok(())
+        let pass = self.history_pass(Timeline { history_periods, ..*timeline }, Detail::Messages);
+        let Some(table) = self.read_optional(self.log.clone(), pass).await? else {
+            return Ok(Table::default());
+        };
+
+        timeline.history_periods = history_periods;
+        timeline.empty_periods =
+            table.total().buckets.iter().position(|lines| *lines > 0).unwrap_or(history_periods);
+        self.report.history = Some(pass.period);
+        Ok(table)
     }
 
-    /// A node without the subquery is reported as unreachable, which would mislead the operator.
-    fn name_older_nodes(&mut self) {
-        let Some(cluster) = self.querier.neighbours.get().filter(|_| !self.result.warnings.is_empty()) else {
-            return;
-        };
-        let view = cluster.view();
-        let members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
-        let older = members
-            .filter(|peer| OlderRelease::of_node(&view, &peer.id) == Some(OlderRelease::WithoutFormats));
+    /// Counts the best nominations with their own queries, and returns those that have changed.
+    async fn count_nominations(
+        &mut self,
+        mut nominations: Vec<Finding>,
+        timeline: Timeline,
+    ) -> Result<Vec<Finding>, QueryError> {
+        fields::sort(&mut nominations);
+        let important = nominations.partition_point(|finding| !finding.is_detail);
+        self.report.is_truncated |= important > NOMINATIONS_MAX;
+        nominations.truncate(NOMINATIONS_MAX.min(important + DETAILS_MAX));
 
-        self.warn(older.map(|peer| {
-            format!("node `{}` runs a release that cannot take part in a comparison; upgrade it", peer.id)
-        }));
+        let mut changed = Vec::new();
+        for mut finding in nominations {
+            // The filters can make a query too long.
+            let Ok(log) = parse_log(&finding.subject.query(&finding.scope, &self.log)) else {
+                self.report.is_truncated = true;
+                continue;
+            };
+            let now = self.read_required(log.clone(), self.pass(timeline.selected, Detail::Lines)).await?;
+            let before = self.read_required(log.clone(), self.pass(timeline.baseline, Detail::Lines)).await?;
+
+            finding.series.selected = now.total();
+            finding.series.baseline = before.total();
+            let (selected, baseline) = finding.series.totals();
+            if !finding.series.is_gone() && selected < (RATIO_MIN * baseline).max(1.0) {
+                continue;
+            }
+
+            if !finding.scope.names_hosts {
+                finding.scope.hosts = now
+                    .sources
+                    .into_keys()
+                    .chain(before.sources.into_keys())
+                    .map(|source| source.host)
+                    .collect();
+            }
+            if !finding.is_detail && !timeline.known_periods().is_empty() {
+                let history = self.read_optional(log, self.history_pass(timeline, Detail::Lines)).await?;
+                finding.series.history = history.unwrap_or_default().total();
+            }
+            changed.push(finding);
+        }
+        Ok(changed)
+    }
+
+    /// `rows` returns the groups, and whether it has left out any rows.
+    async fn finish(
+        mut self,
+        rows: impl FnOnce(&LogExpr) -> (Vec<Vec<Row>>, bool) + Send + 'static,
+    ) -> Result<Report, QueryError> {
+        let log = self.log.clone();
+        let (mut groups, is_truncated) = self.querier.env.exec.run(Lane::Scan, move || rows(&log)).await;
+
+        self.memory
+            .resize(groups.iter().flatten().map(|row| size_of::<Row>() + 2 * row.query.len()).sum())?;
+        self.add_samples(&mut groups).await;
+        self.name_older_releases()?;
+        Ok(Report { groups, is_truncated: is_truncated || self.report.is_truncated, ..self.report })
+    }
+
+    /// Groups take turns. The counts are valid without samples, so a failure only ends this step.
+    async fn add_samples(&mut self, groups: &mut [Vec<Row>]) {
+        self.deadline = Instant::now() + SAMPLES_TIMEOUT.min(self.context().timeout / 2);
+        let mut rows = Vec::new();
+        for group in groups {
+            rows.extend(group.iter_mut().enumerate());
+        }
+
+        rows.sort_by_key(|(rank, row)| (!row.is_significant(), *rank));
+        rows.truncate(SAMPLES_MAX);
+
+        for (_, row) in rows {
+            let start = row.sample_time();
+            let Ok(log) = parse_log(&row.query) else { continue };
+            let Ok(line) = self.last_line(log, Period { start, end: start.saturating_add(1) }).await else {
+                break;
+            };
+
+            row.sample = line.map(|LogLine { line, .. }| {
+                String::from_utf8_lossy(&line[..line.len().min(SAMPLE_BYTES_MAX)]).into_owned()
+            });
+        }
+    }
+
+    async fn last_line(
+        &self,
+        log: LogExpr,
+        Period { start, end }: Period,
+    ) -> Result<Option<LogLine>, QueryError> {
+        let query = LogQuery { log, start, end, limit: 1, forward: false, interval: 0 };
+
+        Ok(match self.querier.lines(&self.context(), query).await?.value {
+            Value::Lines(mut lines) => lines.pop(),
+            Value::Numbers(_) => None,
+        })
     }
 }

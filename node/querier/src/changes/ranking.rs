@@ -1,197 +1,227 @@
-//! Judges the exact counts of the candidates, merges those that describe the same lines, and ranks the rest.
+//! Judges the findings, groups them by source, and orders the groups. It sets findings aside, but drops none.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::candidates::{Candidate, NEW_LINES_MIN};
-use super::counts::{CountPair, Kind};
-use super::significance::{RATIO_MIN, is_recurring, likelihood_ratio};
-use super::tally::Tally;
+use super::counts::{BUCKETS, Timeline};
+use super::findings::Finding;
+use super::selection::Subject;
+use super::significance::{RECORD_RATIO, SCORE_MIN, onset, score, similar_periods};
+use super::vocabulary::Class;
 
-/// A change is merged into others that account for this part of it.
-const EXPLAINED_MIN: f64 = 0.75;
-/// The number of messages for each comparison that may be reported as new by chance.
-const FALSE_NEW_MAX: f64 = 0.05;
+/// A service that has unique messages in this fraction of all periods is expected to have some in the selected one.
+const NOVELTY_MAX: f64 = 0.1;
+/// Changes that begin within this time, or within two intervals, belong to one incident.
+const INCIDENT_NANOSECONDS: u64 = 120_000_000_000;
 
 /// What a difference means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     /// It exceeds ordinary variation.
     Significant,
-    /// The message is not in the baseline, but has too few lines to rule out chance.
+    /// It could be chance.
     Rare,
     /// Earlier periods had a similar count, as with a periodic job.
     Recurring,
 }
 
-/// A row of the result. The numbers are positions among the candidates.
+/// A finding with its assessment.
 #[derive(Debug)]
-pub(super) struct Finding {
-    pub(super) candidate: usize,
+pub(super) struct Judged {
+    pub(super) finding: Finding,
     pub(super) verdict: Verdict,
-    /// The candidates whose change is mostly in the same lines.
-    pub(super) related: Vec<usize>,
+    /// The starts of the earlier periods in which the same began.
+    pub(super) also_at: Vec<i64>,
+    /// The earliest and the latest time at which the change may have begun.
+    pub(super) began: (i64, i64),
+    weight: f64,
 }
 
-/// The exact counts of the candidates in all periods.
-pub(super) struct Evidence {
-    pub(super) candidates: Vec<Candidate>,
-    pub(super) selected: Tally,
-    pub(super) baseline: Tally,
-    /// Periods before the baseline.
-    pub(super) history: Vec<Tally>,
-    pub(super) lookups: BTreeMap<usize, Lookup>,
-}
-
-/// The result of searching a long time before the baseline for a message.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Lookup {
-    Found,
-    Absent { periods: usize },
-}
-
-impl Evidence {
-    pub(super) fn new(candidates: Vec<Candidate>, selected: Tally, baseline: Tally) -> Self {
-        Evidence { candidates, selected, baseline, history: Vec::new(), lookups: BTreeMap::new() }
-    }
-
-    /// The messages that only their novelty can make significant.
-    pub(super) fn weak_new_messages(&self) -> Vec<usize> {
-        let is_weak = |at: usize| self.is_new_message(at) && !self.exceeds_threshold(at) && self.is_open(at);
-        (0..self.candidates.len()).filter(|at| is_weak(*at)).collect()
-    }
-
-    pub(super) fn counts(&self, at: usize) -> CountPair {
-        CountPair { selected: self.selected.counts[at], baseline: self.baseline.counts[at] }
-    }
-
-    /// Whether earlier periods could change any verdict.
-    pub(super) fn needs_history(&self) -> bool {
-        (0..self.candidates.len()).any(|at| self.is_open(at))
-    }
-
-    fn is_open(&self, at: usize) -> bool {
-        match self.verdict(at) {
-            Some(Verdict::Significant) => true,
-            Some(Verdict::Rare) => self.counts(at).selected.total() >= NEW_LINES_MIN,
-            Some(Verdict::Recurring) | None => false,
-        }
-    }
-
-    fn exceeds_threshold(&self, at: usize) -> bool {
-        self.candidates[at].background.score(&self.counts(at)) >= self.candidates[at].threshold
-    }
-
-    /// Returns the rows, the most significant first.
-    pub(super) fn findings(&self) -> Vec<Finding> {
-        let mut judged: Vec<_> =
-            (0..self.candidates.len()).filter_map(|at| Some((at, self.verdict(at)?))).collect();
-        judged.sort_by(|one, other| self.precision(other.0).total_cmp(&self.precision(one.0)));
-        judged.sort_by_key(|(at, _)| !self.is_new_message(*at));
-
-        let mut findings: Vec<Finding> = Vec::new();
-        for (candidate, verdict) in judged {
-            match self.explanation(candidate, verdict, &findings) {
-                Some(row) => findings[row].related.push(candidate),
-                None => findings.push(Finding { candidate, verdict, related: Vec::new() }),
-            }
-        }
-
-        findings.sort_by(|one, other| self.rank(other.candidate).total_cmp(&self.rank(one.candidate)));
-        findings.sort_by_key(|finding| finding.verdict);
-        findings
-    }
-
-    fn is_new_message(&self, at: usize) -> bool {
-        self.candidates[at].new_by_chance.is_some() && self.baseline.counts[at].total() == 0
-    }
-
-    fn verdict(&self, at: usize) -> Option<Verdict> {
-        let candidate = &self.candidates[at];
-        let counts = self.counts(at);
-        let history: Vec<_> = self.history.iter().map(|tally| tally.counts[at]).collect();
-
-        let is_significant = self.exceeds_threshold(at);
-        let is_new = self.is_new_message(at) && counts.is_rise();
-        if !is_significant && !is_new {
-            return None;
-        }
-        if is_recurring(&counts, &history) {
-            return Some(Verdict::Recurring);
-        }
-
-        // Each further period without the message makes it less likely that all its lines fell into this one by chance.
-        let periods = match self.lookups.get(&at) {
-            Some(Lookup::Found) => return Some(Verdict::Recurring),
-            Some(Lookup::Absent { periods }) => history.len().max(*periods),
-            None => history.len(),
+impl Judged {
+    pub(super) fn new(finding: Finding, timeline: Timeline) -> Self {
+        let Finding { series, class, pause, background, .. } = &finding;
+        let score = match finding.subject {
+            Subject::AtLeast { .. } => finding.estimate,
+            _ if pause.is_some() => SCORE_MIN,
+            _ => score(series, timeline),
         };
-        let events = counts.selected.total().min(counts.selected.bursts() + 2);
-        let chance = (2.0 / (2.0 + periods as f64)).powi(events as i32);
-        let is_beyond_chance =
-            events >= NEW_LINES_MIN && candidate.new_by_chance.unwrap_or(0) as f64 * chance <= FALSE_NEW_MAX;
 
-        Some(if is_significant || is_beyond_chance { Verdict::Significant } else { Verdict::Rare })
-    }
-
-    /// This is highest for the subject that has most of a change and the fewest other lines. Among similar ones, a message
-    /// describes a rise best, and a source a fall.
-    fn precision(&self, at: usize) -> f64 {
-        let counts = self.counts(at);
-        let weight = match (self.candidates[at].subject.kind, counts.is_rise()) {
-            (Kind::Message, true) | (Kind::Label, false) => 1.3,
-            (Kind::Label | Kind::Message | Kind::Total, _) => 1.1,
-            (Kind::Field, _) => 1.0,
+        let similar = if pause.is_some() {
+            silent_periods(&finding, timeline)
+        } else {
+            similar_periods(series, timeline)
         };
-        weight * likelihood_ratio(counts.totals(), 1.0)
+        let episodes = similar.chunk_by(|one, next| one + 1 == *next);
+        let also_at = Vec::from_iter(
+            episodes.map(|run| timeline.history().bucket_start(run[0], timeline.history_periods)),
+        );
+
+        // For a failure, twice is not a schedule.
+        let episodes_min = match class {
+            Class::Probe | Class::Plain => 1,
+            Class::Presence if series.is_new() => 1,
+            Class::Error if score >= SCORE_MIN => 3,
+            _ => 2,
+        };
+
+        // One long outage in the past does not make silence usual.
+        let is_current =
+            series.is_rise() || similar.last().is_some_and(|last| last + 1 == timeline.history_periods);
+        let is_common =
+            is_current && similar.len() >= 2 && similar.len() * 3 >= timeline.known_periods().len();
+        let verdict = if also_at.len() >= episodes_min || is_common {
+            Verdict::Recurring
+        } else if stands_out(&finding, score) {
+            Verdict::Significant
+        } else {
+            Verdict::Rare
+        };
+
+        let importance = match class {
+            Class::Probe | Class::Plain if !series.is_rise() => 0.5,
+            Class::Probe | Class::Plain => 1.0,
+            Class::Presence if series.is_new() => 2.0,
+            Class::Warning => 2.5,
+            Class::Presence | Class::Restart | Class::Error => 3.0,
+        };
+        let doubt =
+            1.0 + also_at.len() as f64 / 2.0 + if score < SCORE_MIN { 4.0 * background.novelty } else { 0.0 };
+        let weight = importance * (3.0 + score.max(0.0).ln_1p()) / doubt;
+
+        Judged { began: began(&finding, timeline), finding, verdict, also_at, weight }
     }
 
-    fn rank(&self, at: usize) -> f64 {
-        let Candidate { background, threshold, subject, estimate, .. } = &self.candidates[at];
-        let novelty = if self.is_new_message(at) { 2.0 * threshold } else { 0.0 };
-        let is_error = subject.kind == Kind::Message && estimate.is_rise() && estimate.selected.has_errors;
-
-        (background.score(&self.counts(at)) + novelty) * if is_error { 3.0 } else { 1.0 }
+    /// Whether it is always shown: a new error, a restart, a source that starts or stops, or a significant warning.
+    pub(super) fn is_notable(&self) -> bool {
+        let lowest = if self.verdict == Verdict::Significant { Class::Warning } else { Class::Presence };
+        self.finding.class >= lowest && !self.finding.is_detail
     }
+}
 
-    /// The part of a candidate's change that is in the lines of another.
-    fn overlap(&self, at: usize, other: usize) -> f64 {
-        let (selected, baseline) = self.counts(at).totals();
-        (self.selected.shared(at, other) as f64 - self.baseline.shared(at, other) as f64)
-            / (selected - baseline)
+fn silent_periods(finding: &Finding, timeline: Timeline) -> Vec<usize> {
+    let is_silent = |period: &usize| finding.series.history.bucket(*period) == 0;
+    timeline.known_periods().skip_while(is_silent).filter(is_silent).collect()
+}
+
+fn stands_out(finding: &Finding, score: f64) -> bool {
+    let Finding { series, background, .. } = finding;
+    let is_clear = score >= SCORE_MIN;
+    let is_steady = series.baseline.buckets.iter().filter(|lines| **lines > 0).count() >= BUCKETS / 3;
+    let is_novel = series.is_new() && background.periods == 0 && background.novelty < NOVELTY_MAX;
+
+    match finding.class {
+        _ if finding.is_detail => false,
+        Class::Probe if series.selected.lines / RECORD_RATIO < background.burst => false,
+        Class::Plain if series.selected.lines < background.burst && !is_novel => false,
+        Class::Presence if series.is_new() => is_clear || background.periods < 2,
+        Class::Presence => {
+            is_steady || finding.subject == Subject::Source && series.earlier_periods().count() > 2
+        }
+        Class::Probe => {
+            is_clear && series.selected.lines / RECORD_RATIO >= background.peak.max(series.peak()).max(10)
+        }
+        Class::Plain if !series.is_rise() => is_clear && is_steady,
+        Class::Plain => is_clear || is_novel && background.novel_lines >= 3,
+        Class::Warning => {
+            is_clear || is_novel || background.periods == 0 && series.is_new() && series.selected.lines >= 3
+        }
+        Class::Restart | Class::Error => {
+            is_clear
+                || series.is_new()
+                    && background.periods < if background.novelty < NOVELTY_MAX { 3 } else { 1 }
+        }
     }
+}
 
-    /// The row that a candidate is merged into. The rows of one property have different lines, so their parts add up.
-    fn explanation(&self, at: usize, verdict: Verdict, findings: &[Finding]) -> Option<usize> {
-        let counts = self.counts(at);
-        let mut parts: BTreeMap<(Kind, &str), Vec<(usize, f64)>> = BTreeMap::new();
+fn began(Finding { series, pause, .. }: &Finding, Timeline { selected, .. }: Timeline) -> (i64, i64) {
+    let bucket = pause.map_or_else(|| onset(series), |pause| selected.bucket(pause.start, BUCKETS));
+    let [start, end] = [bucket, bucket + 1].map(|bucket| selected.bucket_start(bucket, BUCKETS));
 
-        for (row, finding) in findings.iter().enumerate() {
-            let other = self.counts(finding.candidate);
-            let overlap = self.overlap(at, finding.candidate);
+    match pause {
+        // The next line was due one usual interval later.
+        Some(pause) => {
+            (pause.start, pause.start.saturating_add((selected.length() as f64 / series.totals().1) as i64))
+        }
+        None if series.is_new() || series.is_rise() && series.selected.first >= start => {
+            (series.selected.first, series.selected.first)
+        }
+        None => (start, end),
+    }
+}
 
-            // A sharp change within a broad one keeps its row, such as a silent host in a quiet hour.
-            let residual = likelihood_ratio(counts.totals(), other.ratio());
-            let factor = if counts.is_rise() {
-                counts.ratio() / other.ratio()
-            } else {
-                other.ratio() / counts.ratio()
-            };
-            let is_distinct = factor > RATIO_MIN
-                && residual > self.candidates[at].threshold
-                && self.overlap(finding.candidate, at) < EXPLAINED_MIN;
+/// Returns the groups, the most important first. The first finding of each is its headline.
+pub(super) fn rank(findings: Vec<Finding>, timeline: Timeline) -> Vec<Vec<Judged>> {
+    let mut judged = Vec::from_iter(findings.into_iter().map(|finding| Judged::new(finding, timeline)));
+    judged.sort_by(|one, other| other.weight.total_cmp(&one.weight));
+    judged.sort_by_key(|one| (one.verdict != Verdict::Significant, !one.is_notable()));
 
-            if finding.verdict <= verdict
-                && counts.is_rise() == other.is_rise()
-                && overlap > 0.0
-                && !is_distinct
-            {
-                let subject = &self.candidates[finding.candidate].subject;
-                parts.entry((subject.kind, &subject.name)).or_default().push((row, overlap));
-            }
+    let (mut groups, ordinary): (Vec<_>, Vec<_>) =
+        by_source(judged).into_iter().partition(|group| group[0].verdict == Verdict::Significant);
+    let window = INCIDENT_NANOSECONDS.max(timeline.selected.length().unsigned_abs() / BUCKETS as u64 * 2);
+
+    for group in &mut groups {
+        let significant = group.partition_point(|one| one.verdict == Verdict::Significant);
+        let weight = group[0].weight;
+
+        order_incidents(&mut group[..significant], window, |one| one);
+        group[0].weight = weight;
+
+        // The many messages of a restart must not bury the reason why it failed.
+        if let Some(error @ 2..) =
+            group[..significant].iter().position(|one| one.finding.class == Class::Error)
+        {
+            group[1..=error].rotate_right(1);
+        }
+    }
+    order_incidents(&mut groups, window, |group| &group[0]);
+
+    groups.extend(ordinary);
+    groups
+}
+
+/// Significant findings must come first. The others join those of their source, or else those of their service.
+fn by_source(judged: Vec<Judged>) -> Vec<Vec<Judged>> {
+    let mut positions = BTreeMap::new();
+    let mut groups: Vec<Vec<Judged>> = Vec::new();
+
+    for one in judged {
+        let Finding { scope, subject, series, .. } = &one.finding;
+        let mut key = (scope.site.clone(), Some(scope.service.clone()), scope.hosts.clone());
+
+        if one.verdict != Verdict::Significant && !positions.contains_key(&key) {
+            key.2 = BTreeSet::new();
+        } else if *subject == Subject::Source && series.is_gone() && !scope.host_label.is_empty() {
+            // All services of a dead host are one change.
+            key.1 = None;
         }
 
-        let sufficient =
-            parts.into_values().filter(|rows| rows.iter().map(|row| row.1).sum::<f64>() >= EXPLAINED_MIN);
-        sufficient.flatten().min_by(|one, other| other.1.total_cmp(&one.1)).map(|(row, _)| row)
+        let position = *positions.entry(key).or_insert(groups.len());
+        if position == groups.len() {
+            groups.push(Vec::new());
+        }
+        groups[position].push(one);
+    }
+    groups
+}
+
+/// Takes items in the order of their weight. Each is joined by comparable ones of about the same time, the earliest first.
+fn order_incidents<T>(mut items: &mut [T], window: u64, judged: impl Fn(&T) -> &Judged) {
+    while let Some(first) = items.first() {
+        let Judged { began, weight, .. } = *judged(first);
+        let belongs = |item: &T| {
+            let other = judged(item);
+            let Finding { class, background, .. } = &other.finding;
+            let is_comparable = other.weight * 1.5 >= weight
+                || *class >= Class::Warning && background.novelty < 3.0 * NOVELTY_MAX;
+
+            is_comparable && other.began.1.abs_diff(began.1) <= window
+        };
+
+        items.sort_by_key(|item| !belongs(item));
+        let count = items.partition_point(belongs).max(1);
+        let (incident, rest) = items.split_at_mut(count);
+
+        incident.sort_by_key(|item| (judged(item).began.1, Reverse(judged(item).finding.class)));
+        items = rest;
     }
 }

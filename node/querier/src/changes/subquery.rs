@@ -1,54 +1,58 @@
 //! The subquery of a comparison: one pass over one period on one shard.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use grapevine_base::pushdown;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal};
 use grapevine_logql::ast::{Expr, LogExpr, Matcher};
-use grapevine_logql::pipeline::Pipeline;
 use grapevine_logql::print::to_query;
-use grapevine_logql::regex_cost;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::{Day, TimeRange};
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 
-use super::candidates::CANDIDATES_MAX;
-use super::counter::{Counter, Tables};
-use super::counts::{Counts, Kind, Period, Subject};
-use super::tally::Tally;
-use super::template;
+use super::counter::Counter;
+use super::counts::{HISTORY_PERIODS_MAX, Period};
+use super::table::{Source, SourceCounts, Table};
+use crate::columns::ColumnWorker;
+use crate::columns::rows::RowScan;
 use crate::formats::rewrite::{checked_text, without_formats};
 use crate::request::memory::reserve_compiled;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::diagnostics::QueryDiagnostics;
-use crate::response::error::{QueryError, stage_error};
-use crate::scan::executor::{Job, Reading, drive, reserve_blocks};
+use crate::response::error::QueryError;
+use crate::scan::executor::{Job, Reading, drive};
 use crate::scan::packs::Packs;
 use crate::scan::{Scanner, Span};
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
-use crate::sites::labels::SITE_LABEL;
 use crate::sites::subquery::SiteSubquery;
 use crate::subquery::selectors::{invalid, log_of};
 use crate::subquery::{Subquery, SubqueryContext, Taken, runs};
 use crate::{Querier, QueryContext};
 
-/// The memory of one survey, which is enough for about 20,000 messages and values.
-pub(super) const SURVEY_BYTES_MAX: usize = 8 << 20;
+/// The memory of one table, which is enough for about 100,000 pairs of a source and a message.
+pub(super) const TABLE_BYTES_MAX: usize = 40 << 20;
+
+/// What a pass counts for each source. Each includes the previous ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Detail {
+    Lines,
+    Messages,
+    Fields,
+}
 
 /// What a pass counts.
-#[derive(Clone, Debug, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Encode, Decode)]
 pub(crate) struct Pass {
     pub(super) period: Period,
-    /// The subjects to count exactly. Without any, the pass is a survey.
-    pub(super) subjects: Vec<Subject>,
-    pub(super) survey_bytes: usize,
+    /// The number of intervals of the period.
+    pub(super) buckets: usize,
+    pub(super) detail: Detail,
+    pub(super) table_bytes: usize,
     /// The pass warns about streams whose lines of this time have expired.
-    pub(super) baseline_start: i64,
+    pub(super) baseline_start: Option<i64>,
 }
 
 #[derive(Clone, Debug)]
@@ -60,49 +64,37 @@ pub(crate) struct ChangeSubquery {
 /// The result of a pass.
 #[derive(Debug)]
 pub(crate) struct PassResult {
-    pub(super) tables: Tables,
+    pub(super) table: Table,
     memory: Reservation,
-    /// The values of the label `site` that another node has sent, up to the second one.
-    sites: Vec<String>,
-}
-
-/// The wire format of a part of the result.
-#[derive(Debug, Default, Encode, Decode)]
-pub(crate) struct PassItem {
-    entries: Vec<(Subject, Counts)>,
-    tally: Tally,
-    is_truncated: bool,
 }
 
 impl PassResult {
-    fn new(subjects: usize, survey_bytes: usize) -> Self {
-        PassResult {
-            tables: Tables::new(subjects, survey_bytes),
-            memory: budget::reservation(),
-            sites: Vec::new(),
-        }
+    fn new(pass: &Pass) -> Self {
+        PassResult { table: Table::new(pass.table_bytes, pass.buckets), memory: budget::reservation() }
     }
 
-    /// A survey is copied when it shrinks and when it is read.
     fn reserve(&mut self) -> Result<(), MemoryExhausted> {
-        self.memory.resize(2 * self.tables.survey.bytes())
+        self.memory.resize(self.table.bytes())
     }
 
-    fn add(&mut self, item: PassItem) -> Result<(), MemoryExhausted> {
-        self.tables.survey.extend(item.entries);
-        self.tables.survey.is_truncated |= item.is_truncated;
-        self.tables.tally.merge(&item.tally);
-        self.reserve()
+    fn add(
+        &mut self,
+        parts: impl IntoIterator<Item = (Source, SourceCounts)>,
+    ) -> Result<(), MemoryExhausted> {
+        parts.into_iter().try_for_each(|(source, counts)| {
+            self.table.merge(&source, counts);
+            self.reserve()
+        })
     }
 }
 
 impl ChangeSubquery {
     pub(crate) fn of_wire((query, mut pass): (String, Pass)) -> Result<Self, Refusal> {
-        if pass.subjects.len() > CANDIDATES_MAX {
-            return Err(invalid(&format!("a comparison can count at most {CANDIDATES_MAX} subjects")));
+        if !(1..=HISTORY_PERIODS_MAX).contains(&pass.buckets) {
+            return Err(invalid(&format!("a period must have 1 to {HISTORY_PERIODS_MAX} intervals")));
         }
 
-        pass.survey_bytes = pass.survey_bytes.min(SURVEY_BYTES_MAX);
+        pass.table_bytes = pass.table_bytes.min(TABLE_BYTES_MAX);
         Ok(ChangeSubquery { log: log_of(&query)?, pass })
     }
 
@@ -110,48 +102,37 @@ impl ChangeSubquery {
         Span { first: self.pass.period.start, last: self.pass.period.end.saturating_sub(1), forward: true }
     }
 
-    fn compile(&self, options: OptionsOf) -> Result<PassJob, QueryError> {
-        let Pass { period, subjects, .. } = &self.pass;
-        let stages = &self.log.stages;
-
-        let mut memory = reserve_compiled(&self.log.to_string())?;
-        for message in subjects.iter().filter(|subject| subject.kind == Kind::Message) {
-            memory.grow(regex_cost::of_string(&template::regex(&message.value)))?;
-        }
-
-        let counter = Counter::new(*period, subjects).map_err(|error| QueryError::Bad(error.to_string()))?;
-        Ok(PassJob {
-            pipeline: Pipeline::compile(stages, &counter.wanted())
-                .map_err(|error| QueryError::Bad(stage_error(stages, &error)))?,
-            filter: pushdown::of_stages(stages)?.filter,
-            parsed_labels: pushdown::parsed_labels(stages)?,
-            span: self.span(),
+    fn compile(&self, querier: &Querier, options: OptionsOf) -> Result<PassJob, QueryError> {
+        let memory = reserve_compiled(&self.log.to_string())?;
+        let scan = RowScan::new(
+            &self.log.stages,
+            self.span(),
+            querier,
             options,
-            counter,
-            _memory: memory,
-        })
+            self.pass.detail == Detail::Fields,
+        )?;
+
+        Ok(PassJob { scan, pass: self.pass, _memory: memory })
     }
 
     /// Only the node that stores a stream knows its retention, which can differ between streams and between sites.
     fn has_expired_baseline(&self, querier: &Querier, tasks: &[ScanTask], now: i64) -> bool {
         let retention = querier.deletes.retention();
-        let day = Day::of(self.pass.baseline_start);
 
-        self.pass.subjects.is_empty()
-            && tasks
-                .iter()
-                .any(|task| retention.is_expired(&task.stream.tenant, &task.stream.labels, day, now))
+        self.pass.baseline_start.map(Day::of).is_some_and(|day| {
+            tasks.iter().any(|task| retention.is_expired(&task.stream.tenant, &task.stream.labels, day, now))
+        })
     }
 }
 
 impl Subquery for ChangeSubquery {
-    const METHOD: Method = methods::COUNT_CHANGES;
+    const METHOD: Method = methods::COUNT_MESSAGES;
     type Wire = (String, Pass);
     type Found = PassResult;
-    type Item = PassItem;
+    type Item = Vec<(Source, SourceCounts)>;
 
     fn wire(&self) -> Self::Wire {
-        (to_query(&Expr::Log(self.log.clone())), self.pass.clone())
+        (to_query(&Expr::Log(self.log.clone())), self.pass)
     }
 
     fn range(&self) -> TimeRange {
@@ -164,11 +145,11 @@ impl Subquery for ChangeSubquery {
 
     fn with_log(&self, log: LogExpr) -> Result<Self, QueryError> {
         checked_text(&Expr::Log(log.clone()))?;
-        Ok(ChangeSubquery { log, pass: self.pass.clone() })
+        Ok(ChangeSubquery { log, pass: self.pass })
     }
 
     fn nothing(&self, _: &QueryContext) -> PassResult {
-        PassResult::new(self.pass.subjects.len(), self.pass.survey_bytes)
+        PassResult::new(&self.pass)
     }
 
     async fn read(
@@ -180,14 +161,16 @@ impl Subquery for ChangeSubquery {
         let exec = &querier.env.exec;
         let subquery = self.clone();
         let options = OptionsOf::of_piece(context);
-        let job = Arc::new(exec.run(Lane::Scan, move || subquery.compile(options)).await?);
+        let own = querier.clone();
+        let job = Arc::new(exec.run(Lane::Scan, move || subquery.compile(&own, options)).await?);
 
-        let share = exec.budget().query_bytes_max() / 8 / querier.worker_count();
-        let empty = || PassResult::new(self.pass.subjects.len(), self.pass.survey_bytes.min(share));
-        let mut workers = querier.workers(|| (Scanner::new(), empty()));
+        let share = exec.budget().query_bytes_max() / 4 / querier.worker_count();
+        let pass = Pass { table_bytes: self.pass.table_bytes.min(share), ..self.pass };
+        let mut workers =
+            querier.workers(|| (Scanner::new(), querier.column_worker(), PassResult::new(&pass)));
 
-        let mut batches = querier.choose(context, &self.log.selector, &job.filter, &job.parsed_labels)?;
-        while let Some(tasks) = batches.next(job.span, notes).await? {
+        let mut batches = querier.choose(context, &self.log.selector, job.filter(), job.parsed_labels())?;
+        while let Some(tasks) = batches.next(self.span(), notes).await? {
             if self.has_expired_baseline(querier, &tasks, context.now) {
                 let text =
                     "the baseline is outside the retention period of some streams; their lines may seem new";
@@ -195,35 +178,32 @@ impl Subquery for ChangeSubquery {
             }
             workers = drive(exec, &querier.packs, &job, tasks, workers, &mut notes.warnings).await?;
         }
-        workers.iter().for_each(|(scanner, _)| notes.stats.merge(&scanner.stats));
+        workers.iter().for_each(|(scanner, ..)| notes.stats.merge(&scanner.stats));
 
         let mut all = self.nothing(&context.asker);
         let merge = move || {
-            workers.into_iter().flat_map(|(_, part)| Self::items(part)).try_for_each(|item| all.add(item))?;
+            workers.into_iter().try_for_each(|(.., part)| all.add(part.table.sources))?;
             Ok(all)
         };
         exec.run(Lane::Scan, merge).await
     }
 
-    fn items(found: PassResult) -> impl Iterator<Item = PassItem> + Send {
-        let PassResult { mut tables, memory, .. } = found;
-        let parts = runs(tables.survey.take(), |(subject, _)| subject.name.len() + subject.value.len());
+    fn items(found: PassResult) -> impl Iterator<Item = Self::Item> + Send {
+        let PassResult { table, memory } = found;
+        let parts = table
+            .sources
+            .into_iter()
+            .flat_map(|(source, counts)| counts.split().map(move |part| (source.clone(), part)));
 
-        let last = std::iter::once_with(move || {
-            drop(memory);
-            PassItem { entries: Vec::new(), tally: tables.tally, is_truncated: tables.survey.is_truncated }
-        });
-        parts.map(|entries| PassItem { entries, ..PassItem::default() }).chain(last)
+        runs(parts, move |(source, counts)| {
+            let _reserved = &memory;
+            source.bytes() + counts.bytes()
+        })
     }
 
-    fn take(&self, item: PassItem, into: &mut PassResult) -> Result<Taken, QueryError> {
-        for (subject, _) in &item.entries {
-            if !subject.is_valid() {
-                return Ok(Taken::Unfit("a comparison has an invalid name or message".to_owned()));
-            }
-            if subject.kind == Kind::Label && subject.name == SITE_LABEL && into.sites.len() < 2 {
-                into.sites.push(subject.value.clone());
-            }
+    fn take(&self, item: Self::Item, into: &mut PassResult) -> Result<Taken, QueryError> {
+        if !item.iter().all(|(source, counts)| source.is_valid() && counts.is_valid(self.pass.buckets)) {
+            return Ok(Taken::Unfit("a comparison has an invalid name, message or count".to_owned()));
         }
 
         into.add(item)?;
@@ -231,7 +211,7 @@ impl Subquery for ChangeSubquery {
     }
 
     fn merge(&self, part: PassResult, into: &mut PassResult) -> Result<(), QueryError> {
-        Ok(Self::items(part).try_for_each(|item| into.add(item))?)
+        Ok(into.add(part.table.sources)?)
     }
 }
 
@@ -247,37 +227,25 @@ impl SiteSubquery for ChangeSubquery {
     }
 
     fn is_from(&self, site: &str, found: &PassResult) -> bool {
-        let is_foreign = |(subject, counts): (&Subject, &Counts)| {
-            subject.kind == Kind::Label
-                && subject.name == SITE_LABEL
-                && subject.value != site
-                && counts.total() > 0
-        };
-
-        (found.sites.is_empty() || found.sites == [site])
-            && !self.pass.subjects.iter().zip(&found.tables.tally.counts).any(is_foreign)
+        found.table.sources.keys().all(|source| source.service.site == site)
     }
 }
 
 struct PassJob {
-    pipeline: Pipeline,
-    filter: LineFilter,
-    parsed_labels: Vec<ParsedLabel>,
-    span: Span,
-    options: OptionsOf,
-    counter: Counter,
+    scan: RowScan,
+    pass: Pass,
     _memory: Reservation,
 }
 
 impl Job for PassJob {
-    type Local = (Scanner, PassResult);
+    type Local = (Scanner, ColumnWorker, PassResult);
 
     fn filter(&self) -> &LineFilter {
-        &self.filter
+        &self.scan.filter
     }
 
     fn parsed_labels(&self) -> &[ParsedLabel] {
-        &self.parsed_labels
+        &self.scan.parsed_labels
     }
 
     fn reads_text(&self) -> bool {
@@ -301,24 +269,14 @@ impl Job for PassJob {
         packs: &Packs,
         task: &ScanTask,
         fetched: &Fetched,
-        (scanner, result): &mut Self::Local,
+        (scanner, columns, result): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let _blocks = reserve_blocks(task)?;
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
-        let mut stages = self.pipeline.stream(&labels, &self.options.of(&task.stream.tenant));
+        let mut counter = Counter::new(self.pass, &labels);
 
-        let read =
-            task.lines::<MemoryExhausted>(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
-                if let Some(outcome) = stages.process(line.timestamp, line.line, line.metadata) {
-                    self.counter.add(&labels, line.timestamp, &outcome, &mut result.tables);
-                }
-                result.reserve().map_or_else(ControlFlow::Break, ControlFlow::Continue)
-            });
-        Counter::end_stream(&labels, &mut result.tables);
-
-        match read {
-            Ok(ControlFlow::Break(error)) => Err(error.into()),
-            read => Ok(read.map(drop)),
-        }
+        self.scan.read((packs, task, fetched), scanner, columns, &mut |rows| {
+            counter.add(rows, &mut result.table);
+            Ok(result.reserve()?)
+        })
     }
 }

@@ -1,209 +1,101 @@
-//! Plants changes in generated logs with drift, sessions, bursts, rare messages and periodic jobs.
+//! Tests that counts stay exact in limited memory. `tests/query/incidents.rs` tests which rows a comparison has.
 
-use grapevine_logql::level::LevelSources;
-use grapevine_logql::parse::parse_log;
-use grapevine_logql::pipeline::{Options, Pipeline};
-use grapevine_storage::testdata::{LogLines, Random};
+use grapevine_logql::message::Template;
+use grapevine_storage::testdata::Random;
+use proptest::prelude::{prop, proptest};
 
-use super::counter::{Counter, Tables};
-use super::counts::Subject;
-use super::ranking::Evidence;
-use super::{Change, DAY, HOUR, Period, Verdict, candidates, history_periods, report};
+use super::counts::{BUCKETS, Counts, Period, Timeline};
+use super::selection::Subject;
+use super::table::{Scale, Source, Table};
+use super::{families, findings, services};
 
-const LENGTH: i64 = HOUR / 6;
-const SURVEY_BYTES: usize = 2 << 20;
-const HOSTS: [&str; 5] = ["web1", "web2", "db1", "db2", "gate"];
-const WITH_FIELDS: &str = r#"{host=~".+"} | __fields__="*""#;
-
-/// The lines of one period, each with its host and time.
-struct Logs {
-    period: Period,
-    random: Random,
-    lines: Vec<(&'static str, i64, String)>,
-}
+const TABLE_BYTES: usize = 1 << 20;
 
 fn word(random: &mut Random) -> String {
     (0..7).map(|_| char::from(b'g' + random.below(20) as u8)).collect()
 }
 
-fn request(random: &mut Random, status: u16, client: u64) -> String {
-    let id = random.draw();
-    format!(r#"{{"msg":"request served","status":{status},"client":"c{client}","id":"{id:x}"}}"#)
-}
+fn add(table: &mut Table, message: &str, lines: u32) {
+    let counts = Counts { lines: lines.into(), buckets: vec![lines], ..Counts::default() };
+    let mut writer = table.source(&Source::of(&[("host", "gate")]));
 
-impl Logs {
-    fn empty(period: Period) -> Self {
-        Logs { period, random: Random(period.start as u64), lines: Vec::new() }
-    }
-
-    fn usual(period: Period) -> Self {
-        let mut logs = Logs::empty(period);
-        for (host, kind) in HOSTS.into_iter().zip([1, 9, 12, 13, 15]) {
-            let mut text = LogLines::new(kind, logs.random.draw());
-            let count = 120 + logs.random.below(60);
-            logs.add(host, count, LENGTH, |_| text.next_entry().1);
-        }
-
-        for _ in 0..40 {
-            let client = logs.random.below(500);
-            let count = 1 + 60 / (1 + logs.random.below(20));
-            logs.add("edge", count, LENGTH / 10, |random| request(random, 200, client));
-        }
-        logs.add("edge", 3, LENGTH, |random| request(random, 503, 0));
-        logs.add("gate", 20, LENGTH, |random| format!("Invalid user {} from 192.0.2.1", word(random)));
-        logs.add("db1", 60, LENGTH, |random| format!("checkpoint {} complete", random.draw()));
-
-        for _ in 0..15 {
-            let mut rare = Random(logs.random.below(100));
-            logs.add("db1", 1, LENGTH, |_| [word(&mut rare), word(&mut rare), word(&mut rare)].join(" "));
-        }
-        for _ in 0..logs.random.below(4) {
-            logs.add("web2", 25, 1000, |_| "WARN cache is cold, retrying".to_owned());
-        }
-        if period.start % HOUR == 0 {
-            logs.add("batch", 150, LENGTH / 2, |random| format!("archived file {}", random.draw()));
-        }
-
-        logs.lines
-            .extend((0..10).map(|beat| ("ups", period.start + beat * LENGTH / 10, "battery ok".to_owned())));
-        logs
-    }
-
-    /// Adds lines at random times within some part of the period that has this length.
-    fn add(
-        &mut self,
-        host: &'static str,
-        count: u64,
-        length: i64,
-        mut text: impl FnMut(&mut Random) -> String,
-    ) {
-        let start = self.period.start + self.random.below((LENGTH - length + 1) as u64) as i64;
-        for _ in 0..count {
-            self.lines.push((host, start + self.random.below(length as u64) as i64, text(&mut self.random)));
-        }
-    }
-
-    fn count(&self, query: &str, subjects: &[Subject]) -> Tables {
-        let counter = Counter::new(self.period, subjects).unwrap();
-        let pipeline = Pipeline::compile(&parse_log(query).unwrap().stages, &counter.wanted()).unwrap();
-        let options = Options { levels: (query == WITH_FIELDS).then(LevelSources::usual), now: 0 };
-
-        let mut tables = Tables::new(subjects.len(), SURVEY_BYTES);
-        for stream in self.lines.chunk_by(|one, next| one.0 == next.0) {
-            let labels = [("host", stream[0].0)];
-            let mut stages = pipeline.stream(&labels, &options);
-            for (_, time, text) in stream {
-                counter.add(
-                    &labels,
-                    *time,
-                    &stages.process(*time, text.as_bytes(), &[]).unwrap(),
-                    &mut tables,
-                );
-                assert!(tables.survey.bytes() <= SURVEY_BYTES);
-            }
-            Counter::end_stream(&labels, &mut tables);
-        }
-        tables
-    }
-}
-
-/// Periods that share no history, and that start at each sixth of an hour in turn.
-fn period(number: usize) -> Period {
-    let start = (number as i64 + 1) * (3 * DAY + LENGTH);
-    Period { start, end: start + LENGTH }
-}
-
-/// Returns the significant changes.
-fn compare(query: &str, selected: &Logs, baseline: &Logs, history: &[Period]) -> Vec<Change> {
-    let survey = |logs: &Logs| logs.count(query, &[]).survey.take();
-    let (candidates, _) = candidates::choose(&survey(selected), &survey(baseline));
-
-    let subjects = Vec::from_iter(candidates.iter().map(|candidate| candidate.subject.clone()));
-    let tally = |logs: &Logs| logs.count(query, &subjects).tally;
-    let history = history.iter().map(|period| tally(&Logs::usual(*period))).collect();
-    let evidence = Evidence { history, ..Evidence::new(candidates, tally(selected), tally(baseline)) };
-
-    let mut changes = report::changes(&evidence, &parse_log(query).unwrap());
-    changes.retain(|change| change.verdict == Verdict::Significant);
-    changes
-}
-
-fn compare_with_usual(selected: &Logs) -> Vec<Change> {
-    let baseline = selected.period.earlier_by(LENGTH);
-    compare(WITH_FIELDS, selected, &Logs::usual(baseline), &history_periods(selected.period, baseline))
-}
-
-/// Text of the row that names the cause, and the change.
-type Incident = (&'static str, fn(&mut Logs));
-
-const INCIDENTS: [Incident; 10] = [
-    ("bad sector", |logs| logs.add("db2", 3, LENGTH, |random| format!("ERROR bad sector {}", random.draw()))),
-    ("was made an admin", |logs| {
-        logs.add("gate", 3, LENGTH, |random| format!("{} was made an admin", word(random)))
-    }),
-    ("pool is closed", |logs| {
-        logs.add("edge", 200, LENGTH / 5, |_| r#"{"msg":"pool is closed"}"#.to_owned())
-    }),
-    ("Invalid user <_>", |logs| {
-        logs.add("gate", 150, LENGTH, |random| format!("Invalid user {} from 192.0.2.1", word(random)))
-    }),
-    ("checkpoint", |logs| logs.add("db1", 200, LENGTH, |_| "checkpoint 7 complete".to_owned())),
-    ("checkpoint", |logs| logs.lines.retain(|line| !line.2.starts_with("checkpoint"))),
-    ("db2", |logs| logs.lines.retain(|line| line.0 != "db2")),
-    ("ups", |logs| logs.lines.retain(|line| line.0 != "ups")),
-    ("c999", |logs| logs.add("edge", 600, LENGTH, |random| request(random, 200, 999))),
-    ("503", |logs| {
-        logs.lines.iter_mut().step_by(4).for_each(|line| line.2 = line.2.replace(r#"":200"#, r#"":503"#))
-    }),
-];
-
-#[test]
-fn the_planted_cause_is_among_the_first_three_rows() {
-    for (number, (cause, plant)) in INCIDENTS.iter().cycle().take(20).enumerate() {
-        let mut logs = Logs::usual(period(number));
-        plant(&mut logs);
-
-        let changes = compare_with_usual(&logs);
-        assert!(
-            changes.iter().take(3).any(|change| change.value.contains(cause)),
-            "{number}, {cause}: {changes:#?}"
-        );
-    }
-}
-
-#[test]
-fn at_most_one_of_twenty_quiet_periods_reports_anything() {
-    let results = (20..40).map(|number| compare_with_usual(&Logs::usual(period(number))));
-    let reports = Vec::from_iter(results.filter(|changes| !changes.is_empty()));
-
-    assert!(reports.len() <= 1, "{reports:#?}");
+    writer.counts.total.add(&counts);
+    writer.message(message, message.starts_with("ERROR"), |sum| sum.add(&counts));
+    assert!(table.bytes() <= TABLE_BYTES);
 }
 
 #[test]
 fn three_new_lines_are_found_among_a_million_with_too_many_different_words() {
-    let [mut selected, mut baseline] = [period(0), period(0).earlier_by(LENGTH)].map(Logs::empty);
-    for (logs, rare) in [(&mut selected, &["fan 1 failed", "door 1 open"][..]), (&mut baseline, &[])] {
+    let mut random = Random(1);
+    let [selected, baseline] = [&["fan <_> failed", "door <_> open"][..], &["door <_> open"]].map(|rare| {
+        let mut table = Table::new(TABLE_BYTES, BUCKETS);
         for _ in 0..3 {
-            rare.iter().for_each(|text| logs.add("gate", 1, LENGTH, |_| (*text).to_owned()));
-            logs.add("gate", 7_000, LENGTH, |random| format!("query for {}", word(random)));
-            logs.add("gate", 160_000, LENGTH, |_| "ok".to_owned());
+            (0..7_000).for_each(|_| add(&mut table, &format!("query for {}", word(&mut random)), 1));
+            rare.iter().for_each(|text| add(&mut table, text, 1));
+            add(&mut table, "ok", 160_000);
         }
-    }
-    baseline.add("gate", 1, LENGTH, |_| "door 2 open".to_owned());
+        table
+    });
 
-    let changes = compare(r#"{host="gate"}"#, &selected, &baseline, &[]);
-    let rows =
-        Vec::from_iter(changes.iter().map(|change| (&*change.value, change.count, change.baseline_count)));
-    assert_eq!(rows, [("fan <_> failed", 3, 0)]);
+    let services = services::join([selected, baseline, Table::default()]);
+    assert!(services[0].families().any(|family| family.total.totals() == (21_000.0, 21_000.0)));
+
+    let selected = Period { start: 100, end: 200 };
+    let timeline =
+        Timeline { selected, baseline: selected.earlier_by(100), history_periods: 0, empty_periods: 0 };
+    let found =
+        findings::find(&services[0], timeline).0.into_iter().map(|one| (one.subject, one.series.totals()));
+    assert_eq!(Vec::from_iter(found), [(Subject::Message("fan <_> failed".to_owned()), (3.0, 0.0))]);
 }
 
 #[test]
-fn new_messages_keep_their_rows_and_their_source_is_merged_into_one() {
-    let mut logs = Logs::usual(period(2));
-    logs.add("db2", 900, LENGTH, |_| "ERROR disk is full".to_owned());
-    logs.add("db2", 600, LENGTH, |_| "ERROR cannot commit".to_owned());
+fn a_full_table_says_so_and_has_room_for_an_error() {
+    let mut random = Random(2);
+    let mut table = Table::new(TABLE_BYTES, BUCKETS);
+    let source = Source::of(&[("host", "gate")]);
 
-    let changes = compare_with_usual(&logs);
-    assert_eq!(Vec::from_iter(changes.iter().map(|change| change.count)), [900, 600], "{changes:#?}");
-    assert_eq!(changes[0].related[0].value, "db2");
+    for at in 0..10_000 {
+        table
+            .source(&source)
+            .field(Scale::Text, &format!("f{}", at % 100), |field| field.add_value(&word(&mut random), 1));
+        add(&mut table, &word(&mut random), 1);
+    }
+    add(&mut table, "ERROR disk is full", 1);
+
+    let counts = &table.sources[&source];
+    assert!(counts.lacks_messages && counts.lacks_fields);
+    assert_eq!((counts.total.lines, counts.messages["ERROR disk is full"].lines), (10_001, 1));
+}
+
+#[test]
+fn names_are_joined_and_verbs_are_not() {
+    let count = |words: [&str; 4]| {
+        let messages = words.map(|word| format!("{word} Order database server"));
+        families::group(messages.iter().map(String::as_str)).len()
+    };
+
+    assert_eq!(count(["ann", "bob", "eve", "<_>"]), 1);
+    assert_eq!(count(["Stopping", "Stopped", "Starting", "Started"]), 4);
+}
+
+proptest! {
+    #[test]
+    fn a_template_matches_its_family_and_no_other(
+        messages in prop::collection::btree_set("(x y z|HTTP)( ([a-f]|up|<_>|<\\*>|502)){1,3}", 1..80),
+    ) {
+        for family in families::group(messages.iter().map(String::as_str)) {
+            let template = Template::new(&families::template(family.iter().copied()));
+
+            assert_eq!(Vec::from_iter(messages.iter().filter(|message| template.matches(message))), family);
+        }
+    }
+
+    #[test]
+    fn a_time_lies_in_its_interval(length in 1..i64::MAX / 2, shift in 0..62_u32, offset: u64, buckets in 1..200_usize) {
+        let period = Period { start: 7, end: 8 + i64::wrapping_shr(length, shift) };
+        let timestamp = period.start + (offset % period.length() as u64) as i64;
+        let bucket = period.bucket(timestamp, buckets);
+
+        assert!((period.bucket_start(bucket, buckets)..period.bucket_start(bucket + 1, buckets)).contains(&timestamp));
+    }
 }

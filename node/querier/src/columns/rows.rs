@@ -49,8 +49,6 @@ pub(crate) struct Rows {
     pub(crate) levels: Vec<&'static str>,
     /// Fields, structured metadata and the labels of parsers.
     pub(crate) fields: Vec<(String, Values)>,
-    /// The names that occur in these rows, but have no column.
-    pub(crate) omitted: Vec<String>,
 }
 
 /// The plan of one query.
@@ -258,15 +256,12 @@ impl RowScan {
 
         let mut listed = if self.with_fields { listed_fields(&record(*LAYOUT)?)? } else { Vec::new() };
         let mut fields = Vec::new();
-        let mut omitted = Vec::new();
         listed.sort_by(|one, other| one.name.cmp(&other.name));
         // If both a field and metadata have a name, neither column has all its values.
         for same in listed.chunk_by(|one, other| one.name == other.name) {
-            match column(key_of(&same[0].column)).filter(|_| same.len() == 1) {
-                Some(values) => fields.push((same[0].name.clone(), values)),
-                None => omitted.push(same[0].name.clone()),
-            }
+            let values = column(key_of(&same[0].column)).filter(|_| same.len() == 1);
+            fields.extend(values.map(|values| (same[0].name.clone(), values)));
         }
-        Some(Rows { selected, timestamps, messages, levels, fields, omitted })
+        Some(Rows { selected, timestamps, messages, levels, fields })
     }
 }

@@ -44,7 +44,7 @@ const DIGIT_FORMS: [&str; 14] = [
 ];
 
 /// Whether a word is the name of a month, a weekday or a half of the day.
-pub(crate) fn is_calendar_word(word: &[u8]) -> bool {
+fn is_calendar_word(word: &[u8]) -> bool {
     let is_name = |name: &&str| word == name.as_bytes() || word == &name.as_bytes()[..3];
 
     matches!(word, b"AM" | b"PM")

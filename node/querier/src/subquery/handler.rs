@@ -70,7 +70,7 @@ impl SubqueryHandler {
 
     /// The methods that were added later. The lengths of the two arrays are part of the released API.
     #[doc(hidden)]
-    pub const ADDED_METHODS: &[Method] = &[methods::COUNT_CHANGES];
+    pub const ADDED_METHODS: &[Method] = &[methods::COUNT_CHANGES, methods::COUNT_MESSAGES];
 
     /// Creates a handler that uses this querier.
     pub fn new(querier: &Arc<Querier>) -> Self {

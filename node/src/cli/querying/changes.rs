@@ -19,6 +19,9 @@ use crate::cli::output::{print, show_time_in, stdout_zone};
 use crate::cli::time::TimeArgs;
 
 const ALL_LINES: &str = r#"{service_name=~".+"} | __search__="""#;
+/// Without `--all`, so many rows of a group and so many ordinary groups are listed, besides the notable ones.
+const SHOWN_MIN: usize = 3;
+const SAMPLE_CHARACTERS_MAX: usize = 160;
 
 /// Arguments of `grapevine changes`.
 #[derive(Debug, Args)]
@@ -32,7 +35,7 @@ pub(crate) struct ChangesArgs {
     /// Compare with the preceding period, or with the same time a day or a week before.
     #[arg(long, default_value = "previous", value_parser = ["previous", "day", "week"])]
     baseline: String,
-    /// Also list recurring differences and rare messages. JSON always has them.
+    /// List all recurring and rare differences. JSON always has them.
     #[arg(long)]
     all: bool,
     /// Output format. JSON and CSV include the query for the lines of each row.
@@ -73,8 +76,9 @@ struct Period {
     end: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// Release 0.4.0 sends no fields after `related`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 struct Change {
     #[serde(rename = "change")]
     direction: String,
@@ -86,6 +90,16 @@ struct Change {
     baseline_count: u64,
     query: String,
     related: Vec<Change>,
+    title: Option<String>,
+    site: String,
+    service: String,
+    hosts: Vec<String>,
+    host_count: usize,
+    notable: bool,
+    since: Option<String>,
+    also_at: Vec<String>,
+    pause: Option<Period>,
+    sample: Option<String>,
 }
 
 pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
@@ -103,17 +117,14 @@ pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
     ];
 
     let response: Response = Client::new(&args.client)?.get("/changes", &parameters).await?;
-    let mut comparison = Comparison::deserialize(&response.data).context("read the node's comparison")?;
-    if args.all {
-        comparison.changes.append(&mut comparison.ordinary);
-    }
+    let comparison = Comparison::deserialize(&response.data).context("read the node's comparison")?;
 
     let destination = Destination::stdout();
     let zone = args.time.timezone.unwrap_or_else(stdout_zone);
     print(match args.output {
-        Format::Table => comparison.summary(&zone) + &comparison.table(),
+        Format::Table => comparison.summary(&zone) + &comparison.table(&zone, args.all),
         Format::Json => format!("{}\n", destination.json(&response.data.to_string())),
-        Format::Csv => comparison.csv(destination),
+        Format::Csv => comparison.csv(destination, args.all),
     })?;
 
     if comparison.truncated {
@@ -144,51 +155,90 @@ impl Comparison {
             + "\n"
     }
 
-    fn table(&self) -> String {
-        let cells = |direction: String, indent: &str, change: &Change| {
-            let what = indent.to_owned() + &self.describe(change);
-            [direction, self.show_count(change.count), self.show_count(change.baseline_count), what]
-                .map(|cell| Destination::Terminal.row(&cell).into_owned())
+    fn table(&self, zone: &TimeZone, shows_all: bool) -> String {
+        let mut hidden = 0;
+        let mut section = |groups: &[Change], is_ordinary: bool| {
+            let mut rows = vec![["SINCE", "CHANGE", "LINES", "BEFORE", "WHERE", "WHAT"].map(String::from)];
+
+            for (rank, group) in groups.iter().enumerate() {
+                for (at, change) in group.rows().enumerate() {
+                    let is_first = if is_ordinary { at == 0 && rank < SHOWN_MIN } else { at < SHOWN_MIN };
+                    if !(shows_all || is_first || change.notable) {
+                        hidden += 1;
+                        continue;
+                    }
+
+                    let source = Some(change.source()).filter(|source| at == 0 || *source != group.source());
+                    rows.push(self.cells(change, source.unwrap_or_default(), zone));
+                    rows.extend(
+                        change.sample.as_deref().filter(|_| at == 0 && !is_ordinary).map(sample_cells),
+                    );
+                }
+            }
+            aligned(&Vec::from_iter(
+                rows.into_iter().map(|row| row.map(|cell| Destination::Terminal.row(&cell).into_owned())),
+            ))
         };
 
-        let mut rows = vec![["CHANGE", "LINES", "BEFORE", "WHAT"].map(String::from)];
-        for change in &self.changes {
-            let direction = match change.verdict.as_str() {
-                "significant" => change.direction.clone(),
-                verdict => format!("{} ({verdict})", change.direction),
-            };
-            rows.push(cells(direction, "", change));
-            rows.extend(change.related.iter().map(|related| cells(String::new(), "  ", related)));
-        }
-
-        let table = match (self.changes.is_empty(), self.exact) {
+        let mut text = match (self.changes.is_empty(), self.exact) {
             (true, true) if self.count == 0 && self.baseline_count == 0 => {
                 "No lines match in either period. Check the search and the time range.\n".to_owned()
             }
             (true, true) => "Nothing stands out.\n".to_owned(),
             (true, false) => "Nothing stands out in the available lines.\n".to_owned(),
-            (false, _) => aligned(&rows),
+            (false, _) => section(&self.changes, false),
         };
-        match self.ordinary.len() {
-            0 => table,
-            hidden => format!("{table}\nRecurring or rare differences: {hidden}. Add --all to list them.\n"),
+        if !self.ordinary.is_empty() {
+            text += &format!("\nRecurring or rare:\n{}", section(&self.ordinary, true));
         }
+        if hidden > 0 {
+            text += &format!("\nSmaller differences: {hidden}. Add --all to list them.\n");
+        }
+        text
     }
 
-    fn describe(&self, change: &Change) -> String {
-        match change.kind.as_str() {
+    fn cells(&self, change: &Change, source: String, zone: &TimeZone) -> [String; 6] {
+        let local = |text: &str| show_time_in(text.parse().unwrap_or(0), zone);
+        let time = |text: &str, layout: &str| {
+            let full = local(text);
+            let (day, clock) = full.split_once('T').unwrap_or_default();
+            let clock = clock.get(..layout.len()).unwrap_or(clock);
+
+            if local(&self.selected.start).starts_with(day) {
+                clock.to_owned()
+            } else {
+                format!("{day} {clock}")
+            }
+        };
+
+        let mut what = change.title.clone().unwrap_or_else(|| match change.kind.as_str() {
             "message" => change.value.clone(),
             "total" => "all lines".to_owned(),
-            _ => {
-                let now = share(change.count, self.count);
-                let before = share(change.baseline_count, self.baseline_count);
-                format!("{}={} ({now} of lines, before {before})", change.name, change.value)
-            }
+            _ => format!("{}={}", change.name, change.value),
+        });
+        if let Some(pause) = change.pause.as_ref().filter(|pause| pause.end != self.selected.end) {
+            what += &format!("  (until {})", time(&pause.end, "hh:mm"));
         }
+        if !change.also_at.is_empty() {
+            what += &format!(
+                "  (also at {})",
+                Vec::from_iter(change.also_at.iter().map(|at| time(at, "hh:mm"))).join(", ")
+            );
+        }
+
+        let since = change.since.as_ref().map(|since| time(since, "hh:mm:ss")).unwrap_or_default();
+        [
+            since,
+            change.direction.clone(),
+            self.show_count(change.count),
+            self.show_count(change.baseline_count),
+            source,
+            what,
+        ]
     }
 
     /// Related changes have the rank of their row.
-    fn csv(&self, destination: Destination) -> String {
+    fn csv(&self, destination: Destination, shows_all: bool) -> String {
         let names = [
             "rank",
             "change",
@@ -200,18 +250,28 @@ impl Comparison {
             "lines before",
             "accuracy",
             "query",
+            "source",
+            "sample",
         ];
         let accuracy = if self.exact { "exact" } else { "at least" };
 
         let mut text = csv::header(names, destination);
-        for (rank, row) in (1..).zip(&self.changes) {
-            for change in [row].into_iter().chain(&row.related) {
+        let ordinary = self.ordinary.iter().filter(|group| shows_all || group.notable);
+        for (rank, row) in (1..).zip(self.changes.iter().chain(ordinary)) {
+            for change in row.rows() {
                 let Change { direction, verdict, kind, name, value, query, .. } = change;
+                let source = change.source();
+                let sample = change.sample.as_deref().unwrap_or_default();
 
                 let mut cells = vec![Cell::Number(f64::from(rank))];
                 cells.extend([direction, verdict, kind, name, value].map(Cell::text));
                 cells.extend([change.count, change.baseline_count].map(|count| Cell::Number(count as f64)));
-                cells.extend([Cell::text(accuracy), Cell::text(query)]);
+                cells.extend([
+                    Cell::text(accuracy),
+                    Cell::text(query),
+                    Cell::text(&source),
+                    Cell::text(sample),
+                ]);
                 text += &csv::row(cells, destination);
             }
         }
@@ -219,11 +279,33 @@ impl Comparison {
     }
 }
 
-/// A percentage that is 0 or 100 only if that is exact.
-fn share(part: u64, whole: u64) -> String {
-    match 100.0 * part as f64 / whole.max(1) as f64 {
-        percent if part > 0 && percent < 1.0 => "<1%".to_owned(),
-        percent if part < whole && percent > 99.0 => ">99%".to_owned(),
-        percent => format!("{percent:.0}%"),
+impl Change {
+    fn rows(&self) -> impl Iterator<Item = &Change> {
+        [self].into_iter().chain(&self.related)
     }
+
+    /// Such as `nginx on web-1, web-2 +4`.
+    fn source(&self) -> String {
+        let shown = self.hosts.len().min(3);
+        let mut hosts = self.hosts[..shown].join(", ");
+        if self.host_count > shown {
+            hosts += &format!(" +{}", self.host_count - shown);
+        }
+
+        let mut text = self.service.clone();
+        for (separator, part) in [(" on ", &hosts), (" at ", &self.site)] {
+            if !text.is_empty() && !part.is_empty() {
+                text += separator;
+            }
+            text += part;
+        }
+        text
+    }
+}
+
+fn sample_cells(sample: &str) -> [String; 6] {
+    let shown = String::from_iter(sample.chars().take(SAMPLE_CHARACTERS_MAX));
+    let text = format!("> {shown}{}", if shown.len() < sample.len() { "…" } else { "" });
+
+    ["", "", "", "", "", &text].map(String::from)
 }

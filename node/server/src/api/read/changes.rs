@@ -1,13 +1,11 @@
-//! `/changes`: how the lines of a log query differ from those of an earlier period.
+//! `/changes` and `/messages`: the lines of a log query by source and message, compared with those of an earlier period.
 
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use grapevine_logql::ast::Expr;
+use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_querier::Querier;
-use grapevine_querier::changes::{
-    Change, ChangeQuery, Comparison, Kind, Period, Verdict, history_periods, lookback_periods,
-};
+use grapevine_querier::changes::{Assessment, Kind, Period, Report, Row, Verdict, lookback_periods};
 use serde_json::{Value, json};
 
 use super::guard::{self, strictest};
@@ -28,42 +26,79 @@ pub(crate) async fn changes(
     headers: HeaderMap,
     params: Params,
 ) -> Result<Response, ApiError> {
+    let log = checked_query(&service, &tenants, &headers, &params)?;
+    let (selected, baseline) = periods(&params, service.env.clock.now())?;
+    check_period(&service, &tenants, &log, baseline).await?;
+    check_period(&service, &tenants, &log, selected).await?;
+
+    let mut lookback = None;
+    for period in lookback_periods(baseline) {
+        if lookback.is_none() && check_period(&service, &tenants, &log, period).await.is_ok() {
+            lookback = Some(period);
+        }
+    }
+
+    let report =
+        service.querier.compare(&asker(&service, &tenants), log, selected, baseline, lookback).await?;
+    let groups = |is_significant: bool| -> Value {
+        let wanted = report.groups.iter().filter(|group| group[0].is_significant() == is_significant);
+        wanted.map(|group| change(&group[0], &group[1..], report.warnings.is_empty())).collect()
+    };
+
+    let mut body = body(&report, selected)?;
+    body["data"]["history"] = report.history.into_iter().map(period).collect();
+    body["data"]["changes"] = groups(true);
+    body["data"]["ordinary"] = groups(false);
+    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &report.warnings)).await)
+}
+
+pub(crate) async fn messages(
+    State(service): State<QueryService>,
+    tenants: Tenants,
+    headers: HeaderMap,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let log = checked_query(&service, &tenants, &headers, &params)?;
+    let now = service.env.clock.now();
+    let Bounds { start, end } =
+        guard::look_back(&strictest(&service, &tenants), params.ascending_bounds(now)?, now);
+    let selected = Period { start, end };
+    check_size(&service, &tenants, &log, selected).await?;
+
+    let baseline = selected.earlier_by(selected.length());
+    let is_allowed = baseline.start >= 0 && check_period(&service, &tenants, &log, baseline).await.is_ok();
+    let report = match selected.length() {
+        ..=0 => Report::default(),
+        _ => {
+            service
+                .querier
+                .messages(&asker(&service, &tenants), log, selected, is_allowed.then_some(baseline))
+                .await?
+        }
+    };
+
+    let mut body = body(&report, selected)?;
+    body["data"]["groups"] =
+        report.groups.iter().map(|group| Value::from_iter(group.iter().map(row))).collect();
+    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &report.warnings)).await)
+}
+
+fn checked_query(
+    service: &QueryService,
+    tenants: &Tenants,
+    headers: &HeaderMap,
+    params: &Params,
+) -> Result<LogExpr, ApiError> {
     let text = params.query();
     let expr = Querier::parse(&text)?;
     let Expr::Log(log) = &expr else {
         return Err(ApiError::bad("a metric query cannot be compared; use a log query or search terms"));
     };
 
-    let limits = strictest(&service, &tenants);
+    let limits = strictest(service, tenants);
     guard::check_query(&limits, &expr)?;
-    guard::check_blocked(&limits, &text, &expr, partial::tags(&headers))?;
-
-    let (selected, baseline) = periods(&params, service.env.clock.now())?;
-    check_period(&service, &tenants, &expr, baseline).await?;
-    check_period(&service, &tenants, &expr, selected).await?;
-
-    let mut history = Vec::new();
-    for period in history_periods(selected, baseline) {
-        if check_period(&service, &tenants, &expr, period).await.is_ok() {
-            history.push(period);
-        }
-    }
-
-    let mut lookback = None;
-    for period in lookback_periods(baseline) {
-        if lookback.is_none() && check_period(&service, &tenants, &expr, period).await.is_ok() {
-            lookback = Some(period);
-        }
-    }
-
-    let query = ChangeQuery { log: log.clone(), selected, baseline, history, lookback };
-    let comparison = service.querier.changes(&asker(&service, &tenants), query).await?;
-    for change in comparison.changes.iter().flat_map(|change| change.related.iter().chain([change])) {
-        hold_tree(20, 2 * json_bytes_of(change.query.as_bytes()))?;
-    }
-
-    let body = service.with_warnings(body(&comparison, selected, baseline), &comparison.warnings);
-    Ok(respond(&service.env.exec, &headers, &body).await)
+    guard::check_blocked(&limits, &text, &expr, partial::tags(headers))?;
+    Ok(log.clone())
 }
 
 /// The selected period and its baseline. The future is cut off, because all sources would seem to be silent in it.
@@ -98,71 +133,106 @@ fn periods(params: &Params, now: i64) -> Result<(Period, Period), ApiError> {
 async fn check_period(
     service: &QueryService,
     tenants: &Tenants,
-    expr: &Expr,
-    Period { start, end }: Period,
+    log: &LogExpr,
+    period: Period,
 ) -> Result<(), ApiError> {
-    let limits = strictest(service, tenants);
-    let bounds = Bounds { start, end };
+    let bounds = Bounds { start: period.start, end: period.end };
 
-    guard::check_length(&limits, bounds)?;
-    if guard::look_back(&limits, bounds, service.env.clock.now()) != bounds {
+    if guard::look_back(&strictest(service, tenants), bounds, service.env.clock.now()) != bounds {
         return Err(ApiError::bad("the baseline is older than `max_query_lookback`; choose a later one"));
     }
-    Box::pin(estimate::check(service, tenants, expr, bounds)).await
+    check_size(service, tenants, log, period).await
 }
 
-fn body(comparison: &Comparison, selected: Period, baseline: Period) -> Value {
-    let is_exact = comparison.warnings.is_empty();
-    let period = |period: &Period| json!({"start": period.start.to_string(), "end": period.end.to_string()});
-    let rows = |is_significant: bool| -> Vec<Value> {
-        let all = comparison.changes.iter();
-        let wanted = all.filter(|change| (change.verdict == Verdict::Significant) == is_significant);
-        wanted.map(|change| row(change, is_exact)).collect()
-    };
+async fn check_size(
+    service: &QueryService,
+    tenants: &Tenants,
+    log: &LogExpr,
+    period: Period,
+) -> Result<(), ApiError> {
+    let bounds = Bounds { start: period.start, end: period.end };
 
-    json!({"status": "success", "data": {
-        "selected": period(&selected),
-        "baseline": period(&baseline),
-        "history": Vec::from_iter(comparison.history.iter().map(period)),
-        "count": comparison.count,
-        "baselineCount": comparison.baseline_count,
-        "exact": is_exact,
-        "truncated": comparison.is_truncated,
-        "changes": rows(true),
-        "ordinary": rows(false),
-    }})
+    guard::check_length(&strictest(service, tenants), bounds)?;
+    Box::pin(estimate::check(service, tenants, &Expr::Log(log.clone()), bounds)).await
 }
 
-fn row(change: &Change, is_exact: bool) -> Value {
-    let direction = match (change.count, change.baseline_count) {
-        (_, 0) => "new",
-        (0, _) if change.kind == Kind::Label => "silent",
-        (0, _) => "gone",
-        (count, before) if count > before => "more",
-        _ => "fewer",
-    };
-    let kind = match change.kind {
+fn period(period: Period) -> Value {
+    json!({"start": period.start.to_string(), "end": period.end.to_string()})
+}
+
+/// The response without its rows, for which it reserves memory.
+fn body(report: &Report, selected: Period) -> Result<Value, ApiError> {
+    for row in report.groups.iter().flatten() {
+        let texts = [&row.query, &row.terms, &row.value].into_iter().chain(&row.sample).chain(&row.hosts);
+        hold_tree(100, texts.map(|text| json_bytes_of(text.as_bytes())).sum())?;
+    }
+
+    Ok(json!({"status": "success", "data": {
+        "selected": period(selected),
+        "baseline": report.baseline.map(period),
+        "count": report.count,
+        "baselineCount": report.baseline_count,
+        "exact": report.warnings.is_empty(),
+        "truncated": report.is_truncated,
+    }}))
+}
+
+fn row(row: &Row) -> Value {
+    let kind = match row.kind {
         Kind::Message => "message",
         Kind::Label => "label",
         Kind::Field => "field",
         Kind::Total => "total",
     };
-    let verdict = match change.verdict {
+
+    json!({
+        "kind": kind,
+        "name": row.name,
+        "value": row.value,
+        "site": row.site,
+        "service": row.service,
+        "hosts": row.hosts,
+        "hostCount": row.host_count,
+        "levels": row.levels,
+        "count": row.count,
+        "baselineCount": row.baseline_count,
+        "chart": row.chart,
+        "baselineChart": row.baseline_chart,
+        "first": row.first.map(|first| first.to_string()),
+        "last": row.last.to_string(),
+        "sample": row.sample,
+        "query": row.query,
+        "terms": row.terms,
+    })
+}
+
+fn change(own: &Row, related: &[Row], is_exact: bool) -> Value {
+    let Assessment { title, verdict, is_notable, is_error, since, also_at, pause } =
+        own.assessment.as_ref().expect("a comparison assesses its rows");
+
+    let direction = match (own.count, own.baseline_count) {
+        _ if pause.is_some() => "silent",
+        (_, 0) => "new",
+        (0, _) if own.kind == Kind::Label => "silent",
+        (0, _) => "gone",
+        (count, before) if count > before => "more",
+        _ => "fewer",
+    };
+    let verdict = match verdict {
         Verdict::Significant => "significant",
         Verdict::Rare => "rare",
         Verdict::Recurring => "recurring",
     };
 
-    json!({
-        "change": if is_exact { direction.to_owned() } else { format!("possibly {direction}") },
-        "verdict": verdict,
-        "kind": kind,
-        "name": change.name,
-        "value": change.value,
-        "count": change.count,
-        "baselineCount": change.baseline_count,
-        "first": change.first.map(|first| first.to_string()),
-        "query": change.query,
-        "related": Vec::from_iter(change.related.iter().map(|related| row(related, is_exact))),
-    })
+    let mut value = row(own);
+    value["change"] = json!(if is_exact { direction.to_owned() } else { format!("possibly {direction}") });
+    value["title"] = json!(title);
+    value["verdict"] = json!(verdict);
+    value["notable"] = json!(is_notable);
+    value["error"] = json!(is_error);
+    value["since"] = json!(since.to_string());
+    value["alsoAt"] = also_at.iter().map(i64::to_string).collect();
+    value["pause"] = json!(pause.map(period));
+    value["related"] = related.iter().map(|other| change(other, &[], is_exact)).collect();
+    value
 }

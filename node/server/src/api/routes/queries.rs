@@ -115,6 +115,14 @@ pub(crate) static QUERIES: Section = Section {
         },
         Route {
             methods: "GET POST",
+            paths: "/messages",
+            handler: |methods| on(methods, changes::messages),
+            class: Class::QUERY,
+            description: "Returns the [messages](changes.md#api) of a log query by service, with exact counts. \
+                Parameters: `query` and the time range.",
+        },
+        Route {
+            methods: "GET POST",
             paths: "/loki/api/v1/detected_labels",
             handler: |methods| on(methods, detected::labels),
             class: Class::QUERY,

@@ -145,9 +145,11 @@ fn requests(route: &str) -> Option<Vec<String>> {
         }
         "/query" => ("query", metrics.to_vec(), &[("explain", "true")]),
         "/changes" => ("query", logs, &[("baseline", "week")]),
-        "/api/prom/query" | "/patterns" | "/detected_fields" | "/detected_field/{name}/values" => {
-            ("query", logs, &[])
-        }
+        "/api/prom/query"
+        | "/patterns"
+        | "/messages"
+        | "/detected_fields"
+        | "/detected_field/{name}/values" => ("query", logs, &[]),
         "/labels" | "/label" | "/label/{name}/values" | "/detected_labels" => ("query", optional, &[]),
         "/api/prom/label" | "/api/prom/label/{name}/values" => ("query", optional, &[]),
         "/series" | "/api/prom/series" => ("match[]", optional, &[]),

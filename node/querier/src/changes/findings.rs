@@ -1,0 +1,265 @@
+//! Finds the sources and messages of a service that differ between the periods.
+
+use std::collections::BTreeSet;
+
+use grapevine_logql::message::ANY_WORD;
+
+use super::counts::{Period, Series, Timeline};
+use super::fields;
+use super::selection::{HOSTS_MAX, Scope, Subject};
+use super::services::{ByHost, Family, Service};
+use super::significance::{RATIO_MIN, SCORE_MIN, is_bursty, likelihood_ratio, pause, score};
+use super::vocabulary::Class;
+
+/// The maximum number of findings of one service.
+const FINDINGS_MAX: usize = 200;
+
+/// A difference between the periods.
+#[derive(Clone, Debug)]
+pub(super) struct Finding {
+    pub(super) scope: Scope,
+    pub(super) subject: Subject,
+    /// It is empty until the subject is counted.
+    pub(super) series: Series,
+    pub(super) class: Class,
+    pub(super) pause: Option<Period>,
+    pub(super) background: Background,
+    /// For a subject that is not counted yet: the score of its estimate.
+    pub(super) estimate: f64,
+    /// Whether it only describes other changes, as the address of a client does.
+    pub(super) is_detail: bool,
+}
+
+/// What is usual on all hosts of the service.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Background {
+    /// The number of earlier periods with such lines.
+    pub(super) periods: usize,
+    /// Their highest count on one host in one of those.
+    pub(super) peak: u64,
+    /// The most lines of any kind that a host which logs in bursts had in one period.
+    pub(super) burst: u64,
+    /// The fraction of the earlier periods that have a message which no other period has.
+    pub(super) novelty: f64,
+    /// The selected lines whose messages no other period has.
+    pub(super) novel_lines: u64,
+}
+
+impl Finding {
+    pub(super) fn new(scope: Scope, subject: Subject, series: Series, class: Class) -> Self {
+        let background = Background::default();
+        Finding { scope, subject, series, class, pause: None, background, estimate: 0.0, is_detail: false }
+    }
+}
+
+/// Returns the findings of a service, and whether an error had to be left out.
+pub(super) fn find(service: &Service, timeline: Timeline) -> (Vec<Finding>, bool) {
+    let families = Vec::from_iter(service.families());
+    let bursts = service.totals.values().filter(|series| is_bursty(series, timeline)).map(Series::peak);
+    let background = Background { burst: bursts.max().unwrap_or(0), ..background(&families, timeline) };
+    let mut search = Search { service, timeline, background, quieter: BTreeSet::new(), found: Vec::new() };
+
+    search.quieter_sources();
+    for family in families.iter().filter(|family| family.total.is_present()) {
+        if !search.message(family, true) {
+            search.members(family);
+            search.errors(family);
+        }
+    }
+    search.louder_sources();
+
+    let mut found = search.found;
+    found.sort_by_key(|finding| std::cmp::Reverse((finding.class, finding.series.selected.lines)));
+    let is_truncated = found.get(FINDINGS_MAX).is_some_and(|finding| finding.class >= Class::Presence);
+    found.truncate(FINDINGS_MAX);
+
+    found.extend(fields::nominate(service, &found));
+    found.iter_mut().for_each(|finding| finding.background.burst = background.burst);
+    (found, is_truncated)
+}
+
+fn background(families: &[Family<'_>], timeline: Timeline) -> Background {
+    let mut novel_periods = BTreeSet::new();
+    let mut novel_lines = 0_u64;
+
+    for Family { total, .. } in families {
+        match total.earlier_periods().count() {
+            0 => novel_lines = novel_lines.saturating_add(total.selected.lines),
+            1 if total.selected.lines == 0 => novel_periods.extend(total.earlier_periods()),
+            _ => {}
+        }
+    }
+
+    let novelty = novel_periods.len() as f64 / (timeline.known_periods().len() + 2) as f64;
+    Background { novelty, novel_lines, ..Background::default() }
+}
+
+struct Search<'a> {
+    service: &'a Service,
+    timeline: Timeline,
+    background: Background,
+    /// The hosts that have a row for fewer lines, which covers their messages.
+    quieter: BTreeSet<String>,
+    found: Vec<Finding>,
+}
+
+impl Search<'_> {
+    fn has_risen(&self, series: &Series) -> bool {
+        series.is_rise() && score(series, self.timeline) >= SCORE_MIN
+    }
+
+    fn has_fallen(&self, series: &Series) -> bool {
+        !series.is_rise() && score(series, self.timeline) >= SCORE_MIN
+    }
+
+    /// The hosts that pass a test, in as few scopes as possible.
+    fn scopes(&self, hosts: &ByHost, test: impl Fn(&str, &Series) -> bool) -> Vec<Scope> {
+        let passed =
+            Vec::from_iter(hosts.iter().filter(|(host, series)| test(host, series)).map(|(host, _)| host));
+
+        if passed.len() > 1 && passed.len() == hosts.values().filter(|series| series.is_present()).count() {
+            return vec![self.service.scope.on_all_hosts(hosts, Series::is_present)];
+        }
+        passed.chunks(HOSTS_MAX).map(|hosts| self.service.scope.on_hosts(hosts)).collect()
+    }
+
+    fn sources(&self, class: Class, test: impl Fn(&str, &Series) -> bool) -> Vec<Finding> {
+        let totals = &self.service.totals;
+        let finding = |scope: Scope| Finding::new(scope.clone(), Subject::Source, scope.sum(totals), class);
+
+        self.scopes(totals, test).into_iter().map(finding).collect()
+    }
+
+    fn quieter_sources(&mut self) {
+        let selected = self.timeline.selected;
+        let periods = self.timeline.known_periods().len();
+
+        // A host that always logs must not share a row with those that are often silent.
+        for is_steady in [true, false] {
+            let fits = |series: &Series| (series.earlier_periods().count() >= periods) == is_steady;
+            self.found.extend(self.sources(Class::Presence, |_, series| series.is_gone() && fits(series)));
+        }
+
+        for (host, series) in &self.service.totals {
+            if let Some(pause) = pause(series, selected) {
+                let finding = Finding::new(
+                    self.service.scope.on_hosts(&[host]),
+                    Subject::Source,
+                    series.clone(),
+                    Class::Presence,
+                );
+                self.found.push(Finding { pause: Some(pause), ..finding });
+            }
+        }
+
+        let is_running = |series: &Series| !series.is_gone() && pause(series, selected).is_none();
+        self.found
+            .extend(self.sources(Class::Plain, |_, series| is_running(series) && self.has_fallen(series)));
+        self.quieter = self.found.iter().flat_map(|finding| finding.scope.hosts.clone()).collect();
+    }
+
+    /// Adds the sources with more lines, unless a message says more about them.
+    fn louder_sources(&mut self) {
+        let rises = self.found.iter().filter(|finding| finding.series.is_rise());
+        let rises =
+            rises.filter(|finding| finding.class >= Class::Presence || self.has_risen(&finding.series));
+        let described = BTreeSet::from_iter(rises.flat_map(|finding| finding.scope.hosts.clone()));
+
+        self.found.extend(
+            self.sources(Class::Presence, |host, series| !described.contains(host) && series.is_new()),
+        );
+        let louder = self.sources(Class::Plain, |host, series| {
+            !described.contains(host) && !series.is_new() && self.has_risen(series)
+        });
+        self.found.extend(louder);
+    }
+
+    /// Adds the changes of a family, and returns whether it has risen anywhere.
+    fn message(&mut self, family: &Family<'_>, may_be_new: bool) -> bool {
+        let Family { hosts, total, .. } = family;
+        let is_new_source = |host: &str| self.service.totals[host].is_new();
+        let class = Class::of_message(&family.template(&self.service.scope), &total.selected);
+
+        // A new host logs what its peers do, and a rare message reaches other hosts in each period.
+        let is_new =
+            |series: &Series| may_be_new && series.is_new() && (total.is_new() || class >= Class::Restart);
+        let has_risen = |host: &str, series: &Series| !is_new_source(host) && self.has_risen(series);
+
+        // A stray line elsewhere must not blur where and when a flood began.
+        let mut rises = self.scopes(hosts, has_risen);
+        let lines_max = hosts.values().map(|series| series.selected.lines).max().unwrap_or(0);
+        if rises.is_empty()
+            || hosts.values().all(|series| !is_new(series) || series.selected.lines >= lines_max / 10)
+        {
+            rises = self.scopes(hosts, |host, series| is_new(series) || has_risen(host, series));
+        } else {
+            rises.extend(self.scopes(hosts, |host, series| is_new(series) && !has_risen(host, series)));
+        }
+        if rises.is_empty() && self.has_risen(total) {
+            rises.push(self.service.scope.on_all_hosts(hosts, Series::is_present));
+        }
+
+        let has_rises = !rises.is_empty();
+        let falls = self.scopes(hosts, |host, series| {
+            may_be_new && !self.quieter.contains(host) && self.has_fallen(series)
+        });
+        let peak = hosts.values().map(Series::peak).max().unwrap_or(0);
+        let background = Background { periods: total.earlier_periods().count(), peak, ..self.background };
+
+        for scope in rises.into_iter().chain(falls) {
+            let series = scope.sum(hosts);
+            let template = family.template(&scope);
+            let class = match Class::of_message(&template, &series.selected) {
+                Class::Probe => Class::Probe,
+                _ if !series.is_rise() => Class::Plain,
+                class if scope.hosts.iter().all(|host| self.service.totals[host].is_new()) => {
+                    class.max(Class::Presence)
+                }
+                class => class,
+            };
+
+            self.found.push(Finding {
+                background,
+                ..Finding::new(scope, Subject::Message(template), series, class)
+            });
+        }
+        has_rises
+    }
+
+    /// Looks inside a family that has not changed as a whole, for a word such as the state `broken`.
+    fn members(&mut self, family: &Family<'_>) {
+        // Some lines of a member may have been counted for a template.
+        if family.members.len() == 1 || family.members.iter().any(|member| member.0.contains(ANY_WORD)) {
+            return;
+        }
+
+        let members = Vec::from_iter(family.members.iter().map(|member| Family::new(vec![*member])));
+        let is_steady = members.iter().all(|member| member.total.selected.lines > 0);
+        let usual = Class::of_message(&family.template(&self.service.scope), &family.total.baseline);
+
+        for member in members.iter().filter(|member| member.total.is_rise()) {
+            let is_worse = Class::of_message(member.members[0].0, &member.total.selected) > usual;
+            self.message(member, is_steady || is_worse);
+        }
+    }
+
+    /// Nominates the errors of a message that occurs with several levels.
+    fn errors(&mut self, family: &Family<'_>) {
+        let errors = |series: &Series| (series.selected.errors as f64, series.baseline.errors as f64);
+        let has_more = |_: &str, series: &Series| {
+            let (selected, baseline) = errors(series);
+
+            series.baseline.errors < series.baseline.lines
+                && selected > RATIO_MIN * baseline
+                && (baseline == 0.0 || likelihood_ratio((selected, baseline), 1.0) >= SCORE_MIN)
+        };
+
+        for scope in self.scopes(&family.hosts, has_more) {
+            let estimate = likelihood_ratio(errors(&scope.sum(&family.hosts)), 1.0);
+            let subject = Subject::Errors(family.template(&scope));
+
+            self.found
+                .push(Finding { estimate, ..Finding::new(scope, subject, Series::default(), Class::Error) });
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The lines of a row, as a query and as search terms.
+
+use std::collections::BTreeSet;
+
+use grapevine_logql::ast::{Expr, LabelFilter, LogExpr, MatchOp, Matcher, Stage};
+use grapevine_logql::parse::parse_log;
+use grapevine_logql::print::to_query;
+use grapevine_logql::quote::quote;
+use grapevine_logql::search::{self, SEARCH_LABEL};
+
+use super::counts::Series;
+use super::services::ByHost;
+use super::table::SERVICE_LABEL;
+use crate::sites::labels::SITE_LABEL;
+
+/// The maximum number of hosts that a query names.
+pub(super) const HOSTS_MAX: usize = 20;
+
+/// The streams of a service on some of its hosts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Scope {
+    pub(super) service: String,
+    pub(super) site: String,
+    pub(super) host_label: String,
+    /// They select the service on all hosts.
+    pub(super) matchers: Vec<Matcher>,
+    /// The hosts that have the lines.
+    pub(super) hosts: BTreeSet<String>,
+    /// Whether other hosts are excluded.
+    pub(super) names_hosts: bool,
+}
+
+impl Scope {
+    pub(super) fn on_hosts(&self, hosts: &[&String]) -> Scope {
+        assert!((1..=HOSTS_MAX).contains(&hosts.len()));
+
+        let hosts = hosts.iter().copied().cloned().collect();
+        Scope { hosts, names_hosts: !self.host_label.is_empty(), ..self.clone() }
+    }
+
+    pub(super) fn on_all_hosts(&self, hosts: &ByHost, has_lines: impl Fn(&Series) -> bool) -> Scope {
+        let hosts = hosts.iter().filter(|(_, series)| has_lines(series)).map(|(host, _)| host.clone());
+        Scope { hosts: hosts.collect(), names_hosts: false, ..self.clone() }
+    }
+
+    pub(super) fn includes(&self, host: &str) -> bool {
+        !self.names_hosts || self.hosts.contains(host)
+    }
+
+    pub(super) fn sum(&self, hosts: &ByHost) -> Series {
+        Series::sum(hosts.iter().filter(|(host, _)| self.includes(host)).map(|(_, series)| series))
+    }
+
+    fn host_matcher(&self) -> Option<Matcher> {
+        let first = self.hosts.first().filter(|_| self.names_hosts)?;
+        if self.hosts.len() == 1 {
+            return Some(equal(&self.host_label, first));
+        }
+
+        let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
+        let hosts =
+            Vec::from_iter(self.hosts.iter().map(|host| String::from_iter(host.chars().flat_map(escape))));
+        Some(Matcher { op: MatchOp::Regex, ..equal(&self.host_label, &hosts.join("|")) })
+    }
+}
+
+/// Some lines within a scope.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Subject {
+    /// All of them.
+    Source,
+    Message(String),
+    /// The errors among the lines of a message.
+    Errors(String),
+    Label {
+        name: String,
+        value: String,
+    },
+    Field {
+        name: String,
+        value: String,
+    },
+    /// The lines in which a number is at least `limit`. On average, it is `factor` times as high as in the baseline.
+    AtLeast {
+        name: String,
+        limit: String,
+        factor: f64,
+    },
+}
+
+impl Subject {
+    /// Whether the tables have its exact counts.
+    pub(super) fn is_counted(&self) -> bool {
+        matches!(self, Subject::Source | Subject::Message(_))
+    }
+
+    fn term(&self) -> Option<String> {
+        match self {
+            Subject::Source => None,
+            Subject::Message(template) => Some(format!("log_pattern={}", phrase(template))),
+            Subject::Errors(template) => Some(format!("log_pattern={} level>=error", phrase(template))),
+            Subject::Label { name, value } | Subject::Field { name, value } => Some(term(name, value)),
+            Subject::AtLeast { name, limit, .. } => Some(format!("{name}>={limit}")),
+        }
+    }
+
+    /// The terms that narrow a search to the lines. Unlike a selector, they ignore case and also match fields.
+    pub(super) fn terms(&self, scope: &Scope) -> String {
+        let labels = [(SITE_LABEL, &scope.site), ("service", &scope.service)].into_iter();
+        let mut terms =
+            Vec::from_iter(labels.filter(|label| !label.1.is_empty()).map(|(name, value)| term(name, value)));
+
+        if scope.names_hosts {
+            let hosts =
+                Vec::from_iter(scope.hosts.iter().map(|host| term(&scope.host_label, host))).join(" OR ");
+            terms.push(if scope.hosts.len() > 1 { format!("({hosts})") } else { hosts });
+        }
+        terms.extend(self.term());
+        terms.join(" ")
+    }
+
+    /// The query for exactly the lines.
+    pub(super) fn query(&self, scope: &Scope, log: &LogExpr) -> String {
+        let mut log = log.clone();
+        if !scope.service.is_empty() {
+            log.selector.retain(|matcher| matcher.name != SERVICE_LABEL);
+        }
+        log.selector.extend(scope.matchers.iter().cloned().chain(scope.host_matcher()));
+
+        // A search does not see the labels that a parser extracts.
+        let has_parser =
+            log.stages.iter().any(|stage| !matches!(stage, Stage::LabelFilter(_) | Stage::LineFilter(_)));
+        let mut filter = String::new();
+        match self {
+            Subject::Source => {}
+            Subject::Label { name, value } => log.selector.push(equal(name, value)),
+            Subject::Field { name, value } if has_parser => {
+                filter = format!(r#" | __fields__="*" | {name}={}"#, quote(value))
+            }
+            Subject::AtLeast { name, limit, .. } if has_parser => {
+                filter = format!(r#" | __fields__="*" | {name}>={limit} | __error__="""#);
+            }
+            _ => {
+                log.stages.retain(|stage| search::text_of(stage) != Some(""));
+                log.stages.insert(0, search_stage(&self.term().unwrap_or_default()));
+            }
+        }
+
+        // The usual text is easier to read, but it rounds sizes.
+        let usual = Some(log.to_string()).filter(|text| parse_log(text).is_ok_and(|parsed| parsed == log));
+        usual.unwrap_or_else(|| to_query(&Expr::Log(log))) + &filter
+    }
+}
+
+/// A query with the formats and levels of a search, which the queries of its rows have too.
+pub(super) fn as_search(mut log: LogExpr) -> LogExpr {
+    if log.stages.iter().all(|stage| search::text_of(stage).is_none()) {
+        log.stages.insert(0, search_stage(""));
+    }
+    log
+}
+
+fn search_stage(terms: &str) -> Stage {
+    Stage::LabelFilter(LabelFilter::Text(equal(SEARCH_LABEL, terms)))
+}
+
+pub(super) fn equal(name: &str, value: &str) -> Matcher {
+    Matcher { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned() }
+}
+
+fn term(name: &str, value: &str) -> String {
+    let is_plain = value.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+
+    format!("{name}={}", if is_plain { value.to_owned() } else { phrase(value) })
+}
+
+/// In a search, only the backslashes directly before a quote are escapes.
+fn phrase(text: &str) -> String {
+    let parts = text.split('"').map(|part| [part, &part[part.trim_end_matches('\\').len()..]].concat());
+    format!("\"{}\"", Vec::from_iter(parts).join("\\\""))
+}

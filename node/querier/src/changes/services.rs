@@ -1,0 +1,109 @@
+//! Joins the tables of all periods by service, so that each host can be compared with its past and with its peers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grapevine_logql::ast::{MatchOp, Matcher};
+
+use super::counts::{Counts, Series};
+use super::families;
+use super::selection::{Scope, equal};
+use super::table::{FieldCounts, HOST_LABELS, SERVICE_LABEL, Scale, ServiceId, Source, Table};
+use crate::sites::labels::SITE_LABEL;
+
+pub(super) type ByHost<T = Series> = BTreeMap<String, T>;
+
+/// The counts of one service.
+#[derive(Default)]
+pub(super) struct Service {
+    pub(super) totals: ByHost,
+    pub(super) messages: BTreeMap<String, ByHost>,
+    /// The selected period and the baseline.
+    pub(super) fields: BTreeMap<(Scale, String), ByHost<[FieldCounts; 2]>>,
+    /// All its streams.
+    pub(super) scope: Scope,
+}
+
+/// The messages of a service that differ only in names.
+pub(super) struct Family<'a> {
+    pub(super) members: Vec<(&'a str, &'a ByHost)>,
+    pub(super) hosts: ByHost,
+    pub(super) total: Series,
+}
+
+impl<'a> Family<'a> {
+    pub(super) fn new(members: Vec<(&'a str, &'a ByHost)>) -> Self {
+        let mut hosts = ByHost::<Series>::new();
+        for (host, series) in members.iter().flat_map(|member| member.1) {
+            hosts.entry(host.clone()).or_default().add(series);
+        }
+
+        Family { members, total: Series::sum(hosts.values()), hosts }
+    }
+
+    /// The narrowest template for its lines in a scope, in the selected period and the baseline.
+    pub(super) fn template(&self, scope: &Scope) -> String {
+        let occurs =
+            |hosts: &ByHost| hosts.iter().any(|(host, series)| series.is_present() && scope.includes(host));
+        families::template(self.members.iter().filter(|member| occurs(member.1)).map(|member| member.0))
+    }
+}
+
+impl Service {
+    pub(super) fn families(&self) -> impl Iterator<Item = Family<'_>> {
+        let groups = families::group(self.messages.keys().map(String::as_str)).into_iter();
+        groups.map(|texts| Family::new(texts.into_iter().map(|text| (text, &self.messages[text])).collect()))
+    }
+}
+
+/// Takes the tables of the selected period, the baseline and the history.
+pub(super) fn join(tables: [Table; 3]) -> Vec<Service> {
+    let mut services: BTreeMap<ServiceId, Service> = BTreeMap::new();
+
+    for (period, table) in tables.into_iter().enumerate() {
+        for (Source { service, host }, source) in table.sources {
+            let service = services.entry(service).or_default();
+            let set = |hosts: &mut ByHost, counts: Counts| {
+                let Series { selected, baseline, history } = hosts.entry(host.clone()).or_default();
+                *[selected, baseline, history][period] = counts;
+            };
+
+            set(&mut service.totals, source.total);
+            for (text, counts) in source.messages {
+                set(service.messages.entry(text).or_default(), counts);
+            }
+            for (name, field) in source.fields.into_iter().filter(|_| period < 2) {
+                service.fields.entry(name).or_default().entry(host.clone()).or_default()[period] = field;
+            }
+        }
+    }
+
+    let has_sites = services.keys().any(|id| !id.site.is_empty());
+    let host_labels = BTreeSet::from_iter(services.keys().map(|id| (id.name.clone(), id.host_label.clone())));
+    let with_scope = |(id, service): (ServiceId, Service)| {
+        let matchers =
+            matchers(&id, has_sites, |label| host_labels.contains(&(id.name.clone(), label.to_owned())));
+        let scope = Scope {
+            service: id.name,
+            site: id.site,
+            host_label: id.host_label,
+            matchers,
+            ..Scope::default()
+        };
+        Service { scope, ..service }
+    };
+    services.into_iter().map(with_scope).collect()
+}
+
+/// Selects the streams of one service. `is_used` tells whether a service of its name has a host label.
+fn matchers(id: &ServiceId, has_sites: bool, is_used: impl Fn(&str) -> bool) -> Vec<Matcher> {
+    let mut matchers = vec![equal(SERVICE_LABEL, &id.name)];
+    matchers.extend(has_sites.then(|| equal(SITE_LABEL, &id.site)));
+
+    let mut labels = HOST_LABELS.into_iter().chain([""]).filter(|label| is_used(label));
+    matchers
+        .extend(labels.by_ref().take_while(|label| *label != id.host_label).map(|label| equal(label, "")));
+    if labels.next().is_some() {
+        matchers.push(Matcher { op: MatchOp::NotEqual, ..equal(&id.host_label, "") });
+    }
+    matchers
+}

@@ -1,0 +1,311 @@
+//! The counts of one period by source, in limited memory.
+//!
+//! The counts of sources and messages are exact: a source with many messages joins them into families instead of dropping any.
+//! The counts of fields are estimates that only nominate rows.
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use grapevine_logql::message::MESSAGE_BYTES_MAX;
+
+use super::counts::Counts;
+use super::families;
+use crate::sites::labels::SITE_LABEL;
+use crate::subquery::runs;
+
+pub(super) const SERVICE_LABEL: &str = "service_name";
+/// The labels that name a host, in order of preference.
+pub(super) const HOST_LABELS: [&str; 10] = [
+    "host",
+    "hostname",
+    "host_name",
+    "instance",
+    "node",
+    "node_name",
+    "nodename",
+    "machine",
+    "pod",
+    "server",
+];
+/// A longer value is text, and not something to group by.
+pub(super) const VALUE_BYTES_MAX: usize = 200;
+
+/// The memory of an entry of a map without its text and its intervals, including spare capacity.
+const ENTRY_BYTES: usize = 160;
+/// The memory of a source or a field without entries.
+const MAP_BYTES: usize = 1024;
+/// The number of messages of one source from which large families are joined.
+const JOIN_MESSAGES_MIN: usize = 512;
+const LARGE_FAMILY_MIN: usize = 32;
+/// The number of values from which a field loses its rarer half.
+const FIELD_VALUES_MAX: usize = 128;
+
+/// The streams of one program on all its hosts. A missing label is empty.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(super) struct ServiceId {
+    pub(super) name: String,
+    pub(super) site: String,
+    /// The first of [`HOST_LABELS`] that the streams have.
+    pub(super) host_label: String,
+}
+
+/// One service on one host.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) struct Source {
+    pub(super) service: ServiceId,
+    pub(super) host: String,
+}
+
+impl Source {
+    pub(super) fn of(labels: &[(&str, &str)]) -> Self {
+        let value = |name: &str| labels.iter().find(|label| label.0 == name).map_or("", |label| label.1);
+        let host_label = HOST_LABELS.into_iter().find(|name| !value(name).is_empty()).unwrap_or_default();
+        let [name, site, host] = [SERVICE_LABEL, SITE_LABEL, host_label].map(|name| value(name).to_owned());
+
+        Source { service: ServiceId { name, site, host_label: host_label.to_owned() }, host }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.service.host_label.is_empty() || HOST_LABELS.contains(&self.service.host_label.as_str())
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        MAP_BYTES + self.service.name.len() + self.service.site.len() + self.host.len()
+    }
+}
+
+/// How the values of a name are counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(super) enum Scale {
+    Label,
+    Text,
+    Number,
+    /// Values with a unit of time, in seconds.
+    Duration,
+}
+
+/// The values of one label or field.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub(super) struct FieldCounts {
+    /// The lines that have any value.
+    pub(super) lines: u64,
+    /// The lines of the frequent values.
+    pub(super) values: BTreeMap<String, u64>,
+    /// For numbers: the lines and the sum of the values in each range.
+    pub(super) ranges: BTreeMap<u8, (u64, f64)>,
+}
+
+impl FieldCounts {
+    pub(super) fn add_value(&mut self, value: &str, lines: u64) {
+        if let Some(known) = self.values.get_mut(value) {
+            *known = known.saturating_add(lines);
+            return;
+        }
+
+        self.values.insert(value.to_owned(), lines);
+        if self.values.len() > FIELD_VALUES_MAX {
+            let mut counts = Vec::from_iter(self.values.values().copied());
+            let median = *counts.select_nth_unstable(FIELD_VALUES_MAX / 2).1;
+            self.values.retain(|_, lines| *lines > median);
+        }
+    }
+
+    pub(super) fn add_range(&mut self, range: u8, (lines, sum): (u64, f64)) {
+        let own = self.ranges.entry(range).or_default();
+        *own = (own.0.saturating_add(lines), own.1 + sum);
+    }
+
+    pub(super) fn add(&mut self, other: &FieldCounts) {
+        self.lines = self.lines.saturating_add(other.lines);
+        other.values.iter().for_each(|(value, lines)| self.add_value(value, *lines));
+        other.ranges.iter().for_each(|(range, counts)| self.add_range(*range, *counts));
+    }
+
+    fn bytes(&self) -> usize {
+        MAP_BYTES + self.values.keys().map(|value| 64 + value.len()).sum::<usize>() + 32 * self.ranges.len()
+    }
+}
+
+/// The lines of one source.
+#[derive(Debug, Default, Encode, Decode)]
+pub(crate) struct SourceCounts {
+    pub(super) total: Counts,
+    pub(super) messages: BTreeMap<String, Counts>,
+    pub(super) fields: BTreeMap<(Scale, String), FieldCounts>,
+    /// Whether there was no room for a message, or for a field.
+    pub(super) lacks_messages: bool,
+    pub(super) lacks_fields: bool,
+    /// The number of messages after their families were last joined.
+    joined: usize,
+}
+
+impl SourceCounts {
+    /// Whether another node could have counted this. Names become part of queries.
+    pub(super) fn is_valid(&self, buckets: usize) -> bool {
+        self.messages.values().chain([&self.total]).all(|counts| counts.buckets.len() <= buckets)
+            && self.messages.keys().all(|message| message.len() <= 3 * MESSAGE_BYTES_MAX)
+            && self.fields.keys().all(|(_, name)| is_plain_name(name))
+            && self
+                .fields
+                .values()
+                .flat_map(|field| field.values.keys())
+                .all(|value| value.len() <= VALUE_BYTES_MAX)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        let messages = self.messages.iter().map(|(text, counts)| message_bytes(text, counts.buckets.len()));
+        messages.chain(self.fields.values().map(FieldCounts::bytes)).sum()
+    }
+
+    /// Divides the counts into parts that fit in a message between nodes.
+    pub(super) fn split(mut self) -> impl Iterator<Item = Self> + Send {
+        let messages = runs(std::mem::take(&mut self.messages), |(text, counts)| {
+            message_bytes(text, counts.buckets.len())
+        });
+        let fields = runs(std::mem::take(&mut self.fields), |(_, field)| field.bytes());
+
+        std::iter::once(self)
+            .chain(
+                messages.map(|run| SourceCounts { messages: run.into_iter().collect(), ..Self::default() }),
+            )
+            .chain(fields.map(|run| SourceCounts { fields: run.into_iter().collect(), ..Self::default() }))
+    }
+}
+
+pub(super) fn is_plain_name(name: &str) -> bool {
+    (1..=VALUE_BYTES_MAX).contains(&name.len())
+        && !name.starts_with("__")
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+fn message_bytes(text: &str, buckets: usize) -> usize {
+    ENTRY_BYTES + text.len() + buckets * size_of::<u32>()
+}
+
+/// The memory of a table. Sources are never dropped, so only the query's budget limits them.
+#[derive(Debug, Default)]
+struct Usage {
+    sources: usize,
+    messages: usize,
+    fields: usize,
+    limit: usize,
+    buckets: usize,
+}
+
+/// The counts of one period.
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    pub(super) sources: BTreeMap<Source, SourceCounts>,
+    usage: Usage,
+}
+
+impl Table {
+    pub(super) fn new(limit: usize, buckets: usize) -> Self {
+        Table { sources: BTreeMap::new(), usage: Usage { limit, buckets, ..Usage::default() } }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.usage.sources + self.usage.messages + self.usage.fields
+    }
+
+    pub(super) fn total(&self) -> Counts {
+        let mut total = Counts::default();
+        self.sources.values().for_each(|source| total.add(&source.total));
+        total
+    }
+
+    pub(super) fn source(&mut self, source: &Source) -> SourceWriter<'_> {
+        if !self.sources.contains_key(source) {
+            self.usage.sources += source.bytes() + message_bytes("", self.usage.buckets);
+            self.sources.insert(source.clone(), SourceCounts::default());
+        }
+
+        SourceWriter {
+            counts: self.sources.get_mut(source).expect("it was inserted"),
+            usage: &mut self.usage,
+        }
+    }
+
+    pub(super) fn merge(&mut self, source: &Source, part: SourceCounts) {
+        let mut writer = self.source(source);
+        writer.counts.total.add(&part.total);
+        writer.counts.lacks_messages |= part.lacks_messages;
+        writer.counts.lacks_fields |= part.lacks_fields;
+
+        for (text, counts) in &part.messages {
+            writer.message(text, counts.errors > 0, |own| own.add(counts));
+        }
+        for ((scale, name), field) in &part.fields {
+            writer.field(*scale, name, |own| own.add(field));
+        }
+    }
+}
+
+/// Adds to the counts of one source.
+pub(super) struct SourceWriter<'a> {
+    pub(super) counts: &'a mut SourceCounts,
+    usage: &'a mut Usage,
+}
+
+impl SourceWriter<'_> {
+    /// Messages can take five eighths of the memory, and errors another eighth.
+    pub(super) fn message(&mut self, text: &str, is_error: bool, add: impl FnOnce(&mut Counts)) {
+        if let Some(counts) = self.counts.messages.get_mut(text) {
+            return add(counts);
+        }
+        if self.usage.messages >= self.usage.limit / 8 * (5 + usize::from(is_error)) {
+            self.counts.lacks_messages = true;
+            return;
+        }
+
+        add(self.entry(text.to_owned()));
+        if self.counts.messages.len() >= JOIN_MESSAGES_MIN.max(2 * self.counts.joined) {
+            self.join_large_families();
+        }
+    }
+
+    fn entry(&mut self, text: String) -> &mut Counts {
+        self.counts.messages.entry(text).or_insert_with_key(|text| {
+            self.usage.messages += message_bytes(text, self.usage.buckets);
+            Counts::default()
+        })
+    }
+
+    fn join_large_families(&mut self) {
+        let messages = std::mem::take(&mut self.counts.messages);
+        self.usage.messages -=
+            messages.keys().map(|text| message_bytes(text, self.usage.buckets)).sum::<usize>();
+
+        for family in families::group(messages.keys().map(String::as_str)) {
+            let size = if family.len() >= LARGE_FAMILY_MIN { family.len() } else { 1 };
+
+            for members in family.chunks(size) {
+                let sum = self.entry(families::template(members.iter().copied()));
+                members.iter().for_each(|member| sum.add(&messages[*member]));
+            }
+        }
+        self.counts.joined = self.counts.messages.len();
+    }
+
+    /// Fields can take a quarter of the memory. After that, one that grows loses its rarest values.
+    pub(super) fn field(&mut self, scale: Scale, name: &str, add: impl FnOnce(&mut FieldCounts)) {
+        let key = (scale, name.to_owned());
+        let before = self.counts.fields.get(&key).map_or(0, FieldCounts::bytes);
+        let is_full = self.usage.fields >= self.usage.limit / 4;
+
+        self.counts.lacks_fields |= is_full;
+        if is_full && before == 0 {
+            return;
+        }
+
+        let field = self.counts.fields.entry(key).or_default();
+        add(field);
+        while is_full
+            && field.bytes() > before
+            && let Some(rarest) = field.values.values().copied().min()
+        {
+            field.values.retain(|_, lines| *lines > rarest);
+        }
+        self.usage.fields = self.usage.fields - before + field.bytes();
+    }
+}
