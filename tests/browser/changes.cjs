@@ -6,12 +6,12 @@ const { run, step, text, shows, becomes, downloadedLines, accessible, DESKTOP, P
 const MINUTE = 60_000;
 const LENGTH = 10 * MINUTE;
 const START = (Math.floor(Date.now() / LENGTH) - 2) * LENGTH;
-const ERROR = "<_> postgres[<_>]: ERROR: could not extend file \"<_>\": No space left on device";
+const ERROR = "could not extend file \"<_>\": No space left on device";
 
 const button = (page, name) => page.getByRole("button", { name, exact: true });
 const between = (from, to) => `zone=UTC&from=${new Date(from).toISOString()}&to=${new Date(to).toISOString()}`;
-const rows = (page) => page.locator(".result > .changes tbody tr:first-child")
-  .evaluateAll((all) => all.map((row) => [...row.querySelectorAll("b, button")].map((cell) => cell.textContent).join(" ")));
+const rows = (page) => page.locator(".result > .changes tr.significant")
+  .evaluateAll((all) => all.map((row) => [...row.querySelectorAll("b, .count, .code")].map((cell) => cell.textContent).join(" ")));
 
 async function fill(site) {
   const stream = (host, start, count, line) => [{ host }, Array.from({ length: count }, (_, at) => [start + Math.floor((at * LENGTH) / count), line(at)])];
@@ -40,13 +40,12 @@ void run({}, async ({ page, site }) => {
   await page.mouse.move(x + width - 2, y + 10, { steps: 3 });
   await page.mouse.up();
   await button(page, "What changed").click();
-  await becomes(() => rows(page), [`new 900 0 ${ERROR}`, "more 100 3 status=503", "silent 0 20 host=ups"]);
-  await page.getByRole("row", { name: "910 10 host=db2 73% of lines, before 3%" }).waitFor();
-  await shows(page, new RegExp(`^first at .*${new Date(START).toISOString().slice(11, 16)}$`));
+  await becomes(() => rows(page), [`new 900 0 ${ERROR}`, "more 100 3 status=503", "silent 0 20 all lines"]);
+  assert.deepEqual(await page.locator(".changes tbody th").allTextContents(), ["db2", "web1", "ups"]);
+  await page.getByRole("row", { name: new RegExp(`^new 900 0 ${new Date(START).toISOString().slice(11, 19)} .*"base/0"`) }).waitFor();
 
-  step("an hourly job is set aside");
-  await page.getByText("1 recurring or rare difference").click();
-  await page.getByRole("row", { name: "new (recurring) 40 0 archived file" }).waitFor();
+  step("an hourly job is set aside, with a note");
+  await page.locator(".ordinary").getByRole("row", { name: /^new 40 0 .* archived file <_> batch · also at/ }).waitFor();
   await accessible(page, "changes");
   await page.setViewportSize(PHONE.viewport);
   await accessible(page, "changes on a phone");
@@ -55,17 +54,22 @@ void run({}, async ({ page, site }) => {
   step("the table downloads, and each count leads to its lines");
   await button(page, "Download").click();
   assert.match((await downloadedLines(button(page, "This table as CSV"))).join("\n"), /^2,"more","significant","field","status","503",100,3,"exact","\{/m);
-  for (const [name, count] of [[ERROR, 900], ["3", 3], ["host=ups", 20]]) {
+  for (const [name, count] of [[ERROR, 900], ["3", 3], ["all lines", 20]]) {
     await button(page.locator(".changes"), name).click();
     await page.locator(".lines li").first().waitFor();
     await becomes(() => text(page, ".head h1"), `${count} lines`);
     await page.goBack();
   }
 
+  step("a message can be hidden without leaving the view");
+  await button(page, "Hide").first().click();
+  await becomes(() => rows(page), ["more 100 3 status=503", "silent 0 20 all lines"]);
+  await page.goBack();
+
   step("the baseline is in the URL, and one without stored lines proves nothing");
   await page.getByLabel("Compare with").selectOption("day");
   await page.reload();
-  await page.getByRole("row", { name: "silent 0 30 host=ups" }).waitFor();
+  await page.getByRole("row", { name: /^silent 0 30 .* all lines/ }).waitFor();
   await page.getByLabel("Compare with").selectOption("week");
   await shows(page, "begin after the start of the baseline");
   assert.equal((await rows(page))[0], `possibly new 900+ 0+ ${ERROR}`);

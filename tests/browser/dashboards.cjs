@@ -90,7 +90,7 @@ async function searchViews(page, site) {
   step("patterns cover the lines of the search, and narrow it");
   await page.goto(`${site.url}#view=patterns&q=lock&is=host:web1`);
   await shows(page, "lock released");
-  await becomes(async () => (await page.locator("main td.n").allInnerTexts()).sort(), ["1", "3"]);
+  await becomes(async () => (await page.locator("main td.n:first-child").allInnerTexts()).sort(), ["1", "3"]);
   await page.getByRole("button", { name: "a:b OR *" }).click();
   await shows(page, /^3 lines$/);
 
@@ -248,7 +248,7 @@ async function longRanges(page, site) {
   await panel(page, "Silent hosts").getByRole("link", { name: "retired" }).click();
   await shows(page.locator(".lines"), "ancient");
   await page.goto(`${site.url}#view=patterns&t=all&q=ancient`);
-  await row(page, /^2 .* ancient$/);
+  await row(page, /^2 .* ancient /);
   await shows(page, /Partial result: lines before .* are not included/);
 }
 

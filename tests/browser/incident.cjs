@@ -81,8 +81,8 @@ async function reading(page, site) {
 async function views(page, site) {
   step("patterns show the message first");
   await open(page, site, "view=patterns");
-  await page.getByRole("row", { name: /^3 error checkout failed/ }).waitFor();
-  await page.getByRole("row", { name: /^1 .*pool is closed.*\+\d+ lines/ }).waitFor();
+  await page.getByRole("row", { name: /^3 0 error checkout failed/ }).waitFor();
+  await page.getByRole("row", { name: /^1 .*pool is closed/ }).waitFor();
   await screenshot(page, "patterns");
   await fitsPhone(page, "patterns");
 
@@ -144,14 +144,17 @@ async function dates(page, site) {
   await push(site, [[{ app: "db" }, lines.map((line) => [NOW - 100 * MINUTE, line])]]);
 
   await open(page, site, "view=patterns&is=app:db&t=3h");
-  await page.getByRole("row", { name: /^2 <_> db health check passed/ }).waitFor();
-  assert.deepEqual((await download(page, "This table as CSV")).slice(1), [`"<_> db health check passed","",2,"exact"`]);
+  await page.getByRole("row", { name: /^2 0 .*health check passed/ }).waitFor();
+  assert.deepEqual((await download(page, "This table as CSV")).slice(1), [`"health check passed","",2,"exact","db"`]);
 
   step("a partial result does not make a count exact");
-  await page.route(/\/query\?/, (route) => route.fulfill({ json: { data: { result: [] }, warnings: ["a node is down"] } }));
+  await page.route(/\/messages\?/, async (route) => {
+    const { data } = await (await route.fetch()).json();
+    await route.fulfill({ json: { data: { ...data, exact: false }, warnings: ["a node is down"] } });
+  });
   await page.reload();
-  await shows(page, "remain estimates: a node is down");
-  await button(page, "≈ 2").waitFor();
+  await shows(page, "a node is down");
+  await button(page, "2+").waitFor();
   await page.unrouteAll();
 }
 

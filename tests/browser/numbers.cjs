@@ -18,7 +18,7 @@ const below = (limit) => Math.floor(((state = (Math.imul(state, 1664525) + 10139
 const pick = (items) => items[below(items.length)];
 const ns = (ms) => BigInt(ms) * 1_000_000n;
 
-/** The pattern of the third format also matches the lines of the fourth. */
+/** The pattern of the third format is a prefix of that of the fourth. */
 const FORMATS = [
   ({ id, level, route }) => JSON.stringify({ level, msg: `order ${id} paid`, route }),
   ({ id, level, route }) => `04:55:00 ${level.toUpperCase()} ${JSON.stringify({ msg: `served ${id}`, route })}`,
@@ -123,15 +123,15 @@ async function patterns(page, all, { from, to }) {
   const start = Math.max(from, end - 30 * DAY);
   const lines = all.filter(({ t }) => t >= ns(start));
 
-  // Structured lines, which have a route, share a row whatever their level.
-  const levelsOf = (format) => [...new Set(lines.filter((line) => line.format === format).map(({ level }) => level))].sort().join(", ");
-  const groups = [...groupBy(lines, ({ level, format, route }) => `${format} ${route ? levelsOf(format) : level}`)];
+  // The lines of a message share a row whatever their level.
+  const levelsOf = (format) => ["info", "error"].filter((level) => lines.some((line) => line.format === format && line.level === level)).join(", ");
+  const groups = [...groupBy(lines, ({ format }) => `${format} ${levelsOf(format)}`)];
   const describe = ([key, group]) => `${key} ${group.length}`;
 
   await button(page, "Patterns").click();
-  const rows = page.locator(".patterns tbody tr");
+  const rows = page.locator("tr.pattern");
   const formatOf = (pattern) => [/^order/, /^served/, /^job <_>$/, /^job <_> timeout$/, /^timeout in/].findIndex((start) => start.test(pattern));
-  const read = async () => (await cells(rows, ".n", "td:nth-child(2)", ".fill"))
+  const read = async () => (await cells(rows, ".n", ".pattern-levels", ".code"))
     .map((row) => row.replace(/^(\d+) (\w+(?:, \w+)*) (.*)/, (_, counts, level, pattern) => `${formatOf(pattern)} ${level} ${counts}`));
 
   await becomes(async () => (await read()).sort(), groups.map(describe).sort());
@@ -141,7 +141,7 @@ async function patterns(page, all, { from, to }) {
 
 async function messagePatterns(page, site) {
   step("structured lines have one pattern for each message, whatever their level and other fields");
-  const patterns = ["order <_> placed", "order <_> placed again", "user <_> logged in", "cannot open \"C:\\tmp\" (job <_>)", "sent order <_> placed"];
+  const patterns = ["order <_> placed", "order <_> placed again", "user <_> logged in", "cannot open \"a*b\" (job <_>)", "sent order <_> placed"];
   const paths = ["/a", "/A", "/a*", "x \"y\"", "C:\\t", "", undefined];
   const start = Date.now() - MINUTE;
   const lines = Array.from({ length: 203 }, (_, at) => {
@@ -153,7 +153,7 @@ async function messagePatterns(page, site) {
   await push(site, [[{ app: "messages" }, lines.map(({ text }, at) => [start + at, text])]]);
   await page.goto(`${site.url}#view=patterns&is=app:messages`);
   const groups = groupBy(lines, ({ pattern }) => pattern);
-  await becomes(async () => (await cells(page.locator(".patterns tbody tr"), ".fill", ".n")).sort(), tally(groups));
+  await becomes(async () => (await cells(page.locator("tr.pattern"), ".code", ".n")).sort(), tally(groups));
   for (const [pattern, expected] of groups) await leadsTo(page, button(page, pattern), expected.toReversed());
 }
 

@@ -16,7 +16,6 @@ import "./anchors";
 import "./from-logql";
 import "./sites";
 import "./summary";
-import "./patterns";
 import "./sorting";
 import "./manual";
 import "./groups";

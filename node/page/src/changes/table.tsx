@@ -1,55 +1,98 @@
-// A table of changes. Each count leads to its lines.
+// The tables of changes. Each count leads to its lines.
 
 import type { JSX } from "preact";
-import { grouped } from "../number";
-import { page } from "../page";
-import { brief } from "../when";
-import { rangeOf, share, toMs, type Change, type Comparison, type Period } from "./model";
+import { useState } from "preact/hooks";
+import { brief, clock, dayNumber, dayShort, minutes } from "../when";
+import { Count, Hide, More, Sample, Title, Trend } from "./cells";
+import { rangeOf, sourceOf, toMs, type Change, type Comparison } from "./model";
+
+/** So many rows of a group and so many ordinary groups are shown at first, besides the notable ones. */
+const SHOWN_MIN = 3;
+const COLUMNS = 7;
+
+interface Props {
+  readonly groups: readonly Change[];
+  readonly comparison: Comparison;
+}
 
 interface RowProps {
   readonly row: Change;
   readonly comparison: Comparison;
-  readonly isRelated?: boolean;
+  /** The source in the heading above the row. */
+  readonly heading?: string;
+  readonly hasSample: boolean;
 }
 
-const nameOf = ({ kind, name, value }: Change): string => (kind === "total" ? "all lines" : kind === "message" ? value : `${name}=${value}`);
-
-function detailOf({ row, comparison }: RowProps): string {
-  if (row.kind === "label" || row.kind === "field") {
-    return `${share(row.count, comparison.count)} of lines, before ${share(row.baselineCount, comparison.baselineCount)}`;
-  }
-  return row.first && !row.baselineCount ? `first at ${brief(toMs(row.first))}` : "";
-}
-
-function ChangeRow(props: RowProps): JSX.Element {
-  const { row, isRelated, comparison: { selected, baseline, exact } } = props;
-
-  // The row's query already contains the clicked filters.
-  const open = (period: Period): void => page.go({ text: row.query, kept: [], view: "lines", range: rangeOf(period) });
-  const count = (period: Period, lines: number): JSX.Element => <button type="button" class="count" onClick={() => open(period)}>{grouped(lines)}{!exact && "+"}</button>;
+function ChangeRow({ row, heading, hasSample, comparison: { selected, baseline, exact } }: RowProps): JSX.Element {
+  const isSameDay = (ms: number): boolean => dayNumber(ms) === dayNumber(toMs(selected.start));
+  const time = (ms: number): string => (isSameDay(ms) ? minutes(ms) : `${dayShort(ms)} ${minutes(ms)}`);
+  const since = toMs(row.since);
+  const notes = [
+    sourceOf(row) !== heading && sourceOf(row),
+    row.pause && row.pause.end !== selected.end && `until ${time(toMs(row.pause.end))}`,
+    row.alsoAt.length > 0 && `also at ${row.alsoAt.map(toMs).map(time).join(", ")}`,
+  ];
 
   return (
-    <tr class={isRelated ? "related" : ""}>
-      <td>{!isRelated && <b class={row.change === "new" && row.verdict === "significant" ? "new" : ""}>{row.change}{row.verdict !== "significant" && ` (${row.verdict})`}</b>}</td>
-      <td class="n" data-label="lines">{count(selected, row.count)}</td>
-      <td class="n" data-label="before">{count(baseline, row.baselineCount)}</td>
+    <tr class={row.verdict}>
+      <td><b class={row.error ? "is-error" : ""}>{row.change}</b></td>
+      <td class="n" data-label="lines"><Count row={row} lines={row.count} range={rangeOf(selected)} exact={exact} /></td>
+      <td class="n" data-label="before"><Count row={row} lines={row.baselineCount} range={rangeOf(baseline)} exact={exact} /></td>
+      <td><Trend row={row} hasBaseline isError={row.error} /></td>
+      <td data-label="since" title={brief(since)}>{isSameDay(since) ? clock(since).slice(0, 8) : time(since)}</td>
       <td class="fill">
-        <button type="button" class="code" onClick={() => open(row.count ? selected : baseline)}>{nameOf(row)}</button> <small>{detailOf(props)}</small>
+        <Title row={row} text={row.title} range={rangeOf(row.count ? selected : baseline)} /> <small>{notes.filter(Boolean).join(" · ")}</small>
+        {hasSample && <Sample row={row} />}
       </td>
+      <td><Hide row={row} /></td>
     </tr>
   );
 }
 
-export function ChangeTable({ rows, comparison }: { readonly rows: readonly Change[]; readonly comparison: Comparison }): JSX.Element {
+function Head(): JSX.Element {
   return (
-    <table class="changes stacked">
-      <thead><tr><th scope="col">change</th><th scope="col" class="n">lines</th><th scope="col" class="n">before</th><th scope="col">message or value</th></tr></thead>
-      {rows.map((row) => (
-        <tbody key={row.query}>
-          <ChangeRow row={row} comparison={comparison} />
-          {row.related.map((related) => <ChangeRow key={related.query} row={related} comparison={comparison} isRelated />)}
+    <thead><tr>
+      <th scope="col">change</th><th scope="col" class="n">lines</th><th scope="col" class="n">before</th><th scope="col">before and now</th>
+      <th scope="col">since</th><th scope="col">message or value</th><th scope="col"><span class="unseen">actions</span></th>
+    </tr></thead>
+  );
+}
+
+function Group({ first, comparison }: { readonly first: Change; readonly comparison: Comparison }): JSX.Element {
+  const [showsAll, setShowsAll] = useState(false);
+  const rows = [first, ...first.related];
+  const shown = rows.filter((row, at) => showsAll || at < SHOWN_MIN || row.notable);
+  const heading = sourceOf(first);
+
+  return (
+    <tbody>
+      {heading && <tr><th scope="rowgroup" colSpan={COLUMNS} title={first.hosts.join(", ")}>{heading}</th></tr>}
+      {shown.map((row, at) => <ChangeRow row={row} comparison={comparison} heading={heading} hasSample={showsAll || at < SHOWN_MIN || row.error} />)}
+      <More count={rows.length - shown.length} columns={COLUMNS} show={() => setShowsAll(true)} />
+    </tbody>
+  );
+}
+
+export function ChangeTable({ groups, comparison }: Props): JSX.Element {
+  return <table class="changes by-source stacked"><Head />{groups.map((first) => <Group key={first.query} first={first} comparison={comparison} />)}</table>;
+}
+
+/** The differences that do not stand out, with one line each. */
+export function OrdinaryTable({ groups, comparison }: Props): JSX.Element {
+  const [showsAll, setShowsAll] = useState(false);
+  const rows = groups.flatMap((first) => [first, ...first.related]);
+  const shown = rows.filter((row) => showsAll || row.notable || groups.slice(0, SHOWN_MIN).includes(row));
+
+  return (
+    <>
+      <h2>Recurring or rare</h2>
+      <table class="ordinary by-source stacked">
+        <Head />
+        <tbody>
+          {shown.map((row) => <ChangeRow row={row} comparison={comparison} hasSample={showsAll} />)}
+          <More count={rows.length - shown.length} columns={COLUMNS} show={() => setShowsAll(true)} />
         </tbody>
-      ))}
-    </table>
+      </table>
+    </>
   );
 }

@@ -10,7 +10,7 @@ import { offerTable } from "../save";
 import { OfferTable, TableDownload } from "../table-download";
 import { brief, zone, type Range } from "../when";
 import { BASELINES, csvRows, toMs, type Baseline, type Comparison, type Period } from "./model";
-import { ChangeTable } from "./table";
+import { ChangeTable, OrdinaryTable } from "./table";
 
 function NoChanges({ comparison: { exact, count, baselineCount } }: { readonly comparison: Comparison }): JSX.Element {
   return exact && count === 0 && baselineCount === 0
@@ -28,14 +28,9 @@ async function loadChanges(fetcher: Fetcher, range: Range, baseline: Baseline): 
       <p>Compared {describe(data.count, data.selected)} with {describe(data.baselineCount, data.baseline)}.</p>
       {data.truncated && <p>There are too many messages or changes to consider all. Narrow the search to see more.</p>}
       {data.changes.length > 0
-        ? <ChangeTable rows={data.changes} comparison={data} />
+        ? <ChangeTable groups={data.changes} comparison={data} />
         : <NoChanges comparison={data} />}
-      {data.ordinary.length > 0 && (
-        <details>
-          <summary>{many(data.ordinary.length, "recurring or rare difference")}</summary>
-          <ChangeTable rows={data.ordinary} comparison={data} />
-        </details>
-      )}
+      {data.ordinary.length > 0 && <OrdinaryTable groups={data.ordinary} comparison={data} />}
       <OfferTable.Provider value={offerTable}><TableDownload name="changes" time={range.from} rows={() => csvRows(data)} /></OfferTable.Provider>
     </>
   );

@@ -3,17 +3,18 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { Select, TextInput } from "../charts/controls";
+import type { Row } from "../changes/model";
 import { newestLines } from "../charts/long-ranges";
 import { COMMON_NAMES } from "../field-names";
 import { FormDialog } from "../form-dialog";
 import { hostOf, oneLine, SHOWN_MAX, type Line } from "../line";
 import { fetcherOf, Loader, messageOf, type Fetcher } from "../loader";
 import { page } from "../page";
-import type { Row } from "../patterns/groups";
 import { FIELDS_STAGE } from "../query";
 import type { Range } from "../when";
 import { createFormat, customFormats } from "./client";
 import { definitionOf, nameProblem, patternOf } from "./definition";
+import { messageField, minePattern } from "./mined";
 import { isPlaceholder, templateOf, type Part } from "./template";
 
 /** The number of lines from which a format is derived, and on which it is checked. */
@@ -33,6 +34,8 @@ interface Props extends Subject {
 
 interface Draft {
   readonly parts: readonly Part[];
+  /** The message field that has the parts, unless the whole line has them. */
+  readonly field: string | undefined;
   /** The names of the lines' labels and metadata. */
   readonly labels: readonly string[];
   /** A custom format whose fields the lines already have. */
@@ -44,9 +47,11 @@ const hasFields = ({ parsed = {} }: Line, names: readonly string[]): boolean => 
 const shortened = (text: string): string => oneLine(text.length > VALUE_SHOWN_MAX ? `${text.slice(0, VALUE_SHOWN_MAX)}…` : text);
 
 async function loadDraft(subject: Subject): Promise<Draft> {
-  const { pattern, field } = subject.row;
   // A partial result still gives examples.
-  const [lines, formats] = await Promise.all([examplesOf(fetcherOf(undefined, () => undefined), subject), customFormats()]);
+  const fetcher = fetcherOf(undefined, () => undefined);
+  const [lines, formats] = await Promise.all([examplesOf(fetcher, subject), customFormats()]);
+  const field = messageField(lines[0]?.text ?? "");
+  const pattern = await minePattern(fetcher, subject.row.query, lines, field);
 
   const examples = lines.map((line) => ({ text: field ? (line.parsed?.[field] ?? "") : line.text, host: hostOf(line) }));
   const parts = templateOf(pattern, examples.filter(({ text }) => text.length <= SHOWN_MAX));
@@ -59,6 +64,7 @@ async function loadDraft(subject: Subject): Promise<Draft> {
 
   return {
     parts,
+    field,
     labels: lines.flatMap((line) => Object.keys({ ...line.stream, ...line.more }).filter((name) => !hasFields(line, [name]))),
     existing: existing?.name,
   };
@@ -91,7 +97,7 @@ function Saved({ fields, ...props }: Props & { readonly fields: readonly string[
   };
 
   return (
-    <FormDialog title="Format saved" action="Show top values" dismissal="Close" submit={async () => page.go({ text: row.text, view: "values", by, params: {}, range })} close={close}>
+    <FormDialog title="Format saved" action="Show top values" dismissal="Close" submit={async () => page.addTerms(row.terms, { view: "values", by, params: {}, range })} close={close}>
       <Loader inputs={fields} load={check} />
       <div class="controls"><Select<string> label="Field" value={by} options={Object.fromEntries(fields.map((name) => [name, name]))} change={setBy} /></div>
     </FormDialog>
@@ -111,7 +117,7 @@ export function NameFields(props: Props): JSX.Element {
   const parts = draft?.parts ?? [];
   const words = parts.flatMap(({ kind, text }) => (kind === "literal" && text.toLowerCase().match(/[a-z]{2,20}/g)) || []);
   const name = typedName || words.slice(0, 3).join("-");
-  const definition = definitionOf(name, patternOf(parts, names, props.row.field));
+  const definition = definitionOf(name, patternOf(parts, names, draft?.field));
 
   const submit = async (): Promise<void> => {
     const fields = names.filter(Boolean);
