@@ -1,8 +1,9 @@
 //! Compares a spike with its baselines through the API and the command line.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::harness::Random;
 use crate::harness::client::Client;
 use crate::harness::cluster::{Site, agreed, printed};
 use crate::harness::http::Answer;
@@ -11,10 +12,10 @@ use crate::harness::push::{Form, Push};
 use crate::sites::lines::{COPIES, DAY_NS, wait_for_lines};
 use crate::sites::setup::{LINK_DOWN, assert_fails, invited, node, start_site, wait_for_state};
 
-const LENGTH: i64 = 600_000_000_000;
-const ALL: &str = r#"{host=~".+"}"#;
+pub(super) const LENGTH: i64 = 600_000_000_000;
+pub(super) const ALL: &str = r#"{host=~".+"}"#;
 const EXPECTED: [&str; 4] =
-    ["more 503 90 3", "new <_> ERROR disk (<_>) is full 200 0", "new lost \"<_>\" 3 0", "silent ups 0 20"];
+    ["more 503 90 3", "new disk (<_>) is full 200 0", "new lost \"<_>\" 3 0", "silent ups 0 20"];
 
 /// Pushes lines that are spread evenly over the period from `start`.
 fn push(client: &Client, host: &str, start: i64, count: i64, text: impl Fn(i64) -> String) {
@@ -40,9 +41,16 @@ fn push_incident(client: &Client) -> i64 {
     start
 }
 
-fn request(client: &Client, query: &str, start: i64, baseline: &str) -> Answer {
+pub(super) fn request(client: &Client, query: &str, start: i64, baseline: &str) -> Answer {
     let [start, end] = [start, start + LENGTH].map(|time| time.to_string());
     client.ask("/changes", &[("query", query), ("start", &start), ("end", &end), ("baseline", baseline)])
+}
+
+pub(super) fn with_related(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array()
+        .unwrap()
+        .iter()
+        .flat_map(|row| [row].into_iter().chain(row["related"].as_array().unwrap()))
 }
 
 fn rows(list: &Value) -> Vec<String> {
@@ -51,7 +59,7 @@ fn rows(list: &Value) -> Vec<String> {
         format!("{change} {value} {} {}", row["count"], row["baselineCount"])
     };
 
-    let mut rows: Vec<String> = list.as_array().unwrap().iter().map(describe).collect();
+    let mut rows: Vec<String> = with_related(list).map(describe).collect();
     rows.sort();
     rows
 }
@@ -61,17 +69,66 @@ fn assert_incident(client: &Client, start: i64) {
     let response = request(client, ALL, start, "previous").expect(200).json();
     let changes = &response["data"]["changes"];
     assert_eq!(rows(changes), EXPECTED, "{response}");
-    assert_eq!(rows(&changes[0]["related"])[0], "more db2 210 10");
+    assert_eq!(changes[0]["hosts"], json!(["db2"]));
+    assert_eq!(changes[0]["sample"], "Dec 10 00:00:00 ERROR disk (  0) is full");
 
-    let all = changes.as_array().unwrap().iter();
-    for row in all.flat_map(|row| row["related"].as_array().unwrap().iter().chain([row])) {
-        let query = format!("sum(count_over_time({} [10m])) or vector(0)", row["query"].as_str().unwrap());
-        for (count, end) in [("count", start + LENGTH), ("baselineCount", start)] {
-            let result =
-                client.ask("/loki/api/v1/query", &[("query", &query), ("time", &(end - 1).to_string())]);
-            assert_eq!(result.json()["data"]["result"][0]["value"][1], row[count].to_string(), "{query}");
-        }
+    with_related(changes)
+        .chain(&patterns(client, ALL, start))
+        .for_each(|row| assert_counts(client, row, start));
+}
+
+fn patterns(client: &Client, query: &str, start: i64) -> Vec<Value> {
+    let [start, end] = [start, start + LENGTH].map(|time| time.to_string());
+    let response =
+        client.ask("/messages", &[("query", query), ("start", &start), ("end", &end)]).expect(200).json();
+    let rows =
+        serde_json::from_value::<Vec<Vec<Value>>>(response["data"]["groups"].clone()).unwrap().concat();
+
+    assert_eq!(response["data"]["count"], rows.iter().map(|row| row["count"].as_u64().unwrap()).sum::<u64>());
+    rows
+}
+
+fn count(client: &Client, query: &str, start: i64) -> u64 {
+    let query = format!("sum(count_over_time({query} [10m])) or vector(0)");
+    let result =
+        client.ask("/loki/api/v1/query", &[("query", &query), ("time", &(start + LENGTH - 1).to_string())]);
+
+    result.expect(200).json()["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
+}
+
+fn assert_counts(client: &Client, row: &Value, start: i64) {
+    for (lines, chart, start) in
+        [("count", "chart", start), ("baselineCount", "baselineChart", start - LENGTH)]
+    {
+        assert_eq!(row[lines], count(client, row["query"].as_str().unwrap(), start), "{row}");
+        assert_eq!(
+            row[lines],
+            row[chart].as_array().unwrap().iter().filter_map(Value::as_u64).sum::<u64>(),
+            "{row}"
+        );
     }
+    assert!(row["sample"].is_string(), "{row}");
+}
+
+/// Checks the significant rows of a search in their order, with their counts and terms, and returns the first one.
+#[track_caller]
+fn assert_rows(client: &Client, query: &str, start: i64, expected: &[&str]) -> Value {
+    let response = request(client, query, start, "previous").expect(200).json();
+    let rows = Vec::from_iter(
+        with_related(&response["data"]["changes"]).filter(|row| row["verdict"] == "significant"),
+    );
+    let describe =
+        |row: &&Value| format!("{} {} {}", row["hosts"], row["change"], row["title"]).replace('"', "");
+    assert_eq!(Vec::from_iter(rows.iter().map(describe)), expected, "{response}");
+
+    for row in &rows {
+        assert_counts(client, row, start);
+        assert!(
+            query.contains("| pattern")
+                || row["count"] == count(client, &format!("{query} | __search__={}", row["terms"]), start)
+        );
+    }
+    rows[0].clone()
 }
 
 #[track_caller]
@@ -96,14 +153,15 @@ fn the_command_prints_an_incident_and_sets_an_hourly_job_aside() {
     let range = [format!("--from={start}"), format!("--to={}", start + LENGTH)];
     let run = |flags: &[&str]| node.run(&[&["changes", &range[0], &range[1]], flags].concat());
     for (flags, expected) in [
-        (&[][..], "host=db2 (39% of lines, before 3%)"),
-        (&[""], "host=db2 (39% of lines, before 3%)"),
+        (&[][..], "db2    disk (<_>) is full"),
+        (&[""], "> Dec 10 00:00:00 ERROR disk"),
         (&[" ", "misspelled"], "No lines match in either period."),
-        (&["--all"], "new (recurring)"),
+        (&[], "batch  archived file <_>  (also at "),
+        (&["--all", "-ocsv"], r#""new","recurring""#),
         (&["host:db2", "-disk"], "Nothing stands out."),
         (
             &["level:error", "-ocsv"],
-            r#"1,"new","significant","message","","<_> ERROR disk (<_>) is full",200,0,"exact""#,
+            r#"1,"new","significant","message","","disk (<_>) is full",200,0,"exact""#,
         ),
         (&["-disk", "-ojson"], r#""change":"silent""#),
     ] {
@@ -127,8 +185,110 @@ fn a_new_message_stands_out_among_others_that_come_and_go() {
     }
 
     let response = request(&node, ALL, start, "previous").json();
-    assert_eq!(rows(&response["data"]["changes"]), ["new fan failed 3 0"]);
-    assert_eq!(rows(&response["data"]["ordinary"]), ["new lease renewed 3 0"]);
+    let first = &response["data"]["changes"][0];
+    assert_eq!(rows(&response["data"]["changes"]), ["new fan failed 3 0", "new lease renewed 3 0"]);
+    assert_eq!(first["related"][0]["verdict"], "recurring");
+    assert_eq!(first["related"][0]["alsoAt"], json!([(start - 40 * LENGTH).to_string()]));
+}
+
+#[test]
+fn errors_restarts_and_silences_are_listed_however_small_or_bursty() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let start = node.now_ns() - 2 * LENGTH;
+    let send = |host: &str, time: i64, lines: &[&str]| {
+        let lines = (0..).zip(lines).map(|(at, line)| (time + at * LENGTH / 600, (*line).to_owned()));
+        node.push(Form::Json, &[Push::new([("host", host), ("app", host)], lines.collect())]);
+    };
+
+    for age in 0..8 {
+        let time = start - age * LENGTH;
+        ["db", "shop", "store"].into_iter().for_each(|host| send(host, time, &["level=info msg=done"; 20]));
+        send("ups", time, &vec!["battery ok"; if age == 0 { 400 } else { 600 }]);
+        send("mail", time - LENGTH, &["deferred"; 20]);
+    }
+    send("db", start + LENGTH / 2, &["received a shutdown request"]);
+    send("store", start + LENGTH / 2, &["level=error msg=done"]);
+    for age in [0, 6] {
+        send("shop", start - age * LENGTH + LENGTH / 2 + 1, &["ERROR no database"; 60]);
+    }
+
+    assert_rows(
+        &node,
+        r#"{host=~"db|shop"}"#,
+        start,
+        &["[db] new received a shutdown request", "[shop] new no database"],
+    );
+    assert_rows(&node, r#"{host="store"}"#, start, &["[store] new done (as an error)"]);
+    assert_rows(&node, r#"{host="mail"}"#, start, &["[mail] silent all lines"]);
+
+    let row = assert_rows(&node, r#"{host="ups"}"#, start, &["[ups] silent all lines"]);
+    assert_eq!(row["pause"]["start"], (start + 399 * LENGTH / 600).to_string());
+}
+
+#[test]
+fn failed_requests_and_slow_requests_are_one_row_each() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let start = node.now_ns() - 2 * LENGTH;
+
+    for (time, host) in
+        [start - LENGTH, start].into_iter().flat_map(|time| [1, 2, 3].map(|host| (time, host)))
+    {
+        let is_bad = time == start && host > 1;
+        let took = |n: i64| (100 + n) * if is_bad { 40 } else { 1 };
+
+        push(&node, &format!("api.{host}"), time, 90, |n| format!("msg=done took={}ms", took(n)));
+        push(&node, &format!("job.{host}"), time, 90, |n| format!("done in {}", took(n)));
+        push(&node, &format!("web.{host}"), time, 90, |n| {
+            let result = if is_bad && n % 3 == 0 { "502 166" } else { "200 900" };
+            let [method, agent] = [["GET", "Firefox"], ["POST", "Safari"]][n as usize % 2];
+            format!(
+                r#"192.0.2.{n} - - [10/Jan/2027:00:00:02 +0000] "{method} /{n} HTTP/1.1" {result} "-" "{agent}""#
+            )
+        });
+    }
+
+    for (query, expected) in [
+        (r#"{host=~"web.+"}"#, "[web.2,web.3] new HTTP 502 <*>"),
+        (r#"{host=~"api.+"}"#, "[api.2,api.3] new took>=2s (40 times the usual)"),
+        (r#"{host=~"job.+"} | pattern "done in <ms>""#, "[job.2,job.3] new ms>=2000 (40 times the usual)"),
+    ] {
+        assert_rows(&node, query, start, &[expected]);
+    }
+}
+
+#[test]
+fn the_query_of_each_pattern_finds_its_lines_whatever_their_text_and_labels() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let start = node.now_ns() - 2 * LENGTH;
+    let pieces = ["\"", "\" ", "\\", "*", "<*>", " OR ", ")", "é", "\x1b[31m", "Up", "up", " 7", "`", "="];
+    let mut random = Random(1);
+
+    for labels in [
+        [("host", "a"), ("pod", "p")],
+        [("pod", "p"), ("x", "y")],
+        [("x", "y"), ("site", "s")],
+        [("x", "y"), ("z", "z")],
+    ] {
+        let mut texts =
+            Vec::from_iter(["ann", "bob", "eve", "joe"].map(|name| format!("user {name} has left")));
+        texts.extend(
+            (0..12).map(|_| {
+                String::from_iter((0..5).map(|_| pieces[random.below(pieces.len() as u64) as usize]))
+            }),
+        );
+        node.push(Form::Json, &[Push::new(labels, (start..).zip(texts).collect())]);
+    }
+
+    for _ in 0..2 {
+        let rows = patterns(&node, r#"{service_name=~".+"}"#, start);
+        assert_eq!(rows[0]["value"], "user <*> has left");
+
+        rows.iter().for_each(|row| assert_counts(&node, row, start));
+        node.flush();
+    }
 }
 
 #[test]

@@ -10,5 +10,7 @@ mod consistency;
 mod formats;
 /// Grafana's alert rules, Alertmanager data source and volume chart.
 mod grafana;
+/// Which rows "What changed" has for incidents and quiet periods.
+mod incidents;
 /// Live tail over a WebSocket.
 mod live_tail;

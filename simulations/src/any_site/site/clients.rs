@@ -308,8 +308,12 @@ impl Site {
         let intact =
             self.model.lines_with(Loss::None).map(|id| &self.model.lines[id]).filter(is_selected).count();
 
-        if count > pushed {
-            self.violate(NoDuplicates, &format!("a comparison counts {count} of {pushed} lines"));
+        let rows = ["changes", "ordinary"].into_iter().filter_map(|list| data[list].as_array()).flatten();
+        let highest =
+            rows.filter_map(|row| row["count"].as_u64()).fold(count, |most, lines| most.max(lines as usize));
+
+        if highest > pushed {
+            self.violate(NoDuplicates, &format!("a comparison counts {highest} of {pushed} lines"));
         } else if count < intact && data["exact"] == true {
             self.violate(Completeness, &format!("an exact comparison counts {count} of {intact} lines"));
         }
