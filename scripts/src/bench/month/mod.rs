@@ -170,7 +170,13 @@ async fn measure_searches(
 async fn total(node: &Node, search: &Search, period: Period) -> Result<Option<u64>> {
     let mut totals = Vec::new();
     for (path, parameters) in search.requests(period) {
-        totals.push(search.total(&node.server.target.get(path, &parameters).await?)?);
+        let response = match node.server.target.get(path, &parameters).await {
+            Err(error) if path == "/messages" && format!("{error:#}").contains("404 Not Found") => {
+                node.server.target.get("/loki/api/v1/patterns", &parameters).await
+            }
+            response => response,
+        };
+        totals.push(search.total(&response?)?);
     }
     Ok(totals.into_iter().sum())
 }

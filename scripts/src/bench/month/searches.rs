@@ -157,11 +157,9 @@ impl Search {
             }
             View::Changes => vec![("/changes", of_day(&[("baseline", "previous".to_owned())]))],
             View::Patterns => {
+                // Only Loki's route, which release 0.4.0 uses instead, reads these parameters.
                 let step_s = day.seconds() / BARS_MAX;
-                vec![(
-                    "/loki/api/v1/patterns",
-                    of_day(&[("step", step_s.to_string()), ("min_lines", "1".to_owned())]),
-                )]
+                vec![("/messages", of_day(&[("step", step_s.to_string()), ("min_lines", "1".to_owned())]))]
             }
         }
     }
@@ -191,7 +189,7 @@ impl Search {
         let data = &response["data"];
         if self.view == View::Patterns {
             ensure!(
-                data.as_array().is_some_and(|patterns| !patterns.is_empty()),
+                data.get("groups").unwrap_or(data).as_array().is_some_and(|patterns| !patterns.is_empty()),
                 "the response has no patterns"
             );
             return Ok(None);
