@@ -15,7 +15,8 @@ const hasChips = (page, expected) => hasTexts(page, ".top .chip > span", expecte
 
 function fill(site) {
   const now = Date.now();
-  const lines = (count, textOf, minutes = 10) => Array.from({ length: count }, (_, at) => [now - minutes * MINUTE + at, textOf(at)]);
+  const lines = (count, textOf, minutes = 10) =>
+    Array.from({ length: count }, (_, at) => [now - minutes * MINUTE + at, textOf(at)]);
   const web = (number) => ({ service_name: "web", host: `web-${number}`, pod: `production-frontend-7d9f8c6b5-x${number}` });
 
   return push(site, [

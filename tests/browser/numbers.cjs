@@ -175,6 +175,8 @@ void run({}, async ({ site, newPage }) => {
     await lists(page, lines.toReversed());
     await button(page, "Newest first").click();
     await lists(page, lines);
-    for (const check of [histogram, sidebar, download, topValues, patterns]) await check(page, lines, { from, to, width, ofAllHosts });
+    for (const check of [histogram, sidebar, download, topValues, patterns]) {
+      await check(page, lines, { from, to, width, ofAllHosts });
+    }
   }
 });

@@ -74,7 +74,8 @@ export function filterWords(filter: Kept): [string, string] {
   const [, name, value = ""] = EQUALITY.exec(filter.value) ?? [];
   if (!name) return [not, oneLine(filter.value)];
 
-  return [`${name === PATTERN ? "pattern" : spoken(name)} is ${not}`, oneLine(value.replace(/^"|"$/g, "").replaceAll('\\"', '"'))];
+  const text = value.replace(/^"|"$/g, "").replaceAll('\\"', '"');
+  return [`${name === PATTERN ? "pattern" : spoken(name)} is ${not}`, oneLine(text)];
 }
 
 export const describeFilter = (filter: Kept): string => filterWords(filter).join("");

@@ -105,7 +105,8 @@ function Side(): JSX.Element {
       {isLines && !search.around && <SavedSearches search={search} open={(hash) => void (location.hash = hash)} />}
       {isLines && around && <ThisLine key={around.line.t} line={around.line} keep={keep} ask={ask} />}
       {isLines && !search.around && counts && <>
-        <Facets facets={counts.facets} isLoading={!counts.isSettled && !search.live && !page.error} kept={search.kept} keep={keep} />
+        <Facets facets={counts.facets} isLoading={!counts.isSettled && !search.live && !page.error}
+          kept={search.kept} keep={keep} />
         {feed && feed.lines.length > 0 && !search.live && counts.isSettled && <Fields key={feed.id} feed={feed} total={counts.isDone && !page.warnings.length ? counts.total : Infinity} columns={search.columns} keep={keep} column={(name) => page.toggleColumn(name)} />}
       </>}
     </aside>

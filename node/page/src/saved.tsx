@@ -69,7 +69,8 @@ export class SavedSearches extends Component<{ readonly search: Search; open(has
         </ul>
         {!isNaming && may("write")
           && <button type="button" class="do" onClick={() => this.setState({ isNaming: true })}>Save this search</button>}
-        {known.length > COLLAPSED_MAX && <button type="button" class="do" onClick={() => this.setState({ isExpanded: !isExpanded })}>
+        {known.length > COLLAPSED_MAX && <button type="button" class="do"
+          onClick={() => this.setState({ isExpanded: !isExpanded })}>
           {isExpanded ? "Show fewer" : "Show all"}
         </button>}
         {isNaming && <form class="name-it" onSubmit={this.save} onKeyDown={(event) => event.key === "Escape" && this.setState({ isNaming: false })}>

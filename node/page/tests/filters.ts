@@ -52,7 +52,9 @@ test("a search is recovered from its LogQL", () => {
 });
 
 test("LogQL that no search can express stays as it is", () => {
-  const stages = ['|= "c"', "| json", '| c="d" or e="f"', '| c=~"d.*"', '| detected_level="error"', '| c="\\x41"', '| __any__="c"'];
+  const stages = [
+    '|= "c"', "| json", '| c="d" or e="f"', '| c=~"d.*"', '| detected_level="error"', '| c="\\x41"', '| __any__="c"',
+  ];
   for (const text of ["timeout", '{a=~".+"}', ...stages.map((stage) => `{a="b"} ${stage}`)]) {
     assert.deepEqual(fromLogQL(text), { text, kept: [] });
   }

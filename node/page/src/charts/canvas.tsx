@@ -45,7 +45,9 @@ function draw(box: HTMLElement, { library, times, curves, partial, unit, zoom, h
   const strokes = curves.map(({ color }) => computedColor(box, color));
   const hollow = { show: true, size: 5, fill: computedColor(box, "var(--paper)") };
   const series: uPlot.Series[] = [
-    ...strokes.map((stroke, at) => ({ stroke, width: 1.5, points: { show: false, fill: stroke, filter: isolated(whole[at] ?? []) } })),
+    ...strokes.map((stroke, at) => (
+      { stroke, width: 1.5, points: { show: false, fill: stroke, filter: isolated(whole[at] ?? []) } }
+    )),
     ...strokes.map((stroke) => ({ stroke, paths: () => null, points: hollow })),
   ];
 

@@ -17,5 +17,7 @@ export function Trend({ values }: { readonly values: Promise<readonly number[] |
 
   const largest = Math.max(...loaded);
   const bars = loaded.map((value, index) => (value > 0 ? `M${index} 1v${-Math.max(0.08, value / largest)}h.8V1z` : ""));
-  return <svg viewBox={`0 0 ${loaded.length || 1} 1`} preserveAspectRatio="none" aria-hidden="true"><path d={bars.join("")} /></svg>;
+  return (
+    <svg viewBox={`0 0 ${loaded.length || 1} 1`} preserveAspectRatio="none" aria-hidden="true"><path d={bars.join("")} /></svg>
+  );
 }
