@@ -63,6 +63,16 @@ async function terms(page, site) {
   assert.deepEqual(stdout.trim().split("\n").map((line) => /request (\d+) failed$/.exec(line)?.[1]), ["15", "10", "5", "0"]);
 }
 
+async function patterns(page, site) {
+  step("a pattern becomes a filter, which hides its lines when it is inverted");
+  await page.goto(`${site.url}#view=patterns&q=host:web-2`);
+  await button(page, "request <_> failed").click();
+  await counts(page, 4);
+  await button(page, "Invert filter pattern is request <_> failed").click();
+  await counts(page, 16);
+  assert.equal(await page.getByLabel("Search logs").inputValue(), "host:web-2");
+}
+
 async function timeRange(page, site) {
   step("the time range moves and widens in every tab");
   await page.goto(`${site.url}#is=service_name:web`);
@@ -123,5 +133,5 @@ void run({}, async ({ site, newPage }) => {
   await phone(await newPage(PHONE), site);
 
   const page = await newPage({ ...DESKTOP, permissions: ["clipboard-read", "clipboard-write"] });
-  for (const part of [severalValues, timeRange, topValues, terms]) await part(page, site);
+  for (const part of [severalValues, timeRange, topValues, terms, patterns]) await part(page, site);
 });
