@@ -4,15 +4,16 @@ import type { JSX } from "preact";
 import { clean } from "../line";
 import { grouped } from "../number";
 import { page } from "../page";
-import { phrase } from "../query";
+import { isLogQL, phrase } from "../query";
 import type { Range } from "../when";
 import type { Row } from "./model";
 
 const CHART_HEIGHT = 20;
 const BAR_WIDTH = 2;
 
-/** A search term does not see the labels that a parser extracts. The row's query does, and contains the clicked filters. */
-const needsQuery = (row: Row): boolean => row.kind === "field" && row.query.includes("| __fields__=");
+/** A search term does not see the labels that a typed parser extracts. The row's query does, and contains the clicked filters. */
+const needsQuery = (row: Row): boolean =>
+  isLogQL(page.search.text) && row.kind === "field" && row.query.includes("| __fields__=");
 
 export function showLines(row: Row, range: Range): void {
   if (needsQuery(row)) page.go({ text: row.query, kept: [], view: "lines", range });
