@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_logql::lines::decolorized;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::Value;
@@ -304,8 +305,19 @@ impl Change {
 }
 
 fn sample_cells(sample: &str) -> [String; 6] {
+    let plain = decolorized(sample.as_bytes());
+    let sample = String::from_utf8_lossy(plain.as_deref().unwrap_or(sample.as_bytes()));
+
     let shown = String::from_iter(sample.chars().take(SAMPLE_CHARACTERS_MAX));
     let text = format!("> {shown}{}", if shown.len() < sample.len() { "…" } else { "" });
 
     ["", "", "", "", "", &text].map(String::from)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_sample_has_no_color_codes() {
+        assert_eq!(super::sample_cells("\x1b[01;31mERROR \x1b[mdisk full")[5], "> ERROR disk full");
+    }
 }
