@@ -25,7 +25,7 @@ async function loadPatterns(fetcher: Fetcher, selected: Range, warn: (warning: W
   if (range.from > selected.from) warn({ text: `lines before ${brief(range.from)} are not included` });
 
   const { data } = await fetcher<{ data: Messages }>("/messages", { query, ...bounds(range.from, range.to) });
-  if (!data.groups.length) return <p role="status">No patterns in this time range.</p>;
+  if (!data.groups.length) return <p role="status">No lines match. Check the search, its filters and the time range.</p>;
 
   return (
     <>
