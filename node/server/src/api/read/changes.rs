@@ -152,7 +152,8 @@ async fn check_size(
 ) -> Result<(), ApiError> {
     let bounds = Bounds { start: period.start, end: period.end };
 
-    guard::check_length(&strictest(service, tenants), bounds)?;
+    guard::check_length(&strictest(service, tenants), bounds)
+        .map_err(|error| ApiError::bad(error.message + "; select a shorter range"))?;
     Box::pin(estimate::check(service, tenants, &Expr::Log(log.clone()), bounds)).await
 }
 
