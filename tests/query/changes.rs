@@ -168,6 +168,10 @@ fn the_command_prints_an_incident_and_sets_an_hourly_job_aside() {
         let text = printed(&run(flags));
         assert!(text.contains(expected), "{flags:?}: {text}");
     }
+    assert!(
+        String::from_utf8_lossy(&node.run(&["changes", "--since=90d"]).stderr)
+            .contains("select a shorter range")
+    );
     assert_fails(&run(&["--baseline=week"]), 5, "begin after the start of the baseline");
 
     let text = printed(&node.run(&["changes", "--range=2025-10-26", "--timezone=Europe/Berlin"]));
@@ -205,6 +209,7 @@ fn errors_restarts_and_silences_are_listed_however_small_or_bursty() {
         let time = start - age * LENGTH;
         ["db", "shop", "store"].into_iter().for_each(|host| send(host, time, &["level=info msg=done"; 20]));
         send("ups", time, &vec!["battery ok"; if age == 0 { 400 } else { 600 }]);
+        send("web", time - LENGTH, &["no favicon"]);
         send("mail", time - LENGTH, &["deferred"; 20]);
     }
     send("db", start + LENGTH / 2, &["received a shutdown request"]);
@@ -221,6 +226,9 @@ fn errors_restarts_and_silences_are_listed_however_small_or_bursty() {
     );
     assert_rows(&node, r#"{host="store"}"#, start, &["[store] new done (as an error)"]);
     assert_rows(&node, r#"{host="mail"}"#, start, &["[mail] silent all lines"]);
+
+    let stray = request(&node, r#"{host="web"}"#, start, "previous").json();
+    assert_eq!(rows(&stray["data"]["ordinary"]), ["silent web 0 1"]);
 
     let row = assert_rows(&node, r#"{host="ups"}"#, start, &["[ups] silent all lines"]);
     assert_eq!(row["pause"]["start"], (start + 399 * LENGTH / 600).to_string());

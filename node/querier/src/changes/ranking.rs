@@ -115,7 +115,10 @@ fn stands_out(finding: &Finding, score: f64) -> bool {
         Class::Plain if series.selected.lines < background.burst && !is_novel => false,
         Class::Presence if series.is_new() => is_clear || background.periods < 2,
         Class::Presence => {
-            is_steady || finding.subject == Subject::Source && series.earlier_periods().count() > 2
+            // A stray line, such as the only match of a search, is missed only if it came very often.
+            let periods_min = if series.baseline.lines > 2 { 3 } else { 12 };
+
+            is_steady || finding.subject == Subject::Source && series.earlier_periods().count() >= periods_min
         }
         Class::Probe => {
             is_clear && series.selected.lines / RECORD_RATIO >= background.peak.max(series.peak()).max(10)
