@@ -199,6 +199,12 @@ pub struct Outcome<'o> {
 }
 
 impl<'p> StreamPipeline<'p> {
+    pub(crate) fn search(&mut self) -> Option<&mut StreamSearch<'p>> {
+        self.search.as_deref_mut()
+    }
+}
+
+impl StreamPipeline<'_> {
     /// Runs the stages on a line with its timestamp in nanoseconds and its structured metadata. Returns `None` if a
     /// stage drops the line.
     pub fn process<'o>(
@@ -230,10 +236,6 @@ impl<'p> StreamPipeline<'p> {
             return false;
         }
         self.run_steps(rest, (line, None), metadata, run)
-    }
-
-    pub(crate) fn search(&mut self) -> Option<&mut StreamSearch<'p>> {
-        self.search.as_deref_mut()
     }
 
     /// Like [`run`](Self::run) for the pipeline of a column plan, on the fields that were read from the line earlier.

@@ -29,7 +29,7 @@ struct Aggregation<'a, 'p> {
     counts: Vec<(SeriesId, usize, u64)>,
 }
 
-impl StreamColumns<'_> {
+impl<'p> StreamColumns<'p> {
     /// Adds the samples of some blocks to `into`, and returns their number. Returns `None`, and adds nothing, if the
     /// lines must be processed instead. `outcomes` must always be used with the same accumulator.
     ///
