@@ -30,15 +30,17 @@ pub(crate) fn attach(program: Command) -> Command {
         .to_string();
 
     let style = *program.get_styles().get_header();
-    let heading = |title: &str| format!("\n{style}{title}:{style:#}\n");
+    let heading = |title: &str| format!("{style}{title}:{style:#}\n");
 
-    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    // Scripts read the commands from one indented block, so even its blank lines are indented.
+    let mut template =
+        String::from("{about-with-newline}\n{usage-heading} {usage}\n\n") + &heading("Commands");
     for line in list.lines() {
         let group = GROUPS.iter().find(|(_, names)| line.starts_with(&format!("  {} ", names[0])));
-        template.extend(group.map(|(title, _)| heading(title)));
+        template.extend(group.map(|(title, _)| format!("  \n  {}", heading(title))));
         template.extend([line, "\n"]);
     }
-    program.help_template(template + &heading("Options") + "{options}{after-help}")
+    program.help_template(template + "\n" + &heading("Options") + "{options}{after-help}")
 }
 
 #[cfg(test)]
@@ -60,8 +62,10 @@ mod tests {
                 "`{name}` must be in one group:\n{help}"
             );
         }
+
+        let block = help.split("\n\n").find(|block| block.starts_with("Commands:\n")).unwrap();
         for (title, names) in GROUPS {
-            assert!(help.contains(&format!("\n\n{title}:\n  {} ", names[0])), "{title}:\n{help}");
+            assert!(block.contains(&format!("  \n  {title}:\n  {} ", names[0])), "{title}:\n{help}");
         }
         assert!(help.contains("--version") && help.contains("Exit codes"), "{help}");
     }
