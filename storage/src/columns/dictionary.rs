@@ -3,7 +3,7 @@
 //! ```text
 //! text      := (length | bytes)*
 //! decimals  := varint*
-//! addresses := u32 for each value | the text of those that are no address
+//! addresses := u32 for each value | the text of each value that is not an address
 //! ```
 //!
 //! An address in `0.0.0.0/8` is the index of such a text.

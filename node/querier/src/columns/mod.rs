@@ -190,7 +190,7 @@ impl ColumnScan {
         let mut records = state.columns.load(&self.cache, work, &needs);
         let is_cached = records.iter().all(|block| block.is_complete(&needs));
 
-        // A log query usually reads too little of a pack to justify that.
+        // A log query usually reads too little of a pack to justify building its columns.
         if plan.aggregates()
             && (plan.parses_text() || plan.searches_text())
             && records.iter().any(|block| block.bundle.is_none())
