@@ -1,4 +1,4 @@
-// Generates the logs for the README's screenshot: an hour of SSH, firewall, mail, web and database lines, in which one client scans the site.
+// Generates the logs for the screenshots: an hour of SSH, firewall, mail, web and database lines, in which one client scans the site.
 const { seeded } = require("./sample.cjs");
 
 const MINUTE = 60_000;
@@ -58,4 +58,15 @@ function siteLogs(end) {
   });
 }
 
-module.exports = { siteLogs };
+/** A database that shuts down ten minutes before `end`, and the failed requests that follow. */
+function outageLogs(end) {
+  const start = end - 10 * MINUTE;
+  const times = Array.from({ length: 240 }, (_, index) => start + 2000 + index * 1000);
+
+  return [
+    [{ service_name: "postgres", host: "db" }, [[start, "LOG:  received fast shutdown request"], [start + 900, "LOG:  database system is shut down"]]],
+    [{ service_name: "nginx", host: "web-1" }, times.map((time) => [time, access(`198.51.100.${2 + below(250)}`, time, "/api/orders", 502)])],
+  ];
+}
+
+module.exports = { siteLogs, outageLogs };

@@ -54,11 +54,13 @@ pub const PAGES: &[(&str, &str)] = &[
     ("benchmarks", include_str!("../manual/benchmarks.md")),
 ];
 
-/// Returns a page without the HTML comments that mark its code blocks for the tests. `ui` is an alias of `page`.
+/// Returns a page without the HTML comments that mark its code blocks for the tests, and without its pictures, which
+/// are not embedded. `ui` is an alias of `page`.
 pub fn text(topic: &str) -> Option<String> {
     let topic = if topic == "ui" { "page" } else { topic };
     let (_, page) = PAGES.iter().find(|(name, _)| *name == topic)?;
-    let lines = page.lines().filter(|line| !line.starts_with("<!--"));
+    let paragraphs = page.split_inclusive("\n\n").filter(|paragraph| !paragraph.starts_with("!["));
+    let lines = paragraphs.flat_map(str::lines).filter(|line| !line.starts_with("<!--"));
     Some(lines.flat_map(|line| [line, "\n"]).collect())
 }
 
