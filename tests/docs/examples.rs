@@ -342,12 +342,12 @@ fn the_recipes_store_fields_timestamps_and_whole_stack_traces() {
     );
     let error =
         "2025-01-31T12:00:00.123+01:00 ERROR failed\njava.io.IOException\n\tat Pool.get(Pool.java:7)\n";
-    sandbox.write("/var/log/orders/app.log", &format!("{error}2025-01-31T11:00:01.000Z  INFO recovered\n"));
-    for name in ["nginx", "java"] {
-        sandbox.write(&format!("{name}.yml"), &commands("recipes", &format!("{name}.yaml")));
-        sandbox.start_agent(&format!("-config.file={name}.yml"));
-    }
-    let fields = r#"{app="nginx"} | line_format "{{.client}},{{.method}},{{.path}},{{.status}},{{.bytes}}""#;
+    sandbox.write("/var/opt/orders/app.log", &format!("{error}2025-01-31T11:00:01.000Z  INFO recovered\n"));
+    sandbox.write("agent.yml", &commands("agent", "job_name: nginx"));
+    sandbox.write("agent.yml.d/orders.yml", &commands("recipes", "job_name: orders"));
+    sandbox.start_agent("-config.file=agent.yml");
+
+    let fields = r#"{app="nginx"} | __fields__="*" | line_format "{{.client_ip}},{{.method}},{{.path}},{{.status}},{{.size}}""#;
     let flags = "--from 2025-01-31T11:00:00Z --to 2025-01-31T11:00:02Z --forward --output raw";
     for (query, expected) in [
         (fields, "10.0.0.1,GET,/pay,502,157\n::1,,,400,0\n"),
@@ -365,7 +365,7 @@ fn every_page_of_the_manual_is_in_the_program() {
         assert!(overview.split_whitespace().any(|word| word == topic), "{topic}: {overview}");
         let shown = sandbox.shell(&[], &format!("grapevine help {topic}"));
         assert!(shown.contains(manual_page(&topic).lines().next().unwrap()), "{topic}: {shown}");
-        assert!(!shown.contains("<a id="), "{topic}: {shown}");
+        assert!(!shown.contains("<a id=") && !shown.contains(".png)"), "{topic}: {shown}");
     }
     assert_eq!(sandbox.shell(&[], "grapevine help ui"), sandbox.shell(&[], "grapevine help page"));
 }
