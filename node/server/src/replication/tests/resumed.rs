@@ -62,13 +62,15 @@ async fn a_restarted_joining_node_resumes_its_transfer() {
     trio.push(0, 1).await;
     trio.until("each node holds the new lines", |node| in_heads(node) == NEW).await;
 
-    let slow = [("cluster.name", "n3"), ("cluster.transfer_rate_max", "1MB")];
+    // At this rate, the transfer waits for days after its first piece.
+    let slow = [("cluster.name", "n3"), ("cluster.transfer_rate_max", "1B")];
     let slow = slow.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let flags = trio.joining.iter().cloned().chain(slow).collect();
     let joiner = Testbed::open(tempfile::tempdir().unwrap(), NOW, flags).await;
     let data_dir = joiner.node.env.data_dir.clone();
     let waiting = async {
-        while part_bytes(&data_dir) == 0 || in_heads(&joiner.node) < NEW {
+        // The worker counts a piece after it has been written.
+        while joiner.node.workers.get("learn").unwrap().report().bytes == 0 || in_heads(&joiner.node) < NEW {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
