@@ -265,7 +265,6 @@ impl Compactor {
                 restorer,
                 unmergeable,
                 rescan_days: Default::default(),
-                has_scanned: Default::default(),
                 metrics,
                 reconciling: background.reconcile.clone(),
                 missing: background.missing.clone(),

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::origin::{ORIGIN, Origin};
+use super::pending_scans::PendingScans;
 use super::stamps::{self, Stamps};
 use super::{listing, marker};
 
@@ -94,8 +95,7 @@ pub(crate) struct Claims {
     stamped_at: Mutex<BTreeMap<String, i64>>,
     /// Held while the file is written.
     saving: tokio::sync::Mutex<()>,
-    /// The stores whose owners have changed, so that they may have other packs too.
-    pub(super) changed: Mutex<BTreeSet<String>>,
+    scans: Arc<PendingScans>,
 }
 
 impl Claims {
@@ -103,6 +103,7 @@ impl Claims {
     pub(crate) async fn open(
         env: &Env,
         spool: Spool,
+        scans: Arc<PendingScans>,
         cluster: Option<&str>,
         stores: &[&str],
         is_empty: bool,
@@ -136,7 +137,7 @@ impl Claims {
             series: rand::random(),
             stamped_at: Mutex::default(),
             saving: tokio::sync::Mutex::default(),
-            changed: Mutex::default(),
+            scans,
         })
     }
 
@@ -191,7 +192,7 @@ impl Claims {
         self.guard(name, store, is_marked_for_others == Some(true));
         let mut owner = self.identify_owner(name, store, others, before != Some(Owner::Namesake)).await?;
         if before.is_some_and(|before| before != owner) && owner != self.me() {
-            lock(&self.changed).insert(name.to_owned());
+            self.scans.on_changed(name);
         }
 
         let verdict = self.judge(name, &owner);
@@ -289,14 +290,14 @@ impl Claims {
             ORIGIN.write(&self.env, Origin { inherited: BTreeSet::new(), ..origin }).await?;
         }
         lock(&self.inherited).clear();
-        lock(&self.changed).extend(stores.iter().map(|(name, _)| (*name).to_owned()));
+        stores.iter().for_each(|(name, _)| self.scans.on_changed(name));
         Ok(())
     }
 
     fn on_cluster_marker(&self, name: &str, text: String) {
         let before = lock(&self.cluster_markers).insert(name.to_owned(), text.clone());
         if before.is_some_and(|before| before != text) {
-            lock(&self.changed).insert(name.to_owned());
+            self.scans.on_changed(name);
         }
     }
 

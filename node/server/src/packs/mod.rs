@@ -7,6 +7,7 @@ pub mod listing;
 pub(crate) mod marker;
 pub(crate) mod origin;
 pub mod ownership;
+mod pending_scans;
 pub(crate) mod removal;
 pub(crate) mod rewrite;
 pub(crate) mod room;

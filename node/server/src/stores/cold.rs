@@ -112,7 +112,7 @@ impl ColdDays {
             tier.extend_to(listing::days(&store).await?.pop_last().unwrap_or(Day(i32::MIN)));
         }
         if has_changed {
-            storage.mark_changed(tier.name());
+            storage.scans.on_changed(tier.name());
         }
         *lock(&self.id) = Some(id);
         Ok(())

@@ -1,7 +1,6 @@
 //! Reconciles the index with the chunk store and the spool: indexes stored packs that the index does not
 //! contain, and starts the recovery of indexed packs that are no longer stored.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -32,8 +31,6 @@ pub(crate) struct Reconciler {
     pub(crate) unmergeable: Arc<Unmergeable>,
     /// Days with packs that are missing from the chunk store.
     pub(crate) rescan_days: Mutex<RescanSchedule>,
-    /// Whether the chunk store was scanned since the start. That finds what unreachable nodes wrote while this one was down.
-    pub(crate) has_scanned: AtomicBool,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) reconciling: Arc<Worker>,
     /// The worker that checks whether missing packs have been restored.
@@ -54,7 +51,13 @@ impl Reconciler {
 
         let scanned = Box::pin(self.scan_all_stores()).await;
         match scanned {
-            Ok(()) => self.has_scanned.store(true, Ordering::Relaxed),
+            Ok(()) => {
+                for store in
+                    self.storage.places().into_iter().filter_map(|place| self.storage.shared_name(place))
+                {
+                    self.storage.scans.on_scanned(store);
+                }
+            }
             Err(_) => Box::pin(self.index_reachable_stores()).await?,
         }
         scanned
@@ -103,16 +106,17 @@ impl Reconciler {
 
     /// The outage of one store must not hide the packs in the others, whose replicas may be gone or have new disks.
     async fn index_reachable_stores(&self) -> anyhow::Result<()> {
-        let Storage { index, store, ownership, .. } = &*self.storage;
-        let is_due =
-            index.is_search_due() || !(ownership.sees_all() || self.has_scanned.load(Ordering::Relaxed));
+        let Storage { index, store, ownership, scans, .. } = &*self.storage;
+        let primary = self.storage.shared_name(Place::Primary).unwrap_or_default();
+        let is_due = index.is_search_due() || (!ownership.sees_all() && scans.is_pending(primary));
         if !is_due || store.cold().is_none() || ownership.has_own_store() || store.folders("").await.is_ok() {
             return Ok(());
         }
 
         let recent = self.rebuilder.index_one_store(Place::Primary).await;
-        self.has_scanned.fetch_or(recent.is_ok(), Ordering::Relaxed);
-        if let Some(cold) = store.cold().filter(|_| recent.is_err()) {
+        if recent.is_ok() {
+            scans.on_scanned(primary);
+        } else if let Some(cold) = store.cold() {
             self.rebuilder.index_one_store(Place::Behind(cold)).await?;
         }
         recent

@@ -111,7 +111,7 @@ pub(crate) struct Rebuilder {
 impl Rebuilder {
     /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
     pub(crate) async fn rebuild_indexes(&self) -> anyhow::Result<()> {
-        let changed = self.storage.take_changed();
+        let changed = self.storage.scans.take_changed();
         if !changed.is_empty() && !planted::is("ignores-late-mounts") {
             self.on_changed_store(&changed).await?;
         }

@@ -28,6 +28,7 @@ pub(crate) use self::unchanged::{Memo, fingerprint};
 use super::catalog::pack_footer::FooterReader;
 use super::ownership::Ownership;
 use crate::packs::claims::Claims;
+use crate::packs::pending_scans::PendingScans;
 
 /// The bytes that are fetched at a time from a remote chunk store.
 const FETCH_BYTES: u64 = 8 << 20;
@@ -63,6 +64,7 @@ pub struct Storage {
     shared_name: Option<String>,
     /// `None` without such a store, and in commands that work on a stopped node.
     claims: Option<Claims>,
+    pub(crate) scans: Arc<PendingScans>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -87,6 +89,7 @@ impl Storage {
             replicas: None,
             shared_name: None,
             claims: None,
+            scans: Arc::default(),
             metrics: Metrics::new(),
         }
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_storage::chunk_store::{ChunkStore, StoreError, Tier, TierRole};
 
@@ -37,7 +36,9 @@ impl Storage {
         }
 
         let is_empty = self.days().await?.is_empty();
-        let claims = Claims::open(&self.env, self.spool.clone(), cluster, &names, is_empty).await?;
+        let claims =
+            Claims::open(&self.env, self.spool.clone(), self.scans.clone(), cluster, &names, is_empty)
+                .await?;
         if let Some(name) = &self.shared_name {
             claims.guard(name, &self.store, false);
         }
@@ -123,25 +124,13 @@ impl Storage {
         }
     }
 
-    /// Records that another volume may have taken the place of a store.
-    pub(crate) fn mark_changed(&self, name: &str) {
-        if let Some(claims) = &self.claims {
-            lock(&claims.changed).insert(name.to_owned());
-        }
-    }
-
-    /// Removes and returns the names of those stores.
-    pub(crate) fn take_changed(&self) -> BTreeSet<String> {
-        self.claims.as_ref().map(|claims| std::mem::take(&mut *lock(&claims.changed))).unwrap_or_default()
-    }
-
     /// Updates the problems of a store from the result of its check.
     pub(crate) fn report(&self, name: &str, error: Option<&anyhow::Error>) {
         let problems = &self.metrics.problems;
         let Some(error) = error else {
             problems.clear(NOT_OWNED, name);
             if problems.clear(EMPTY, name) {
-                self.mark_changed(name);
+                self.scans.on_changed(name);
             }
             return;
         };
