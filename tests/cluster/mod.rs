@@ -14,6 +14,8 @@ mod faults;
 mod key_rotation;
 /// Forming a cluster, and rejecting nodes of other clusters.
 mod membership;
+/// A node that has lost the rest of its cluster.
+mod minority;
 /// Garbage and foreign certificates on a node's peer port.
 mod peer_port;
 /// Clusters that grow, shrink and have nodes replaced under load.

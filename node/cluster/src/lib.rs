@@ -82,6 +82,8 @@ pub struct Cluster {
     discovery: Option<Arc<Discovery>>,
     /// Whether other nodes were known before this node started.
     knew_others: bool,
+    /// Whether the names of the other members were stored and readable at the start.
+    had_member_list: bool,
     has_own_store: bool,
     stored_ranges: TokenRangeSet,
     is_resuming: AtomicBool,
@@ -100,7 +102,7 @@ pub struct Cluster {
 grapevine_base::thread_safe! {
     Cluster: settings replication_factor write_acks strict_quorum exec time peers pulse methods home views
     running asked is_leaving discovery knew_others has_own_store stored_ranges is_resuming heard unheard
-    awake forgotten stopped superseded absent last_ring
+    awake forgotten stopped superseded absent last_ring had_member_list
 }
 
 /// The state that exists once gossip has started.
@@ -192,6 +194,7 @@ impl Cluster {
         let absent =
             last_ring.peers().filter(|peer| keeps_absent && home.others().contains(&peer.id)).collect();
 
+        let had_member_list = home.had_member_list;
         let home = Arc::new(Mutex::new(home));
         Ok(Some(Arc::new(Self {
             forgotten: Arc::new(Forgotten::new(home.clone(), env.exec.clone())),
@@ -215,6 +218,7 @@ impl Cluster {
             is_leaving: tokio::sync::Mutex::default(),
             discovery,
             knew_others,
+            had_member_list,
             has_own_store,
             stored_ranges,
             is_resuming: AtomicBool::new(is_resuming),

@@ -197,18 +197,23 @@ impl Cluster {
     async fn save_state(
         &self,
         tokens: Option<Vec<Token>>,
-        others: BTreeSet<NodeId>,
+        mut others: BTreeSet<NodeId>,
         there: Vec<String>,
         left: Vec<String>,
     ) {
         let home = Arc::clone(&self.home);
         let keeps_former = self.discovery.is_none() || !self.has_heard_of_all();
+        let dropped = self.dropped(&self.view(), &[]);
         let kept = self.exec.run(Lane::Disk, move || {
             let mut home = lock(&home);
             if let Some(tokens) = tokens {
                 home.keep_tokens(&tokens)?;
             }
+
+            // A node stays in this list until it is stored as forgotten, so that a crash in between does not lose its name.
+            others.extend(dropped.intersection(home.others()).cloned());
             home.keep_others(others)?;
+
             // Keep the seeds that are not in the view, after the others. They may be the only ones left after a long
             // partition, unless `cluster.peers` lists the nodes.
             let former: Vec<String> =

@@ -222,6 +222,12 @@ impl Querier {
         self.describe_warnings(warnings).site_warnings
     }
 
+    /// Returns those of the latest warnings that make a result partial for rules and for strict mode.
+    #[doc(hidden)]
+    pub fn without_advisories(&self, warnings: &[String]) -> Vec<String> {
+        warnings.iter().filter(|text| !self.recorder.is_advisory(text)).cloned().collect()
+    }
+
     /// Returns the kinds and subjects of the latest warnings, and forgets them.
     #[doc(hidden)]
     pub fn describe_warnings(&self, warnings: &[String]) -> WarningFields {

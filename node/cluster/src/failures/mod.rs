@@ -4,6 +4,7 @@ pub(crate) mod absent;
 pub(crate) mod clone;
 pub(crate) mod forgotten;
 pub mod liveness;
+mod minority;
 pub mod stopped;
 pub mod unheard;
 pub(crate) mod uptime;

@@ -118,6 +118,8 @@ pub struct NodeState {
     tokens: Vec<Token>,
     seeds: Vec<String>,
     others: BTreeSet<NodeId>,
+    /// Whether `others` was read from its file, so that an empty set means that no other member is left.
+    pub(super) had_member_list: bool,
     forgotten: BTreeSet<NodeId>,
     addresses: Vec<SocketAddr>,
 }
@@ -161,10 +163,24 @@ impl NodeState {
         };
         let given = node_settings.join.map(|join| join.seeds).unwrap_or_default();
         let seeds = bounded(given.into_iter().chain(read_seeds(&dir)));
-        let (others, forgotten) = (read_names(&others_path(&dir)), read_names(&forgotten_path(&dir)));
+        let others = read_names(&others_path(&dir));
+        let had_member_list = others.is_some();
+        let others = others.unwrap_or_default();
+        let forgotten = read_names(&forgotten_path(&dir)).unwrap_or_default();
         let addresses =
             read_addresses(&addresses_path(&dir)).iter().filter_map(|text| text.parse().ok()).collect();
-        let home = Self { dir, keys, name, incarnation, tokens, seeds, others, forgotten, addresses };
+        let home = Self {
+            dir,
+            keys,
+            name,
+            incarnation,
+            tokens,
+            seeds,
+            others,
+            had_member_list,
+            forgotten,
+            addresses,
+        };
         let written = home.write_all(kept);
 
         // The clock makes the next incarnation higher than one that was not stored.
@@ -488,9 +504,9 @@ fn write_names(path: &Path, names: &BTreeSet<NodeId>) -> Result<(), FileError> {
     write_json(path, &NamesFile { version: VERSION, names: names.iter().map(NodeId::to_string).collect() })
 }
 
-fn read_names(path: &Path) -> BTreeSet<NodeId> {
+fn read_names(path: &Path) -> Option<BTreeSet<NodeId>> {
     let kept = read_or_none(path).filter(|others: &NamesFile| others.version == VERSION);
-    kept.into_iter().flat_map(|others| others.names).filter_map(|name| name.parse().ok()).collect()
+    Some(kept?.names.iter().filter_map(|name| name.parse().ok()).collect())
 }
 
 /// Reads a file whose loss is harmless, because gossip recovers its content.

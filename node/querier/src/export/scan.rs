@@ -94,7 +94,10 @@ impl Querier {
             let attempt = || async {
                 let mut fan_out = FanOut::begin(&local, context, subquery.range()).await;
                 let found = fan_out.ask(subquery).await?;
-                Ok((found, fan_out.finish().warnings.into_texts()))
+                let warnings =
+                    fan_out.finish().warnings.into_details().filter(|warning| !warning.is_advisory());
+
+                Ok((found, Vec::from_iter(warnings.map(|warning| warning.text))))
             };
             let result =
                 tokio::time::timeout(context.timeout, within_budget(&self.env, context.timeout, attempt))

@@ -23,6 +23,11 @@ pub trait ClusterView: Send + Sync + std::fmt::Debug {
     fn peers(&self) -> Peers;
     /// Whether the cluster has other nodes, none of which has been seen yet.
     fn is_cut_off(&self) -> bool;
+    /// The warning for a query with this view, if most of the cluster has dropped out of the ring.
+    #[doc(hidden)]
+    fn minority_warning(&self, _view: &View, _unheard: &[NodeId]) -> Option<String> {
+        None
+    }
     /// The nodes that were members before this node started and have not been seen since.
     fn unheard(&self) -> Vec<NodeId> {
         #[expect(deprecated, reason = "who wrote it against the first release has only that")]
@@ -61,16 +66,11 @@ impl ClusterView for Cluster {
     }
 
     fn is_cut_off(&self) -> bool {
-        // A survivor that is a replica of every range takes over as it would without a restart.
-        let has_taken_over = || {
-            let forgotten = self.forgotten().len();
-            let has_all = forgotten < Cluster::replication_factor(self).max(2)
-                || self.stored_ranges_at_start().is_all();
+        Cluster::is_cut_off(self) && !self.has_taken_over()
+    }
 
-            Cluster::unheard(self).is_empty() && forgotten > 0 && has_all
-        };
-
-        Cluster::is_cut_off(self) && !has_taken_over()
+    fn minority_warning(&self, view: &View, unheard: &[NodeId]) -> Option<String> {
+        Cluster::minority_warning(self, view, unheard)
     }
 
     fn unheard(&self) -> Vec<NodeId> {

@@ -128,6 +128,9 @@ impl<'q> FanOut<'q> {
                      that only other nodes have",
                 ));
             }
+            if let Some(text) = fan.neighbours.minority_warning(&fan.view, &unheard) {
+                notes.warnings.push(Warning::about(Kind::Minority, fan.neighbours.me().as_str(), text));
+            }
             for clone in fan.view.clones().iter().filter(|_| !planted::is(Bug::IgnoresClones)) {
                 let name = &clone.id;
                 let text =

@@ -45,25 +45,36 @@ impl QueryDiagnostics {
 
     /// The messages that a site sends to its hub. If there are warnings, an extra first message has their kinds in place of
     /// their texts. A hub of release 0.3.0 rejects new types of message, but keeps only the last diagnostics.
+    ///
+    /// A hub of release 0.4.0 fails Grafana's alerts on an unknown kind. `minority` is therefore sent as `node_unreachable`, and
+    /// its text is repeated in the first message's `explain`, which that release ignores.
     pub(crate) fn into_sent_with_kinds(self) -> impl Iterator<Item = WireDiagnostics> {
-        let name = |warning: Warning| serde_json::to_string(&warning.kind).unwrap_or_default();
-        let warnings: Vec<String> = self.warnings.clone().into_details().map(name).collect();
-        let kinds = (!warnings.is_empty()).then(|| WireDiagnostics {
-            stats: Stats::default(),
-            warnings,
-            explain: Vec::new(),
-        });
+        let mut kinds = QueryDiagnostics::default().into_sent();
+        for Warning { mut kind, text, .. } in self.warnings.clone().into_details() {
+            if kind == Kind::Minority {
+                kind = Kind::NodeUnreachable;
+                kinds.explain.push(text);
+            }
+            kinds.warnings.push(serde_json::to_string(&kind).unwrap_or_default());
+        }
 
+        let kinds = (!kinds.warnings.is_empty()).then_some(kinds);
         kinds.into_iter().chain([self.into_sent()])
     }
 
     /// The inverse of [`Self::into_sent_with_kinds`]. A missing or unknown kind means that the result is incomplete.
     pub(crate) fn received(kinds: Option<WireDiagnostics>, sent: WireDiagnostics) -> Self {
+        let minority = kinds.as_ref().and_then(|kinds| kinds.explain.first().cloned());
         let mut kinds = kinds.into_iter().flat_map(|kinds| kinds.warnings);
         let mut warnings = Warnings::default();
         for text in sent.warnings {
             let kind = kinds.next().and_then(|name| serde_json::from_str(&name).ok());
-            warnings.push(Warning::new(kind.unwrap_or(Kind::Incomplete), text));
+            let kind = if minority.as_ref() == Some(&text) {
+                Kind::Minority
+            } else {
+                kind.unwrap_or(Kind::Incomplete)
+            };
+            warnings.push(Warning::new(kind, text));
         }
 
         let mut explain = sent.explain;
@@ -81,6 +92,14 @@ impl From<WireDiagnostics> for QueryDiagnostics {
 #[cfg(test)]
 mod tests {
     use super::{Kind, QueryDiagnostics, Warning};
+
+    #[test]
+    fn a_hub_that_does_not_know_minorities_sees_an_unreachable_node() {
+        let mut notes = QueryDiagnostics::default();
+        notes.warnings.push(Warning::new(Kind::Minority, "cut off"));
+
+        assert_eq!(notes.into_sent_with_kinds().next().unwrap().warnings, [r#""node_unreachable""#]);
+    }
 
     #[test]
     fn kinds_reach_the_hub_and_the_last_message_alone_has_the_texts() {

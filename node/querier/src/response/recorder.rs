@@ -21,9 +21,10 @@ pub struct WarningFields {
 }
 
 impl WarningFields {
-    /// Whether any warning says more than that a node is unreachable whose ranges other replicas have read.
+    /// Whether any warning says more than that nodes are unreachable whose ranges other replicas have read.
     pub fn has_gaps(&self) -> bool {
-        let is_gap = |warning: &Warning| !matches!(warning.kind, Kind::NodeUnreachable | Kind::Site);
+        let is_gap =
+            |warning: &Warning| !matches!(warning.kind, Kind::NodeUnreachable | Kind::Minority | Kind::Site);
         self.warning_details.iter().any(is_gap) || self.site_warnings.iter().any(SiteWarning::is_gap)
     }
 }
@@ -63,6 +64,15 @@ impl Recorder {
             lock(recorded).of_sites.insert(warning.text.clone(), details);
         }
         warning
+    }
+
+    /// Whether the warning with this text is advisory, here or at the site that has sent it.
+    pub(crate) fn is_advisory(&self, text: &str) -> bool {
+        let Some(recorded) = &self.0 else { return false };
+        let recorded = lock(recorded);
+
+        recorded.all.get(text).is_some_and(Warning::is_advisory)
+            || recorded.of_sites.get(text).is_some_and(|warning| warning.is_advisory)
     }
 
     /// Describes the warnings with these texts, and forgets all.

@@ -20,6 +20,8 @@ pub(crate) enum Kind {
     ReplicationLag,
     /// A node runs at two addresses.
     DuplicateNode,
+    /// Most other nodes have dropped out of the ring, and may be running behind a partition.
+    Minority,
     /// A live tail has lost or regained a node.
     TailGap,
     /// It is also in `siteWarnings`.
@@ -44,6 +46,11 @@ impl Warning {
     /// Whether it says no more than that a node is unreachable whose ranges other replicas have read.
     pub(crate) fn is_covered(&self) -> bool {
         self.kind == Kind::NodeUnreachable
+    }
+
+    /// Whether it only informs the reader. The survivor of failed nodes has it too, so it must not stop alerts or forwarding.
+    pub(crate) fn is_advisory(&self) -> bool {
+        self.kind == Kind::Minority
     }
 
     pub(crate) fn about(kind: Kind, subject: &str, text: String) -> Self {

@@ -242,7 +242,13 @@ impl Reports {
             let gap = SiteWarning::relayed(site, &sent.text);
             let covered = gap.covered();
             known.remove(&covered);
-            let warning = if sent.is_covered() && !known.contains(&gap) { covered } else { gap };
+            let warning = if sent.is_advisory() {
+                gap.advisory()
+            } else if sent.is_covered() && !known.contains(&gap) {
+                covered
+            } else {
+                gap
+            };
 
             // Warnings about unreachable nodes must not hide that lines are missing.
             let is_first_gap = warning.is_gap() && !known.iter().any(SiteWarning::is_gap);

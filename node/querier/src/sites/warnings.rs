@@ -34,6 +34,8 @@ pub struct SiteWarning {
     pub(crate) warning: String,
     #[serde(skip)]
     is_gap: bool,
+    #[serde(skip)]
+    pub(crate) is_advisory: bool,
 }
 
 impl SiteWarning {
@@ -46,6 +48,7 @@ impl SiteWarning {
             detail: detail.to_owned(),
             warning,
             is_gap: true,
+            is_advisory: false,
         }
     }
 
@@ -89,6 +92,11 @@ impl SiteWarning {
     /// The same warning, about a node whose ranges other replicas have read.
     pub(crate) fn covered(&self) -> Self {
         SiteWarning { is_gap: false, ..self.clone() }
+    }
+
+    /// The same warning, which only informs the reader.
+    pub(crate) fn advisory(&self) -> Self {
+        SiteWarning { is_advisory: true, ..self.covered() }
     }
 
     /// The site has sent this warning.

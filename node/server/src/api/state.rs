@@ -96,9 +96,9 @@ impl QueryService {
         Ok(self.with_warnings(body, warnings))
     }
 
-    /// Fails with status 500 if there are warnings in strict mode.
+    /// Fails with status 500 if the result is partial in strict mode.
     pub(super) fn check_strict(&self, warnings: &[String]) -> Result<(), ApiError> {
-        match self.strict && !warnings.is_empty() {
+        match self.strict && !self.querier.without_advisories(warnings).is_empty() {
             true => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, warnings.join("; "))),
             false => Ok(()),
         }

@@ -28,7 +28,9 @@ pub(super) struct Missing {
 impl Missing {
     /// Adds the warnings of the latest result of a querier.
     pub(super) fn add(&mut self, querier: &Querier, warnings: &[String]) {
-        let of_sites = querier.take_site_warnings(warnings);
+        let warnings = querier.without_advisories(warnings);
+        let of_sites = querier.take_site_warnings(&warnings);
+
         self.has_other |= warnings.len() > of_sites.len();
         self.sites.extend(of_sites.into_iter().map(|warning| warning.site));
     }

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use super::{NOW, STREAMS, Trio, in_heads};
 use crate::stores::tests::query;
-use crate::testbed::SECOND;
+use crate::testbed::sites::TestLinks;
+use crate::testbed::{SECOND, Testbed, with_params};
 
 /// The kinds and subjects that each type of response has.
 async fn details(trio: &Trio) -> Vec<Vec<Value>> {
@@ -72,4 +73,30 @@ async fn the_first_query_after_a_start_without_the_other_nodes_has_the_lines() {
         warnings.contains("`n1` is unreachable") && !warnings.contains("`n0` is unreachable"),
         "{warnings}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_minority_warns_without_failing_strict_mode_or_grafanas_alerts_also_at_its_hub() {
+    let trio = Trio::with(true, &[("strict", "true")]).await;
+    let hub = Testbed::new(NOW, &[("strict", "true")]).await;
+    TestLinks::of(&hub).connect("shop", trio.bed(0));
+    trio.push(0, 0).await;
+    trio.until("pack sync", |node| node.replication.as_ref().unwrap().owners.placements.is_up_to_date())
+        .await;
+
+    let cluster = trio.bed(0).node.cluster.as_ref().unwrap();
+    let lost = ["a", "b", "c", "d"].map(|name| name.parse().unwrap());
+    cluster.adopt_forgotten(lost.to_vec()).await.unwrap();
+    for found in details(&trio).await {
+        assert_eq!(found, [json!(["minority", "n0"])]);
+    }
+
+    let uri = with_params("/loki/api/v1/query", &[("query", r#"count_over_time({app=~".+"}[1m])"#)]);
+    for bed in [trio.bed(0), &hub] {
+        let (status, body) = bed.call_with("GET", &uri, &[("FromAlert", "true")], None).await;
+        assert!(status.is_success() && body.contains("4 of the cluster's 7 nodes"), "{status}: {body}");
+    }
+
+    cluster.dismiss(&lost[0]).await.unwrap();
+    assert!(details(&trio).await.iter().all(Vec::is_empty));
 }

@@ -1,0 +1,87 @@
+//! Decides whether a node has lost so many members that its query results need a warning.
+//!
+//! After `cluster.forget_after`, the unreachable nodes drop out of the ring. They may still run behind a partition, and accept
+//! pushes and delete requests there. A node cannot tell that from their failure, so only an operator can rule it out.
+
+use std::collections::BTreeSet;
+
+use grapevine_base::planted;
+use grapevine_gossip::membership::{State, View};
+use grapevine_gossip::ring::NodeId;
+
+use crate::Cluster;
+
+/// The maximum number of nodes that the warning names.
+const NAMED_MAX: usize = 5;
+
+/// Exactly half is no minority, so that the loss of one of two zones causes no warning. A node that is alone always is one.
+fn is_minority(remaining: usize, dropped: usize) -> bool {
+    dropped > remaining || (remaining == 1 && dropped == 1)
+}
+
+impl Cluster {
+    /// The members that are neither in a view nor still expected. [`Cluster::forgotten`] follows a few seconds later.
+    pub(crate) fn dropped(&self, view: &View, unheard: &[NodeId]) -> BTreeSet<NodeId> {
+        let mut names = self.forgotten.roster();
+
+        names.retain(|name| name != self.me() && view.peer(name).is_none() && !unheard.contains(name));
+        names
+    }
+
+    /// The warning for a query that uses `view`, if this node is in a minority. `unheard` must have been read before the view.
+    #[doc(hidden)]
+    pub fn minority_warning(&self, view: &View, unheard: &[NodeId]) -> Option<String> {
+        let dropped = self.dropped(view, unheard);
+        if dropped.is_empty() || planted::is("hides-minority") {
+            return None;
+        }
+
+        let staying = view.peers().values().filter(|peer| peer.profile.state != State::Left);
+        let remaining = BTreeSet::from_iter(staying.map(|peer| &peer.id).chain(unheard).chain([self.me()]));
+        if !is_minority(remaining.len(), dropped.len()) {
+            return None;
+        }
+
+        let mut names =
+            Vec::from_iter(dropped.iter().take(NAMED_MAX).map(|name| format!("`{name}`"))).join(", ");
+        if dropped.len() > NAMED_MAX {
+            names.push_str(" and others (see `grapevine doctor`)");
+        }
+        Some(format!(
+            "this node has been cut off from {} of the cluster's {} nodes for longer than `cluster.forget_after`; if they are \
+             running, results may be missing entries or include deleted ones. Reconnect them, or run \
+             `grapevine cluster forget NAME` for each that is permanently lost: {names}",
+            dropped.len(),
+            dropped.len() + remaining.len()
+        ))
+    }
+
+    /// Whether a node that has seen no other since its start serves all token ranges, as it would without the restart.
+    #[doc(hidden)]
+    pub fn has_taken_over(&self) -> bool {
+        if !self.unheard().is_empty() {
+            return false;
+        }
+
+        match self.dropped(&self.view(), &[]).len() {
+            // All other members have left, or an operator has dismissed them.
+            0 => self.had_tokens() && self.had_member_list,
+            dropped => dropped < self.replication_factor.max(2) || self.stored_ranges.is_all(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_minority;
+
+    #[test]
+    fn fewer_than_half_of_the_nodes_or_a_node_on_its_own_are_a_minority() {
+        for (remaining, dropped) in [(1, 1), (1, 2), (2, 3)] {
+            assert!(is_minority(remaining, dropped));
+        }
+        for (remaining, dropped) in [(1, 0), (2, 1), (2, 2), (3, 2)] {
+            assert!(!is_minority(remaining, dropped));
+        }
+    }
+}
