@@ -1,5 +1,7 @@
 //! Membership, replication and failures in clusters of real processes.
 
+/// A cluster whose addresses all change.
+mod address_change;
 /// Shutdown and decommission, after one stop signal and after two.
 mod decommission;
 /// Cluster-wide failures of all nodes, all disks or the chunk store.

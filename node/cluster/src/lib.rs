@@ -48,6 +48,7 @@ use tokio::time::Instant;
 
 use self::discovery::Discovery;
 use self::failures::absent::{self, AbsentNodes, MembersHandler};
+use self::failures::address_change::OwnAddress;
 use self::failures::clone::{self, CloneWatch, IdentifyHandler};
 use self::failures::forgotten::Forgotten;
 use self::failures::liveness::Liveness;
@@ -95,6 +96,7 @@ pub struct Cluster {
     awake: Mutex<Uptime>,
     forgotten: Arc<Forgotten>,
     stopped: Stopped,
+    own_address: OwnAddress,
     /// Why this node must stop, once another instance of it has taken its place.
     superseded: watch::Sender<Option<String>>,
 }
@@ -102,7 +104,7 @@ pub struct Cluster {
 grapevine_base::thread_safe! {
     Cluster: settings replication_factor write_acks strict_quorum exec time peers pulse methods home views
     running asked is_leaving discovery knew_others has_own_store stored_ranges is_resuming heard unheard
-    awake forgotten stopped superseded absent last_ring had_member_list
+    awake forgotten stopped superseded absent last_ring had_member_list own_address
 }
 
 /// The state that exists once gossip has started.
@@ -152,7 +154,7 @@ impl Cluster {
         }
         let ip = advertised(&*env.net, &meant, &routes)?;
         let advertise = SocketAddr::new(ip, local.port());
-        let home = claim_identity(env, &peers, home, &meant, advertise).await?;
+        let home = claim_identity(env, &peers, home, &meant, advertise, discovery.is_none()).await?;
         methods.register(&[methods::IDENTIFY], Arc::new(IdentifyHandler(home.name().clone())));
         let own = advertise.to_string();
         let knew_others = match discovery {
@@ -194,6 +196,7 @@ impl Cluster {
         let absent =
             last_ring.peers().filter(|peer| keeps_absent && home.others().contains(&peer.id)).collect();
 
+        let own_address = OwnAddress::new(env.net.clone(), advertise, home.addresses());
         let had_member_list = home.had_member_list;
         let home = Arc::new(Mutex::new(home));
         Ok(Some(Arc::new(Self {
@@ -219,6 +222,7 @@ impl Cluster {
             discovery,
             knew_others,
             had_member_list,
+            own_address,
             has_own_store,
             stored_ranges,
             is_resuming: AtomicBool::new(is_resuming),
@@ -256,6 +260,7 @@ impl Cluster {
         self.run_beside(membership_task::renew(Arc::downgrade(self)));
         self.run_beside(membership_task::look(Arc::downgrade(self)));
         self.run_beside(absent::keep_in_ring(Arc::downgrade(self)));
+        self.resolve_seeds_in_background();
         self.methods.register(&[methods::RING_MEMBERS], Arc::new(MembersHandler(Arc::downgrade(self))));
         let clones = CloneWatch {
             me: self.settings.clone(),
@@ -588,13 +593,20 @@ async fn claim_identity(
     mut home: NodeState,
     meant: &Meant,
     own: SocketAddr,
+    needs_seeds: bool,
 ) -> Result<NodeState> {
     // A cloned host inherits a configured address, which then leads to the original.
     let is_foreign = meant.advertise.is_some() && env.net.route(own).is_ok_and(|local| local != own.ip());
     let mut addresses = home.addresses().to_vec();
     addresses.retain(|address| *address != own || is_foreign);
     clone::ensure_not_running(peers, home.name(), &addresses).await?;
-    Ok(env.exec.run(Lane::Disk, move || home.save_addresses(vec![own]).map(|()| home)).await?)
+
+    // The former address stays until another node is reached, so that `doctor` can name the cause after further restarts.
+    let mut stored = vec![own];
+    if needs_seeds && !(home.others().is_empty() && home.forgotten().is_empty()) {
+        stored.extend(addresses.into_iter().find(|address| *address != own));
+    }
+    Ok(env.exec.run(Lane::Disk, move || home.save_addresses(stored).map(|()| home)).await?)
 }
 
 fn host_name() -> String {

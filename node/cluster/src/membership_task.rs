@@ -204,14 +204,23 @@ impl Cluster {
         let home = Arc::clone(&self.home);
         let keeps_former = self.discovery.is_none() || !self.has_heard_of_all();
         let dropped = self.dropped(&self.view(), &[]);
+        let own = self.address();
+        // If another instance has taken this node's place, the next start needs the address of that instance.
+        let has_moved = self.own_address.former.is_some()
+            && !there.is_empty()
+            && self.own_peer(&self.view()).is_some_and(|me| me.address == own);
+
         let kept = self.exec.run(Lane::Disk, move || {
             let mut home = lock(&home);
             if let Some(tokens) = tokens {
                 home.keep_tokens(&tokens)?;
             }
+            if has_moved {
+                home.save_addresses(vec![own])?;
+            }
 
             // A node stays in this list until it is stored as forgotten, so that a crash in between does not lose its name.
-            others.extend(dropped.intersection(home.others()).cloned());
+            others.extend(&(&dropped & home.others()) - home.forgotten());
             home.keep_others(others)?;
 
             // Keep the seeds that are not in the view, after the others. They may be the only ones left after a long

@@ -1,12 +1,14 @@
 //! Tests of cluster membership, with several nodes in one process over real sockets.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use grapevine_base::config::Config;
-use grapevine_base::runtime::env::{Env, SystemClock, SystemNet, WallClock};
+use grapevine_base::runtime::env::{Env, Net, SystemClock, SystemNet, WallClock};
+use grapevine_gossip::endpoint::AsyncUdpSocket;
 use grapevine_gossip::identity::{ClusterKey, Invitation};
 use grapevine_gossip::membership::{State, View};
 use tempfile::TempDir;
@@ -283,4 +285,77 @@ async fn a_pack_sync_that_ends_after_a_decommission_began_does_not_make_the_node
     cluster.set_active().await;
     let view = sees(&cluster, "its new state", |view| state(view) != Some(State::Joining)).await;
     assert_eq!(state(&view), Some(State::Leaving));
+}
+
+/// The loopback network with one DNS record for all names.
+#[derive(Debug, Default)]
+struct ChangingNet {
+    record: Mutex<Vec<SocketAddr>>,
+    has_lost_address: AtomicBool,
+}
+
+#[async_trait::async_trait]
+impl Net for ChangingNet {
+    async fn http(&self, address: SocketAddr) -> io::Result<tokio::net::TcpListener> {
+        SystemNet.http(address).await
+    }
+
+    fn udp(&self, address: SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        SystemNet.udp(address)
+    }
+
+    fn route(&self, _: SocketAddr) -> io::Result<IpAddr> {
+        Ok([127, 0, 0, 1 + u8::from(self.has_lost_address.load(Ordering::Relaxed))].into())
+    }
+
+    async fn resolve(&self, host: &str) -> io::Result<Vec<SocketAddr>> {
+        Ok(host.parse().map_or_else(|_| lock(&self.record).clone(), |address| vec![address]))
+    }
+}
+
+#[tokio::test]
+async fn nodes_with_new_addresses_report_that_until_the_name_in_the_token_is_updated() {
+    let net = Arc::new(ChangingNet::default());
+    let start = async |setup: &NodeSetup| {
+        let env = Env { net: net.clone(), ..Env::system(setup.dir.path().to_owned()) };
+        let node = setup.open_in(&env).await.unwrap().unwrap();
+        node.start();
+        node
+    };
+    let until = async |condition: &dyn Fn() -> bool| {
+        let waiting = async {
+            while !condition() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), waiting).await
+    };
+
+    let founder = NodeSetup::founder();
+    let old_first = start(&founder).await;
+    *lock(&net.record) = vec![old_first.address()];
+    let joiner = NodeSetup::joining(&founder.token(old_first.address()).replace("127.0.0.1", "first.test"));
+    let old_second = start(&joiner).await;
+    until(&|| !lock(&old_second.home).tokens().is_empty()).await.expect("it joins");
+
+    // The stopped nodes keep their ports, so the new ones get others.
+    old_first.stop().await;
+    old_second.stop().await;
+    let first = start(&founder).await;
+    let second = start(&joiner).await;
+    until(&|| second.address_problem().is_some()).await.expect("it reports the change");
+    assert!(
+        second.address_problem().unwrap().description.contains(&format!("from {}", old_second.address()))
+    );
+
+    net.has_lost_address.store(true, Ordering::Relaxed);
+    assert!(second.address_problem().unwrap().description.contains("no longer has that address"));
+    net.has_lost_address.store(false, Ordering::Relaxed);
+
+    *lock(&net.record) = vec![first.address()];
+    sees(&second, "both placed", |view| placed(view, 2)).await;
+    assert!(second.address_problem().is_none());
+    until(&|| lock(&second.home).addresses() == [second.address()])
+        .await
+        .expect("it drops the former address");
 }

@@ -21,6 +21,7 @@ use crate::rpc::typed::Rpc;
 /// Problems of one kind that are listed for each node; the others are counted.
 const LISTED_MAX: usize = 5;
 const FORGOTTEN_NODE: &str = "forgotten_node";
+const ADDRESS_CHANGED: &str = "address_changed";
 const KEY_REJECTED: &str = "cluster_key_rejected";
 const UNFINISHED_ROTATION: &str = "unfinished_key_rotation";
 /// How often forgotten nodes and the state of the key are copied to the list of problems, and so to the metric.
@@ -112,6 +113,10 @@ impl Checkup {
 
     fn report_membership(&self, cluster: &Cluster) {
         self.report_forgotten(cluster);
+        self.metrics.problems.replace(
+            ADDRESS_CHANGED,
+            cluster.address_problem().into_iter().map(|problem| (String::new(), problem)),
+        );
         let fix =
             "grapevine cluster join TOKEN # with a token from `grapevine cluster invite` on another node";
         let rejection = cluster.key_rejection();

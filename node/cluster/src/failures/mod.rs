@@ -1,6 +1,7 @@
-//! Tracks nodes that are unresponsive, paused, stopped, forgotten or cloned.
+//! Tracks nodes that are unresponsive, paused, stopped, forgotten, moved or cloned.
 
 pub(crate) mod absent;
+pub(crate) mod address_change;
 pub(crate) mod clone;
 pub(crate) mod forgotten;
 pub mod liveness;

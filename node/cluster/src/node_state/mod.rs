@@ -386,8 +386,7 @@ pub fn join(data_dir: &Path, token: &JoinToken, name: Option<(NodeId, u64)>) -> 
         if !keys.catch_up(&token.key) {
             return Ok(false);
         }
-        let addresses = bounded(token.seeds.iter().cloned().chain(read_seeds(&dir)));
-        write_json(&seeds_path(&dir), &Seeds { version: VERSION, addresses })?;
+        add_seeds(data_dir, token)?;
         keys::write(&dir, &keys, &kept)?;
         return Ok(true);
     }
@@ -402,6 +401,22 @@ pub fn join(data_dir: &Path, token: &JoinToken, name: Option<(NodeId, u64)>) -> 
     }
     keys::write_first(&dir, &token.key)?;
     Ok(true)
+}
+
+/// Whether the node of a data directory knows the address of the node that issued a token, or is that node.
+#[doc(hidden)]
+pub fn knows_issuer(data_dir: &Path, token: &JoinToken) -> bool {
+    let own = read_addresses(&addresses_path(&data_dir.join("cluster")));
+
+    token.seeds.first().is_none_or(|issuer| own.first() == Some(issuer) || seeds(data_dir).contains(issuer))
+}
+
+/// Adds the addresses in a token to those at which the node of a data directory looks for its cluster.
+#[doc(hidden)]
+pub fn add_seeds(data_dir: &Path, token: &JoinToken) -> Result<(), NodeStateError> {
+    let addresses = bounded(token.seeds.iter().cloned().chain(seeds(data_dir)));
+
+    Ok(write_json(&seeds_path(&data_dir.join("cluster")), &Seeds { version: VERSION, addresses })?)
 }
 
 /// The stored keys of a data directory, if it belongs to the same cluster as `joined`.

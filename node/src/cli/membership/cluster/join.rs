@@ -64,11 +64,12 @@ pub(crate) async fn admit(args: GuestArgs, name: Option<NodeId>) -> Result<Exit>
     let Admission { token, living } = key(&env, &args.token).await?;
     let cluster = token.key.origin_name();
     if let Some(mut keys) = node_state::keys_for(dir, &token.key)? {
-        if keys.trusted().contains(&token.key) {
+        let has_key = keys.trusted().contains(&token.key);
+        if has_key && node_state::knows_issuer(dir, &token) {
             eprintln!("This node already belongs to the cluster {cluster}.");
             return Ok(Exit::Done);
         }
-        if !keys.catch_up(&token.key) {
+        if !has_key && !keys.catch_up(&token.key) {
             let message = "the token is from before a key rotation, and this node already has a later key";
             return Err(ExitError { exit: Exit::Usage, message: message.to_owned() }.into());
         }
@@ -86,7 +87,10 @@ pub(crate) async fn admit(args: GuestArgs, name: Option<NodeId>) -> Result<Exit>
             .with_context(|| format!("create the data directory `{}`", dir.display()))?;
         let _owner = Owner::of(dir);
         let _lock = lock(dir)?;
-        node_state::join(dir, &token, name.clone().map(|name| (name, life)))?;
+        let has_new_key = node_state::join(dir, &token, name.clone().map(|name| (name, life)))?;
+        if !has_new_key {
+            node_state::add_seeds(dir, &token)?;
+        }
         if place.is_service {
             service::keep(&variables(&flags))?;
         }

@@ -48,7 +48,7 @@ enum ClusterCommand {
     Init(KeyArgs),
     /// Join a cluster with a token from `grapevine cluster init` or `grapevine cluster invite`.
     ///
-    /// A member that missed a key rotation gets the new key this way, and keeps its name and its data.
+    /// A member gets a rotated key or the new addresses of the others this way, and keeps its name and its data.
     Join(join::JoinArgs),
     /// Print a join command with a token that expires.
     Invite(InviteArgs),
