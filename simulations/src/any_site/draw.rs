@@ -106,6 +106,7 @@ fn layout(random: &mut Random, nodes: Option<usize>) -> Layout {
         foreign_files: random.permille(400),
         tenants: random.pick(&[1, 1, 2]),
         old_days: random.within(2..=3),
+        varied_queries: true,
         ..Layout::default()
     };
 

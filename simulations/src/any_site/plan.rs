@@ -54,6 +54,9 @@ pub(super) struct Layout {
     pub(super) old_days: u64,
     /// The number of hosts that join and report their health.
     pub(super) agents: usize,
+    /// Clients also send metric queries and queries of single days. Every request changes what a seed does, so a site file
+    /// has to ask for them.
+    pub(super) varied_queries: bool,
 }
 
 impl Default for Layout {
@@ -71,6 +74,7 @@ impl Default for Layout {
             tenants: 1,
             old_days: 1,
             agents: 0,
+            varied_queries: false,
         }
     }
 }

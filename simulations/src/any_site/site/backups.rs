@@ -10,6 +10,7 @@ use grapevine_base::runtime::exec::lock;
 use super::hosts::{Host, SPARE, TIMEOUT, name};
 use super::{Site, note};
 use crate::any_site::census::LineId;
+use crate::any_site::exemptions::Exemption;
 use crate::any_site::model::{Deleted, Loss};
 use crate::any_site::plan::NODES_MAX;
 use crate::any_site::process::Command;
@@ -53,8 +54,8 @@ impl Site {
             self.violate(Backups, &format!("every backup is called complete, but line {line} is lost"));
         }
 
-        // The manual says to repeat backups that ran while data moved.
-        self.last_backup = Some(if self.storage.has_moved { LastBackup::default() } else { promised });
+        let is_exempt = self.allow(Exemption::BackupDuringMove, self.storage.has_moved);
+        self.last_backup = Some(if is_exempt { LastBackup::default() } else { promised });
         Ok(())
     }
 
@@ -103,7 +104,7 @@ impl Site {
         self.pause_clients()?;
         let nodes = nodes.max(self.nodes_min());
 
-        self.destroy(NODES_MAX, Loss::Silent, &mut |site| {
+        self.destroy(NODES_MAX, Loss::Silent(Exemption::AllDisksLost), &mut |site| {
             site.storage.shares.iter().for_each(|share| share.replace_all(BTreeMap::new()));
             for host in 0..NODES_MAX {
                 site.kill(host, None);

@@ -1,4 +1,4 @@
-//! Pushes and queries, and the comparison of their responses with the model.
+//! The rounds of pushes and queries, and the checks of the pushes.
 
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -8,15 +8,13 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::Site;
-use super::faults::{ADAPTATION, MOUNT_NOTICED};
 use super::hosts::{Call, Response, SPARE, name};
-use super::reimports::HELD;
-use crate::any_site::census::{LineId, line_id};
-use crate::any_site::model::{DAY, Line, Loss, Observation, Situation};
+use crate::any_site::census::LineId;
+use crate::any_site::exemptions::Exemption;
+use crate::any_site::model::{DAY, Line, Loss};
 use crate::any_site::plan::Action;
-use crate::invariant::Invariant::{
-    self, Availability, Completeness, Deletion, NoDuplicates, NoFalseAlarm, NoInventedLines, PushAvailability,
-};
+use crate::any_site::query::Observation;
+use crate::invariant::Invariant::PushAvailability;
 
 /// The streams of all tenants. More streams reach more replica sets, and make a run slower.
 pub(super) const STREAMS: usize = 16;
@@ -27,15 +25,8 @@ const INTERVAL: Duration = Duration::from_secs(8);
 /// How many more queries users send while an earlier one hangs.
 const RELOADS: usize = 4;
 const QUERIES_PENDING_MAX: usize = 40;
-/// How many warnings of a result are shown.
-const WARNINGS_MAX: usize = 4;
 /// How long a push may take when it must succeed.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(30);
-/// The query reads every line, but returns only its number. It uses the columns that were built in the background.
-const QUERY: &str = concat!(
-    r#"{app="mill"} |= "line=" | __search__="line" | logfmt | n="1" | keep app, unit"#,
-    r#" | line_format "{{ __line__ | trunc 12 }}""#
-);
 
 #[derive(Debug, Default)]
 pub(super) struct Clients {
@@ -56,14 +47,6 @@ impl Clients {
     }
 }
 
-/// Encodes the value of a URL parameter.
-pub(super) fn encoded(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        let _ = write!(encoded, "%{byte:02X}");
-        encoded
-    })
-}
-
 impl Site {
     pub(super) fn run_clients(&mut self) {
         let now = self.now();
@@ -80,7 +63,7 @@ impl Site {
         }
         for (mut call, query) in std::mem::take(&mut self.clients.pending) {
             match call.poll(now) {
-                Some(response) => self.on_result(call.host, &observe(query, response)),
+                Some(response) => self.on_result(call.host, &query.with_response(response)),
                 None => self.clients.pending.push((call, query)),
             }
         }
@@ -107,6 +90,10 @@ impl Site {
             let query = self.query(host, tenant, is_recent);
             self.clients.pending.push(query);
         }
+        if self.layout.varied_queries {
+            let query = self.varied_query();
+            self.clients.pending.push(query);
+        }
 
         let joining = self.running().into_iter().filter(|host| !self.hosts[*host].has_joined);
         self.clients.readiness =
@@ -127,7 +114,8 @@ impl Site {
         padding: usize,
     ) {
         let tenants = self.layout.tenants;
-        let write_acks = self.copies_of_push();
+        let promised_copies = self.copies_of_push();
+        let quorum = self.config().cluster.write_acks.min(self.replicas());
 
         for tenant in 0..tenants {
             let first = self.model.lines.len();
@@ -141,7 +129,14 @@ impl Site {
                     let _ = write!(text, "{:016x}", self.random.next());
                 }
 
-                self.model.lines.push(Line { tenant, time, promised_copies: write_acks, ..Line::default() });
+                self.model.lines.push(Line {
+                    tenant,
+                    stream,
+                    time,
+                    promised_copies,
+                    quorum,
+                    ..Line::default()
+                });
                 let labels = json!({ "app": "mill", "unit": format!("u{}-{stream}", self.seed) });
                 body.push(json!({ "stream": labels, "values": [[time.to_string(), text]] }));
             }
@@ -183,7 +178,7 @@ impl Site {
             line.accepted_by = call.host;
             line.promised_copies = line.promised_copies.min(copies);
             if may_be_on_clone && line.promised_copies <= 1 {
-                line.loss = Loss::Silent;
+                line.loss = Loss::Silent(Exemption::AcceptedByClone);
             }
         }
     }
@@ -199,125 +194,6 @@ impl Site {
         if situation.is_steady && has_peers && reachable >= self.nodes_min() && !is_full {
             self.violate(PushAvailability, &format!("{} does not accept a push: {reason}", name(call.host)));
         }
-    }
-
-    pub(super) fn query(&mut self, host: usize, tenant: usize, is_recent: bool) -> (Call, Observation) {
-        let now = self.wall_time();
-        let oldest = self.model.lines.first().map_or(now, |line| line.time);
-        let from =
-            if is_recent { self.store_outage_start().unwrap_or(now - DAY / 24) } else { oldest - DAY / 24 };
-
-        let range = format!("start={from}&end={}&limit=1000000", now + DAY / 24);
-        let line = format!("GET /loki/api/v1/query_range?query={}&{range}", encoded(QUERY));
-        self.clients.queries += 1;
-        (
-            self.send(host, &line, tenant, String::new()),
-            Observation { tenant, from, sent: self.now(), ..Observation::default() },
-        )
-    }
-
-    pub(super) fn on_result(&mut self, host: usize, seen: &Observation) {
-        if self.unknown_share_at.is_some_and(|at| seen.sent < at + MOUNT_NOTICED) {
-            return;
-        }
-
-        let situation = self.situation(host, seen.sent);
-        for (invariant, description) in self.judge(host, seen, &situation) {
-            self.violate(invariant, &description);
-        }
-
-        if !seen.warnings.is_empty() && self.store_outage_start() == Some(seen.from) {
-            self.violate(
-                NoFalseAlarm,
-                &format!("{} warns about lines that need no store: {:?}", name(host), seen.warnings),
-            );
-        }
-
-        if situation.is_steady && !seen.warnings.is_empty() && self.is_outage_absorbed(seen.sent) {
-            let description =
-                format!("{} still warns after the others took over: {:?}", name(host), seen.warnings);
-            self.violate(NoFalseAlarm, &description);
-        }
-    }
-
-    /// Describes each invariant that a result violates.
-    pub(super) fn judge(
-        &mut self,
-        host: usize,
-        seen: &Observation,
-        situation: &Situation,
-    ) -> Vec<(Invariant, String)> {
-        let copies = self.take_census().copies();
-        let mut violations = self.model.judge(seen, situation, &copies);
-        violations.retain(|(invariant, id)| {
-            let places = copies.get(id).map_or(&[][..], Vec::as_slice);
-
-            *invariant != Availability
-                || !(self.storage.may_be_superseded(*id, &situation.reachable)
-                    || self.is_flushed_behind_partition(*id, places, host))
-        });
-        if self.may_hold_requests() && seen.warnings.iter().any(|warning| warning.contains(HELD)) {
-            violations.retain(|(invariant, _)| *invariant != Deletion);
-        }
-        violations.sort_by_key(|(invariant, _)| *invariant as usize);
-
-        let describe = |same: &[(Invariant, LineId)]| {
-            let (invariant, id) = same[0];
-            let verb = if matches!(invariant, Deletion | NoDuplicates | NoInventedLines) {
-                "wrongly has"
-            } else {
-                "lacks"
-            };
-            let places = copies.get(&id).cloned().unwrap_or_default();
-            let result = format!("a result of {} with {} lines", name(host), seen.lines.len());
-            let example = format!("line {id}, which is stored in {places:?}");
-            (
-                invariant,
-                format!("{result} {verb} {}, such as {example}; warnings: {:?}", same.len(), seen.warnings),
-            )
-        };
-        violations.chunk_by(|a, b| a.0 == b.0).map(describe).collect()
-    }
-
-    /// Whether the only fault is that nodes have dropped out of the ring, and every stream had another replica.
-    fn is_outage_absorbed(&self, at: Duration) -> bool {
-        let (up, down): (Vec<usize>, Vec<usize>) =
-            self.members().into_iter().partition(|host| self.cluster.is_up(*host));
-        let Some(first) = down.first() else { return false };
-
-        let is_in_zone =
-            |host: &usize| self.hosts[*host].config.cluster.zone == self.hosts[*first].config.cluster.zone;
-        let is_one_zone = self.replicas() > 1 && down.iter().all(is_in_zone) && !up.iter().all(is_in_zone);
-        let is_covered = (down.len() < self.replicas() || is_one_zone) && !self.storage.has_moved;
-
-        let takeover = self.config().cluster.forget_after.0 + ADAPTATION + self.transfer_time();
-        is_covered && self.faults.is_empty() && !self.model.may_warn && self.changed_at + takeover <= at
-    }
-
-    /// Checks that a comparison of the last hours with the preceding ones has the right count, unless it says otherwise.
-    pub(super) fn check_comparison(&mut self, host: usize) -> Result<()> {
-        let period = self.wall_time() - DAY / 4..self.wall_time();
-        let request =
-            format!("GET /changes?query={}&start={}&end={}", encoded(QUERY), period.start, period.end);
-        let Ok(text) = self.response(self.send(host, &request, 0, String::new()))? else { return Ok(()) };
-
-        let data = &serde_json::from_str::<Value>(&text)?["data"];
-        let count = data["count"].as_u64().unwrap_or(u64::MAX) as usize;
-        let is_selected = |line: &&Line| line.tenant == 0 && period.contains(&line.time);
-        let pushed = self.model.lines.iter().filter(is_selected).count();
-        let intact =
-            self.model.lines_with(Loss::None).map(|id| &self.model.lines[id]).filter(is_selected).count();
-
-        let rows = ["changes", "ordinary"].into_iter().filter_map(|list| data[list].as_array()).flatten();
-        let highest =
-            rows.filter_map(|row| row["count"].as_u64()).fold(count, |most, lines| most.max(lines as usize));
-
-        if highest > pushed {
-            self.violate(NoDuplicates, &format!("a comparison counts {highest} of {pushed} lines"));
-        } else if count < intact && data["exact"] == true {
-            self.violate(Completeness, &format!("an exact comparison counts {count} of {intact} lines"));
-        }
-        Ok(())
     }
 
     /// Waits for the pushes, and flushes them. A flush may fail during a fault.
@@ -356,27 +232,4 @@ impl Site {
         }
         Ok(())
     }
-}
-
-/// Adds the result to a query.
-pub(super) fn observe(query: Observation, response: Response) -> Observation {
-    let body = match response.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?)) {
-        Ok(body) => body,
-        Err(error) => return Observation { warnings: vec![format!("the query failed: {error:#}")], ..query },
-    };
-
-    let entries = items(&body["data"]["result"]).flat_map(|stream| items(&stream["values"]));
-    Observation {
-        lines: entries.map(|entry| entry[1].as_str().and_then(line_id).unwrap_or(LineId::MAX)).collect(),
-        warnings: items(&body["warnings"])
-            .take(WARNINGS_MAX)
-            .filter_map(Value::as_str)
-            .map(str::to_owned)
-            .collect(),
-        ..query
-    }
-}
-
-fn items(array: &Value) -> impl Iterator<Item = &Value> {
-    array.as_array().into_iter().flatten()
 }

@@ -4,11 +4,11 @@ use anyhow::Result;
 use serde::Deserialize;
 
 use super::Site;
-use super::clients::encoded;
 use super::hosts::{RESTART, TIMEOUT, name};
 use crate::any_site::census::{LineId, lines_in_wal};
 use crate::any_site::model::Deleted;
 use crate::any_site::plan::{Action, Step};
+use crate::any_site::query::encoded;
 use crate::invariant::Invariant::Deletion;
 
 const PATH: &str = "/loki/api/v1/delete";
@@ -38,7 +38,7 @@ impl Site {
         if self.submit(host, &request)? {
             // Queries that began before the request may still return the lines.
             self.pass_until(TIMEOUT, &mut |site| site.clients.are_idle())?;
-            self.mark_deleted(&request.lines, Deleted::Accepted);
+            self.mark_accepted(&request.lines, host);
             self.pass(3 * RESTART)?;
             self.run_maintenance()?;
         }
@@ -147,6 +147,13 @@ impl Site {
             |id: &LineId| self.model.lines.get(*id).is_some_and(|line| line.deleted == Deleted::Confirmed);
 
         lines_in_wal(&self.cluster.disk(host).data_dir()).into_iter().find(is_deleted)
+    }
+
+    pub(super) fn mark_accepted(&mut self, ids: &[LineId], host: usize) {
+        self.mark_deleted(ids, Deleted::Accepted);
+        for &id in ids {
+            self.model.lines[id].deleted_by = host;
+        }
     }
 
     pub(super) fn mark_deleted(&mut self, ids: &[LineId], state: Deleted) {

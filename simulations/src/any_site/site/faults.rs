@@ -389,11 +389,10 @@ impl Site {
             is_connected && !self.has_fault(*other, Action::Pause)
         };
         let nodes: Vec<usize> = self.running().into_iter().filter(is_reachable).collect();
-        // If all replicas of a stream are away, another node must write to its index before it can read their packs.
-        let cannot_index = self.members().len() - nodes.len() >= self.replicas()
-            && nodes.iter().any(|node| self.has_fault(*node, Action::DiskFull));
+        let unreachable_nodes = self.members().len() - nodes.len();
+        let full_nodes = nodes.iter().filter(|node| self.has_fault(**node, Action::DiskFull)).count();
         let shares = (0..self.storage.shares.len())
-            .filter(|share| !cannot_index && self.faults.iter().all(|fault| fault.share != Some(*share)));
+            .filter(|share| self.faults.iter().all(|fault| fault.share != Some(*share)));
 
         let is_serving = nodes.contains(&host) && self.hosts[host].has_joined;
         Situation {
@@ -401,10 +400,17 @@ impl Site {
                 && self.has_adapted(sent)
                 && self.faults.iter().all(|fault| !fault.is_erratic),
             has_forgotten_node: self.forgotten_at.is_some_and(|at| sent < at + ADAPTATION),
-            unreachable_nodes: self.members().len() - nodes.len(),
+            unreachable_nodes,
             reachable: nodes.into_iter().map(Place::Disk).chain(shares.map(Place::Share)).collect(),
             has_store_fault: self.faults.iter().any(|fault| fault.share.is_some()),
             is_flushed: false,
+            has_new_state: self.hosts[host].has_lost_state || !self.hosts[host].has_settled,
+            may_hold_requests: self.may_hold_requests(),
+            may_lack_replica: unreachable_nodes + full_nodes >= self.replicas()
+                || self.storage.has_moved
+                || self.storage.has_waiting_copies
+                || self.storage.was_full_since(sent)
+                || self.model.may_warn,
         }
     }
 }

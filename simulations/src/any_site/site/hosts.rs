@@ -46,6 +46,8 @@ pub(super) struct Host {
     pub(super) has_joined: bool,
     /// Whether it has lost its state since the site was last healthy.
     pub(super) has_lost_state: bool,
+    /// Whether it was a member when the site was last healthy.
+    pub(super) has_settled: bool,
     /// Whether it never boots again.
     pub(super) is_dead: bool,
     /// The settings for its next start. They are empty if it was never used.
@@ -66,6 +68,7 @@ impl Host {
             is_member: false,
             has_joined: false,
             has_lost_state: false,
+            has_settled: false,
             is_dead: false,
             settings: Settings::new(),
             config: Config::default(),

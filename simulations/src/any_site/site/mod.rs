@@ -8,6 +8,7 @@ mod disk_space;
 mod faults;
 mod hosts;
 mod operator;
+mod queries;
 mod reimports;
 mod settling;
 mod storage;
@@ -25,6 +26,7 @@ use self::clients::Clients;
 use self::faults::Fault;
 use self::hosts::{HOSTS, Host};
 use self::storage::Storage;
+use super::exemptions::Exemption;
 use super::model::Model;
 use super::plan::{Action, Layout, Plan, Step};
 use super::process::Process;
@@ -266,6 +268,11 @@ impl Site {
         });
     }
 
+    /// Returns `applies`, and records the exemption if it does.
+    fn allow(&self, exemption: Exemption, applies: bool) -> bool {
+        self.model.exemptions.allow(exemption, applies)
+    }
+
     fn is_violated(&self, invariant: Invariant) -> bool {
         self.violations.contains_key(&format!("{invariant:?}"))
     }
@@ -281,6 +288,10 @@ impl Site {
         (0..HOSTS).for_each(|host| self.cluster.crash(host));
 
         let mut facts = format!("lines={} queries={}", self.model.lines.len(), self.clients.queries);
+        for exemption in self.model.exemptions.used() {
+            note(None, &exemption.describe());
+            facts += &format!(" exempt={exemption:?}");
+        }
         if !self.violations.is_empty() {
             facts += &format!(" violated={}", Vec::from_iter(self.violations.keys().cloned()).join(","));
         }

@@ -10,6 +10,7 @@ use super::faults::MOUNT_NOTICED;
 use super::hosts::{IMAGE, RESTART, TIMEOUT, name};
 use super::{Site, note};
 use crate::any_site::census::Place;
+use crate::any_site::exemptions::Exemption;
 use crate::any_site::model::Loss;
 use crate::any_site::plan::Step;
 use crate::any_site::process::{Command, share_of};
@@ -139,8 +140,9 @@ impl Site {
 
         for (id, places) in self.take_census().copies() {
             self.model.may_warn |= places.iter().any(is_previous);
+            self.storage.unknown_shares.extend(places.iter().copied().filter(is_previous));
             if places.iter().all(is_previous) {
-                self.model.lines[id].loss = Loss::Silent;
+                self.model.lines[id].loss = Loss::Silent(Exemption::UnknownPreviousStore);
             }
         }
     }
@@ -256,7 +258,7 @@ impl Site {
         self.cut_power(host, Some(RESTART))?;
         self.storage.allow_rewrites();
 
-        self.destroy(1, Loss::Silent, &mut |site| {
+        self.destroy(1, Loss::Silent(Exemption::RevertedDisk), &mut |site| {
             Ok(site.cluster.disk(host).copy_from(site.cluster.disk(IMAGE))?)
         })?;
         self.record_lost_state(&[host]);

@@ -10,11 +10,10 @@ use super::clients::STREAMS;
 use super::deletions::Request;
 use super::{Site, note};
 use crate::any_site::census::LineId;
-use crate::any_site::model::{Deleted, Line};
+use crate::any_site::exemptions::Exemption;
+use crate::any_site::model::{Deleted, HELD, Line};
 use crate::any_site::process::Command;
 
-/// A part of the warning and of the finding about a request that waits for the operator.
-pub(super) const HELD: &str = "is held, because";
 /// How often the operator looks at the status of a request, and how many times.
 const POLL_INTERVAL: Duration = Duration::from_secs(6);
 const POLLS_MAX: usize = 30;
@@ -76,7 +75,7 @@ impl Site {
         let watched = [&[host], &members[..]].concat();
 
         if self.submit(host, &request)? && self.await_processed(&watched, &request)? {
-            self.mark_deleted(&request.lines, Deleted::Accepted);
+            self.mark_accepted(&request.lines, host);
             self.has_new_matching_lines = true;
             return Ok(true);
         }
@@ -131,7 +130,7 @@ impl Site {
     /// Does what `doctor` advises. The deleted lines that have returned then stay, and losses no longer cause warnings.
     pub(super) fn give_up_held_requests(&mut self) -> Result<()> {
         note(None, "the operator gives up the held delete requests");
-        self.model.accept_losses();
+        self.model.accept_losses(Exemption::AcceptedLoss);
         self.model.lines.iter_mut().for_each(|line| line.deleted = line.deleted.min(Deleted::Maybe));
 
         self.request_all("POST /damage/acknowledge").map(drop)

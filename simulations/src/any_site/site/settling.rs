@@ -8,12 +8,11 @@ use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_cluster::doctor::Finding;
 
-use super::clients::observe;
 use super::hosts::{TIMEOUT, name};
-use super::reimports::HELD;
 use super::{Site, note};
 use crate::any_site::census::{Census, Place};
-use crate::any_site::model::{DAY, Deleted, Loss, Situation};
+use crate::any_site::exemptions::Exemption;
+use crate::any_site::model::{DAY, HELD, Loss, Situation};
 use crate::any_site::plan::DiskLimit;
 use crate::any_site::process::share_of;
 use crate::invariant::Invariant::{
@@ -86,6 +85,11 @@ impl Site {
         for host in &mut self.hosts {
             host.has_joined = host.is_member;
             host.has_lost_state = false;
+            host.has_settled = host.is_member;
+        }
+
+        if self.layout.varied_queries {
+            self.check_single_days()?;
         }
         Ok(())
     }
@@ -143,7 +147,7 @@ impl Site {
         for host in self.members() {
             for tenant in 0..self.layout.tenants {
                 let (call, query) = self.query(host, tenant, false);
-                let seen = observe(query, self.response(call)?);
+                let seen = query.with_response(self.response(call)?);
                 self.on_result(host, &seen);
 
                 let situation = Situation { is_steady: true, is_flushed, ..self.situation(host, seen.sent) };
@@ -159,7 +163,8 @@ impl Site {
                         || (self.storage.was_full_since(seen.sent)
                             && warning.contains("is still catching up"))
                 };
-                if !seen.warnings.iter().all(is_true) && !self.model.may_warn {
+                let is_unfounded = !seen.warnings.iter().all(|warning| is_true(&warning.text));
+                if is_unfounded && !self.allow(Exemption::AfterLoss, self.model.may_warn) {
                     warning = Some((NoFalseAlarm, format!("{} warns: {:?}", name(host), seen.warnings)));
                 }
             }
@@ -195,7 +200,7 @@ impl Site {
                 &format!("its zone gives {} every line, and `doctor` does not say so", name(full)),
             );
         }
-        if self.model.may_warn || self.lacks_room() {
+        if self.may_stay_degraded() {
             return Ok(None);
         }
 
@@ -244,6 +249,14 @@ impl Site {
             .then_some(host)
     }
 
+    /// Whether the site has a reason to keep findings, and too few or too many copies.
+    fn may_stay_degraded(&mut self) -> bool {
+        let lacks_room = self.lacks_room();
+
+        self.allow(Exemption::AfterLoss, self.model.may_warn)
+            || self.allow(Exemption::NoRoomForCopies, lacks_room)
+    }
+
     /// Whether a disk is so close to its limit that maintenance may wait, and `doctor` may say so.
     fn lacks_room(&mut self) -> bool {
         if self.storage.has_waiting_copies {
@@ -285,10 +298,8 @@ impl Site {
         if self.may_hold_requests() && self.has_held_request()? {
             self.give_up_held_requests()?;
         }
-        if self.model.may_warn || self.lacks_room() {
-            return Ok(None);
-        }
-        if self.has_damaged_file() {
+        let checks_copies = !self.may_stay_degraded();
+        if checks_copies && self.has_damaged_file() {
             self.request_all("POST /workers/scrub/run")?;
         }
 
@@ -300,15 +311,17 @@ impl Site {
 
         let copies = census.copies();
         let intact: BTreeSet<usize> = self.model.lines_with(Loss::None).collect();
-        let expired_before = self.retention_limit() / DAY * DAY;
+        let retention_limit = self.retention_limit();
 
         let problems = copies.iter().filter_map(|(id, places)| {
-            let line = &self.model.lines[*id];
-            let invariant = match () {
-                () if line.deleted == Deleted::Confirmed => Deletion,
-                () if line.time < expired_before => Retention,
-                () if intact.contains(id) => self.misplacement(line.time, places)?,
-                () => return None,
+            let is_unknown = places.iter().all(|place| self.storage.unknown_shares.contains(place));
+            let invariant = match self.model.forbids_storing(*id, retention_limit) {
+                Some(_) if self.allow(Exemption::UnknownPreviousStore, is_unknown) => return None,
+                Some(invariant) => invariant,
+                None if checks_copies && intact.contains(id) => {
+                    self.misplacement(self.model.lines[*id].time, places)?
+                }
+                None => return None,
             };
             Some((invariant, *id))
         });
@@ -348,7 +361,7 @@ impl Site {
 
     /// Checks that a settled site writes no file, not even while a node restarts, and that it survives a power cut.
     pub(super) fn check_final_state(&mut self) -> Result<()> {
-        if !self.model.may_warn && !self.lacks_room() {
+        if !self.may_stay_degraded() {
             // A node that was suspended may have accepted pushes for which the clients no longer waited.
             self.request(self.members()[0], "POST /flush").map(drop)?;
             self.await_no_problem(Self::unrest)?;

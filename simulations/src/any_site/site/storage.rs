@@ -33,6 +33,8 @@ const FOREIGN_TEXT: &[u8] = b"Grapevine did not write this.\n";
 #[derive(Debug, Default)]
 pub(super) struct Storage {
     pub(super) shares: Vec<FaultyStore>,
+    /// The previous stores of which no node may have a record.
+    pub(super) unknown_shares: BTreeSet<Place>,
     census: Census,
     uploads: Uploads,
     /// The number of changes of each place when it was last read.
@@ -262,20 +264,8 @@ impl Site {
         }
 
         let copies = self.take_census().copies();
-        // A fallback replica fetches the compacted pack that replaces those with its new lines.
-        let is_beside_new_line = |line: &LineId, place: Place| {
-            let mut files =
-                self.storage.census.files().filter(|(at, _, file)| *at == place && file.lines.contains(line));
-            files.all(|(_, _, file)| file.lines.iter().any(|other| *other >= self.storage.first_new_line))
-        };
         let moved = self.storage.settled_copies.range(..self.model.old_lines).find_map(|(line, before)| {
-            Some((
-                *line,
-                *copies
-                    .get(line)?
-                    .iter()
-                    .find(|place| !before.contains(place) && !is_beside_new_line(line, **place))?,
-            ))
+            Some((*line, *copies.get(line)?.iter().find(|place| !before.contains(place))?))
         });
 
         if let Some((line, place)) = moved {
