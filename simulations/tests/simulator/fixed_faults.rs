@@ -2,9 +2,20 @@
 
 use crate::harness::{search, simulate, violates};
 
-/// Defines a long test for each site file. Those of the first group also have a test that CI runs.
+/// Defines the tests of each site file. CI runs those that have lost lines, and leaves the injected bugs to the long tests.
 macro_rules! sites {
-    (lost_lines { $($loss:ident,)+ } others { $($other:ident,)+ }) => {
+    (
+        lost_lines { $($loss:ident,)+ }
+        lost_lines_without_bug { $($plain_loss:ident,)+ }
+        others { $($other:ident,)+ }
+        others_without_bug { $($plain_other:ident,)+ }
+    ) => {
+        $(
+            #[test]
+            fn $plain_loss() {
+                Claim::of(stringify!($plain_loss)).assert_holds();
+            }
+        )+
         $(
             #[test]
             fn $loss() {
@@ -15,6 +26,12 @@ macro_rules! sites {
         mod long {
             use super::Claim;
 
+            $(
+                #[test]
+                fn $plain_other() {
+                    Claim::of(stringify!($plain_other)).assert_holds();
+                }
+            )+
             $(
                 #[test]
                 fn $loss() {
@@ -36,6 +53,11 @@ macro_rules! sites {
 
 sites! {
     lost_lines {
+        a_chunk_store_that_is_mounted_late_is_indexed_during_an_outage_of_the_cold_store,
+        a_delete_request_reaches_a_store_that_is_mounted_after_it_was_processed,
+        a_join_behind_a_partition_does_not_override_a_cancellation,
+        a_node_without_room_evicts_nothing_while_replaced_nodes_rejoin,
+        a_restore_evicts_nothing_for_copies_that_wait_for_room,
         absent_node_unknown,
         backup_hides_loss,
         cold_days_evicted,
@@ -50,8 +72,10 @@ sites! {
         join_with_logs,
         large_foreign_file,
         late_cold_mount,
+        lost_disks,
         missed_cancellation,
         new_disks_without_share,
+        queries_warn_if_a_reverted_node_brings_back_a_part_of_an_evicted_day,
         reimport_then_revert,
         reinstalled_without_share,
         restore_drill,
@@ -62,7 +86,23 @@ sites! {
         unmounted_chunk_store,
         wrong_columns,
     }
+    lost_lines_without_bug {
+        a_joining_node_warns_if_a_ring_smaller_than_the_replication_factor_drops_out,
+        a_node_keeps_a_previous_store_that_it_has_never_seen_mounted,
+        a_replica_keeps_an_unreadable_pack_that_a_former_replica_has_released,
+        a_restore_after_a_join_evicts_nothing,
+        a_restore_keeps_the_tombstones_that_a_reverted_node_needs,
+        a_reverted_node_reads_the_packs_that_have_replaced_those_in_its_index,
+        expired_packs_do_not_stay_in_a_previous_store,
+        expired_packs_that_return_to_a_shared_store_are_deleted_again,
+        new_disks_warn_until_they_have_scanned_a_cold_store_that_was_mounted_late,
+        packs_stay_in_a_previous_store_if_they_would_cause_an_eviction,
+        queries_find_the_shared_packs_whose_replicas_all_have_new_disks,
+        the_only_survivor_of_a_power_cut_warns_until_it_has_scanned_the_store,
+    }
     others {
+        a_change_of_the_ring_rewrites_no_cold_day,
+        a_compaction_is_retried_after_a_read_error,
         blocked_leave,
         cold_copies,
         cold_days_downloaded,
@@ -88,6 +128,7 @@ sites! {
         lost_and_found,
         missed_late_lines,
         missed_leave,
+        nodes_of_one_zone_that_drop_out_in_turn_cause_no_warning,
         outdated_cold_packs,
         outdated_memos,
         partial_ring,
@@ -98,17 +139,38 @@ sites! {
         replicas_down,
         restart_rewrites,
         start_on_full_disk,
+        the_transfer_rate_does_not_limit_a_query_for_the_packs_of_absent_replicas,
         waiting_copies,
         zone_outage_warning,
     }
+    others_without_bug {
+        a_brief_read_error_is_not_reported_as_lost_data,
+        a_cold_store_that_two_nodes_have_claimed_causes_no_warning_in_an_outage_of_the_chunk_store,
+        a_forgotten_node_is_not_subtracted_from_the_copies_that_remained_without_it,
+        a_lost_disk_is_no_loss_after_the_lines_of_a_dead_node_were_copied_again,
+        a_lost_disk_is_no_loss_while_a_former_replica_has_its_packs,
+        a_node_that_has_its_whole_share_needs_no_room_for_more,
+        a_node_that_misses_a_cold_pack_asks_for_its_replacement,
+        a_node_that_starts_behind_a_partition_scans_the_shared_store_while_the_cold_one_hangs,
+        a_pack_in_the_spool_of_one_replica_is_read_during_an_outage_of_the_store,
+        a_recent_query_does_not_wait_for_the_read_repair_of_a_cold_day,
+        a_shared_store_is_scanned_while_the_cold_store_is_unavailable,
+        announcements_do_not_wait_for_the_transfers_of_a_join,
+        moves_continue_soon_after_a_replaced_node_has_mounted_the_cold_store,
+        new_disks_serve_the_cold_days_while_the_chunk_store_is_not_mounted,
+        restored_cold_packs_are_merged_with_their_newer_versions,
+        the_packs_that_a_drill_puts_back_are_deleted_again,
+        the_warning_of_a_restarted_survivor_ends_when_its_only_peer_is_forgotten,
+        the_warning_of_the_last_of_three_replicas_ends_when_the_others_are_forgotten,
+    }
 }
 
-/// What the first line of a site file says: with a seed and an injected bug, the site violates an invariant.
+/// What the first line of a site file says: the site holds with a seed, unless a bug is injected.
 struct Claim {
     path: String,
-    invariant: String,
     seed: u64,
-    bug: String,
+    /// The option that injects the bug, and the invariant that it violates.
+    bug: Option<(String, String)>,
 }
 
 impl Claim {
@@ -117,15 +179,21 @@ impl Claim {
         let path = format!("{}/tests/simulator/fixed_faults/{name}.toml", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(&path).unwrap();
 
-        let claim = text.strip_prefix("# This site violates ").unwrap().split('.').next().unwrap();
+        let claim = text.split('.').next().unwrap();
+        if let Some(seed) = claim.strip_prefix("# This site holds with --seed ") {
+            return Claim { path, seed: seed.parse().unwrap(), bug: None };
+        }
+
+        let claim = claim.strip_prefix("# This site violates ").unwrap();
         let (invariant, options) = claim.split_once(" with --seed ").unwrap();
         let (seed, bug) = options.split_once(' ').unwrap();
-        Claim { path, invariant: invariant.to_owned(), seed: seed.parse().unwrap(), bug: bug.to_owned() }
+        Claim { path, seed: seed.parse().unwrap(), bug: Some((bug.to_owned(), invariant.to_owned())) }
     }
 
     fn assert_detects(&self) {
-        let verdict = search(&self.path, &self.bug).judge(self.seed, &[]).unwrap();
-        assert!(violates(&verdict, &self.invariant), "{verdict}");
+        let (bug, invariant) = self.bug.as_ref().unwrap();
+        let verdict = search(&self.path, bug).judge(self.seed, &[]).unwrap();
+        assert!(violates(&verdict, invariant), "{verdict}");
     }
 
     fn assert_holds(&self) {

@@ -17,7 +17,6 @@ mod hosts;
 mod index;
 mod lone_node;
 mod long;
-mod lost_lines;
 mod page;
 mod readme;
 mod regressions;
