@@ -86,7 +86,8 @@ fn add_temptation(random: &mut Random, plan: &mut Plan, may_configure: bool) {
         step.nodes = some_nodes(random, &plan.layout);
         step.length = Period::seconds(45);
     }
-    if action == LargeFile && may_configure {
+    // A disk that is near the limit for pushes would be above this one from the start.
+    if action == LargeFile && may_configure && plan.layout.disk_limit != DiskLimit::RefusePercent {
         plan.config.insert("disk.retention_percent".to_owned(), "70".to_owned());
     }
     if action == DiskFull {

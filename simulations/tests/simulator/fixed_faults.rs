@@ -93,6 +93,7 @@ sites! {
         a_restore_after_a_join_evicts_nothing,
         a_restore_keeps_the_tombstones_that_a_reverted_node_needs,
         a_reverted_node_reads_the_packs_that_have_replaced_those_in_its_index,
+        deletion_on_full_disk,
         expired_packs_do_not_stay_in_a_previous_store,
         expired_packs_that_return_to_a_shared_store_are_deleted_again,
         new_disks_warn_until_they_have_scanned_a_cold_store_that_was_mounted_late,

@@ -332,6 +332,9 @@ impl Site {
             self.doctor_problem(self.members()[0])?;
         }
 
+        if matches!(worst, Some((Deletion, _))) {
+            self.enlarge_read_only_disks();
+        }
         if matches!(worst, Some((Deletion | Retention, _))) || (worst.is_some() && self.had_drill) {
             // A file that another host has put back is found by the next scan, which is hours away.
             self.request_all("POST /workers/reconcile/run")?;

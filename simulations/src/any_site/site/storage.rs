@@ -312,10 +312,26 @@ impl Site {
 
         if is_overfull && self.storage.has_new_shares && self.model.may_warn {
             note(Some(host), "the operator makes room for the restored days");
-            self.storage.limits.remove(&host);
-            self.hosts[host].settings.remove("disk.size_max");
-            *lock(&self.hosts[host].process.usage) = (0, DISK_BYTES);
+            self.enlarge_disk(host);
         }
+    }
+
+    /// Enlarges the disks that are too full for a delete request to rewrite packs.
+    pub(super) fn enlarge_read_only_disks(&mut self) {
+        for host in self.members() {
+            let (used, total) = *lock(&self.hosts[host].process.usage);
+
+            if used * 100 >= total * u64::from(self.hosts[host].config.disk.read_only_percent) {
+                note(Some(host), "the operator makes room for a delete request");
+                self.enlarge_disk(host);
+            }
+        }
+    }
+
+    fn enlarge_disk(&mut self, host: usize) {
+        self.storage.limits.remove(&host);
+        self.hosts[host].settings.remove("disk.size_max");
+        *lock(&self.hosts[host].process.usage) = (0, DISK_BYTES);
     }
 
     /// How long it takes to copy the data of the fullest place twice.
