@@ -73,6 +73,7 @@ sites! {
         large_foreign_file,
         late_cold_mount,
         lost_disks,
+        minority_returns_deleted_lines,
         missed_cancellation,
         new_disks_without_share,
         queries_warn_if_a_reverted_node_brings_back_a_part_of_an_evicted_day,
