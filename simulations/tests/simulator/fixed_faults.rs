@@ -73,6 +73,7 @@ sites! {
         large_foreign_file,
         late_cold_mount,
         lost_disks,
+        minority_misses_deletion,
         minority_returns_deleted_lines,
         missed_cancellation,
         new_disks_without_share,
