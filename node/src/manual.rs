@@ -45,6 +45,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("settings", include_str!("../manual/settings.md")),
     ("api", include_str!("../manual/api.md")),
     ("metrics", include_str!("../manual/metrics.md")),
+    ("findings", include_str!("../manual/findings.md")),
     ("sources", include_str!("../manual/sources.md")),
     ("stages", include_str!("../manual/stages.md")),
     ("alert-delivery", include_str!("../manual/alert-delivery.md")),

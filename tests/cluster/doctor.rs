@@ -61,7 +61,7 @@ fn a_lost_node_is_reported_across_restarts_until_it_is_dismissed() {
     agreed_among(&[&first, &second]);
     let said = doctor(&first);
     assert_eq!(said.matches("node `n3` was down for so long").count(), 1, "{said}");
-    assert!(said.contains("only 2 of the 3 replicas"), "{said}");
+    assert!(said.contains("    - n1: each line has only 2 of the 3 replicas"), "{said}");
     printed(&forget(&first));
     until("the end of the report", || (!doctor(&first).contains("n3")).then_some(()));
     assert_eq!(forget(&second).status.code(), Some(4));

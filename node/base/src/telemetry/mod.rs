@@ -2,5 +2,7 @@
 
 pub mod logging;
 pub mod metrics;
+#[doc(hidden)]
+pub mod problem_kinds;
 pub mod problems;
 pub mod version;

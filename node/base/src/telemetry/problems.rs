@@ -11,6 +11,8 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
+use super::problem_kinds::{Kind, is_information};
+
 /// Maximum number of open problems of one kind. Further ones are dropped, since the kind is already reported.
 const PER_KIND_MAX: usize = 1000;
 
@@ -32,7 +34,8 @@ pub(crate) struct ProblemLabel {
 pub struct Problem {
     /// What is wrong, as a sentence without a final period.
     pub description: String,
-    /// The command that fixes it when run on the node.
+    /// The command that helps when run on the node. It must be safe to paste: a step that deletes lines, accepts their
+    /// loss or locks out a sender belongs in a trailing comment, with its condition.
     pub fix: String,
 }
 
@@ -99,7 +102,11 @@ impl Problems {
     }
 
     fn publish(&self, kind: &'static str, count: usize) {
-        self.gauge.get_or_create(&ProblemLabel { kind }).set(i64::try_from(count).unwrap_or(i64::MAX));
+        debug_assert!(Kind::named(kind).is_some(), "add `{kind}` to `problem_kinds::KINDS`");
+
+        if !is_information(kind) {
+            self.gauge.get_or_create(&ProblemLabel { kind }).set(i64::try_from(count).unwrap_or(i64::MAX));
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, ByKind> {

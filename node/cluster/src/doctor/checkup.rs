@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use grapevine_base::disk::Watermark;
 use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::telemetry::problem_kinds::is_information;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::State as WorkerState;
-use grapevine_gossip::membership::{Peer, State};
-use grapevine_gossip::rpc::{CallError, Handler, Reply, Request, Served};
+use grapevine_gossip::membership::State;
+use grapevine_gossip::rpc::{CallError, Handler, Method, Reply, Request, Served};
 use tokio::time::{Instant, sleep};
 
-use super::{CALL_TIMEOUT, Finding, host_name};
+use super::causes::Observation;
+use super::{CALL_TIMEOUT, Finding, host_name, network_advice};
 use crate::Cluster;
-use crate::rpc::capabilities::lacks_method;
 use crate::rpc::methods;
 use crate::rpc::typed::Rpc;
 
@@ -27,13 +28,12 @@ const UNFINISHED_ROTATION: &str = "unfinished_key_rotation";
 /// How often forgotten nodes and the state of the key are copied to the list of problems, and so to the metric.
 const FORGOTTEN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The kinds of problems that all nodes of a cluster or a hub report alike, besides those of hosts.
-const SHARED_KINDS: [&str; 6] =
-    [FORGOTTEN_NODE, "differing_setting", "site_offline", "site_lagging", "site_clock", "site_duplicate"];
 const PROBLEMS: Rpc<(), Vec<Problem>> = Rpc::new(methods::PROBLEMS);
 const TYPED_PROBLEMS: Rpc<(), Vec<TypedProblem>> = Rpc::new(methods::TYPED_PROBLEMS);
+const TYPED_PROBLEMS_V1: Rpc<(), Vec<TypedProblem>> =
+    Rpc::new(Method { version: 1, ..methods::TYPED_PROBLEMS });
 
-/// A problem with its kind and its subject. Release 0.2.0 sends neither, so they are empty then.
+/// A problem with its kind and its subject.
 #[derive(Debug, bincode::Encode, bincode::Decode)]
 struct TypedProblem {
     kind: String,
@@ -46,12 +46,20 @@ impl TypedProblem {
         TypedProblem { kind: kind.to_owned(), subject: subject.to_owned(), problem }
     }
 
-    fn repeats(&self, earlier: &TypedProblem) -> bool {
-        (SHARED_KINDS.contains(&earlier.kind.as_str()) || earlier.kind.starts_with("host_"))
-            && match self.kind.is_empty() {
-                true => self.problem.fix == earlier.problem.fix,
-                false => (&self.kind, &self.subject) == (&earlier.kind, &earlier.subject),
-            }
+    fn on(self, node: &str) -> Observation {
+        let Problem { description, fix } = self.problem;
+
+        // Release 0.4.0 tells these kinds apart only by their text.
+        let worker = description.split('`').nth(1).unwrap_or_default().to_owned();
+        let (kind, subject) = match self.kind.as_str() {
+            "lost_days" if description.starts_with("some nodes have evicted") => ("evicted_days", ""),
+            "node_state" if description.starts_with("pushes are rejected") => ("disk_full", ""),
+            "node_state" if !description.starts_with("the worker") => ("missing_packs", ""),
+            "node_state" if description.ends_with("` is paused") => ("worker_paused", worker.as_str()),
+            "node_state" => ("worker_failed", worker.as_str()),
+            kind => (kind, self.subject.as_str()),
+        };
+        Observation::new(kind, subject, Finding { node: node.to_owned(), problem: description, mend: fix })
     }
 }
 
@@ -72,11 +80,10 @@ impl std::fmt::Debug for Checkup {
 
 impl Checkup {
     /// The problems of all nodes and of the cluster as a whole.
-    pub async fn findings(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
-        let Some(cluster) = cluster else { return of_node(&host_name(), &self.problems()) };
+    pub async fn findings(&self, cluster: Option<&Cluster>) -> Vec<Observation> {
+        let Some(cluster) = cluster else { return of_node(&host_name(), self.problems()) };
         self.report_membership(cluster);
-        let mut listed = self.problems();
-        let mut found = of_node(cluster.me().as_str(), &listed);
+        let mut found = of_node(cluster.me().as_str(), self.problems());
         let view = cluster.view();
         // Nodes that are down are reported when they are asked for their facts.
         let others = view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me());
@@ -85,10 +92,14 @@ impl Checkup {
             TYPED_PROBLEMS.call_each(cluster.peers(), others.collect(), &(), CALL_TIMEOUT).await
         {
             let response = match response {
-                Err(error) if lacks_method(&error) => untyped_problems(cluster, peer).await,
+                Err(CallError::Refused { .. }) => {
+                    TYPED_PROBLEMS_V1
+                        .call(cluster.peers(), peer.address, &(), Instant::now() + CALL_TIMEOUT)
+                        .await
+                }
                 response => response,
             };
-            let mut problems = response.unwrap_or_else(|error| {
+            let problems = response.unwrap_or_else(|error| {
                 let description = format!("failed to get its list of problems: {error}");
                 vec![TypedProblem::new(
                     "unreachable",
@@ -96,9 +107,7 @@ impl Checkup {
                     Problem { description, fix: "journalctl -n 20 -u grapevine".to_owned() },
                 )]
             });
-            problems.retain(|problem| !listed.iter().any(|earlier| problem.repeats(earlier)));
-            found.extend(of_node(peer.id.as_str(), &problems));
-            listed.extend(problems);
+            found.extend(of_node(peer.id.as_str(), problems));
         }
         found.extend(of_cluster(cluster));
         found
@@ -145,13 +154,11 @@ impl Checkup {
         let problems = cluster.forgotten().into_iter().map(|name| {
             let description =
                 format!("node `{name}` was down for so long that it was forgotten and removed from the ring");
-            (
-                name.to_string(),
-                Problem {
-                    description,
-                    fix: format!("grapevine cluster forget {name} # if it will not return"),
-                },
-            )
+            let fix = format!(
+                "sudo systemctl restart grapevine # on {name}; otherwise check the network; only if its disk is \
+                 lost, replace it or run: grapevine cluster forget {name}"
+            );
+(name.to_string(), Problem { description, fix })
         });
         self.metrics.problems.replace(FORGOTTEN_NODE, problems);
     }
@@ -173,27 +180,36 @@ impl Checkup {
                     .map(|(_, first)| TypedProblem::new(kind, "", Problem { description, ..first })),
             );
         }
-        let mut add = |description: String, fix: &str| {
-            all.push(TypedProblem::new("node_state", "", Problem { description, fix: fix.to_owned() }))
+
+        let mut observe = |kind: &str, subject: &str, description: String, fix: &str| {
+            all.push(TypedProblem::new(kind, subject, Problem { description, fix: fix.to_owned() }));
         };
+        if let missing @ 1.. = self.metrics.missing_packs.get() - (self.accepted_missing_packs)() as i64 {
+            let fix = "sudo grapevine restore BACKUP # or put the files back; `grapevine damage` lists them";
+            observe("missing_packs", "", format!("{missing} packs are missing from the chunk store"), fix);
+        }
+
+        for worker in self.workers.list() {
+            let name = worker.name;
+            let report = worker.report();
+
+            if report.paused {
+                let fix = format!("grapevine workers resume {name}");
+                observe("worker_paused", name, format!("the worker `{name}` is paused"), &fix);
+            } else if let (WorkerState::Failed, Some(error)) = (report.state, report.last_error)
+                && !worker.tolerates_failures()
+            {
+                let fix = format!("grapevine workers run {name}");
+                observe("worker_failed", name, format!("the worker `{name}` failed: {error}"), &fix);
+            }
+        }
+
+        let fix = "grapevine capacity # then enlarge the disk, or move other files off it";
         if self.metrics.disk_watermark.get() >= Watermark::Refuse as i64 {
             let percent = self.metrics.disk_used.get() * 100.0;
             let description =
                 format!("pushes are rejected for lack of disk space; the disk is {percent:.0}% full");
-            add(description, "grapevine capacity # then free disk space or shorten retention");
-        }
-        if let missing @ 1.. = self.metrics.missing_packs.get() - (self.accepted_missing_packs)() as i64 {
-            add(format!("{missing} packs are missing from the chunk store"), "grapevine help backup");
-        }
-        for worker in self.workers.list() {
-            let (name, report) = (worker.name, worker.report());
-            if report.paused {
-                add(format!("the worker `{name}` is paused"), &format!("grapevine workers resume {name}"));
-            } else if let (WorkerState::Failed, Some(error)) = (report.state, report.last_error)
-                && !worker.tolerates_failures()
-            {
-                add(format!("the worker `{name}` failed: {error}"), &format!("grapevine workers run {name}"));
-            }
+            observe("disk_full", "", description, fix);
         }
         all
     }
@@ -202,55 +218,70 @@ impl Checkup {
 /// Handles the methods `PROBLEMS` and `TYPED_PROBLEMS`.
 impl Handler for Checkup {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        if request.method == methods::TYPED_PROBLEMS {
-            return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(self.problems()) });
+        let mut problems = self.problems();
+        problems.retain(|typed| request.method == methods::TYPED_PROBLEMS || !is_information(&typed.kind));
+
+        if request.method.id == methods::TYPED_PROBLEMS.id {
+            return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(problems) });
         }
         PROBLEMS.serve(request, reply, move |()| async move {
-            Ok(self.problems().into_iter().map(|typed| typed.problem).collect())
+            Ok(problems.into_iter().map(|typed| typed.problem).collect())
         })
     }
 }
 
-async fn untyped_problems(cluster: &Cluster, peer: &Peer) -> Result<Vec<TypedProblem>, CallError> {
-    match PROBLEMS.call(cluster.peers(), peer.address, &(), Instant::now() + CALL_TIMEOUT).await {
-        // Releases before 0.2.0 keep no list.
-        Err(error) if lacks_method(&error) => Ok(Vec::new()),
-        problems => Ok(problems?.into_iter().map(|problem| TypedProblem::new("", "", problem)).collect()),
-    }
-}
-
-fn of_node(node: &str, problems: &[TypedProblem]) -> Vec<Finding> {
-    let finding =
-        |Problem { description, fix }| Finding { node: node.to_owned(), problem: description, mend: fix };
-    problems.iter().map(|typed| finding(typed.problem.clone())).collect()
+fn of_node(node: &str, problems: Vec<TypedProblem>) -> Vec<Observation> {
+    problems.into_iter().map(|typed| typed.on(node)).collect()
 }
 
 /// Nodes that are missing or run twice, and too few nodes for the replication factor.
-fn of_cluster(cluster: &Cluster) -> Vec<Finding> {
+fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
     let view = cluster.view();
     let mut found = Vec::new();
-    let mut add = |node: &str, problem: String, fix: &str| {
-        found.push(Finding { node: node.to_owned(), problem, mend: fix.to_owned() });
+    let mut observe = |kind: &str, node: &str, problem: String, fix: &str| {
+        found.push(Observation::new(
+            kind,
+            node,
+            Finding { node: node.to_owned(), problem, mend: fix.to_owned() },
+        ));
     };
     let me = cluster.me().as_str();
     if let Some(reason) = cluster.waiting() {
-        add(me, reason, "grapevine ring");
+        observe("not_in_ring", me, reason, "grapevine ring");
     }
     let missing: Vec<_> = cluster.unheard().into_iter().filter(|name| view.peer(name).is_none()).collect();
     for name in &missing {
         let problem = format!("this node is missing: it has not been seen since `{me}` started");
-        let fix = "sudo systemctl start grapevine # and check its address and firewall; an MTU below 1280 can \
-                   also be the cause";
-        add(name.as_str(), problem, fix);
+        let network = network_advice(&cluster.address().to_string());
+        observe(
+            "node_down",
+            name.as_str(),
+            problem,
+            &format!("sudo systemctl restart grapevine # on {name}; {network}"),
+        );
     }
     for clone in view.clones() {
         let problem =
             format!("it runs twice, also at {}: its data directory was copied or cloned", clone.address);
-        add(clone.id.as_str(), problem, "sudo systemctl stop grapevine # on the copy");
+        observe(
+            "cloned_node",
+            clone.id.as_str(),
+            problem,
+            "sudo systemctl stop grapevine # on the copy; keep its data directory",
+        );
     }
-    let (nodes, factor) = (view.ring().members().len() + missing.len(), cluster.replication_factor());
+
+    let nodes = view.ring().members().len() + missing.len();
+    let factor = cluster.replication_factor();
+    let down = missing.len()
+        + view.peers().values().filter(|peer| !peer.live && peer.profile.state != State::Left).count();
+    if down >= factor {
+        let problem = "the absent nodes may have all copies of some lines".to_owned();
+        observe("all_replicas_down", me, problem, "grapevine ring # then start them");
+    }
     if nodes < factor {
-        add(
+        observe(
+            "too_few_nodes",
             me,
             format!(
                 "each line has only {nodes} of the {factor} replicas that `cluster.replication_factor` asks for"
@@ -259,4 +290,24 @@ fn of_cluster(cluster: &Cluster) -> Vec<Finding> {
         );
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Problem, TypedProblem};
+
+    #[test]
+    fn the_problems_of_release_0_4_get_their_current_kinds() {
+        for (kind, description, expected) in [
+            ("lost_days", "some nodes have evicted 2026-12-01 to free disk space", "evicted_days"),
+            ("lost_days", "entries of 2026-12-01 may be missing", "lost_days"),
+            ("node_state", "pushes are rejected for lack of disk space", "disk_full"),
+            ("node_state", "2 packs are missing from the chunk store", "missing_packs"),
+            ("node_state", "the worker `merge` is paused", "worker_paused"),
+            ("node_state", "the worker `merge` failed: retention is paused", "worker_failed"),
+        ] {
+            let problem = Problem { description: description.to_owned(), fix: String::new() };
+            assert_eq!(TypedProblem::new(kind, "", problem).on("a").kind, expected);
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use grapevine_storage::chunk_store::ChunkStore;
 use tokio::time::timeout;
 
+use super::causes::Observation;
 use super::facts::STORE_TIMEOUT;
 use super::{Doctor, Finding, delete_probe_object};
 
@@ -11,14 +12,19 @@ const FIX: &str = "grapevine config | grep sse # then enable encryption in the s
 
 impl Doctor {
     /// `marker` is the key of the probe object in the chunk store, or empty.
-    pub(super) async fn check_encryption(&self, node: &str, marker: &str) -> Vec<Finding> {
+    pub(super) async fn check_encryption(&self, node: &str, marker: &str) -> Vec<Observation> {
         let of_chunk_store = problem(&self.store, marker)
             .await
             .map(|problem| format!("its chunk store `{}` {problem}", self.config.server.chunk_store));
         let of_cold_store = Box::pin(self.cold_store_problem()).await;
 
         let finding = |problem| Finding { node: node.to_owned(), problem, mend: FIX.to_owned() };
-        of_chunk_store.into_iter().chain(of_cold_store).map(finding).collect()
+        let problems = [("chunk_store", of_chunk_store), ("cold.store", of_cold_store)].into_iter();
+        problems
+            .filter_map(|(store, problem)| {
+                Some(Observation::new("unencrypted_store", store, finding(problem?)))
+            })
+            .collect()
     }
 
     async fn cold_store_problem(&self) -> Option<String> {

@@ -3,10 +3,14 @@
 //!
 //! [`findings`] evaluates the facts; the rest of the module collects them.
 
+#[doc(hidden)]
+pub mod causes;
 mod certificate;
 pub mod checkup;
 mod encryption;
 pub mod facts;
+#[cfg(test)]
+mod reference;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +26,7 @@ use grapevine_storage::chunk_store::ChunkStore;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
+use self::causes::Observation;
 use self::facts::Facts;
 use crate::Cluster;
 use crate::rpc::methods;
@@ -87,8 +92,14 @@ impl Handler for Doctor {
 
 impl Doctor {
     /// Checks all nodes of a cluster, or a standalone node.
-    #[compile_once]
     pub async fn examine(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
+        self.observations(cluster).await.into_iter().map(|one| one.finding).collect()
+    }
+
+    /// Like [`Self::examine`], with the kind of each problem.
+    #[doc(hidden)]
+    #[compile_once]
+    pub async fn observations(&self, cluster: Option<&Cluster>) -> Vec<Observation> {
         let probe = match self.config.server.chunk_store.is_empty() {
             true => Ok(String::new()),
             false => self.write_probe_object(&self.store).await,
@@ -112,9 +123,10 @@ impl Doctor {
         }
         delete_probe_object(&self.store, &marker).await;
 
-        let mut found = findings(&seen, self.env.clock.now() / 1_000_000_000);
+        let mut found = check_nodes(&seen, self.env.clock.now() / 1_000_000_000);
         found.extend(unusable_stores(&seen, &probe));
         found.extend(unencrypted);
+        found.extend(cluster.and_then(|cluster| isolation(cluster, &seen)));
         found
     }
 
@@ -179,26 +191,51 @@ async fn delete_probe_object(store: &ChunkStore, key: &str) {
     }
 }
 
+/// If several nodes are absent and none responds, the cause is more likely on this side.
+fn isolation(cluster: &Cluster, seen: &[Seen]) -> Option<Observation> {
+    let others = cluster.size() - 1 + cluster.forgotten().len();
+    let finding = Finding {
+        node: cluster.me().to_string(),
+        problem: format!("it reaches none of the {others} other nodes: it is cut off, or they are all down"),
+        mend: format!("grapevine ring # then start the other nodes; {}", network_advice(&seen[0].address)),
+    };
+
+    (others > 1 && seen[1..].iter().all(|peer| peer.told.is_err()))
+        .then(|| Observation::new("isolated_node", "", finding))
+}
+
+fn network_advice(address: &str) -> String {
+    let port = address.rsplit(':').next().unwrap_or_default();
+
+    format!("otherwise check the network: UDP port {port}, and an MTU of at least 1280")
+}
+
 fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// The problems of these nodes at `now`, in seconds since 1970.
 pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
+    check_nodes(members, now).into_iter().map(|one| one.finding).collect()
+}
+
+fn check_nodes(members: &[Seen], now: i64) -> Vec<Observation> {
     let mut found = Vec::new();
     let clock = median_clock_offset(members);
     let newest = members.iter().filter_map(|member| version(&member.build)).max();
     let is_local = |member: &Seen| member.address.starts_with("127.") || member.address.starts_with("[::1]");
     let is_spread = members.iter().any(|member| !member.address.is_empty() && !is_local(member));
     for member in members {
-        let mut say = |problem: String, mend: String| {
-            found.push(Finding { node: member.name.clone(), problem, mend });
+        let mut observe = |kind: &str, subject: &str, problem: String, mend: String| {
+            found.push(Observation::new(kind, subject, Finding { node: member.name.clone(), problem, mend }));
         };
         // Only adjacent releases are supported in one cluster.
         if let Some((newest, own)) = newest.zip(version(&member.build))
             && (own.0 != newest.0 || own.1.saturating_add(1) < newest.1)
         {
-            say(
+            observe(
+                "old_version",
+                "",
                 format!(
                     "it runs version {}, which is too old for the nodes that run {}.{}",
                     member.build, newest.0, newest.1
@@ -207,7 +244,9 @@ pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
             );
         }
         if is_spread && is_local(member) {
-            say(
+            observe(
+                "loopback_address",
+                "",
                 format!(
                     "it advertises the loopback address {}, which other hosts cannot reach",
                     member.address
@@ -218,18 +257,18 @@ pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
             );
         }
         match &member.told {
-            Ok(Some((facts, ahead))) => check_host(facts, ahead.saturating_sub(clock), now, &mut say),
+            Ok(Some((facts, ahead))) => check_host(facts, ahead.saturating_sub(clock), now, &mut observe),
             Ok(None) => {}
-            Err(error) => {
-                let port = member.address.rsplit(':').next().unwrap_or_default();
-                say(
-                    format!("it does not respond at {} (UDP): {error}", member.address),
-                    format!(
-                        "sudo systemctl start grapevine # and open UDP port {port} in its firewall; an MTU \
-                         below 1280 can also be the cause"
-                    ),
-                );
-            }
+            Err(error) => observe(
+                "node_down",
+                &member.name,
+                format!("it does not respond at {} (UDP): {error}", member.address),
+                format!(
+                    "sudo systemctl restart grapevine # on {}; {}",
+                    member.name,
+                    network_advice(&member.address)
+                ),
+            ),
         }
     }
     found.extend(check_stores(members));
@@ -249,28 +288,43 @@ fn version(build: &str) -> Option<(u64, u64)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-fn check_host(facts: &Facts, ahead: i64, now: i64, say: &mut impl FnMut(String, String)) {
+fn check_host(facts: &Facts, ahead: i64, now: i64, observe: &mut impl FnMut(&str, &str, String, String)) {
     if ahead.abs() > CLOCK_SKEW_MAX {
         let way = if ahead > 0 { "ahead of" } else { "behind" };
         let seconds = ahead.unsigned_abs() / 1_000_000_000;
-        say(format!("its clock is {seconds} s {way} the others"), "sudo timedatectl set-ntp true".to_owned());
+        observe(
+            "clock_skew",
+            "",
+            format!("its clock is {seconds} s {way} the others"),
+            "sudo timedatectl set-ntp true".to_owned(),
+        );
     }
     if let Some((name, why)) = &facts.disk {
-        say(
+        observe(
+            "unsuitable_disk",
+            "",
             format!("its data directory is on {name}: {why}"),
-            "grapevine config | grep data_dir # then set it to a directory on a local disk".to_owned(),
+            "grapevine config | grep data_dir # stop the node, copy it to a local disk, and set that path"
+                .to_owned(),
         );
     }
     if let Some(ends) = facts.certificate_ends {
         let left = ends.saturating_sub(now);
         if ends <= now {
-            say("its HTTPS certificate has expired".to_owned(), renewal());
+            observe("certificate_expiry", "", "its HTTPS certificate has expired".to_owned(), renewal());
         } else if left < CERTIFICATE_LEFT_MIN {
-            say(format!("its HTTPS certificate expires in {} days", left / 86_400), renewal());
+            observe(
+                "certificate_expiry",
+                "",
+                format!("its HTTPS certificate expires in {} days", left / 86_400),
+                renewal(),
+            );
         }
     }
     if facts.open_files < OPEN_FILES_MIN {
-        say(
+        observe(
+            "few_open_files",
+            "",
             format!("its limit of open files is {}, but it needs {OPEN_FILES_MIN}", facts.open_files),
             "printf '[Service]\\nLimitNOFILE=65536\\n' | sudo SYSTEMD_EDITOR=tee systemctl edit grapevine && sudo \
              systemctl restart grapevine"
@@ -278,7 +332,12 @@ fn check_host(facts: &Facts, ahead: i64, now: i64, say: &mut impl FnMut(String, 
         );
     }
     for (key, name) in &facts.unknown_names {
-        say(format!("the host name `{name}` in `{key}` cannot be resolved"), format!("getent hosts {name}"));
+        observe(
+            "unresolved_name",
+            name,
+            format!("the host name `{name}` in `{key}` cannot be resolved"),
+            format!("getent hosts {name}"),
+        );
     }
 }
 
@@ -289,7 +348,7 @@ fn renewal() -> String {
 }
 
 /// Reports the nodes that have failed to write or to look up the probe object. The first node has written it.
-fn unusable_stores(members: &[Seen], probe: &Result<String, String>) -> Vec<Finding> {
+fn unusable_stores(members: &[Seen], probe: &Result<String, String>) -> Vec<Observation> {
     let finding = |(position, member): (usize, &Seen)| {
         let (facts, _) = member.told.as_ref().ok()?.as_ref()?;
         let reason = match probe {
@@ -298,18 +357,34 @@ fn unusable_stores(members: &[Seen], probe: &Result<String, String>) -> Vec<Find
             _ => return None,
         };
 
-        Some(Finding {
-            node: member.name.clone(),
-            problem: format!("its chunk store `{}` cannot be used: {reason}", facts.store),
-            mend: "grapevine config check".to_owned(),
-        })
+        let problem = format!("its chunk store `{}` cannot be used: {reason}", facts.store);
+        let mend = store_advice(&facts.store);
+        Some(Observation::new(
+            "chunk_store_unavailable",
+            &facts.store,
+            Finding { node: member.name.clone(), problem, mend },
+        ))
     };
 
     members.iter().enumerate().filter_map(finding).collect()
 }
 
+/// The command that helps with a store that cannot be used.
+#[doc(hidden)]
+pub fn store_advice(store: &str) -> String {
+    let path = store.trim_start_matches("file://");
+
+    match path.contains("://") {
+        true => "grapevine config check # then make the store reachable, or correct its settings".to_owned(),
+        false => format!(
+            "findmnt -T '{}' # then mount the store, and make it writable",
+            path.replace('\'', r"'\''")
+        ),
+    }
+}
+
 /// Reports the nodes that do not use the same chunk store as the others.
-fn check_stores(members: &[Seen]) -> Vec<Finding> {
+fn check_stores(members: &[Seen]) -> Vec<Observation> {
     let told = || members.iter().filter_map(|member| Some((member, &member.told.as_ref().ok()?.as_ref()?.0)));
     let Some((_, first)) = told().find(|(_, facts)| !facts.store.is_empty()) else { return Vec::new() };
     let finding = |(member, facts): (&Seen, &Facts)| {
@@ -322,11 +397,12 @@ fn check_stores(members: &[Seen]) -> Vec<Finding> {
             }
             _ => return None,
         };
-        let mend = match first.store.contains("://") && !first.store.starts_with("file:") {
-            true => "grapevine config | grep -A9 -e chunk_store -e s3".to_owned(),
-            false => format!("findmnt -T {}", first.store.trim_start_matches("file://")),
-        };
-        Some(Finding { node: member.name.clone(), problem, mend })
+        let mend = store_advice(&first.store);
+        Some(Observation::new(
+            "store_differs",
+            &facts.store,
+            Finding { node: member.name.clone(), problem, mend },
+        ))
     };
     told().filter_map(finding).collect()
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_base::telemetry::problems::Problem;
 use grapevine_storage::head::Head;
 use grapevine_storage::push_id::PushId;
 use grapevine_storage::wal::{self, Loss, Mark, Record, Replayed, WalError, WalId, Writer};
@@ -30,6 +31,7 @@ const PUSH: u8 = 1;
 const PUSH_WITH_ID: u8 = 2;
 /// The maximum number of pushes that share one sync. It limits how long the first of them waits.
 pub const GROUP_MAX: usize = 64;
+const WAL_FAILING: &str = "wal_failing";
 
 /// Why a push is not stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,6 +85,8 @@ pub struct Log {
     duty: Arc<dyn Duty>,
     unpacking: Arc<Unpacking>,
     losses: Vec<Loss>,
+    /// Whether the problem [`WAL_FAILING`] is open.
+    is_failing: bool,
 }
 
 /// The size of the WAL.
@@ -110,7 +114,16 @@ impl Log {
     ) -> Result<Self, WalError> {
         let losses = replayed.losses.clone();
         let writer = Writer::open(dir, id, options, replayed)?;
-        Ok(Log { writer, heads, followers, metrics, duty, unpacking: Arc::default(), losses })
+        Ok(Log {
+            writer,
+            heads,
+            followers,
+            metrics,
+            duty,
+            unpacking: Arc::default(),
+            losses,
+            is_failing: false,
+        })
     }
 
     /// Limits the memory of deferred pushes that are kept decoded.
@@ -148,7 +161,7 @@ impl Log {
                     spans.for_each(|(first, last)| self.writer.add_timestamps(first, last));
                     written.push((pending, payload, appended));
                 }
-                Err(error) => respond(pending.done, Err(AppendError::from(&error))),
+                Err(error) => respond(pending.done, Err(self.report_failure(&error))),
             }
         }
         let is_synced = match planted::is(Bug::AnswersUnsynced) {
@@ -157,11 +170,16 @@ impl Log {
         };
         if let Err(error) = is_synced {
             tracing::error!(%error, pushes = written.len(), "failed to sync the write-ahead log; rejecting the pushes");
-            let refused = AppendError::from(&error);
+            let refused = self.report_failure(&error);
             written.into_iter().for_each(|(pending, ..)| respond(pending.done, Err(refused.clone())));
             return Vec::new();
         }
         self.metrics.wal_syncs.inc();
+        if self.is_failing && !written.is_empty() {
+            self.is_failing = false;
+            self.metrics.problems.clear(WAL_FAILING, "");
+        }
+
         let mut full = Vec::new();
         for (pending, payload, appended) in written {
             let wal = self.writer.wal_id();
@@ -177,6 +195,25 @@ impl Log {
             }
         }
         full
+    }
+
+    /// Reports a failure of the disk to `doctor` until a push succeeds, and returns the error for the client.
+    fn report_failure(&mut self, error: &WalError) -> AppendError {
+        let refused = AppendError::from(error);
+        let fix = match error {
+            WalError::DiskFull { .. } => {
+                "df -h # then enlarge the disk or the quota, or move other files off it"
+            }
+            WalError::Io { .. } => {
+                "sudo dmesg | tail # then repair the disk, and make the data directory writable"
+            }
+            _ => return refused,
+        };
+
+        let description = format!("the last push could not be written: {refused}");
+        self.metrics.problems.report(WAL_FAILING, "", Problem { description, fix: fix.to_owned() });
+        self.is_failing = true;
+        refused
     }
 
     fn take_in(&self, pending: &Pending, payload: WalPayload, place: LogPlace<'_>) -> Vec<Arc<Head>> {

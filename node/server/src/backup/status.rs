@@ -188,7 +188,7 @@ impl BackupMonitor {
         let half_restored = is_half_restored.then(|| Problem {
             description: "a restore of this node did not finish: lines may be missing".to_owned(),
             fix: format!(
-                "grapevine restore DESTINATION  # or accept the loss: rm {}/{RESTORE_MARKER}",
+                "grapevine restore BACKUP # only if the backup is lost: rm {}/{RESTORE_MARKER}",
                 quote(&dir)
             ),
         });

@@ -19,7 +19,7 @@ pub(super) fn check(directory: &Path) -> Option<Problem> {
             directory.display(),
             100 - FREE_PERCENT_MIN
         ),
-        fix: "df -i # then delete other files, or shorten the retention period".to_owned(),
+        fix: "df -i # then enlarge the disk, or move other files off it".to_owned(),
     })
 }
 

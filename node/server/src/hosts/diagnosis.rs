@@ -132,7 +132,12 @@ impl<'a> Host<'a> {
                 .is_some_and(|stamp| stamp.listening >= contact.listening.saturating_add(seconds))
         };
 
-        let mut fix = "grapevine host retire NAME # only if it will not return";
+        let mut fix = match self.seen.is_agent() || self.has_only_joined() {
+            true => {
+                "sudo systemctl restart grapevine-agent # on the host; if it is gone: grapevine host retire NAME"
+            }
+            false => "grapevine host list # then check the sender; if it is gone: grapevine host retire NAME",
+        };
         let cause = if is_later(Event::Rejected, 0) {
             fix = "grapevine host invite NAME # and join again on the host";
             "its credential is rejected"

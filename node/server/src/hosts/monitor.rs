@@ -114,7 +114,7 @@ impl Monitor {
             tenant: SINGLE_TENANT.to_owned(),
             name: String::new(),
             description,
-            fix: "grapevine host retire NAME... # for hosts that no longer exist".to_owned(),
+            fix: "grapevine host list # for hosts that are gone: grapevine host retire NAME".to_owned(),
         }));
         found
     }

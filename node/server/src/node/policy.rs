@@ -203,7 +203,7 @@ impl Node {
                 label.setting,
                 Problem {
                     description,
-                    fix: format!("grapevine config # on each node; give all the same {setting}"),
+                    fix: format!("grapevine config # on each node; give all the same {setting}; for a limit, the highest"),
                 },
             )
         });
@@ -231,7 +231,10 @@ impl Node {
             || !members.departed.is_empty();
         let unrestored =
             members.restore_warning().filter(|_| own.is_some_and(|own| !own.awaited_restores.is_empty()));
-        let fix = "grapevine damage acknowledge # after the restore, or to accept the loss".to_owned();
+        let fix =
+            "sudo grapevine restore --whole-cluster BACKUP # stop all nodes, and run it on each; without a \
+                   backup, or afterwards: grapevine damage acknowledge"
+                .to_owned();
         let description = members
             .loss_warning(TimeRange::ALL)
             .or_else(|| members.eviction_warning(None, TimeRange::ALL))

@@ -244,20 +244,21 @@ impl Mover {
     fn report(&self, kind: &'static str, tier: &Tier, error: &anyhow::Error) {
         // A blocked move may be due to either store, so its error keeps the request.
         let (name, error) = (tier.name(), if kind == UNAVAILABLE { reason(error) } else { summary(error) });
-        let (description, remedy) = match tier.role() {
-            TierRole::Cold => {
-                (format!("the cold store `{name}` cannot be used: {error}"), "after fixing the cause")
-            }
+        let advice = match kind {
+            UNAVAILABLE => grapevine_cluster::doctor::store_advice(name),
+            _ => "grapevine workers run move # after fixing the cause".to_owned(),
+        };
+        let (description, fix) = match tier.role() {
+            TierRole::Cold => (format!("the cold store `{name}` cannot be used: {error}"), advice),
             _ => (
                 format!("packs are still in the previous store `{name}`: {error}"),
-                "if that store is unreachable, mount it, configure `[previous_s3]`, or copy its files to the chunk store; \
-                 if it is permanently lost, delete `stores.json` in the data directory and restart",
+                format!(
+                    "{advice}; a bucket needs `[previous_s3]`; you can also copy its files to the chunk store; only if \
+                     it is permanently lost, delete `stores.json` in the data directory and restart"
+                ),
             ),
         };
-        let problem = Problem {
-            description: description.clone(),
-            fix: format!("grapevine workers run move # {remedy}"),
-        };
+        let problem = Problem { description: description.clone(), fix };
         if self.expiry.metrics.problems.report(kind, name, problem) {
             tracing::warn!(reason = description, "failed to move packs between stores; retrying");
         }

@@ -3,12 +3,15 @@
 use anyhow::{Context, Result};
 use clap::Args;
 use grapevine_base::config::check::faults;
+use grapevine_base::telemetry::problem_kinds::Risk;
 use grapevine_cluster::doctor::Finding;
+use grapevine_cluster::doctor::causes::{Observation, group};
 
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, of};
 use crate::cli::output::print;
+use crate::cli::output::terminal::Destination;
 use crate::cli::server::config_sources::{ConfigArgs, Sources};
 use crate::cli::server::service;
 
@@ -29,38 +32,121 @@ pub struct DoctorArgs {
 /// The node rejects the request.
 pub async fn run(args: DoctorArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
-    let found = match client.order::<Vec<Finding>>("/doctor").await {
+    // Scripts take every element of the JSON array for a problem.
+    let path = if args.json { "/doctor" } else { "/doctor?information=true" };
+    let found = match client.order::<Vec<Observation>>(path).await {
         Err(error) if of(&error) == Exit::Unreachable => of_silence(&error),
         found => found?,
     };
     let text = match args.json {
         true => serde_json::to_string_pretty(&found).context("write JSON")? + "\n",
-        false if found.is_empty() => "nothing is wrong\n".to_owned(),
-        false => found.iter().map(shown).collect(),
+        false => report(&found),
     };
     print(text)?;
-    Ok(if found.is_empty() { Exit::Done } else { Exit::Failed })
+    Ok(if is_healthy(&found) { Exit::Done } else { Exit::Failed })
 }
 
-fn shown(finding: &Finding) -> String {
-    format!("{}: {}\n    {}\n", finding.node, finding.problem, finding.mend)
+fn is_healthy(found: &[Observation]) -> bool {
+    found.iter().all(|one| one.risk == Risk::Intended)
+}
+
+fn report(found: &[Observation]) -> String {
+    let verdict = is_healthy(found).then(|| "nothing is wrong".to_owned());
+    let findings = found.chunk_by(|_, next| next.cause.is_some()).flat_map(finding_lines);
+
+    verdict
+        .into_iter()
+        .chain(findings)
+        .map(|line| Destination::Terminal.row(&line).into_owned() + "\n")
+        .collect()
+}
+
+/// Shows a cause and its consequences. Nodes that report the same text share a line.
+fn finding_lines(group: &[Observation]) -> Vec<String> {
+    let mut rows: Vec<(Vec<&str>, &str)> = Vec::new();
+    for Finding { node, problem, .. } in group.iter().map(|one| &one.finding) {
+        match rows.iter_mut().find(|(_, text)| text == problem) {
+            Some((nodes, _)) => nodes.push(node),
+            None => rows.push((vec![node], problem)),
+        }
+    }
+
+    let mut rows = rows.into_iter().map(|(nodes, text)| format!("{}: {text}", nodes.join(", ")));
+    let title = rows.next().expect("a group has a cause");
+    let Observation { finding, kind, affects, risk, .. } = &group[0];
+    let mut lines = match risk {
+        Risk::Intended => vec![format!("information: {title}")],
+        _ => vec![title, format!("    {}", finding.mend)],
+    };
+
+    if !affects.is_empty() {
+        lines.push(format!("    It affects {affects}. {} [{kind}]", risk.text()));
+    }
+    lines.extend(rows.map(|row| format!("    - {row}")));
+    lines
 }
 
 /// The findings for a node that does not respond.
-fn of_silence(error: &anyhow::Error) -> Vec<Finding> {
-    let finding = |problem: String, mend: &str| Finding {
-        node: rustix::system::uname().nodename().to_string_lossy().into_owned(),
-        problem,
-        mend: mend.to_owned(),
+fn of_silence(error: &anyhow::Error) -> Vec<Observation> {
+    let observe = |kind: &str, problem: String, mend: &str| {
+        let node = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        Observation::new(kind, "", Finding { node, problem, mend: mend.to_owned() })
     };
-    let mut found =
-        vec![finding(format!("{error:#}"), "sudo systemctl start grapevine; journalctl -n 20 -u grapevine")];
-    match service::sources(&mut ConfigArgs::default(), Vec::new()) {
+    let errors = match service::sources(&mut ConfigArgs::default(), Vec::new()) {
         Ok(Sources { file, variables, flags }) => {
-            let faults = faults(&file, &variables, &flags);
-            found.extend(faults.into_iter().map(|fault| finding(fault.text, "grapevine config check")));
+            faults(&file, &variables, &flags).into_iter().map(|fault| fault.text).collect()
         }
-        Err(error) => found.push(finding(format!("{error:#}"), "grapevine config check")),
+        Err(error) => vec![format!("{error:#}")],
+    };
+
+    let start = "sudo systemctl start grapevine; journalctl -n 20 -u grapevine";
+    let mut found = vec![observe("no_response", format!("{error:#}"), start)];
+    found.extend(errors.into_iter().map(|text| observe("invalid_config", text, "grapevine config check")));
+    group(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Finding, Observation, group, report};
+
+    fn observation(node: &str, kind: &str, problem: &str) -> Observation {
+        Observation::new(
+            kind,
+            "/s",
+            Finding { node: node.into(), problem: problem.into(), mend: "fix".into() },
+        )
     }
-    found
+
+    #[test]
+    fn consequences_are_indented_under_their_cause() {
+        let found = group(vec![
+            observation("a", "worker_failed", "no `/s`"),
+            observation("a", "store_not_owned", "claimed"),
+            observation("b", "store_not_owned", "claimed"),
+        ]);
+        let effect = "It affects retention, compaction and delete requests. No lines are at risk.";
+
+        assert_eq!(
+            report(&found),
+            format!("a, b: claimed\n    fix\n    {effect} [store_not_owned]\n    - a: no `/s`\n")
+        );
+    }
+
+    #[test]
+    fn information_is_not_a_problem() {
+        let text = report(&[observation("a", "evicted_days", "evicted")]);
+
+        assert!(
+            text.starts_with("nothing is wrong\ninformation: a: evicted\n") && !text.contains("fix"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn the_response_of_release_0_4_is_shown_as_before() {
+        let found: Vec<Observation> =
+            serde_json::from_str(r#"[{"node":"a","problem":"b","mend":"c"}]"#).unwrap();
+
+        assert_eq!(report(&found), "a: b\n    c\n");
+    }
 }

@@ -296,9 +296,9 @@ impl Damage {
             is_archived.then(|| format!("the pack {key} is archived; {advice}")),
         );
 
-        let description = reason.filter(|_| !is_archived).map(|reason| {
-            format!("the pack {key} has no intact copy ({reason}); restore it from a backup, or acknowledge the loss")
-        });
+        let description = reason
+            .filter(|_| !is_archived)
+            .map(|reason| format!("the pack {key} has no intact copy ({reason})"));
         self.publish(DAMAGED_PACK, key, description);
     }
 
@@ -308,12 +308,20 @@ impl Damage {
 
     fn publish(&self, kind: &'static str, subject: &str, description: Option<String>) {
         let Some((_, metrics)) = &self.node else { return };
+        let fix = match kind {
+            DAMAGED_PACK => {
+                "sudo grapevine restore BACKUP # only if no backup has it: grapevine damage acknowledge"
+            }
+            DAMAGED_WAL => {
+                "grapevine damage # only if it stays with all nodes and disks back: grapevine damage acknowledge"
+            }
+            _ => "grapevine workers run heal # once the object is restored",
+        };
+
         match description {
-            Some(description) => metrics.problems.report(
-                kind,
-                subject,
-                Problem { description, fix: "grapevine damage".to_owned() },
-            ),
+            Some(description) => {
+                metrics.problems.report(kind, subject, Problem { description, fix: fix.to_owned() })
+            }
             None => metrics.problems.clear(kind, subject),
         };
     }

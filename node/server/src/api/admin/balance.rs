@@ -112,7 +112,7 @@ impl Balance {
                     "the stream {labels} of tenant `{tenant}` unbalances the disks: it is {percent}% of the recent \
                      data on this node, which stores {stored} for a share of {share}"
                 );
-                let fix = "add a label that divides the stream, or shorten its retention with `limits.retention_stream`";
+                let fix = "add a label that divides the stream";
                 balance.notices.push(format!("{name}: {problem}; {fix}."));
                 balance.large_streams.push(Finding { node: name.clone(), problem, mend: fix.to_owned() });
             }

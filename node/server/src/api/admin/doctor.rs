@@ -6,26 +6,38 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use grapevine_base::runtime::env::Env;
+use grapevine_base::telemetry::problem_kinds::is_information;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::doctor::Doctor;
+use grapevine_cluster::doctor::causes::{Observation, group};
 
 use super::balance::RingReport;
+use crate::api::codec::request::UrlParams;
 use crate::api::codec::respond;
 use crate::node::Node;
 
-/// Returns what [`examine`] finds, and the problems that the nodes themselves have detected.
-pub(crate) async fn diagnose(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
+/// Returns what [`examine`] finds, and the problems that the nodes themselves have detected, grouped by cause.
+pub(crate) async fn diagnose(
+    State(node): State<Arc<Node>>,
+    headers: HeaderMap,
+    UrlParams(params): UrlParams,
+) -> Response {
     let (doctor, checkup, cluster) = (node.doctor(), node.checkup(), node.cluster.as_deref());
     let imbalances = async {
         let cluster = cluster
             .filter(|cluster| cluster.has_own_store() && cluster.size() > cluster.replication_factor())?;
         let balance = Box::pin(RingReport::collect(&node, cluster, true)).await.storage?;
-        Some([balance.large_streams, balance.unequal_zones].concat())
+        let streams = balance.large_streams.into_iter().map(|one| Observation::new("large_stream", "", one));
+        let zones = balance.unequal_zones.into_iter().map(|one| Observation::new("unequal_zones", "", one));
+        Some(Vec::from_iter(streams.chain(zones)))
     };
     let (of_hosts, of_nodes, of_disks) =
-        tokio::join!(doctor.examine(cluster), checkup.findings(cluster), imbalances);
-    respond::json(&node.env.exec, &headers, &[of_hosts, of_nodes, of_disks.unwrap_or_default()].concat())
-        .await
+        tokio::join!(doctor.observations(cluster), checkup.findings(cluster), imbalances);
+
+    // Older clients take every element for a problem.
+    let mut found = [of_hosts, of_nodes, of_disks.unwrap_or_default()].concat();
+    found.retain(|one| params.get("information") == Some("true") || !is_information(&one.kind));
+    respond::json(&node.env.exec, &headers, &group(found)).await
 }
 
 /// Looks at all members of the cluster. It puts a small object into a shared chunk store, and deletes it.
@@ -41,7 +53,23 @@ pub async fn examine(
 
 #[cfg(test)]
 mod tests {
+    use grapevine_base::telemetry::problems::Problem;
+
     use crate::testbed::{SECOND, Testbed};
+
+    #[tokio::test]
+    async fn information_is_returned_only_on_request_and_is_not_counted() {
+        let bed = Testbed::new(SECOND, &[]).await;
+        bed.node.metrics.problems.report(
+            "evicted_days",
+            "",
+            Problem { description: String::new(), fix: String::new() },
+        );
+
+        assert!(bed.call("POST", "/doctor?information=true", None).await.1.contains("evicted_days"));
+        assert!(!bed.call("POST", "/doctor", None).await.1.contains("evicted_days"));
+        assert!(!bed.node.metrics.text().contains("kind=\"evicted_days"));
+    }
 
     #[tokio::test]
     async fn the_doctor_leaves_no_probe_object_in_the_chunk_store() {

@@ -199,7 +199,10 @@ pub(crate) static NODE: Section = Section {
             handler: |methods| on(methods, doctor::diagnose),
             class: Class::ADMIN,
             description: "Runs the checks of `grapevine doctor` on all nodes. It writes and deletes a small \
-                test object in a shared chunk store, and in a cold store with `sse`.",
+                test object in a shared chunk store, and in a cold store with `sse`. \
+                Returns an array of problems with `node`, `problem`, `mend` (the command), \
+                [`kind`](findings.md), `subject`, `affects` and `risk`. A consequence has the position of \
+                its `cause`. `information=true` adds intended results, such as evicted days.",
         },
         Route {
             methods: "GET",

@@ -227,8 +227,8 @@ impl Deleter {
     }
 
     fn report_held(&self) {
-        let fix =
-            "grapevine damage acknowledge # gives it up; then send a new request for any lines that must go";
+        let fix = "grapevine damage # only if it lists nothing to restore: `grapevine damage acknowledge` gives the \
+                   request up; then send a new one for any lines that must go";
         let held = self.deletes.held(|_, _| true).into_iter();
 
         self.metrics.problems.replace(

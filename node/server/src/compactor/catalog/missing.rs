@@ -135,12 +135,11 @@ impl Reconciler {
             self.metrics.problems.clear(UNINDEXED_PACK, &day.to_string());
             return;
         };
-        let description = format!(
-            "{} of the packs of {day} cannot be indexed, for example {key} ({reason}); restore them from a backup or \
-             delete them",
-            found.len()
-        );
-        let problem = Problem { description, fix: "grapevine workers run reconcile".to_owned() };
+        let description =
+            format!("{} of the packs of {day} cannot be indexed, for example {key} ({reason})", found.len());
+        let fix = "sudo grapevine restore BACKUP # without a backup, move them out of the store, and keep them; \
+                   then: grapevine workers run reconcile";
+        let problem = Problem { description, fix: fix.to_owned() };
         self.metrics.problems.report(UNINDEXED_PACK, &day.to_string(), problem);
     }
 

@@ -356,11 +356,11 @@ fn describe(obstacle: Obstacle, disk: Measurement, evictable: u64) -> Problem {
         ),
         Obstacle::TooFewOldLogs => (
             format!("the logs before today take only {}", megabytes(evictable)),
-            "then delete other files, or enlarge the disk",
+            "then enlarge the disk, or move other files off it",
         ),
         Obstacle::OtherFiles => (
             "other files have grown, and not the logs".to_owned(),
-            "then delete those files, or enlarge the disk",
+            "then enlarge the disk, or move those files off it",
         ),
     };
 

@@ -109,7 +109,7 @@ impl DiskSpace {
             "the data directory `{}` was unmounted, moved or deleted ({error}), so pushes are rejected",
             env.data_dir.display()
         );
-        let fix = "systemctl restart grapevine # after the disk is back".to_owned();
+        let fix = "sudo mount -a # or move the directory back; restart the node once it is there".to_owned();
         self.metrics.problems.report(DATA_DIR_LOST, "", Problem { description: description.clone(), fix });
         self.disk.set(Watermark::ReadOnly, description.clone());
         anyhow::bail!(description)

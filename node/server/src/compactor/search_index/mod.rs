@@ -156,7 +156,7 @@ impl SearchIndexer {
     fn report_space(&self, lacks_space: bool) {
         let description =
             "the disk is too full for the search indexes and columns of some packs, so queries are slower";
-        let fix = "grapevine capacity # then free disk space or shorten retention".to_owned();
+        let fix = "grapevine capacity # then enlarge the disk, or move other files off it".to_owned();
         if !lacks_space {
             self.metrics.problems.clear(SKIPPED, "");
         } else if self.metrics.problems.report(

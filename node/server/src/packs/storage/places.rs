@@ -135,21 +135,21 @@ impl Storage {
             return;
         };
 
-        let (kind, description, condition) = if error.is::<NotOwned>() {
-            (NOT_OWNED, error.to_string(), "only if its owner no longer exists")
+        let (kind, description, fix) = if error.is::<NotOwned>() {
+            (
+                NOT_OWNED,
+                error.to_string(),
+                "grapevine config | grep store # a copy needs its own stores; only if the owner is gone",
+            )
         } else if error.downcast_ref().is_some_and(StoreError::is_empty_store) {
             (
                 EMPTY,
                 format!("the store `{name}` is empty, so it seems not to be mounted"),
-                "only if its data is lost; otherwise mount it",
+                "sudo mount -a # only if the data of the store is lost",
             )
         } else {
             return;
         };
-        problems.report(
-            kind,
-            name,
-            Problem { description, fix: format!("grapevine store claim # {condition}") },
-        );
+        problems.report(kind, name, Problem { description, fix: format!("{fix}: grapevine store claim") });
     }
 }

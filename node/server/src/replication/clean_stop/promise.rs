@@ -222,8 +222,10 @@ impl Promises {
         let names = nodes.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         let minutes = period.saturating_sub(waited).as_secs().div_ceil(60);
         let description = format!("{BOUND}; it waits for {names}, for at most {minutes} more minutes");
-        let fix = "systemctl restart grapevine # with cluster.stop_promise = false, if those nodes are off"
-            .to_owned();
+        let fix = format!(
+            "sudo systemctl start grapevine # on {names}; only if they must stay off, restart this node with \
+             cluster.stop_promise = false"
+        );
         if self.metrics.problems.report(PROBLEM, "", Problem { description: description.clone(), fix }) {
             tracing::warn!("{description}");
         }

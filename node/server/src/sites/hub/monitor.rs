@@ -93,7 +93,10 @@ fn problem(status: &SiteStatus, unseen_seconds: u64, seconds_max: u64) -> Option
         )
     } else if status.state != SiteState::Online && unseen_seconds > seconds_max {
         let description = format!("site `{name}` is offline (last seen {})", status.last_seen.as_deref()?);
-        (&OFFLINE, description, format!("grapevine site revoke {name} # only if it will not return"))
+        let fix = format!(
+            "grapevine site status # at the site; only if it will not return: grapevine site revoke {name}"
+        );
+        (&OFFLINE, description, fix)
     } else if let Some(description) = status.clock_warning() {
         (&CLOCK, description, "grapevine site list # then correct the time at the site or the hub".to_owned())
     } else {

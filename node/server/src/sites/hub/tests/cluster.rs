@@ -48,7 +48,8 @@ async fn a_site_on_one_node_is_listed_queried_and_revoked_on_another() {
         hub.until_metric(r#"grapevine_problems{kind="site_duplicate"} 1"#).await;
     }
     let findings = first.bed.node.checkup().findings(first.bed.node.cluster.as_deref()).await;
-    assert_eq!(findings.iter().filter(|finding| finding.problem.contains("site `shop`")).count(), 1);
+    let findings = grapevine_cluster::doctor::causes::group(findings);
+    assert_eq!(findings.iter().filter(|one| one.finding.problem.contains("site `shop`")).count(), 1);
 
     let moved = first.connect(&token, process(1)).await.unwrap();
     assert!(site.closed().await.contains("replaced"));
