@@ -7,6 +7,7 @@
 
 mod census;
 mod coverage;
+mod diagnoses;
 mod directory;
 mod draw;
 mod exemptions;
@@ -20,6 +21,7 @@ mod settings;
 mod shrink;
 mod site;
 
+pub use self::diagnoses::diagnosed_sites;
 pub use self::plan::Plan;
 pub use self::search::{Search, Source};
 pub use self::site::run;

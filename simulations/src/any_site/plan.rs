@@ -57,6 +57,8 @@ pub(super) struct Layout {
     /// Clients also send metric queries and queries of single days. Every request changes what a seed does, so a site file
     /// has to ask for them.
     pub(super) varied_queries: bool,
+    /// What `doctor` must say after the steps: a kind of finding, `nothing`, or `heals`. It is not checked if empty.
+    pub(super) diagnosis: String,
 }
 
 impl Default for Layout {
@@ -75,6 +77,7 @@ impl Default for Layout {
             old_days: 1,
             agents: 0,
             varied_queries: false,
+            diagnosis: String::new(),
         }
     }
 }

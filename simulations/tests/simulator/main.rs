@@ -10,6 +10,7 @@ mod tools;
 
 mod any_site_search;
 mod bug_names;
+mod doctor;
 mod fixed_faults;
 mod fleets;
 mod harness;

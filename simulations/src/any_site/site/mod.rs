@@ -5,6 +5,7 @@ mod backups;
 mod clients;
 mod deletions;
 mod disk_space;
+mod doctor;
 mod faults;
 mod hosts;
 mod operator;
@@ -183,6 +184,10 @@ impl Site {
             self.take(step)?;
             self.pass(step.wait.0)?;
             self.check_processed_deletions()?;
+        }
+
+        if !self.layout.diagnosis.is_empty() {
+            return self.check_diagnosis(steps);
         }
 
         self.settle()?;

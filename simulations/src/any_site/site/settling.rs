@@ -29,12 +29,13 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(24);
 const REBOOT: Duration = Duration::from_secs(15);
 
 /// Parts of those findings of `doctor` that are true of the simulator's host, or of a site with so few streams and backups.
-/// The problems of agents have their own check.
-const TRUE_FINDINGS: [&str; 7] = [
+/// The problems of agents have their own check. A failed push stays the last one while the clients pause.
+const TRUE_FINDINGS: [&str; 8] = [
     "is on tmpfs",
     "writable layer",
     "open files",
     "last backup",
+    "the last push could not",
     "complete backup",
     "the stream ",
     "host `agent-",
