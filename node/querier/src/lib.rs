@@ -7,6 +7,7 @@ pub mod columns;
 pub mod export;
 pub mod formats;
 pub mod frontend;
+pub mod gaps;
 pub mod label_queries;
 pub mod merge;
 pub mod patterns;
@@ -42,6 +43,7 @@ use self::columns::result_cache::ResultCache;
 use self::export::summary::{SUMMARIES_CACHED_MAX, Summary};
 use self::formats::FormatSource;
 use self::frontend::cluster_view::ClusterView;
+use self::gaps::Gap;
 use self::read_repair::{NoReadRepair, ReadRepair};
 pub use self::request::context::{QueryContext, TENANT_LABEL};
 use self::response::error::QueryError;
@@ -72,6 +74,7 @@ pub struct Querier {
     /// The cluster view. Unset on a single node.
     neighbours: OnceLock<Arc<dyn ClusterView>>,
     freshness: OnceLock<Arc<dyn ReadRepair>>,
+    unfinished_restore: Arc<Mutex<Option<Gap>>>,
     /// The streams that it sees. `None` means all, except the audit trail.
     policy: Option<Arc<Policy>>,
     /// The sites that it asks besides its own ring.
@@ -88,7 +91,7 @@ pub struct Querier {
 
 grapevine_base::thread_safe! {
     Querier: env ingester index packs columns results summaries deletes metrics neighbours freshness policy
-    sites view formats progress recorder shared_bytes_min delegated
+    sites view formats progress recorder shared_bytes_min delegated unfinished_restore
 }
 
 /// A log query.
@@ -136,6 +139,7 @@ impl Querier {
             metrics,
             neighbours,
             freshness,
+            unfinished_restore: Arc::default(),
             policy: None,
             sites: Arc::default(),
             view: Arc::default(),
@@ -145,6 +149,12 @@ impl Querier {
             shared_bytes_min: Arc::new(AtomicU64::new(SHARED_BYTES_MIN.get())),
             delegated: None,
         }
+    }
+
+    /// Sets the gap that an interrupted restore has left on this node.
+    #[doc(hidden)]
+    pub fn set_unfinished_restore(&self, gap: Option<Gap>) {
+        *lock(&self.unfinished_restore) = gap;
     }
 
     /// Caches partial results in at most `bytes` of memory, or less if the memory budget is small.

@@ -16,6 +16,7 @@ use grapevine_storage::push_id::PushId;
 use tokio::time::Instant;
 
 use super::frontend::shard_assignment::ShardAssigner;
+use super::gaps::{Cause, Days, Gap, Scope};
 use super::response::warnings::Warnings;
 
 /// The maximum number of unconfirmed pushes in one query, counted once for each holder. It is enough for
@@ -162,10 +163,24 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         None
     }
 
+    /// The lines in a scope that the cluster or one of its nodes may lack.
+    #[doc(hidden)]
+    fn gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
+        // Shard assignment ranks nodes by their last evicted day.
+        let avoided = self.evicted_by(scope.time).into_iter().zip(0..).map(|(node, rank)| {
+            Gap::new(Cause::AcknowledgedEviction, Days::Span(None, Some(i32::MAX - rank)))
+                .on(&node, TokenRangeSet::all())
+        });
+        let missing = self.missing_days(scope.time).into_iter();
+
+        avoided.chain(missing.map(|text| Gap::new(Cause::Other, Days::ALL).naming([text]))).collect()
+    }
+
     /// The nodes that are fetching packs, each with the token ranges that it had before.
     #[doc(hidden)]
     fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
-        Vec::new()
+        let new = ranges_of(self.gaps(&Scope::of(TimeRange::ALL)), Cause::NewRanges);
+        new.map(|(node, ranges)| (node, TokenRangeSet::all().without(&ranges))).collect()
     }
 
     /// Whether this node has released packs of a shard since a moment, so that a read since then may have missed them.
@@ -180,8 +195,8 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
 
     /// The nodes that have no room for days of a time range, each with the token ranges that it lacks.
     #[doc(hidden)]
-    fn waiting_replicas(&self, _: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
-        Vec::new()
+    fn waiting_replicas(&self, range: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
+        ranges_of(self.gaps(&Scope::of(range)), Cause::NoRoom).collect()
     }
 
     /// The warning for a shard of which this node lacks days, because it has no room for them.
@@ -199,6 +214,12 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
     fn behind(&self, _: &[Unconfirmed]) -> Option<String> {
         None
     }
+}
+
+fn ranges_of(gaps: Vec<Gap>, cause: Cause) -> impl Iterator<Item = (NodeId, TokenRangeSet)> {
+    gaps.into_iter()
+        .filter(move |gap| gap.cause == cause)
+        .filter_map(|gap| Some((gap.node?.parse().ok()?, gap.ranges)))
 }
 
 /// The read repair of a single node, which does nothing.

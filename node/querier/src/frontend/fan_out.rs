@@ -27,6 +27,7 @@ use super::shard_assignment::{ShardAssigner, ShardAssignment};
 use super::shard_reader::{ShardError, ShardReader, ShardResult};
 use super::standby::Standby;
 use crate::Querier;
+use crate::gaps::Scope;
 use crate::read_repair::{Readers, Unconfirmed};
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
@@ -71,8 +72,8 @@ impl ClusterState {
     fn now(neighbours: Arc<dyn ClusterView>, querier: &Querier, range: TimeRange) -> Self {
         let (view, pulse, me) = (neighbours.view(), neighbours.pulse(), neighbours.me());
         let mut spread = ShardAssigner::new(me.clone(), &view, neighbours.replication_factor());
-        spread.avoid(querier.freshness().evicted_by(range), querier.freshness().waiting_replicas(range));
-        spread.syncing = querier.freshness().syncing_replicas();
+        spread.gaps = querier.freshness().gaps(&Scope::of(range));
+
         for peer in view.peers().values().filter(|peer| peer.live && peer.id != me) {
             let Some(pulse) = &pulse else { break };
             if pulse.is_silent(peer.address) && peer.profile.state != State::Left {

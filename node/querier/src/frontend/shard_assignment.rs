@@ -12,6 +12,9 @@ use grapevine_base::planted::{self, Bug};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::{NodeId, Ring, TokenRange};
+use grapevine_storage::index::Day;
+
+use crate::gaps::{Cause, Gap};
 
 /// The nodes at the start of a query, and the failures among them since.
 #[derive(Clone, Debug)]
@@ -26,12 +29,8 @@ pub struct ShardAssigner {
     silent: BTreeSet<NodeId>,
     /// The nodes that failed during the query, with the reason.
     failed: BTreeMap<NodeId, String>,
-    /// The nodes that have evicted days of the query. One with a higher number lacks more.
-    avoided: BTreeMap<NodeId, usize>,
-    /// The nodes that have no room for days of the query, each with the token ranges that it lacks.
-    waiting: Vec<(NodeId, TokenRangeSet)>,
-    /// The nodes that are fetching packs, each with the token ranges that it had before.
-    pub(super) syncing: Vec<(NodeId, TokenRangeSet)>,
+    /// The gaps in the time range of the query. A node gets a range that it lacks only if no replica is better.
+    pub(super) gaps: Vec<Gap>,
     /// The running nodes that get only the ranges without a better replica.
     lagging: BTreeMap<NodeId, Lag>,
 }
@@ -80,9 +79,7 @@ impl ShardAssigner {
             live,
             silent,
             failed: BTreeMap::new(),
-            avoided: BTreeMap::new(),
-            waiting: Vec::new(),
-            syncing: Vec::new(),
+            gaps: Vec::new(),
             lagging: BTreeMap::new(),
         }
     }
@@ -102,25 +99,20 @@ impl ShardAssigner {
         self.live.contains(node)
     }
 
-    /// Gives nodes that lack days only the ranges that have no better replica. The node that has evicted the most comes first.
-    pub(crate) fn avoid(&mut self, evicted_by: Vec<NodeId>, waiting: Vec<(NodeId, TokenRangeSet)>) {
-        self.avoided = evicted_by.into_iter().rev().zip(0..).collect();
-        self.waiting = waiting;
+    fn gaps_of(&self, node: &NodeId, cause: Cause) -> impl Iterator<Item = &Gap> {
+        self.gaps.iter().filter(move |gap| gap.cause == cause && gap.is_on(node))
     }
 
-    /// How much a node lacks of a range. The best replica has the lowest value.
-    fn deficit(&self, node: &NodeId, range: TokenRange) -> (bool, Option<&usize>) {
-        let is_waiting = self
-            .waiting
-            .iter()
-            .any(|(other, lacking)| other == node && !lacking.and(&TokenRangeSet::of([range])).is_empty());
-        (is_waiting, self.avoided.get(node))
+    fn lacks(&self, node: &NodeId, cause: Cause, range: TokenRange) -> bool {
+        self.gaps_of(node, cause).any(|gap| !gap.ranges.and(&TokenRangeSet::of([range])).is_empty())
     }
 
-    fn is_fetching(&self, node: &NodeId, range: TokenRange) -> bool {
-        self.syncing
-            .iter()
-            .any(|(other, stored)| other == node && !stored.covers(&TokenRangeSet::of([range])))
+    /// Whether a node has no room for a range, and the last day that it has evicted. The best replica has the lowest value.
+    fn deficit(&self, node: &NodeId, range: TokenRange) -> (bool, Option<Day>) {
+        let evicted =
+            self.gaps_of(node, Cause::Evicted).chain(self.gaps_of(node, Cause::AcknowledgedEviction));
+
+        (self.lacks(node, Cause::NoRoom, range), evicted.filter_map(|gap| gap.days.bounds()[1]).max())
     }
 
     /// Reassigns the shard of a node that has rejected it. A range whose replicas have all done so goes to the best of them.
@@ -148,8 +140,7 @@ impl ShardAssigner {
             .filter(|(_, owners)| !owners.contains(node))
             .map(|(range, _)| range);
         let foreign = TokenRangeSet::of(ranges);
-        let waiting =
-            self.waiting.iter().filter(|(other, _)| other == node).flat_map(|(_, ranges)| ranges.arcs());
+        let waiting = self.gaps_of(node, Cause::NoRoom).flat_map(|gap| gap.ranges.arcs());
 
         let lacking = TokenRangeSet::of_arcs(&Vec::from_iter(waiting.chain(foreign.arcs())));
         Some(lacking.and(share)).filter(|ranges| !ranges.is_empty())
@@ -190,7 +181,7 @@ impl ShardAssigner {
                     (
                         self.deficit(&member.id, range),
                         self.lagging.get(&member.id),
-                        self.is_fetching(&member.id, range),
+                        self.lacks(&member.id, Cause::NewRanges, range),
                     )
                 });
             let stand_in = || {
@@ -277,6 +268,7 @@ impl ShardAssigner {
 
 #[cfg(test)]
 mod tests {
+    use crate::gaps::{Cause, Days, Gap};
     use std::collections::BTreeSet;
 
     use grapevine_gossip::membership::{Peer, Profile, State, View};
@@ -312,7 +304,7 @@ mod tests {
         let members = [vec![QUARTER], vec![2 * QUARTER], vec![3 * QUARTER]];
         let mut spread = spread(&members, 3, &[0, 1, 2]);
         let all = TokenRangeSet::all();
-        spread.syncing = vec![(id(0), TokenRangeSet::of([])), (id(1), all.clone())];
+        spread.gaps = vec![Gap::new(Cause::NewRanges, Days::ALL).on(&id(0), all.clone())];
         spread.pass_over(&id(1), &all).unwrap();
 
         for (lagging, next, is_last_resort) in [(2, 0, false), (0, 1, false), (1, 1, true)] {

@@ -192,11 +192,12 @@ impl ShardReader {
         let mut call = call.map_err(ShardError::from)?;
         let mut found = question.nothing(&piece.asker);
         let mut notes = None;
+        let mut kinds = None;
         let mut place = None;
         let mut items = 0;
         while let Some(bytes) = call.next().await.map_err(ShardError::from)? {
             match open::<Q>(&bytes)? {
-                Frame::Notes(sent) => notes = Some(QueryDiagnostics::from(sent)),
+                Frame::Notes(sent) => kinds = notes.replace(sent),
                 Frame::Failed { status, text } => {
                     if let Some(account) = budget::current().filter(|_| status == Busy::STATUS) {
                         account.on_busy_peer();
@@ -219,7 +220,7 @@ impl ShardReader {
         }
         let notes =
             notes.ok_or_else(|| ShardError::Reader("the subquery response has no statistics".into()))?;
-        Ok((found, notes))
+        Ok((found, QueryDiagnostics::received(kinds, notes)))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The diagnostics that accompany a query result: statistics, warnings and the output of `explain`.
 
 use bincode::{Decode, Encode};
+use serde_json::json;
 
 use super::result::Stats;
 pub use super::warnings::unreached;
@@ -9,6 +10,8 @@ use crate::scan::executor::Warnings;
 
 /// The maximum number of warnings, or of `explain` lines, that a node may send. Normal use stays far below it.
 const TEXTS_MAX: usize = 4096;
+/// The text of a warning is used in place of a larger gap. This is enough for 25 years of days.
+const GAP_BYTES_MAX: usize = 64 << 10;
 
 /// The diagnostics of a query result.
 #[derive(Clone, Debug, Default)]
@@ -43,38 +46,34 @@ impl QueryDiagnostics {
         WireDiagnostics { stats, warnings: warnings.into_texts(), explain }
     }
 
-    /// The messages that a site sends to its hub. If there are warnings, an extra first message has their kinds in place of
-    /// their texts. A hub of release 0.3.0 rejects new types of message, but keeps only the last diagnostics.
-    ///
-    /// A hub of release 0.4.0 fails Grafana's alerts on an unknown kind. `minority` is therefore sent as `node_unreachable`, and
-    /// its text is repeated in the first message's `explain`, which that release ignores.
+    /// The messages for another node or a hub. If there are warnings, an extra first message has their kinds and gaps in
+    /// `explain`. Older releases reject new types of message, but take the texts from the last one. A hub of release 0.4.0
+    /// reads the kinds from `warnings` of the first, and fails Grafana's alerts on an unknown one.
     pub(crate) fn into_sent_with_kinds(self) -> impl Iterator<Item = WireDiagnostics> {
-        let mut kinds = QueryDiagnostics::default().into_sent();
-        for Warning { mut kind, text, .. } in self.warnings.clone().into_details() {
-            if kind == Kind::Minority {
-                kind = Kind::NodeUnreachable;
-                kinds.explain.push(text);
-            }
-            kinds.warnings.push(serde_json::to_string(&kind).unwrap_or_default());
-        }
+        let encode = |Warning { kind, gap, .. }: Warning| {
+            let released = if kind == Kind::Minority { Kind::NodeUnreachable } else { kind };
+            (json!(released).to_string(), json!((kind, gap)).to_string())
+        };
+        let (warnings, explain) = self.warnings.clone().into_details().map(encode).unzip();
+        let kinds = WireDiagnostics { stats: Stats::default(), warnings, explain };
 
-        let kinds = (!kinds.warnings.is_empty()).then_some(kinds);
-        kinds.into_iter().chain([self.into_sent()])
+        let skipped = usize::from(self.warnings.is_empty());
+        [kinds, self.into_sent()].into_iter().skip(skipped)
     }
 
     /// The inverse of [`Self::into_sent_with_kinds`]. A missing or unknown kind means that the result is incomplete.
     pub(crate) fn received(kinds: Option<WireDiagnostics>, sent: WireDiagnostics) -> Self {
-        let minority = kinds.as_ref().and_then(|kinds| kinds.explain.first().cloned());
-        let mut kinds = kinds.into_iter().flat_map(|kinds| kinds.warnings);
+        let (kinds, gaps) = kinds.map(|first| (first.warnings, first.explain)).unwrap_or_default();
         let mut warnings = Warnings::default();
-        for text in sent.warnings {
-            let kind = kinds.next().and_then(|name| serde_json::from_str(&name).ok());
-            let kind = if minority.as_ref() == Some(&text) {
-                Kind::Minority
-            } else {
-                kind.unwrap_or(Kind::Incomplete)
-            };
-            warnings.push(Warning::new(kind, text));
+        for (position, text) in sent.warnings.into_iter().enumerate() {
+            let kind = kinds.get(position).and_then(|json| serde_json::from_str(json).ok());
+            let gap = gaps.get(position).filter(|json| json.len() <= GAP_BYTES_MAX);
+
+            match gap.and_then(|json| serde_json::from_str(json).ok()) {
+                Some((_, Some(gap))) => warnings.add_gaps([gap]),
+                Some((kind, None)) => warnings.push(Warning::new(kind, text)),
+                None => warnings.push(Warning::new(kind.unwrap_or(Kind::Incomplete), text)),
+            }
         }
 
         let mut explain = sent.explain;
@@ -91,7 +90,30 @@ impl From<WireDiagnostics> for QueryDiagnostics {
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, QueryDiagnostics, Warning};
+    use super::{Kind, QueryDiagnostics, Warning, json};
+    use crate::gaps::{Cause, Days, Gap};
+
+    #[test]
+    fn the_receiver_words_a_gap_and_uses_the_text_of_an_unknown_one() {
+        let gap = Gap::new(Cause::UnfinishedRestore, Days::Span(None, Some(1)));
+        let mut notes = QueryDiagnostics::default();
+        notes.warnings.add_gaps([gap.clone()]);
+        let [mut first, mut last] = <[_; 2]>::try_from(Vec::from_iter(notes.into_sent_with_kinds())).unwrap();
+        assert_eq!(last.warnings, [gap.to_string()], "for older releases");
+
+        last.warnings = vec!["reworded".to_owned()];
+        let receive = |first| {
+            json!(QueryDiagnostics::received(Some(first), last.clone()).warnings.into_details().next())
+        };
+        let expected = json!({
+            "kind": "incomplete", "subject": null, "warning": gap.to_string(),
+            "cause": "unfinished_restore", "tenant": null, "firstDay": null, "lastDay": "1970-01-02",
+        });
+        assert_eq!(receive(first.clone()), expected);
+
+        first.explain[0] = first.explain[0].replace("unfinished_restore", "of_a_later_release");
+        assert_eq!(receive(first), json!({ "kind": "incomplete", "subject": null, "warning": "reworded" }));
+    }
 
     #[test]
     fn a_hub_that_does_not_know_minorities_sees_an_unreachable_node() {
@@ -112,6 +134,7 @@ mod tests {
         assert_eq!(receive(Some(kinds.clone())), [Warning::new(Kind::NodeUnreachable, "reworded")]);
 
         kinds.warnings = vec![r#""of_a_later_release""#.to_owned()];
+        kinds.explain = vec![r#"["of_a_later_release",null]"#.to_owned()];
         for kinds in [None, Some(kinds)] {
             assert_eq!(receive(kinds), [Warning::new(Kind::Incomplete, "reworded")]);
         }

@@ -1,7 +1,10 @@
 //! The warnings of a query result. Code acts on their kinds and subjects; only people read their texts.
 
 use grapevine_gossip::ring::NodeId;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::gaps::Gap;
 
 /// The maximum number of warnings of one query. Further ones are only counted.
 const WARNINGS_MAX: usize = 20;
@@ -36,11 +39,25 @@ pub struct Warning {
     subject: Option<String>,
     #[serde(rename = "warning")]
     pub(crate) text: String,
+    #[serde(flatten, serialize_with = "serialize_gap")]
+    pub(super) gap: Option<Gap>,
+}
+
+fn serialize_gap<S: Serializer>(gap: &Option<Gap>, serializer: S) -> Result<S::Ok, S::Error> {
+    let mut fields = serializer.serialize_map(None)?;
+    if let Some(gap) = gap {
+        let [first, last] = gap.days.bounds().map(|day| day.map(|day| day.to_string()));
+        fields.serialize_entry("cause", &gap.cause)?;
+        fields.serialize_entry("tenant", &gap.tenant)?;
+        fields.serialize_entry("firstDay", &first)?;
+        fields.serialize_entry("lastDay", &last)?;
+    }
+    fields.end()
 }
 
 impl Warning {
     pub(crate) fn new(kind: Kind, text: impl Into<String>) -> Self {
-        Warning { kind, subject: None, text: text.into() }
+        Warning { kind, subject: None, text: text.into(), gap: None }
     }
 
     /// Whether it says no more than that a node is unreachable whose ranges other replicas have read.
@@ -54,7 +71,7 @@ impl Warning {
     }
 
     pub(crate) fn about(kind: Kind, subject: &str, text: String) -> Self {
-        Warning { kind, subject: Some(subject.to_owned()), text }
+        Warning { kind, subject: Some(subject.to_owned()), text, gap: None }
     }
 }
 
@@ -76,6 +93,18 @@ impl Warnings {
     /// Adds a warning about data that could not be read, unless it is already present.
     pub fn add(&mut self, text: String) {
         self.push(Warning::new(Kind::Incomplete, text));
+    }
+
+    #[doc(hidden)]
+    pub fn add_gaps(&mut self, gaps: impl IntoIterator<Item = Gap>) {
+        for gap in gaps {
+            self.push(Warning {
+                kind: Kind::Incomplete,
+                subject: None,
+                text: gap.to_string(),
+                gap: Some(gap),
+            });
+        }
     }
 
     #[doc(hidden)]

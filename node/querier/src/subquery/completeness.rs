@@ -1,5 +1,4 @@
-//! Warnings about stored data that a query result may be missing: days with an incomplete index, missing
-//! packs, and a chunk store that has not been scanned yet.
+//! Reads the gaps that a node's index records.
 //!
 //! Packs that are indexed but unreadable are reported by the scan that tries to read them.
 
@@ -8,6 +7,8 @@ use std::sync::Arc;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, Index, IndexError, TimeRange};
+
+use crate::gaps::{Cause, Days, Gap, Scope};
 
 /// The maximum number of a day's missing packs that a warning names. Further ones are only counted.
 const NAMED_MAX: usize = 3;
@@ -22,29 +23,9 @@ pub fn lacks(
     range: TimeRange,
     share: &TokenRangeSet,
 ) -> Result<Vec<String>, IndexError> {
-    if range.first > range.last {
-        return Ok(Vec::new());
-    }
-    let days = days(index, range)?;
-    let mut warnings = incomplete(index, &days)?;
-    for day in days {
-        let Some(open) = index.day(day)? else { continue };
-        let lost = open.lost()?.into_iter().map(|(_, object_key)| object_key);
-        let lost: Vec<String> = lost.filter(|key| concerns(key, tenants, share)).collect();
-        let named = lost.iter().take(NAMED_MAX);
-        warnings.extend(named.map(|key| {
-            format!(
-                "pack `{key}` is missing from the chunk store and no node has a copy; its lines are missing \
-                 from the results"
-            )
-        }));
-        if let Some(more @ 1..) = lost.len().checked_sub(NAMED_MAX) {
-            warnings.push(format!(
-                "{more} more packs of {day} are missing; their lines are missing from the results"
-            ));
-        }
-    }
-    Ok(warnings)
+    let scope = Scope { tenants: Some(tenants), time: range, ranges: share.clone() };
+
+    Ok(index_gaps(index, &scope, index.moment())?.iter().map(Gap::to_string).collect())
 }
 
 /// Returns warnings for the days of a range whose index is incomplete, and for days that may not be indexed at all.
@@ -52,45 +33,41 @@ pub fn lacks(
 /// # Errors
 /// The index cannot be read.
 pub fn incomplete_days(index: &Index, range: TimeRange) -> Result<Vec<String>, IndexError> {
-    incomplete(index, &days(index, range)?)
+    lacks(index, &[], range, &TokenRangeSet::all())
 }
 
-fn incomplete(index: &Index, days: &[Day]) -> Result<Vec<String>, IndexError> {
-    let mut warnings = Vec::new();
+/// The gaps of a read that began at a moment of the index. It blocks.
+pub(super) fn index_gaps(index: &Index, scope: &Scope<'_>, began: u64) -> Result<Vec<Gap>, IndexError> {
+    let of_day = |cause: Cause, day: Day| Gap::new(cause, Days::Listed([day.0].into()));
+    let mut gaps = Vec::new();
     if index.is_unsure() {
-        warnings.push(
-            "the node started without an index and has not been able to scan the chunk store yet; results \
-             may be incomplete"
-                .to_owned(),
-        );
+        gaps.push(Gap::new(Cause::NoIndex, Days::ALL));
     } else if index.is_search_due() {
-        warnings.push(
-            "the last nodes that indexed some packs may have left the cluster, and the chunk store has not \
-             been scanned yet; results may be incomplete"
-                .to_owned(),
-        );
+        gaps.push(Gap::new(Cause::UnscannedStore, Days::ALL));
     }
-    for day in days {
-        let Some(open) = index.day(*day)? else { continue };
+
+    for day in index.days()?.into_iter().filter(|day| scope.days().contains(&day.0)) {
+        let Some(open) = index.day(day)? else { continue };
         if open.is_incomplete()? {
-            warnings.push(format!(
-                "the index of {day} is incomplete until it is rebuilt; results may be missing entries of \
-                 that day"
-            ));
+            gaps.push(of_day(Cause::IncompleteIndex, day));
+        }
+
+        let mut packs = open.lost()?.into_iter().filter_map(|(_, key)| {
+            let mut gap = of_day(Cause::MissingPack, day).naming([&key]);
+            if let Some(name) = PackName::parse(&key) {
+                gap.tenant = Some(name.tenant.to_owned());
+                gap.ranges = name.span();
+            }
+            scope.overlap(gap)
+        });
+        gaps.extend(packs.by_ref().take(NAMED_MAX));
+        if let more @ 1.. = packs.count() {
+            gaps.push(of_day(Cause::MoreMissingPacks, day).naming([more]));
         }
     }
-    Ok(warnings)
-}
 
-fn days(index: &Index, range: TimeRange) -> Result<Vec<Day>, IndexError> {
-    let wanted = Day::of(range.first)..=Day::of(range.last);
-    Ok(index.days()?.into_iter().filter(|day| wanted.contains(day)).collect())
-}
-
-fn concerns(object_key: &str, tenants: &[Arc<str>], share: &TokenRangeSet) -> bool {
-    PackName::parse(object_key).is_none_or(|name| {
-        tenants.iter().any(|tenant| **tenant == *name.tenant) && !share.and(&name.span()).is_empty()
-    })
+    gaps.extend(index.completed_since(began).into_iter().map(|day| of_day(Cause::IncompleteIndex, day)));
+    Ok(gaps.into_iter().filter_map(|gap| scope.overlap(gap)).collect())
 }
 
 #[cfg(test)]

@@ -142,7 +142,10 @@ impl Responder<'_> {
                 return Ok(reply.send(encode(&FailureKind::of(&error))?).await?);
             }
         };
-        reply.send(encode(&Frame::<Q::Item>::Notes(notes.into_sent()))?).await?;
+
+        for sent in notes.into_sent_with_kinds() {
+            reply.send(encode(&Frame::<Q::Item>::Notes(sent))?).await?;
+        }
         for item in Q::items(found) {
             let item = encode(&Frame::Item(item))?;
             reply.send(compress_if_distant(&querier.env.exec, item, *round_trip).await).await?;

@@ -16,16 +16,18 @@ use std::future::Future;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use grapevine_base::runtime::exec::Lane;
+use grapevine_base::planted;
+use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::rpc::Method;
 use grapevine_logql::ast::LogExpr;
 use grapevine_macros::compile_once;
-use grapevine_storage::index::{Day, IndexError, TimeRange};
+use grapevine_storage::index::{Day, TimeRange};
 use tokio::time::Instant;
 
-use self::completeness::lacks;
+use self::completeness::index_gaps;
 use super::Querier;
+use super::gaps::{Cause, Days, Gap, Scope};
 use super::read_repair::Unconfirmed;
 use super::request::context::QueryContext;
 use super::response::diagnostics::QueryDiagnostics;
@@ -125,6 +127,12 @@ pub trait Subquery: Clone + Send + Sync + 'static {
     }
 }
 
+impl SubqueryContext {
+    fn scope(&self, time: TimeRange) -> Scope<'_> {
+        Scope { tenants: Some(&self.asker.tenants), time, ranges: self.share.clone() }
+    }
+}
+
 impl Querier {
     /// Runs read repair for a shard, and then executes a subquery on the local data.
     pub(crate) async fn read_shard<Q: Subquery>(
@@ -134,13 +142,16 @@ impl Querier {
         deadline: Instant,
         notes: &mut QueryDiagnostics,
     ) -> Result<Q::Found, QueryError> {
-        let (freshness, began) = (self.freshness(), Instant::now());
-        let why = freshness.unreadable(&piece.share).or_else(|| freshness.behind(&piece.unconfirmed));
-        if let Some(why) = why {
-            // The querying node sends no unconfirmed items if it has found no better replica.
-            let warning = freshness.unsynced_warning().filter(|_| piece.unconfirmed.is_empty());
-            notes.warnings.add(warning.ok_or(QueryError::Unlearnt(why))?);
+        let freshness = self.freshness();
+        let began = Instant::now();
+
+        // The querying node sends no unconfirmed items if it has found no better replica.
+        if let Some(why) = freshness.unreadable(&piece.share).or_else(|| freshness.behind(&piece.unconfirmed))
+            && !(piece.unconfirmed.is_empty() && freshness.unsynced_warning().is_some())
+        {
+            return Err(QueryError::Unlearnt(why));
         }
+
         let missing =
             freshness.catch_up_within(&piece.share, question.range(), &piece.unconfirmed, deadline).await;
         if !missing.is_empty()
@@ -150,17 +161,27 @@ impl Querier {
         }
         missing.into_iter().for_each(|text| notes.warnings.add(text));
 
-        // Copies may arrive or leave during the read.
-        let missing_copies = || freshness.missing_copies(&piece.share, question.range());
-        let missing_before = missing_copies();
+        let scope = piece.scope(question.range());
+        notes.warnings.add_gaps(self.reported_gaps(&scope));
         let found = self.read_own(question, piece, notes).await?;
-        missing_before.or_else(missing_copies).into_iter().for_each(|text| notes.warnings.add(text));
 
-        freshness.missing_days(question.range()).into_iter().for_each(|text| notes.warnings.add(text));
+        // Copies can go during the read. A change of the ring matters only if packs were released for it.
+        let mut later = self.reported_gaps(&scope);
+        later.retain(|gap| !matches!(gap.cause, Cause::Unsynced | Cause::NotAReplica));
+        notes.warnings.add_gaps(later);
         if freshness.has_released(&piece.share, began) {
             return Err(QueryError::Unlearnt("the node handed packs off during the query".to_owned()));
         }
         Ok(found)
+    }
+
+    fn reported_gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
+        let me = self.neighbours.get().map(|cluster| cluster.me());
+        let is_hidden = |gap: &Gap| gap.cause == Cause::NoRoom && planted::is("hides-waiting-copies");
+
+        let mut gaps = self.freshness().gaps(scope);
+        gaps.retain(|gap| me.as_ref().is_none_or(|me| gap.is_reported_by(me)) && !is_hidden(gap));
+        gaps
     }
 
     /// Executes a subquery on the local data, and adds warnings about stored data that may be missing.
@@ -185,12 +206,14 @@ impl Querier {
         began: u64,
         notes: &mut QueryDiagnostics,
     ) -> Result<(), QueryError> {
-        self.packs.damage().wal_warnings(range).into_iter().for_each(|text| notes.warnings.add(text));
-        if let Some(problem) =
-            self.metrics.problems.find(grapevine_base::telemetry::problems::INCOMPLETE_RESTORE, "")
-        {
-            notes.warnings.add(problem.description);
+        for loss in self.packs.damage().wal_losses(range) {
+            let days = Days::Span(loss.first.map(|time| Day::of(time).0), Some(Day::of(loss.last).0));
+            notes.warnings.add_gaps([Gap::new(Cause::DamagedWal, days).naming([loss.description()])]);
         }
+
+        let restore = lock(&self.unfinished_restore).clone();
+        notes.warnings.add_gaps(restore.and_then(|gap| piece.scope(range).overlap(gap)));
+
         let is_read = |tenant: &str, held: TimeRange| {
             piece.asker.tenants.iter().any(|read| **read == *tenant)
                 && held.first <= range.last
@@ -200,20 +223,9 @@ impl Querier {
 
         // Check after the read, so that days that it found corrupt are reported as incomplete.
         let index = self.index.clone();
-        let (asker, share) = (piece.asker.clone(), piece.share.clone());
-        let look = move || {
-            let mut missing = lacks(&index, &asker.tenants, range, &share)?;
-            let days = Day::of(range.first)..=Day::of(range.last);
-            missing.extend(index.completed_since(began).iter().filter(|day| days.contains(day)).map(|day| {
-                format!(
-                    "the index of {day} was rebuilt during this query; results may be missing entries of \
-                     that day"
-                )
-            }));
-            Ok::<_, IndexError>(missing)
-        };
-        let missing = self.env.exec.run(Lane::Disk, look).await?;
-        missing.into_iter().for_each(|text| notes.warnings.add(text));
+        let piece = piece.clone();
+        let look = move || index_gaps(&index, &piece.scope(range), began);
+        notes.warnings.add_gaps(self.env.exec.run(Lane::Disk, look).await?);
         Ok(())
     }
 }

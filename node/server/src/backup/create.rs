@@ -22,13 +22,14 @@ use super::manifest::{
     DAMAGED, Manifest, PACKS, Pack, STATE, Snapshot, is_content, pack_object, state_object,
 };
 use super::manifest_cache::ManifestCache;
+use super::marker;
 use super::prune::{await_deletions, prune, read_keys};
 use super::source::{
     ClusterInfo, Inventory, RunningNode, has_indexed_days, has_unflushed_lines, is_data_dir, is_moved,
     recorded_ranges, spooled_packs, wal_losses,
 };
 use super::state::{self, FILE_NAMES};
-use super::status::{RESTORE_MARKER, SECOND, Status};
+use super::status::{SECOND, Status};
 use crate::metadata::nodes::KNOWN_LOSSES;
 use crate::packs::listing;
 
@@ -249,12 +250,11 @@ async fn flush(
     options: &BackupOptions,
     report: &mut BackupReport,
 ) -> Result<bool> {
-    let marker = env.data_dir.join(RESTORE_MARKER);
-    if env.exec.run(Lane::Disk, move || marker.exists()).await {
-        report
-            .missing
-            .push("a restore of this node did not finish, so it may not have all of its packs".to_owned());
+    let dir = env.data_dir.clone();
+    if let Some(gap) = env.exec.run(Lane::Disk, move || marker::gap(&dir)).await {
+        report.missing.push(gap.to_string());
     }
+
     let cause = match node {
         Some(node) => match node.flush().await {
             Ok(is_in_sync) => return Ok(is_in_sync),

@@ -23,6 +23,7 @@ mod history;
 mod legacy;
 mod manifest;
 mod manifest_cache;
+mod marker;
 mod merge;
 mod missing;
 mod plan;

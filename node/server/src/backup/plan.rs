@@ -209,6 +209,14 @@ impl RestorePlan {
         Ok(())
     }
 
+    /// The last day of the lines that the restore is to bring back. What the snapshots lack can be of any past day.
+    pub(super) fn last_day(&self, now: i64) -> Option<Day> {
+        let days = self.packs.keys().filter_map(|key| PackName::parse(key)).map(|name| name.day);
+        let last = days.chain(self.lost_packs.keys().copied()).max()?;
+
+        Some(if self.missing.is_empty() { last } else { last.max(Day::of(now)).max(Day(self.days.taken_on)) })
+    }
+
     fn count_days(&mut self, Manifest { snapshot, packs, .. }: &Manifest) {
         let mut lines: BTreeMap<i32, u64> = BTreeMap::new();
         for (name, pack) in packs.iter().filter_map(|(key, pack)| Some((PackName::parse(key)?, pack))) {

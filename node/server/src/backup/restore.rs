@@ -1,8 +1,6 @@
 //! Restores the state files and packs of a plan into a stopped node, and indexes the packs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -29,12 +27,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
 use super::erase::{Erasure, Remainder};
 use super::manifest::pack_object;
+use super::marker::{self, RESTORE_MARKER};
 use super::merge::{MergeReport, merge_state};
 use super::missing;
 use super::plan::RestorePlan;
 use super::redundant::{keep_tombstones, replace_again};
 use super::revived::DayBefore;
-use super::status::{RESTORE_MARKER, Status};
+use super::status::Status;
 use super::trim::Trimmer;
 use crate::compactor::Compactor;
 use crate::metadata::nodes::CLUSTER_RESTORE;
@@ -76,7 +75,7 @@ impl RestoreReport {
 }
 
 /// Restores into `env.data_dir` and `store`. The node must be stopped. Its intact packs are kept, so an interrupted restore
-/// can be run again; until then, the node warns in every query that lines may be missing.
+/// can be run again; until then, queries of its days warn that lines may be missing.
 ///
 /// # Errors
 /// One of the stores is unavailable, or the node's disk cannot be written.
@@ -89,10 +88,11 @@ pub async fn restore(
     plan: RestorePlan,
 ) -> Result<RestoreReport> {
     let (dir, marker) = (env.data_dir.clone(), env.data_dir.join(RESTORE_MARKER));
+    let last_day = plan.last_day(env.clock.now());
     let begin = {
         let dir = dir.clone();
         let scope = plan.scope.clone();
-        move || write_marker(&dir, &scope)
+        move || marker::write(&dir, &scope, last_day)
     };
     let ends_warning =
         env.exec.run(Lane::Disk, begin).await.with_context(|| format!("create `{}`", marker.display()))?;
@@ -150,6 +150,7 @@ pub async fn restore(
         } else {
             RestoredDays { is_partial: true, ..RestoredDays::default() }
         };
+        let restored = RestoredDays { last_day: last_day.map(|day| day.0), ..restored };
         RESTORED_DAYS.write(env, restored).await.context("record the restored days")?;
         CLUSTER_RESTORE.write(env, env.seed).await.context("record the restore of the cluster")?;
     }
@@ -170,22 +171,6 @@ pub async fn restore(
     };
     env.exec.run(Lane::Disk, finish).await.context("finish the restore")?;
     Ok(report)
-}
-
-/// Records that a restore of this scope has begun. Returns whether it includes the one that was interrupted, if any. It blocks.
-fn write_marker(dir: &Path, scope: &str) -> std::io::Result<bool> {
-    let marker = dir.join(RESTORE_MARKER);
-    let earlier = durable::read(&marker, 4096)?;
-    let needed = if earlier.is_none_or(|earlier| earlier == scope.as_bytes()) { scope } else { "" };
-
-    // A write that is interrupted leaves another text, which stands for a full restore.
-    durable::create_dir_all(dir)?;
-    let mut file = std::fs::File::create(marker)?;
-    file.write_all(needed.as_bytes())?;
-    file.sync_all()?;
-    durable::sync_dir(dir)?;
-
-    Ok(needed == scope)
 }
 
 /// Returns whether the configured stores belong to another node, and records that.
@@ -450,20 +435,4 @@ async fn index_packs(
         REVIVED_PACKS.write(env, revived).await.context("record the restored duplicates")?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn only_the_same_or_a_full_restore_completes_an_interrupted_one() {
-        for (scopes, expected) in [
-            (["a", "a", ""], [true; 3]),
-            (["", "a", "a"], [true, false, false]),
-            (["a", "b", ""], [true, false, true]),
-        ] {
-            let dir = tempfile::tempdir().unwrap();
-
-            assert_eq!(scopes.map(|scope| super::write_marker(dir.path(), scope).unwrap()), expected);
-        }
-    }
 }

@@ -13,10 +13,13 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::{INCOMPLETE_RESTORE, Problem};
+use grapevine_querier::gaps::Gap;
 use grapevine_storage::durable;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::marker::{self, RESTORE_MARKER};
 
 /// Nanoseconds in a second. Times in a backup are whole seconds since 1970.
 pub(super) const SECOND: i64 = 1_000_000_000;
@@ -26,8 +29,6 @@ const STATUS_BYTES: usize = 4096;
 const CHECKSUM_DIGITS: usize = 16;
 /// The longest text in the status file, chosen so that all of them fit even if every byte is escaped.
 const TEXT_BYTES_MAX: usize = 640;
-/// Exists from the beginning of a restore until its end.
-pub(super) const RESTORE_MARKER: &str = "restore.incomplete";
 /// Holds eight random bytes that identify the last restore of a hub. Its sites then check which of their lines it has lost.
 pub(crate) const RESTORE_ID_FILE: &str = "restore.id";
 const STALE_BACKUP: &str = "stale_backup";
@@ -151,11 +152,12 @@ impl BackupMonitor {
         self.check(age_max).await;
     }
 
-    /// Rereads the files, which a command may have changed, and updates the problems and the metric.
-    pub(crate) async fn check(&self, age_max: Duration) {
+    /// Rereads the files, which a command may have changed, and updates the problems and the metric. Returns the gap of an
+    /// interrupted restore.
+    pub(crate) async fn check(&self, age_max: Duration) -> Option<Gap> {
         let (_file, dir) = (self.file.lock().await, self.env.data_dir.clone());
-        let read = move || (Status::read(&dir), dir.join(RESTORE_MARKER).exists());
-        let (read, is_half_restored) = self.env.exec.run(Lane::Disk, read).await;
+        let read = move || (Status::read(&dir), marker::gap(&dir));
+        let (read, restore_gap) = self.env.exec.run(Lane::Disk, read).await;
         let (status, known_for) = {
             let mut state = lock(&self.state);
             if read != state.last_read {
@@ -185,14 +187,15 @@ impl BackupMonitor {
         let failed =
             status.failure.as_ref().map(|failure| format!("the last backup needs attention: {failure}"));
         self.show(FAILED_BACKUP, failed.and_then(problem));
-        let half_restored = is_half_restored.then(|| Problem {
-            description: "a restore of this node did not finish: lines may be missing".to_owned(),
+        let half_restored = restore_gap.as_ref().map(|gap| Problem {
+            description: gap.to_string(),
             fix: format!(
                 "grapevine restore BACKUP # only if the backup is lost: rm {}/{RESTORE_MARKER}",
                 quote(&dir)
             ),
         });
         self.show(INCOMPLETE_RESTORE, half_restored);
+        restore_gap
     }
 
     fn show(&self, kind: &'static str, problem: Option<Problem>) {

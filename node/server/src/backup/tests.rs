@@ -445,7 +445,7 @@ async fn a_restored_request_is_held_only_if_a_surviving_store_has_later_matching
 }
 
 #[tokio::test]
-async fn a_node_warns_in_every_query_until_an_interrupted_restore_is_finished() {
+async fn a_node_warns_about_the_days_of_an_interrupted_restore_until_it_is_finished() {
     let (bed, place) = (node().await, BackupTarget::new());
     fill(&bed, &["1"]).await;
     place.take(&bed).await;
@@ -459,6 +459,11 @@ async fn a_node_warns_in_every_query_until_an_interrupted_restore_is_finished() 
 
     let half = Box::pin(Testbed::open(dir, NOW, flags)).await;
     assert!(warnings(&half).await.contains("restore of this node did not finish"));
+    let tomorrow = (NOW + crate::stores::tests::DAY).to_string();
+    let later = half
+        .get("/loki/api/v1/query", &[("query", r#"count_over_time({app=~".+"}[5m])"#), ("time", &tomorrow)])
+        .await;
+    assert!(later["status"] == "success" && later["warnings"].is_null(), "{later}");
     assert_eq!(problems(&half), ["incomplete_restore"]);
     assert!(!BackupTarget::new().take(&half).await.is_complete());
     let (whole, _) = place.restore_into(half, At::Latest).await;

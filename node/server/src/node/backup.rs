@@ -61,7 +61,8 @@ impl Node {
 
     /// Updates the problems about backups and restores.
     pub(crate) async fn check_backups(&self) {
-        self.backups.check(self.in_effect().housekeeping.backup_age_max.0).await;
+        let gap = self.backups.check(self.in_effect().housekeeping.backup_age_max.0).await;
+        self.querier.set_unfinished_restore(gap);
     }
 
     pub(super) async fn watch_backups(&self) {

@@ -12,6 +12,7 @@ use grapevine_base::telemetry::metrics::SettingLabel;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::Cluster;
 use grapevine_gossip::membership::State;
+use grapevine_querier::gaps::{Cause, Gap, Scope};
 use grapevine_storage::chunk_store::TierRole;
 use grapevine_storage::index::TimeRange;
 use tokio::sync::watch;
@@ -20,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Node;
 use crate::compactor::disk_eviction::{ClusterEviction, days_with_logs};
 use crate::metadata::nodes::members::Members;
-use crate::metadata::nodes::{KNOWN_LOSSES, LOST_DAYS, NodeRecord, NodeSettings, WaitingCopies};
+use crate::metadata::nodes::{EVICTED_DAYS, KNOWN_LOSSES, LOST_DAYS, NodeRecord, NodeSettings};
 use crate::packs::storage::Place;
 use crate::replication::rebalance::Rebalancer;
 use crate::replication::records::NodeRecords;
@@ -31,6 +32,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 const DIFFERING_SETTING: &str = "differing_setting";
 const MISSING_COPIES: &str = "missing_copies";
+const MAKE_ROOM: &str = "grapevine capacity # then start absent nodes, add one, or free disk space";
+const ACKNOWLEDGE: &str = "sudo grapevine restore --whole-cluster BACKUP # stop all nodes, and run it on each; without a \
+                           backup, or afterwards: grapevine damage acknowledge";
+const KEEP_MORE: &str = "grapevine capacity # to keep more days, add disk space";
 
 impl Node {
     /// Runs until it is dropped. It returns at once on a standalone node.
@@ -102,6 +107,7 @@ impl Node {
                 record.stores = self.mover.describe();
                 record.roster = cluster.roster().iter().map(ToString::to_string).collect();
                 record.awaited = placements.late_nodes().iter().map(ToString::to_string).collect();
+                record.set_forgotten(&members.forgotten, self.env.clock.now());
                 record.waiting = placements.waiting();
                 record.evicted_days.extend(lock(&placements.share).evicted_days());
                 record.has_left = state == Some(State::Left);
@@ -174,8 +180,7 @@ impl Node {
             self.apply_site_access(&members, cluster);
             self.housekeeper.expiry().storage.guard(Place::Primary, &self.store);
             self.report_differences(&members);
-            self.report_missing_copies(&records.placements().waiting());
-            self.report_losses(&members, cluster);
+            self.report_gaps(&records.placements().gaps(&Scope::of(TimeRange::ALL)), &members, cluster);
 
             let losses = records.known_losses();
             if saved_losses.as_ref() != Some(&losses)
@@ -210,38 +215,34 @@ impl Node {
         self.metrics.problems.replace(DIFFERING_SETTING, problems);
     }
 
-    fn report_missing_copies(&self, waiting: &WaitingCopies) {
-        let problem = waiting.describe(TimeRange::ALL).map(|days| {
-            let percent = 100.0 * waiting.ranges().fraction();
-            Problem {
-                description: format!("copies of {days} wait for room, in up to {percent:.1}% of the ring"),
-                fix: "grapevine capacity # then start absent nodes, add one, or free disk space".to_owned(),
-            }
-        });
-        self.metrics
-            .problems
-            .replace(MISSING_COPIES, problem.map(|problem| (String::new(), problem)).into_iter());
-    }
-
-    fn report_losses(&self, members: &Members, cluster: &Cluster) {
+    /// Reports the gaps that a command on this node can end.
+    fn report_gaps(&self, gaps: &[Gap], members: &Members, cluster: &Cluster) {
         let own = members.records.get(cluster.me());
-        let is_affected = own
-            .is_some_and(|own| !own.lost_days.is_empty() || own.evicted_days != own.acknowledged_days)
-            || own.is_some_and(|own| !members.returned_days(own, TimeRange::ALL).is_empty())
-            || !members.departed.is_empty();
-        let unrestored =
-            members.restore_warning().filter(|_| own.is_some_and(|own| !own.awaited_restores.is_empty()));
-        let fix =
-            "sudo grapevine restore --whole-cluster BACKUP # stop all nodes, and run it on each; without a \
-                   backup, or afterwards: grapevine damage acknowledge"
-                .to_owned();
-        let description = members
-            .loss_warning(TimeRange::ALL)
-            .or_else(|| members.eviction_warning(None, TimeRange::ALL))
-            .filter(|_| is_affected)
-            .or(unrestored);
-        let problem = description.map(|description| (String::new(), Problem { description, fix }));
-        self.metrics.problems.replace(LOST_DAYS, problem.into_iter());
+        let awaits_restores = own.is_some_and(|own| !own.awaited_restores.is_empty());
+        let lacks_days = !members.departed.is_empty()
+            || own.is_some_and(|own| {
+                !own.lost_days.is_empty()
+                    || own.evicted_days != own.acknowledged_days
+                    || members.returned_days(own).count() > 0
+            });
+
+        let mut problems =
+            BTreeMap::from([MISSING_COPIES, LOST_DAYS, EVICTED_DAYS].map(|kind| (kind, Vec::new())));
+        for gap in gaps {
+            let (kind, subject, fix) = match gap.cause {
+                Cause::NoRoom if gap.is_on(cluster.me()) => (MISSING_COPIES, "", MAKE_ROOM),
+                Cause::LostDisks if lacks_days => (LOST_DAYS, "lost_disks", ACKNOWLEDGE),
+                Cause::UnrestoredNodes if awaits_restores => (LOST_DAYS, "unrestored_nodes", ACKNOWLEDGE),
+                Cause::Evicted if lacks_days && gap.node.is_none() => (EVICTED_DAYS, "", KEEP_MORE),
+                _ => continue,
+            };
+            let problem = Problem { description: gap.to_string(), fix: fix.to_owned() };
+            problems.entry(kind).or_default().push((subject.to_owned(), problem));
+        }
+
+        for (kind, problems) in problems {
+            self.metrics.problems.replace(kind, problems.into_iter());
+        }
     }
 }
 

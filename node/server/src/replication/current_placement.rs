@@ -7,8 +7,10 @@ use std::time::Duration;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::rpc::capabilities::publishes_record;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
+use grapevine_querier::gaps::{Gap, Scope};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -16,6 +18,7 @@ use super::pack_sync::share::Share;
 use super::pack_sync::synced_ranges::SyncedRanges;
 use super::placement::Placement;
 use crate::metadata::nodes::WaitingCopies;
+use crate::metadata::nodes::gaps::{Evidence, gaps};
 use crate::metadata::nodes::members::Members;
 
 /// How long after its start a node waits to see the nodes that it knew before. Then it continues with those
@@ -125,6 +128,30 @@ impl Placements {
         let is_unknown = |peer: &Peer| publishes_record(peer) && !members.records.contains_key(&peer.id);
 
         !placement.is_active(placement.me()) && placement.live_peers().any(is_unknown)
+    }
+
+    /// The lines in a scope that the cluster or one of its nodes may lack.
+    pub(crate) fn gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
+        // The list of forgotten nodes follows a few seconds after the wait for a node has ended.
+        let expected = self.cluster.unheard();
+        let placement = self.now();
+        let me = placement.me();
+        let mut forgotten = self.cluster.roster();
+        forgotten
+            .retain(|node| node != me && placement.view().peer(node).is_none() && !expected.contains(node));
+
+        let synced = lock(&self.synced).kept.clone();
+        let evidence = Evidence {
+            me,
+            members: &self.members(),
+            has_own_store: self.cluster.has_own_store(),
+            kept: placement.kept().clone(),
+            synced: synced.unwrap_or_else(|| TokenRangeSet::of([])),
+            waiting: self.waiting(),
+            forgotten,
+            awaits_records: self.awaits_records(),
+        };
+        gaps(&evidence, scope)
     }
 
     pub(crate) fn members(&self) -> Arc<Members> {

@@ -12,6 +12,7 @@ use grapevine_cluster::rpc::capabilities::publishes_record;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
+use grapevine_querier::gaps::{Cause, Gap, Scope};
 use grapevine_storage::index::{Day, TimeRange};
 
 use super::placement::Placement;
@@ -79,6 +80,7 @@ impl NodeRecords {
                 let others = members.records.iter().filter(|(node, _)| *node != me && !is_late);
                 record.awaited_restores =
                     others.map(|(node, record)| (node.to_string(), record.restore_id)).collect();
+                record.restored_until = restored.last_day;
                 let is_repaired = |day: &i32| {
                     restored.repairs(me.as_str(), record, *day) || planted::is("restore-clears-losses")
                 };
@@ -95,13 +97,17 @@ impl NodeRecords {
 
     /// Describes the data of which the cluster may have no copy, until it is restored or acknowledged.
     pub(crate) fn known_losses(&self) -> Vec<String> {
-        let members = self.placements().members();
-        let losses = [
-            members.loss_warning(TimeRange::ALL),
-            members.restore_warning(),
-            self.replication.owners.lost_replicas_warning(),
-        ];
-        losses.into_iter().flatten().filter(|_| !planted::is("hides-loss-in-backup")).collect()
+        let is_loss = |gap: &&Gap| {
+            matches!(gap.cause, Cause::LostDisks | Cause::UnrestoredNodes | Cause::ForgottenNodes)
+                && !planted::is("hides-loss-in-backup")
+        };
+
+        self.placements()
+            .gaps(&Scope::of(TimeRange::ALL))
+            .iter()
+            .filter(is_loss)
+            .map(Gap::to_string)
+            .collect()
     }
 
     /// Exchanges the records with all live nodes.

@@ -3,7 +3,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
 use grapevine_gossip::ring::{NodeId, RingHash};
@@ -56,34 +55,6 @@ impl ReplicaState {
             *noted = Some(placement.clone());
         }
         placement
-    }
-
-    /// The warning for queries if all disks that hold some packs may have dropped out of the ring.
-    pub(crate) fn lost_replicas_warning(&self) -> Option<String> {
-        let members = self.placements.members();
-        // The list of forgotten nodes follows a few seconds after the wait for a node has ended.
-        let expected = self.cluster.unheard();
-        let view = self.cluster.view();
-        let mut lost = self.cluster.roster();
-        lost.retain(|node| {
-            node != self.cluster.me() && view.peer(node).is_none() && !expected.contains(node)
-        });
-
-        // During a move to a shared store, nodes still have packs on their own disks.
-        lost.retain(|node| {
-            self.cluster.has_own_store()
-                || members.records.get(node).is_some_and(|record| !record.stored_days.is_empty())
-        });
-        let names: Vec<String> = lost.iter().map(|name| format!("`{name}`")).collect();
-        let may_be_lost = members.depends_on(&lost)
-            || (planted::is("counts-forgotten-nodes") && names.len() >= self.cluster.replication_factor());
-        may_be_lost.then(|| {
-            format!(
-                "the nodes {} dropped out of the ring; results may be missing entries that only they stored \
-                 (see `grapevine doctor`)",
-                names.join(", ")
-            )
-        })
     }
 
     /// Records that a node has stored all its fragments, under this ring, of a push that this node

@@ -136,7 +136,12 @@ impl Damage {
 
     /// The warnings for a query whose time range may contain lost WAL records.
     pub fn wal_warnings(&self, range: TimeRange) -> Vec<String> {
-        lock(&self.wal).values().filter(|loss| loss.affects(range)).map(WalLoss::description).collect()
+        self.wal_losses(range).iter().map(WalLoss::description).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn wal_losses(&self, range: TimeRange) -> Vec<WalLoss> {
+        lock(&self.wal).values().filter(|loss| loss.affects(range)).cloned().collect()
     }
 
     /// Whether there is a WAL loss of which other replicas hold every record.

@@ -15,9 +15,11 @@ pub struct WalLoss {
     /// The number of lost bytes, if it is known.
     pub(crate) bytes: Option<u64>,
     /// The earliest timestamp that a lost entry can have, in nanoseconds, if there is a limit.
-    pub(crate) first: Option<i64>,
+    #[doc(hidden)]
+    pub first: Option<i64>,
     /// The latest timestamp that a lost entry can have, in nanoseconds.
-    pub(crate) last: i64,
+    #[doc(hidden)]
+    pub last: i64,
     /// Whether a lost record may have had no copy on another node.
     pub(crate) has_sole_copy: bool,
     /// Whether the other replicas have resent the records.

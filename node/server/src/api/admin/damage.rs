@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::codec::error::ApiError;
 use crate::api::state::ApiState;
-use crate::metadata::nodes::LOST_DAYS;
+use crate::metadata::nodes::{EVICTED_DAYS, LOST_DAYS};
 use crate::replication::Replication;
 use crate::replication::records::NodeRecords;
 
@@ -39,8 +39,10 @@ impl FromRef<ApiState> for Registry {
 }
 
 impl Registry {
-    fn lost_days(&self) -> Option<String> {
-        Some(self.metrics.problems.find(LOST_DAYS, "")?.description)
+    fn describe(&self, kind: &str) -> Option<String> {
+        let problems = self.metrics.problems.all().remove(kind)?;
+
+        problems.into_values().map(|problem| problem.description).reduce(|all, next| format!("{all}; {next}"))
     }
 
     async fn give_up_held_deletes(&self) -> anyhow::Result<()> {
@@ -67,7 +69,7 @@ pub struct DamageResponse {
 
 /// `GET /damage`
 pub(crate) async fn list(State(registry): State<Registry>) -> Result<Response, ApiError> {
-    respond(&DamageResponse { report: registry.damage.report(), lost_days: registry.lost_days() })
+    respond(&DamageResponse { report: registry.damage.report(), lost_days: registry.describe(LOST_DAYS) })
 }
 
 fn respond(response: &DamageResponse) -> Result<Response, ApiError> {
@@ -77,7 +79,7 @@ fn respond(response: &DamageResponse) -> Result<Response, ApiError> {
 
 /// `POST /damage/acknowledge`: accepts all current damage as permanent, and lists it.
 pub(crate) async fn acknowledge(State(registry): State<Registry>) -> Result<Response, ApiError> {
-    let lost_days = registry.lost_days();
+    let lost_days = registry.describe(LOST_DAYS).or_else(|| registry.describe(EVICTED_DAYS));
     let mut saved = registry.damage.acknowledge().await.map_err(anyhow::Error::from);
     if let Some(records) = &registry.records {
         saved = saved.and(Box::pin(records.acknowledge()).await);

@@ -5,6 +5,7 @@ use grapevine_cluster::capacity::members;
 use grapevine_cluster::reporting::status::Holds;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::{NodeId, Ring};
+use grapevine_querier::gaps::{Cause, Scope};
 use grapevine_storage::index::TimeRange;
 
 use super::ring::size;
@@ -18,11 +19,12 @@ pub(super) async fn ensure_room(node: &Node) -> Result<()> {
     };
     let placement = replication.placement();
     let (before, me) = (placement.ring(), cluster.me());
-    let waiting = node
-        .records
-        .iter()
-        .flat_map(|records| records.placements().members().waiting_replicas(TimeRange::ALL));
-    if let Some(id) = waiting.map(|(id, _)| id).find(|id| id != me && placement.is_live(id)) {
+
+    let gaps = Vec::from_iter(
+        node.records.iter().flat_map(|records| records.placements().gaps(&Scope::of(TimeRange::ALL))),
+    );
+    let mut others = placement.live_peers().map(|peer| &peer.id);
+    if let Some(id) = others.find(|id| gaps.iter().any(|gap| gap.cause == Cause::NoRoom && gap.is_on(id))) {
         bail!(
             "node `{id}` has no room for the copies that it should have; add a node or free disk space first"
         );

@@ -1,21 +1,19 @@
 //! Finds the days of which no copy may be left, from the days and token ranges in the node records. It does no I/O.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
-use grapevine_storage::index::{Day, TimeRange};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::members::Members;
-use super::{NodeRecord, Shortfall, WaitingCopies};
+use super::{NodeRecord, Shortfall};
 
 /// Which of its token ranges a node lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Lack {
+pub(super) struct Lack {
     lost: bool,
     current: bool,
     /// Whether `current` leaves out the ranges in which the node only stands in for others.
@@ -34,21 +32,7 @@ impl PartialEq for OverlapCache {
     }
 }
 
-impl WaitingCopies {
-    /// Names those of the days that are in a time range.
-    pub(crate) fn describe(&self, range: TimeRange) -> Option<String> {
-        describe(&within(&self.days, range).collect())
-    }
-}
-
 impl Members {
-    /// The nodes that have no room for days of a time range, each with the token ranges that it lacks.
-    pub(crate) fn waiting_replicas(&self, range: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
-        let waiting =
-            self.records.iter().filter(|(_, record)| within(&record.waiting.days, range).next().is_some());
-        waiting.map(|(node, record)| (node.clone(), record.waiting.ranges())).collect()
-    }
-
     /// The lowest number of copies that a line in these ranges has. A copy that waits in place of a lost or forgotten one is
     /// already counted as missing there.
     pub(crate) fn copies_within(&self, ranges: &TokenRangeSet) -> usize {
@@ -123,59 +107,9 @@ impl Members {
         ))
     }
 
-    /// The nodes that lack days of a range which are still stored, starting with the one that has evicted the latest day.
-    pub(crate) fn evicted_by(&self, range: TimeRange) -> Vec<NodeId> {
-        let latest = |record: &NodeRecord| {
-            within(&record.evicted_days, range).filter(|day| self.is_stored(*day)).max()
-        };
-        let nodes = self.records.iter().filter_map(|(node, record)| Some((Reverse(latest(record)?), node)));
-        nodes.collect::<BTreeSet<_>>().into_iter().map(|(_, node)| node.clone()).collect()
-    }
-
-    /// Warns about the days of a range that the cluster or `reader` has only in part. A day that all nodes
-    /// have evicted is simply gone.
-    pub(crate) fn eviction_warning(&self, reader: Option<&NodeId>, range: TimeRange) -> Option<String> {
-        let is_evicted_here = |day: &i32| {
-            reader.and_then(|node| self.records.get(node)).is_some_and(|own| own.evicted_days.contains(day))
-        };
-        let mut days: BTreeSet<i32> = self
-            .all()
-            .flat_map(|(_, record)| {
-                within(&record.evicted_days, range).filter(|day| !record.acknowledged_days.contains(day))
-            })
-            .collect();
-        // If all replicas have evicted a day, a node that takes their ranges over lacks it too.
-        days.retain(|day| self.is_stored(*day) && (is_evicted_here(day) || !self.is_replicated(*day)));
-        days.extend(self.records.values().flat_map(|record| self.returned_days(record, range)));
-        for record in self.records.values() {
-            days.extend(within(&record.unfinished_evictions(), range));
-        }
-
-        Some(format!(
-            "some nodes have evicted {} to free disk space; results may be missing entries of that time",
-            describe(&days)?
-        ))
-    }
-
-    /// The days of a range that a node has seen gone from all nodes, and of which some node has lines again.
-    pub(crate) fn returned_days(&self, record: &NodeRecord, range: TimeRange) -> Vec<i32> {
-        let is_stored = |day: &i32| self.records.values().any(|other| other.stored_days.contains(day));
-
-        within(&record.gone_days, range).filter(is_stored).collect()
-    }
-
-    /// Warns about the days of a range that were on lost disks, if so many nodes lack them that no copy may be left.
-    pub(crate) fn loss_warning(&self, range: TimeRange) -> Option<String> {
-        let mut days: BTreeSet<i32> =
-            self.all().flat_map(|(_, record)| within(&record.lost_days, range)).collect();
-        days.retain(|day| !self.is_replicated(*day));
-        let nodes: BTreeSet<String> =
-            days.iter().flat_map(|day| self.lacking(*day).into_keys()).map(|node| node.to_string()).collect();
-        Some(format!(
-            "entries of {} may be missing, because `{}` lost their data at the same time; restore those days from a backup",
-            describe(&days)?,
-            Vec::from_iter(nodes).join("`, `")
-        ))
+    /// The days that a node has seen gone from all nodes, and of which some node has lines again.
+    pub(crate) fn returned_days<'a>(&'a self, record: &'a NodeRecord) -> impl Iterator<Item = i32> {
+        self.records.values().flat_map(|other| record.gone_days.intersection(&other.stored_days)).copied()
     }
 
     /// Whether no token range lacks a day on all its replicas.
@@ -309,7 +243,7 @@ impl Members {
                 .any(|record| record.has_shared_store || record.stored_days.contains(&day))
     }
 
-    fn lacking(&self, day: i32) -> Lacking {
+    pub(super) fn lacking(&self, day: i32) -> Lacking {
         let lack = |(node, record): (&NodeId, &NodeRecord)| {
             let lost = record.lost_days.contains(&day);
             let current = record.evicted_days.contains(&day)
@@ -321,7 +255,7 @@ impl Members {
         self.all().filter_map(lack).collect()
     }
 
-    fn all(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
         self.records.iter().chain(&self.departed)
     }
 }
@@ -330,15 +264,6 @@ fn hash(ranges: &[(u64, u64)]) -> u64 {
     let tokens = TokenRangeSet::of_arcs(ranges).arcs().into_iter().flat_map(<[u64; 2]>::from);
 
     xxh3_64(&Vec::from_iter(tokens.flat_map(u64::to_le_bytes)))
-}
-
-fn within(days: &BTreeSet<i32>, range: TimeRange) -> impl Iterator<Item = i32> {
-    days.range(Day::of(range.first).0..).copied().take_while(move |day| *day <= Day::of(range.last).0)
-}
-
-fn describe(days: &BTreeSet<i32>) -> Option<String> {
-    let (first, last) = (Day(*days.first()?), Day(*days.last()?));
-    Some(if first == last { first.to_string() } else { format!("{first} to {last}") })
 }
 
 /// The highest number of the sets that have one token.
@@ -359,16 +284,19 @@ fn deepest_overlap(sets: Vec<TokenRangeSet>) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use grapevine_querier::gaps::Cause;
+    use grapevine_storage::index::TimeRange;
 
-    use super::{Members, NodeId, NodeRecord, TimeRange, TokenRangeSet};
+    use super::{Members, NodeId, NodeRecord, TokenRangeSet};
+    use crate::metadata::nodes::gaps::tests::found;
 
-    fn name(n: u64) -> NodeId {
+    pub(crate) fn name(n: u64) -> NodeId {
         format!("n{n}").parse().unwrap()
     }
 
     /// Nine nodes that store day 0. Any three neighbors share one token.
-    fn nine() -> Members {
+    pub(crate) fn nine() -> Members {
         let record = |n: u64| NodeRecord {
             stored_days: [0].into(),
             ranges: Some((n..n + 3).map(|token| (token % 9, token % 9)).collect()),
@@ -405,7 +333,7 @@ mod tests {
             }
             let is_lost = (0..9).any(|n| (n..n + 3).all(has));
             assert_eq!(
-                (members.loss_warning(TimeRange::ALL).is_some(), members.has_copy_of(0)),
+                (!found(&members, Cause::LostDisks, TimeRange::ALL).is_empty(), members.has_copy_of(0)),
                 (is_lost, !is_lost),
                 "{subset:b}"
             );
@@ -542,7 +470,7 @@ mod tests {
             (record.has_shared_store, record.stored_days) = (true, [].into());
             record.evicted_days.extend((n < 3).then_some(0));
         }
-        assert!(members.eviction_warning(None, TimeRange::ALL).is_some());
+        assert!(found(&members, Cause::Evicted, TimeRange::ALL).iter().any(|gap| gap.node.is_none()));
     }
 
     #[test]

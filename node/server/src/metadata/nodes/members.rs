@@ -112,13 +112,6 @@ impl Members {
         };
         self.records.iter().filter(is_awaited).map(|(node, _)| node.as_str()).collect()
     }
-
-    pub(crate) fn restore_warning(&self) -> Option<String> {
-        let nodes = self.unrestored().join("`, `");
-        (!nodes.is_empty()).then(|| {
-            format!("restored entries may be missing, because the cluster was restored without `{nodes}`")
-        })
-    }
 }
 
 /// The nodes outside the largest group with equal values.

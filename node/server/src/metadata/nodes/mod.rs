@@ -2,6 +2,7 @@
 //! those of nodes that are down.
 
 mod copies;
+pub(crate) mod gaps;
 pub(crate) mod members;
 pub(crate) mod restored;
 
@@ -18,6 +19,7 @@ use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::Deletable;
+use grapevine_storage::index::Day;
 use serde::{Deserialize, Serialize};
 
 use super::saved::{Entry, Name};
@@ -30,6 +32,11 @@ pub(crate) const KNOWN_LOSSES: StateFile<Vec<String>> = StateFile::json("cluster
 
 /// The kind of the problem that names the days without a copy.
 pub(crate) const LOST_DAYS: &str = "lost_days";
+/// The same for the days that eviction has left incomplete.
+pub(crate) const EVICTED_DAYS: &str = "evicted_days";
+
+/// How far in the future an unflushed line is assumed to be at most, in nanoseconds.
+const FUTURE_MAX: i64 = 3600 * 1_000_000_000;
 
 /// What a node publishes. It is encoded as JSON, so that later releases can add fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -100,6 +107,9 @@ pub(crate) struct NodeRecord {
     /// The forgotten nodes whose lines the members have copied again, each with the time of its last record.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) replaced: BTreeMap<String, i64>,
+    /// The forgotten nodes, each with the last day of which it can have lines from the cluster.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) forgotten_on: BTreeMap<String, i32>,
     /// The former members whose losses an operator has acknowledged on this node, each with its last incarnation.
     pub(crate) acknowledged: BTreeMap<String, u64>,
     /// The content of [`CLUSTER_RESTORE`].
@@ -108,6 +118,9 @@ pub(crate) struct NodeRecord {
     pub(crate) partial_restore_id: u64,
     /// The nodes that must be restored with this one, each with the `restore_id` that it had before.
     pub(crate) awaited_restores: BTreeMap<String, u64>,
+    /// The last day of that restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) restored_until: Option<i32>,
     #[serde(skip_serializing_if = "StoreUse::is_empty")]
     pub(crate) stores: StoreUse,
 }
@@ -141,6 +154,16 @@ impl NodeRecord {
             self.lost_days.append(&mut self.stored_days);
         }
         self.former_ranges.clear();
+    }
+
+    /// Dates the nodes that have just been forgotten. The stored days count too, because the clock may be behind.
+    pub(crate) fn set_forgotten(&mut self, nodes: &BTreeSet<NodeId>, now: i64) {
+        let today = Day::of(now.saturating_add(FUTURE_MAX)).0;
+        let today = self.stored_days.last().map_or(today, |last| today.max(*last));
+        let dated =
+            |node: &NodeId| (node.to_string(), *self.forgotten_on.get(node.as_str()).unwrap_or(&today));
+
+        self.forgotten_on = nodes.iter().map(dated).collect();
     }
 
     /// Records that the node has synchronized these token ranges.

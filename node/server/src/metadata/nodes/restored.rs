@@ -19,6 +19,8 @@ pub(crate) struct RestoredDays {
     pub(crate) taken_on: i32,
     /// Whether the restore was incomplete.
     pub(crate) is_partial: bool,
+    /// The last day that it was to bring back, whether or not it was complete.
+    pub(crate) last_day: Option<i32>,
 }
 
 impl RestoredDays {
@@ -47,7 +49,7 @@ mod tests {
         let restored = RestoredDays {
             lines: [("a".to_owned(), [(1, 10), (2, 10), (3, 10)].into())].into(),
             taken_on: 3,
-            is_partial: false,
+            ..RestoredDays::default()
         };
         let repaired = |backed_up_lines| {
             let record = NodeRecord { backed_up_lines, ..NodeRecord::default() };

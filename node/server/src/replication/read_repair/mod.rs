@@ -5,13 +5,13 @@
 //! those that a replica missed. The replica usually has most of them by the time it reads, and fetches the
 //! rest. It rejects a subquery for token ranges whose pack sync has not finished, unless no replica is better.
 
-mod absent_nodes;
 pub(super) mod catch_up;
 pub(super) mod handoff;
 pub(super) mod single_flight;
 pub(super) mod unserved_ranges;
 pub(super) mod verify_unconfirmed;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -31,6 +31,7 @@ use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_querier::frontend::shard_assignment::ShardAssigner;
+use grapevine_querier::gaps::{Cause, Days, Gap, Scope};
 use grapevine_querier::read_repair::{
     Moment, ReadRepair, Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, Unconfirmed, UnconfirmedItem,
     UnconfirmedSet,
@@ -134,7 +135,9 @@ impl ReadRepair for ClusterReadRepair {
         unconfirmed: &[Unconfirmed],
         deadline: Instant,
     ) -> Vec<String> {
-        self.catch_up_within(share, TimeRange::ALL, unconfirmed, deadline).await
+        let mut warnings = self.catch_up_within(share, TimeRange::ALL, unconfirmed, deadline).await;
+        warnings.extend(self.texts(share, TimeRange::ALL, &[Cause::NotAReplica, Cause::ForgottenNodes]));
+        warnings
     }
 
     async fn catch_up_within(
@@ -144,11 +147,8 @@ impl ReadRepair for ClusterReadRepair {
         unconfirmed: &[Unconfirmed],
         deadline: Instant,
     ) -> Vec<String> {
-        let mut warnings = self.0.catch_up.catch_up(unconfirmed, range, deadline).await;
+        let warnings = self.0.catch_up.catch_up(unconfirmed, range, deadline).await;
         self.0.catch_up.unserved.index(share, range, deadline).await;
-
-        warnings.extend(self.0.unconfirmed_collector.foreign_shard_warning(share));
-        warnings.extend(self.0.owners.lost_replicas_warning());
         warnings
     }
 
@@ -176,18 +176,13 @@ impl ReadRepair for ClusterReadRepair {
         let me = self.0.owners.cluster.me();
         let may_serve = self.0.owners.placements.knows_delete_requests() && !planted::is("waits-for-copies");
 
-        may_serve.then(|| format!("node `{me}` has not finished pack sync; results may be missing entries"))
+        may_serve.then(|| Gap::new(Cause::Unsynced, Days::ALL).on(me, TokenRangeSet::all()).to_string())
     }
 
-    fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
-        let members = self.0.owners.placements.members();
-        let syncing = members.records.iter().filter(|(_, record)| record.is_syncing);
-
-        syncing
-            .filter_map(|(node, record)| {
-                Some((node.clone(), TokenRangeSet::of_arcs(record.ranges.as_ref()?)))
-            })
-            .collect()
+    fn gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
+        let mut gaps = self.0.owners.placements.gaps(scope);
+        gaps.retain(|gap| !(is_about_absent_nodes(gap) && planted::is("ignores-awaited-nodes")));
+        gaps
     }
 
     fn has_released(&self, share: &TokenRangeSet, since: Instant) -> bool {
@@ -195,40 +190,41 @@ impl ReadRepair for ClusterReadRepair {
     }
 
     fn evicted_by(&self, range: TimeRange) -> Vec<NodeId> {
-        if planted::is("ignores-evictions") {
-            return Vec::new();
-        }
-        self.0.owners.placements.members().evicted_by(range)
-    }
+        let mut gaps = self.gaps(&Scope::of(range));
+        gaps.retain(|gap| matches!(gap.cause, Cause::Evicted | Cause::AcknowledgedEviction));
+        gaps.sort_by_key(|gap| Reverse(gap.days.bounds()[1]));
 
-    fn waiting_replicas(&self, range: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
-        self.0.owners.placements.members().waiting_replicas(range)
+        let mut seen = BTreeSet::new();
+        gaps.into_iter()
+            .filter_map(|gap| gap.node?.parse().ok())
+            .filter(|node: &NodeId| seen.insert(node.clone()))
+            .collect()
     }
 
     fn missing_copies(&self, share: &TokenRangeSet, range: TimeRange) -> Option<String> {
-        let waiting = self.0.owners.placements.waiting();
-        let days = waiting.describe(range).filter(|_| !planted::is("hides-waiting-copies"))?;
-        let me = self.0.owners.cluster.me();
-
-        let warning =
-            format!("node `{me}` has no room for its copies of {days}; results may be missing entries");
-        (!waiting.ranges().and(share).is_empty()).then_some(warning)
+        self.texts(share, range, &[Cause::NoRoom]).pop()
     }
 
     fn missing_days(&self, range: TimeRange) -> Vec<String> {
-        let members = self.0.owners.placements.members();
-        let evicted = members.eviction_warning(Some(self.0.owners.cluster.me()), range);
-        evicted
-            .filter(|_| !planted::is("ignores-evictions"))
-            .into_iter()
-            .chain(members.loss_warning(range).filter(|_| !planted::is("ignores-lost-disks")))
-            .chain(members.restore_warning())
-            .collect()
+        self.texts(&TokenRangeSet::all(), range, &[Cause::Evicted, Cause::LostDisks, Cause::UnrestoredNodes])
     }
 
     fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
         self.0.catch_up.behind(unconfirmed)
     }
+}
+
+impl ClusterReadRepair {
+    /// This node's warnings with some causes, for the released methods that return texts.
+    fn texts(&self, share: &TokenRangeSet, range: TimeRange, causes: &[Cause]) -> Vec<String> {
+        let mut gaps = self.gaps(&Scope { ranges: share.clone(), ..Scope::of(range) });
+        gaps.retain(|gap| causes.contains(&gap.cause) && gap.is_reported_by(self.0.owners.cluster.me()));
+        gaps.iter().map(Gap::to_string).collect()
+    }
+}
+
+fn is_about_absent_nodes(gap: &Gap) -> bool {
+    matches!(gap.cause, Cause::AbsentNodes | Cause::UnknownMembers)
 }
 
 fn with_texts((unconfirmed, warnings): (Vec<Unconfirmed>, Warnings)) -> UnconfirmedSet {
@@ -264,7 +260,15 @@ impl UnconfirmedCollector {
             readers: readers.iter().map(|(reader, share)| (reader.to_string(), share.arcs())).collect(),
             most: UNCONFIRMED_MAX as u32 + 1,
         };
-        let mut warnings = absent_nodes::warnings(&self.owners, range);
+
+        // After a power cut, gossip has only the nodes that have booted. A new disk learns of the others from the records.
+        let mut warnings = Warnings::default();
+        if !planted::is("ignores-awaited-nodes") {
+            let placements = &self.owners.placements;
+            placements.members().awaited_by_others().for_each(|node| warnings.add_unreachable(node));
+            warnings.add_gaps(placements.gaps(&Scope::of(range)).into_iter().filter(is_about_absent_nodes));
+        }
+
         let peers = placement.live_or_unplaced_peers().collect();
         let (own, theirs) = self.collect(message, peers, deadline, &mut warnings).await;
         let theirs = join_all(theirs.into_iter().map(|(peer, answer)| async move {
@@ -511,19 +515,6 @@ impl UnconfirmedCollector {
             self.owners.placement().is_cut_off() && !self.owners.placements.knows_delete_requests();
 
         (is_unsynced || may_lack_deletes).then(|| "the node has not finished pack sync".to_owned())
-    }
-
-    /// The warning for a shard with streams that this node does not keep. That happens if their replicas are
-    /// down, or if the querying node has a different membership view.
-    fn foreign_shard_warning(&self, share: &TokenRangeSet) -> Option<String> {
-        let placement = self.owners.placement();
-        let me = placement.me();
-        (!placement.kept().covers(share)).then(|| {
-            format!(
-                "node `{me}` was queried for streams of which it is not a replica; results may be missing \
-                 older entries"
-            )
-        })
     }
 }
 

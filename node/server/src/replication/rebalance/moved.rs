@@ -13,6 +13,7 @@ use grapevine_cluster::rpc::methods::MOVED_PACKS;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::packs::pack_name::PackName;
+use grapevine_querier::gaps::{Cause, Scope};
 use grapevine_storage::index::{Day, DayIndex, IndexError, PackId, TimeRange};
 use tokio::time::Instant;
 
@@ -63,7 +64,11 @@ impl MovedPacks {
         let owners = &self.sync.owners;
         let has_all_nodes = !placement.is_any_away()
             && owners.cluster.unheard().is_empty()
-            && owners.lost_replicas_warning().is_none();
+            && owners
+                .placements
+                .gaps(&Scope::of(TimeRange::ALL))
+                .iter()
+                .all(|gap| gap.cause != Cause::ForgottenNodes);
         has_all_nodes
             && placement.outdated_peer().is_none()
             && owners.placement().hash() == placement.hash()

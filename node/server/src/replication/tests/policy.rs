@@ -6,12 +6,14 @@ use std::time::Duration;
 use grapevine_base::config::Config;
 use grapevine_base::config::units::{ByteSize, Period};
 use grapevine_base::disk::Watermark;
+use grapevine_querier::gaps::Cause;
 use grapevine_storage::chunk_store::{ChunkStore, StoreOptions};
 use grapevine_storage::index::{Day, TimeRange};
 
 use super::{NOW, STREAMS, Trio, in_packs, stored};
 use crate::backup::{BackupOptions, RestoreOptions};
 use crate::metadata::nodes::CLUSTER_RESTORE;
+use crate::metadata::nodes::gaps::tests::found;
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::testbed::{SECOND, Testbed};
@@ -63,6 +65,13 @@ async fn with_two_copies() -> Trio {
     })
     .await;
     trio
+}
+
+/// The warnings of an alert rule that runs days after the lines were stored.
+async fn later_warnings(trio: &Trio, n: usize) -> String {
+    let parameters = [("query", r#"count_over_time({app=~".+"}[5m])"#), ("time", &LATER.to_string())];
+
+    trio.bed(n).get("/loki/api/v1/query", &parameters).await["warningDetails"].to_string()
 }
 
 fn storing(members: &Members) -> usize {
@@ -139,10 +148,11 @@ async fn an_evicted_day_is_complete_or_has_a_warning_or_is_gone() {
             .node
             .metrics
             .problems
-            .find("lost_days", "")
+            .find("evicted_days", "")
             .is_some_and(|problem| problem.description.contains("2026-11-26"))
     })
     .await;
+    assert!(trio.bed(1).get("/damage", &[]).await["lost_days"].is_null(), "an eviction is no damage");
     let replication = trio.bed(1).node.replication.as_ref().unwrap();
     replication.pack_sync.sync_with_all(&replication.placement(), 2).await.unwrap();
     assert_eq!(in_packs(&trio.bed(1).node), 0, "the periodic sync skips an evicted day");
@@ -179,7 +189,10 @@ async fn empty_disks_are_reported_only_if_they_may_have_held_all_copies() {
     }
     trio.until_members("the loss", |members| !members.is_replicated(Day::of(NOW).0)).await;
     assert!(trio.result(0).await.1.contains("entries of 2026-11-26 may be missing, because `n1`, `n2`"));
-    trio.until("the problem", |_| trio.bed(1).node.metrics.problems.find("lost_days", "").is_some()).await;
+    trio.until("the problem", |_| {
+        trio.bed(1).node.metrics.problems.find("lost_days", "lost_disks").is_some()
+    })
+    .await;
     trio.bed(1).call("POST", "/damage/acknowledge", None).await;
     trio.until_members("the end of the warning", |members| members.is_replicated(Day::of(NOW).0)).await;
 }
@@ -258,6 +271,7 @@ async fn undoing_a_retention_rule_needs_a_restore_of_every_node_and_says_so() {
         })
         .await;
         assert_eq!(trio.result(1).await.1.contains("restored without"), unrestored > 0);
+        assert!(!later_warnings(&trio, 1).await.contains("restored without"));
 
         if unrestored == 1 {
             let env = trio.bed(2).node.env.clone();
@@ -309,11 +323,12 @@ async fn an_evicted_day_is_repaired_after_a_restart_with_enough_room() {
     let mut trio = with_two_copies().await;
     let lines = in_packs(&trio.bed(2).node);
     trio.evict(2).await;
-    trio.until_members("the eviction", |members| members.evicted_by(TimeRange::ALL).len() == 1).await;
+    trio.until_members("the eviction", |members| found(members, Cause::Evicted, TimeRange::ALL).len() == 1)
+        .await;
     let stopped = trio.stop(2).await;
     trio.start_at(LATER, 2, stopped).await;
     trio.until_members("the repair", |members| {
-        members.evicted_by(TimeRange::ALL).is_empty() && members.unconfirmed.is_empty()
+        found(members, Cause::Evicted, TimeRange::ALL).is_empty() && members.unconfirmed.is_empty()
     })
     .await;
     assert_eq!(in_packs(&trio.bed(2).node), lines);
@@ -348,6 +363,8 @@ async fn replacing_forgotten_nodes_one_by_one_does_not_hide_the_loss() {
         members.records.values().any(|record| record.ranges == Some(vec![(0, u64::MAX)]))
     })
     .await;
+    assert!(trio.result(0).await.1.contains("entries of the days up to 2026-11-2"));
+    assert!(!later_warnings(&trio, 0).await.contains("forgotten_nodes"));
     trio.until("the confirmation", |_| deletes.cluster_progress(&deletes.list("fake")[0]) == 100).await;
     assert_eq!(trio.bed(0).get("/loki/api/v1/delete", &[]).await[0]["status"], "99% Complete");
     for (n, flags) in stopped {
@@ -391,7 +408,8 @@ async fn copies_for_an_absent_node_wait_for_room_and_go_before_any_day() {
     trio.stop(2).await;
     trio.until_members("the failure", |members| members.unconfirmed.len() + members.forgotten.len() == 1)
         .await;
-    trio.until_members("the takeover", |members| members.waiting_replicas(TimeRange::ALL).len() == 1).await;
+    trio.until_members("the takeover", |members| found(members, Cause::NoRoom, TimeRange::ALL).len() == 1)
+        .await;
     trio.until_members("the other copy", |members| {
         in_packs(&trio.bed(1).node) == LINES && !members.is_syncing() && is_reported()
     })
@@ -427,5 +445,5 @@ async fn the_loss_of_the_only_disk_that_had_not_evicted_a_day_is_reported_after_
     records.clear_repaired_days(&mut record, &members);
 
     assert_eq!(record.evicted_days, [Day::of(NOW).0].into());
-    assert!(members.loss_warning(TimeRange::ALL).is_some());
+    assert!(!found(&members, Cause::LostDisks, TimeRange::ALL).is_empty());
 }

@@ -57,6 +57,10 @@ async fn the_subject_of_unreadable_data_is_the_node_that_reports_it() {
     for found in details(&trio).await {
         assert!(found.contains(&json!(["incomplete", "n1"])), "{found:?}");
     }
+    assert_eq!(
+        trio.bed(0).get("/loki/api/v1/labels", &[]).await["warningDetails"][0]["cause"],
+        "unscanned_store"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
