@@ -21,8 +21,8 @@ use grapevine_storage::pack::{PackReader, StreamEntry};
 
 use super::stored_lines::StoredLines;
 use crate::metadata::nodes::WaitingCopies;
+use crate::metadata::nodes::holding::{FILE, Holding};
 use crate::packs::room;
-use crate::replication::pack_sync::share;
 
 /// Trims the packs of one restore, in the order of their keys.
 pub(super) struct Trimmer<'a> {
@@ -48,7 +48,7 @@ impl<'a> Trimmer<'a> {
         share: &'a TokenRangeSet,
         existing: &'a BTreeMap<String, u64>,
     ) -> Result<Self> {
-        let waiting = share::FILE.read(env).await.ok().flatten().unwrap_or_default().waiting();
+        let waiting = Holding::load(FILE.read(env).await.ok().flatten().unwrap_or_default()).waiting();
         let measured = (env.clone(), store.clone());
         let usage = env.exec.run(Lane::Disk, move || room::store_usage(&measured.0, &measured.1)).await?;
         let room = room::for_copies(disk, usage, existing.values().sum(), store.tiers().is_empty());

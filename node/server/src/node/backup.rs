@@ -54,7 +54,7 @@ impl Node {
                 record.backed_up_lines = Some(days.clone());
             }
         };
-        if let Err(error) = records.publish(update).await {
+        if let Err(error) = records.publish(|_| (), update).await {
             tracing::info!(error = format!("{error:#}"), "failed to publish what the backup holds");
         }
     }

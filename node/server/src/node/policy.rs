@@ -7,7 +7,7 @@ use std::time::Duration;
 use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::disk::Gate;
 use grapevine_base::planted;
-use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::SettingLabel;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::Cluster;
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Node;
 use crate::compactor::disk_eviction::{ClusterEviction, days_with_logs};
+use crate::metadata::nodes::holding::Holding;
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::{EVICTED_DAYS, KNOWN_LOSSES, LOST_DAYS, NodeRecord, NodeSettings};
 use crate::packs::storage::Place;
@@ -78,66 +79,71 @@ impl Node {
         cluster: &Cluster,
         is_synced: &watch::Sender<bool>,
     ) {
-        let (mut config, mut views, mut listing) = (self.in_effect(), cluster.watch(), DayListing::default());
-        let (mut settings, mut has_adopted) = (NodeSettings::new(&config), false);
+        let mut config = self.in_effect();
+        let mut settings = NodeSettings::new(&config);
+        let mut views = cluster.watch();
+        let mut listing = DayListing::default();
+        let mut has_adopted = false;
+        let placements = records.placements();
+
         loop {
             if !Arc::ptr_eq(&config, &self.in_effect()) {
                 config = self.in_effect();
                 settings = NodeSettings::new(&config);
             }
-            let (placements, is_synced) = (records.placements(), *is_synced.borrow());
+
+            let is_synced = *is_synced.borrow();
             let has_own_packs = cluster.has_own_store()
                 || self.store.tiers().iter().any(|tier| tier.role() == TierRole::PreviousOwn);
             if is_synced && has_own_packs {
                 listing.update(self).await;
             }
+
             let state = cluster.view().peer(cluster.me()).map(|me| me.profile.state);
             let is_leaving = state > Some(State::Active);
             let placement = placements.now();
             let has_all_ranges = placements.is_synced(&placement);
             let is_restored = is_synced && has_all_ranges && placements.is_up_to_date();
             let members = placements.members();
-            if is_restored && members.unconfirmed.is_empty() && !std::mem::replace(&mut has_adopted, true) {
+            if is_restored && members.unconfirmed.is_empty() && !has_adopted {
+                has_adopted = true;
                 Box::pin(records.adopt_forgotten(&members)).await;
             }
+
+            let event = |holding: &mut Holding| {
+                if is_synced && (is_leaving || !has_own_packs) {
+                    holding.on_listed(BTreeSet::new());
+                } else if let Some(days) = &listing.days {
+                    holding.on_listed(days.keys().copied().collect());
+                }
+                if is_restored && let Some(published) = members.records.get(cluster.me()) {
+                    holding.on_synced(&members, &published.lost_days);
+                }
+            };
             let update = |record: &mut NodeRecord| {
-                (record.settings, record.is_full) = (settings.clone(), self.disk.closed().is_some());
+                record.settings = settings.clone();
+                record.is_full = self.disk.closed().is_some();
                 record.needs_room = self.rebalancer.as_ref().is_some_and(Rebalancer::needs_room);
                 self.ruler.describe(record);
                 record.stores = self.mover.describe();
                 record.roster = cluster.roster().iter().map(ToString::to_string).collect();
                 record.awaited = placements.late_nodes().iter().map(ToString::to_string).collect();
                 record.set_forgotten(&members.forgotten, self.env.clock.now());
-                record.waiting = placements.waiting();
-                record.evicted_days.extend(lock(&placements.share).evicted_days());
                 record.has_left = state == Some(State::Left);
                 record.has_shared_store = !cluster.has_own_store();
                 record.is_syncing = has_own_packs && !has_all_ranges;
-                if is_synced && (is_leaving || !has_own_packs) {
-                    record.stored_days.clear();
-                } else if let Some(days) = &listing.days {
-                    record.stored_days = days.keys().copied().collect();
-                    if let Some(backed_up) = &mut record.backed_up_lines {
-                        backed_up.retain(|day, lines| {
-                            record.lost_days.contains(day) || days.get(day) <= Some(&*lines)
-                        });
-                    }
-                }
-                if is_restored {
-                    records.clear_repaired_days(record, &members);
+
+                if let Some((backed_up, days)) = record.backed_up_lines.as_mut().zip(listing.days.as_ref()) {
+                    backed_up.retain(|day, lines| {
+                        record.lost_days.contains(day) || days.get(day) <= Some(&*lines)
+                    });
                 }
                 if is_synced && has_own_packs && has_all_ranges && !placement.kept().is_empty() {
-                    record.set_ranges(placement.kept());
-                    records.describe_share(record, &members, &placement);
-                    // A leaving node keeps its copies until the others have room for them.
-                    let is_known = record.copies.is_some() && !planted::is("ignores-leaving-copies");
-                    if record.lost_days.is_empty() && !(is_known && placement.is_any_leaving()) {
-                        record.copies = Some(members.copies_within(placement.kept()));
-                        record.shortfall = members.shortfall();
-                    }
+                    records.describe_ranges(record, &members, &placement);
                 }
             };
-            if let Err(error) = records.publish(update).await {
+
+            if let Err(error) = records.publish(event, update).await {
                 tracing::warn!(error = format!("{error:#}"), "failed to publish the node's record; retrying");
                 sleep(LIST_INTERVAL).await;
             }

@@ -14,11 +14,11 @@ use grapevine_querier::gaps::{Gap, Scope};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::pack_sync::share::Share;
 use super::pack_sync::synced_ranges::SyncedRanges;
 use super::placement::Placement;
 use crate::metadata::nodes::WaitingCopies;
 use crate::metadata::nodes::gaps::{Evidence, gaps};
+use crate::metadata::nodes::holding::Holding;
 use crate::metadata::nodes::members::Members;
 
 /// How long after its start a node waits to see the nodes that it knew before. Then it continues with those
@@ -34,8 +34,7 @@ pub struct Placements {
     latest: Mutex<Arc<Placement>>,
     /// The progress of pack sync for it.
     pub(crate) synced: Mutex<SyncedRanges>,
-    /// Its own token ranges, and the copies for which it has no room.
-    pub(crate) share: Mutex<Share>,
+    pub(crate) holding: Mutex<Holding>,
     /// Whether a node that does not know a previous store has fetched packs from there through this one.
     pub(crate) has_served_previous_store: AtomicBool,
     /// The records of the members.
@@ -50,7 +49,7 @@ impl Placements {
             synced: Mutex::new(SyncedRanges::new(cluster.stored_ranges_at_start().clone())),
             cluster,
             members: watch::Sender::default(),
-            share: Mutex::default(),
+            holding: Mutex::default(),
             has_served_previous_store: AtomicBool::new(false),
             since: Instant::now(),
             latest: Mutex::new(Arc::new(latest)),
@@ -108,7 +107,7 @@ impl Placements {
 
     /// The copies that this node should have, but has no room for.
     pub(crate) fn waiting(&self) -> WaitingCopies {
-        lock(&self.share).waiting()
+        lock(&self.holding).waiting()
     }
 
     /// Whether nodes from before the start are missing, so that the ring will change again when they boot.

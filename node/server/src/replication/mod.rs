@@ -146,7 +146,7 @@ impl Replication {
     /// Whether this node has all packs of its token ranges, on all days.
     pub(crate) fn has_whole_share(&self) -> bool {
         self.synced_ranges().covers(self.placement().kept())
-            && lock(&self.owners.placements.share).evicted_days().next().is_none()
+            && !lock(&self.owners.placements.holding).has_evicted()
     }
 
     /// Sets the limits below which copies must stay.

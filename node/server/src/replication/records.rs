@@ -18,13 +18,11 @@ use grapevine_storage::index::{Day, TimeRange};
 use super::placement::Placement;
 use super::{Placements, Replication};
 use crate::compactor::disk_eviction::ClusterEviction;
+use crate::metadata::nodes::holding::{GONE_DAYS_MAX, Holding};
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::metadata::nodes::{CLUSTER_RESTORE, NodeRecord, StoredRecord};
 use crate::metadata::saved::Store;
-
-/// How many evicted days a record remembers after they are gone. The return of an older one causes no warning.
-const GONE_DAYS_MAX: usize = 400;
 
 /// This node's access to the records of all nodes.
 #[derive(Debug)]
@@ -35,10 +33,8 @@ pub(crate) struct NodeRecords {
     started_empty: bool,
     /// For each node that has returned with an empty disk, the incarnation of the record that describes its former disk.
     former_disks: Mutex<BTreeMap<NodeId, u64>>,
-    /// The days that were evicted since the start. Other nodes may not have published yet that they have them.
-    evicted: Mutex<BTreeSet<i32>>,
-    /// Held while the record is compared and changed.
-    changing: tokio::sync::Mutex<()>,
+    /// The last record that this process has stored. It is locked while the record is compared and changed.
+    published: tokio::sync::Mutex<Option<NodeRecord>>,
 }
 
 impl NodeRecords {
@@ -58,8 +54,7 @@ impl NodeRecords {
             replication,
             started_empty,
             former_disks: Mutex::default(),
-            evicted: Mutex::default(),
-            changing: tokio::sync::Mutex::default(),
+            published: tokio::sync::Mutex::default(),
         };
         if let Some(id) = restore_id {
             Box::pin(records.note_restore(id, &restored)).await?;
@@ -69,25 +64,33 @@ impl NodeRecords {
 
     /// After a restore of the whole cluster, records which other nodes must have been restored too.
     async fn note_restore(&self, id: u64, restored: &RestoredDays) -> Result<()> {
-        let (members, me) = (self.members(), self.replication.owners.cluster.me());
+        let members = self.members();
+        let me = self.replication.owners.cluster.me();
+        let before =
+            self.store.known().get(&StoredRecord::key(me)).and_then(StoredRecord::parse).unwrap_or_default();
+
         // A node that others wait for completes their restore instead of beginning another.
         let is_late = members.unrestored().contains(&me.as_str());
-        self.publish(|record| {
-            if is_late && restored.is_partial {
-                record.partial_restore_id = id;
-            }
-            if record.partial_restore_id != id && std::mem::replace(&mut record.restore_id, id) != id {
-                let others = members.records.iter().filter(|(node, _)| *node != me && !is_late);
-                record.awaited_restores =
-                    others.map(|(node, record)| (node.to_string(), record.restore_id)).collect();
-                record.restored_until = restored.last_day;
-                let is_repaired = |day: &i32| {
-                    restored.repairs(me.as_str(), record, *day) || planted::is("restore-clears-losses")
-                };
-                record.lost_days = record.lost_days.iter().copied().filter(|day| !is_repaired(day)).collect();
-                record.gone_days.retain(|day| !restored.has_whole_day(*day));
-            }
-        })
+        if is_late && restored.is_partial {
+            return self.publish(|_| (), |record| record.partial_restore_id = id).await;
+        }
+        if id == before.restore_id || id == before.partial_restore_id {
+            return self.publish(|_| (), |_| ()).await;
+        }
+
+        let is_repaired =
+            |day: i32| restored.repairs(me.as_str(), &before, day) || planted::is("restore-clears-losses");
+        let await_others = |record: &mut NodeRecord| {
+            let others = members.records.iter().filter(|(node, _)| *node != me && !is_late);
+            record.awaited_restores =
+                others.map(|(node, other)| (node.to_string(), other.restore_id)).collect();
+            record.restore_id = id;
+            record.restored_until = restored.last_day;
+        };
+        self.publish(
+            |holding| holding.on_restored(is_repaired, |day| restored.has_whole_day(day)),
+            await_others,
+        )
         .await
     }
 
@@ -116,29 +119,43 @@ impl NodeRecords {
         self.refresh();
     }
 
-    /// Changes this node's record, and sends it to the live nodes if it differs.
-    pub(crate) async fn publish(&self, change: impl Fn(&mut NodeRecord)) -> Result<()> {
+    /// Applies an event to the holding, derives this node's record, and changes its other fields. The record is sent to the
+    /// live nodes if it differs. Both functions can run twice.
+    pub(crate) async fn publish(
+        &self,
+        event: impl Fn(&mut Holding),
+        change: impl Fn(&mut NodeRecord),
+    ) -> Result<()> {
         let cluster = &self.replication.owners.cluster;
         let changed = |mut record: NodeRecord| {
-            if record.incarnation != cluster.life() && self.started_empty {
-                record.on_empty_disk();
-            }
+            let mut holding = lock(&self.placements().holding);
+            event(&mut holding);
+            holding.describe(&mut record);
+            drop(holding);
+
             record.incarnation = cluster.life();
             change(&mut record);
             record
         };
-        let turn = self.changing.lock().await;
-        if self
-            .placements()
-            .members()
-            .records
-            .get(cluster.me())
-            .is_some_and(|own| changed(own.clone()) == *own)
+
+        let mut published = self.published.lock().await;
+        if let Some(last) = &*published
+            && self.placements().members().records.get(cluster.me()) == Some(last)
+            && changed(last.clone()) == *last
         {
             return Ok(());
         }
+
         let next = |current: Option<&StoredRecord>, now: i64| {
-            let record = changed(current.and_then(StoredRecord::parse).unwrap_or_default());
+            let mut record = current.and_then(StoredRecord::parse).unwrap_or_default();
+            if record.incarnation != cluster.life() && self.started_empty {
+                record.on_empty_disk();
+            }
+            if published.as_ref() != Some(&record) {
+                lock(&self.placements().holding).resume(&record);
+            }
+            let record = changed(record);
+
             // A node with an empty disk must not overwrite its former record before it has received it.
             let at = if record.stored_days.is_empty() {
                 current.map_or(0, |old| old.at.saturating_add(1))
@@ -148,39 +165,34 @@ impl NodeRecords {
             Ok(StoredRecord { at, json: serde_json::to_string(&record).map_err(anyhow::Error::from)? })
         };
         let key = StoredRecord::key(cluster.me());
-        self.store.update(key.clone(), next).await?;
+        *published = self.store.update(key.clone(), next).await?.parse();
         self.refresh();
-        drop(turn);
+        drop(published);
+
         self.replication.send_entries(&*self.store, &[key]).await;
         Ok(())
     }
 
     async fn publish_shared_eviction(&self, day: Day, is_done: bool) -> Result<()> {
-        self.publish(|record| {
+        let note = |record: &mut NodeRecord| {
             record.shared_evictions.insert(day.0, is_done);
             while record.shared_evictions.len() > GONE_DAYS_MAX {
                 record.shared_evictions.pop_first();
             }
-        })
-        .await
+        };
+        self.publish(|_| (), note).await
     }
 
     /// Accepts that this node's lost and evicted days are restored or gone, which ends the warnings about them.
     pub(crate) async fn acknowledge(&self) -> Result<()> {
         let members = self.placements().members();
-        self.publish(|record| {
-            record.lost_days.clear();
+        let accept_others = |record: &mut NodeRecord| {
             record.awaited_restores.clear();
-            record.gone_days.retain(|day| !members.is_stored(*day));
-            record
-                .acknowledged
-                .extend(members.departed.iter().map(|(node, last)| (node.to_string(), last.incarnation)));
-            // Queries must keep avoiding this node for the ranges that other replicas have.
-            record
-                .acknowledged_days
-                .extend(record.evicted_days.iter().filter(|day| !members.is_replicated(**day)));
-        })
-        .await
+            for (node, last) in &members.departed {
+                record.acknowledged.insert(node.to_string(), last.incarnation);
+            }
+        };
+        self.publish(|holding| holding.on_acknowledged(&members), accept_others).await
     }
 
     /// Lets a new node report the forgotten nodes that had data, so that they are not lost with the last older member.
@@ -214,40 +226,17 @@ impl NodeRecords {
         }
     }
 
-    /// Removes the days from this node's record that it has fetched again, or that no node has. Its pack sync must be complete.
-    pub(crate) fn clear_repaired_days(&self, record: &mut NodeRecord, members: &Members) {
-        // A loss must have been published before the remaining copies can be counted.
-        let Some(published) = members.records.get(self.replication.owners.cluster.me()) else { return };
-        // Other nodes may have taken over ranges of the lost disk.
-        if !members.is_syncing() {
-            record.lost_days.retain(|day| !(published.lost_days.contains(day) && members.has_copy_of(*day)));
-        }
-        let evicted = lock(&self.evicted);
-        // The eviction shows that a lost disk had the last copy.
-        let is_lost = |day: i32| members.records.values().any(|other| other.lost_days.contains(&day));
-        let is_gone = |day: i32| {
-            members.unconfirmed.is_empty()
-                && !members.is_stored(day)
-                && !is_lost(day)
-                && !evicted.contains(&day)
-        };
-        let mut share = lock(&self.placements().share);
-        share.forget_evicted(is_gone);
-        record.gone_days.extend(record.evicted_days.iter().filter(|day| is_gone(**day)));
-        while record.gone_days.len() > GONE_DAYS_MAX {
-            record.gone_days.pop_first();
-        }
-        let is_repaired = |day: &i32| {
-            let is_accepted = record.acknowledged_days.contains(day) && members.unconfirmed.is_empty();
-            let is_fetched = record.stored_days.contains(day) && !share.lacks(Day(*day));
-            is_gone(*day) || (is_fetched && (is_accepted || members.has_copy_of(*day)))
-        };
-        record.evicted_days.retain(|day| members.has_older_release || !is_repaired(day));
-        record.acknowledged_days.retain(|day| record.evicted_days.contains(day));
-    }
+    /// Records which token ranges this node stores, for whom, and in how many copies. Its pack sync must be complete.
+    pub(crate) fn describe_ranges(&self, record: &mut NodeRecord, members: &Members, placement: &Placement) {
+        record.set_ranges(placement.kept());
 
-    /// Records which token ranges this node stores for other nodes. Its pack sync must be complete.
-    pub(crate) fn describe_share(&self, record: &mut NodeRecord, members: &Members, placement: &Placement) {
+        // A leaving node keeps its copies until the others have room for them.
+        let is_known = record.copies.is_some() && !planted::is("ignores-leaving-copies");
+        if record.lost_days.is_empty() && !(is_known && placement.is_any_leaving()) {
+            record.copies = Some(members.copies_within(placement.kept()));
+            record.shortfall = members.shortfall();
+        }
+
         let has_asked_all = self.placements().is_up_to_date()
             && !placement.is_any_away()
             && !self.placements().awaits_nodes();
@@ -263,11 +252,11 @@ impl NodeRecords {
         record.replaced =
             replaced.iter().filter_map(|node| Some((node.to_string(), self.published_at(node)?))).collect();
 
-        let share = lock(&self.placements().share);
-        record.former_ranges = share.former().and(&members.waiting_ranges()).arcs();
-        record.temporary_ranges = match record.stands_in_for.is_empty() || share.own().is_empty() {
+        let holding = lock(&self.placements().holding);
+        record.former_ranges = holding.former().and(&members.waiting_ranges()).arcs();
+        record.temporary_ranges = match record.stands_in_for.is_empty() || holding.own().is_empty() {
             true => Vec::new(),
-            false => placement.kept().without(&share.own()).arcs(),
+            false => placement.kept().without(&holding.own()).arcs(),
         };
     }
 
@@ -382,8 +371,12 @@ impl ClusterEviction for NodeRecords {
     }
 
     fn own_ranges(&self) -> Option<TokenRangeSet> {
-        let own =
-            self.replication.owners.cluster.has_own_store().then(|| lock(&self.placements().share).own())?;
+        let own = self
+            .replication
+            .owners
+            .cluster
+            .has_own_store()
+            .then(|| lock(&self.placements().holding).own())?;
         // A node has no ranges of its own before its first sync is complete.
         let own = if own.is_empty() { TokenRangeSet::all() } else { own };
 
@@ -396,10 +389,10 @@ impl ClusterEviction for NodeRecords {
         if !self.replication.owners.cluster.has_own_store() {
             return self.publish_shared_eviction(day, false).await;
         }
-        lock(&self.evicted).insert(day.0);
-        lock(&self.placements().share).on_evicted(day, bytes);
+
+        lock(&self.placements().holding).on_evicted(day, bytes);
         self.replication.pack_sync.admission.save().await;
-        self.publish(|record| record.evicted_days.extend([day.0])).await
+        self.publish(|_| (), |_| ()).await
     }
 
     async fn announce_end(&self, day: Day) -> Result<()> {

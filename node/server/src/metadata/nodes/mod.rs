@@ -3,6 +3,7 @@
 
 mod copies;
 pub(crate) mod gaps;
+pub(crate) mod holding;
 pub(crate) mod members;
 pub(crate) mod restored;
 

@@ -1,4 +1,4 @@
-//! Decides whether a node's own disk has room for a pack that it lacks, and keeps its [`Share`] current.
+//! Decides whether a node's own disk has room for a pack that it lacks, and keeps its [`Holding`] current.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,8 +20,8 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, Index, PackId, TokenRanges};
 use tokio::time::Instant;
 
-use super::share::{FILE, Share};
 use super::stream_digests::StreamDigests;
+use crate::metadata::nodes::holding::{FILE, Holding, Saved};
 use crate::packs::room;
 use crate::replication::placement::Placement;
 use crate::replication::replicas::ReplicaState;
@@ -50,7 +50,7 @@ pub(crate) struct Admission {
     /// Whether the last retry ended while a node was absent or joining.
     was_inconclusive: AtomicBool,
     /// The content of the file.
-    saved: tokio::sync::Mutex<Option<Share>>,
+    saved: tokio::sync::Mutex<Option<Saved>>,
 }
 
 impl Admission {
@@ -86,14 +86,14 @@ impl Admission {
         });
         let stored = self.owners.cluster.stored_ranges_at_start();
         let own = if stored.is_empty() && !started_empty { &TokenRangeSet::all() } else { stored };
-        *self.share() = saved.clone().unwrap_or_else(|| Share::new(own));
+        *self.holding() = saved.clone().map_or_else(|| Holding::new(own), Holding::load);
         *self.saved.lock().await = saved;
     }
 
     /// A failure does not stop the node, because the first sync after startup detects the missing copies again.
     pub(crate) async fn save(&self) {
         let mut saved = self.saved.lock().await;
-        let share = self.share().clone();
+        let share = self.holding().saved();
         if saved.as_ref() == Some(&share) {
             return;
         }
@@ -104,8 +104,8 @@ impl Admission {
         }
     }
 
-    pub(crate) fn share(&self) -> std::sync::MutexGuard<'_, Share> {
-        lock(&self.owners.placements.share)
+    pub(crate) fn holding(&self) -> std::sync::MutexGuard<'_, Holding> {
+        lock(&self.owners.placements.holding)
     }
 
     pub(crate) fn set_limits(&self, limits: Disk) {
@@ -138,12 +138,12 @@ impl Admission {
         if !self.owners.cluster.has_own_store() {
             return Ok(true);
         }
-        if self.share().is_evicted(day) {
+        if self.holding().is_evicted(day) {
             return Ok(false);
         }
 
         let placement = self.owners.placement();
-        let complete = self.share().complete(day);
+        let complete = self.holding().complete(day);
         let has_only_own = complete.covers(placement.kept());
         let room = self.room().await?;
 
@@ -156,7 +156,7 @@ impl Admission {
         };
         if bytes == 0 || self.reserve(bytes, room) {
             if !is_own {
-                self.share().on_admitted(day);
+                self.holding().on_admitted(day);
             }
             return Ok(true);
         }
@@ -180,7 +180,7 @@ impl Admission {
             return Ok(true);
         }
 
-        self.share().defer(day, bytes, placement.kept());
+        self.holding().defer(day, bytes, placement.kept());
         Ok(false)
     }
 
@@ -228,12 +228,12 @@ impl Admission {
             return Ok(Vec::new());
         }
         let room = self.room().await?;
-        Ok(self.share().begin_retry(room, placement.kept()))
+        Ok(self.holding().begin_retry(room, placement.kept()))
     }
 
     /// Whether copies wait, and all nodes have arrived since the last retry.
     pub(super) fn is_retry_due(&self, placement: &Placement) -> bool {
-        let is_waiting = !self.share().waiting().is_empty();
+        let is_waiting = !self.holding().waiting().is_empty();
         is_waiting && self.was_inconclusive.load(Ordering::Relaxed) && self.has_all_nodes(placement)
     }
 
@@ -250,7 +250,7 @@ impl Admission {
         self.was_inconclusive.store(!is_whole, Ordering::Relaxed);
 
         if !placement.is_any_away() && self.owners.cluster.unheard().is_empty() {
-            self.share()
+            self.holding()
                 .finish_retry(|day| !members.is_stored(day) || (is_whole && !is_evicted_elsewhere(day)));
         }
     }
@@ -259,7 +259,7 @@ impl Admission {
     pub(super) fn finish_handoffs(&self) {
         let members = self.owners.placements.members();
         if !members.is_syncing() {
-            self.share().limit_former(&members.waiting_ranges());
+            self.holding().limit_former(&members.waiting_ranges());
         }
     }
 
@@ -269,9 +269,9 @@ impl Admission {
             if self.owners.placements.is_synced(placement) {
                 // A sync also completes without the nodes that are not yet known to be alive.
                 let has_asked_all = self.owners.placements.is_up_to_date() && !placement.is_any_away();
-                let is_first = self.share().own().is_empty();
+                let is_first = self.holding().own().is_empty();
                 let is_lasting = has_asked_all && (is_first || self.has_all_nodes(placement));
-                self.share().follow(placement.kept(), is_lasting);
+                self.holding().follow(placement.kept(), is_lasting);
             }
             self.save().await;
         }

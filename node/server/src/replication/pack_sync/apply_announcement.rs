@@ -232,7 +232,7 @@ impl AnnouncementApplier {
             return Ok(false);
         }
         // A node that lacks a part of the day may have only the smallest source.
-        if replaces.is_empty() || self.admission.share().lacks(day) {
+        if replaces.is_empty() || self.admission.holding().lacks(day) {
             return Ok(true);
         }
 

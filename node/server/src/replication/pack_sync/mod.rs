@@ -15,7 +15,6 @@ mod new_peers;
 mod origins;
 pub mod pending;
 pub(super) mod reindex_ranges;
-pub(crate) mod share;
 pub(super) mod small_packs;
 pub(super) mod stream_digests;
 pub(super) mod synced_ranges;
@@ -245,7 +244,7 @@ impl PackSync {
 
         let latest = self.begin_sync(peer, days == usize::MAX).await?.into_iter().enumerate();
         let wanted = latest.filter(|(at, day)| {
-            (*at < days && !self.admission.share().is_evicted(*day)) || asked.contains(day)
+            (*at < days && !self.admission.holding().is_evicted(*day)) || asked.contains(day)
         });
         self.sync_days(peer, wanted.map(|(_, day)| day).collect(), asked, steps).await?;
 
@@ -473,7 +472,7 @@ impl PackSync {
     }
 
     fn on_withheld(&self, day: Day, caller: &Caller, missing: Missing) {
-        self.admission.share().on_withheld(day);
+        self.admission.holding().on_withheld(day);
         self.announcing.ask_about(day);
         let ranges = match missing {
             Missing::Nothing => return,

@@ -45,7 +45,7 @@ impl PackSync {
         self.exchange.note_members(&self.owners.placement()).await;
         for peer in self.unsynced_peers(unconfirmed, &days)? {
             let mut wanted = self.begin_sync(&peer, true).await?;
-            wanted.retain(|day| days.contains(day) && !self.admission.share().is_evicted(*day));
+            wanted.retain(|day| days.contains(day) && !self.admission.holding().is_evicted(*day));
 
             self.sync_days(&peer, wanted, &BTreeSet::new(), &mut RoundProgress::of(None)).await?;
             lock(&self.owners.placements.synced).on_days_synced(&peer, days.clone());

@@ -25,7 +25,7 @@ impl Releaser {
         let Ok(_no_retry) = self.sync.retrying.try_lock() else { return Ok(()) };
         let exec = &self.storage.env.exec;
         let storage = self.storage.clone();
-        let own = self.sync.admission.share().own();
+        let own = self.sync.admission.holding().own();
 
         for (index, temporary) in exec.run(Lane::Disk, move || room::temporary(&storage, &own)).await? {
             for &id in &temporary.packs {
@@ -41,16 +41,16 @@ impl Releaser {
                 let (Some(record), streams, chunks) = exec.run(Lane::Disk, look).await? else { continue };
 
                 let owners = self.complete_replicas(placement, index.day(), &streams);
-                let is_own = streams.iter().any(|stream| self.sync.admission.share().own().holds(*stream));
+                let is_own = streams.iter().any(|stream| self.sync.admission.holding().own().holds(*stream));
                 if owners.is_empty() || is_own || chunks < record.chunks as usize {
                     continue;
                 }
 
-                self.sync.admission.share().limit_former(&TokenRangeSet::of([]));
+                self.sync.admission.holding().limit_former(&TokenRangeSet::of([]));
 
                 // Queries must know of the gap before it exists.
                 if streams.iter().any(|stream| placement.kept().holds(*stream)) {
-                    self.sync.admission.share().defer(index.day(), record.bytes, placement.kept());
+                    self.sync.admission.holding().defer(index.day(), record.bytes, placement.kept());
                 }
                 bytes = bytes.saturating_sub(
                     self.release(&index, &[ForeignPack { id, record, owners }], placement).await?,

@@ -442,7 +442,9 @@ async fn the_loss_of_the_only_disk_that_had_not_evicted_a_day_is_reported_after_
     let records = trio.bed(1).node.records.as_ref().unwrap();
     let members = records.placements().members();
     let mut record = members.records[&"n1".parse().unwrap()].clone();
-    records.clear_repaired_days(&mut record, &members);
+    let mut holding = records.placements().holding.lock().unwrap().clone();
+    holding.on_synced(&members, &record.lost_days);
+    holding.describe(&mut record);
 
     assert_eq!(record.evicted_days, [Day::of(NOW).0].into());
     assert!(!found(&members, Cause::LostDisks, TimeRange::ALL).is_empty());
