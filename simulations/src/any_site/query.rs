@@ -50,13 +50,15 @@ pub(super) enum Kind {
 
 /// An element of `warningDetails`.
 #[derive(Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Warning {
     pub(super) kind: Kind,
     pub(super) subject: Option<String>,
     /// `None` stands for all tenants.
     pub(super) tenant: Option<String>,
-    /// The first and the last date of each span. `None` stands for all days.
-    pub(super) days: Option<Vec<(String, String)>>,
+    /// `None` leaves that end open.
+    pub(super) first_day: Option<String>,
+    pub(super) last_day: Option<String>,
     #[serde(rename = "warning")]
     pub(super) text: String,
 }
@@ -64,13 +66,12 @@ pub(super) struct Warning {
 impl Warning {
     /// Whether it is about this tenant and any of these times.
     pub(super) fn overlaps(&self, tenant: &str, times: RangeInclusive<i64>) -> bool {
-        let overlaps = |(first, last): &(String, String)| {
-            first.parse::<Day>().is_ok_and(|first| first <= Day::of(*times.end()))
-                && last.parse::<Day>().is_ok_and(|last| last >= Day::of(*times.start()))
-        };
+        let has_begun = |first: &str| first.parse::<Day>().is_ok_and(|first| first <= Day::of(*times.end()));
+        let lasts = |last: &str| last.parse::<Day>().is_ok_and(|last| last >= Day::of(*times.start()));
 
         self.tenant.as_ref().is_none_or(|own| own == tenant)
-            && self.days.as_ref().is_none_or(|spans| spans.iter().any(overlaps))
+            && self.first_day.as_deref().is_none_or(has_begun)
+            && self.last_day.as_deref().is_none_or(lasts)
     }
 }
 
@@ -80,8 +81,8 @@ impl fmt::Debug for Warning {
         if let Some(tenant) = &self.tenant {
             write!(f, " of {tenant}")?;
         }
-        if let Some(days) = &self.days {
-            write!(f, " on {days:?}")?;
+        if let Some(last) = &self.last_day {
+            write!(f, " until {last}")?;
         }
         write!(f, ": {}", self.text)
     }

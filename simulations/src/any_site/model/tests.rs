@@ -131,12 +131,12 @@ fn a_warning_must_cover_the_line_and_overlap_the_query() {
     for (field, value, covers, overlaps) in [
         ("tenant", json!("team0"), true, true),
         ("tenant", json!("team1"), false, false),
-        ("days", json!([["1970-01-02", "1970-01-02"]]), true, true),
-        ("days", json!([["1970-01-01", "1970-01-09"]]), true, true),
-        ("days", json!([["1970-01-01", "1970-01-01"], ["1970-01-03", "1970-01-03"]]), false, true),
-        ("days", json!([["1970-01-04", "1970-01-05"]]), false, false),
-        ("days", json!([["monday", "tuesday"]]), false, false),
-        ("days", json!([]), false, false),
+        ("firstDay", json!("1970-01-02"), true, true),
+        ("lastDay", json!("1970-01-02"), true, true),
+        ("firstDay", json!("1970-01-03"), false, true),
+        ("lastDay", json!("1970-01-01"), false, true),
+        ("firstDay", json!("1970-01-04"), false, false),
+        ("lastDay", json!("monday"), false, false),
     ] {
         let warnings = [with(warning("incomplete"), field, value)];
 
