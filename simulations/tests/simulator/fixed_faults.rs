@@ -65,6 +65,7 @@ sites! {
         deleted_lines_in_wal,
         deleted_lines_return,
         drill_after_deletion,
+        empty_replica,
         eviction_after_late_boot,
         eviction_after_leave,
         eviction_after_restore,

@@ -48,7 +48,9 @@ impl fmt::Display for Gap {
                 "the nodes `{names}` dropped out of the ring; results may be missing entries of {days} that only they \
                  stored (see `grapevine doctor`)"
             ),
-            Cause::AbsentNodes => "the absent nodes may have all copies of some streams; results may be missing them".to_owned(),
+            Cause::AbsentNodes => {
+                format!("the absent nodes may have all copies of some streams; results may be missing entries of {days}")
+            }
             Cause::UnknownMembers => "this node does not know all members yet; results may be missing entries".to_owned(),
             Cause::UnrestoredNodes => {
                 format!("restored entries of {days} may be missing, because the cluster was restored without `{names}`")

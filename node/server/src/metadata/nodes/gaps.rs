@@ -38,6 +38,10 @@ pub(crate) fn gaps(evidence: &Evidence<'_>, scope: &Scope<'_>) -> Vec<Gap> {
         && (lost.is_some() || evidence.has_own_store && members.depends_on(&members.forgotten))
     {
         gaps.push(Gap::new(Cause::AbsentNodes, Days::ALL));
+    } else if members.unconfirmed.iter().any(|node| node != evidence.me)
+        && !planted::is("trusts-empty-replicas")
+    {
+        gaps.push(unreachable_copies(members, scope));
     }
     if evidence.awaits_records {
         gaps.push(Gap::new(Cause::UnknownMembers, Days::ALL));
@@ -111,6 +115,20 @@ fn lost_disks(members: &Members, scope: &Scope<'_>) -> Option<Gap> {
 
     let nodes: BTreeSet<NodeId> = days.iter().flat_map(|day| members.lacking(*day).into_keys()).collect();
     scope.overlap(Gap::new(Cause::LostDisks, Days::Listed(days)).naming(nodes))
+}
+
+/// The days of lost disks and forgotten nodes whose other replicas are down. Pack sync has completed without those.
+fn unreachable_copies(members: &Members, scope: &Scope<'_>) -> Gap {
+    let mut days: BTreeSet<i32> = BTreeSet::new();
+    days.extend(members.all().flat_map(|(_, record)| &record.lost_days));
+    if members.depends_on(&(&members.forgotten | &members.unconfirmed)) {
+        let forgotten =
+            members.forgotten.difference(&members.replaced).filter_map(|node| members.records.get(node));
+        days.extend(forgotten.flat_map(|record| &record.stored_days));
+    }
+
+    days.retain(|day| scope.days().contains(day) && !members.has_copy_of(*day));
+    Gap::new(Cause::AbsentNodes, Days::Listed(days))
 }
 
 fn unrestored_nodes(members: &Members) -> Option<Gap> {
@@ -208,6 +226,19 @@ pub(crate) mod tests {
 
         members.records.get_mut(&name(0)).unwrap().stored_days.insert(4);
         assert_eq!(warned(&members, Cause::ForgottenNodes, 8).len(), 5, "the clock was behind");
+    }
+
+    #[test]
+    fn a_new_replica_is_no_copy_while_all_others_are_down() {
+        let mut emptied = nine();
+        emptied.records.get_mut(&name(0)).unwrap().on_empty_disk();
+
+        for mut members in [emptied, Members { forgotten: [name(0)].into(), size: 8, ..nine() }] {
+            for (down, days) in [(1, 0), (5, 0), (2, 1)] {
+                members.unconfirmed.insert(name(down));
+                assert_eq!(warned(&members, Cause::AbsentNodes, 8), Vec::from_iter(0..days));
+            }
+        }
     }
 
     #[test]
