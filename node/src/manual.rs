@@ -46,6 +46,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("api", include_str!("../manual/api.md")),
     ("metrics", include_str!("../manual/metrics.md")),
     ("findings", include_str!("../manual/findings.md")),
+    ("warnings", include_str!("../manual/warnings.md")),
     ("sources", include_str!("../manual/sources.md")),
     ("stages", include_str!("../manual/stages.md")),
     ("alert-delivery", include_str!("../manual/alert-delivery.md")),

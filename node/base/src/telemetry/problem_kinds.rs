@@ -124,7 +124,7 @@ pub static KINDS: &[Kind] = &[
         "The nodes do not all use the same chunk store."),
     kind("store_not_owned", Per::Subject, Risk::None, "retention, compaction and delete requests",
         "Another node or cluster has claimed the store, or this node was moved or reinstalled."),
-    kind("incomplete_restore", Per::Node, Risk::Loss, "all queries",
+    kind("incomplete_restore", Per::Node, Risk::Loss, "queries of the restored days",
         "A restore was interrupted."),
     kind("lost_days", Per::Subject, Risk::Loss, "queries and backups of those days",
         "All replicas of some streams lost their disks, or only some nodes were restored."),

@@ -4,5 +4,7 @@ pub mod diagnostics;
 pub mod error;
 pub mod explain;
 pub mod recorder;
+#[cfg(test)]
+mod reference;
 pub mod result;
 pub mod warnings;
