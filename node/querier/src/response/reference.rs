@@ -22,8 +22,8 @@ Grafana's alert rules accept `node_unreachable` and `minority`, and fail on all 
 const CAUSES: &str = "
 ## Causes
 
-An `incomplete` warning about a known gap in the stored logs also has a `cause`, a `tenant`, a `firstDay` and a `lastDay`. The days are
-in UTC, and `null` stands for no limit. Queries of other tenants and days do not get the warning.
+An `incomplete` warning about a known gap in the stored logs also has a `cause`, a `tenant`, a `firstDay` and a `lastDay`.
+The days are in UTC, and `null` stands for no limit. Queries of other tenants and days do not get the warning.
 
 | `cause` | Meaning |
 | --- | --- |
