@@ -6,7 +6,7 @@
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use grapevine_cluster::reporting::report::{MemberReport, Report};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
@@ -46,6 +46,24 @@ struct Progress {
     waits_for: Vec<String>,
 }
 
+impl Progress {
+    /// Adds the members whose versions the queried node does not know yet.
+    fn with_unseen(mut self, names: Vec<String>) -> Self {
+        self.waits_for.extend(names.iter().map(|name| format!("{name} is unreachable")));
+        self.left.extend(names);
+        self
+    }
+}
+
+/// The response of `GET /ring`.
+#[derive(Deserialize)]
+struct Ring {
+    #[serde(flatten)]
+    report: Report,
+    #[serde(default)]
+    unseen_members: Vec<String>,
+}
+
 /// Runs `grapevine upgrade`. Exits with code 5 while the upgrade has to wait.
 ///
 /// # Errors
@@ -53,8 +71,8 @@ struct Progress {
 pub async fn run(args: UpgradeArgs) -> Result<Exit> {
     let UpgradeCommand::Status { client, json } = args.command;
     let client = Client::new(&client)?;
-    let report: Report = client.get("/ring", &[("format", "json".to_owned())]).await?;
-    let progress = progress(&report, env!("CARGO_PKG_VERSION"));
+    let Ring { report, unseen_members } = client.get("/ring", &[("format", "json".to_owned())]).await?;
+    let progress = progress(&report, env!("CARGO_PKG_VERSION")).with_unseen(unseen_members);
     print(match json {
         true => serde_json::to_string_pretty(&progress).context("write JSON")? + "\n",
         false => told(&progress),
@@ -171,6 +189,13 @@ mod tests {
         assert_eq!(found.left, ["a"]);
         assert_eq!(found.waits_for, ["b is unreachable", "c is joining", "d is still receiving its data"]);
         assert!(told(&found).contains("a has to wait:\n"), "{}", told(&found));
+    }
+
+    #[test]
+    fn a_node_that_has_just_started_does_not_end_the_upgrade() {
+        let found = of(vec![member("a", "1.4.0")]).with_unseen(vec!["b".to_owned()]);
+
+        assert_eq!(told(&found), "1 of 2 nodes run 1.4.0\nb has to wait:\n    b is unreachable\n");
     }
 
     #[test]

@@ -32,6 +32,9 @@ pub(super) struct RingReport {
     /// The cluster-wide settings that differ, each with the nodes that do not have its most common value.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     differing_settings: BTreeMap<String, Vec<String>>,
+    /// The members that this node has not seen since it started.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unseen_members: Vec<String>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -61,7 +64,12 @@ impl RingReport {
             Some(reporter.collect(cluster, with_streams).await)
         };
         let (statuses, reports) = tokio::join!(statuses(node, cluster), reports);
+
+        // They are read first, so that a node that arrives now is in the view.
+        let mut unseen = cluster.unheard();
         let placement = Placement::new(cluster.me().clone(), cluster.replication_factor(), cluster.view());
+        unseen.retain(|node| placement.view().peer(node).is_none());
+
         let ring = Report::new(cluster, placement.view(), &statuses);
         let members = node.records.as_ref().map(|records| records.placements().members()).unwrap_or_default();
         let differences = members.differences().into_iter();
@@ -70,6 +78,7 @@ impl RingReport {
             .collect();
         RingReport {
             differing_settings,
+            unseen_members: unseen.iter().map(ToString::to_string).collect(),
             storage: reports.map(|reports| Balance::new(&ring, &placement, &reports)),
             ring,
         }
