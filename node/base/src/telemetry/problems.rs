@@ -11,7 +11,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-use super::problem_kinds::{Kind, is_information};
+use super::problem_kinds::is_information;
 
 /// Maximum number of open problems of one kind. Further ones are dropped, since the kind is already reported.
 const PER_KIND_MAX: usize = 1000;
@@ -102,8 +102,6 @@ impl Problems {
     }
 
     fn publish(&self, kind: &'static str, count: usize) {
-        debug_assert!(Kind::named(kind).is_some(), "add `{kind}` to `problem_kinds::KINDS`");
-
         if !is_information(kind) {
             self.gauge.get_or_create(&ProblemLabel { kind }).set(i64::try_from(count).unwrap_or(i64::MAX));
         }

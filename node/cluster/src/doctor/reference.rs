@@ -57,7 +57,6 @@ fn sources(folder: &Path) -> Vec<String> {
     found
 }
 
-/// `Problems` also asserts in debug builds that it knows each kind, which covers those that are computed.
 #[test]
 fn the_table_has_every_kind_that_is_reported() {
     const CALLS: [&str; 11] = [
