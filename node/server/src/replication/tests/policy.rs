@@ -363,6 +363,10 @@ async fn replacing_forgotten_nodes_one_by_one_does_not_hide_the_loss() {
         members.records.values().any(|record| record.ranges == Some(vec![(0, u64::MAX)]))
     })
     .await;
+    trio.until_members("the dates", |members| {
+        members.records.values().any(|record| record.forgotten_on.len() == 2)
+    })
+    .await;
     assert!(trio.result(0).await.1.contains("entries of the days up to 2026-11-2"));
     assert!(!later_warnings(&trio, 0).await.contains("forgotten_nodes"));
     trio.until("the confirmation", |_| deletes.cluster_progress(&deletes.list("fake")[0]) == 100).await;
