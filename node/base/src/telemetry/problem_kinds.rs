@@ -141,7 +141,7 @@ pub static KINDS: &[Kind] = &[
     kind("index_state_lost", Per::Node, Risk::Loss, "queries of that day",
         "An index was rebuilt without the day's tombstones, or without a compacted pack."),
     kind("all_replicas_down", Per::Cluster, Risk::Unreadable, "queries of some streams",
-        "At least `cluster.replication_factor` nodes are absent."),
+        "Absent nodes may have all copies of some streams."),
     kind("waiting_to_rejoin", Per::Node, Risk::NewLines, "pushes to this node",
         "After a clean stop, the node waits for a node that stayed up."),
     kind("not_in_ring", Per::Node, Risk::NewLines, "pushes and queries on this node",

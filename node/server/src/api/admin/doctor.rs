@@ -8,8 +8,10 @@ use axum::response::Response;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::telemetry::problem_kinds::is_information;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::doctor::Doctor;
 use grapevine_cluster::doctor::causes::{Observation, group};
+use grapevine_cluster::doctor::{Doctor, Finding};
+use grapevine_querier::gaps::{Cause, Scope};
+use grapevine_storage::index::TimeRange;
 
 use super::balance::RingReport;
 use crate::api::codec::request::UrlParams;
@@ -36,8 +38,23 @@ pub(crate) async fn diagnose(
 
     // Older clients take every element for a problem.
     let mut found = [of_hosts, of_nodes, of_disks.unwrap_or_default()].concat();
+    found.extend(absent_copies(&node));
     found.retain(|one| params.get("information") == Some("true") || !is_information(&one.kind));
     respond::json(&node.env.exec, &headers, &group(found)).await
+}
+
+/// Reports the lines that only absent nodes may have, as queries do.
+fn absent_copies(node: &Node) -> Option<Observation> {
+    let me = node.cluster.as_ref()?.me().as_str();
+    let gaps = node.records.as_ref()?.placements().gaps(&Scope::of(TimeRange::ALL));
+    let gap = gaps.iter().find(|gap| matches!(gap.cause, Cause::ForgottenNodes | Cause::AbsentNodes))?;
+
+    let mend = "grapevine ring # then start them".to_owned();
+    Some(Observation::new(
+        "all_replicas_down",
+        me,
+        Finding { node: me.to_owned(), problem: gap.to_string(), mend },
+    ))
 }
 
 /// Looks at all members of the cluster. It puts a small object into a shared chunk store, and deletes it.

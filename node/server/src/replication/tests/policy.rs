@@ -369,6 +369,7 @@ async fn replacing_forgotten_nodes_one_by_one_does_not_hide_the_loss() {
     .await;
     assert!(trio.result(0).await.1.contains("entries of the days up to 2026-11-2"));
     assert!(!later_warnings(&trio, 0).await.contains("forgotten_nodes"));
+    assert!(trio.bed(0).call("POST", "/doctor", None).await.1.contains("all_replicas_down"));
     trio.until("the confirmation", |_| deletes.cluster_progress(&deletes.list("fake")[0]) == 100).await;
     assert_eq!(trio.bed(0).get("/loki/api/v1/delete", &[]).await[0]["status"], "99% Complete");
     for (n, flags) in stopped {
