@@ -129,7 +129,9 @@ pub fn group(mut observations: Vec<Observation>) -> Vec<Observation> {
     let mut groups: Vec<Vec<Observation>> = Vec::new();
     for one in observations {
         let per = Kind::named(&one.kind).map_or(Per::Subject, |kind| kind.per);
-        let repeated = groups.iter().position(|group| one.repeats(&group[0], per));
+        let repeated = groups
+            .iter()
+            .position(|group| group[0].kind == one.kind && group.iter().any(|other| one.repeats(other, per)));
         if per == Per::Cluster && groups.iter().flatten().any(|other| one.repeats(other, per)) {
             continue;
         }
@@ -203,6 +205,13 @@ mod tests {
             outline(&rows),
             "store_unavailable@a +store_unavailable@b +worker_failed@a; store_unavailable@b; worker_failed@b"
         );
+    }
+
+    #[test]
+    fn packs_that_several_nodes_miss_are_one_finding() {
+        let rows = ["a|damaged_pack|1|", "a|damaged_pack|2|", "b|damaged_pack|1|", "b|damaged_pack|2|"];
+
+        assert_eq!(outline(&rows), "damaged_pack@a +damaged_pack@a +damaged_pack@b +damaged_pack@b");
     }
 
     #[test]
