@@ -46,6 +46,7 @@ fn a_survivor_evaluates_rules_and_warns_across_restarts_until_the_others_are_dis
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(5), "{said}");
     assert!(said.contains("`grapevine cluster forget NAME`") && said.contains("`n2`, `n3`"), "{said}");
+    assert!(String::from_utf8_lossy(&survivor.run(&["doctor"]).stdout).contains("none of the 2 other nodes"));
 
     for name in ["n2", "n3"] {
         printed(&survivor.run(&["cluster", "forget", name]));

@@ -193,7 +193,7 @@ async fn delete_probe_object(store: &ChunkStore, key: &str) {
 
 /// If several nodes are absent and none responds, the cause is more likely on this side.
 fn isolation(cluster: &Cluster, seen: &[Seen]) -> Option<Observation> {
-    let others = cluster.size() - 1 + cluster.forgotten().len();
+    let others = cluster.roster().iter().filter(|node| *node != cluster.me()).count();
     let finding = Finding {
         node: cluster.me().to_string(),
         problem: format!("it reaches none of the {others} other nodes: it is cut off, or they are all down"),
