@@ -193,7 +193,7 @@ pub static KINDS: &[Kind] = &[
     kind("invalid_rule_files", Per::Subject, Risk::None, "the rules in that file",
         "A file in `rules.directory` has an error."),
     kind("invalid_receivers", Per::Subject, Risk::None, "notifications",
-        "The file of receivers has an error."),
+        "The receivers file has an error."),
     kind("undelivered_notifications", Per::Subject, Risk::None, "notifications",
         "A receiver or an Alertmanager keeps failing."),
     kind("dropped_notifications", Per::Subject, Risk::None, "notifications",

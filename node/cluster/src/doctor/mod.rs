@@ -226,8 +226,12 @@ fn check_nodes(members: &[Seen], now: i64) -> Vec<Observation> {
     let is_local = |member: &Seen| member.address.starts_with("127.") || member.address.starts_with("[::1]");
     let is_spread = members.iter().any(|member| !member.address.is_empty() && !is_local(member));
     for member in members {
-        let mut observe = |kind: &str, subject: &str, problem: String, mend: String| {
-            found.push(Observation::new(kind, subject, Finding { node: member.name.clone(), problem, mend }));
+        let mut observe = |kind: &str, subject: &str, problem: String, fix: String| {
+            found.push(Observation::new(
+                kind,
+                subject,
+                Finding { node: member.name.clone(), problem, mend: fix },
+            ));
         };
         // Only adjacent releases are supported in one cluster.
         if let Some((newest, own)) = newest.zip(version(&member.build))
@@ -358,11 +362,11 @@ fn unusable_stores(members: &[Seen], probe: &Result<String, String>) -> Vec<Obse
         };
 
         let problem = format!("its chunk store `{}` cannot be used: {reason}", facts.store);
-        let mend = store_advice(&facts.store);
+        let fix = store_advice(&facts.store);
         Some(Observation::new(
             "chunk_store_unavailable",
             &facts.store,
-            Finding { node: member.name.clone(), problem, mend },
+            Finding { node: member.name.clone(), problem, mend: fix },
         ))
     };
 
@@ -397,11 +401,11 @@ fn check_stores(members: &[Seen]) -> Vec<Observation> {
             }
             _ => return None,
         };
-        let mend = store_advice(&first.store);
+        let fix = store_advice(&first.store);
         Some(Observation::new(
             "store_differs",
             &facts.store,
-            Finding { node: member.name.clone(), problem, mend },
+            Finding { node: member.name.clone(), problem, mend: fix },
         ))
     };
     told().filter_map(finding).collect()

@@ -49,11 +49,11 @@ fn absent_copies(node: &Node) -> Option<Observation> {
     let gaps = node.records.as_ref()?.placements().gaps(&Scope::of(TimeRange::ALL));
     let gap = gaps.iter().find(|gap| matches!(gap.cause, Cause::ForgottenNodes | Cause::AbsentNodes))?;
 
-    let mend = "grapevine ring # then start them".to_owned();
+    let fix = "grapevine ring # then start them".to_owned();
     Some(Observation::new(
         "all_replicas_down",
         me,
-        Finding { node: me.to_owned(), problem: gap.to_string(), mend },
+        Finding { node: me.to_owned(), problem: gap.to_string(), mend: fix },
     ))
 }
 
