@@ -163,24 +163,34 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         None
     }
 
-    /// The lines in a scope that the cluster or one of its nodes may lack.
+    /// The lines in a scope that the cluster or one of its nodes may lack. The default collects them from the older methods.
     #[doc(hidden)]
     fn gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
-        // Shard assignment ranks nodes by their last evicted day.
-        let avoided = self.evicted_by(scope.time).into_iter().zip(0..).map(|(node, rank)| {
-            Gap::new(Cause::AcknowledgedEviction, Days::Span(None, Some(i32::MAX - rank)))
-                .on(&node, TokenRangeSet::all())
-        });
-        let missing = self.missing_days(scope.time).into_iter();
+        let all = TokenRangeSet::all();
+        let mut gaps = Vec::new();
 
-        avoided.chain(missing.map(|text| Gap::new(Cause::Other, Days::ALL).naming([text]))).collect()
+        // Shard assignment ranks nodes by their last evicted day.
+        for (node, rank) in self.evicted_by(scope.time).iter().zip(0..) {
+            let days = Days::Span(None, Some(i32::MAX - rank));
+            gaps.push(Gap::new(Cause::AcknowledgedEviction, days).on(node, all.clone()));
+        }
+        for (node, lacking) in self.waiting_replicas(scope.time) {
+            gaps.extend(scope.overlap(Gap::new(Cause::NoRoom, Days::ALL).on(&node, lacking)));
+        }
+        for (node, stored) in self.syncing_replicas() {
+            gaps.push(Gap::new(Cause::NewRanges, Days::ALL).on(&node, all.without(&stored)));
+        }
+
+        let texts =
+            self.missing_copies(&scope.ranges, scope.time).into_iter().chain(self.missing_days(scope.time));
+        gaps.extend(texts.map(|text| Gap::new(Cause::Other, Days::ALL).naming([text])));
+        gaps
     }
 
     /// The nodes that are fetching packs, each with the token ranges that it had before.
     #[doc(hidden)]
     fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
-        let new = ranges_of(self.gaps(&Scope::of(TimeRange::ALL)), Cause::NewRanges);
-        new.map(|(node, ranges)| (node, TokenRangeSet::all().without(&ranges))).collect()
+        Vec::new()
     }
 
     /// Whether this node has released packs of a shard since a moment, so that a read since then may have missed them.
@@ -195,8 +205,8 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
 
     /// The nodes that have no room for days of a time range, each with the token ranges that it lacks.
     #[doc(hidden)]
-    fn waiting_replicas(&self, range: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
-        ranges_of(self.gaps(&Scope::of(range)), Cause::NoRoom).collect()
+    fn waiting_replicas(&self, _: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
+        Vec::new()
     }
 
     /// The warning for a shard of which this node lacks days, because it has no room for them.
@@ -214,12 +224,6 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
     fn behind(&self, _: &[Unconfirmed]) -> Option<String> {
         None
     }
-}
-
-fn ranges_of(gaps: Vec<Gap>, cause: Cause) -> impl Iterator<Item = (NodeId, TokenRangeSet)> {
-    gaps.into_iter()
-        .filter(move |gap| gap.cause == cause)
-        .filter_map(|gap| Some((gap.node?.parse().ok()?, gap.ranges)))
 }
 
 /// The read repair of a single node, which does nothing.

@@ -146,11 +146,12 @@ impl Querier {
         let began = Instant::now();
 
         // The querying node sends no unconfirmed items if it has found no better replica.
-        if let Some(why) = freshness.unreadable(&piece.share).or_else(|| freshness.behind(&piece.unconfirmed))
-            && !(piece.unconfirmed.is_empty() && freshness.unsynced_warning().is_some())
-        {
-            return Err(QueryError::Unlearnt(why));
-        }
+        let unsynced =
+            match freshness.unreadable(&piece.share).or_else(|| freshness.behind(&piece.unconfirmed)) {
+                Some(why) if !piece.unconfirmed.is_empty() => return Err(QueryError::Unlearnt(why)),
+                Some(why) => Some(freshness.unsynced_warning().ok_or(QueryError::Unlearnt(why))?),
+                None => None,
+            };
 
         let missing =
             freshness.catch_up_within(&piece.share, question.range(), &piece.unconfirmed, deadline).await;
@@ -159,10 +160,10 @@ impl Querier {
         {
             return Err(QueryError::Unlearnt(why));
         }
-        missing.into_iter().for_each(|text| notes.warnings.add(text));
 
         let scope = piece.scope(question.range());
         notes.warnings.add_gaps(self.reported_gaps(&scope));
+        unsynced.into_iter().chain(missing).for_each(|text| notes.warnings.add(text));
         let found = self.read_own(question, piece, notes).await?;
 
         // Copies can go during the read. A change of the ring matters only if packs were released for it.

@@ -31,6 +31,10 @@ use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_querier::frontend::shard_assignment::ShardAssigner;
+use grapevine_querier::gaps::Cause::{
+    AbsentNodes, AcknowledgedEviction, Evicted, ForgottenNodes, LostDisks, NewRanges, NoRoom, NotAReplica,
+    UnknownMembers, UnrestoredNodes,
+};
 use grapevine_querier::gaps::{Cause, Days, Gap, Scope};
 use grapevine_querier::read_repair::{
     Moment, ReadRepair, Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, Unconfirmed, UnconfirmedItem,
@@ -136,7 +140,7 @@ impl ReadRepair for ClusterReadRepair {
         deadline: Instant,
     ) -> Vec<String> {
         let mut warnings = self.catch_up_within(share, TimeRange::ALL, unconfirmed, deadline).await;
-        warnings.extend(self.texts(share, TimeRange::ALL, &[Cause::NotAReplica, Cause::ForgottenNodes]));
+        warnings.extend(self.texts(share, TimeRange::ALL, &[NotAReplica, ForgottenNodes]));
         warnings
     }
 
@@ -190,23 +194,28 @@ impl ReadRepair for ClusterReadRepair {
     }
 
     fn evicted_by(&self, range: TimeRange) -> Vec<NodeId> {
-        let mut gaps = self.gaps(&Scope::of(range));
-        gaps.retain(|gap| matches!(gap.cause, Cause::Evicted | Cause::AcknowledgedEviction));
-        gaps.sort_by_key(|gap| Reverse(gap.days.bounds()[1]));
-
         let mut seen = BTreeSet::new();
-        gaps.into_iter()
-            .filter_map(|gap| gap.node?.parse().ok())
-            .filter(|node: &NodeId| seen.insert(node.clone()))
-            .collect()
+        let nodes = self.lacking_nodes(range, &[Evicted, AcknowledgedEviction]).into_iter();
+
+        nodes.map(|(node, _)| node).filter(|node| seen.insert(node.clone())).collect()
+    }
+
+    fn waiting_replicas(&self, range: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
+        self.lacking_nodes(range, &[NoRoom])
+    }
+
+    fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
+        let nodes = self.lacking_nodes(TimeRange::ALL, &[NewRanges]).into_iter();
+        nodes.map(|(node, new)| (node, TokenRangeSet::all().without(&new))).collect()
     }
 
     fn missing_copies(&self, share: &TokenRangeSet, range: TimeRange) -> Option<String> {
-        self.texts(share, range, &[Cause::NoRoom]).pop()
+        self.texts(share, range, &[NotAReplica, NoRoom]).pop()
     }
 
     fn missing_days(&self, range: TimeRange) -> Vec<String> {
-        self.texts(&TokenRangeSet::all(), range, &[Cause::Evicted, Cause::LostDisks, Cause::UnrestoredNodes])
+        let causes = [Evicted, LostDisks, UnrestoredNodes, ForgottenNodes, AbsentNodes, UnknownMembers];
+        self.texts(&TokenRangeSet::all(), range, &causes)
     }
 
     fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
@@ -214,8 +223,17 @@ impl ReadRepair for ClusterReadRepair {
     }
 }
 
+/// Converts gaps for the released methods, which only other programs call.
 impl ClusterReadRepair {
-    /// This node's warnings with some causes, for the released methods that return texts.
+    /// The nodes with gaps of some causes, starting with the one that lacks the latest day.
+    fn lacking_nodes(&self, range: TimeRange, causes: &[Cause]) -> Vec<(NodeId, TokenRangeSet)> {
+        let mut gaps = self.gaps(&Scope::of(range));
+        gaps.retain(|gap| causes.contains(&gap.cause));
+        gaps.sort_by_key(|gap| Reverse(gap.days.bounds()[1]));
+        gaps.into_iter().filter_map(|gap| Some((gap.node?.parse().ok()?, gap.ranges))).collect()
+    }
+
+    /// This node's warnings with some causes.
     fn texts(&self, share: &TokenRangeSet, range: TimeRange, causes: &[Cause]) -> Vec<String> {
         let mut gaps = self.gaps(&Scope { ranges: share.clone(), ..Scope::of(range) });
         gaps.retain(|gap| causes.contains(&gap.cause) && gap.is_reported_by(self.0.owners.cluster.me()));

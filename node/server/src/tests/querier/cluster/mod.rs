@@ -4,6 +4,7 @@
 
 mod any_value;
 mod memory;
+mod own_read_repair;
 mod sharing;
 mod slices;
 mod tails;
