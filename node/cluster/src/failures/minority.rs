@@ -21,7 +21,8 @@ fn is_minority(remaining: usize, dropped: usize) -> bool {
 
 impl Cluster {
     /// The members that are neither in a view nor still expected. [`Cluster::forgotten`] follows a few seconds later.
-    pub(crate) fn dropped(&self, view: &View, unheard: &[NodeId]) -> BTreeSet<NodeId> {
+    #[doc(hidden)]
+    pub fn dropped(&self, view: &View, unheard: &[NodeId]) -> BTreeSet<NodeId> {
         let mut names = self.forgotten.roster();
 
         names.retain(|name| name != self.me() && view.peer(name).is_none() && !unheard.contains(name));

@@ -27,7 +27,7 @@ use super::shard_assignment::{ShardAssigner, ShardAssignment};
 use super::shard_reader::{ShardError, ShardReader, ShardResult};
 use super::standby::Standby;
 use crate::Querier;
-use crate::gaps::Scope;
+use crate::gaps::{Cause, Gap, Scope};
 use crate::read_repair::{Readers, Unconfirmed};
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
@@ -143,6 +143,10 @@ impl<'q> FanOut<'q> {
                 fan.unheard += 1;
                 notes.warnings.add_unreachable(member);
             }
+
+            // The readers may know less about the absent nodes than this one.
+            let is_absence = |gap: &&Gap| matches!(gap.cause, Cause::AbsentNodes | Cause::UnknownMembers);
+            notes.warnings.add_gaps(fan.spread.gaps.iter().filter(is_absence).cloned());
             unconfirmed = doubts(querier, asker, range, (&fan.spread, deadline), &mut notes).await;
         }
         // Peers give memory to subqueries in the order of this time, so it stays the same when a query is repeated.

@@ -131,23 +131,18 @@ impl Placements {
 
     /// The lines in a scope that the cluster or one of its nodes may lack.
     pub(crate) fn gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
-        // The list of forgotten nodes follows a few seconds after the wait for a node has ended.
         let expected = self.cluster.unheard();
         let placement = self.now();
-        let me = placement.me();
-        let mut forgotten = self.cluster.roster();
-        forgotten
-            .retain(|node| node != me && placement.view().peer(node).is_none() && !expected.contains(node));
-
         let synced = lock(&self.synced).kept.clone();
+
         let evidence = Evidence {
-            me,
+            me: placement.me(),
             members: &self.members(),
             has_own_store: self.cluster.has_own_store(),
             kept: placement.kept().clone(),
             synced: synced.unwrap_or_else(|| TokenRangeSet::of([])),
             waiting: self.waiting(),
-            forgotten,
+            forgotten: self.cluster.dropped(placement.view(), &expected),
             awaits_records: self.awaits_records(),
         };
         gaps(&evidence, scope)

@@ -46,6 +46,9 @@ pub(crate) fn gaps(evidence: &Evidence<'_>, scope: &Scope<'_>) -> Vec<Gap> {
     if evidence.awaits_records {
         gaps.push(Gap::new(Cause::UnknownMembers, Days::ALL));
     }
+    if planted::is("ignores-awaited-nodes") {
+        gaps.retain(|gap| !matches!(gap.cause, Cause::AbsentNodes | Cause::UnknownMembers));
+    }
 
     gaps.extend([lost, unrestored_nodes(members), forgotten_nodes(evidence)].into_iter().flatten());
     gaps.into_iter().filter_map(|gap| scope.overlap(gap)).collect()

@@ -184,9 +184,7 @@ impl ReadRepair for ClusterReadRepair {
     }
 
     fn gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
-        let mut gaps = self.0.owners.placements.gaps(scope);
-        gaps.retain(|gap| !(is_about_absent_nodes(gap) && planted::is("ignores-awaited-nodes")));
-        gaps
+        self.0.owners.placements.gaps(scope)
     }
 
     fn has_released(&self, share: &TokenRangeSet, since: Instant) -> bool {
@@ -241,10 +239,6 @@ impl ClusterReadRepair {
     }
 }
 
-fn is_about_absent_nodes(gap: &Gap) -> bool {
-    matches!(gap.cause, Cause::AbsentNodes | Cause::UnknownMembers)
-}
-
 fn with_texts((unconfirmed, warnings): (Vec<Unconfirmed>, Warnings)) -> UnconfirmedSet {
     UnconfirmedSet { unconfirmed, warnings: warnings.into_texts() }
 }
@@ -282,9 +276,11 @@ impl UnconfirmedCollector {
         // After a power cut, gossip has only the nodes that have booted. A new disk learns of the others from the records.
         let mut warnings = Warnings::default();
         if !planted::is("ignores-awaited-nodes") {
-            let placements = &self.owners.placements;
-            placements.members().awaited_by_others().for_each(|node| warnings.add_unreachable(node));
-            warnings.add_gaps(placements.gaps(&Scope::of(range)).into_iter().filter(is_about_absent_nodes));
+            self.owners
+                .placements
+                .members()
+                .awaited_by_others()
+                .for_each(|node| warnings.add_unreachable(node));
         }
 
         let peers = placement.live_or_unplaced_peers().collect();
