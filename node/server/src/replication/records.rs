@@ -18,7 +18,7 @@ use grapevine_storage::index::{Day, TimeRange};
 use super::placement::Placement;
 use super::{Placements, Replication};
 use crate::compactor::disk_eviction::ClusterEviction;
-use crate::metadata::nodes::holding::{GONE_DAYS_MAX, Holding};
+use crate::metadata::nodes::holding::{GONE_DAYS_MAX, Holding, SyncedRing};
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
 use crate::metadata::nodes::{CLUSTER_RESTORE, NodeRecord, StoredRecord};
@@ -226,38 +226,23 @@ impl NodeRecords {
         }
     }
 
-    /// Records which token ranges this node stores, for whom, and in how many copies. Its pack sync must be complete.
+    /// Records the result of a complete pack sync.
     pub(crate) fn describe_ranges(&self, record: &mut NodeRecord, members: &Members, placement: &Placement) {
-        record.set_ranges(placement.kept());
-
-        // A leaving node keeps its copies until the others have room for them.
-        let is_known = record.copies.is_some() && !planted::is("ignores-leaving-copies");
-        if record.lost_days.is_empty() && !(is_known && placement.is_any_leaving()) {
-            record.copies = Some(members.copies_within(placement.kept()));
-            record.shortfall = members.shortfall();
-        }
-
-        let has_asked_all = self.placements().is_up_to_date()
-            && !placement.is_any_away()
-            && !self.placements().awaits_nodes();
-        let absent = members
-            .forgotten
-            .iter()
-            .filter(|node| placement.ring().member(node).is_none())
-            .map(ToString::to_string);
-        record.stands_in_for =
-            absent.filter(|node| has_asked_all || record.stands_in_for.contains(node)).collect();
+        let placements = self.placements();
+        let absent = members.forgotten.iter().filter(|node| placement.ring().member(node).is_none());
+        let ring = SyncedRing {
+            kept: placement.kept(),
+            absent: absent.map(ToString::to_string).collect(),
+            has_asked_all: placements.is_up_to_date()
+                && !placement.is_any_away()
+                && !placements.awaits_nodes(),
+            is_any_leaving: placement.is_any_leaving() && !planted::is("ignores-leaving-copies"),
+        };
+        lock(&placements.holding).describe_ranges(record, members, ring);
 
         let replaced = if members.has_replaced_forgotten() { &members.forgotten } else { &members.replaced };
         record.replaced =
             replaced.iter().filter_map(|node| Some((node.to_string(), self.published_at(node)?))).collect();
-
-        let holding = lock(&self.placements().holding);
-        record.former_ranges = holding.former().and(&members.waiting_ranges()).arcs();
-        record.temporary_ranges = match record.stands_in_for.is_empty() || holding.own().is_empty() {
-            true => Vec::new(),
-            false => placement.kept().without(&holding.own()).arcs(),
-        };
     }
 
     /// The time of a node's last record. It changes when a forgotten node returns.

@@ -140,23 +140,6 @@ impl NodeRecord {
         self.ranges.as_deref().unwrap_or(&[(0, u64::MAX)])
     }
 
-    /// Records that the stored days are lost.
-    pub(crate) fn on_empty_disk(&mut self) {
-        if self.lost_days.is_empty() {
-            self.lost_ranges.clear();
-            self.absent_at_loss.clone_from(&self.stands_in_for);
-        }
-        if !self.stored_days.is_empty() {
-            self.lost_ranges = TokenRangeSet::of_arcs(
-                &[&self.lost_ranges, self.ranges_or_all(), &self.former_ranges].concat(),
-            )
-            .arcs();
-            self.has_lost_again = !self.lost_days.is_empty();
-            self.lost_days.append(&mut self.stored_days);
-        }
-        self.former_ranges.clear();
-    }
-
     /// Dates the nodes that have just been forgotten. The stored days count too, because the clock may be behind.
     pub(crate) fn set_forgotten(&mut self, nodes: &BTreeSet<NodeId>, now: i64) {
         let today = Day::of(now.saturating_add(FUTURE_MAX)).0;
@@ -165,16 +148,6 @@ impl NodeRecord {
             |node: &NodeId| (node.to_string(), *self.forgotten_on.get(node.as_str()).unwrap_or(&today));
 
         self.forgotten_on = nodes.iter().map(dated).collect();
-    }
-
-    /// Records that the node has synchronized these token ranges.
-    pub(crate) fn set_ranges(&mut self, ranges: &TokenRangeSet) {
-        self.ranges = match self.ranges.take() {
-            former if !self.evicted_days.is_empty() => {
-                former.map(|former| TokenRangeSet::of_arcs(&[former, ranges.arcs()].concat()).arcs())
-            }
-            _ => Some(ranges.arcs()),
-        };
     }
 }
 

@@ -1,13 +1,15 @@
 //! Derives a node's record and state file from its [`Holding`], and reads them back after a start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_base::state_file::StateFile;
+use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::index::TokenRanges;
 use serde::{Deserialize, Serialize};
 
 use super::{DayState, Eviction, Holding, Packs, Retry};
 use crate::metadata::nodes::NodeRecord;
+use crate::metadata::nodes::members::Members;
 
 pub(crate) const FILE: StateFile<Saved> = StateFile::json("cluster/share.json", 4 << 20);
 
@@ -21,6 +23,16 @@ pub(crate) struct Saved {
     waiting: BTreeMap<i32, u64>,
     waiting_ranges: TokenRanges,
     evicted: BTreeMap<i32, u64>,
+}
+
+/// The ring for which a node has completed pack sync.
+pub(crate) struct SyncedRing<'a> {
+    pub(crate) kept: &'a TokenRangeSet,
+    /// The forgotten nodes that it does not have.
+    pub(crate) absent: BTreeSet<String>,
+    /// Whether the sync included all its nodes.
+    pub(crate) has_asked_all: bool,
+    pub(crate) is_any_leaving: bool,
 }
 
 impl Holding {
@@ -82,5 +94,53 @@ impl Holding {
             self.days_where(|state| state.eviction.is_some_and(|eviction| eviction.is_acknowledged));
         record.gone_days = self.days_where(|state| state.is_gone);
         record.lost_days = self.days_where(|state| state.is_lost);
+    }
+
+    /// Adds which token ranges the node stores, for whom, and in how many copies.
+    pub(crate) fn describe_ranges(&self, record: &mut NodeRecord, members: &Members, ring: SyncedRing<'_>) {
+        record.set_ranges(ring.kept);
+        record.former_ranges = self.former().and(&members.waiting_ranges()).arcs();
+
+        // A leaving node keeps its copies until the others have room for them.
+        if record.lost_days.is_empty() && !(record.copies.is_some() && ring.is_any_leaving) {
+            record.copies = Some(members.copies_within(ring.kept));
+            record.shortfall = members.shortfall();
+        }
+
+        record.stands_in_for =
+            if ring.has_asked_all { ring.absent } else { &ring.absent & &record.stands_in_for };
+        record.temporary_ranges = match record.stands_in_for.is_empty() || self.own.is_empty() {
+            true => Vec::new(),
+            false => ring.kept.without(&self.own()).arcs(),
+        };
+    }
+}
+
+impl NodeRecord {
+    /// Records that the stored days are lost. Other nodes apply this too, until the node has published it.
+    pub(crate) fn on_empty_disk(&mut self) {
+        if self.lost_days.is_empty() {
+            self.lost_ranges.clear();
+            self.absent_at_loss.clone_from(&self.stands_in_for);
+        }
+        if !self.stored_days.is_empty() {
+            self.lost_ranges = TokenRangeSet::of_arcs(
+                &[&self.lost_ranges, self.ranges_or_all(), &self.former_ranges].concat(),
+            )
+            .arcs();
+            self.has_lost_again = !self.lost_days.is_empty();
+            self.lost_days.append(&mut self.stored_days);
+        }
+        self.former_ranges.clear();
+    }
+
+    /// Records that the node has synchronized these token ranges.
+    pub(crate) fn set_ranges(&mut self, ranges: &TokenRangeSet) {
+        self.ranges = match self.ranges.take() {
+            former if !self.evicted_days.is_empty() => {
+                former.map(|former| TokenRangeSet::of_arcs(&[former, ranges.arcs()].concat()).arcs())
+            }
+            _ => Some(ranges.arcs()),
+        };
     }
 }

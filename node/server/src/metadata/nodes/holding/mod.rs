@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::index::{Day, TokenRanges};
 
-pub(crate) use self::derived::{FILE, Saved};
+pub(crate) use self::derived::{FILE, Saved, SyncedRing};
 use super::WaitingCopies;
 use super::members::Members;
 

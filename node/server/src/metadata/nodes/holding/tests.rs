@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{Day, Holding, TokenRangeSet};
+use super::{Day, Holding, SyncedRing, TokenRangeSet};
 use crate::metadata::nodes::NodeRecord;
 use crate::metadata::nodes::copies::tests::{name, nine};
 
@@ -19,6 +19,23 @@ fn the_ranges_of_an_absent_node_wait_until_it_returns() {
 
     holding.follow(&up_to(9), true);
     assert_eq!(holding, Holding::new(&up_to(9)));
+}
+
+#[test]
+fn a_node_stands_in_for_an_absent_one_from_a_sync_with_all_others_until_its_return() {
+    let holding = Holding::new(&up_to(9));
+    let mut record = NodeRecord::default();
+
+    for (is_absent, has_asked_all, stands_in) in
+        [(true, false, false), (true, true, true), (true, false, true), (false, false, false)]
+    {
+        let absent = is_absent.then(|| "n0".to_owned()).into_iter().collect();
+        let ring = SyncedRing { kept: &up_to(19), absent, has_asked_all, is_any_leaving: false };
+        holding.describe_ranges(&mut record, &nine(), ring);
+
+        assert_eq!(record.stands_in_for.contains("n0"), stands_in);
+        assert_eq!(record.temporary_ranges == [(10, 19)], stands_in);
+    }
 }
 
 #[test]
