@@ -30,6 +30,7 @@ use tokio::time::{Instant, timeout_at};
 pub(crate) use self::packs::DamagedPack;
 use self::packs::PackStates;
 pub use self::packs::Verdict;
+pub use self::wal::FUTURE_MAX;
 pub(crate) use self::wal::WalLoss;
 
 const FILE: StateFile<DamageReport> = StateFile::json("damage.json", 32 << 20);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// How far the timestamp of an entry may be ahead of the clock, in nanoseconds. This is well above the default of
 /// `creation_grace_period`.
-const FUTURE_MAX: i64 = 3600 * 1_000_000_000;
+pub const FUTURE_MAX: i64 = 3600 * 1_000_000_000;
 
 /// Acknowledged records that are damaged or missing in one WAL segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

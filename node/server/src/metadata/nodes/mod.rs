@@ -19,6 +19,7 @@ use grapevine_cluster::rpc::methods::NODE_RECORDS;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
+use grapevine_ingest::ingester::damage::FUTURE_MAX;
 use grapevine_ruler::lww::Deletable;
 use grapevine_storage::index::Day;
 use serde::{Deserialize, Serialize};
@@ -35,9 +36,6 @@ pub(crate) const KNOWN_LOSSES: StateFile<Vec<String>> = StateFile::json("cluster
 pub(crate) const LOST_DAYS: &str = "lost_days";
 /// The same for the days that eviction has left incomplete.
 pub(crate) const EVICTED_DAYS: &str = "evicted_days";
-
-/// How far in the future an unflushed line is assumed to be at most, in nanoseconds.
-const FUTURE_MAX: i64 = 3600 * 1_000_000_000;
 
 /// What a node publishes. It is encoded as JSON, so that later releases can add fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
