@@ -76,6 +76,18 @@ impl Problems {
         was_open
     }
 
+    /// Opens or closes the only problem of a kind. Its metric has no series before it first opens. Returns true if it is new.
+    pub fn set(&self, kind: &'static str, description: Option<String>, fix: &str) -> bool {
+        if let Some(description) = description {
+            return self.report(kind, "", Problem { description, fix: fix.to_owned() });
+        }
+
+        if self.find(kind, "").is_some() {
+            self.clear(kind, "");
+        }
+        false
+    }
+
     /// Replaces all problems of one kind.
     pub fn replace(&self, kind: &'static str, problems: impl Iterator<Item = (String, Problem)>) {
         let problems: BTreeMap<String, Problem> = problems.take(PER_KIND_MAX).collect();

@@ -129,24 +129,17 @@ impl Checkup {
         let fix =
             "grapevine cluster join TOKEN # with a token from `grapevine cluster invite` on another node";
         let rejection = cluster.key_rejection();
-        if self.report_if(KEY_REJECTED, rejection.clone(), fix) {
+        if self.metrics.problems.set(KEY_REJECTED, rejection.clone(), fix) {
             tracing::error!("{}: run {fix}", rejection.unwrap_or_default());
         }
         let unfinished = "a key rotation has not completed, so the old cluster key is still valid";
         let fix =
             "grapevine cluster rotate-key # or, if `grapevine cluster revoke` failed, that command again";
-        self.report_if(UNFINISHED_ROTATION, cluster.is_rotating_key().then(|| unfinished.to_owned()), fix);
-    }
-
-    /// Opens or closes the only problem of a kind. Returns true if it is new.
-    fn report_if(&self, kind: &'static str, description: Option<String>, fix: &str) -> bool {
-        let problems = &self.metrics.problems;
-        if description.is_none() && problems.find(kind, "").is_some() {
-            problems.clear(kind, "");
-        }
-        description.is_some_and(|description| {
-            problems.report(kind, "", Problem { description, fix: fix.to_owned() })
-        })
+        self.metrics.problems.set(
+            UNFINISHED_ROTATION,
+            cluster.is_rotating_key().then(|| unfinished.to_owned()),
+            fix,
+        );
     }
 
     /// Updates the list of problems with the nodes that are forgotten now.

@@ -63,7 +63,7 @@ fn the_table_has_every_kind_that_is_reported() {
         "problems.report(",
         "problems.replace(",
         "problems.clear(",
-        "report_if(",
+        "problems.set(",
         "report_invalid_files(",
         "self.publish(",
         "self.show(",

@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::telemetry::metrics::Metrics;
-use grapevine_base::telemetry::problems::Problem;
 use grapevine_storage::head::Head;
 use grapevine_storage::push_id::PushId;
 use grapevine_storage::wal::{self, Loss, Mark, Record, Replayed, WalError, WalId, Writer};
@@ -85,8 +84,6 @@ pub struct Log {
     duty: Arc<dyn Duty>,
     unpacking: Arc<Unpacking>,
     losses: Vec<Loss>,
-    /// Whether the problem [`WAL_FAILING`] is open.
-    is_failing: bool,
 }
 
 /// The size of the WAL.
@@ -114,16 +111,7 @@ impl Log {
     ) -> Result<Self, WalError> {
         let losses = replayed.losses.clone();
         let writer = Writer::open(dir, id, options, replayed)?;
-        Ok(Log {
-            writer,
-            heads,
-            followers,
-            metrics,
-            duty,
-            unpacking: Arc::default(),
-            losses,
-            is_failing: false,
-        })
+        Ok(Log { writer, heads, followers, metrics, duty, unpacking: Arc::default(), losses })
     }
 
     /// Limits the memory of deferred pushes that are kept decoded.
@@ -175,9 +163,8 @@ impl Log {
             return Vec::new();
         }
         self.metrics.wal_syncs.inc();
-        if self.is_failing && !written.is_empty() {
-            self.is_failing = false;
-            self.metrics.problems.clear(WAL_FAILING, "");
+        if !written.is_empty() {
+            self.metrics.problems.set(WAL_FAILING, None, "");
         }
 
         let mut full = Vec::new();
@@ -198,7 +185,7 @@ impl Log {
     }
 
     /// Reports a failure of the disk to `doctor` until a push succeeds, and returns the error for the client.
-    fn report_failure(&mut self, error: &WalError) -> AppendError {
+    fn report_failure(&self, error: &WalError) -> AppendError {
         let refused = AppendError::from(error);
         let fix = match error {
             WalError::DiskFull { .. } => {
@@ -211,8 +198,7 @@ impl Log {
         };
 
         let description = format!("the last push could not be written: {refused}");
-        self.metrics.problems.report(WAL_FAILING, "", Problem { description, fix: fix.to_owned() });
-        self.is_failing = true;
+        self.metrics.problems.set(WAL_FAILING, Some(description), fix);
         refused
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
-use grapevine_base::telemetry::problems::{INCOMPLETE_RESTORE, Problem};
+use grapevine_base::telemetry::problems::INCOMPLETE_RESTORE;
 use grapevine_querier::gaps::Gap;
 use grapevine_storage::durable;
 use serde::{Deserialize, Serialize};
@@ -172,7 +172,6 @@ impl BackupMonitor {
         let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
         let dir = std::path::absolute(&self.env.data_dir).unwrap_or_default().display().to_string();
         let fix = format!("grapevine backup --data-dir {} {}", quote(&dir), quote(place));
-        let problem = |description| (!age_max.is_zero()).then(|| Problem { description, fix: fix.clone() });
         let age = status.last_success.map(|time| {
             let seconds = (self.env.clock.now() / SECOND).saturating_sub(time);
             Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).max(known_for)
@@ -183,33 +182,22 @@ impl BackupMonitor {
                 "the last complete backup is {hours} hours old, which exceeds `housekeeping.backup_age_max`"
             )
         });
-        self.show(STALE_BACKUP, stale.and_then(problem));
+        self.show(STALE_BACKUP, stale.filter(|_| !age_max.is_zero()), &fix);
         let failed =
             status.failure.as_ref().map(|failure| format!("the last backup needs attention: {failure}"));
-        self.show(FAILED_BACKUP, failed.and_then(problem));
-        let half_restored = restore_gap.as_ref().map(|gap| Problem {
-            description: gap.to_string(),
-            fix: format!(
-                "grapevine restore BACKUP # only if the backup is lost: rm {}/{RESTORE_MARKER}",
-                quote(&dir)
-            ),
-        });
-        self.show(INCOMPLETE_RESTORE, half_restored);
+        self.show(FAILED_BACKUP, failed.filter(|_| !age_max.is_zero()), &fix);
+
+        let fix = format!(
+            "grapevine restore BACKUP # only if the backup is lost: rm {}/{RESTORE_MARKER}",
+            quote(&dir)
+        );
+        self.show(INCOMPLETE_RESTORE, restore_gap.as_ref().map(Gap::to_string), &fix);
         restore_gap
     }
 
-    fn show(&self, kind: &'static str, problem: Option<Problem>) {
-        let problems = &self.metrics.problems;
-        match problem {
-            Some(problem) => {
-                let description = problem.description.clone();
-                if problems.report(kind, "", problem) {
-                    tracing::warn!("{description}");
-                }
-            }
-            // Clearing creates the metric's series, which a node without backups does not need.
-            None if problems.find(kind, "").is_some() => drop(problems.clear(kind, "")),
-            None => {}
+    fn show(&self, kind: &'static str, description: Option<String>, fix: &str) {
+        if self.metrics.problems.set(kind, description.clone(), fix) {
+            tracing::warn!("{}", description.unwrap_or_default());
         }
     }
 }
