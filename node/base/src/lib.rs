@@ -9,6 +9,7 @@ pub mod planted;
 pub mod policy;
 pub mod pushdown;
 pub mod runtime;
+pub mod shell;
 pub mod state_file;
 pub mod state_store;
 pub mod telemetry;

@@ -19,6 +19,7 @@ use futures_util::{StreamExt, stream};
 use grapevine_base::config::Config;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::shell::quote;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::rpc::{CallError, Handler, Reply, Request, Served};
 use grapevine_macros::compile_once;
@@ -380,10 +381,7 @@ pub fn store_advice(store: &str) -> String {
 
     match path.contains("://") {
         true => "grapevine config check # then make the store reachable, or correct its settings".to_owned(),
-        false => format!(
-            "findmnt -T '{}' # then mount the store, and make it writable",
-            path.replace('\'', r"'\''")
-        ),
+        false => format!("findmnt -T {} # then mount the store, and make it writable", quote(path)),
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::shell::quote;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::INCOMPLETE_RESTORE;
 use grapevine_querier::gaps::Gap;
@@ -169,7 +170,6 @@ impl BackupMonitor {
         self.metrics.backup_last_success.set(status.last_success.unwrap_or(0));
 
         let place = if status.place.is_empty() { "DESTINATION" } else { &status.place };
-        let quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
         let dir = std::path::absolute(&self.env.data_dir).unwrap_or_default().display().to_string();
         let fix = format!("grapevine backup --data-dir {} {}", quote(&dir), quote(place));
         let age = status.last_success.map(|time| {

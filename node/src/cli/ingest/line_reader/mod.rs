@@ -14,6 +14,7 @@ use std::path::Path;
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use grapevine_agent::compression::{Codec, FILE_WINDOW_KIB};
+use grapevine_base::shell::quote;
 use grapevine_ingest::push::body::charset::marked;
 
 use self::json_array::InvalidArray;
@@ -170,18 +171,9 @@ impl Lines {
     }
 }
 
-/// Quotes a name for a shell.
-fn quoted(name: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "./_-+:@%".contains(c);
-    match name.chars().all(is_plain) {
-        true => name.to_owned(),
-        false => format!("'{}'", name.replace('\'', r"'\''")),
-    }
-}
-
 fn check(begin: &[u8], name: &str) -> io::Result<()> {
     let refuse = |what: &'static str, way: &str| {
-        let error = NoText { name: name.to_owned(), what, way: way.replace("FILE", &quoted(name)) };
+        let error = NoText { name: name.to_owned(), what, way: way.replace("FILE", &quote(name)) };
         Err(io::Error::new(io::ErrorKind::InvalidData, error))
     };
     if let Some((_, what, way)) = OTHERS.iter().find(|(magic, ..)| begin.starts_with(magic)) {
@@ -254,7 +246,7 @@ mod tests {
     #[test]
     fn a_name_stays_a_name_in_a_command() {
         for (name, quoted) in [("/a/b-1.log", "/a/b-1.log"), ("a b", "'a b'"), ("$(x)'y", r"'$(x)'\''y'")] {
-            assert_eq!(super::quoted(name), quoted);
+            assert_eq!(super::quote(name), quoted);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use grapevine_base::config::sections::server::{Tenancy, listen_address};
+use grapevine_base::shell::quote;
 
 use super::logins::ADMIN;
 use super::plan::Plan;
@@ -67,7 +68,7 @@ pub(super) fn next_steps(plan: &Plan, config_file: Option<&Path>) -> String {
     };
 
     let connection = &plan.connection;
-    let mut exports = format!("  export GRAPEVINE_ADDR={}\n", quoted(&connection.addr));
+    let mut exports = format!("  export GRAPEVINE_ADDR={}\n", quote(&connection.addr));
     if let Some(path) = &connection.ca_cert {
         exports += &format!("  export GRAPEVINE_CA_CERT={}\n", quoted_path(path));
     }
@@ -82,13 +83,5 @@ pub(super) fn next_steps(plan: &Plan, config_file: Option<&Path>) -> String {
 }
 
 fn quoted_path(path: &Path) -> String {
-    quoted(&path.to_string_lossy())
-}
-
-/// Quotes a word for a shell, if necessary.
-fn quoted(word: &str) -> String {
-    let is_plain =
-        word.chars().all(|character| character.is_ascii_alphanumeric() || "/:._-".contains(character));
-
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    quote(&path.to_string_lossy())
 }
