@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use grapevine_base::disk::Watermark;
 use grapevine_base::telemetry::metrics::Metrics;
-use grapevine_base::telemetry::problem_kinds::is_information;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::State as WorkerState;
 use grapevine_gossip::membership::State;
-use grapevine_gossip::rpc::{CallError, Handler, Method, Reply, Request, Served};
-use tokio::time::{Instant, sleep};
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
+use tokio::time::sleep;
 
 use super::causes::Observation;
 use super::{CALL_TIMEOUT, Finding, host_name, network_advice};
@@ -30,8 +29,6 @@ const FORGOTTEN_INTERVAL: Duration = Duration::from_secs(5);
 
 const PROBLEMS: Rpc<(), Vec<Problem>> = Rpc::new(methods::PROBLEMS);
 const TYPED_PROBLEMS: Rpc<(), Vec<TypedProblem>> = Rpc::new(methods::TYPED_PROBLEMS);
-const TYPED_PROBLEMS_V1: Rpc<(), Vec<TypedProblem>> =
-    Rpc::new(Method { version: 1, ..methods::TYPED_PROBLEMS });
 
 /// A problem with its kind and its subject.
 #[derive(Debug, bincode::Encode, bincode::Decode)]
@@ -91,14 +88,6 @@ impl Checkup {
         for (peer, response) in
             TYPED_PROBLEMS.call_each(cluster.peers(), others.collect(), &(), CALL_TIMEOUT).await
         {
-            let response = match response {
-                Err(CallError::Refused { .. }) => {
-                    TYPED_PROBLEMS_V1
-                        .call(cluster.peers(), peer.address, &(), Instant::now() + CALL_TIMEOUT)
-                        .await
-                }
-                response => response,
-            };
             let problems = response.unwrap_or_else(|error| {
                 let description = format!("failed to get its list of problems: {error}");
                 vec![TypedProblem::new(
@@ -211,10 +200,8 @@ impl Checkup {
 /// Handles the methods `PROBLEMS` and `TYPED_PROBLEMS`.
 impl Handler for Checkup {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        let mut problems = self.problems();
-        problems.retain(|typed| request.method == methods::TYPED_PROBLEMS || !is_information(&typed.kind));
-
-        if request.method.id == methods::TYPED_PROBLEMS.id {
+        let problems = self.problems();
+        if request.method == methods::TYPED_PROBLEMS {
             return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(problems) });
         }
         PROBLEMS.serve(request, reply, move |()| async move {

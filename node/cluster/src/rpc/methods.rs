@@ -126,8 +126,7 @@ pub const STORAGE_REPORT: Method = first(95);
 /// Syncs the records that nodes publish about their settings and their data.
 pub const NODE_RECORDS: Method = first(96);
 /// Like [`PROBLEMS`], with the kind and the subject of each problem.
-/// Version 2 also returns information, which release 0.4.0 would take for problems.
-pub const TYPED_PROBLEMS: Method = Method { id: 97, version: 2 };
+pub const TYPED_PROBLEMS: Method = first(97);
 /// Claims the nanoseconds after coarse timestamps, so that equal lines of different requests stay apart.
 pub const CLAIM_TIMES: Method = first(98);
 /// Wraps a subquery with the user or the ruler for which it runs.
