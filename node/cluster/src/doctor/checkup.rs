@@ -9,11 +9,12 @@ use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::State as WorkerState;
 use grapevine_gossip::membership::State;
+use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use tokio::time::sleep;
 
 use super::causes::Observation;
-use super::{CALL_TIMEOUT, Finding, host_name, network_advice};
+use super::{CALL_TIMEOUT, Finding, host_name, restart_advice};
 use crate::Cluster;
 use crate::rpc::methods;
 use crate::rpc::typed::Rpc;
@@ -39,7 +40,8 @@ struct TypedProblem {
 }
 
 impl TypedProblem {
-    fn new(kind: &str, subject: &str, problem: Problem) -> Self {
+    fn new(kind: &str, subject: &str, description: String, fix: &str) -> Self {
+        let problem = Problem { description, fix: fix.to_owned() };
         TypedProblem { kind: kind.to_owned(), subject: subject.to_owned(), problem }
     }
 
@@ -56,7 +58,7 @@ impl TypedProblem {
             "node_state" => ("worker_failed", worker.as_str()),
             kind => (kind, self.subject.as_str()),
         };
-        Observation::new(kind, subject, Finding { node: node.to_owned(), problem: description, mend: fix })
+        Observation::new(kind, subject, Finding::new(node, description, fix))
     }
 }
 
@@ -90,11 +92,7 @@ impl Checkup {
         {
             let problems = response.unwrap_or_else(|error| {
                 let description = format!("failed to get its list of problems: {error}");
-                vec![TypedProblem::new(
-                    "unreachable",
-                    "",
-                    Problem { description, fix: "journalctl -n 20 -u grapevine".to_owned() },
-                )]
+                vec![TypedProblem::new("unreachable", "", description, "journalctl -n 20 -u grapevine")]
             });
             found.extend(of_node(peer.id.as_str(), problems));
         }
@@ -140,32 +138,27 @@ impl Checkup {
                 "sudo systemctl restart grapevine # on {name}; otherwise check the network; only if its disk is \
                  lost, replace it or run: grapevine cluster forget {name}"
             );
-(name.to_string(), Problem { description, fix })
+            (name.to_string(), Problem { description, fix })
         });
         self.metrics.problems.replace(FORGOTTEN_NODE, problems);
     }
 
     fn problems(&self) -> Vec<TypedProblem> {
         let mut all = Vec::new();
+        let mut observe = |kind: &str, subject: &str, description: String, fix: &str| {
+            all.push(TypedProblem::new(kind, subject, description, fix));
+        };
+
         for (kind, problems) in self.metrics.problems.all() {
-            let mut problems = problems.into_iter();
-            all.extend(
-                problems
-                    .by_ref()
-                    .take(LISTED_MAX)
-                    .map(|(subject, problem)| TypedProblem::new(kind, &subject, problem)),
-            );
-            let description = format!("there are {} more problems of the kind `{kind}`", problems.len());
-            all.extend(
-                problems
-                    .next()
-                    .map(|(_, first)| TypedProblem::new(kind, "", Problem { description, ..first })),
-            );
+            for (subject, problem) in problems.iter().take(LISTED_MAX) {
+                observe(kind, subject, problem.description.clone(), &problem.fix);
+            }
+            if let Some(next) = problems.values().nth(LISTED_MAX) {
+                let more = problems.len() - LISTED_MAX;
+                observe(kind, "", format!("there are {more} more problems of the kind `{kind}`"), &next.fix);
+            }
         }
 
-        let mut observe = |kind: &str, subject: &str, description: String, fix: &str| {
-            all.push(TypedProblem::new(kind, subject, Problem { description, fix: fix.to_owned() }));
-        };
         if let missing @ 1.. = self.metrics.missing_packs.get() - (self.accepted_missing_packs)() as i64 {
             let fix = "sudo grapevine restore BACKUP # or put the files back; `grapevine damage` lists them";
             observe("missing_packs", "", format!("{missing} packs are missing from the chunk store"), fix);
@@ -219,36 +212,22 @@ fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
     let view = cluster.view();
     let mut found = Vec::new();
     let mut observe = |kind: &str, node: &str, problem: String, fix: &str| {
-        found.push(Observation::new(
-            kind,
-            node,
-            Finding { node: node.to_owned(), problem, mend: fix.to_owned() },
-        ));
+        found.push(Observation::new(kind, node, Finding::new(node, problem, fix)));
     };
     let me = cluster.me().as_str();
     if let Some(reason) = cluster.waiting() {
         observe("not_in_ring", me, reason, "grapevine ring");
     }
     let missing: Vec<_> = cluster.unheard().into_iter().filter(|name| view.peer(name).is_none()).collect();
-    for name in &missing {
+    for name in missing.iter().map(NodeId::as_str) {
         let problem = format!("this node is missing: it has not been seen since `{me}` started");
-        let network = network_advice(&cluster.address().to_string());
-        observe(
-            "node_down",
-            name.as_str(),
-            problem,
-            &format!("sudo systemctl restart grapevine # on {name}; {network}"),
-        );
+        observe("node_down", name, problem, &restart_advice(name, &cluster.address().to_string()));
     }
     for clone in view.clones() {
         let problem =
             format!("it runs twice, also at {}: its data directory was copied or cloned", clone.address);
-        observe(
-            "cloned_node",
-            clone.id.as_str(),
-            problem,
-            "sudo systemctl stop grapevine # on the copy; keep its data directory",
-        );
+        let fix = "sudo systemctl stop grapevine # on the copy; keep its data directory";
+        observe("cloned_node", clone.id.as_str(), problem, fix);
     }
 
     let nodes = view.ring().members().len() + missing.len();
@@ -260,21 +239,19 @@ fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
         observe("all_replicas_down", me, problem, "grapevine ring # then start them");
     }
     if nodes < factor {
-        observe(
-            "too_few_nodes",
-            me,
-            format!(
-                "each line has only {nodes} of the {factor} replicas that `cluster.replication_factor` asks for"
-            ),
-            "grapevine cluster invite # to add a node; or lower cluster.replication_factor on all nodes",
+        let problem = format!(
+            "each line has only {nodes} of the {factor} replicas that `cluster.replication_factor` asks for"
         );
+        let fix =
+            "grapevine cluster invite # to add a node; or lower cluster.replication_factor on all nodes";
+        observe("too_few_nodes", me, problem, fix);
     }
     found
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Problem, TypedProblem};
+    use super::TypedProblem;
 
     #[test]
     fn the_problems_of_release_0_4_get_their_current_kinds() {
@@ -286,8 +263,7 @@ mod tests {
             ("node_state", "the worker `merge` is paused", "worker_paused"),
             ("node_state", "the worker `merge` failed: retention is paused", "worker_failed"),
         ] {
-            let problem = Problem { description: description.to_owned(), fix: String::new() };
-            assert_eq!(TypedProblem::new(kind, "", problem).on("a").kind, expected);
+            assert_eq!(TypedProblem::new(kind, "", description.to_owned(), "").on("a").kind, expected);
         }
     }
 }

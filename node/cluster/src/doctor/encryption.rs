@@ -18,12 +18,12 @@ impl Doctor {
             .map(|problem| format!("its chunk store `{}` {problem}", self.config.server.chunk_store));
         let of_cold_store = Box::pin(self.cold_store_problem()).await;
 
-        let finding = |problem| Finding { node: node.to_owned(), problem, mend: FIX.to_owned() };
-        let problems = [("chunk_store", of_chunk_store), ("cold.store", of_cold_store)].into_iter();
-        problems
-            .filter_map(|(store, problem)| {
-                Some(Observation::new("unencrypted_store", store, finding(problem?)))
-            })
+        let observe = |(store, problem): (&str, Option<String>)| {
+            Some(Observation::new("unencrypted_store", store, Finding::new(node, problem?, FIX)))
+        };
+        [("chunk_store", of_chunk_store), ("cold.store", of_cold_store)]
+            .into_iter()
+            .filter_map(observe)
             .collect()
     }
 

@@ -58,6 +58,13 @@ pub struct Finding {
     pub mend: String,
 }
 
+impl Finding {
+    #[doc(hidden)]
+    pub fn new(node: &str, problem: impl Into<String>, fix: impl Into<String>) -> Self {
+        Finding { node: node.to_owned(), problem: problem.into(), mend: fix.into() }
+    }
+}
+
 /// A node, as seen by the node that runs the check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
@@ -195,14 +202,15 @@ async fn delete_probe_object(store: &ChunkStore, key: &str) {
 /// If several nodes are absent and none responds, the cause is more likely on this side.
 fn isolation(cluster: &Cluster, seen: &[Seen]) -> Option<Observation> {
     let others = cluster.roster().iter().filter(|node| *node != cluster.me()).count();
-    let finding = Finding {
-        node: cluster.me().to_string(),
-        problem: format!("it reaches none of the {others} other nodes: it is cut off, or they are all down"),
-        mend: format!("grapevine ring # then start the other nodes; {}", network_advice(&seen[0].address)),
-    };
+    let problem = format!("it reaches none of the {others} other nodes: it is cut off, or they are all down");
+    let fix = format!("grapevine ring # then start the other nodes; {}", network_advice(&seen[0].address));
 
     (others > 1 && seen[1..].iter().all(|peer| peer.told.is_err()))
-        .then(|| Observation::new("isolated_node", "", finding))
+        .then(|| Observation::new("isolated_node", "", Finding::new(&seen[0].name, problem, fix)))
+}
+
+fn restart_advice(node: &str, address: &str) -> String {
+    format!("sudo systemctl restart grapevine # on {node}; {}", network_advice(address))
 }
 
 fn network_advice(address: &str) -> String {
@@ -227,53 +235,35 @@ fn check_nodes(members: &[Seen], now: i64) -> Vec<Observation> {
     let is_local = |member: &Seen| member.address.starts_with("127.") || member.address.starts_with("[::1]");
     let is_spread = members.iter().any(|member| !member.address.is_empty() && !is_local(member));
     for member in members {
-        let mut observe = |kind: &str, subject: &str, problem: String, fix: String| {
-            found.push(Observation::new(
-                kind,
-                subject,
-                Finding { node: member.name.clone(), problem, mend: fix },
-            ));
+        let Seen { name, address, build, told } = member;
+        let mut observe = |kind: &str, subject: &str, problem: String, fix: &str| {
+            found.push(Observation::new(kind, subject, Finding::new(name, problem, fix)));
         };
+
         // Only adjacent releases are supported in one cluster.
-        if let Some((newest, own)) = newest.zip(version(&member.build))
-            && (own.0 != newest.0 || own.1.saturating_add(1) < newest.1)
+        if let Some(((major, minor), own)) = newest.zip(version(build))
+            && (own.0 != major || own.1.saturating_add(1) < minor)
         {
-            observe(
-                "old_version",
-                "",
-                format!(
-                    "it runs version {}, which is too old for the nodes that run {}.{}",
-                    member.build, newest.0, newest.1
-                ),
-                "sudo apt install --only-upgrade grapevine".to_owned(),
-            );
+            let problem =
+                format!("it runs version {build}, which is too old for the nodes that run {major}.{minor}");
+            observe("old_version", "", problem, "sudo apt install --only-upgrade grapevine");
         }
+
         if is_spread && is_local(member) {
-            observe(
-                "loopback_address",
-                "",
-                format!(
-                    "it advertises the loopback address {}, which other hosts cannot reach",
-                    member.address
-                ),
-                "echo GRAPEVINE_CLUSTER_ADVERTISE=$(hostname -I | cut -d ' ' -f 1) | sudo tee -a \
-                 /etc/grapevine/environment && sudo systemctl restart grapevine"
-                    .to_owned(),
-            );
+            let problem =
+                format!("it advertises the loopback address {address}, which other hosts cannot reach");
+            let fix = "echo GRAPEVINE_CLUSTER_ADVERTISE=$(hostname -I | cut -d ' ' -f 1) | sudo tee -a \
+                       /etc/grapevine/environment && sudo systemctl restart grapevine";
+            observe("loopback_address", "", problem, fix);
         }
-        match &member.told {
+
+        match told {
             Ok(Some((facts, ahead))) => check_host(facts, ahead.saturating_sub(clock), now, &mut observe),
             Ok(None) => {}
-            Err(error) => observe(
-                "node_down",
-                &member.name,
-                format!("it does not respond at {} (UDP): {error}", member.address),
-                format!(
-                    "sudo systemctl restart grapevine # on {}; {}",
-                    member.name,
-                    network_advice(&member.address)
-                ),
-            ),
+            Err(error) => {
+                let problem = format!("it does not respond at {address} (UDP): {error}");
+                observe("node_down", name, problem, &restart_advice(name, address));
+            }
         }
     }
     found.extend(check_stores(members));
@@ -293,63 +283,37 @@ fn version(build: &str) -> Option<(u64, u64)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-fn check_host(facts: &Facts, ahead: i64, now: i64, observe: &mut impl FnMut(&str, &str, String, String)) {
+fn check_host(facts: &Facts, ahead: i64, now: i64, observe: &mut impl FnMut(&str, &str, String, &str)) {
     if ahead.abs() > CLOCK_SKEW_MAX {
         let way = if ahead > 0 { "ahead of" } else { "behind" };
-        let seconds = ahead.unsigned_abs() / 1_000_000_000;
-        observe(
-            "clock_skew",
-            "",
-            format!("its clock is {seconds} s {way} the others"),
-            "sudo timedatectl set-ntp true".to_owned(),
-        );
+        let problem = format!("its clock is {} s {way} the others", ahead.unsigned_abs() / 1_000_000_000);
+        observe("clock_skew", "", problem, "sudo timedatectl set-ntp true");
     }
-    if let Some((name, why)) = &facts.disk {
-        observe(
-            "unsuitable_disk",
-            "",
-            format!("its data directory is on {name}: {why}"),
-            "grapevine config | grep data_dir # stop the node, copy it to a local disk, and set that path"
-                .to_owned(),
-        );
-    }
-    if let Some(ends) = facts.certificate_ends {
-        let left = ends.saturating_sub(now);
-        if ends <= now {
-            observe("certificate_expiry", "", "its HTTPS certificate has expired".to_owned(), renewal());
-        } else if left < CERTIFICATE_LEFT_MIN {
-            observe(
-                "certificate_expiry",
-                "",
-                format!("its HTTPS certificate expires in {} days", left / 86_400),
-                renewal(),
-            );
-        }
-    }
-    if facts.open_files < OPEN_FILES_MIN {
-        observe(
-            "few_open_files",
-            "",
-            format!("its limit of open files is {}, but it needs {OPEN_FILES_MIN}", facts.open_files),
-            "printf '[Service]\\nLimitNOFILE=65536\\n' | sudo SYSTEMD_EDITOR=tee systemctl edit grapevine && sudo \
-             systemctl restart grapevine"
-                .to_owned(),
-        );
-    }
-    for (key, name) in &facts.unknown_names {
-        observe(
-            "unresolved_name",
-            name,
-            format!("the host name `{name}` in `{key}` cannot be resolved"),
-            format!("getent hosts {name}"),
-        );
-    }
-}
 
-fn renewal() -> String {
-    "sudo cp cert.pem key.pem /etc/grapevine/ && sudo systemctl restart grapevine # with the renewed \
-     certificate"
-        .to_owned()
+    if let Some((name, why)) = &facts.disk {
+        let fix =
+            "grapevine config | grep data_dir # stop the node, copy it to a local disk, and set that path";
+        observe("unsuitable_disk", "", format!("its data directory is on {name}: {why}"), fix);
+    }
+
+    if let Some(left @ ..CERTIFICATE_LEFT_MIN) = facts.certificate_ends.map(|end| end.saturating_sub(now)) {
+        let state = if left > 0 { &format!("expires in {} days", left / 86_400) } else { "has expired" };
+        let fix = "sudo cp cert.pem key.pem /etc/grapevine/ && sudo systemctl restart grapevine # with the renewed \
+                   certificate";
+        observe("certificate_expiry", "", format!("its HTTPS certificate {state}"), fix);
+    }
+
+    if let limit @ ..OPEN_FILES_MIN = facts.open_files {
+        let problem = format!("its limit of open files is {limit}, but it needs {OPEN_FILES_MIN}");
+        let fix = "printf '[Service]\\nLimitNOFILE=65536\\n' | sudo SYSTEMD_EDITOR=tee systemctl edit grapevine && \
+                   sudo systemctl restart grapevine";
+        observe("few_open_files", "", problem, fix);
+    }
+
+    for (key, name) in &facts.unknown_names {
+        let problem = format!("the host name `{name}` in `{key}` cannot be resolved");
+        observe("unresolved_name", name, problem, &format!("getent hosts {name}"));
+    }
 }
 
 /// Reports the nodes that have failed to write or to look up the probe object. The first node has written it.
@@ -363,12 +327,8 @@ fn unusable_stores(members: &[Seen], probe: &Result<String, String>) -> Vec<Obse
         };
 
         let problem = format!("its chunk store `{}` cannot be used: {reason}", facts.store);
-        let fix = store_advice(&facts.store);
-        Some(Observation::new(
-            "chunk_store_unavailable",
-            &facts.store,
-            Finding { node: member.name.clone(), problem, mend: fix },
-        ))
+        let finding = Finding::new(&member.name, problem, store_advice(&facts.store));
+        Some(Observation::new("chunk_store_unavailable", &facts.store, finding))
     };
 
     members.iter().enumerate().filter_map(finding).collect()
@@ -399,12 +359,8 @@ fn check_stores(members: &[Seen]) -> Vec<Observation> {
             }
             _ => return None,
         };
-        let fix = store_advice(&first.store);
-        Some(Observation::new(
-            "store_differs",
-            &facts.store,
-            Finding { node: member.name.clone(), problem, mend: fix },
-        ))
+        let finding = Finding::new(&member.name, problem, store_advice(&first.store));
+        Some(Observation::new("store_differs", &facts.store, finding))
     };
     told().filter_map(finding).collect()
 }
