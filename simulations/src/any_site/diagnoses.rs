@@ -44,7 +44,10 @@ fn cases(action: Action, value: &str) -> Vec<(&'static str, &'static str, String
 
     match action {
         Action::Outage | Action::PowerCut if value == "never" => {
-            vec![("forgotten_node", FORGETFUL, step("2", "1s", "70s"))]
+            vec![
+                ("forgotten_node", FORGETFUL, step("2", "1s", "70s")),
+                ("node_down", TRIO, step("2", "1s", "30s")),
+            ]
         }
         Action::Crash | Action::Outage | Action::Stop | Action::PowerCut | Action::Shutdown => {
             vec![("node_down", TRIO, step("2", "1h", "30s"))]

@@ -210,7 +210,11 @@ fn isolation(cluster: &Cluster, seen: &[Seen]) -> Option<Observation> {
 }
 
 fn restart_advice(node: &str, address: &str) -> String {
-    format!("sudo systemctl restart grapevine # on {node}; {}", network_advice(address))
+    let network = network_advice(address);
+
+    format!(
+        "sudo systemctl restart grapevine # on {node}; {network}; only if its disk is lost: grapevine replace {node} TOKEN"
+    )
 }
 
 fn network_advice(address: &str) -> String {
