@@ -132,7 +132,7 @@ pub enum IndexError {
         name: &'static str,
     },
     /// The disk is full, or the quota is exceeded.
-    #[error("no disk space left for the index; free disk space or lower retention")]
+    #[error("no disk space left for the index; free disk space or enlarge the disk")]
     DiskFull,
     /// The environment has grown to the largest size allowed.
     #[error("this day's index reached its size limit of {limit} bytes")]

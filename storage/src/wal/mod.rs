@@ -85,7 +85,7 @@ pub enum WalError {
         bytes: u64,
     },
     /// The disk is full, or the quota is exceeded.
-    #[error("no disk space left for the write-ahead log at `{}`; free disk space or lower retention", path.display())]
+    #[error("no disk space left for the write-ahead log at `{}`; free disk space or enlarge the disk", path.display())]
     DiskFull {
         /// The segment or directory.
         path: PathBuf,
