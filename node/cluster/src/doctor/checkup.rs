@@ -232,12 +232,6 @@ fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
 
     let nodes = view.ring().members().len() + missing.len();
     let factor = cluster.replication_factor();
-    let down = missing.len()
-        + view.peers().values().filter(|peer| !peer.live && peer.profile.state != State::Left).count();
-    if down >= factor {
-        let problem = "the absent nodes may have all copies of some lines".to_owned();
-        observe("all_replicas_down", me, problem, "grapevine ring # then start them");
-    }
     if nodes < factor {
         let problem = format!(
             "each line has only {nodes} of the {factor} replicas that `cluster.replication_factor` asks for"

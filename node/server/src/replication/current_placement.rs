@@ -10,6 +10,7 @@ use grapevine_cluster::rpc::capabilities::publishes_record;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
+use grapevine_querier::frontend::shard_assignment::ShardAssigner;
 use grapevine_querier::gaps::{Gap, Scope};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -127,6 +128,17 @@ impl Placements {
         let is_unknown = |peer: &Peer| publishes_record(peer) && !members.records.contains_key(&peer.id);
 
         !placement.is_active(placement.me()) && placement.live_peers().any(is_unknown)
+    }
+
+    /// Whether all replicas of some token range may be down, so that queries warn with `ranges_unavailable`.
+    pub(crate) fn has_unavailable_ranges(&self) -> bool {
+        let expected = self.cluster.unheard();
+        let view = self.cluster.view();
+        let replicas =
+            ShardAssigner::new(self.cluster.me().clone(), &view, self.cluster.replication_factor());
+        let unheard = expected.iter().filter(|name| view.peer(name).is_none()).count();
+
+        unheard + replicas.unreachable().count() > 0 && !replicas.has_replica_of_each_range(unheard)
     }
 
     /// The lines in a scope that the cluster or one of its nodes may lack.

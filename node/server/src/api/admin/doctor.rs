@@ -10,7 +10,7 @@ use grapevine_base::telemetry::problem_kinds::is_information;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::doctor::causes::{Observation, group};
 use grapevine_cluster::doctor::{Doctor, Finding};
-use grapevine_querier::gaps::{Cause, Scope};
+use grapevine_querier::gaps::{Cause, Days, Gap, Scope};
 use grapevine_storage::index::TimeRange;
 
 use super::balance::RingReport;
@@ -45,16 +45,16 @@ pub(crate) async fn diagnose(
 
 /// Reports the lines that only absent nodes may have, as queries do.
 fn absent_copies(node: &Node) -> Option<Observation> {
-    let me = node.cluster.as_ref()?.me().as_str();
-    let gaps = node.records.as_ref()?.placements().gaps(&Scope::of(TimeRange::ALL));
-    let gap = gaps.iter().find(|gap| matches!(gap.cause, Cause::ForgottenNodes | Cause::AbsentNodes))?;
+    let cluster = node.cluster.as_ref()?;
+    let placements = node.records.as_ref()?.placements();
+    let mut gaps = placements.gaps(&Scope::of(TimeRange::ALL));
+    if placements.has_unavailable_ranges() {
+        gaps.insert(0, Gap::new(Cause::AbsentNodes, Days::ALL));
+    }
 
-    let fix = "grapevine ring # then start them".to_owned();
-    Some(Observation::new(
-        "all_replicas_down",
-        me,
-        Finding { node: me.to_owned(), problem: gap.to_string(), mend: fix },
-    ))
+    let gap = gaps.iter().find(|gap| matches!(gap.cause, Cause::ForgottenNodes | Cause::AbsentNodes))?;
+    let finding = Finding::new(cluster.me().as_str(), gap.to_string(), "grapevine ring # then start them");
+    Some(Observation::new("all_replicas_down", "", finding))
 }
 
 /// Looks at all members of the cluster. It puts a small object into a shared chunk store, and deletes it.

@@ -46,6 +46,23 @@ async fn a_client_can_tell_an_unreachable_node_from_ranges_without_a_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_unreadable_lines_only_if_a_node_of_each_zone_is_down() {
+    let mut trio = Trio::with(false, &[("cluster.replication_factor", "2"), ("cluster.zone", "a")]).await;
+    trio.joining.push(("cluster.zone".to_owned(), "b".to_owned()));
+    trio.join().await;
+
+    for (stopped, living, is_unreadable) in [(&[1, 2][..], 2, false), (&[3], 1, true)] {
+        for n in stopped {
+            trio.stop(*n).await;
+        }
+        trio.until("the outage", |node| node.replication.as_ref().unwrap().living() == living).await;
+
+        let (_, findings) = trio.bed(0).call("POST", "/doctor", None).await;
+        assert_eq!(findings.contains("all_replicas_down"), is_unreadable, "{findings}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_subject_of_unreadable_data_is_the_node_that_reports_it() {
     let trio = Trio::with(false, &[("cluster.replication_factor", "1"), ("cluster.write_acks", "1")]).await;
     trio.push(0, 0).await;
