@@ -98,11 +98,13 @@ impl NodeRecords {
         &self.replication.owners.placements
     }
 
-    /// Describes the data of which the cluster may have no copy, until it is restored or acknowledged.
+    /// Describes the data of which the running nodes may have no copy. A backup is incomplete while there is any.
     pub(crate) fn known_losses(&self) -> Vec<String> {
         let is_loss = |gap: &&Gap| {
-            matches!(gap.cause, Cause::LostDisks | Cause::UnrestoredNodes | Cause::ForgottenNodes)
-                && !planted::is("hides-loss-in-backup")
+            matches!(
+                gap.cause,
+                Cause::LostDisks | Cause::UnrestoredNodes | Cause::ForgottenNodes | Cause::AbsentNodes
+            ) && !planted::is("hides-loss-in-backup")
         };
 
         self.placements()

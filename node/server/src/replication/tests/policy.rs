@@ -42,6 +42,14 @@ impl Trio {
         self.bed(n).node.housekeeper.evict_if_full().await.unwrap();
     }
 
+    async fn missing_in_backup(&self, n: usize) -> String {
+        let memory = Arc::new(object_store::memory::InMemory::new());
+        let place = ChunkStore::from_object_store(memory, StoreOptions::default());
+        let options = BackupOptions::new("host", Duration::from_secs(86_400));
+
+        Box::pin(self.bed(n).node.back_up(&place, &options)).await.unwrap().missing.concat()
+    }
+
     /// The number of streams that a query finds, and its warnings.
     async fn result(&self, n: usize) -> (usize, String) {
         let params =
@@ -195,6 +203,22 @@ async fn empty_disks_are_reported_only_if_they_may_have_held_all_copies() {
     .await;
     trio.bed(1).call("POST", "/damage/acknowledge", None).await;
     trio.until_members("the end of the warning", |members| members.is_replicated(Day::of(NOW).0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_of_an_emptied_node_is_incomplete_while_its_other_replica_is_down() {
+    let mut trio = Trio::with(false, &[("cluster.replication_factor", "2")]).await;
+    trio.store_lines().await;
+    trio.until_members("the days", |members| storing(members) == 3).await;
+
+    trio.stop(1).await;
+    let (_, flags) = trio.stop(2).await;
+    trio.start_at(NOW + 10 * SECOND, 2, (tempfile::tempdir().unwrap(), flags)).await;
+    trio.until_members("the gap", |members| !found(members, Cause::AbsentNodes, TimeRange::ALL).is_empty())
+        .await;
+
+    let missing = trio.missing_in_backup(2).await;
+    assert!(missing.contains("the absent nodes may have all copies"), "{missing}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
