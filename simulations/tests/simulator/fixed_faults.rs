@@ -146,6 +146,7 @@ sites! {
         the_transfer_rate_does_not_limit_a_query_for_the_packs_of_absent_replicas,
         waiting_copies,
         zone_outage_warning,
+        postdated_deletion,
     }
     others_without_bug {
         a_brief_read_error_is_not_reported_as_lost_data,

@@ -26,6 +26,7 @@ use grapevine_logql::quantity::format_go_duration;
 use grapevine_macros::compile_once;
 use grapevine_storage::index::{Day, TimeRange};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use self::matcher::Deletion;
@@ -91,6 +92,8 @@ pub struct Deletes {
     me: String,
     /// The requests that this process has confirmed.
     confirmed: Mutex<BTreeSet<Name>>,
+    /// When this process first saw each request whose creation time was in the future.
+    postdated: Mutex<BTreeMap<Name, Instant>>,
     /// Set if the node has joined its cluster with logs, or has started without any.
     arrival: OnceLock<Arrival>,
     /// The days of which the node had data when this process started.
@@ -176,6 +179,7 @@ impl Deletes {
             me,
             arrival: OnceLock::new(),
             confirmed: Mutex::default(),
+            postdated: Mutex::default(),
             days_at_start: OnceLock::new(),
             state,
             progress: Mutex::default(),
@@ -265,7 +269,7 @@ impl Deletes {
             if !request.processed.is_empty() {
                 return Err(DeleteError::Processed);
             }
-            if !force && now.saturating_sub(request.created_at) > period {
+            if !force && self.age(request, now) > period {
                 return Err(DeleteError::TooLate(format_go_duration(period)));
             }
             request.cancelled_at = Some(now);
@@ -406,7 +410,7 @@ impl Deletes {
         let state = self.state.get();
         let is_due = |request: &&DeleteRequest| {
             now < request.applies_until(&state.members)
-                && confirmed.saturating_sub(request.created_at) > self.cancel_period(&request.tenant)
+                && self.age(request, confirmed) > self.cancel_period(&request.tenant)
                 && self.limits.of(&request.tenant).deletion_mode == DeletionMode::FilterAndDelete
         };
         state.requests.values().filter(is_due).cloned().collect()
@@ -545,6 +549,18 @@ impl Deletes {
                 request.confirm(&self.me, at);
             }
         }
+    }
+
+    /// The nanoseconds since a request was created. If it is dated in the future, either clock may be the wrong one, so only
+    /// the time for which this process has known it is certain.
+    fn age(&self, request: &DeleteRequest, now: i64) -> i64 {
+        let mut postdated = self.postdated.lock().expect(POISON);
+        if request.created_at > self.env.clock.now() && !planted::is("awaits-postdated-requests") {
+            postdated.entry(request.name()).or_insert_with(Instant::now);
+        }
+
+        let known_for = postdated.get(&request.name()).map_or(0, |since| since.elapsed().as_nanos() as i64);
+        known_for.max(now.saturating_sub(request.created_at))
     }
 
     fn cancel_period(&self, tenant: &str) -> i64 {

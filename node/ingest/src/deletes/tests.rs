@@ -109,6 +109,20 @@ fn is_held(bed: &Bed) -> bool {
     !bed.deletes.held(|_, _| true).is_empty()
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_request_from_a_clock_that_was_ahead_is_due_after_one_cancel_period() {
+    let bed = Bed::with(None, &[("limits.delete_request_cancel_period", "1h")]).await;
+    bed.set_time(LISTED_FOR);
+    let id = bed.deletes.create("t", QUERY, 0, 9).await.unwrap();
+    bed.set_time(0);
+
+    for (minutes, due) in [(0, 0), (59, 0), (2, 1)] {
+        tokio::time::advance(std::time::Duration::from_secs(minutes * 60)).await;
+        assert_eq!(bed.deletes.due().len(), due);
+    }
+    assert!(matches!(bed.deletes.cancel("t", &id, false).await, Err(DeleteError::TooLate(_))));
+}
+
 #[tokio::test]
 async fn a_request_has_no_effect_once_all_nodes_have_verified_it() {
     let (beds, id) = two_with_processed_request().await;
