@@ -54,6 +54,7 @@ pub(super) enum Kind {
 pub(super) struct Warning {
     pub(super) kind: Kind,
     pub(super) subject: Option<String>,
+    pub(super) cause: Option<String>,
     /// `None` stands for all tenants.
     pub(super) tenant: Option<String>,
     /// `None` leaves that end open.

@@ -15,6 +15,7 @@ use crate::any_site::exemptions::Exemption;
 use crate::any_site::model::{DAY, HELD, Loss, Situation};
 use crate::any_site::plan::DiskLimit;
 use crate::any_site::process::share_of;
+use crate::any_site::query::Warning;
 use crate::invariant::Invariant::{
     self, Deletion, Maintenance, NoFalseAlarm, NoSurplusCopies, Quiet, Recovery, Replication, Retention,
 };
@@ -136,14 +137,15 @@ impl Site {
             return Ok(Some((Recovery, format!("a flush fails: {error:#}"))));
         }
 
-        match self.query_problem(flush.is_ok())? {
-            None => self.doctor_problem(host),
+        let mut warnings = Vec::new();
+        match self.query_problem(flush.is_ok(), &mut warnings)? {
+            None => self.doctor_problem(host, &warnings),
             problem => Ok(problem),
         }
     }
 
-    /// Queries all lines on every node.
-    fn query_problem(&mut self, is_flushed: bool) -> Result<Option<Problem>> {
+    /// Queries all lines on every node, and collects the warnings.
+    fn query_problem(&mut self, is_flushed: bool, all: &mut Vec<Warning>) -> Result<Option<Problem>> {
         let mut warning = None;
         for host in self.members() {
             for tenant in 0..self.layout.tenants {
@@ -155,6 +157,8 @@ impl Site {
                 if let Some(problem) = self.judge(host, &seen, &situation).pop() {
                     return Ok(Some(problem));
                 }
+                all.extend(seen.warnings.iter().cloned());
+
                 // A replica without room lacks lines, even if other nodes supply them.
                 let may_lack_room = self.storage.has_new_shares && !self.storage.limits.is_empty();
                 let is_true = |warning: &String| {
@@ -173,7 +177,7 @@ impl Site {
         Ok(warning)
     }
 
-    fn doctor_problem(&mut self, host: usize) -> Result<Option<Problem>> {
+    fn doctor_problem(&mut self, host: usize, warnings: &[Warning]) -> Result<Option<Problem>> {
         let findings: Vec<Finding> = match self.request(host, "POST /doctor")? {
             Ok(text) => serde_json::from_str(&text)?,
             Err(error) => return Ok(Some((Recovery, format!("`doctor` fails: {error:#}")))),
@@ -200,6 +204,16 @@ impl Site {
                 Maintenance,
                 &format!("its zone gives {} every line, and `doctor` does not say so", name(full)),
             );
+        }
+
+        // An eviction is only information.
+        let is_unrelated =
+            |finding: &Finding| TRUE_FINDINGS.iter().any(|part| finding.problem.contains(part));
+        if let Some(gap) =
+            warnings.iter().find(|warning| warning.cause.as_ref().is_some_and(|cause| cause != "evicted"))
+            && findings.iter().all(is_unrelated)
+        {
+            return Ok(Some((Maintenance, format!("`doctor` does not explain the warning: {}", gap.text))));
         }
         if self.may_stay_degraded() {
             return Ok(None);
@@ -330,7 +344,7 @@ impl Site {
         let worst = problems.min_by_key(|(invariant, _)| HARMLESS.contains(invariant));
         if worst.is_some() && self.storage.has_new_shares && !self.storage.limits.is_empty() {
             // A node that has just started reports a lack of room only after its first attempt to move packs.
-            self.doctor_problem(self.members()[0])?;
+            self.doctor_problem(self.members()[0], &[])?;
         }
 
         if matches!(worst, Some((Deletion, _))) {
