@@ -89,7 +89,22 @@ impl RunningNode for Node {
                 sleep(Duration::from_millis(100)).await;
             }
             replication.flush_everywhere().await?;
-            anyhow::ensure!(!replication.placement().is_cut_off(), "the node is cut off from its cluster");
+
+            // The absent nodes may have accepted lines that the flush has not reached.
+            let unheard = cluster.unheard();
+            let placement = replication.placement();
+            let is_alone =
+                placement.is_cut_off() || !unheard.is_empty() && placement.live_peers().next().is_none();
+            anyhow::ensure!(!is_alone, "the node is cut off from its cluster");
+            if let Some(warning) = cluster.minority_warning(placement.view(), &unheard) {
+                anyhow::bail!(warning);
+            }
+            if is_store_shared
+                && self.records.iter().any(|records| records.placements().has_unavailable_ranges())
+            {
+                anyhow::bail!("all replicas of some streams are down");
+            }
+
             if is_store_shared || !is_active() {
                 return Ok(is_store_shared);
             }

@@ -478,3 +478,31 @@ async fn the_loss_of_the_only_disk_that_had_not_evicted_a_day_is_reported_after_
     assert_eq!(record.evicted_days, [Day::of(NOW).0].into());
     assert!(!found(&members, Cause::LostDisks, TimeRange::ALL).is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_incomplete_without_all_replicas_of_a_range_and_after_a_start_without_the_others() {
+    let mut trio =
+        Trio::with(true, &[("cluster.replication_factor", "1"), ("cluster.write_acks", "1")]).await;
+    trio.store_lines().await;
+    trio.stop(2).await;
+    trio.until("the outage", |node| node.replication.as_ref().unwrap().living() == 2).await;
+    assert!(trio.missing_in_backup(0).await.contains("all replicas of some streams are down"));
+
+    let [first, _] = [trio.stop(0).await, trio.stop(1).await];
+    trio.start(0, first).await;
+    assert!(trio.missing_in_backup(0).await.contains("cut off from its cluster"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_of_a_minority_is_incomplete_until_the_lost_nodes_are_dismissed() {
+    let trio = Trio::new(true).await;
+    trio.store_lines().await;
+    let cluster = trio.bed(0).node.cluster.as_ref().unwrap();
+    let lost = ["a", "b", "c", "d"].map(|name| name.parse().unwrap());
+
+    cluster.adopt_forgotten(lost.to_vec()).await.unwrap();
+    assert!(trio.missing_in_backup(0).await.contains("grapevine cluster forget"));
+
+    cluster.dismiss(&lost[0]).await.unwrap();
+    assert_eq!(trio.missing_in_backup(0).await, "");
+}
