@@ -485,7 +485,7 @@ impl Run<'_> {
             for key in &absent {
                 let fault = self.faults.get(key).unwrap_or(&Fault::Missing);
                 let text = format!("pack `{key}` {fault} on the node, and the backup has no good copy");
-                let is_lost = lost.contains(key) && *fault == Fault::Missing;
+                let is_lost = lost.contains(key) && matches!(fault, Fault::Missing | Fault::Damaged);
                 if is_lost { &mut self.report.warnings } else { &mut self.report.missing }.push(text);
             }
             for (key, pack) in packs.iter().filter(|(key, _)| !spooled.contains_key(*key)) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use grapevine_base::config::Config;
 use grapevine_base::runtime::env::{Env, WallClock};
+use grapevine_ingest::ingester::damage::Verdict;
 use grapevine_storage::chunk_store::{ChunkStore, StoreLocation, StoreOptions};
 use grapevine_storage::index::Day;
 use serde_json::json;
@@ -655,4 +656,24 @@ async fn hosts_and_their_settings_are_restored_but_a_retired_host_is_not() {
     bed.call("DELETE", "/hosts/switch", None).await;
     let (bed, _) = Box::pin(place.restore_into(bed, At::default())).await;
     assert_eq!(bed.get("/hosts", &[]).await["hosts"], json!([]));
+}
+
+#[tokio::test]
+async fn a_pack_without_a_good_copy_fails_backups_until_its_loss_is_accepted() {
+    for harm in [flip, |path: &Path| std::fs::remove_file(path).unwrap()] {
+        let bed = node().await;
+        let place = BackupTarget::new();
+        fill(&bed, &["1", "2"]).await;
+        let path = own_packs(&bed).remove(0);
+        let key = path.strip_prefix(bed.dir.path().join("packs")).unwrap().to_str().unwrap();
+
+        harm(&path);
+        bed.node.damage.resolve(key, Verdict::Damaged { reason: "harmed".to_owned(), is_conclusive: true });
+        assert!(!place.take(&bed).await.is_complete());
+
+        bed.call("POST", "/damage/acknowledge", None).await;
+        let report = place.take(&bed).await;
+        assert!(report.is_complete() && report.warnings.concat().contains(key), "{report:?}");
+        assert!(warnings(&place.restore_new(At::Latest).await.0).await.contains(key));
+    }
 }

@@ -132,8 +132,10 @@ impl RunningNode for Node {
             }
 
             // A snapshot without a lost pack is incomplete until an operator accepts the loss.
-            let is_open = |key: &String| !self.damage.damaged_pack(key).is_some_and(|pack| pack.acknowledged);
-            inventory.packs.extend(inventory.lost.extract_if(.., is_open));
+            let is_accepted =
+                |key: &String| self.damage.damaged_pack(key).is_some_and(|pack| pack.acknowledged);
+            inventory.packs.append(&mut inventory.lost);
+            inventory.lost = inventory.packs.extract_if(.., is_accepted).collect();
             inventory.losses = self.records.as_ref().map(|records| records.known_losses());
             Ok(inventory)
         })
