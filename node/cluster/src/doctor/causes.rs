@@ -54,6 +54,7 @@ impl Observation {
                 self.subject.trim_end_matches('/') == cause.subject.trim_end_matches('/')
             }
             Evidence::NamesSubject => self.finding.problem.contains(&format!("`{}`", cause.subject)),
+            Evidence::Quotes => self.finding.problem.contains(&cause.finding.problem),
             Evidence::Says(texts) => texts.iter().any(|text| self.finding.problem.contains(text)),
         })
     }
@@ -64,6 +65,8 @@ pub(super) enum Evidence {
     SameNode,
     SameSubject,
     NamesSubject,
+    /// The description of the consequence includes that of the cause.
+    Quotes,
     /// The description of the consequence has one of these texts. Nodes exchange the errors of workers only as text.
     Says(&'static [&'static str]),
 }
@@ -82,7 +85,7 @@ const ERRORS: &[&str] =
 
 #[rustfmt::skip]
 pub(super) static RULES: &[Rule] = {
-    use Evidence::{NamesSubject, SameNode, SameSubject, Says};
+    use Evidence::{NamesSubject, Quotes, SameNode, SameSubject, Says};
 
     &[
         (&["invalid_config"], &["no_response"], &[]),
@@ -95,7 +98,7 @@ pub(super) static RULES: &[Rule] = {
         (&["node_down", "old_version"], &["unreachable"], &[SameNode]),
         (ABSENT, &["all_replicas_down", "waiting_to_rejoin", "not_in_ring", "too_few_nodes"], &[]),
         (ABSENT, &["lost_days", "worker_failed", "failed_backup"], &[NamesSubject]),
-        (ABSENT, ERRORS, &[Says(&["replicas", "quorum"])]),
+        (ABSENT, ERRORS, &[Says(&["replicas", "quorum", "cut off", "absent nodes"])]),
         (&["forgotten_node"], &["missing_copies"], &[]),
         (&["clock_skew"], &["retention_paused"], &[SameNode]),
         (&["few_inodes", "disk_full"], &["wal_failing"], &[SameNode, Says(NO_SPACE)]),
@@ -113,6 +116,11 @@ pub(super) static RULES: &[Rule] = {
         (&["missing_packs"], &["damaged_pack"], &[SameNode, Says(&["missing"])]),
         (&["damaged_pack", "archived_pack"], ERRORS, &[NamesSubject]),
         (&["damaged_pack", "archived_pack"], ERRORS, &[SameNode, Says(&["damaged packs"])]),
+        (&["damaged_pack"], &["unindexed_pack"], &[NamesSubject]),
+        (&["damaged_wal"], &["failed_backup"], &[SameNode, Says(&["grapevine damage"])]),
+        (&["missing_packs"], &["failed_backup"], &[SameNode, Says(&["is missing on the node"])]),
+        (&["missing_copies"], &["failed_backup"], &[SameNode, Says(&["missing copies"])]),
+        (&["lost_days", "incomplete_restore"], &["failed_backup"], &[Quotes]),
         (&["failed_backup"], &["stale_backup"], &[SameNode]),
         (&["undelivered_notifications"], &["dropped_notifications"], &[SameSubject]),
         (&["host_silent", "host_failing", "host_over_budget"], &["host_lagging"], &[SameSubject]),
@@ -212,6 +220,29 @@ mod tests {
         let rows = ["a|damaged_pack|1|", "a|damaged_pack|2|", "b|damaged_pack|1|", "b|damaged_pack|2|"];
 
         assert_eq!(outline(&rows), "damaged_pack@a +damaged_pack@a +damaged_pack@b +damaged_pack@b");
+    }
+
+    #[test]
+    fn a_failed_backup_is_listed_only_under_the_gap_that_it_reports() {
+        for (cause, failure) in [
+            ("a|damaged_wal|1|lost", "the directory `wal` has disappeared; see `grapevine damage`"),
+            ("b|lost_days||entries of 2026-12-01", "it needs attention: entries of 2026-12-01"),
+            ("a|incomplete_restore||did not finish", "a restore did not finish"),
+            ("b|node_down|b|", "the node is cut off from its cluster"),
+            ("a|missing_packs||", "pack `1` is missing on the node"),
+            ("a|missing_copies||", "run the backup again once `grapevine ring` shows no missing copies"),
+        ] {
+            assert!(outline(&[cause, &format!("a|failed_backup||{failure}")]).ends_with(" +failed_backup@a"));
+            assert!(outline(&[cause, "a|failed_backup||access denied"]).ends_with("; failed_backup@a"));
+        }
+    }
+
+    #[test]
+    fn a_pack_that_is_too_damaged_to_be_indexed_is_one_finding() {
+        assert_eq!(
+            outline(&["a|unindexed_pack|day|`1`", "a|damaged_pack|1|"]),
+            "damaged_pack@a +unindexed_pack@a"
+        );
     }
 
     #[test]

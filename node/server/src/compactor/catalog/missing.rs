@@ -135,8 +135,10 @@ impl Reconciler {
             self.metrics.problems.clear(UNINDEXED_PACK, &day.to_string());
             return;
         };
-        let description =
-            format!("{} of the packs of {day} cannot be indexed, for example {key} ({reason})", found.len());
+        let description = format!(
+            "{} of the packs of {day} cannot be indexed, for example `{key}` ({reason})",
+            found.len()
+        );
         let fix = "sudo grapevine restore BACKUP # without a backup, move them out of the store, and keep them; \
                    then: grapevine workers run reconcile";
         let problem = Problem { description, fix: fix.to_owned() };
