@@ -160,7 +160,8 @@ impl Checkup {
         }
 
         if let missing @ 1.. = self.metrics.missing_packs.get() - (self.accepted_missing_packs)() as i64 {
-            let fix = "sudo grapevine restore BACKUP # or put the files back; `grapevine damage` lists them";
+            let fix = "sudo grapevine restore BACKUP # or put back the files that `grapevine damage` lists; only if no \
+                       backup has them: grapevine damage acknowledge";
             observe("missing_packs", "", format!("{missing} packs are missing from the chunk store"), fix);
         }
 

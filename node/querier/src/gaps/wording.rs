@@ -41,8 +41,8 @@ impl fmt::Display for Gap {
                 format!("some nodes have evicted {days} to free disk space; results may be missing entries of that time")
             }
             Cause::LostDisks => format!(
-                "entries of {days} may be missing, because `{names}` lost their data at the same time; restore those days \
-                 from a backup"
+                "entries of {days} may be missing, because `{names}` lost their data at the same time, or are \
+                 down; start those that are down, or restore those days from a backup"
             ),
             Cause::ForgottenNodes => format!(
                 "the nodes `{names}` dropped out of the ring; results may be missing entries of {days} that only they \

@@ -319,7 +319,8 @@ impl Damage {
                 "sudo grapevine restore BACKUP # only if no backup has it: grapevine damage acknowledge"
             }
             DAMAGED_WAL => {
-                "grapevine damage # only if it stays with all nodes and disks back: grapevine damage acknowledge"
+                "grapevine damage # only if it stays with all nodes and disks back, send the lines again and run: \
+                 grapevine damage acknowledge"
             }
             _ => "grapevine workers run heal # once the object is restored",
         };
