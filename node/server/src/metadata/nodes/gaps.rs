@@ -34,9 +34,9 @@ pub(crate) fn gaps(evidence: &Evidence<'_>, scope: &Scope<'_>) -> Vec<Gap> {
     }
 
     let lost = lost_disks(members, scope);
-    if members.awaited_by_others().next().is_some()
-        && (lost.is_some() || evidence.has_own_store && members.depends_on(&members.forgotten))
-    {
+    let awaits_copies = members.awaited_by_others().next().is_some()
+        && (lost.is_some() || evidence.has_own_store && members.depends_on(&members.forgotten));
+    if awaits_copies || has_only_full_replicas(evidence) {
         gaps.push(Gap::new(Cause::AbsentNodes, Days::ALL));
     } else if members.unconfirmed.iter().any(|node| node != evidence.me)
         && !planted::is("trusts-empty-replicas")
@@ -132,6 +132,17 @@ fn unreachable_copies(members: &Members, scope: &Scope<'_>) -> Gap {
 
     days.retain(|day| scope.days().contains(day) && !members.has_copy_of(*day));
     Gap::new(Cause::AbsentNodes, Days::Listed(days))
+}
+
+/// Whether some streams have a replica that is down, and no other with room. A full one has missed the pushes of any day.
+fn has_only_full_replicas(Evidence { me, members, .. }: &Evidence<'_>) -> bool {
+    let full =
+        members.records.iter().filter(|(node, record)| record.is_full && !members.forgotten.contains(*node));
+    let full: BTreeSet<NodeId> = full.map(|(node, _)| node.clone()).collect();
+    let mut down = &members.unconfirmed - &full;
+    down.remove(*me);
+
+    !down.is_empty() && !full.is_subset(&members.unconfirmed) && members.depends_on(&(&full | &down))
 }
 
 fn unrestored_nodes(members: &Members) -> Option<Gap> {
@@ -241,6 +252,18 @@ pub(crate) mod tests {
                 members.unconfirmed.insert(name(down));
                 assert_eq!(warned(&members, Cause::AbsentNodes, 8), Vec::from_iter(0..days));
             }
+        }
+    }
+
+    #[test]
+    fn a_full_replica_is_no_copy_while_all_others_are_down() {
+        let mut members = nine();
+        members.records.values_mut().for_each(|record| record.copies = Some(3));
+        members.records.get_mut(&name(0)).unwrap().is_full = true;
+
+        for (down, days) in [(1, 0), (5, 0), (2, 6)] {
+            members.unconfirmed.insert(name(down));
+            assert_eq!(warned(&members, Cause::AbsentNodes, 0).len(), days);
         }
     }
 
