@@ -90,6 +90,8 @@ pub struct DayIndex {
     overview: Mutex<Option<(u64, Arc<DayOverview>)>>,
     /// The revision at which a rebuild was last completed.
     pub(super) completed_at: AtomicU64,
+    /// The keys of the only packs that an incomplete day lacks, and since which moment.
+    unindexed: Mutex<Option<(BTreeSet<String>, u64)>>,
 }
 
 impl DayIndex {
@@ -123,6 +125,7 @@ impl DayIndex {
             columns: ColumnStore::of_day(path),
             overview: Mutex::default(),
             completed_at: AtomicU64::default(),
+            unindexed: Mutex::default(),
         }
     }
 
@@ -430,8 +433,24 @@ impl DayIndex {
         Ok(self.overview()?.is_incomplete)
     }
 
+    /// Records that a rebuild has indexed all packs but these, at a moment of the index. [`Self::set_incomplete`] undoes it.
+    #[doc(hidden)]
+    pub fn set_unindexed(&self, keys: BTreeSet<String>, moment: u64) {
+        assert!(!keys.is_empty(), "a day that lacks no pack is complete");
+        *self.unindexed.lock().unwrap_or_else(PoisonError::into_inner) = Some((keys, moment));
+    }
+
+    /// The only packs that a read since a moment has missed, if they are known.
+    #[doc(hidden)]
+    pub fn unindexed(&self, moment: u64) -> Option<BTreeSet<String>> {
+        let (keys, since) = self.unindexed.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        (since < moment).then_some(keys)
+    }
+
     /// Sets or clears the flag that packs may be missing. The flag survives a restart.
     pub fn set_incomplete(&self, incomplete: bool) -> Result<(), IndexError> {
+        *self.unindexed.lock().unwrap_or_else(PoisonError::into_inner) = None;
+
         if !incomplete {
             // This value covers queries that check between the commit and the final store below.
             self.completed_at.store(u64::MAX, Ordering::SeqCst);

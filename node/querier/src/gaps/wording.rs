@@ -17,6 +17,9 @@ impl fmt::Display for Gap {
             Cause::UnscannedStore => "the last nodes that indexed some packs may have left the cluster, and the chunk \
                                       store has not been scanned yet; results may be incomplete"
                 .to_owned(),
+            Cause::IncompleteIndex if !names.is_empty() => format!(
+                "the index of {days} is incomplete until the pack `{names}` is repaired; results may be missing entries"
+            ),
             Cause::IncompleteIndex => {
                 format!("the index of {days} is incomplete until it is rebuilt; results may be missing entries of that day")
             }

@@ -57,7 +57,8 @@ fn the_warning_reference_is_current() {
     let causes = rows! { Cause:
         NoIndex => "The node started without an index. The warning ends when it has scanned its stores.",
         UnscannedStore => "No running node may have indexed some packs. The warning ends when the stores are scanned.",
-        IncompleteIndex => "The index of a day is being rebuilt. Repeat the query later.",
+        IncompleteIndex => "The index of a day is being rebuilt. Repeat the query later, or restore \
+         the pack that the warning names.",
         MissingPack => "A pack is in no store. [Restore a backup](backup.md).",
         MoreMissingPacks => "The day has more missing packs than the result names.",
         DamagedWal => "The write-ahead log has lost records. Send them again, and run `grapevine damage acknowledge`.",

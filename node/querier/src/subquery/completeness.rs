@@ -33,12 +33,24 @@ pub fn lacks(
 /// # Errors
 /// The index cannot be read.
 pub fn incomplete_days(index: &Index, range: TimeRange) -> Result<Vec<String>, IndexError> {
-    lacks(index, &[], range, &TokenRangeSet::all())
+    let mut gaps = index_gaps(index, &Scope::of(range), index.moment())?;
+    gaps.retain(|gap| !matches!(gap.cause, Cause::MissingPack | Cause::MoreMissingPacks));
+
+    Ok(gaps.iter().map(Gap::to_string).collect())
 }
 
 /// The gaps of a read that began at a moment of the index. It blocks.
 pub(super) fn index_gaps(index: &Index, scope: &Scope<'_>, began: u64) -> Result<Vec<Gap>, IndexError> {
     let of_day = |cause: Cause, day: Day| Gap::new(cause, Days::Listed([day.0].into()));
+    let of_pack = |cause: Cause, day: Day, key: &str| {
+        let mut gap = of_day(cause, day).naming([key]);
+        if let Some(name) = PackName::parse(key) {
+            gap.tenant = Some(name.tenant.to_owned());
+            gap.ranges = name.span();
+        }
+        scope.overlap(gap)
+    };
+
     let mut gaps = Vec::new();
     if index.is_unsure() {
         gaps.push(Gap::new(Cause::NoIndex, Days::ALL));
@@ -48,18 +60,14 @@ pub(super) fn index_gaps(index: &Index, scope: &Scope<'_>, began: u64) -> Result
 
     for day in index.days()?.into_iter().filter(|day| scope.days().contains(&day.0)) {
         let Some(open) = index.day(day)? else { continue };
-        if open.is_incomplete()? {
+        if let Some(keys) = open.unindexed(began) {
+            gaps.extend(keys.iter().filter_map(|key| of_pack(Cause::IncompleteIndex, day, key)));
+        } else if open.is_incomplete()? {
             gaps.push(of_day(Cause::IncompleteIndex, day));
         }
 
-        let mut packs = open.lost()?.into_iter().filter_map(|(_, key)| {
-            let mut gap = of_day(Cause::MissingPack, day).naming([&key]);
-            if let Some(name) = PackName::parse(&key) {
-                gap.tenant = Some(name.tenant.to_owned());
-                gap.ranges = name.span();
-            }
-            scope.overlap(gap)
-        });
+        let mut packs =
+            open.lost()?.into_iter().filter_map(|(_, key)| of_pack(Cause::MissingPack, day, &key));
         gaps.extend(packs.by_ref().take(NAMED_MAX));
         if let more @ 1.. = packs.count() {
             gaps.push(of_day(Cause::MoreMissingPacks, day).naming([more]));
@@ -76,7 +84,30 @@ mod tests {
 
     use grapevine_storage::index::{Day, Index, IndexOptions, PackId, TimeRange};
 
-    use super::{TokenRangeSet, lacks};
+    use super::{Scope, TokenRangeSet, incomplete_days, index_gaps, lacks};
+
+    #[test]
+    fn an_unindexable_pack_affects_other_tenants_only_during_a_rebuild() {
+        let dir = tempfile::tempdir().unwrap();
+        let index = Index::open(dir.path(), IndexOptions { map_bytes: 1 << 20 }).unwrap();
+        let day = index.day_or_create(Day(20_000)).unwrap();
+        let gaps_since = |moment| {
+            ["a", "b"].map(|tenant| {
+                let scope = Scope { tenants: Some(&[Arc::from(tenant)]), ..Scope::of(TimeRange::ALL) };
+                index_gaps(&index, &scope, moment).unwrap().len()
+            })
+        };
+
+        day.set_incomplete(true).unwrap();
+        let during_rebuild = index.moment();
+        day.set_unindexed([format!("a/{}/0100-01ff/{:032x}.gz", day.day(), 1)].into(), index.moment());
+        assert_eq!(gaps_since(during_rebuild), [1, 1]);
+        assert_eq!(gaps_since(index.moment()), [1, 0]);
+        assert_eq!(incomplete_days(&index, TimeRange::ALL).unwrap().len(), 1);
+
+        day.set_incomplete(true).unwrap();
+        assert_eq!(gaps_since(index.moment()), [1, 1]);
+    }
 
     #[test]
     fn a_limited_number_of_missing_packs_is_reported_to_the_affected_queries() {

@@ -491,9 +491,13 @@ impl Rebuilder {
         if found.unreadable.is_empty() {
             lock(&self.partial).remove(&day);
             self.set_complete(index).await?;
-        } else if self.is_incomplete(index).await? {
-            lock(&self.partial).insert(day, found.unreadable.iter().map(|(key, _)| key.clone()).collect());
-            found.unreadable.iter().for_each(|(key, _)| self.storage.damage.suspect(key));
+        } else if self.is_incomplete(index.clone()).await? {
+            let keys: BTreeSet<String> = found.unreadable.iter().map(|(key, _)| key.clone()).collect();
+            lock(&self.partial).insert(day, keys.clone());
+            keys.iter().for_each(|key| self.storage.damage.suspect(key));
+            if let Some(index) = index {
+                index.set_unindexed(keys, self.storage.index.moment());
+            }
         }
         Ok(found)
     }
