@@ -200,7 +200,9 @@ fn a_member_that_is_gone_for_good_is_replaced_by_one_command_that_may_be_run_aga
             .any(|m| m["name"] == name.as_str() && m["live"] == false)
             .then_some(())
     });
-    printed(&replace());
+    let replaced = replace();
+    printed(&replaced);
+    assert!(String::from_utf8_lossy(&replaced.stderr).contains(&format!(" --peer-listen {listen}`")));
     printed(&replace());
     let four = site.serve(4).start_listening();
     agreed(&[one, two, four]);

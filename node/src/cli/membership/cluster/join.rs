@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use clap::Args;
 use grapevine_base::runtime::env::Env;
+use grapevine_base::shell::quote;
 use grapevine_cluster::invitation::{self, Admission};
 use grapevine_cluster::node_state;
 use grapevine_gossip::identity::{Invitation, JoinToken};
@@ -98,7 +99,11 @@ pub(crate) async fn admit(args: GuestArgs, name: Option<NodeId>) -> Result<Exit>
     })?;
     eprintln!("This node now belongs to the cluster {cluster}. `grapevine ring` shows its progress.");
     if !place.is_service {
-        eprintln!("Start it with `grapevine serve --data-dir {}`.", dir.display());
+        let option = |(key, value): (&str, Option<String>)| {
+            Some(format!(" --{} {}", key.strip_prefix("cluster.")?.replace('_', "-"), quote(&value?)))
+        };
+        let options: String = flags.into_iter().filter_map(option).collect();
+        eprintln!("Start it with `grapevine serve --data-dir {}{options}`.", quote(&dir.to_string_lossy()));
     }
     Ok(Exit::Done)
 }
