@@ -142,6 +142,25 @@ impl Members {
         })
     }
 
+    /// Whether some streams of the `absent` nodes may have no other copy outside the `unusable` nodes.
+    pub(super) fn depends_on_any(&self, absent: &BTreeSet<NodeId>, unusable: &BTreeSet<NodeId>) -> bool {
+        let both = absent | unusable;
+        if !self.depends_on(unusable) {
+            return self.depends_on(&both);
+        }
+
+        // The ranges that only the unusable nodes share must not count.
+        let unknown = NodeRecord::default();
+        let arcs = |node: &NodeId| {
+            let record = self.records.get(node).unwrap_or(&unknown);
+            [record.ranges_or_all(), &record.former_ranges].concat()
+        };
+        let affected = TokenRangeSet::of_arcs(&Vec::from_iter(absent.iter().flat_map(arcs)));
+        let lacking = both.iter().map(|node| TokenRangeSet::of_arcs(&arcs(node)).and(&affected));
+
+        deepest_overlap(lacking.collect()) >= self.copies_within(&affected)
+    }
+
     /// Whether these nodes may have had all copies of some token range.
     fn may_have_had_all_copies(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let nodes = nodes - &self.replaced;

@@ -136,13 +136,11 @@ fn unreachable_copies(members: &Members, scope: &Scope<'_>) -> Gap {
 
 /// Whether some streams have a replica that is down, and no other with room. A full one has missed the pushes of any day.
 fn has_only_full_replicas(Evidence { me, members, .. }: &Evidence<'_>) -> bool {
-    let full =
-        members.records.iter().filter(|(node, record)| record.is_full && !members.forgotten.contains(*node));
-    let full: BTreeSet<NodeId> = full.map(|(node, _)| node.clone()).collect();
-    let mut down = &members.unconfirmed - &full;
+    let full = &members.full() - &members.forgotten;
+    let mut down = members.unconfirmed.clone();
     down.remove(*me);
 
-    !down.is_empty() && !full.is_subset(&members.unconfirmed) && members.depends_on(&(&full | &down))
+    !down.is_empty() && !full.is_empty() && members.depends_on_any(&down, &full)
 }
 
 fn unrestored_nodes(members: &Members) -> Option<Gap> {
@@ -264,6 +262,20 @@ pub(crate) mod tests {
         for (down, days) in [(1, 0), (5, 0), (2, 6)] {
             members.unconfirmed.insert(name(down));
             assert_eq!(warned(&members, Cause::AbsentNodes, 0).len(), days);
+        }
+    }
+
+    #[test]
+    fn full_replicas_cause_a_gap_only_if_a_replica_of_the_same_streams_is_down() {
+        // Token 2 belongs to the nodes 0, 1 and 2, and token 3 to the nodes 1, 2 and 3.
+        for (down, days) in [(5, 0), (4, 0), (3, 6), (2, 6)] {
+            let mut members = Members { unconfirmed: [name(down)].into(), ..nine() };
+            for (n, record) in members.records.values_mut().enumerate() {
+                record.copies = Some(3);
+                record.is_full = n < 3;
+            }
+
+            assert_eq!(warned(&members, Cause::AbsentNodes, 0).len(), days, "{down}");
         }
     }
 

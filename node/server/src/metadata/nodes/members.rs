@@ -75,11 +75,16 @@ impl Members {
         })
     }
 
-    /// The live nodes that reject pushes, as long as every stream has a replica that can flush for them.
-    pub(crate) fn relieved_of_flushing(&self) -> BTreeSet<NodeId> {
+    /// The nodes that reject pushes, except for the members that are down.
+    pub(super) fn full(&self) -> BTreeSet<NodeId> {
         let full =
             self.records.iter().filter(|(node, record)| record.is_full && !self.unconfirmed.contains(*node));
-        let full: BTreeSet<NodeId> = full.map(|(node, _)| node.clone()).collect();
+        full.map(|(node, _)| node.clone()).collect()
+    }
+
+    /// Those nodes, as long as every stream has a replica that can flush for them.
+    pub(crate) fn relieved_of_flushing(&self) -> BTreeSet<NodeId> {
+        let full = self.full();
         if !self.has_older_release
             && full.len() + self.unconfirmed.len() < self.replication_factor.min(self.size)
         {
