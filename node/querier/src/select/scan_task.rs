@@ -134,11 +134,11 @@ impl Source {
     }
 }
 
-/// The warning for an unreadable chunk.
+/// The warning for an unreadable chunk. The chunks of one pack share it if they fail for the same reason.
 pub(crate) fn unreadable(chunk: &PackedChunk, why: impl std::fmt::Display) -> Unreadable {
     Unreadable(format!(
-        "failed to read chunk {} of pack `{}`, so its lines are missing: {why}",
-        chunk.chunk.number, chunk.record.object_key
+        "failed to read chunks of pack `{}`, so their lines are missing: {why}",
+        chunk.record.object_key
     ))
 }
 

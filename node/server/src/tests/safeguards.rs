@@ -71,6 +71,19 @@ async fn doctor_stops_reporting_a_missing_pack_once_its_loss_is_acknowledged() {
 }
 
 #[tokio::test]
+async fn a_missing_pack_causes_one_warning_for_all_its_streams() {
+    let bed = Testbed::new(NOW, &[]).await;
+    for app in ["a", "b", "c"] {
+        bed.push(&[(&[("app", app)], NOW - SECOND, "line".into(), Vec::new())]).await;
+    }
+    bed.flush().await;
+    bed.lose_packs();
+
+    let body = bed.get("/loki/api/v1/query_range", &[("query", r#"{app=~".+"}"#)]).await;
+    assert_eq!(body["warnings"].as_array().unwrap().len(), 1, "{body}");
+}
+
+#[tokio::test]
 async fn a_pack_without_its_footer_is_indexed_again() {
     let bed = Testbed::new(NOW, &[]).await;
     bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;

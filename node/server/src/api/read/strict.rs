@@ -69,10 +69,10 @@ mod tests {
         for query in [r#"{app="a"}"#, r#"count_over_time({app="a"} |= "x" [5m])"#] {
             let uri = with_params("/loki/api/v1/query_range", &[("query", query)]);
             let (status, body) = damaged(&[]).await.call("GET", &uri, None).await;
-            assert!(status == StatusCode::OK && body.contains("chunk 0 of pack `fake/"), "{body}");
+            assert!(status == StatusCode::OK && body.contains("chunks of pack `fake/"), "{body}");
             let (status, body) = damaged(&[("strict", "true")]).await.call("GET", &uri, None).await;
             assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
-            assert!(body.starts_with("failed to read chunk 0 of pack `fake/"), "{body}");
+            assert!(body.starts_with("failed to read chunks of pack `fake/"), "{body}");
         }
     }
 

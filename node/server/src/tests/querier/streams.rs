@@ -80,5 +80,5 @@ async fn a_missing_pack_is_reported_when_streams_are_counted_during_the_index_sc
     bed.lose_packs();
     let asked = [("query", r#"sum(count_over_time({app=~".+"}[100s]))"#)];
     let answer = bed.get("/loki/api/v1/query", &asked).await;
-    assert!(answer["warnings"].to_string().contains("its lines are missing"), "{answer}");
+    assert!(answer["warnings"].to_string().contains("their lines are missing"), "{answer}");
 }
