@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Risk {
-    /// Information about a result of the configuration. It is not a problem.
+    /// Information about a result of the configuration or of an operator's decision. It is not a problem.
     Intended,
     None,
     Redundancy,
@@ -236,4 +236,6 @@ pub static KINDS: &[Kind] = &[
         "The data directory is in memory, in a container's writable layer, or on a network file system."),
     kind("evicted_days", Per::Subject, Risk::Intended, "queries of those days",
         "Some nodes have evicted days to stay within their disk limits."),
+    kind("accepted_loss", Per::Node, Risk::Intended, "queries of its day",
+        "An operator has acknowledged the loss of a pack. Queries warn until it is restored or expires."),
 ];

@@ -22,6 +22,10 @@ pub const INCOMPLETE_RESTORE: &str = "incomplete_restore";
 /// The kind of problem of a node whose data directory has disappeared. Such a node is not ready.
 pub const DATA_DIR_LOST: &str = "data_dir_lost";
 
+/// The kind of information about a pack whose loss an operator has acknowledged.
+#[doc(hidden)]
+pub const ACCEPTED_LOSS: &str = "accepted_loss";
+
 /// Labels of the metric `grapevine_problems`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ProblemLabel {

@@ -1,11 +1,11 @@
 //! The state of the nodes themselves: their open problems, their disks and workers, and gaps in the cluster.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grapevine_base::disk::Watermark;
 use grapevine_base::telemetry::metrics::Metrics;
-use grapevine_base::telemetry::problems::Problem;
+use grapevine_base::telemetry::problems::{ACCEPTED_LOSS, Problem};
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::State as WorkerState;
 use grapevine_gossip::membership::State;
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::causes::Observation;
 use super::{CALL_TIMEOUT, Finding, host_name, restart_advice};
 use crate::Cluster;
+use crate::rpc::capabilities::shows_information;
 use crate::rpc::methods;
 use crate::rpc::typed::Rpc;
 
@@ -65,6 +66,8 @@ impl TypedProblem {
 /// Collects the problems of one node.
 #[derive(Clone)]
 pub struct Checkup {
+    /// It is empty on a standalone node.
+    pub cluster: Weak<Cluster>,
     pub metrics: Arc<Metrics>,
     pub workers: Arc<Workers>,
     /// Counts the missing packs whose loss an operator has accepted.
@@ -101,8 +104,8 @@ impl Checkup {
     }
 
     /// Keeps the forgotten nodes and the state of the key in the list of problems until the cluster is dropped.
-    pub async fn watch_forgotten(self, cluster: std::sync::Weak<Cluster>) {
-        while cluster.upgrade().map(|cluster| self.report_membership(&cluster)).is_some() {
+    pub async fn watch_forgotten(self) {
+        while self.cluster.upgrade().map(|cluster| self.report_membership(&cluster)).is_some() {
             sleep(FORGOTTEN_INTERVAL).await;
         }
     }
@@ -194,7 +197,15 @@ impl Checkup {
 /// Handles the methods `PROBLEMS` and `TYPED_PROBLEMS`.
 impl Handler for Checkup {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        let problems = self.problems();
+        let mut problems = self.problems();
+        if self
+            .cluster
+            .upgrade()
+            .is_some_and(|cluster| !cluster.view().peers().values().all(shows_information))
+        {
+            problems.retain(|problem| problem.kind != ACCEPTED_LOSS);
+        }
+
         if request.method == methods::TYPED_PROBLEMS {
             return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(problems) });
         }

@@ -52,6 +52,11 @@ pub fn schedules_by_client(peer: &Peer) -> bool {
     divides_packs(peer)
 }
 
+/// Whether a node's `doctor` tells information from problems, as it does since release 0.5.0.
+pub(crate) fn shows_information(peer: &Peer) -> bool {
+    !lacks_current_formats(&peer.profile.build)
+}
+
 /// Whether a node or a site with this version is known to have no log formats.
 pub fn lacks_log_formats(version: &str) -> bool {
     ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release))

@@ -430,7 +430,14 @@ impl Node {
     pub(crate) fn checkup(&self) -> Checkup {
         let damage = self.damage.clone();
         let accepted_missing_packs = Arc::new(move || damage.accepted_missing_packs());
-        Checkup { metrics: self.metrics.clone(), workers: self.workers.clone(), accepted_missing_packs }
+        let cluster = self.cluster.as_ref().map(Arc::downgrade).unwrap_or_default();
+
+        Checkup {
+            cluster,
+            metrics: self.metrics.clone(),
+            workers: self.workers.clone(),
+            accepted_missing_packs,
+        }
     }
 
     /// Describes the packs on the nodes' disks. Returns `None` on a standalone node.
@@ -474,7 +481,7 @@ impl Node {
             replication.share(Arc::new(Arc::downgrade(&self.hosts)));
             self.querier.join(cluster.clone(), Arc::new(ClusterReadRepair(replication.clone())));
             cluster.start();
-            cluster.run_beside(self.checkup().watch_forgotten(Arc::downgrade(cluster)));
+            cluster.run_beside(self.checkup().watch_forgotten());
             cluster.run_beside(replication.clone().run());
         }
     }

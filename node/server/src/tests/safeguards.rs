@@ -55,7 +55,7 @@ async fn tombstones_outlast_an_unconfirmed_clock_jump() {
 }
 
 #[tokio::test]
-async fn doctor_stops_reporting_a_missing_pack_once_its_loss_is_acknowledged() {
+async fn a_missing_pack_is_only_information_for_doctor_once_its_loss_is_acknowledged() {
     let bed = Testbed::new(NOW, &[]).await;
     bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;
     bed.flush().await;
@@ -67,7 +67,14 @@ async fn doctor_stops_reporting_a_missing_pack_once_its_loss_is_acknowledged() {
         .resolve(&key, Verdict::Damaged { reason: Condition::Missing.reason(), is_conclusive: true });
     assert_eq!(bed.node.checkup().findings(None).await.len(), 2);
     bed.call("POST", "/damage/acknowledge", None).await;
-    assert_eq!(bed.node.checkup().findings(None).await.len(), 0);
+
+    let found = bed.node.checkup().findings(None).await;
+    assert_eq!(Vec::from_iter(found.iter().map(|one| one.kind.as_str())), ["accepted_loss"]);
+    assert!(bed.call("POST", "/doctor?information=true", None).await.1.contains(&key));
+    assert!(!bed.call("POST", "/doctor", None).await.1.contains(&key));
+
+    bed.node.damage.resolve(&key, Verdict::Healthy);
+    assert!(!bed.call("POST", "/doctor?information=true", None).await.1.contains(&key));
 }
 
 #[tokio::test]

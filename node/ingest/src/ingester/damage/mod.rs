@@ -19,7 +19,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::metrics::Metrics;
-use grapevine_base::telemetry::problems::Problem;
+use grapevine_base::telemetry::problems::{ACCEPTED_LOSS, Problem};
 use grapevine_base::workers::worker::Worker;
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::wal::Loss;
@@ -306,6 +306,11 @@ impl Damage {
             .filter(|_| !is_archived)
             .map(|reason| format!("the pack {key} has no intact copy ({reason})"));
         self.publish(DAMAGED_PACK, key, description);
+
+        let accepted = pack.filter(|pack| pack.acknowledged);
+        let description = accepted
+            .map(|_| format!("the loss of the pack {key} was acknowledged; queries that need it warn"));
+        self.publish(ACCEPTED_LOSS, key, description);
     }
 
     fn publish_wal(&self, id: &str, loss: &WalLoss) {
