@@ -52,6 +52,10 @@ fn absent_copies(node: &Node) -> Option<Observation> {
         gaps.insert(0, Gap::new(Cause::AbsentNodes, Days::ALL));
     }
 
+    // The eviction itself is intended, but it has left these days to nodes that are down now.
+    let evicted = Days::Listed(placements.members().unreachable_evicted_days());
+    gaps.extend(Scope::of(TimeRange::ALL).overlap(Gap::new(Cause::AbsentNodes, evicted)));
+
     let gap = gaps.iter().find(|gap| matches!(gap.cause, Cause::ForgottenNodes | Cause::AbsentNodes))?;
     let finding = Finding::new(cluster.me().as_str(), gap.to_string(), "grapevine ring # then start them");
     Some(Observation::new("all_replicas_down", "", finding))

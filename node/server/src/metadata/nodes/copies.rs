@@ -126,6 +126,15 @@ impl Members {
         !self.includes_all_replicas(lacking)
     }
 
+    /// The days that some nodes have evicted, and whose remaining copies may all be on nodes that are down.
+    pub(crate) fn unreachable_evicted_days(&self) -> BTreeSet<i32> {
+        let mut days: BTreeSet<i32> = BTreeSet::new();
+        days.extend(self.records.values().flat_map(|record| &record.evicted_days));
+
+        days.retain(|day| self.is_stored(*day) && self.is_replicated(*day) && !self.has_copy_of(*day));
+        days
+    }
+
     /// Whether some streams may have no copy outside these absent nodes.
     pub(crate) fn depends_on(&self, nodes: &BTreeSet<NodeId>) -> bool {
         if nodes.len() >= self.replication_factor {

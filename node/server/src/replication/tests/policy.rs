@@ -175,6 +175,18 @@ async fn an_evicted_day_is_complete_or_has_a_warning_or_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_an_evicted_day_as_unreadable_while_its_other_replica_is_down() {
+    let mut trio = with_two_copies().await;
+    trio.evict(2).await;
+    assert!(!trio.bed(0).call("POST", "/doctor", None).await.1.contains("all_replicas_down"));
+
+    let _stopped = trio.stop(1).await;
+    trio.until_members("the absence", |members| !members.unconfirmed.is_empty()).await;
+    let (_, found) = trio.bed(0).call("POST", "/doctor", None).await;
+    assert!(found.contains("all_replicas_down") && found.contains("entries of 2026-11-26"), "{found}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn empty_disks_are_reported_only_if_they_may_have_held_all_copies() {
     let mut trio = Trio::with(false, &[("cluster.replication_factor", "2")]).await;
     trio.store_lines().await;
