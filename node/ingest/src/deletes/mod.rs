@@ -618,6 +618,8 @@ impl Deletes {
             self.env.clock.confirmed(),
             RECORDS_MAX,
         );
+        self.postdated.lock().expect(POISON).retain(|name, _| requests.contains_key(name));
+
         if requests == before {
             return Ok(outcome);
         }
