@@ -9,7 +9,7 @@ use grapevine_cluster::node_state;
 use grapevine_gossip::identity::{Invitation, JoinToken};
 use grapevine_gossip::ring::NodeId;
 
-use super::{PeerArgs, variables};
+use super::{PeerArgs, options, variables};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::server::config_sources::ConfigArgs;
 use crate::cli::server::service::{self, Place};
@@ -99,10 +99,7 @@ pub(crate) async fn admit(args: GuestArgs, name: Option<NodeId>) -> Result<Exit>
     })?;
     eprintln!("This node now belongs to the cluster {cluster}. `grapevine ring` shows its progress.");
     if !place.is_service {
-        let option = |(key, value): (&str, Option<String>)| {
-            Some(format!(" --{} {}", key.strip_prefix("cluster.")?.replace('_', "-"), quote(&value?)))
-        };
-        let options: String = flags.into_iter().filter_map(option).collect();
+        let options = options(&flags);
         eprintln!("Start it with `grapevine serve --data-dir {}{options}`.", quote(&dir.to_string_lossy()));
     }
     Ok(Exit::Done)

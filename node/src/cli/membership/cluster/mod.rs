@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use grapevine_base::config::units::Period;
 use grapevine_base::config::{Config, variable_of};
 use grapevine_base::runtime::env::{SystemClock, SystemNet, WallClock};
+use grapevine_base::shell::quote;
 use grapevine_cluster::advertised;
 use grapevine_cluster::node_state::{self, NodeStateError};
 use grapevine_gossip::identity::{ClusterKey, Invitation, JoinToken};
@@ -201,12 +202,8 @@ fn init(args: &KeyArgs) -> Result<Exit> {
         return print_invitation(&key, vec![address.to_string()], INVITED_FOR);
     }
     let token = print(found()?, vec![address.to_string()])?;
-    let dir = dir.display();
-    let mut peers = String::new();
-    for (flag, value) in [("--peer-listen", &args.peers.peer_listen), ("--advertise", &args.peers.advertise)]
-    {
-        peers.extend(value.iter().map(|value| format!(" {flag} {value}")));
-    }
+    let dir = quote(&dir.to_string_lossy());
+    let peers = options(&args.peers.flags());
     eprintln!(
         "\nThis is the join token of the new cluster. Anyone who has it can join, so keep it secret.\n\n\
          Start the first node on this host:\n\n  grapevine serve --data-dir {dir}{peers}\n\n\
@@ -215,6 +212,15 @@ fn init(args: &KeyArgs) -> Result<Exit> {
          lists the nodes."
     );
     Ok(Exit::Done)
+}
+
+/// These flags as they are typed in a shell, each with a leading space.
+fn options(flags: &[(&'static str, Option<String>)]) -> String {
+    let option = |(key, value): &(&str, Option<String>)| {
+        Some(format!(" --{} {}", key.strip_prefix("cluster.")?.replace('_', "-"), quote(value.as_ref()?)))
+    };
+
+    flags.iter().filter_map(option).collect()
 }
 
 /// The environment variables that are equivalent to these flags.
@@ -280,4 +286,16 @@ fn print(key: ClusterKey, seeds: Vec<String>) -> Result<String> {
     let token = JoinToken { key, seeds }.expose();
     writeln!(out(), "{token}").context("write to standard output")?;
     Ok(token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PeerArgs, options};
+
+    #[test]
+    fn a_suggested_command_quotes_an_ipv6_address() {
+        let peers = PeerArgs { peer_listen: Some("[::1]:7946".to_owned()), advertise: None };
+
+        assert_eq!(options(&peers.flags()), " --peer-listen '[::1]:7946'");
+    }
 }
