@@ -76,6 +76,20 @@ impl DayIndex {
         })
     }
 
+    /// Records that a known pack has replaced others. Does nothing if that pack has moved since the caller looked it up,
+    /// because its parts can be identical to the packs that it replaced.
+    #[doc(hidden)]
+    pub fn set_replaced(&self, old: &[PackId], by: PackId, now: i64) -> Result<(), IndexError> {
+        self.env.write(|tables, txn| {
+            if packs::get(tables.packs, txn, by)?.is_none() && !tombstones::is_noted(tables, txn, by)? {
+                tracing::debug!(%by, replaced = old.len(), "ignored the replacements of a pack that has moved");
+                return Ok(());
+            }
+
+            old.iter().filter(|id| **id != by).try_for_each(|id| give_up(tables, txn, *id, now, by).map(drop))
+        })
+    }
+
     /// Removes a pack from the index without recording what became of it.
     ///
     /// # Errors
@@ -268,6 +282,29 @@ mod tests {
         assert_eq!(indexed(&day), [1, 4, 20], "the source is no longer indexed");
         let marked: Vec<String> = day.given_up().unwrap().into_iter().map(|(key, _)| key).collect();
         assert_eq!(marked, ["key 10", "key 2", "key 3", "key 5"]);
+    }
+
+    #[test]
+    fn a_pack_replaces_nothing_once_it_is_split_or_released() {
+        let (_dir, index) = index();
+        let day = index.day_or_create(DAY).unwrap();
+        let sources = [1, 2].map(PackId);
+        for id in [1, 10, 20] {
+            day.add_pack(&new_pack(id)).unwrap();
+        }
+        day.set_replaced(&sources, PackId(10), 5).unwrap();
+        assert_eq!(indexed(&day), [10, 20]);
+
+        split(&day, 10, &[1, 2]);
+        day.release_packs(&[PackId(20)], 7).unwrap();
+        for by in [10, 20] {
+            day.set_replaced(&sources, PackId(by), 8).unwrap();
+            assert_eq!((indexed(&day), day.gone().unwrap()), (vec![1, 2], vec![]));
+        }
+
+        day.replace_packs(&[PackId(10)], &new_pack(30), 9).unwrap();
+        day.set_replaced(&sources, PackId(10), 9).unwrap();
+        assert_eq!(indexed(&day), [30], "the lines are in the replacement's successor");
     }
 
     #[test]

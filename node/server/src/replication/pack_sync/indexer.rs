@@ -162,7 +162,7 @@ impl Indexer {
             }
 
             day.raise_marks(tenant, &marks)?;
-            day.set_gone(replaces, Some(*id), self.now)?;
+            day.set_replaced(replaces, *id, self.now)?;
             day.add_covers(tenant, *id, self.now, covers)
         });
         release.end(written, self.now)
