@@ -6,17 +6,20 @@
 //! holds: that is how an operator discards it.
 
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
 use grapevine_storage::durable;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::OwnedMutexGuard;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::planted::{self, Bug};
 use crate::runtime::env::Env;
-use crate::runtime::exec::Lane;
+use crate::runtime::exec::{Lane, lock};
 
 /// Length of the checksum line, with the line breaks before and after it.
 const TRAILER_BYTES: usize = 130;
@@ -91,10 +94,31 @@ impl<T: Send + 'static> StateFile<T> {
         env.exec.run(Lane::Disk, move || self.load_blocking(&data_dir)).await
     }
 
-    /// See [`write()`].
+    /// See [`write()`]. A write continues when its caller is cancelled, so it holds a lock of its own on the file.
     pub async fn write(self, env: &Env, value: impl Borrow<T> + Send + 'static) -> io::Result<()> {
         let data_dir = env.data_dir.clone();
-        env.exec.run(Lane::Disk, move || self.write_blocking(&data_dir, value.borrow())).await
+        let guard = lock_file(data_dir.join(self.name)).await;
+
+        let write = move || {
+            let _guard = guard;
+            self.write_blocking(&data_dir, value.borrow())
+        };
+        env.exec.run(Lane::Disk, write).await
+    }
+}
+
+/// Waits until this process has finished all earlier writes of a file.
+async fn lock_file(path: PathBuf) -> OwnedMutexGuard<()> {
+    static LOCKS: Mutex<BTreeMap<PathBuf, Arc<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
+
+    let file_lock = {
+        let mut locks = lock(&LOCKS);
+        locks.retain(|_, other| Arc::strong_count(other) > 1);
+        locks.entry(path).or_default().clone()
+    };
+    match file_lock.clone().try_lock_owned() {
+        Ok(guard) => guard,
+        Err(_) => file_lock.lock_owned().await,
     }
 }
 
@@ -238,10 +262,13 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 mod tests {
     use std::fs;
     use std::path::{Path, PathBuf};
+    use std::sync::{Arc, Barrier};
+    use std::time::Duration;
 
+    use futures_util::FutureExt;
     use serde_json::{Value, json};
 
-    use super::{StateError, copy_path, load, read, write};
+    use super::{Env, StateError, StateFile, copy_path, load, read, write};
 
     fn parse(text: &[u8]) -> anyhow::Result<Value> {
         Ok(serde_json::from_slice(text)?)
@@ -256,6 +283,33 @@ mod tests {
         let (path, value) = (dir.path().join("state.json"), json!({"end": 1234, "query": "{a=\"b\"}"}));
         write(&path, value.to_string().as_bytes()).unwrap();
         (dir, path, value)
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_write_does_not_overwrite_a_later_one() {
+        static SLOW_DISK: Barrier = Barrier::new(2);
+        let encode = |number: &u8| {
+            if *number == 1 {
+                SLOW_DISK.wait();
+            }
+            Ok(number.to_string().into_bytes())
+        };
+        let file = StateFile { encode, ..StateFile::json("state.json", 1024) };
+        let dir = tempfile::tempdir().unwrap();
+        let env = Env::system(dir.path().to_owned());
+
+        let first = Arc::new(1_u8);
+        assert!(file.write(&env, first.clone()).now_or_never().is_none());
+        let finish_first = async {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            SLOW_DISK.wait();
+            while Arc::strong_count(&first) > 1 {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::join!(file.write(&env, 2_u8), finish_first).0.unwrap();
+
+        assert_eq!(file.read(&env).await.unwrap(), Some(2));
     }
 
     #[test]
