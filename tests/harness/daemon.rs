@@ -1,16 +1,34 @@
 //! Servers that tests run beside a node: third-party programs, and a mock webhook.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use super::until;
 
-/// A local port that is currently free.
+/// A local port that is free for TCP and UDP, and is reserved until this process ends.
+///
+/// It is below the range that the system assigns, so no other socket gets it before its server starts, or during a restart.
 pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static RESERVATIONS: Mutex<Vec<UnixDatagram>> = Mutex::new(Vec::new());
+
+    let reserve = |port: u16| -> std::io::Result<u16> {
+        let name = SocketAddr::from_abstract_name(format!("grapevine-test-port-{port}"))?;
+        let reservation = UnixDatagram::bind_addr(&name)?;
+        TcpListener::bind(("127.0.0.1", port))?;
+        UdpSocket::bind(("127.0.0.1", port))?;
+
+        RESERVATIONS.lock().unwrap().push(reservation);
+        Ok(port)
+    };
+
+    // Each test starts elsewhere, so that it gets no late traffic of the one before.
+    let first = 20_000 + (std::process::id() % 1000) as u16 * 8;
+    (first..30_000).find_map(|port| reserve(port).ok()).expect("a port is free")
 }
 
 /// A program that listens on a local port. It is killed on drop.

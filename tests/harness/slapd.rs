@@ -8,7 +8,6 @@ use tempfile::TempDir;
 use super::daemon::{Daemon, free_port};
 use super::tls::certificates;
 use super::tools::tool;
-use super::until;
 
 /// The service account and its password.
 pub const SERVICE: (&str, &str) = ("cn=grapevine,ou=services,dc=corp,dc=example", "service-secret");
@@ -101,7 +100,7 @@ impl Slapd {
         let loaded = slapd(&["-T", "add"]).args(["-l", "entries.ldif"]).output().unwrap();
         assert!(loaded.status.success(), "{}", String::from_utf8_lossy(&loaded.stderr));
         let plain_port = free_port();
-        let tls_port = until("a second port", || Some(free_port()).filter(|port| *port != plain_port));
+        let tls_port = free_port();
         let secure = if has_tls { format!("ldaps://127.0.0.1:{tls_port} ") } else { String::new() };
         let urls = format!("{secure}ldap://127.0.0.1:{plain_port}");
         let daemon = Daemon::start(&mut slapd(&["-d", "stats", "-h", &urls]), plain_port);
