@@ -136,9 +136,12 @@ fn unreachable_copies(members: &Members, scope: &Scope<'_>) -> Gap {
 
 /// Whether some streams have a replica that is down, and no other with room. A full one has missed the pushes of any day.
 fn has_only_full_replicas(Evidence { me, members, .. }: &Evidence<'_>) -> bool {
-    let full = &members.full() - &members.forgotten;
     let mut down = members.unconfirmed.clone();
     down.remove(*me);
+
+    let mut full: BTreeSet<NodeId> = BTreeSet::new();
+    full.extend(members.records.iter().filter(|(_, record)| record.is_full).map(|(node, _)| node.clone()));
+    full.retain(|node| !down.contains(node) && !members.forgotten.contains(node));
 
     !down.is_empty() && !full.is_empty() && members.depends_on_any(&down, &full)
 }
@@ -262,6 +265,18 @@ pub(crate) mod tests {
         for (down, days) in [(1, 0), (5, 0), (2, 6)] {
             members.unconfirmed.insert(name(down));
             assert_eq!(warned(&members, Cause::AbsentNodes, 0).len(), days);
+        }
+    }
+
+    #[test]
+    fn a_full_node_is_no_copy_before_it_has_published_its_record() {
+        let mut members = Members { unconfirmed: [name(8)].into(), ..nine() };
+        members.records.values_mut().for_each(|record| record.copies = Some(3));
+        members.records.get_mut(&name(8)).unwrap().is_full = true;
+
+        for (down, days) in [(7, 0), (6, 6)] {
+            members.unconfirmed.insert(name(down));
+            assert_eq!(warned(&members, Cause::AbsentNodes, 8).len(), days);
         }
     }
 

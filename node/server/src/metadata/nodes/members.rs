@@ -75,16 +75,12 @@ impl Members {
         })
     }
 
-    /// The nodes that reject pushes, except for the members that are down.
-    pub(super) fn full(&self) -> BTreeSet<NodeId> {
+    /// The live nodes that reject pushes, as long as every stream has a replica that can flush for them.
+    pub(crate) fn relieved_of_flushing(&self) -> BTreeSet<NodeId> {
         let full =
             self.records.iter().filter(|(node, record)| record.is_full && !self.unconfirmed.contains(*node));
-        full.map(|(node, _)| node.clone()).collect()
-    }
+        let full: BTreeSet<NodeId> = full.map(|(node, _)| node.clone()).collect();
 
-    /// Those nodes, as long as every stream has a replica that can flush for them.
-    pub(crate) fn relieved_of_flushing(&self) -> BTreeSet<NodeId> {
-        let full = self.full();
         if !self.has_older_release
             && full.len() + self.unconfirmed.len() < self.replication_factor.min(self.size)
         {
