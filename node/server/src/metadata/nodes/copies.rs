@@ -160,10 +160,7 @@ impl Members {
 
         // The ranges that only the unusable nodes share must not count.
         let unknown = NodeRecord::default();
-        let arcs = |node: &NodeId| {
-            let record = self.records.get(node).unwrap_or(&unknown);
-            [record.ranges_or_all(), &record.former_ranges].concat()
-        };
+        let arcs = |node: &NodeId| self.records.get(node).unwrap_or(&unknown).held_ranges();
         let affected = TokenRangeSet::of_arcs(&Vec::from_iter(absent.iter().flat_map(arcs)));
         let lacking = both.iter().map(|node| TokenRangeSet::of_arcs(&arcs(node)).and(&affected));
 
@@ -217,7 +214,7 @@ impl Members {
         for node in self.forgotten.difference(&self.replaced) {
             let Some(record) = self.records.get(node) else { return false };
             copies = copies.min(record.copies.unwrap_or(0));
-            lacking.push(TokenRangeSet::of_arcs(&[record.ranges_or_all(), &record.former_ranges].concat()));
+            lacking.push(TokenRangeSet::of_arcs(&record.held_ranges()));
         }
         deepest_overlap(lacking) < copies
     }
@@ -244,8 +241,7 @@ impl Members {
             let record = self.records.get(node).or(self.departed.get(node)).unwrap_or(&unknown);
             let mut ranges: Vec<(u64, u64)> = Vec::new();
             if lack.current {
-                ranges.extend(record.ranges_or_all());
-                ranges.extend(&record.former_ranges);
+                ranges.extend(record.held_ranges());
                 copies = copies.min(self.replication_factor);
             }
             if lack.lost {

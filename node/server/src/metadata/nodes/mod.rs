@@ -138,6 +138,11 @@ impl NodeRecord {
         self.ranges.as_deref().unwrap_or(&[(0, u64::MAX)])
     }
 
+    /// The token ranges of which the node is a replica, or still has packs.
+    fn held_ranges(&self) -> Vec<(u64, u64)> {
+        [self.ranges_or_all(), &self.former_ranges].concat()
+    }
+
     /// Dates the nodes that have just been forgotten. The stored days count too, because the clock may be behind.
     pub(crate) fn set_forgotten(&mut self, nodes: &BTreeSet<NodeId>, now: i64) {
         let today = Day::of(now.saturating_add(FUTURE_MAX)).0;
