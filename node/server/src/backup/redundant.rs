@@ -42,7 +42,7 @@ pub(super) async fn replace_again(
         // Retention or a delete request may have left lines out of the replacement.
         let replace = move || {
             sources.retain(|_, key| store.local_file(key).is_some_and(|path| stored.has_pack(&path)));
-            index.set_gone(&Vec::from_iter(sources.into_keys()), Some(id), now)
+            index.set_replaced(&Vec::from_iter(sources.into_keys()), id, now)
         };
         env.exec.run(Lane::Disk, replace).await?;
     }
@@ -51,6 +51,7 @@ pub(super) async fn replace_again(
 
 /// Restores those of a day's former `tombstones` whose packs are neither indexed nor `wanted`. A node with an older index
 /// would otherwise report these packs as lost. No other node may be about to restore them. It blocks.
+#[expect(clippy::disallowed_methods, reason = "these packs are not indexed, so nothing is deleted")]
 pub(super) fn keep_tombstones(
     day: &DayIndex,
     tombstones: &[(PackId, Option<PackId>)],

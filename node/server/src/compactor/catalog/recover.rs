@@ -227,7 +227,7 @@ fn commit(
     if index.mark_spooled(pack.id)? {
         // The result is identical to a known pack, usually the missing one, so it is uploaded again.
         if pack.id == lost.id {
-            index.set_gone(beside.as_slice(), Some(pack.id), now)?;
+            index.set_replaced(beside.as_slice(), pack.id, now)?;
             removal::mark_objects(index, &keys_of(lost, old), now)?;
         } else {
             index.note_made_anew(lost.id, &lost.tried(Some(pack.id)))?;

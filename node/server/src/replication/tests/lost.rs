@@ -109,6 +109,7 @@ async fn a_pack_missing_from_a_nodes_own_store_is_fetched_from_another_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(clippy::disallowed_methods, reason = "the test needs a tombstone without its packs")]
 async fn an_absent_pack_is_not_lost_if_a_node_knows_that_it_was_replaced() {
     let trio = packed(true).await;
     let day = trio.bed(0).node.index.day(Day::of(NOW)).unwrap().unwrap();
