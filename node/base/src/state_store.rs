@@ -4,10 +4,10 @@
 //! store serializes their changes, writes them and publishes them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Context;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
 use crate::runtime::env::Env;
 use crate::state_file::StateFile;
@@ -28,15 +28,17 @@ pub struct StateStore<S> {
     file: StateFile<S>,
     durability: Durability,
     value: watch::Sender<Arc<S>>,
-    is_unsaved: AtomicBool,
-    writing: tokio::sync::Mutex<()>,
+    /// The number of changes that were applied before they were written, and how many of them the file has.
+    changes: AtomicU64,
+    saved_changes: AtomicU64,
+    writing: Arc<Mutex<()>>,
 }
 
 /// The exclusive right to replace the value.
 #[derive(Debug)]
 pub struct Transaction<'a, S> {
     store: &'a StateStore<S>,
-    _writing: tokio::sync::MutexGuard<'a, ()>,
+    writing: OwnedMutexGuard<()>,
 }
 
 impl<S: Clone + Default + PartialEq + Send + Sync + 'static> StateStore<S> {
@@ -55,22 +57,22 @@ impl<S: Clone + Default + PartialEq + Send + Sync + 'static> StateStore<S> {
     /// Loads a value that the node can do without, so that a full or damaged disk does not stop it.
     pub async fn open_best_effort(env: &Env, file: StateFile<S>, description: &str) -> Self {
         let value = file.load(env).await.unwrap_or_else(|error| {
-tracing::warn!(file = file.name, %error, "failed to load the {description}; starting with an empty state");
-None
-});
+            tracing::warn!(file = file.name, %error, "failed to load the {description}; starting with an empty state");
+            None
+        });
         Self::new(env, file, Durability::BestEffort, value.unwrap_or_default())
     }
 
     /// A store for a value that the caller has loaded.
     pub fn new(env: &Env, file: StateFile<S>, durability: Durability, value: S) -> Self {
-        let (value, is_unsaved) = (watch::Sender::new(Arc::new(value)), AtomicBool::new(false));
         StateStore {
             env: env.clone(),
             file,
             durability,
-            value,
-            is_unsaved,
-            writing: tokio::sync::Mutex::default(),
+            value: watch::Sender::new(Arc::new(value)),
+            changes: AtomicU64::new(0),
+            saved_changes: AtomicU64::new(0),
+            writing: Arc::default(),
         }
     }
 
@@ -91,7 +93,7 @@ None
 
     /// Waits until no other transaction is in progress.
     pub async fn begin(&self) -> Transaction<'_, S> {
-        Transaction { store: self, _writing: self.writing.lock().await }
+        Transaction { store: self, writing: self.writing.clone().lock_owned().await }
     }
 
     /// Changes the value in memory, until [`Transaction::save`] writes it. A store that uses this must not use
@@ -99,35 +101,42 @@ None
     pub fn modify_unsaved<T>(&self, modify: impl FnOnce(&mut S) -> T) -> T {
         let mut result: Option<T> = None;
         self.value.send_modify(|value| result = Some(modify(Arc::make_mut(value))));
-        self.is_unsaved.store(true, Ordering::Release);
+        self.changes.fetch_add(1, Ordering::AcqRel);
         result.expect("`send_modify` calls its argument")
     }
 
     /// Whether the file is behind the value.
     pub fn is_unsaved(&self) -> bool {
-        self.is_unsaved.load(Ordering::Acquire)
+        self.changes.load(Ordering::Acquire) != self.saved_changes.load(Ordering::Acquire)
     }
 
-    async fn write(&self, value: Arc<S>) -> anyhow::Result<()> {
-        let written = self.file.write(&self.env, value).await;
-        written.with_context(|| {
-            format!("failed to write `{}`", self.env.data_dir.join(self.file.name).display())
-        })
+    fn write_error(&self) -> String {
+        format!("failed to write `{}`", self.env.data_dir.join(self.file.name).display())
     }
 }
 
 impl<S: Clone + Default + PartialEq + Send + Sync + 'static> Transaction<'_, S> {
-    /// Replaces the value, and writes it if it differs.
+    /// Replaces the value, and writes it if it differs. A change that reaches the file applies even if the caller is cancelled.
     ///
     /// # Errors
     /// The file cannot be written. The store's [`Durability`] says whether the change applies.
     pub async fn commit(self, next: S) -> anyhow::Result<()> {
-        let (store, next) = (self.store, Arc::new(next));
+        let store = self.store;
+        let next = Arc::new(next);
         let has_changed = *next != *store.get();
-        match store.durability {
-            _ if !has_changed => {}
-            Durability::Required => store.write(next.clone()).await?,
-            Durability::BestEffort => store.is_unsaved.store(true, Ordering::Release),
+
+        if has_changed && store.durability == Durability::Required {
+            let value = store.value.clone();
+            let writing = self.writing;
+            let written = store.file.write_then(&store.env, next.clone(), move || {
+                value.send_replace(next);
+                writing
+            });
+            return written.await.map(drop).with_context(|| store.write_error());
+        }
+
+        if has_changed {
+            store.changes.fetch_add(1, Ordering::AcqRel);
         }
         store.value.send_if_modified(|value| {
             *value = next;
@@ -141,23 +150,67 @@ impl<S: Clone + Default + PartialEq + Send + Sync + 'static> Transaction<'_, S> 
     /// # Errors
     /// The file cannot be written.
     pub async fn save(self) -> anyhow::Result<()> {
-        if !self.store.is_unsaved.swap(false, Ordering::AcqRel) {
+        let store = self.store;
+        if !store.is_unsaved() {
             return Ok(());
         }
-        self.store
-            .write(self.store.get())
-            .await
-            .inspect_err(|_| self.store.is_unsaved.store(true, Ordering::Release))
+
+        let changes = store.changes.load(Ordering::Acquire);
+        store.file.write(&store.env, store.get()).await.with_context(|| store.write_error())?;
+        store.saved_changes.store(changes, Ordering::Release);
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Barrier;
+
+    use futures_util::FutureExt;
+
     use super::{Durability, StateStore};
     use crate::runtime::env::Env;
     use crate::state_file::StateFile;
 
     const FILE: StateFile<u8> = StateFile::json("folder/number.json", 1024);
+
+    #[tokio::test]
+    async fn a_cancelled_commit_that_reaches_the_file_applies_before_the_next_transaction() {
+        static SLOW_DISK: Barrier = Barrier::new(2);
+        let encode = |number: &u8| {
+            SLOW_DISK.wait();
+            Ok(number.to_string().into_bytes())
+        };
+        let file = StateFile { name: "number.json", encode, ..FILE };
+        let dir = tempfile::tempdir().unwrap();
+        let env = Env::system(dir.path().to_owned());
+        let store = StateStore::new(&env, file, Durability::Required, 0);
+
+        assert!(store.begin().await.commit(7).now_or_never().is_none());
+        let before_the_write = *store.get();
+        SLOW_DISK.wait();
+
+        let _next = store.begin().await;
+        assert_eq!((before_the_write, *store.get()), (0, 7));
+        assert_eq!(file.read(&env).await.unwrap(), Some(7));
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_save_that_fails_leaves_the_value_unsaved() {
+        static SLOW_DISK: Barrier = Barrier::new(2);
+        let encode = |_: &u8| {
+            SLOW_DISK.wait();
+            Err(std::io::ErrorKind::StorageFull.into())
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let env = Env::system(dir.path().to_owned());
+        let store = StateStore::new(&env, StateFile { encode, ..FILE }, Durability::BestEffort, 0);
+
+        assert!(store.begin().await.commit(7).now_or_never().is_none());
+        SLOW_DISK.wait();
+
+        assert!(store.is_unsaved());
+    }
 
     #[tokio::test]
     async fn a_failed_write_is_discarded_or_retried_according_to_the_durability() {
