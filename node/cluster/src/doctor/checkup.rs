@@ -82,8 +82,8 @@ impl std::fmt::Debug for Checkup {
 
 impl Checkup {
     /// The problems of all nodes and of the cluster as a whole.
-    pub async fn findings(&self, cluster: Option<&Cluster>) -> Vec<Observation> {
-        let Some(cluster) = cluster else { return of_node(&host_name(), self.problems()) };
+    pub async fn findings(&self) -> Vec<Observation> {
+        let Some(cluster) = &self.cluster.upgrade() else { return of_node(&host_name(), self.problems()) };
         self.report_membership(cluster);
         let mut found = of_node(cluster.me().as_str(), self.problems());
         let view = cluster.view();

@@ -65,10 +65,10 @@ async fn a_missing_pack_is_only_information_for_doctor_once_its_loss_is_acknowle
     bed.node
         .damage
         .resolve(&key, Verdict::Damaged { reason: Condition::Missing.reason(), is_conclusive: true });
-    assert_eq!(bed.node.checkup().findings(None).await.len(), 2);
+    assert_eq!(bed.node.checkup().findings().await.len(), 2);
     bed.call("POST", "/damage/acknowledge", None).await;
 
-    let found = bed.node.checkup().findings(None).await;
+    let found = bed.node.checkup().findings().await;
     assert_eq!(Vec::from_iter(found.iter().map(|one| one.kind.as_str())), ["accepted_loss"]);
     assert!(bed.call("POST", "/doctor?information=true", None).await.1.contains(&key));
     assert!(!bed.call("POST", "/doctor", None).await.1.contains(&key));

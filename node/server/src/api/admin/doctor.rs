@@ -34,7 +34,7 @@ pub(crate) async fn diagnose(
         Some(Vec::from_iter(streams.chain(zones)))
     };
     let (of_hosts, of_nodes, of_disks) =
-        tokio::join!(doctor.observations(cluster), checkup.findings(cluster), imbalances);
+        tokio::join!(doctor.observations(cluster), checkup.findings(), imbalances);
 
     // Older clients take every element for a problem.
     let mut found = [of_hosts, of_nodes, of_disks.unwrap_or_default()].concat();

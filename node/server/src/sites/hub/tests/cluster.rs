@@ -47,7 +47,7 @@ async fn a_site_on_one_node_is_listed_queried_and_revoked_on_another() {
     for hub in [&first, &second] {
         hub.until_metric(r#"grapevine_problems{kind="site_duplicate"} 1"#).await;
     }
-    let findings = first.bed.node.checkup().findings(first.bed.node.cluster.as_deref()).await;
+    let findings = first.bed.node.checkup().findings().await;
     let findings = grapevine_cluster::doctor::causes::group(findings);
     assert_eq!(findings.iter().filter(|one| one.finding.problem.contains("site `shop`")).count(), 1);
 
