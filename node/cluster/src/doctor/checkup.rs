@@ -8,7 +8,7 @@ use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::{ACCEPTED_LOSS, Problem};
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::State as WorkerState;
-use grapevine_gossip::membership::State;
+use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use tokio::time::sleep;
@@ -197,14 +197,8 @@ impl Checkup {
 /// Handles the methods `PROBLEMS` and `TYPED_PROBLEMS`.
 impl Handler for Checkup {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        let mut problems = self.problems();
-        if self
-            .cluster
-            .upgrade()
-            .is_some_and(|cluster| !cluster.view().peers().values().all(shows_information))
-        {
-            problems.retain(|problem| problem.kind != ACCEPTED_LOSS);
-        }
+        let view = self.cluster.upgrade().map(|cluster| cluster.view());
+        let problems = understood_by(view.iter().flat_map(|view| view.peers().values()), self.problems());
 
         if request.method == methods::TYPED_PROBLEMS {
             return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(problems) });
@@ -213,6 +207,17 @@ impl Handler for Checkup {
             Ok(problems.into_iter().map(|typed| typed.problem).collect())
         })
     }
+}
+
+/// Leaves out the information that a node of an older release would report as a problem.
+fn understood_by<'a>(
+    mut peers: impl Iterator<Item = &'a Peer>,
+    mut problems: Vec<TypedProblem>,
+) -> Vec<TypedProblem> {
+    if !peers.all(shows_information) {
+        problems.retain(|problem| problem.kind != ACCEPTED_LOSS);
+    }
+    problems
 }
 
 fn of_node(node: &str, problems: Vec<TypedProblem>) -> Vec<Observation> {
@@ -257,7 +262,28 @@ fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
 
 #[cfg(test)]
 mod tests {
-    use super::TypedProblem;
+    use grapevine_gossip::membership::{Peer, Profile};
+
+    use super::{TypedProblem, understood_by};
+
+    #[test]
+    fn accepted_losses_are_not_sent_while_a_node_runs_release_0_4() {
+        let kinds = ["disk_full", "accepted_loss"];
+        let peer = |build: &str| Peer {
+            id: "n1".parse().unwrap(),
+            incarnation: 1,
+            address: ([127, 0, 0, 1], 1).into(),
+            profile: Profile { build: build.into(), ..Profile::default() },
+            live: true,
+        };
+
+        for (other, expected) in [("0.4.0", &kinds[..1]), ("0.5.0", &kinds[..])] {
+            let problems = kinds.map(|kind| TypedProblem::new(kind, "", String::new(), ""));
+            let sent = understood_by(["0.5.0", other].map(peer).iter(), problems.into());
+
+            assert_eq!(Vec::from_iter(sent.into_iter().map(|problem| problem.kind)), expected);
+        }
+    }
 
     #[test]
     fn the_problems_of_release_0_4_get_their_current_kinds() {
