@@ -270,6 +270,22 @@ async fn a_returning_node_must_process_requests_however_long_it_was_down() {
 }
 
 #[tokio::test]
+async fn the_timer_of_a_postdated_request_is_forgotten_with_it() {
+    let bed = Bed::with(Some("m"), &[("limits.retention_period", "40d")]).await;
+    bed.set_time(1000);
+    let id = bed.deletes.create("t", QUERY, 0, 9).await.unwrap();
+    bed.set_time(0);
+    assert!(bed.deletes.due().is_empty());
+    bed.deletes.mark_processed("t", &id).await.unwrap();
+
+    for (day, timers) in [(40, 1), (42, 0)] {
+        bed.set_time(day * 86_400_000_000_000);
+        bed.deletes.create("t", QUERY, 0, day).await.unwrap();
+        assert_eq!(bed.deletes.postdated.lock().unwrap().len(), timers, "day {day}");
+    }
+}
+
+#[tokio::test]
 async fn a_request_is_forgotten_after_its_lines_expire() {
     let bed = Bed::with(Some("m"), &[("limits.retention_period", "40d")]).await;
     let id = bed.deletes.create("t", QUERY, 0, 9).await.unwrap();
