@@ -4,6 +4,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::harness::cluster::{Site, agreed, grapevine, printed, ring};
+use crate::harness::http::Request;
 use crate::harness::node::{Node, Serve};
 use crate::harness::until;
 
@@ -206,4 +207,32 @@ fn a_member_that_is_gone_for_good_is_replaced_by_one_command_that_may_be_run_aga
     printed(&replace());
     let four = site.serve(4).start_listening();
     agreed(&[one, two, four]);
+}
+
+#[test]
+fn a_node_that_waits_to_join_reports_no_failed_maintenance() {
+    let site = Site::new();
+    let one = site.serve(1).start_listening();
+    until("the store's marker", || {
+        site.data_dir(1).with_file_name("packs").join("@cluster").exists().then_some(())
+    });
+    one.kill();
+
+    let joining = site.joining(2).listing("no other node of the cluster is reachable");
+    let two = joining.start_listening();
+    for name in ["retention", "delete", "merge"] {
+        let worker = until("a round", || {
+            let workers = two.get("/workers").expect(200).json();
+            workers.as_array()?.iter().find(|worker| worker["name"] == name && worker["rounds"] != 0).cloned()
+        });
+        assert_eq!(worker["errors"], 0, "{worker}");
+    }
+    two.kill();
+
+    let two = joining.listing("have not said yet").start_listening();
+    let run = || two.send(Request::post("/workers/retention/run", "")).unwrap().status;
+    assert_eq!(run(), 500, "a requested round must not appear to have run");
+
+    let _one = site.serve(1).start_listening();
+    until("a successful round", || (run() == 200).then_some(()));
 }

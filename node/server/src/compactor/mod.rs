@@ -69,6 +69,7 @@ use self::scrub::Scrubber;
 use self::search_index::{SearchIndexer, UnindexablePacks};
 use crate::compactor::search_index::columns::NewPackColumns;
 use crate::packs::catalog::rebuild::{Rebuilder, ReconcileReport};
+use crate::packs::claims::OwnerUnknown;
 use crate::packs::storage::Storage;
 
 /// How often disk usage is measured. A fast writer fills about 100 MB in this time.
@@ -372,14 +373,14 @@ impl Compactor {
             background
                 .rebuild_indexes
                 .keep(Rhythm::every(INDEX_CHECK_INTERVAL), || storage.alone(self.rebuild_indexes())),
-            background.retention.keep(Rhythm::every(MAINTENANCE_INTERVAL), || self.expire()),
-            background.delete.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
+            self.run_as_owner(&background.retention, || self.expire()),
+            self.run_as_owner(&background.delete, || async {
                 let erased = storage.alone(self.erase(ingester)).await;
                 ingester.wake_shipper();
                 erased
             }),
             self.deleter.watch_requests(),
-            background.merge.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
+            self.run_as_owner(&background.merge, || async {
                 let merged = self.compact().await;
                 ingester.wake_shipper();
                 merged
@@ -400,6 +401,25 @@ impl Compactor {
                 looked
             }),
         );
+    }
+
+    /// Runs a worker that deletes in the chunk store. A joining node may not know the owner of the store yet, which is an
+    /// error only if an operator has requested the round.
+    async fn run_as_owner<F: Future<Output = anyhow::Result<()>>>(
+        &self,
+        worker: &Worker,
+        round: impl Fn() -> F,
+    ) {
+        let checked_round = || async {
+            let may_skip = !self.storage.ownership.is_settled() && !worker.is_requested();
+
+            match round().await {
+                Err(error) if may_skip && error.is::<OwnerUnknown>() => Ok(()),
+                result => result,
+            }
+        };
+
+        worker.keep(Rhythm::every(MAINTENANCE_INTERVAL), checked_round).await;
     }
 
     /// Repairs damaged packs until the future is dropped. Queries wait for repairs from this call on.

@@ -74,6 +74,11 @@ pub(crate) struct NotOwned {
     reason: String,
 }
 
+/// A node lacks the records that say whether the marker of a store is its cluster's.
+#[derive(Debug, thiserror::Error)]
+#[error("the other nodes have not said yet whether they own the store `{0}`")]
+pub(crate) struct OwnerUnknown(String);
+
 /// A node's rights in its stores.
 #[derive(Debug)]
 pub(crate) struct Claims {
@@ -258,9 +263,7 @@ impl Claims {
             sleep(GOSSIP_POLL_INTERVAL).await;
         }
 
-        let is_own = is_vouched().with_context(|| {
-            format!("the other nodes have not said yet whether they own the store `{name}`")
-        })?;
+        let is_own = is_vouched().ok_or_else(|| OwnerUnknown(name.to_owned()))?;
         if let Some(stamp) = stamp.filter(|_| is_own)
             && let Err(error) = self.record(&|recorded| recorded.stamps.insert(stamp)).await
         {
