@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
-use grapevine_base::disk::{DiskGate, Watermark};
+use grapevine_base::disk::{DiskGate, Gate, Watermark};
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::{Rhythm, Worker};
@@ -128,10 +128,10 @@ impl Uploader {
         let _one_at_a_time = self.shipping.lock().await;
         // Uploading to a remote store frees this disk, but a directory store may be on the same disk.
         let fills = self.disk.watermark() >= Watermark::ReadOnly && self.store.is_directory();
-        ensure!(
-            !fills,
-            "the disk is too full to copy packs to the chunk store directory; they remain in the spool"
-        );
+        if fills && let Some((reason, _)) = self.disk.closed() {
+            anyhow::bail!("packs remain in the spool, because {reason}");
+        }
+
         self.round().await
     }
 

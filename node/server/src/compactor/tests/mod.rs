@@ -333,9 +333,9 @@ async fn compaction_and_uploads_do_not_write_to_a_nearly_full_disk() {
     assert_eq!(bed.found(), pairs(&[("a", 3)]), "no merge began");
     bed.node.disk.set(Watermark::Free, String::new());
     bed.keeper().compact().await.unwrap();
-    bed.node.disk.set(Watermark::ReadOnly, "full".into());
+    bed.node.disk.set(Watermark::ReadOnly, "the disk was unmounted".into());
     let refused = bed.node.ingester.flush_all().await.unwrap_err();
-    assert!(format!("{refused:#}").contains("too full to copy packs"), "{refused:#}");
+    assert!(format!("{refused:#}").contains("in the spool, because the disk was unmounted"), "{refused:#}");
     assert_eq!(
         (bed.objects().len(), bed.found()),
         (3, pairs(&[("a", 1)])),
