@@ -16,6 +16,18 @@ fn life(node: &Node) -> (String, u64) {
     (name.to_owned(), member["incarnation"].as_u64().unwrap())
 }
 
+/// The findings of `doctor` that are not consequences of others.
+fn causes(node: &Node) -> Vec<Value> {
+    let findings = node.send(Request::post("/doctor", "")).unwrap().json();
+
+    findings.as_array().unwrap().iter().filter(|one| one["cause"].is_null()).cloned().collect()
+}
+
+/// The first of them that has this kind.
+fn cause(node: &Node, kind: &str) -> Option<Value> {
+    causes(node).into_iter().find(|one| one["kind"] == kind)
+}
+
 #[test]
 fn three_nodes_form_one_ring_and_show_it() {
     let site = Site::new();
@@ -232,6 +244,9 @@ fn a_node_that_waits_to_join_reports_no_failed_maintenance() {
     let two = joining.listing("have not said yet").start_listening();
     let run = || two.send(Request::post("/workers/retention/run", "")).unwrap().status;
     assert_eq!(run(), 500, "a requested round must not appear to have run");
+
+    let found = ["not_in_ring", "worker_failed", "too_few_nodes"].map(|kind| cause(&two, kind).is_some());
+    assert_eq!(found, [true, false, false], "{:?}", causes(&two));
 
     let _one = site.serve(1).start_listening();
     until("a successful round", || (run() == 200).then_some(()));

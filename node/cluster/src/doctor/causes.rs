@@ -99,6 +99,7 @@ pub(super) static RULES: &[Rule] = {
         (ABSENT, &["all_replicas_down", "waiting_to_rejoin", "not_in_ring", "too_few_nodes"], &[]),
         (ABSENT, &["lost_days", "worker_failed", "failed_backup"], &[NamesSubject]),
         (ABSENT, ERRORS, &[Says(&["replicas", "quorum", "cut off", "absent nodes"])]),
+        (&["not_in_ring", "node_down"], ERRORS, &[Says(&["have not said yet"])]),
         (&["forgotten_node"], &["missing_copies"], &[]),
         (&["clock_skew"], &["retention_paused"], &[SameNode]),
         (&["few_inodes", "disk_full"], &["wal_failing"], &[SameNode, Says(NO_SPACE)]),

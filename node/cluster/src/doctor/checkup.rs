@@ -249,7 +249,7 @@ fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
 
     let nodes = view.ring().members().len() + missing.len();
     let factor = cluster.replication_factor();
-    if nodes < factor {
+    if nodes < factor && cluster.waiting().is_none() {
         let problem = format!(
             "each line has only {nodes} of the {factor} replicas that `cluster.replication_factor` asks for"
         );
