@@ -218,6 +218,10 @@ fn a_member_that_is_gone_for_good_is_replaced_by_one_command_that_may_be_run_aga
     assert!(String::from_utf8_lossy(&replaced.stderr).contains(&format!(" --peer-listen {listen}`")));
     printed(&replace());
     let four = site.serve(4).start_listening();
+    until("its readiness", || {
+        assert_eq!(cause(&one, "too_few_nodes"), None);
+        (four.get("/ready").status == 200).then_some(())
+    });
     agreed(&[one, two, four]);
 }
 

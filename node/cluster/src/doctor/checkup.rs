@@ -247,7 +247,10 @@ fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
         observe("cloned_node", clone.id.as_str(), problem, fix);
     }
 
-    let nodes = view.ring().members().len() + missing.len();
+    let is_joining =
+        |peer: &&Peer| peer.profile.state == State::Joining && view.ring().member(&peer.id).is_none();
+    let nodes =
+        view.ring().members().len() + missing.len() + view.peers().values().filter(is_joining).count();
     let factor = cluster.replication_factor();
     if nodes < factor && cluster.waiting().is_none() {
         let problem = format!(
