@@ -141,6 +141,13 @@ fn a_node_of_another_cluster_is_refused_and_told_why() {
     let metrics = member.get("/metrics").expect(200).text();
     let refused = metrics.lines().find(|line| line.contains(r#"event="handshake_failed""#)).unwrap();
     assert!(!refused.ends_with(" 0"), "{refused}");
+
+    let advice = cause(&stranger, "not_in_ring").unwrap()["mend"].to_string();
+    assert!(advice.contains("move `cluster` out of its data directory"), "{advice}");
+    stranger.kill();
+    std::fs::rename(site.data_dir(2).join("cluster"), site.data_dir(9)).unwrap();
+    site.joining(2).start().kill();
+
     // A directory that belongs to one cluster, with a token of another.
     member.kill();
     let refusal = site.serve(1).variable("GRAPEVINE_CLUSTER_JOIN", other.token()).refusal();

@@ -29,6 +29,11 @@ const UNFINISHED_ROTATION: &str = "unfinished_key_rotation";
 /// How often forgotten nodes and the state of the key are copied to the list of problems, and so to the metric.
 const FORGOTTEN_INTERVAL: Duration = Duration::from_secs(5);
 
+const REACH_OTHERS: &str = "grapevine ring # then start the other nodes; otherwise check the network";
+const REPLACE_TOKEN: &str = "grapevine cluster invite # on another node; if this one was given a wrong token, stop it, \
+                             move `cluster` out of its data directory, and start it with the new token; otherwise check \
+                             the clocks";
+
 const PROBLEMS: Rpc<(), Vec<Problem>> = Rpc::new(methods::PROBLEMS);
 const TYPED_PROBLEMS: Rpc<(), Vec<TypedProblem>> = Rpc::new(methods::TYPED_PROBLEMS);
 
@@ -233,7 +238,9 @@ fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
     };
     let me = cluster.me().as_str();
     if let Some(reason) = cluster.waiting() {
-        observe("not_in_ring", me, reason, "grapevine ring");
+        let has_wrong_token = reason.contains("belongs to another cluster")
+            && cluster.roster().iter().all(|node| node == cluster.me());
+        observe("not_in_ring", me, reason, if has_wrong_token { REPLACE_TOKEN } else { REACH_OTHERS });
     }
     let missing: Vec<_> = cluster.unheard().into_iter().filter(|name| view.peer(name).is_none()).collect();
     for name in missing.iter().map(NodeId::as_str) {
