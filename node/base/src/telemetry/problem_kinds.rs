@@ -154,6 +154,8 @@ pub static KINDS: &[Kind] = &[
         "One stream makes up much of a node's data."),
     kind("missing_copies", Per::Subject, Risk::Redundancy, "the number of copies of those days",
         "A node has no room for the copies that it should take over."),
+    kind("pack_sync_failing", Per::Subject, Risk::Redundancy, "replication, and queries on this node",
+        "The node has failed to get the packs of another node for 20 seconds. A joining node cannot become active."),
     kind("rebalancing_blocked", Per::Node, Risk::None, "the balance of the disks",
         "The node cannot split its packs, usually for lack of space."),
     kind("move_blocked", Per::Subject, Risk::None, "free space in the store that has the packs",

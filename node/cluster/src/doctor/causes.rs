@@ -80,8 +80,14 @@ const NO_ROOM: &[&str] = &["few_inodes", "disk_full", "wal_failing", "eviction_s
 const BAD_STORE: &[&str] =
     &["store_empty", "chunk_store_unavailable", "store_unavailable", "store_not_owned"];
 /// The kinds that quote an error, which can have any cause.
-const ERRORS: &[&str] =
-    &["worker_failed", "move_blocked", "rebalancing_blocked", "failed_backup", "audit_trail"];
+const ERRORS: &[&str] = &[
+    "worker_failed",
+    "move_blocked",
+    "rebalancing_blocked",
+    "failed_backup",
+    "audit_trail",
+    "pack_sync_failing",
+];
 
 #[rustfmt::skip]
 pub(super) static RULES: &[Rule] = {
@@ -117,6 +123,13 @@ pub(super) static RULES: &[Rule] = {
         (&["missing_packs"], &["damaged_pack"], &[SameNode, Says(&["missing"])]),
         (&["damaged_pack", "archived_pack"], ERRORS, &[NamesSubject]),
         (&["damaged_pack", "archived_pack"], ERRORS, &[SameNode, Says(&["damaged packs"])]),
+        (ABSENT, &["pack_sync_failing"], &[NamesSubject]),
+        (ABSENT, &["pack_sync_failing"], &[Says(&["unreachable", "did not respond", "membership"])]),
+        (&["cloned_node", "loopback_address"], &["pack_sync_failing"], &[Says(&["membership", "advertise"])]),
+        (BAD_STORE, &["pack_sync_failing"], &[Says(&["store"])]),
+        (&["store_empty", "store_differs", "missing_packs"], &["pack_sync_failing"], &[Says(&["sync the packs"])]),
+        (&["pack_sync_failing"], &["worker_failed", "failed_backup"], &[SameNode, Says(&["pack sync"])]),
+        (&["pack_sync_failing"], &["move_blocked"], &[Says(&["has another cold store"])]),
         (&["damaged_pack"], &["unindexed_pack"], &[NamesSubject]),
         (&["damaged_wal"], &["failed_backup"], &[SameNode, Says(&["grapevine damage"])]),
         (&["missing_packs"], &["failed_backup"], &[SameNode, Says(&["is missing on the node"])]),
@@ -198,6 +211,20 @@ mod tests {
 
         String::from_iter(group(rows.iter().copied().map(observation).collect()).into_iter().map(word))
             .split_off(2)
+    }
+
+    #[test]
+    fn failing_pack_sync_is_the_cause_only_if_nothing_explains_it() {
+        let rows = [
+            "a|move_blocked|/cold|node `b` has another cold store",
+            "b|worker_failed|missing|this node has not finished pack sync",
+            "b|pack_sync_failing||this node cannot reach the cold store",
+            "b|store_unavailable|/cold|",
+        ];
+
+        let sync = "pack_sync_failing@b +move_blocked@a +worker_failed@b";
+        assert_eq!(outline(&rows[..3]), sync);
+        assert_eq!(outline(&rows), format!("store_unavailable@b +{sync}"));
     }
 
     #[test]

@@ -6,6 +6,7 @@ pub mod announce;
 pub(super) mod apply_announcement;
 pub(super) mod deleted_packs;
 pub(super) mod digests;
+mod failures;
 mod indexer;
 pub(super) mod last_holders;
 pub(crate) mod layout;
@@ -46,6 +47,7 @@ use self::admission::Admission;
 use self::announce::{covers_of, digest_of};
 use self::apply_announcement::{AnnouncementApplier, Source, Unapplied};
 use self::digests::{DayDigests, RECENT_DAYS};
+use self::failures::Failures;
 use self::last_holders::LastHolders;
 use self::layout::Layout;
 use self::locate::PackLocator;
@@ -133,7 +135,14 @@ impl PackSync {
     /// after the first complete sync.
     pub(crate) async fn run_sync_loop(&self) {
         let last = Mutex::new(Instant::now());
-        self.worker.keep(Rhythm::every(CHECK_INTERVAL), || self.sync_once(&last)).await;
+        let failures = Mutex::new(Failures::default());
+
+        let round = || async {
+            let outcome = self.sync_once(&last).await;
+            lock(&failures).on_round(&outcome, Instant::now(), &self.locator.metrics.problems);
+            outcome
+        };
+        self.worker.keep(Rhythm::every(CHECK_INTERVAL), round).await;
     }
 
     /// Runs one check; `last` is the time of the last complete sync.
