@@ -262,3 +262,22 @@ fn a_node_that_waits_to_join_reports_no_failed_maintenance() {
     let _one = site.serve(1).start_listening();
     until("a successful round", || (run() == 200).then_some(()));
 }
+
+#[test]
+fn doctor_names_a_wrong_advertised_address_on_both_sides() {
+    let site = Site::new();
+    let one = site.serve(1).start();
+    let unused = site.address(77).replace(":3101", "");
+    let two = site.joining(2).with(format!("--advertise={unused}")).start_listening();
+
+    for (node, kind) in [(&two, "pack_sync_failing"), (&one, "node_down")] {
+        let finding = until(kind, || cause(node, kind)).to_string();
+        assert!(finding.contains("`--advertise`"), "{finding}");
+    }
+    assert_eq!(cause(&one, "pack_sync_failing"), None);
+
+    two.kill();
+    let nodes = [one, site.serve(2).start_listening()];
+    agreed(&nodes);
+    assert_eq!(cause(&nodes[0], "node_down"), None);
+}

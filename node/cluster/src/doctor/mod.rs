@@ -220,7 +220,7 @@ fn restart_advice(node: &str, address: &str) -> String {
 fn network_advice(address: &str) -> String {
     let port = address.rsplit(':').next().unwrap_or_default();
 
-    format!("otherwise check the network: UDP port {port}, and an MTU of at least 1280")
+    format!("otherwise check the network: `--advertise`, UDP port {port}, and an MTU of at least 1280")
 }
 
 fn host_name() -> String {

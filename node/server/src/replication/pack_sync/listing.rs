@@ -157,12 +157,20 @@ impl Handler for PackListHandler {
             };
             let known = known.into_iter().map(|(id, digest)| (PackId(id), digest)).collect();
             let placement = self.0.owners.placement();
-            let name = placement.peer_at(request.peer).map(|peer| peer.id.clone());
-            // The placements must agree, so that the caller also receives the announcements of all later packs.
-            let Some(name) = name.filter(|_| placement.hash().0 == theirs) else {
-                let text = "the two nodes do not agree on the cluster's membership yet; retry";
+            let Some(name) = placement.peer_at(request.peer).map(|peer| peer.id.clone()) else {
+                let address = request.peer;
+                let text = format!(
+                    "no known node advertises {address}; if this lasts, correct `--advertise` on that host"
+                );
                 return Err(Refusal::new(RefusalCode::Unavailable, text));
             };
+
+            // The placements must agree, so that the caller also receives the announcements of all later packs.
+            if placement.hash().0 != theirs {
+                let text = "the two nodes do not agree on the cluster's membership yet; retry";
+                return Err(Refusal::new(RefusalCode::Unavailable, text));
+            }
+
             let this = self.0.clone();
             let list = move || -> Result<Vec<_>, IndexError> {
                 if let Some(caller) = caller {
