@@ -75,7 +75,7 @@ impl PackSync {
 
         lives.retain(|id, life| !lock(&self.owners.placements.synced).has_days(id, *life, days));
         let with_incarnation = |(id, incarnation): (&NodeId, u64)| {
-            let peer = view.peer(id).with_context(|| format!("node `{id}` is no longer in the cluster"))?;
+            let peer = view.peer(id).with_context(|| format!("node `{id}` has just joined or left"))?;
             Ok(Peer { incarnation, ..peer.clone() })
         };
         lives.into_iter().map(with_incarnation).collect()
