@@ -61,6 +61,7 @@ const NODE_PACKAGES: &[&str] = &[
     "oidc-provider@8.8.1",
     "esbuild@0.28.2",
     "typescript@7.1.2",
+    "@biomejs/biome@2.6.12",
     "preact@11.3.0",
     "uplot@1.6.32",
     "marked@18.4.2",
