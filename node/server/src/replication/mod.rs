@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Placement, the write quorum and confirmations are state machines without I/O. Replicas compare push IDs,
-//! not hashes of the entries. `node/README.md` describes the protocols.
+//! not hashes of the entries. `node/server/REPLICATION.md` describes the protocols.
 
 pub mod anti_entropy;
 pub mod background;

@@ -6,7 +6,8 @@
 //! release   removes a pack of another replica set, after all its replicas have confirmed verified copies
 //! ```
 //!
-//! The work is derived from the index in every round, so it resumes after a crash. `node/README.md` has the design.
+//! The work is derived from the index in every round, so it resumes after a crash.
+//! `node/server/REPLICATION.md` has the design.
 
 mod copies;
 mod moved;
