@@ -87,3 +87,18 @@ fn records_are_replicated_to_other_nodes() {
         first.get("/metrics").text().contains("loki_ingester_memory_streams 1").then_some(())
     });
 }
+
+#[test]
+fn a_token_in_a_query_is_redacted() {
+    let dir = TempDir::new().unwrap();
+    let (users, bearer) = users(dir.path());
+    let token = bearer.trim_start_matches("Bearer ");
+    let data = dir.path().join("data");
+    let node = Serve::on(&data).set("http.users", &users).start();
+
+    printed(&node.user(token).run(&["query", &format!(r#"{{app="a"}} |= "{token}""#)]));
+    assert!(node.stop().success());
+
+    let text = stored(&data);
+    assert!(text.contains("gv_REDACTED") && !text.contains(token), "{text}");
+}

@@ -14,6 +14,7 @@ pub mod receipt;
 pub mod repeats;
 pub mod request;
 pub(crate) mod rewrite;
+pub mod secrets;
 pub mod wal;
 
 #[cfg(test)]

@@ -179,8 +179,8 @@ impl Distributor {
         })
     }
 
-    /// Applies one tenant's limits, and counts what they reject. `oldest_as_sent` is the time from which retention
-    /// would keep all lines if the pipeline had not changed their labels.
+    /// Redacts secrets, applies one tenant's limits, and counts what they reject. `oldest_as_sent` is the time from
+    /// which retention would keep all lines if the pipeline had not changed their labels.
     pub(super) fn admit(
         &self,
         context: &Context<'_>,
@@ -194,6 +194,8 @@ impl Distributor {
         let discard_all = |reason: Reason, batch: &PushBatch| {
             self.discard(tenant, reason.as_str(), size(batch), batch.streams().iter().map(PushStream::named));
         };
+        // This precedes fitting, which could cut a secret.
+        self.redact(tenant, &mut batch, origin)?;
         tracker.start(&batch);
         if let Some(active) = heads.active_near(&batch, tenant, chosen_streams_max(origin, limits)) {
             fit_streams(&mut batch, origin, context, active)?;

@@ -1,4 +1,4 @@
-//! Stores the lines that a site forwards, unchanged.
+//! Stores the lines that a site forwards, unchanged except for secrets that the site has not redacted.
 //!
 //! The site has already accepted them, so the ingest pipeline and the limits on their age do not apply. Size limits and
 //! retention reject single lines. All other limits fail the whole batch, which the site sends again.

@@ -7,6 +7,7 @@ mod claims;
 pub(crate) mod forwarded;
 mod rejection_log;
 mod retries;
+pub(crate) mod secrets;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -29,6 +30,7 @@ use grapevine_ingest::ingester::log::AppendError;
 use grapevine_ingest::pipeline::PipelineFile;
 use grapevine_ingest::pipeline::apply::{RejectedStreams, Report};
 use grapevine_ingest::push::batch::PushBatch;
+use grapevine_ingest::push::batch::origin::Origin;
 use grapevine_ingest::push::body::size_limit;
 use grapevine_ingest::push::checks::idempotency::{Name, Stored};
 use grapevine_ingest::push::checks::rate_limit::RateLimiter;
@@ -39,6 +41,7 @@ use grapevine_ingest::push::labeling::stream_cache::{NamedStream, Naming, Stream
 use grapevine_ingest::push::receipt::{Receipt, Tracker};
 use grapevine_ingest::push::repeats::merged::RecentLines;
 use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
+use grapevine_ingest::push::secrets::Redactor;
 use grapevine_ingest::tenant::{AUDIT_TENANT, check_name};
 use grapevine_macros::compile_once;
 use grapevine_storage::stream::StreamId;
@@ -83,6 +86,7 @@ pub struct Distributor {
     /// Whether streams with the label of the audit trail are rejected.
     is_audit_label_reserved: AtomicBool,
     pipeline: Option<PipelineFile>,
+    redactor: Redactor,
     deletes: Option<Arc<Deletes>>,
     hosts: Option<Arc<Hosts>>,
     /// Logs the lines that the pipeline could not process as intended.
@@ -182,6 +186,7 @@ impl Distributor {
             unreachable_quorum: OnceLock::new(),
             is_audit_label_reserved: AtomicBool::new(false),
             pipeline: None,
+            redactor: Redactor::default(),
             deletes: None,
             hosts: None,
             warnings: Warnings::default(),
@@ -388,11 +393,19 @@ impl Distributor {
     }
 
     /// Stores audit records. No limit applies to them, and they do not wait behind pushes for memory.
-    pub(crate) async fn store_audit_records(&self, streams: Vec<StreamLines>) -> Result<(), PushError> {
+    pub(crate) async fn store_audit_records(
+        self: &Arc<Self>,
+        streams: Vec<StreamLines>,
+    ) -> Result<(), PushError> {
         self.check_writable()?;
-        let cache = self.cache.clone();
+        let this = self.clone();
         let naming = Naming { tenant: AUDIT_TENANT, service_name_sources: &[] };
-        let batch = self.env.exec.run(Lane::Decode, move || lines::batch(&streams, naming, &cache)).await?;
+        let decode = move || {
+            let mut batch = lines::batch(&streams, naming, &this.cache)?;
+            this.redact(AUDIT_TENANT, &mut batch, &mut Origin::default()).map(|()| batch)
+        };
+
+        let batch = self.env.exec.run(Lane::Decode, decode).await?;
         self.forward(AUDIT_TENANT, batch).await
     }
 

@@ -60,7 +60,7 @@ use crate::backup::source::AnnouncedHandler;
 use crate::backup::status::BackupMonitor;
 use crate::compactor::Compactor;
 use crate::compactor::clock_check::ClockHandler;
-use crate::distributor::Distributor;
+use crate::distributor::{Distributor, secrets};
 use crate::hosts::list::Hosts;
 use crate::listeners::syslog::intake::{Intake, NodeParts};
 use crate::metadata::dashboards::Dashboards;
@@ -278,6 +278,7 @@ impl Node {
             records = Some(NodeRecords::open(env.clone(), replication.clone(), started_empty).await?);
         }
         let hosts = Box::pin(Hosts::open(env.clone(), &config, replication.clone())).await?;
+        let redactor = secrets::redactor(&env, &config.cluster).await?;
         let distributor = Distributor::new(
             env.clone(),
             limits.clone(),
@@ -289,7 +290,11 @@ impl Node {
             head.inflight_size_max.0,
         );
         let distributor = Arc::new(
-            distributor.with_pipeline(pipeline).with_deletes(deletes.clone()).with_hosts(hosts.clone()),
+            distributor
+                .with_redactor(redactor)
+                .with_pipeline(pipeline)
+                .with_deletes(deletes.clone())
+                .with_hosts(hosts.clone()),
         );
         distributor.apply_strict_quorum(&config.cluster);
         distributor.open_ledger(started_empty);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
 
+use grapevine_access::hash::new_token;
 use grapevine_agent::syslog::listen::Take;
 use grapevine_base::config::sections::collecting::Syslog;
 use grapevine_base::config::sections::server::Tenancy;
@@ -368,4 +369,17 @@ async fn the_stream_limit_does_not_reject_the_lines_of_active_streams() {
         ["new", "loki"].map(|app| json!({"stream": {"app": app}, "values": [[THEN.to_string(), "second"]]}));
     assert!(!send(&bed, "loki", &[json!({"streams": streams}).to_string()]).await);
     assert_eq!((stored(&bed, "loki", "").await.len(), stored(&bed, "new", "").await.len()), (2, 0));
+}
+
+#[tokio::test]
+async fn tokens_in_fields_are_redacted() {
+    let bed = Testbed::new(NOW, &[]).await;
+    let token = new_token().unwrap();
+
+    for protocol in WITH_FIELDS.into_iter().chain(["syslog"]) {
+        assert!(send(&bed, protocol, &[record(protocol, "ran", &json!({"command": token}))]).await);
+
+        let found = stored(&bed, protocol, r#"| json | drop __error__ | command="gv_REDACTED""#).await;
+        assert_eq!(found.len(), 1, "{protocol}");
+    }
 }

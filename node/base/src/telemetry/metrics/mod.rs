@@ -303,6 +303,9 @@ metrics! {
     input_losses: Family<LossLabel, Counter> = Family::default(), "grapevine_input_losses";
     /// Number of lines that were merged as retries of one of the latest 100,000 lines that this node received, by protocol.
     retried_lines: Family<ProtocolLabel, Counter> = Family::default(), "grapevine_retried_lines";
+    /// Number of Grapevine's own tokens and keys that were replaced in lines, structured metadata and labels.
+    /// A retry counts again.
+    redacted_secrets: Family<Tenant, Counter> = Family::default(), "grapevine_redacted_secrets";
     /// Number of lines that this node has forwarded to its hub. A line that is sent again counts again.
     forward_lines: Counter = Counter::default(), "grapevine_forward_lines";
     /// Compressed bytes of the lines and digests that this node has sent to its hub for forwarding.

@@ -62,7 +62,7 @@ pub struct Origin {
     pub(crate) documents: Vec<Span>,
     /// For the metadata names that normalization has changed, the path that the sender wrote.
     pub(crate) paths: BTreeMap<String, String>,
-    /// For the entries that the pipeline has changed, by ordinal, the hash of what was sent.
+    /// For the entries that the pipeline or redaction has changed, by ordinal, the hash of what was sent.
     pub(crate) sent: BTreeMap<u32, u64>,
 }
 

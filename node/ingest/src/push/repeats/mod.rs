@@ -31,7 +31,7 @@ fn mix(one: u64, other: u64) -> u64 {
     xxh3_64_with_seed(&one.to_le_bytes(), other)
 }
 
-fn content(batch: &PushBatch, entry: &PushEntry) -> u64 {
+pub(super) fn content(batch: &PushBatch, entry: &PushEntry) -> u64 {
     let texts = batch.metadata[entry.metadata()].iter().flat_map(|(name, value)| [*name, *value]);
     texts.chain([entry.line]).fold(0, |hash, text| xxh3_64_with_seed(batch.text(text), hash))
 }

@@ -144,7 +144,9 @@ pub(crate) async fn callback(
         };
         let identity = Box::pin(oidc.finish_login(&flow, &code)).await?;
         let principal = access.principal_of(&identity)?;
-        let (id, lifetime) = (random_secret()?, oidc.settings.session_lifetime);
+        // The prefix gives the ID the form of a token, so that it is redacted from logs.
+        let id = format!("gv_{}", random_secret()?);
+        let lifetime = oidc.settings.session_lifetime;
         let expires = node.env.clock.now().saturating_add(lifetime.nanos());
         let session = Session { has_ended: false, expires, identity: access.fit_into_session(identity)? };
         store(&node, oidc, oidc.session_key(&id), session).await;

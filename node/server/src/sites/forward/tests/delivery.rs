@@ -2,11 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use grapevine_ingest::push::formats::lines::Line;
+use grapevine_access::hash::new_token;
+use grapevine_ingest::push::formats::lines::{self, Line};
+use grapevine_ingest::push::labeling::stream_cache::{Naming, StreamCache};
 use grapevine_storage::testdata::Random;
 
 use super::{
-    ALL, DAY, Forwarding, Hub, NOW, Sent, assert_copied, in_query_order, line, numbered, push, stored,
+    ALL, DAY, Forwarding, Hub, NOW, Sent, assert_copied, in_query_order, line, numbered, push, stored, stream,
 };
 use crate::sites::link::Link;
 use crate::testbed::{SECOND, Testbed, with_params};
@@ -190,4 +192,26 @@ async fn lines_that_expire_while_the_site_is_offline_are_reported_and_their_curs
         "skipped 3 lines of 2026-11-26: expired or deleted without confirmation from the hub"
     );
     assert_eq!(std::fs::read_dir(site.dir.path().join("forward")).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn the_hub_redacts_what_a_site_stored_earlier_and_forwarding_still_ends() {
+    let site = Testbed::new(NOW, &[]).await;
+    let hub = Hub::new(&[]).await;
+    let secret = line(NOW - DAY / 1000, new_token().unwrap());
+    let streams = [stream("a", numbered(NOW - 200 * SECOND, 200).chain([secret]))];
+    let naming = Naming { tenant: "fake", service_name_sources: &[] };
+    let unredacted = lines::batch(&streams, naming, &StreamCache::default()).unwrap();
+    site.node.ingester.push("fake".into(), None, unredacted).await.unwrap();
+
+    // With another invitation, the site has no cursor and compares everything.
+    for (invitation, sent) in [(1, 201..=201), (2, 1..=32)] {
+        let mut forwarding = Forwarding::with_invitation(&site, &hub, &[ALL], invitation).await;
+        assert!(sent.contains(&forwarding.settle().await.lines));
+        assert_eq!(forwarding.settle().await.lines, 0);
+
+        let copies = hub.copies().await;
+        assert_eq!(copies.len(), 201);
+        assert!(copies.iter().any(|(_, line)| line.text == b"gv_REDACTED"));
+    }
 }
