@@ -9,6 +9,7 @@ mod ldap;
 /// Logins with OpenID Connect.
 mod oidc;
 /// Tenant isolation.
+mod secrets;
 mod tenants;
 /// `grapevine user`, and logins through a trusted proxy.
 pub mod users;

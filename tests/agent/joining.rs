@@ -48,7 +48,7 @@ impl Host {
     }
 
     fn join(&self, token: &str, flags: &str) -> Running {
-        let script = r#"mount --bind log /var/log; mount -t tmpfs none /run; exec "$0" agent join - --data-dir data $1 < token"#;
+        let script = r#"mount --bind log /var/log; mount -t tmpfs none /run; exec "$0" agent join --data-dir data $1 < token"#;
         fs::write(self.path("token"), token).unwrap();
 
         let mut command = Command::new("unshare");
@@ -106,6 +106,7 @@ fn a_host_keeps_its_name_and_its_lines_through_an_outage_and_a_revocation() {
     let job = "{job_name: a, static_configs: [{labels: {job: a, host: db-1, __path__: other.txt}}]}";
     host.append("data/agent.yml.d/a.yml", &format!("scrape_configs: [{job}]"));
 
+    host.fails_to_join("\n", 2, "no token was given");
     host.fails_to_join(&token[..40], 2, "token");
     let agent = host.join(&token, "--name web-1");
     assert_arrive(&node, shop, &[event]);

@@ -45,7 +45,7 @@ async function list(page, site) {
   step("an empty list says how to add a host");
   await page.goto(`${site.url}#view=hosts`);
   await shows(page, "No hosts yet");
-  await shows(page, "sudo grapevine agent join TOKEN");
+  await shows(page, "sudo grapevine agent join");
 
   step("the hosts that need attention come first, with their causes and counts");
   await fill(site);

@@ -56,7 +56,7 @@ fn two_hosts_join_and_keep_sending_after_the_server_gains_a_name() {
     run(server, &commands("server", "sudo grapevine setup"));
     let token = run(server, &commands("server", "host invite"));
     for host in [first, second] {
-        run(host, &commands("server", "agent join").replace("TOKEN", token.trim()));
+        run(host, &format!("echo {} | (\n{}\n)", token.trim(), commands("server", "agent join")));
     }
 
     wait_for(server, &commands("server", "host list"), "hello from the agent");

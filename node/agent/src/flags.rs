@@ -105,7 +105,7 @@ pub const HELP: &str = "\
 Collect logs and send them to a Loki-compatible server. Uses Promtail's configuration and positions files.
 
 Usage: grapevine agent -config.file=FILE [FLAGS]
-       grapevine agent join [OPTIONS] TOKEN                              join a server and send logs; -h lists the options
+       grapevine agent join [OPTIONS] [TOKEN]                            join a server and send logs; -h lists the options
        grapevine agent check [-config.expand-env] FILE [JOB] < LINES     show what each pipeline stage does to LINES
 
   -config.file=FILE                 path of the configuration file; FILE.d/*.yml add jobs, and SIGHUP reloads them all

@@ -14,6 +14,7 @@ mod membership;
 pub mod output;
 pub mod program;
 mod querying;
+mod secret_arguments;
 mod server;
 mod status;
 mod storage;

@@ -182,7 +182,7 @@ impl Destination {
             tracing::warn!(
                 host = self.host,
                 "another agent has the identity of this host; adding the label `{CLONE_LABEL}` to new lines. \
-                 On the clone, run `grapevine agent join TOKEN --name NAME`"
+                 On the clone, run `grapevine agent join --name NAME`"
             );
         }
         Ok(true)

@@ -121,8 +121,7 @@ impl Checkup {
             ADDRESS_CHANGED,
             cluster.address_problem().into_iter().map(|problem| (String::new(), problem)),
         );
-        let fix =
-            "grapevine cluster join TOKEN # with a token from `grapevine cluster invite` on another node";
+        let fix = "grapevine cluster join # with a token from `grapevine cluster invite` on another node";
         let rejection = cluster.key_rejection();
         if self.metrics.problems.set(KEY_REJECTED, rejection.clone(), fix) {
             tracing::error!("{}: run {fix}", rejection.unwrap_or_default());

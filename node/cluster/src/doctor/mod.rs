@@ -213,7 +213,7 @@ fn restart_advice(node: &str, address: &str) -> String {
     let network = network_advice(address);
 
     format!(
-        "sudo systemctl restart grapevine # on {node}; {network}; only if its disk is lost: grapevine replace {node} TOKEN"
+        "sudo systemctl restart grapevine # on {node}; {network}; only if its disk is lost: grapevine replace {node}"
     )
 }
 

@@ -20,7 +20,7 @@ const HUB_POLL_MS = 300_000;
 /** Further warnings are collapsed. A hub has one for each site that is offline. */
 const WARNINGS_MAX = 3;
 const INVITE = "grapevine host invite";
-const JOIN = "sudo grapevine agent join TOKEN";
+const JOIN = "sudo grapevine agent join";
 
 function headline({ hosts, warnings }: HostList): string {
   const active = hosts.filter(({ state }) => state !== "revoked");

@@ -213,7 +213,7 @@ impl<'a> Host<'a> {
         }
         if self.recent(Event::Clone, CLONE_SECONDS).is_some() {
             let text = "has a clone: several agents use its credential, and all their lines have its name";
-            let fix = "sudo grapevine agent join TOKEN --name OTHER # on the clone";
+            let fix = "sudo grapevine agent join --name OTHER # on the clone";
             found.push(self.finding(&findings::CLONED, Urgency::Alert, text, fix));
         }
         if release(&health.version).is_some_and(|own| Some(own) < release(env!("CARGO_PKG_VERSION"))) {

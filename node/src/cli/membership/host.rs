@@ -139,7 +139,8 @@ async fn invite(args: InviteArgs) -> Result<Exit> {
         );
     }
     eprintln!(
-        "This secret token (ID {}) admits {} to {} for {}.\nOn the host, run `sudo grapevine agent join TOKEN`.\n",
+        "This secret token (ID {}) admits {} to {} for {}.\n\
+         On the host, run `sudo grapevine agent join`, and paste the token at the prompt.\n",
         token.name,
         if args.reusable { "any number of hosts" } else { "one host" },
         token.urls.join(", "),

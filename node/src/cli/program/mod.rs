@@ -24,7 +24,7 @@ use crate::cli::querying::{labels, query, tail};
 use crate::cli::server::{config, demo, serve};
 use crate::cli::status::{capacity, clock, doctor, workers};
 use crate::cli::storage::{backup, damage, fsck, index, pack, restore};
-use crate::cli::{Command, generate, help, output};
+use crate::cli::{Command, generate, help, output, secret_arguments};
 
 /// The maximum number of blocking threads. The blocking pools use far fewer.
 const BLOCKING_THREADS_MAX: usize = 64;
@@ -38,8 +38,10 @@ pub fn main() -> ExitCode {
     if let Some(exit) = help::page(&arguments) {
         return exit.into();
     }
-    let invocation =
-        extension::parse(&Vec::from_iter(std::env::args_os())).unwrap_or_else(|error| error.exit());
+    let words = Vec::from_iter(std::env::args_os());
+    // SAFETY: No thread has been started.
+    unsafe { secret_arguments::hide(&words) };
+    let invocation = extension::parse(&words).unwrap_or_else(|error| error.exit());
     // The allocator must know a node's budget before the first thread starts.
     let config = if let Invocation::Released(command) = &invocation
         && let Command::Serve(args) = &**command

@@ -58,7 +58,7 @@ impl Health {
         let (state, fix) = match error {
             ConnectError::Rejected(_) => (
                 UplinkState::Rejected,
-                "grapevine site join TOKEN # with a new token from the hub; to stay apart: grapevine site leave",
+                "grapevine site join # with a new token from the hub; to stay apart: grapevine site leave",
             ),
             ConnectError::Unreachable(_) => {
                 (UplinkState::Offline, "grapevine site status # then check the network and the hub")

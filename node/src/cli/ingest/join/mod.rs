@@ -20,14 +20,14 @@ use self::layout::Layout;
 use self::service::Service;
 use super::agent::{self, AgentArgs};
 use crate::cli::exit::{Exit, ExitError};
-use crate::cli::membership::site::read_token;
+use crate::cli::secret_arguments::read_token;
 
 /// Join a server with a token, and start sending this host's journal, log files and container logs.
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
-    /// Token printed by `grapevine host invite`. With `-`, the token is read from standard input, which keeps it out of the
-    /// process list.
-    token: String,
+    /// Token printed by `grapevine host invite`. Without it, or with `-`, the command prompts for the token or reads it
+    /// from standard input, which keeps it out of the shell's history and sudo's log.
+    token: Option<String>,
     /// Value of the label `host`. The default is the name in the invitation, or else the host name.
     #[arg(long)]
     name: Option<String>,
@@ -59,7 +59,7 @@ pub(crate) fn read(program: &ArgMatches) -> Result<Option<JoinArgs>, clap::Error
 }
 
 pub(crate) async fn run(args: JoinArgs) -> Result<Exit> {
-    let text = if args.token == "-" { read_token().context("failed to read the token")? } else { args.token };
+    let text = read_token(args.token, "grapevine host invite")?;
     let token = Token::parse_host(&text).map_err(usage)?;
 
     let Some(directory) = &args.data_dir else { return join_as_service(&token, args.name).await };

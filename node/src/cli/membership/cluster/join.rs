@@ -9,8 +9,9 @@ use grapevine_cluster::node_state;
 use grapevine_gossip::identity::{Invitation, JoinToken};
 use grapevine_gossip::ring::NodeId;
 
-use super::{PeerArgs, options, variables};
+use super::{JOIN_COMMAND, PeerArgs, options, variables};
 use crate::cli::exit::{Exit, ExitError};
+use crate::cli::secret_arguments::read_token;
 use crate::cli::server::config_sources::ConfigArgs;
 use crate::cli::server::service::{self, Place};
 use crate::cli::storage::lock::lock;
@@ -29,8 +30,9 @@ pub(super) struct JoinArgs {
 /// The arguments that `cluster join` and `replace` share.
 #[derive(Debug, Args)]
 pub(crate) struct GuestArgs {
-    /// Token printed by `grapevine cluster init` or `grapevine cluster invite`.
-    token: String,
+    /// Token printed by `grapevine cluster init` or `grapevine cluster invite`. Without it, or with `-`, the command
+    /// prompts for the token or reads it from standard input, which keeps it out of the shell's history and sudo's log.
+    token: Option<String>,
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
@@ -62,7 +64,8 @@ pub(crate) async fn admit(args: GuestArgs, name: Option<NodeId>) -> Result<Exit>
     let place = Place::of(&args.config, flags.clone())?;
     let dir = &place.config.server.data_dir;
     let env = Env::system(dir.clone());
-    let Admission { token, living } = key(&env, &args.token).await?;
+    let text = read_token(args.token, "grapevine cluster invite")?;
+    let Admission { token, living } = key(&env, text.trim().trim_start_matches(JOIN_COMMAND)).await?;
     let cluster = token.key.origin_name();
     if let Some(mut keys) = node_state::keys_for(dir, &token.key)? {
         let has_key = keys.trusted().contains(&token.key);

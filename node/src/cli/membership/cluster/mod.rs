@@ -3,7 +3,7 @@
 pub(crate) mod join;
 mod rotate;
 
-use std::io::Write;
+use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -27,6 +27,8 @@ use crate::cli::server::service::{self, Place};
 use crate::cli::storage::lock::lock;
 use crate::cli::storage::owner::Owner;
 
+/// Precedes an invitation that is not printed to a terminal, because scripts run that output as a command.
+const JOIN_COMMAND: &str = "grapevine cluster join ";
 /// The maximum number of addresses in a printed token. One live address is enough to join.
 const SEEDS_MAX: usize = 3;
 /// The lifetime of the invitation that `init` prints.
@@ -198,16 +200,17 @@ fn init(args: &KeyArgs) -> Result<Exit> {
         }
         let key = place.while_stopped(found)?;
         let cluster = key.cluster_name();
-        eprintln!("Created the cluster {cluster}. To add a node, run this command as root on its host:\n");
+        eprintln!("Created the cluster {cluster}.\n");
         return print_invitation(&key, vec![address.to_string()], INVITED_FOR);
     }
-    let token = print(found()?, vec![address.to_string()])?;
+    print(found()?, vec![address.to_string()])?;
     let dir = quote(&dir.to_string_lossy());
     let peers = options(&args.peers.flags());
     eprintln!(
         "\nThis is the join token of the new cluster. Anyone who has it can join, so keep it secret.\n\n\
          Start the first node on this host:\n\n  grapevine serve --data-dir {dir}{peers}\n\n\
-         Then start each other node on its own host:\n\n  grapevine serve --data-dir {dir} --join {token}\n\n\
+         On each other host, paste the token at the prompt of the first command:\n\n  \
+         grapevine cluster join --data-dir {dir}\n  grapevine serve --data-dir {dir}\n\n\
          `grapevine cluster token --data-dir {dir}{peers}` prints the token again, and `grapevine ring` \
          lists the nodes."
     );
@@ -235,16 +238,17 @@ fn invite(args: &InviteArgs) -> Result<Exit> {
     print_invitation(&key, seeds, args.valid.0)
 }
 
-/// Prints the command with which others join.
+/// Prints an invitation, and how to join with it.
 fn print_invitation(key: &ClusterKey, seeds: Vec<String>, valid: Duration) -> Result<Exit> {
     let now = u64::try_from(SystemClock.now()).context("the system clock is set to a time before 1970")?;
     let now = Duration::from_nanos(now);
     let invitation = Invitation::new(key, now.saturating_add(valid), seeds)?;
-    writeln!(out(), "grapevine cluster join {}", invitation.expose()).context("write to standard output")?;
+    let command = if io::stdout().is_terminal() { "" } else { JOIN_COMMAND };
+    writeln!(out(), "{command}{}", invitation.expose()).context("write to standard output")?;
     let valid = Period(valid);
     eprintln!(
-        "\nAnyone with this command can join the cluster for {valid}. `grapevine cluster invite` prints a \
-         new one."
+        "\nTo add a node, run `sudo grapevine cluster join` on its host, and paste this token at the prompt.\n\
+         Anyone who has it can join the cluster for {valid}. `grapevine cluster invite` prints a new one."
     );
     Ok(Exit::Done)
 }
@@ -282,10 +286,9 @@ fn address(config: &Config) -> Result<SocketAddr> {
     Ok(SocketAddr::new(advertised(&SystemNet, &meant, &[])?, meant.listen.port()))
 }
 
-fn print(key: ClusterKey, seeds: Vec<String>) -> Result<String> {
+fn print(key: ClusterKey, seeds: Vec<String>) -> Result<()> {
     let token = JoinToken { key, seeds }.expose();
-    writeln!(out(), "{token}").context("write to standard output")?;
-    Ok(token)
+    writeln!(out(), "{token}").context("write to standard output")
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ pub(super) async fn invite(args: InviteArgs) -> Result<Exit> {
         eprintln!("The token works only on the hub's own host. For other hosts, add --url https://HUB.");
     }
     eprintln!(
-        "Invited the site `{}`. At the site, run `grapevine site join TOKEN` with this secret token:\n",
+        "Invited the site `{}`. At the site, run `grapevine site join`, and paste this secret token at the prompt:\n",
         args.name
     );
     print(token.expose() + "\n")?;

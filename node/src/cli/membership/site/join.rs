@@ -1,12 +1,10 @@
 //! `grapevine site join` and `grapevine site leave`.
 
-use std::io::{self, IsTerminal, Read};
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use grapevine_base::runtime::env::Env;
 use grapevine_server::sites::settings::Settings;
-use grapevine_server::sites::token::{TOKEN_BYTES_MAX, Token};
+use grapevine_server::sites::token::Token;
 use grapevine_server::sites::uplink::error::{ConnectError, MembershipError};
 use grapevine_server::sites::uplink::json::{JoinRequest, UplinkReport, UplinkState};
 use grapevine_server::sites::uplink::{join_stopped, leave_stopped};
@@ -16,12 +14,13 @@ use super::target::{Target, TargetArgs};
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::terminal::eprint_row;
+use crate::cli::secret_arguments::read_token;
 
 /// Arguments of `grapevine site join`.
 #[derive(Debug, Args)]
 pub(super) struct JoinArgs {
-    /// Token printed by `grapevine site invite`. With `-` or without it, the token is read from standard input, which
-    /// keeps it out of the process list.
+    /// Token printed by `grapevine site invite`. Without it, or with `-`, the command prompts for the token or reads it
+    /// from standard input, which keeps it out of the shell's history and sudo's log.
     token: Option<String>,
     /// Store the token without contacting the hub. The node connects as soon as it can.
     #[arg(long)]
@@ -31,7 +30,7 @@ pub(super) struct JoinArgs {
 }
 
 pub(super) async fn join(args: JoinArgs) -> Result<Exit> {
-    let text = args.token.filter(|text| text != "-").map_or_else(read_token, Ok).context("read the token")?;
+    let text = read_token(args.token, "grapevine site invite")?;
     let token =
         text.parse::<Token>().map_err(|error| ExitError { exit: Exit::Usage, message: error.to_string() })?;
     let target = args.target.find(true).await?;
@@ -49,13 +48,6 @@ pub(super) async fn join(args: JoinArgs) -> Result<Exit> {
             Ok(Exit::Done)
         }
     }
-}
-
-pub(crate) fn read_token() -> io::Result<String> {
-    if io::stdin().is_terminal() {
-        return rpassword::prompt_password("Token: ");
-    }
-    io::read_to_string(io::stdin().take(TOKEN_BYTES_MAX as u64 + 1))
 }
 
 async fn join_running(client: &Client, token: &Token, no_check: bool) -> Result<Exit> {

@@ -8,7 +8,6 @@ mod target;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-pub(crate) use self::join::read_token;
 use crate::cli::exit::Exit;
 
 /// Arguments of `grapevine site`.

@@ -132,7 +132,7 @@ fn row(site: &SiteStatus) -> [String; 9] {
 
 fn status_table(report: &UplinkReport) -> String {
     if report.state == UplinkState::NotJoined {
-        return "This node has not joined a hub. `grapevine site join TOKEN` joins one.\n".to_owned();
+        return "This node has not joined a hub. `grapevine site join` joins one.\n".to_owned();
     }
 
     let fields = status_fields(report);
