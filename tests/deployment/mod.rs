@@ -12,6 +12,8 @@ mod memory;
 mod packages;
 /// Startup, shutdown, and the lock on the data directory.
 mod process;
+/// Commands that run as root in the directories of other accounts.
+mod root_commands;
 /// `grapevine setup` without systemd.
 mod setup;
 /// The unit under a booted systemd.

@@ -12,6 +12,7 @@ pub mod help;
 mod ingest;
 mod membership;
 pub mod output;
+mod privileges;
 pub mod program;
 mod querying;
 mod secret_arguments;

@@ -60,6 +60,26 @@ pub(crate) enum Invocation {
     Added(Box<AddedCommand>),
 }
 
+impl Invocation {
+    /// Whether the command works on a node's files and then exits.
+    pub(crate) fn is_maintenance(&self) -> bool {
+        match self {
+            Self::Released(command) => matches!(
+                **command,
+                Command::Backup(_)
+                    | Command::Cluster(_)
+                    | Command::Fsck(_)
+                    | Command::Index(_)
+                    | Command::Replace(_)
+                    | Command::Restore(_)
+                    | Command::Site(_)
+                    | Command::User(_)
+            ),
+            Self::Added(command) => matches!(**command, AddedCommand::Setup(_)),
+        }
+    }
+}
+
 /// All commands and flags, for parsing, help, completions and the reference.
 pub(crate) fn definition() -> clap::Command {
     groups::attach(csv_separator::attach(join::attach(AddedCommand::augment_subcommands(Cli::command()))))

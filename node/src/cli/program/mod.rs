@@ -20,6 +20,7 @@ use crate::cli::exit::{self, Exit};
 use crate::cli::ingest::{agent, import, pipeline, push};
 use crate::cli::membership::{cluster, leave, replace, ring, site, upgrade};
 use crate::cli::output::terminal::Destination;
+use crate::cli::privileges::links;
 use crate::cli::querying::{labels, query, tail};
 use crate::cli::server::{config, demo, serve};
 use crate::cli::status::{capacity, clock, doctor, workers};
@@ -50,6 +51,10 @@ pub fn main() -> ExitCode {
     } else {
         None
     };
+    if invocation.is_maintenance() {
+        links::isolate();
+    }
+
     let budget = config.iter().flatten().map(|config| config.memory.budget.0).find(|bytes| *bytes > 0);
     let memory = detect::limit();
     grapevine_base::runtime::allocator::set_up(

@@ -32,6 +32,7 @@ use super::reload::{self, Hangups, KeptFiles};
 use super::shutdown::{self, Ending};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::membership::cluster::MemberArgs;
+use crate::cli::privileges::links;
 use crate::cli::storage::lock::lock;
 use crate::cli::storage::owner::Owner;
 
@@ -128,11 +129,15 @@ async fn serve_with(
     // Report an invalid users file or login method before a long WAL replay, not after it.
     Access::configured(&config, &Metrics::new()).map_err(unusable)?;
     PipelineFile::configured(&config).map_err(unusable)?;
+    links::protect_data(&config.server.data_dir)?;
     std::fs::create_dir_all(&config.server.data_dir)
         .with_context(|| format!("create the data directory `{}`", config.server.data_dir.display()))?;
     let _owner = Owner::of(&config.server.data_dir);
     let _lock = lock(&config.server.data_dir)?;
     let env = Env::system(config.server.data_dir.clone());
+    if config.server.chunk_store.is_empty() {
+        links::protect_store(&config.server.data_dir.join("packs"))?;
+    }
     let store = open_store(&config, env.seed, |name| std::env::var(name).ok())?;
     let listener = env.net.http(address).await.with_context(|| format!("listen on `{address}`"))?;
     let address = listener.local_addr()?;

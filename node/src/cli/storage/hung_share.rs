@@ -1,5 +1,6 @@
 //! Keeps a command from waiting forever for a network share. A store limits the time of its requests only once it is open.
 
+use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -12,11 +13,16 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Fails if `chunk_store` is a directory whose file system does not respond. Other errors are left to the caller.
 pub(super) fn ensure_responds(config: &Config) -> Result<()> {
     let Location::Directory(path) = config.chunk_store()? else { return Ok(()) };
-    let directory = path.clone();
 
-    let has_responded = ends_within(TIMEOUT, move || drop(std::fs::read_dir(directory)))?;
-    ensure!(has_responded, "the directory `{}` does not respond; check its file server", path.display());
+    ensure!(responds(&path)?, "the directory `{}` does not respond; check its file server", path.display());
     Ok(())
+}
+
+/// Whether the file system of a directory responds, even if with an error.
+pub(super) fn responds(directory: &Path) -> std::io::Result<bool> {
+    let directory = directory.to_owned();
+
+    ends_within(TIMEOUT, move || drop(std::fs::read_dir(directory)))
 }
 
 /// Runs blocking work on a thread that is abandoned after the limit.

@@ -9,5 +9,6 @@ pub(super) mod lock;
 mod offline;
 pub(super) mod owner;
 pub mod pack;
+mod protection;
 pub mod restore;
 pub(super) mod store;

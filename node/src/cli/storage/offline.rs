@@ -25,6 +25,7 @@ use grapevine_storage::index::{Index, IndexOptions};
 use super::hung_share::ensure_responds;
 use super::lock::lock;
 use super::owner::Owner;
+use super::protection::{open_checked, protect_stores, use_recorded};
 use crate::cli::server::config_sources::ConfigArgs;
 use crate::cli::server::service::{Place, is_named};
 
@@ -52,7 +53,7 @@ pub(crate) async fn open(args: &ConfigArgs) -> Result<Stopped> {
     let mut node = if is_named(args) { Place::with_unit(args)? } else { Place::by_hand(args)? };
     if let Some(recorded) = Settings::recorded(&node.config.server.data_dir).filter(|_| args.config.is_none())
     {
-        recorded.complete(&mut node.config);
+        use_recorded(&recorded, &mut node.config)?;
     }
     let config = &node.config;
     grapevine_base::tls::install_crypto();
@@ -66,7 +67,8 @@ pub(crate) async fn open(args: &ConfigArgs) -> Result<Stopped> {
     let mut env = Env::system(dir.clone());
     GuardedClock::install(&mut env).await;
     ensure_responds(config)?;
-    let store = open_store(config, env.seed, |name| node.variable(name))?;
+    protect_stores(&node)?;
+    let store = open_checked(config, || open_store(config, env.seed, |name| node.variable(name)))?;
     ensure_mounted(config, &store, |name| node.variable(name)).await?;
 
     let index = Arc::new(Index::open(&dir.join("index"), IndexOptions::default())?);

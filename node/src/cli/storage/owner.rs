@@ -3,11 +3,10 @@
 
 use std::ffi::CStr;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rustix::fs::{
-    AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, fchown, mkdirat, open, openat, statat,
+    AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, fchown, fstat, mkdirat, open, openat,
 };
 use rustix::io::Result;
 
@@ -28,19 +27,17 @@ pub(crate) struct Owner {
 impl Owner {
     /// The owner of a directory. Returns `None` if this process is not root, or if root owns the directory.
     pub(crate) fn of(dir: &Path) -> Option<Self> {
-        let (user, group) = other_than_root(dir)?;
-        Some(Owner { folder: open(dir, FOLDER, Mode::empty()).ok()?, user, group })
+        open_foreign(dir).map(|(folder, user, group)| Owner { folder, user, group })
     }
 
     /// Creates the directory if it does not exist, with the owner of its parent.
     pub(crate) fn making(dir: &Path) -> std::io::Result<Option<Self>> {
         let path = std::path::absolute(dir)?;
         let there = path.ancestors().find(|folder| folder.is_dir()).unwrap_or(&path);
-        let Some((user, group)) = other_than_root(there) else {
+        let Some((mut folder, user, group)) = open_foreign(there) else {
             std::fs::create_dir_all(&path)?;
             return Ok(Self::of(&path));
         };
-        let mut folder = open(there, FOLDER, Mode::empty())?;
         for name in path.strip_prefix(there).into_iter().flatten() {
             mkdirat(&folder, name, Mode::from_raw_mode(0o777))?;
             folder = openat(&folder, name, FOLDER | OFlags::NOFOLLOW, Mode::empty())?;
@@ -63,24 +60,29 @@ impl Owner {
     }
 
     fn give_one(&self, folder: &OwnedFd, name: &CStr, depth: usize) -> Result<()> {
-        let found = statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let is_folder = FileType::from_raw_mode(found.st_mode) == FileType::Directory;
+        // The owner can replace the entry at any time, so it is checked and changed through one descriptor.
+        let file = openat(folder, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+        let found = fstat(&file)?;
+        let kind = FileType::from_raw_mode(found.st_mode);
+        let is_folder = kind == FileType::Directory;
         if is_folder && depth < DEPTH_MAX {
-            let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            self.give(&openat(folder, name, flags, Mode::empty())?, depth + 1)?;
+            self.give(&openat(&file, c".", FOLDER, Mode::empty())?, depth + 1)?;
         }
-        // Skip hard links, which may refer to a file that does not belong to the node.
-        if found.st_uid == 0 && (is_folder || found.st_nlink == 1) {
-            chownat(folder, name, Some(self.user), Some(self.group), AtFlags::SYMLINK_NOFOLLOW)?;
+
+        // A hard link may refer to a file that does not belong to the node. A symbolic link is trusted while root owns it.
+        if found.st_uid == 0 && (is_folder || (kind == FileType::RegularFile && found.st_nlink == 1)) {
+            chownat(&file, c"", Some(self.user), Some(self.group), AtFlags::EMPTY_PATH)?;
         }
         Ok(())
     }
 }
 
-/// The owner of a directory, if this process is root and the owner is not.
-fn other_than_root(dir: &Path) -> Option<(Uid, Gid)> {
-    let owner = std::fs::metadata(dir).ok().filter(|owner| owner.uid() != 0)?;
-    rustix::process::geteuid().is_root().then(|| (Uid::from_raw(owner.uid()), Gid::from_raw(owner.gid())))
+/// Opens a directory and returns it with its owner, if this process is root and the owner is not.
+fn open_foreign(dir: &Path) -> Option<(OwnedFd, Uid, Gid)> {
+    let folder = rustix::process::geteuid().is_root().then(|| open(dir, FOLDER, Mode::empty()))?.ok()?;
+    let found = fstat(&folder).ok().filter(|found| found.st_uid != 0)?;
+
+    Some((folder, Uid::from_raw(found.st_uid), Gid::from_raw(found.st_gid)))
 }
 
 impl Drop for Owner {

@@ -21,6 +21,7 @@ use super::backup::stores::{self, IfAbsent, complain, usage};
 use super::hung_share::ensure_responds;
 use super::lock::lock;
 use super::owner::Owner;
+use super::protection::{protect_stores, use_recorded};
 use crate::cli::exit::Exit;
 use crate::cli::output::tell;
 use crate::cli::server::config_sources::ConfigArgs;
@@ -75,7 +76,7 @@ pub async fn run(args: RestoreArgs) -> Result<Exit> {
     if let Some(recorded) =
         Settings::recorded(&env.data_dir).filter(|_| !node.is_service && args.config.config.is_none())
     {
-        recorded.complete(&mut node.config);
+        use_recorded(&recorded, &mut node.config)?;
     }
     let at = match &args.at {
         Some(text) => parse_at(text, env.clock.now(), &TimeZone::system()).ok_or_else(|| {
@@ -111,6 +112,7 @@ pub async fn run(args: RestoreArgs) -> Result<Exit> {
 /// The directories that have lost their data. It is an error if there is one and the operator has not confirmed that.
 async fn lost_stores(node: &Place, env: &Env, is_confirmed: bool) -> Result<Vec<StoreDirectory>> {
     ensure_responds(&node.config)?;
+    protect_stores(node)?;
     let directories = StoreDirectory::configured(&node.config, &|name| node.variable(name))?;
 
     let mut lost = Vec::new();

@@ -9,6 +9,8 @@ use anyhow::{Context, Result, ensure};
 use grapevine_access::FILE_BYTES_MAX;
 use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 
+use crate::cli::privileges::links;
+
 /// The extended attributes that control who may read a file: its ACL and its SELinux label.
 const ACCESS_ATTRIBUTES: [&str; 2] = ["system.posix_acl_access", "security.selinux"];
 /// Linux's limit for the value of an extended attribute.
@@ -16,6 +18,8 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// Returns the file's text, or `None` if it does not exist.
 pub(crate) fn read(path: &Path) -> Result<Option<String>> {
+    links::resolve(path)?;
+
     let mut text = String::new();
     match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -42,8 +46,14 @@ pub(crate) struct Locked {
 impl Locked {
     /// Waits for the lock. If `path` is a symbolic link, its target will be replaced.
     pub(crate) fn open(path: &Path) -> Result<Self> {
-        let path = if path.is_symlink() { path.canonicalize() } else { std::path::absolute(path) }
-            .with_context(|| format!("resolve `{}`", path.display()))?;
+        let target = links::resolve(path)?;
+        ensure!(
+            target.exists() || !path.is_symlink(),
+            "the target of the link `{}` does not exist",
+            path.display()
+        );
+
+        let path = target;
         let parent = path.parent().unwrap_or(&path);
         let directory = File::open(parent).and_then(|directory| directory.lock().map(|()| directory));
         let directory = directory.with_context(|| format!("lock the directory `{}`", parent.display()))?;

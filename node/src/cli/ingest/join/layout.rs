@@ -1,16 +1,19 @@
 //! Where a joined host keeps its files.
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_storage::durable;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, flock, openat, renameat, unlinkat};
 use rustix::io::Errno;
 
+use crate::cli::privileges::links;
+
 pub(super) const CREDENTIAL: &str = "agent.credential";
+const LOCK: &str = "agent-join.lock";
 
 /// Absolute paths in UTF-8, which a configuration can name.
 #[derive(Debug)]
@@ -53,7 +56,8 @@ impl Layout {
     /// Creates the directories, and keeps other joins out of them until the file is dropped.
     pub(super) fn lock(&self) -> Result<File> {
         let failed = |path: &Path| format!("failed to create `{}`", path.display());
-        let path = self.state.join("agent-join.lock");
+        let path = self.state.join(LOCK);
+        links::protect_data(&self.state)?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -66,7 +70,8 @@ impl Layout {
             fs::set_permissions(&self.settings, Permissions::from_mode(0o755))?;
         }
 
-        let file = File::create(&path).with_context(|| failed(&path))?;
+        let directory = links::open_directory(&self.state).with_context(|| failed(&path))?;
+        let file = create(&directory, Path::new(LOCK), OFlags::empty()).with_context(|| failed(&path))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Err(Errno::WOULDBLOCK) => {
                 bail!("another `grapevine agent join` uses `{}`; stop it first", self.state.display())
@@ -78,7 +83,7 @@ impl Layout {
 
 /// The text of a file, if it exists.
 pub(super) fn read(path: &Path) -> Result<Option<String>> {
-    match fs::read_to_string(path) {
+    match fs::read_to_string(links::resolve(path)?) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         text => text.map(Some).with_context(|| format!("failed to read `{}`", path.display())),
     }
@@ -86,5 +91,27 @@ pub(super) fn read(path: &Path) -> Result<Option<String>> {
 
 /// Replaces a file durably. Only its owner can read it.
 pub(super) fn write(path: &Path, text: &str) -> Result<()> {
-    durable::replace(path, text.as_bytes()).with_context(|| format!("failed to write `{}`", path.display()))
+    replace(path, text).with_context(|| format!("failed to write `{}`", path.display()))
+}
+
+/// Another account may control the directory, so this writes only to a file that it has created.
+fn replace(path: &Path, text: &str) -> Result<()> {
+    let directory = links::open_directory(path.parent().context("it has no directory")?)?;
+    let name = Path::new(path.file_name().context("it has no name")?);
+    let temporary = name.with_extension("tmp");
+
+    // An interrupted join may have left the file.
+    let _ = unlinkat(&directory, &temporary, AtFlags::empty());
+    let mut file = create(&directory, &temporary, OFlags::EXCL)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+
+    renameat(&directory, &temporary, &directory, name)?;
+    Ok(directory.sync_all()?)
+}
+
+fn create(directory: &File, name: &Path, flags: OFlags) -> Result<File> {
+    let flags = flags | OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+
+    Ok(openat(directory, name, flags, Mode::RUSR | Mode::WUSR)?.into())
 }

@@ -1,9 +1,12 @@
 //! Chooses the demo's data directory and a free port.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+
+use crate::cli::privileges::links;
 
 /// The port that Loki clients expect, and the number of ports to try.
 const PORT: u16 = 3100;
@@ -24,17 +27,29 @@ pub fn data_dir(variable: impl Fn(&str) -> Option<std::ffi::OsString>) -> Result
     }
     let user = rustix::process::getuid().as_raw();
     let dir = std::env::temp_dir().join(format!("grapevine-demo-{user}"));
-    usable(&dir).with_context(|| {
+    let create = || -> Result<()> {
+        usable(&dir)?;
+        // Any account can create this name first, and would then control the logs.
+        ensure!(dir.symlink_metadata()?.uid() == user, "it belongs to another user");
+        Ok(())
+    };
+    create().with_context(|| {
         format!("failed to write to `{}`; choose another directory with --data-dir", dir.display())
     })?;
     Ok(dir)
 }
 
-fn usable(dir: &Path) -> std::io::Result<()> {
-    use std::os::unix::fs::DirBuilderExt;
+fn usable(dir: &Path) -> Result<()> {
+    links::protect_data(dir)?;
+
     // Logs may be sensitive, so only the owner gets access.
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    std::fs::File::create(dir.join("lock")).map(drop)
+    std::fs::File::options()
+        .create(true)
+        .append(true)
+        .custom_flags(libc::O_NOFOLLOW)
+        .open(dir.join("lock"))?;
+    Ok(())
 }
 
 /// The first free port starting at 3100, or one that the system picks if none is free nearby.

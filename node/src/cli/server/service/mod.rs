@@ -15,6 +15,7 @@ use self::unit::Unit;
 pub(crate) use self::unit::assignments;
 use super::config_sources::{ConfigArgs, Sources};
 use crate::cli::exit::{Exit, ExitError};
+use crate::cli::privileges::links;
 
 /// The unit's environment file.
 const ENVIRONMENT: &str = "/etc/grapevine/environment";
@@ -74,8 +75,12 @@ impl Place {
     /// The node that a command applies to: the one that its arguments name, or else the service.
     ///
     /// # Errors
-    /// The configuration is invalid, or the command needs root.
+    /// The configuration is invalid, the command needs root, or the data directory has a link that root must not follow.
     pub(crate) fn of(args: &ConfigArgs, more: Vec<(&'static str, Option<String>)>) -> Result<Self> {
+        Self::find(args, more)?.protected()
+    }
+
+    fn find(args: &ConfigArgs, more: Vec<(&'static str, Option<String>)>) -> Result<Self> {
         if is_named(args) || !is_installed() {
             return Ok(Place { config: args.load_with(more)?, is_service: false, variables: Vec::new() });
         }
@@ -99,8 +104,12 @@ impl Place {
     /// # Errors
     /// The configuration cannot be used, or the service is another user's.
     pub(crate) fn with_unit(args: &ConfigArgs) -> Result<Self> {
+        Self::find_with_unit(args)?.protected()
+    }
+
+    fn find_with_unit(args: &ConfigArgs) -> Result<Self> {
         if !is_installed() || !rustix::process::geteuid().is_root() || args.config.is_some() {
-            return Self::of(args, Vec::new());
+            return Self::find(args, Vec::new());
         }
         let service = |args: &ConfigArgs| -> Result<Self> {
             let unit = Unit::read(Path::new("/"))?;
@@ -117,7 +126,7 @@ impl Place {
         if !is_named(args) {
             return service(args);
         }
-        let named = Self::of(args, Vec::new())?;
+        let named = Self::find(args, Vec::new())?;
         let resolved = |place: &Place| place.config.server.data_dir.canonicalize().ok();
         match service(&ConfigArgs::default()) {
             Ok(own) if resolved(&own).is_some() && resolved(&own) == resolved(&named) => {
@@ -129,7 +138,12 @@ impl Place {
 
     /// A node that is described by these arguments alone.
     pub(crate) fn by_hand(args: &ConfigArgs) -> Result<Self> {
-        Ok(Place { config: args.load()?, is_service: false, variables: Vec::new() })
+        Place { config: args.load()?, is_service: false, variables: Vec::new() }.protected()
+    }
+
+    fn protected(self) -> Result<Self> {
+        links::protect_data(&self.config.server.data_dir)?;
+        Ok(self)
     }
 
     /// An environment variable of this process, or else of the service.

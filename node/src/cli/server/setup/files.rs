@@ -9,6 +9,7 @@ use grapevine_base::config::FILE_BYTES_MAX;
 use grapevine_storage::durable;
 
 use crate::cli::access::user::file::Locked;
+use crate::cli::privileges::links;
 
 /// Who may read a file.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +28,7 @@ impl Readers {
             Readers::Everyone => (None, 0o644),
         };
 
+        links::resolve(path)?;
         chown(path, None, group)
             .and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode)))
             .with_context(|| format!("set the permissions of `{}`", path.display()))
@@ -35,6 +37,8 @@ impl Readers {
 
 /// Returns `None` if the file does not exist.
 pub(super) fn read(path: &Path) -> Result<Option<String>> {
+    links::resolve(path)?;
+
     let action = || format!("read `{}`", path.display());
     let bytes = durable::read(path, FILE_BYTES_MAX).with_context(action)?;
 
@@ -55,7 +59,7 @@ pub(super) fn write(path: &Path, text: &str, readers: Readers) -> Result<()> {
 
 /// Creates a directory that everyone can list, unless it exists.
 pub(super) fn create_dir(path: &Path) -> Result<()> {
-    if path.is_dir() {
+    if links::resolve(path)?.is_dir() {
         return Ok(());
     }
 

@@ -30,6 +30,7 @@ use super::config_sources::Sources;
 use crate::cli::client::saved::{self, SERVICE_DIR};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::print;
+use crate::cli::privileges::links::{self, resolve};
 use crate::cli::storage::owner::Owner;
 
 const RECEIVERS_TEMPLATE: &str = r#"# The receivers of alerts. The node reloads this file when it changes.
@@ -88,12 +89,22 @@ fn configuration(args: &SetupArgs) -> Result<(PathBuf, Settings)> {
     };
 
     let data_dir = resolve(data_dir)?;
+    links::protect_data(&data_dir)?;
     let path = resolve(&args.config.clone().unwrap_or_else(|| data_dir.join("config/grapevine.toml")))?;
     let file = files::read(&path)?.unwrap_or_default();
     let has_data_dir = file.parse::<toml::Table>().is_ok_and(|table| table.contains_key("data_dir"));
     let mut settings = Settings::new(Sources { file, variables: Vec::new(), flags: Vec::new() });
 
-    let current = settings.load()?.server.data_dir;
+    let config = settings.load()?;
+    let users = &config.http.users;
+    ensure!(
+        args.config.is_some() || users.as_os_str().is_empty() || links::is_within_reach(&data_dir, users)?,
+        "`{}` names the users file `{}`, which the data directory's owner cannot write to; pass --config if that is correct",
+        path.display(),
+        users.display()
+    );
+
+    let current = config.server.data_dir.clone();
     if has_data_dir {
         ensure!(
             resolve(&current)? == data_dir,
@@ -107,22 +118,11 @@ fn configuration(args: &SetupArgs) -> Result<(PathBuf, Settings)> {
     Ok((path, settings))
 }
 
-/// An absolute path that is the same before and after the file is created.
-fn resolve(path: &Path) -> Result<PathBuf> {
-    let path = std::path::absolute(path)?;
-    let resolved = path.ancestors().find_map(|existing| {
-        let missing = path.strip_prefix(existing).ok()?;
-        Some(existing.canonicalize().ok()?.iter().chain(missing).collect::<PathBuf>())
-    });
-
-    Ok(resolved.unwrap_or(path))
-}
-
 /// Keeps two commands from creating different keys at the same time.
 fn lock(dir: &Path) -> Result<File> {
     files::create_dir(dir)?;
 
-    let path = dir.join(".setup.lock");
+    let path = resolve(&dir.join(".setup.lock"))?;
     let file = File::options().create(true).append(true).mode(0o600).open(&path);
     let file = file.with_context(|| format!("create `{}`", path.display()))?;
     file.try_lock().context("another `grapevine setup` is running")?;

@@ -12,9 +12,11 @@ use grapevine_server::stores::open::{all_locations, open_backup};
 use grapevine_storage::chunk_store::{ChunkStore, StoreLocation};
 
 use crate::cli::exit::{Exit, ExitError};
+use crate::cli::privileges::links;
 use crate::cli::server::service::Place;
 use crate::cli::storage::hung_share::ensure_responds;
 use crate::cli::storage::owner::Owner;
+use crate::cli::storage::protection::{open_checked, protect_stores};
 
 /// The most lines that are printed of one list of problems.
 const PRINTED_MAX: usize = 100;
@@ -33,8 +35,10 @@ pub(crate) fn usage(message: String) -> anyhow::Error {
 /// The node's chunk store.
 pub(crate) fn chunk_store(node: &Place, env: &Env, if_absent: IfAbsent) -> Result<ChunkStore> {
     ensure_responds(&node.config)?;
+    protect_stores(node)?;
 
-    let open = |()| open_store(&node.config, env.seed, |name| node.variable(name));
+    let open =
+        |()| open_checked(&node.config, || open_store(&node.config, env.seed, |name| node.variable(name)));
     prepare(&node.config, if_absent).and_then(open).context("open the node's chunk store")
 }
 
@@ -44,8 +48,12 @@ pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) 
     config.server.chunk_store = absolute(place)?;
     ensure_responds(&config)?;
 
-    // Expiry deletes below `packs/`, which must therefore never be the node's own packs.
     let location = config.chunk_store()?;
+    if let Location::Directory(directory) = &location {
+        links::protect_store(directory)?;
+    }
+
+    // Expiry deletes below `packs/`, which must therefore never be the node's own packs.
     let is_shared = |own: &StoreLocation| match (&location, own) {
         (Location::Directory(backup), StoreLocation::Directory(own)) => own
             .canonicalize()
@@ -68,7 +76,7 @@ pub(crate) fn backup(node: &Place, env: &Env, place: &str, if_absent: IfAbsent) 
             "`{place}/packs` is the node's own chunk store or cold store; choose another backup location"
         )));
     }
-    let open = |()| open_backup(&config, env.seed, &|name| node.variable(name));
+    let open = |()| open_checked(&config, || open_backup(&config, env.seed, &|name| node.variable(name)));
     prepare(&config, if_absent).and_then(open).context("open the backup")
 }
 
