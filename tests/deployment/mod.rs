@@ -1,5 +1,7 @@
 //! The process and its limits, packages, systemd and containers.
 
+/// What the agent's service can read and write.
+mod agent_sandbox;
 /// The Compose file, with Docker Compose and Podman.
 mod compose;
 /// Booted machines, from the first package to a restore.

@@ -1,13 +1,16 @@
 //! `grapevine agent`: collects logs on this host and sends them, like Promtail. It is implemented in
 //! `grapevine-agent`.
 
-use std::ops::ControlFlow::{Break, Continue};
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use anyhow::Result;
 use clap::Args;
 use grapevine_agent::command::{self, End};
+use grapevine_agent::config::Setup;
+use grapevine_agent::flags::Flags;
 use grapevine_base::config::sections::server::{Log, LogFormat};
 
+use super::sandbox;
 use crate::cli::exit::Exit;
 use crate::cli::server::notify;
 
@@ -20,9 +23,26 @@ pub struct AgentArgs {
     pub words: Vec<String>,
 }
 
+/// The agent's configuration, unless the command has already ended.
+pub(crate) type Prepared = ControlFlow<End, (Setup, Flags)>;
+
 /// Runs the command.
 pub async fn run(args: AgentArgs) -> Result<Exit> {
-    match command::prepare(args.words)? {
+    run_prepared(command::prepare(args.words)?).await
+}
+
+/// Loads the configuration, and enters the service's sandbox. It must be called before any thread is started.
+pub(crate) fn prepare(args: &AgentArgs) -> Result<Prepared> {
+    let prepared = command::prepare(args.words.clone())?;
+    if let Continue((setup, flags)) = &prepared {
+        sandbox::enter(setup, flags)?;
+    }
+
+    Ok(prepared)
+}
+
+pub(crate) async fn run_prepared(prepared: Prepared) -> Result<Exit> {
+    match prepared {
         Break(End::Done) => Ok(Exit::Done),
         Break(End::Usage) => Ok(Exit::Usage),
         Continue((setup, flags)) => {

@@ -6,3 +6,4 @@ pub(super) mod join;
 pub(super) mod line_reader;
 pub mod pipeline;
 pub mod push;
+mod sandbox;

@@ -51,6 +51,14 @@ pub fn main() -> ExitCode {
     } else {
         None
     };
+    // Capabilities and mount namespaces belong to a thread, and only later threads inherit them.
+    let prepared = if let Invocation::Released(command) = &invocation
+        && let Command::Agent(args) = &**command
+    {
+        Some(Box::new(agent::prepare(args)))
+    } else {
+        None
+    };
     if invocation.is_maintenance() {
         links::isolate();
     }
@@ -76,7 +84,7 @@ pub fn main() -> ExitCode {
             return Exit::Failed.into();
         }
     };
-    let exit = runtime.block_on(run(invocation, config)).unwrap_or_else(|error| {
+    let exit = runtime.block_on(run(invocation, config, prepared)).unwrap_or_else(|error| {
         if output::reader_is_gone(&error) {
             return Exit::Done;
         }
@@ -88,8 +96,12 @@ pub fn main() -> ExitCode {
     exit.into()
 }
 
-/// Runs a command. `config` is the configuration of `serve`, if it has been loaded.
-async fn run(invocation: Invocation, config: Option<anyhow::Result<Config>>) -> anyhow::Result<Exit> {
+/// Runs a command. `config` and `prepared` are the configurations of `serve` and `agent`, if they have been loaded.
+async fn run(
+    invocation: Invocation,
+    config: Option<anyhow::Result<Config>>,
+    prepared: Option<Box<anyhow::Result<agent::Prepared>>>,
+) -> anyhow::Result<Exit> {
     let command = match invocation {
         Invocation::Released(command) => *command,
         Invocation::Added(command) => return command.run().await,
@@ -102,7 +114,10 @@ async fn run(invocation: Invocation, config: Option<anyhow::Result<Config>>) -> 
         }
         Command::Cluster(args) => cluster::run(args).await,
         Command::Site(args) => Box::pin(site::run(args)).await,
-        Command::Agent(args) => agent::run(args).await,
+        Command::Agent(args) => match prepared {
+            Some(prepared) => Box::pin(agent::run_prepared((*prepared)?)).await,
+            None => agent::run(args).await,
+        },
         Command::Ring(args) => ring::run(args).await,
         Command::Doctor(args) => doctor::run(args).await,
         Command::Clock(args) => clock::run(args).await,
