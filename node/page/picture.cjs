@@ -35,13 +35,8 @@ async function captureSearch(browser, site) {
   const page = await openPage(browser, 1440, 640);
   await page.clock.setFixedTime(SEARCH_TIME);
 
-  // Repeated visits warm the caches, so that the displayed query time is typical.
-  for (let visit = 0; visit < 3; visit++) {
-    await page.goto("about:blank");
-    await page.goto(`${site.url}#q=client_ip:203.0.113.0/24&t=1h`);
-    await page.locator("aside h2", { hasText: "Fields" }).waitFor();
-  }
-
+  await page.goto(`${site.url}#q=client_ip:203.0.113.0/24&t=1h`);
+  await page.locator("aside h2", { hasText: "Fields" }).waitFor();
   await page.locator("aside h2", { hasText: "host" }).waitFor();
   await page.locator(".lines p", { hasText: "Failed password" }).first().click();
   await page.locator(".details dt", { hasText: "outcome" }).waitFor();

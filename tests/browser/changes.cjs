@@ -45,6 +45,8 @@ void run({}, async ({ page, site }) => {
   await page.getByRole("row", { name: new RegExp(`^new 900 0 ${new Date(START).toISOString().slice(11, 19)} .*"base/0"`) }).waitFor();
 
   step("an hourly job is set aside, with a note");
+  assert.equal(await page.locator(".ordinary").isVisible(), false);
+  await page.getByText(/^Recurring or rare: \d+ change/).click();
   await page.locator(".ordinary").getByRole("row", { name: /^new 40 0 .* archived file <_> batch · also at/ }).waitFor();
   await accessible(page, "changes");
   await page.setViewportSize(PHONE.viewport);

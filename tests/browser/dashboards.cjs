@@ -67,7 +67,7 @@ async function overview(page, site) {
   assert.equal(new Set(colors).size, 12);
   const dbColor = (within) => button(within, "service db").locator("i").getAttribute("style");
   assert.equal(await dbColor(panel(page, "Errors by service")), await dbColor(chart));
-  await row(chart, /^service job9 0 0 [1-9]/);
+  await row(chart, /^service job9 13 [1-9]/);
   await accessible(page, "dashboard overview");
 
   step("the filter and the time range apply to all panels, and survive a reload");
@@ -227,7 +227,7 @@ async function problems(page, site) {
   for (const type of types) await shows(panel(page, type), "incomplete");
   await becomes(() => page.getByText("Partial result").allInnerTexts(), ["Partial result: node n2 is unreachable Retry"]);
   await panel(page, "broken").getByRole("alert").waitFor();
-  assert.deepEqual(await page.locator(".dashboard-heading button, .dashboards > nav button").allInnerTexts(), ["Export"]);
+  assert.deepEqual(await page.locator(".dashboard-heading button, .dashboards > nav button").allInnerTexts(), ["Download CSV", "Export"]);
   await accessible(page, "dashboard on a phone");
   await page.unroute(/v1\/query/);
   await page.unroute("**/hosts");
@@ -242,7 +242,7 @@ async function longRanges(page, site) {
   await push(site, [[{ app: "old", host: "retired" }, [100, 50, 50.001].map((days) => [Date.now() - days * DAY, "level=error ancient"])]]);
   await listSilentHosts(page, { retired: 50 * DAY });
   await page.goto(`${site.url}#view=dashboards&range=all`);
-  await row(panel(page, "Errors by service"), /^service old 0 0 [12]$/);
+  await row(panel(page, "Errors by service"), /^service old 3 [12]$/);
   await panel(page, "Latest errors").getByText("ancient").nth(2).waitFor();
   await row(panel(page, "Silent hosts"), "retired 50 days ago");
   await panel(page, "Silent hosts").getByRole("link", { name: "retired" }).click();

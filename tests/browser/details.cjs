@@ -45,7 +45,7 @@ async function content(page, site) {
   await press(page, "Copy exception_stacktrace");
   assert.equal(await clipboard(page), STACK);
   await accessible(page, "details");
-  await press(page, "Show http.status as a column");
+  await press(page, "Show http_status as a column");
   await page.locator(".lines b.field", { hasText: "200" }).waitFor();
 
   step("the keyboard moves, closes and opens the panel");
@@ -61,7 +61,7 @@ async function content(page, site) {
 async function fieldActions(page, site) {
   step("nested, large, array, empty, shadowed and multi-line values can be filtered by and excluded");
   await inspect(page, site);
-  for (const name of ["http.status", "order", "tags", "note", "host", "exception_stacktrace"]) {
+  for (const name of ["http_status", "order", "tags", "note", "host", "exception_stacktrace"]) {
     for (const [action, left] of [["Filter by", "payment failed"], ["Exclude", "payment done"]]) {
       await panel(page).getByRole("button", { name: `${action} this ${name}` }).first().click();
       await lists(page, left);
@@ -71,7 +71,7 @@ async function fieldActions(page, site) {
     }
   }
   step("all lines with a value include other services and formats");
-  await press(page, "Show all lines with this http.status");
+  await press(page, "Show all lines with this http_status");
   await lists(page, "payment failed", "proxied");
 }
 
@@ -106,11 +106,10 @@ async function liveTail(page, site) {
 }
 
 async function phone(page, site) {
-  step("a phone shows the details and the generated LogQL");
+  step("a phone shows the details, and copies the LogQL");
   await inspect(page, site);
   await accessible(page, "details on a phone");
   await press(page, "Close details");
-  await page.getByRole("button", { name: `{app="shop"}` }).click();
   await page.getByRole("button", { name: "Copy LogQL" }).click();
   await shows(page, "Copied");
   assert.equal(await clipboard(page), `{app="shop"} | __search__=""`);

@@ -80,7 +80,7 @@ async function timeRange(page, site) {
     await button(page, tab).click();
     await button(page, "Earlier").click();
     await counts(page, 7);
-    await page.locator(".times .scale").waitFor();
+    await page.locator(tab === "Chart" ? ".chart" : ".times .scale").waitFor();
     await button(page, "Later").click();
     await counts(page, 60);
   }

@@ -84,8 +84,9 @@ async function list(page, site) {
 async function silentHost(page, site) {
   step("the overview has the same silent host");
   await tab(page, "Dashboards").click();
-  const panel = page.getByRole("region", { name: "Silent hosts" });
-  assert.match((await downloadedLines(button(panel, "Download CSV"))).slice(1).join("\n"), /^"batch-1","\d{4}-.*",[\d.]+,$/);
+  await page.getByRole("region", { name: "Silent hosts" }).getByText("batch-1").waitFor();
+  await button(page, "Download CSV").click();
+  assert.match((await downloadedLines(button(page, "Silent hosts"))).slice(1).join("\n"), /^"batch-1","\d{4}-.*",[\d.]+,$/);
 
   step("its alert needs no rule, and can be silenced");
   await becomes(async () =>

@@ -81,7 +81,7 @@ async function hangingSite(page, hub) {
   await shows(page, `${LINES_PER_SITE} lines`);
   await page.getByLabel("Search logs").fill("paid site:mi");
   await page.getByRole("option", { name: "mill" }).click();
-  await shows(page, '{site="mill"} | __search__="paid"');
+  await page.getByTitle('{site="mill"} | __search__="paid"').waitFor();
 }
 
 async function accessControl(_, hub) {

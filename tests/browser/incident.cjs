@@ -70,9 +70,8 @@ async function reading(page, site) {
   await page.reload();
   await becomes(() => messages(page), ["three", "two", "one"]);
 
-  step("a sampled number of values is marked, and a column sorts more than the first page");
+  step("a column sorts more than the first page");
   await open(page, site, "is=app:shop&columns=duration_ms");
-  await shows(page.locator("aside li", { hasText: "user_id" }), /^\d+\+ values$/);
   await button(page.locator(".columns"), "duration_ms").click();
   await becomes(async () => (await page.locator(".lines .field").allTextContents()).slice(0, 5).map(Number), [900, 900, 900, 299, 298]);
   await screenshot(page, "sorted lines");

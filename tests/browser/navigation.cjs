@@ -15,7 +15,7 @@ async function visitAll(page) {
   page.on("response", record);
   await page.reload({ waitUntil: "networkidle" });
   assert.deepEqual(failures, []);
-  for (const name of ["Dashboards", "Alerts", "Hosts", "Cluster", "Docs", "Search"]) {
+  for (const name of ["Dashboards", "Alerts", "Hosts", "Docs", "Search"]) {
     await tab(page, name).click();
     await tab(page, name).and(page.locator("[aria-current]")).waitFor();
     await page.locator("main h1").first().waitFor();
@@ -73,7 +73,6 @@ async function allTime(page, site) {
   await page.goto(`${site.url}#q=ancient&t=all`);
   await shows(page, "ancient 1");
   await shows(page, /^2 lines$/);
-  await shows(page, "complete");
   await button(page, "p1").waitFor();
   await shows(page, "No older lines");
   await page.goto(`${site.url}#q=ancient&t=1y`);
@@ -88,6 +87,12 @@ async function navigation(page, site) {
   await page.goto(`${site.url}#q=heartbeat&t=1h`);
   await visitAll(page);
   await shows(page, "70 lines");
+
+  step("a single node has no tab for the cluster, and Hosts links to its status");
+  assert.equal(await tab(page, "Cluster").count(), 0);
+  await tab(page, "Hosts").click();
+  await page.getByRole("link", { name: "Status of this node" }).click();
+  await shows(page, "Single node");
 }
 
 async function manual(page, site) {

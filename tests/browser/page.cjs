@@ -1,11 +1,10 @@
 // Uses the page as a person would, in a real browser, on a node of its own: `node page.cjs GRAPEVINE DIRECTORY`.
 const assert = require("node:assert/strict");
 const { execFile } = require("node:child_process");
-const { readFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { promisify } = require("node:util");
-const { startNode, startCluster, openSite, push, PATIENCE_MS } = require("./site.cjs");
-const { binary, dir, run, step, text, shows, search, downloadedLines, accessible, usersSetting, submitLogin, PASSWORD, PHONE } = require("./steps.cjs");
+const { startNode, startCluster, openSite, push, FOREIGN_NAME, PATIENCE_MS } = require("./site.cjs");
+const { binary, dir, run, step, text, shows, search, copied, downloadedText, downloadedLines, accessible, usersSetting, submitLogin, PASSWORD, PHONE } = require("./steps.cjs");
 
 const SETTINGS = ["limits.max_line_size=8MB"];
 const HOSTILE = "<img src=x onerror=\"document.title='run'\"> \u001b[31mred\u001b[0m javascript:alert(1) needle";
@@ -106,6 +105,8 @@ async function narrow(page, site) {
   await shows(page, "service is sshd");
   await shows(page, "200 lines");
   await page.getByRole("button", { name: "Remove filter service" }).click();
+  await page.locator("aside").getByRole("button", { name: "shop", exact: true }).waitFor();
+  await page.locator("aside").getByRole("button", { name: "user", exact: true }).waitFor();
   await page.locator("aside li", { hasText: "sshd" }).hover();
   await page.locator("aside").getByRole("button", { name: "not sshd" }).click();
   await shows(page, "service is not sshd");
@@ -142,13 +143,11 @@ async function byMouse(page, site) {
   const rows = page.locator(".lines li[data-at] > p");
   await rows.nth(1).waitFor();
   const [first, second] = [await rows.nth(0).boundingBox(), await rows.nth(1).boundingBox()];
-  await page.evaluate(() => addEventListener("copy", (event) => (globalThis.copied = event.clipboardData.getData("text/plain"))));
   await page.mouse.move(first.x + 2, first.y + 8);
   await page.mouse.down();
   await page.mouse.move(second.x + 60, second.y + 8, { steps: 5 });
   await page.mouse.up();
-  await page.keyboard.press("Control+c");
-  assert.equal(await page.evaluate(() => globalThis.copied), `=1+1\n${HOSTILE}`);
+  assert.equal(await copied(page), `=1+1\n${HOSTILE}`);
   const bars = await page.locator(".times svg").boundingBox();
   await page.mouse.move(bars.x + bars.width * 0.3, bars.y + 20);
   await page.mouse.down();
@@ -210,8 +209,7 @@ async function saveAll(page, site) {
   await page.goto(`${site.url}#is=app:odd&t=1h`);
   await shows(page, "2 lines");
   await page.getByRole("button", { name: "Download" }).click();
-  const [file] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: /^CSV/ }).click()]);
-  const content = readFileSync(await file.path(), "utf8");
+  const content = await downloadedText(page.getByRole("button", { name: /^CSV/ }));
   assert.ok(content.includes("\"'=1+1\"\r\n") && content.split("\r\n").length === 4, content);
   await page.getByRole("button", { name: "Save this search" }).click();
   await page.keyboard.type("Odd ones");
@@ -327,9 +325,8 @@ async function foreignName(browser, site) {
   step("a page under a name that is not the node's reads nothing");
   const page = await browser.newPage();
   page.setDefaultTimeout(PATIENCE_MS);
-  // The browser is told that this name is here: nobody is asked for it.
-  await page.goto(site.url.replace("127.0.0.1", "stranger.invalid"));
-  await shows(page, "unknown host name `stranger.invalid`");
+  await page.goto(site.url.replace("127.0.0.1", FOREIGN_NAME));
+  await shows(page, `unknown host name \`${FOREIGN_NAME}\``);
   assert.equal(await page.locator(".lines li").count(), 0);
   await page.close();
 }
@@ -346,7 +343,7 @@ async function phone(browser, site) {
   await page.close();
 }
 
-run({ settings: SETTINGS, browserFlags: ["--host-resolver-rules=MAP stranger.invalid 127.0.0.1"] }, async ({ page, site, browser }) => {
+run({ settings: SETTINGS }, async ({ page, site, browser }) => {
   await freshNode(page, site);
   await fill(site);
   for (const part of [readLines, hostileLines, narrow, around, byMouse, waysOut, manualLinks, otherWays, saveAll, follow]) await part(page, site);

@@ -1,7 +1,7 @@
 // Tests the rows of the results list: summaries, highlights, the original lines, links and similar lines.
 const assert = require("node:assert/strict");
 const { push } = require("./site.cjs");
-const { run, step, becomes, downloadedLines, accessible, PHONE } = require("./steps.cjs");
+const { run, step, becomes, copied, downloadedLines, accessible, PHONE } = require("./steps.cjs");
 
 const packet = (client) => `Dec  9 14:00:00 gate kernel: [UFW BLOCK] IN=eth0 OUT= MAC=52:54:00:ab SRC=${client} DST=198.51.100.1 TTL=243 PROTO=TCP SPT=50211 DPT=22`;
 const blocked = (client) => `blocked ${client} → port 22  TCP to 198.51.100.1 on eth0, UFW BLOCK`;
@@ -42,14 +42,9 @@ async function summaries(page, site) {
 async function originals(page, site) {
   step("a copy, a download and the key w give the original");
   await open(page, site, "is=app:web");
-  const copied = await page.locator(".lines p").evaluate((row) => {
-    const clipboardData = new DataTransfer();
-    getSelection().selectAllChildren(row);
-    row.dispatchEvent(new ClipboardEvent("copy", { clipboardData, bubbles: true }));
-    getSelection().empty();
-    return clipboardData.getData("text/plain");
-  });
-  assert.equal(copied, REQUEST);
+  await page.locator(".lines p").evaluate((row) => getSelection().selectAllChildren(row));
+  assert.equal(await copied(page), REQUEST);
+  await page.evaluate(() => getSelection().empty());
 
   await page.locator(".scroll").press("w");
   await has(page, "p", [REQUEST]);

@@ -6,14 +6,18 @@ const { existsSync, readFileSync } = require("node:fs");
 const http = require("node:http");
 const { join } = require("node:path");
 const { pipeline } = require("node:stream");
-const { chromium } = require("playwright-core");
+const { chromium, firefox } = require("playwright-core");
 
 // The timeout is long enough for an overloaded machine.
 const PATIENCE_MS = Number(process.env.PATIENCE_MS ?? 120_000);
 // A directory to serve the UI from, to try a change without rebuilding the node. The manual then comes from the checkout.
 const { PAGE } = process.env;
+// The path of a Firefox to use instead of Chromium.
+const { FIREFOX } = process.env;
+// A name that the browser resolves to this host without a DNS query.
+const FOREIGN_NAME = "stranger.invalid";
 const QUIET = ["--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-sync", "--disable-background-networking",
-  "--disable-component-update", "--disable-dev-shm-usage"];
+  "--disable-component-update", "--disable-dev-shm-usage", `--host-resolver-rules=MAP ${FOREIGN_NAME} 127.0.0.1`];
 
 /** Starts `grapevine serve` on a free port. */
 function startNode(binary, dir, settings = [], flags = []) {
@@ -118,8 +122,15 @@ async function push(site, streams, headers = {}) {
   if (!answer.ok) throw new Error(`a push was refused: ${answer.status} ${await answer.text()}`);
 }
 
-function openBrowser(more = []) {
+/** Starts Chromium with further flags, or the Firefox that `FIREFOX` names. The channel `moz-firefox` uses WebDriver BiDi, so it
+ * needs no patched build. */
+function openBrowser(more = [], downloadsPath = undefined) {
+  if (FIREFOX) {
+    const firefoxUserPrefs = { "network.dns.localDomains": FOREIGN_NAME };
+    return firefox.launch({ channel: "moz-firefox", executablePath: FIREFOX, firefoxUserPrefs, downloadsPath, timeout: PATIENCE_MS });
+  }
+
   return chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: [...QUIET, ...more], timeout: PATIENCE_MS });
 }
 
-module.exports = { startNode, startCluster, openSite, push, openBrowser, PATIENCE_MS };
+module.exports = { startNode, startCluster, openSite, push, openBrowser, FIREFOX, FOREIGN_NAME, PATIENCE_MS };

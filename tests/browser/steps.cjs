@@ -2,17 +2,18 @@
 // If SCREENSHOTS names a directory, it receives a picture of each checked state in both themes, and of a failure.
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
-const { readFileSync, writeFileSync } = require("node:fs");
+const { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { isDeepStrictEqual } = require("node:util");
-const { startNode, openSite, openBrowser, PATIENCE_MS } = require("./site.cjs");
+const { startNode, openSite, openBrowser, FIREFOX, PATIENCE_MS } = require("./site.cjs");
 
 const AXE = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
 const DESKTOP = { viewport: { width: 1440, height: 900 } };
 const PHONE = { viewport: { width: 390, height: 844 }, hasTouch: true };
 const PASSWORD = "a long password";
 const [binary, dir] = process.argv.slice(2);
+const downloads = () => join(dir, "downloads");
 
 const step = (title) => console.log(`${(performance.now() / 1000).toFixed(1)} s: ${title}`);
 const text = (page, selector) => page.locator(selector).first().innerText();
@@ -35,11 +36,31 @@ async function search(page, words) {
   await page.keyboard.press("Enter");
 }
 
-/** Clicks a button, and returns the lines of the file that it downloads. */
-async function downloadedLines(button) {
-  const [file] = await Promise.all([button.page().waitForEvent("download"), button.click()]);
-  return readFileSync(await file.path(), "utf8").trim().split(/\r?\n/);
+/** Presses Ctrl+C, and returns the text that the page puts on the clipboard. */
+async function copied(page) {
+  await page.evaluate(() => addEventListener("copy", (event) => (globalThis.copied = event.clipboardData.getData("text/plain"))));
+  await page.keyboard.press("Control+c");
+  return page.evaluate(() => globalThis.copied);
 }
+
+/** Clicks a button, and returns the text of the file that it downloads. */
+async function downloadedText(button) {
+  if (!FIREFOX) {
+    const [file] = await Promise.all([button.page().waitForEvent("download"), button.click()]);
+    return readFileSync(await file.path(), "utf8");
+  }
+
+  // Playwright does not report Firefox's download of a blob. The file is empty until it is complete.
+  mkdirSync(downloads(), { recursive: true });
+  const known = readdirSync(downloads());
+  const added = () => readdirSync(downloads()).filter((name) => !known.includes(name) && !name.endsWith(".part"))
+    .map((name) => join(downloads(), name)).filter((path) => statSync(path, { throwIfNoEntry: false })?.size > 0);
+  await button.click();
+  await becomes(() => added().length, 1);
+  return readFileSync(added()[0], "utf8");
+}
+
+const downloadedLines = async (button) => (await downloadedText(button)).trim().split(/\r?\n/);
 
 async function screenshot(page, name) {
   const { SCREENSHOTS } = process.env;
@@ -80,13 +101,14 @@ async function submitLogin(page, name, password = PASSWORD) {
 
 /** Starts a node and a browser, and calls `test({ page, site, browser, newPage })`. `newPage(options, site)` opens a page in a new
  * browser profile. An uncaught exception, a policy violation or a request outside the site fails the test. */
-async function run({ settings = [], flags = [], browserFlags = [] }, test) {
+async function run({ settings = [], flags = [] }, test) {
   const errors = [];
   let site, browser;
   async function newPage(options = DESKTOP, { url } = site) {
     const page = await browser.newPage(options);
     page.setDefaultTimeout(PATIENCE_MS);
-    page.on("pageerror", (error) => errors.push(String(error.stack)));
+    // Firefox reports a WebSocket that fails or is closed as if it were an exception.
+    page.on("pageerror", (error) => /connection to (the server at )?ws:/.test(error.stack) || errors.push(String(error.stack)));
     page.on("console", (message) => /Content Security Policy/.test(message.text()) && errors.push(message.text()));
     page.on("request", (request) => {
       const target = request.url().replace(/\/\/[^/]*@/, "//");
@@ -96,7 +118,7 @@ async function run({ settings = [], flags = [], browserFlags = [] }, test) {
   }
   try {
     site = await openSite(await startNode(binary, dir, settings, flags));
-    browser = await openBrowser(browserFlags);
+    browser = await openBrowser([], downloads());
     await test({ page: await newPage(), site, browser, newPage });
     assert.deepEqual(errors, []);
   } catch (error) {
@@ -111,4 +133,4 @@ async function run({ settings = [], flags = [], browserFlags = [] }, test) {
   }
 }
 
-module.exports = { binary, dir, run, step, text, shows, becomes, search, downloadedLines, screenshot, accessible, usersSetting, submitLogin, DESKTOP, PHONE, PASSWORD };
+module.exports = { binary, dir, run, step, text, shows, becomes, search, copied, downloadedText, downloadedLines, screenshot, accessible, usersSetting, submitLogin, DESKTOP, PHONE, PASSWORD };

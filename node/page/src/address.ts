@@ -3,6 +3,7 @@
 import { tenant } from "./api";
 import { groupNames } from "./charts/measure";
 import { fromTerms } from "./filters";
+import type { FoldMode } from "./folding";
 import { identity, siteOf, type Line } from "./line";
 import { termOf, type Kept, type Source } from "./query";
 import { fromLogQL } from "./from-logql";
@@ -44,6 +45,7 @@ export interface Search {
   readonly columns: readonly Column[];
   /** Whether long lines are wrapped. */
   readonly whole: boolean;
+  readonly fold: FoldMode;
   readonly isOldestFirst: boolean;
   /** The column that the lines are sorted by instead of their time. */
   readonly sort: Sort | undefined;
@@ -59,7 +61,7 @@ export interface Search {
   readonly params: Readonly<Record<string, string>>;
 }
 
-const RESERVED = new Set("q is not or term t from to view columns whole first context_first sort_by live around scope with by page heading zone tenant".split(" "));
+const RESERVED = new Set("q is not or term t from to view columns whole fold first context_first sort_by live around scope with by page heading zone tenant".split(" "));
 const DEFAULT_RANGE = "1h";
 export const COLUMN_WIDTH = 16;
 const isName = (name: string): boolean => /^[a-zA-Z_]\w*$/.test(name);
@@ -67,7 +69,7 @@ const isName = (name: string): boolean => /^[a-zA-Z_]\w*$/.test(name);
 /** The default search. */
 export function blank(): Search {
   const range = last(DEFAULT_RANGE);
-  return { text: "", kept: [], range, view: "lines", columns: [], whole: false, isOldestFirst: false, sort: undefined, live: false, around: undefined, by: "", page: "", heading: "", params: {} };
+  return { text: "", kept: [], range, view: "lines", columns: [], whole: false, fold: "repeats", isOldestFirst: false, sort: undefined, live: false, around: undefined, by: "", page: "", heading: "", params: {} };
 }
 
 /** The context of a line. On a hub, it starts with the line's own site. */
@@ -126,6 +128,7 @@ export function write(search: Search, isSaved = false): string {
   add("view", search.view !== "lines" && search.view);
   add("columns", search.columns.map(({ name, width }) => `${name}~${width}`).join(","));
   add("whole", search.whole && "1");
+  add("fold", search.fold !== "repeats" && search.fold);
   add("first", search.isOldestFirst && "oldest");
   add("sort_by", search.sort && `${search.sort.isDescending ? "-" : ""}${search.sort.name}`);
   add("live", search.live && "1");
@@ -169,6 +172,7 @@ export function read(hash: string, isFresh: boolean): Search {
     view: VIEWS.find((view) => view === get("view")) ?? "lines",
     columns: readColumns(get("columns")),
     whole: get("whole") === "1",
+    fold: (["similar", "off"] as const).find((one) => one === get("fold")) ?? "repeats",
     isOldestFirst: get("first") === "oldest",
     sort: sortName ? { name: sortName, isDescending: Boolean(minus) } : undefined,
     live: get("live") === "1",

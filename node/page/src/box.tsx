@@ -82,7 +82,7 @@ export class Box extends Component<Props, State> {
     this.setState({ text, isTyping: true });
     clearTimeout(this.pause);
     this.pause = window.setTimeout(this.paused, PAUSE_MS);
-    const found = await offers(text.slice(0, this.input?.selectionStart ?? text.length), this.props.facets);
+    const found = await offers(text.slice(0, this.input?.selectionStart ?? text.length), this.props);
     if (turn === this.asking) this.setState({ offers: found, chosen: -1 });
   };
 
@@ -131,8 +131,9 @@ export class Box extends Component<Props, State> {
     const { chosen } = this.state;
     const step = event.key === "ArrowDown" ? 1 : event.key === "ArrowUp" ? -1 : 0;
     const offer = items[chosen];
+    const completion = items.find(({ insert }) => insert);
     if (step && items.length) this.setState({ chosen: (chosen + step + items.length + 1) % (items.length + 1) === items.length ? -1 : Math.max(-1, chosen + step) });
-    else if (event.key === "Tab" && !event.shiftKey && items.length && isLogQL(this.text)) this.take(offer ?? (items[0] as Offer));
+    else if (event.key === "Tab" && !event.shiftKey && completion) this.take(offer ?? completion);
     else if (event.key === "Enter") offer ? this.take(offer) : this.submit();
     else if (event.key === "Escape") {
       if (items.length) this.setState({ offers: QUIET });
@@ -179,7 +180,7 @@ export class Box extends Component<Props, State> {
           <ul id="fits" role="listbox" aria-label="Suggestions">
             {offers.items.map((offer, at) => (
               <li key={offer.text} id={`fit-${at}`} role="option" aria-selected={at === chosen} onPointerDown={(event) => event.preventDefault()} onClick={() => this.take(offer)}>
-                <span>{offer.text}</span><small>{offer.says}</small>{at === 0 && !offer.keep && <small>Tab</small>}
+                <span>{offer.text}</span><small>{offer.says}</small>{offer === offers.items.find(({ insert }) => insert) && <small>Tab</small>}
               </li>
             ))}
           </ul>

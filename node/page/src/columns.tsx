@@ -2,6 +2,7 @@
 
 import type { JSX } from "preact";
 import type { Column } from "./address";
+import { shownName } from "./field-names";
 import type { Sort } from "./sorting";
 
 interface Props {
@@ -52,9 +53,9 @@ export function Columns({ columns, before, grid, sort, setSort, change }: Props)
       {columns.map(({ name, width }, at) => (
         <li key={name}>
           <button type="button" class="value" title={`${setSort ? "Click to sort. " : ""}Arrow keys move this column; hold Shift to resize it`}
-            onClick={() => cycle(name)} onKeyDown={(event) => key(event, at, width)}>{name}{sort?.name === name && (sort.isDescending ? " ↓" : " ↑")}</button>
-          <span class="tools">{at > 0 && <button type="button" onClick={() => moved(at, -1)}>←<span class="unseen"> move {name} left</span></button>}
-          <button type="button" onClick={() => change(columns.filter((_, place) => place !== at))}>×<span class="unseen"> remove {name}</span></button></span>
+            onClick={() => cycle(name)} onKeyDown={(event) => key(event, at, width)}>{shownName(name)}{sort?.name === name && (sort.isDescending ? " ↓" : " ↑")}</button>
+          <span class="tools">{at > 0 && <button type="button" onClick={() => moved(at, -1)}>←<span class="unseen"> move {shownName(name)} left</span></button>}
+          <button type="button" onClick={() => change(columns.filter((_, place) => place !== at))}>×<span class="unseen"> remove {shownName(name)}</span></button></span>
           <span class="edge" aria-hidden="true" onPointerDown={(event) => drag(event, at, width)} />
         </li>
       ))}

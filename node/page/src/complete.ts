@@ -1,9 +1,13 @@
-// Autocompletion: LogQL labels, values, stages and functions, and labels whose value matches a search term.
+// Autocompletion: the names of labels and fields, values, stages and functions, and labels whose value matches a search term.
 
-import { ask, hub } from "./api";
+import { ask, hub, tenant } from "./api";
 import type { Facet } from "./counts";
+import { recentBounds } from "./charts/long-ranges";
+import { detectFields } from "./extraction";
+import { COMMON_NAMES, labelName, spoken } from "./field-names";
 import { many } from "./number";
-import { isLogQL, LEVEL, ofSite, phrase, SERVICE, SITE, type Kept } from "./query";
+import { isLogQL, LEVEL, logql, ofSite, phrase, SITE, type Kept } from "./query";
+import type { Range } from "./when";
 
 export interface Offer {
   readonly text: string;
@@ -32,9 +36,6 @@ export const FUNCTIONS: readonly (readonly [string, string])[] = [
   ["count", "number of series"], ["sum_over_time", "sum of an unwrapped field"], ["avg_over_time", "average of an unwrapped field"], ["max_over_time", "maximum of an unwrapped field"], ["min_over_time", "minimum of an unwrapped field"],
   ["quantile_over_time", "quantile of an unwrapped field"], ["absent_over_time", "1 if there are no lines"], ["sort_desc", "sort in descending order"],
 ];
-
-/** Names as people read them. */
-export const spoken = (name: string): string => (name === SERVICE ? "service" : name === LEVEL ? "level" : name);
 
 const OFFERS_MAX = 9;
 const NONE: Offers = { from: 0, items: [] };
@@ -66,6 +67,40 @@ function valuesOf(name: string): Promise<string[]> {
   return known;
 }
 
+/** What a search applies to besides its text. */
+export interface Scope {
+  readonly kept: readonly Kept[];
+  readonly range: Range;
+  readonly facets: readonly Facet[];
+}
+
+/** The number of lines in which the names of fields are detected. */
+const SAMPLE_LINES = 500;
+const fields = new Map<string, Promise<readonly string[]>>();
+
+/** The fields of the newest lines. They do not depend on the typed text, which is unfinished. */
+function fieldNames({ kept, range }: Scope): Promise<readonly string[]> {
+  // A hub would fetch lines from all its sites.
+  if (hub.hasSites) return Promise.resolve(COMMON_NAMES);
+
+  const query = logql("", kept);
+  const key = `${tenant.name} ${query} ${range.words || `${range.from} ${range.to}`}`;
+  let known = fields.get(key);
+  if (!known) {
+    known = detectFields(query, recentBounds(range), SAMPLE_LINES).then((found) => found.map(({ label }) => label), () => []);
+    fields.set(key, known);
+    setTimeout(() => fields.delete(key), 60_000);
+  }
+  return known;
+}
+
+/** The names of labels and fields, each with its kind. */
+async function allNames(scope: Scope): Promise<(readonly [string, string])[]> {
+  const [labels, detected] = await Promise.all([labelNames(), fieldNames(scope)]);
+  const others = [LEVEL, ...detected.toSorted()].filter((name) => !labels.includes(name));
+  return [...labels.map((name) => [name, "label"] as const), ...[...new Set(others)].map((name) => [name, "field"] as const)];
+}
+
 /** Those that begin with a text, then those that hold it. */
 function fitting(all: readonly (readonly [string, string])[], begun: string): (readonly [string, string])[] {
   const low = begun.toLowerCase();
@@ -75,8 +110,8 @@ function fitting(all: readonly (readonly [string, string])[], begun: string): (r
 }
 
 /** What fits behind `text`, which ends at the caret. */
-export async function offers(text: string, facets: readonly Facet[]): Promise<Offers> {
-  if (!isLogQL(text)) return (await ofField(text)) ?? ofWord(text, facets);
+export async function offers(text: string, scope: Scope): Promise<Offers> {
+  if (!isLogQL(text)) return (await ofField(text)) ?? ofTerm(text, scope);
   const bare = text.replace(/"(?:[^"\\]|\\.)*"|`[^`]*`/g, (quoted) => "_".repeat(quoted.length));
   const value = /([a-zA-Z_]\w*)\s*(?:=~|!~|!=|=)\s*"([^"]*)$/.exec(text);
   if (value && bare.lastIndexOf("{") > bare.lastIndexOf("}")) {
@@ -92,7 +127,11 @@ export async function offers(text: string, facets: readonly Facet[]): Promise<Of
   if (/[{,]$/.test(before) && bare.lastIndexOf("{") > bare.lastIndexOf("}")) {
     return make(fitting((await labelNames()).map((name) => [name, ""] as const), word), "=\"");
   }
-  if (before.endsWith("|")) return make(fitting(STAGES, word), " ");
+  if (/\b(by|without)\s*\([\w\s,]*$|\bunwrap$/.test(before)) return make(fitting(await allNames(scope), word), "");
+  if (before.endsWith("|")) {
+    const stages = make(fitting(STAGES, word), " ");
+    return stages.items.length ? stages : make(fitting(await allNames(scope), word), "");
+  }
   if (word && /(^|[(,])$/.test(before)) return make(fitting(FUNCTIONS, word), "(");
   return NONE;
 }
@@ -113,6 +152,23 @@ async function ofField(text: string): Promise<Offers | undefined> {
   }
   const items = found.map(([one]): Offer => ({ text: one, says: "", insert: `${/^[\w.-]+$/.test(one) ? one : phrase(one)} ` }));
   return { from: text.length - begun.length, items };
+}
+
+/** The labels whose value contains the last word, and the names that it starts. */
+async function ofTerm(text: string, scope: Scope): Promise<Offers> {
+  const values = ofWord(text, scope.facets);
+  const [, signs = "", begun = ""] = /(?:^|\s)([-(]*)([a-zA-Z_@][\w.@-]+)$/.exec(text) ?? [];
+  const isInPhrase = text.split('"').length % 2 === 0;
+  if (!begun || isInPhrase) return values;
+
+  // A search finds a field by its short name, also if a label has the same one.
+  const names = new Map((await allNames(scope)).map(([name, kind]) => [spoken(name), kind]));
+  const start = `_${labelName(begun).toLowerCase()}`;
+  const candidates = [...names].filter(([name]) => !name.endsWith("_extracted") && `_${name.toLowerCase()}`.includes(start));
+  const items = fitting(candidates.map(([name, kind]) => [`${name}:`, kind]), labelName(begun))
+    .map(([name, says]): Offer => ({ text: name, says, insert: signs + name }));
+
+  return { from: text.length - signs.length - begun.length, items: [...values.items, ...items].slice(0, OFFERS_MAX) };
 }
 
 function ofWord(text: string, facets: readonly Facet[]): Offers {

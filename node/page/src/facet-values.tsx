@@ -2,8 +2,8 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { spoken } from "./complete";
 import type { Facet, Valued } from "./counts";
+import { shownName } from "./field-names";
 import { withoutValue } from "./filters";
 import { oneLine, tone } from "./line";
 import { grouped } from "./number";
@@ -78,10 +78,10 @@ export function FacetValues({ name, source, values, isTruncated, isPending, warn
 
   return (
     <section class="facet">
-      <h2>{spoken(name)}</h2>
+      <h2>{shownName(name)}</h2>
       {warning && <small class="warn">Partial result: {withCode(warning)}</small>}
       {limit > VALUES && <input class="input" type="search" value={sought} placeholder="Find a value"
-        aria-label={`Find a value of ${spoken(name)}`} onInput={(event) => setSought(event.currentTarget.value)} />}
+        aria-label={`Find a value of ${shownName(name)}`} onInput={(event) => setSought(event.currentTarget.value)} />}
       <ul>{listed.map(item)}</ul>
       {isTruncated && !more && <p>
         <small>Only the most frequent values are listed. Search for <code>{name}:value</code> to find another.</small>

@@ -36,7 +36,7 @@ export interface Note {
 const padded = (t: bigint): string => (t < 0n ? 0n : t).toString().padStart(19, "0");
 
 /** The characters that a line keeps in memory. */
-const sizeOf = ({ text, summary }: Line): number => text.length + (summary?.message ?? summary?.detail ?? "").length;
+const sizeOf = ({ text, summary }: Line): number => text.length + (summary?.message ?? summary?.detail ?? "").length + (summary?.text?.length ?? 0);
 
 /** The number of lines that fit the limits, counted from the newest or the oldest. One line always fits. */
 export function fitting(lines: readonly Line[], most: number, characters: number, isFromOldest = false): number {
@@ -64,7 +64,6 @@ export class Feed {
   /** Whether the whole range has been fetched. `isExhausted` means that there are no lines beyond it either. */
   isComplete = false;
   isExhausted = false;
-  tookMs = 0;
   /** Whether the lines become rows, which need summaries. */
   isDisplayed = true;
   /** The sites that have not yet responded to the request for more lines. */
@@ -86,7 +85,7 @@ export class Feed {
   private isHalted = false;
   private hasCursors = true;
   private characters = 0;
-  private readonly stopping = new AbortController();
+  private stopping = new AbortController();
 
   /** The range includes `from` and excludes `to`. Scrolling can continue beyond both ends. */
   constructor(readonly query: string, public from: number, readonly to: number, private readonly changed: () => void, readonly isForward = false) {
@@ -125,6 +124,16 @@ export class Feed {
     this.stopping.abort();
   }
 
+  /** Lets a stopped feed fetch lines again. */
+  resume(): void {
+    this.stopping = new AbortController();
+  }
+
+  /** The number of characters in memory. */
+  get size(): number {
+    return this.characters;
+  }
+
   /** Stops fetching until the user scrolls again. */
   halt(): void {
     this.isHalted = true;
@@ -132,6 +141,11 @@ export class Feed {
 
   get signal(): AbortSignal {
     return this.stopping.signal;
+  }
+
+  /** Whether only the user may ask for more lines. */
+  get isPaused(): boolean {
+    return this.isHalted || this.isStopped || this.problem !== undefined;
   }
 
   get isStopped(): boolean {
@@ -147,7 +161,7 @@ export class Feed {
     const before = this.lines.length;
     // A full page is a little shorter than its limit, which is no reason to query all sites again.
     const wanted = (): number => before + (hub.hasSites ? FIRST / 2 : before ? PAGE : FIRST);
-    const [began, now] = [performance.now(), Date.now()];
+    const now = Date.now();
     this.changed();
     try {
       while (this.lines.length < wanted() && !this.isHalted && !this.isExhausted && !(this.isComplete && !beyond)) {
@@ -161,7 +175,6 @@ export class Feed {
         this.problem = error instanceof Refused ? error : new Refused(0, String(error));
       }
     }
-    this.tookMs ||= performance.now() - began;
     this.isReading = false;
     this.changed();
   }

@@ -1,6 +1,6 @@
 // Edits and describes the filters of a search, and converts them from and to search terms.
 
-import { spoken } from "./complete";
+import { shownName } from "./field-names";
 import { oneLine } from "./line";
 import { isLogQL, LEVEL, logql, phrase, termOf, valuesOf, withTerms, type Kept } from "./query";
 
@@ -69,13 +69,13 @@ function shortened(value: string): string {
 /** A filter in words: its subject, such as "service is not ", and its value. */
 export function filterWords(filter: Kept): [string, string] {
   const not = filter.not ? "not " : "";
-  if (filter.source !== "term") return [`${spoken(filter.name)} is ${not}`, valuesOf(filter).map(shortened).join(" or ")];
+  if (filter.source !== "term") return [`${shownName(filter.name)} is ${not}`, valuesOf(filter).map(shortened).join(" or ")];
 
   const [, name, value = ""] = EQUALITY.exec(filter.value) ?? [];
   if (!name) return [not, oneLine(filter.value)];
 
   const text = value.replace(/^"|"$/g, "").replaceAll('\\"', '"');
-  return [`${name === PATTERN ? "pattern" : spoken(name)} is ${not}`, oneLine(text)];
+  return [`${name === PATTERN ? "pattern" : shownName(name)} is ${not}`, oneLine(text)];
 }
 
 export const describeFilter = (filter: Kept): string => filterWords(filter).join("");

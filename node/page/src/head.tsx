@@ -4,6 +4,8 @@ import type { JSX } from "preact";
 import type { Around, Search, View } from "./address";
 import { CreateAlertButton } from "./alerts/create";
 import { PinButton } from "./dashboards/pin";
+import { shownName } from "./field-names";
+import { FOLD_MODES, type FoldMode } from "./folding";
 import { many } from "./number";
 import { Download } from "./save";
 import { AROUND_MS, page, scopesOf } from "./page";
@@ -27,7 +29,6 @@ function Count({ search }: { search: Search }): JSX.Element {
     <>
       <h1><span role="status">{isCounted || isCounting ? `${isPartial || (isCounted && !counts.isDone) ? "At least " : ""}${many(counts.total, "line")}` : feed.isReading || !feed.lines.length ? "Searching…" : "Lines"}{isCounting && " so far"}</span></h1>
       {isCounting && <><small>{progress}</small><button type="button" class="do" onClick={() => { counts.stop(); counts.problem = "stopped"; page.draw(); }}>Stop</button></>}
-      {counts.isDone && !isPartial && counts.total > 0 && <small>complete, {Math.max(1, Math.round(feed.tookMs))} ms</small>}
       {counts.problem && !lacks && <small>counted back to {brief(counts.back)}{counts.problem !== "stopped" && `: ${counts.problem.slice(0, 200)}`}</small>}
       {lacks && <b class="warn lacks" title={lacks}>{withCode(lacks)}</b>}
       {isPartial && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}
@@ -37,8 +38,21 @@ function Count({ search }: { search: Search }): JSX.Element {
 
 function OrderButton(): JSX.Element {
   const { sort, isOldestFirst } = page;
-  const text = sort ? `Sorted by ${sort.name}` : isOldestFirst ? "Oldest first" : "Newest first";
+  const text = sort ? `Sorted by ${shownName(sort.name)}` : isOldestFirst ? "Oldest first" : "Newest first";
   return <button type="button" class="do" title={sort ? "Sort by time (o)" : "Reverse the order (o)"} onClick={() => page.reverse()}>{text}<span aria-hidden="true"> ⇅</span></button>;
+}
+
+/** The controls of a list of lines. */
+function ListTools({ find }: { find(): void }): JSX.Element {
+  return (
+    <span class="list-tools">
+      {!page.sort && <select aria-label="Folding of successive lines" value={page.search.fold}
+        onChange={({ currentTarget }) => page.go({ fold: currentTarget.value as FoldMode }, true)}>
+        {Object.entries(FOLD_MODES).map(([mode, text]) => <option key={mode} value={mode}>{text}</option>)}
+      </select>}
+      <button type="button" class="do" title="Find in the loaded lines (Ctrl+F)" onClick={find}>Find</button>
+    </span>
+  );
 }
 
 function LiveHead(): JSX.Element {
@@ -57,14 +71,15 @@ function LiveHead(): JSX.Element {
 
 const SCOPES: readonly (readonly [Around["scope"], string])[] = [["all", "All streams"], ["site", "Same site"], ["host", "Same host"], ["stream", "Same stream"]];
 
-function AroundHead({ around }: { around: Around }): JSX.Element {
+function AroundHead({ around, find }: { around: Around; find(): void }): JSX.Element {
   const found = page.around;
   return (
     <>
       <h1><span role="status">{found ? "Log context" : page.error ? "Context unavailable" : "Loading context…"}</span></h1>
       <small class="count-window">counts cover {AROUND_MS / SECOND} seconds before and after</small>
       <OrderButton />
-      <button type="button" class="do" onClick={() => page.go({ around: undefined })}>Back to results</button>
+      <ListTools find={find} />
+      <button type="button" class="do" onClick={() => page.leaveContext()}>Back to results</button>
       <nav aria-label="Context scope">
         {SCOPES.filter(([scope]) => scopesOf(found?.line).includes(scope)).map(([scope, says]) => (
           <button type="button" key={scope} aria-current={scope === around.scope ? "true" : undefined} onClick={() => page.go({ around: { ...around, scope } })}>
@@ -76,14 +91,14 @@ function AroundHead({ around }: { around: Around }): JSX.Element {
   );
 }
 
-export function Head({ search, narrow }: { search: Search; narrow(): void }): JSX.Element {
-  if (search.around) return <div class="head"><AroundHead around={search.around} /></div>;
-  if (search.live) return <div class="head"><LiveHead /></div>;
+export function Head({ search, narrow, find }: { search: Search; narrow(): void; find(): void }): JSX.Element {
+  if (search.around) return <div class="head"><AroundHead around={search.around} find={find} /></div>;
+  if (search.live) return <div class="head"><LiveHead /><ListTools find={find} /></div>;
   if (page.error) return <div class="head"><h1>{page.feed?.lines.length ? "Showing the previous results" : "Search failed"}</h1></div>;
   return (
     <div class="head">
       {page.isMetric ? <h1>Chart</h1> : <Count search={search} />}
-      {!page.isMetric && search.view === "lines" && <OrderButton />}
+      {!page.isMetric && search.view === "lines" && <><OrderButton /><ListTools find={find} /></>}
       <button type="button" class="do narrow" onClick={narrow}>Filters</button>
       {!page.isMetric && <nav aria-label="Views">
         {WAYS.map(([view, says]) => (

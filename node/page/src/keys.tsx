@@ -9,6 +9,7 @@ const KEYS: readonly (readonly [string, string])[] = [
   ["Esc", "back"], ["w", "original lines or summaries"], ["o", "oldest or newest first"],
   ["t", "time range"], ["[ ]", "earlier or later"], ["-", "zoom out"],
   ["f", "start or stop live tail"], ["Space", "pause or resume live tail; otherwise page down"], ["c", "copy the line"],
+  ["Ctrl F", "find in the loaded lines"], ["Ctrl A", "select the loaded lines"],
   ["l", "lines"], ["x", "what changed"], ["p", "patterns"], ["h", "query history"], ["?", "help"],
 ];
 

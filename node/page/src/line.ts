@@ -106,7 +106,7 @@ export function clean(text: string): string {
 export const oneLine = (text: string): string => clean(text).replaceAll("\n", "⏎");
 
 const plain = (text: string): string =>
-  text.replace(/\r$/gm, "").replace(ESCAPES, "").replace(UNSEEN, (odd) => (odd < " " ? String.fromCharCode(0x2400 + odd.charCodeAt(0)) : "\ufffd"));
+  text.replace(/(?<!\r)\r+(\n|$)?/g, (_, end?: string) => end ?? "⏎").replace(ESCAPES, "").replace(UNSEEN, (odd) => (odd < " " ? String.fromCharCode(0x2400 + odd.charCodeAt(0)) : "\ufffd"));
 
 /** A span of text with an ANSI style, and its CSS classes. */
 export interface Ink {

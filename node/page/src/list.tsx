@@ -5,14 +5,15 @@ import { Component, type JSX } from "preact";
 import type { Column } from "./address";
 import { hub } from "./api";
 import { Columns } from "./columns";
-import { BREAK, breaks, clean, coloured, cut, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
+import { breaks, clean, coloured, cut, hostOf, inked, levelShown, oneLine, pieces, rowsOf, serviceOf, SHOWN_MAX, siteOf, tone, type Line, type Piece } from "./line";
 import type { ColumnLoader } from "./line-fields";
 import { piece } from "./line-text";
 import { soughtIn } from "./matches";
 import { many } from "./number";
 import { isTold, type Row } from "./rows";
 import type { Sort } from "./sorting";
-import { shortForm } from "./summary";
+import { longForm, shortForm } from "./summary";
+import { TextSelection } from "./text-selection";
 import { linked } from "./urls";
 import { withCode } from "./warning";
 import { clock } from "./when";
@@ -33,10 +34,18 @@ const near = (): number => (hub.hasSites ? 1000 : 10_000);
 const LEAP = 10 * ROW;
 const FLIGHT = 100;
 
+/** The first visible row, and how far it is scrolled out of view. It outlasts the list, so that a later one can return there. */
+export interface Bookmark {
+  anchor?: { readonly row: Row; readonly below: number } | undefined;
+}
+
 export interface Shown {
   /** Receives the list when it mounts, and null when it unmounts. */
   own(list: List | null): void;
   readonly rows: readonly Row[];
+  readonly bookmark: Bookmark;
+  /** Whether the search has further lines that are not loaded. */
+  readonly hasMore: boolean;
   readonly selected: Line | undefined;
   /** The line whose context is shown. */
   readonly centre: Line | undefined;
@@ -65,7 +74,9 @@ export interface Shown {
   loadPrevious(): void;
   /** Reports the times of the newest and the oldest visible line. */
   seen(newest: number, oldest: number): void;
-  scrolled(isAtTop: boolean): void;
+  /** Called when the user scrolls away from the top, or starts to select text. */
+  hold(): void;
+  unfold(lines: readonly Line[]): void;
   arrange(columns: readonly Column[]): void;
 }
 
@@ -97,7 +108,16 @@ export class List extends Component<Shown, Place> {
   private heights = new WeakMap<Line, number>();
   private widths: Widths = { site: 0, host: 0, service: 0, level: 0 };
   private widest = "";
-  private anchor: { row: Row; below: number } | undefined;
+  private isReturning = this.props.bookmark.anchor !== undefined;
+  /** The rendered rows, in order, with the keys of their elements. */
+  private keys = new Map<Row["id"], string | number>();
+  private rendered: readonly Row[] = [];
+  readonly textSelection = new TextSelection({
+    box: () => this.box,
+    rendered: () => this.rendered,
+    shown: () => this.props,
+    redraw: (done) => this.forceUpdate(done),
+  });
   private hasScrolled = false;
   private centeredLayout = "";
   /** The number of elements that are reused for rows. Changing text is cheaper than creating elements. */
@@ -112,11 +132,13 @@ export class List extends Component<Shown, Place> {
   override componentDidMount(): void {
     this.props.own(this);
     if (this.box) this.resized.observe(this.box);
+    this.textSelection.listen();
     this.measure();
   }
 
   override componentWillUnmount(): void {
     this.resized.disconnect();
+    this.textSelection.stop();
     clearTimeout(this.flight.landing);
     this.props.own(null);
   }
@@ -171,8 +193,9 @@ export class List extends Component<Shown, Place> {
   }
 
   private wholeText(line: Line): string {
-    const left = line.text.length - SHOWN_MAX;
-    return clean(line.text) + (left > 0 ? ` … and ${many(left, "more character")}; copy or download the line to see all of it` : "");
+    const text = this.props.whole ? line.text : longForm(line.text);
+    const left = text.length - SHOWN_MAX;
+    return clean(text) + (left > 0 ? ` … and ${many(left, "more character")}; copy or download the line to see all of it` : "");
   }
 
   /** Computes the offset of each row. */
@@ -198,7 +221,7 @@ export class List extends Component<Shown, Place> {
     }
     offsets[rows.length] = at;
     // Rows that are appended below the viewport do not affect it.
-    this.hasMoved ||= known !== rows.length && !(isLonger && this.top + this.state.height <= (offsets[known] ?? 0));
+    this.hasMoved ||= !(isLonger && this.top + this.state.height <= (offsets[known] ?? 0));
     [this.rows, this.count, this.laidOut, this.offsets] = [rows, rows.length, key, offsets];
   }
 
@@ -230,9 +253,10 @@ export class List extends Component<Shown, Place> {
   override componentDidUpdate(before: Readonly<Shown>): void {
     const { box } = this;
     if (!box) return;
-    const { rows, centre, selected, isTop } = this.props;
-    const { hasMoved } = this;
-    this.hasMoved = false;
+    const { rows, centre, selected, isTop, bookmark: { anchor } } = this.props;
+    const { hasMoved, isReturning } = this;
+    this.hasMoved = this.isReturning = false;
+    if (isReturning && selected && document.activeElement === document.body) this.focus();
     if (centre && !this.hasScrolled) {
       const at = rows.indexOf(centre);
       // Only a new layout centers the line, so the render that scrolling causes cannot scroll again.
@@ -240,13 +264,13 @@ export class List extends Component<Shown, Place> {
       const isNew = layout !== this.centeredLayout;
       this.centeredLayout = layout;
       if (at >= 0 && isNew) this.scrollTo((this.offsets[at] ?? 0) - (box.clientHeight - this.heightOf(centre, this.characters)) / 2);
-    } else if (hasMoved && this.anchor && !(isTop && box.scrollTop < 2)) {
+    } else if (hasMoved && anchor && (isReturning || !isTop || box.scrollTop >= 2)) {
       // The visible rows keep their position when rows are inserted above them.
-      const at = rows.indexOf(this.anchor.row);
-      if (at >= 0) this.scrollTo((this.offsets[at] ?? 0) + this.anchor.below);
+      const at = rows.indexOf(anchor.row);
+      if (at >= 0) this.scrollTo((this.offsets[at] ?? 0) + anchor.below);
     }
     if (selected && selected !== before.selected) this.reveal(selected);
-    if (hasMoved || !this.anchor) this.remember();
+    if (hasMoved || !anchor) this.remember();
     if (rows.length && !performance.getEntriesByName("first lines").length) performance.mark("first lines");
   }
 
@@ -278,9 +302,9 @@ export class List extends Component<Shown, Place> {
     // Separators are created again when lines are inserted, so they cannot be anchors.
     while (first < this.count - 1 && isTold(this.rows[first] as Row)) first++;
     const row = this.rows[first];
-    this.anchor = row && { row, below: box.scrollTop - (this.offsets[first] ?? 0) };
-    const inSight = this.rows.slice(first, this.indexAt(box.scrollTop + box.clientHeight) + 1).filter((one): one is Line => !isTold(one));
-    const times = inSight.map(({ ms }) => ms);
+    this.props.bookmark.anchor = row && { row, below: box.scrollTop - (this.offsets[first] ?? 0) };
+    const inSight = this.rows.slice(first, this.indexAt(box.scrollTop + box.clientHeight) + 1);
+    const times = inSight.flatMap((one) => (isTold(one) ? one.folded?.at(-1) : one)?.ms ?? []);
     if (times.length) this.props.seen(Math.max(...times), Math.min(...times));
   }
 
@@ -292,7 +316,7 @@ export class List extends Component<Shown, Place> {
     const isMoved = Math.abs(scrollTop - this.top) > 1;
     this.top = scrollTop;
     this.remember();
-    if (isMoved) this.props.scrolled(scrollTop < 2);
+    if (isMoved && scrollTop >= 2) this.props.hold();
     if (scrollHeight - scrollTop - clientHeight < near() && scrollTop > 0) this.props.loadMore();
     if (scrollTop < near() && this.props.centre) this.props.loadPrevious();
     // Renders in this frame, unless the whole UI already has.
@@ -306,31 +330,10 @@ export class List extends Component<Shown, Place> {
 
   private readonly onClick = (event: MouseEvent): void => {
     const target = event.target as Element;
-    const row = this.rows[Number(target.closest("li[data-at]")?.getAttribute("data-at") ?? -1)];
+    const row = this.textSelection.rowOf(target);
     if (!row || isTold(row) || target.closest("a, button")) return;
     if (event.type === "dblclick") this.props.open(row);
-    else if (getSelection()?.isCollapsed !== false) this.props.inspect(row);
-  };
-
-  /** A selection of whole rows copies the original lines, not their shortened form. */
-  private readonly onCopy = (event: ClipboardEvent): void => {
-    const selection = getSelection();
-    const ends = [selection?.anchorNode, selection?.focusNode].map((node) => {
-      const element = node instanceof Element ? node : node?.parentElement;
-      return Number(element?.closest("li[data-at]")?.getAttribute("data-at") ?? -1);
-    });
-    const [from, to] = [Math.min(...ends), Math.max(...ends)];
-    const chosen = selection?.toString() ?? "";
-    const shown = this.box?.querySelector(`li[data-at="${from}"] p`)?.textContent?.trim();
-    if (from < 0 || (from === to && !(shown && chosen.includes(shown)))) {
-      if (!chosen.includes(BREAK)) return;
-      event.clipboardData?.setData("text/plain", chosen.replaceAll(BREAK, ""));
-      event.preventDefault();
-      return;
-    }
-    const lines = this.rows.slice(from, to + 1).filter((row): row is Line => !isTold(row));
-    event.clipboardData?.setData("text/plain", lines.map((line) => line.text).join("\n"));
-    event.preventDefault();
+    else if (!event.shiftKey && getSelection()?.isCollapsed !== false) this.props.inspect(row);
   };
 
   /** Moves the selection by a number of lines. */
@@ -357,7 +360,7 @@ export class List extends Component<Shown, Place> {
   }
 
   private get isFlying(): boolean {
-    return this.flight.leaps > 2;
+    return this.flight.leaps > 2 && !this.textSelection.isActive;
   }
 
   private leap(): void {
@@ -382,29 +385,61 @@ export class List extends Component<Shown, Place> {
     this.drawn = { rows, top, ahead, first, last, origin: isLeap ? first : this.drawn.origin };
     const all = this.offsets[rows.length] ?? 0;
     this.pool = Math.max(this.pool, last - first);
+    const positions = this.assignElements(first, last);
+    const [start = first] = positions;
+    const stop = (positions.at(-1) ?? last - 1) + 1;
     const kinds = `lines${centre ? " around" : ""}${this.props.whole ? " whole" : ""}`;
     const grid = { "--grid": this.grid };
     return (
       <div class="list">
         {columns.length > 0 && !this.state.isNarrow && <Columns columns={columns} before={this.leading.length} grid={grid} sort={this.props.sort} setSort={this.props.setSort} change={this.props.arrange} />}
         <div class="scroll" tabIndex={0} ref={(box) => void (this.box = box)} onScroll={this.onScroll} onWheel={this.onWheel}
-          onPointerDown={() => void (this.hasScrolled = true)} onCopy={this.onCopy} onClick={this.onClick} onDblClick={this.onClick}>
-          <ol class={kinds} aria-label={label} style={{ ...grid, paddingTop: `${this.offsets[first] ?? 0}px`, paddingBottom: `${all - (this.offsets[last] ?? all)}px` }}>
-            {rows.slice(first, last).map((row, place) => this.row(row, first + place))}
-            {end && last === rows.length && <li class="end">{end}</li>}
+          onPointerDown={() => void (this.hasScrolled = true)} onMouseDown={this.textSelection.onMouseDown} onClick={this.onClick} onDblClick={this.onClick}>
+          <ol class={kinds} aria-label={label} style={{ ...grid, paddingTop: `${this.offsets[start] ?? 0}px`, paddingBottom: `${all - (this.offsets[stop] ?? all)}px` }}>
+            {positions.map((at, place) => this.row(at, (positions[place - 1] ?? at - 1) + 1))}
+            {end && stop === rows.length && <li class="end">{end}</li>}
           </ol>
         </div>
+        <p class="copied" role="status">{this.textSelection.notice}</p>
       </div>
     );
   }
 
-  private row(row: Row, at: number): JSX.Element {
-    if (isTold(row)) return <li key={`told ${at}`} class={`told ${row.tone}`}><span>{withCode(row.told)}</span></li>;
+  /** Chooses an element for each row in this range and for the ends of the text selection, and returns their positions. */
+  private assignElements(first: number, last: number): number[] {
+    const kept = this.textSelection.keptPositions();
+    const visible = Array.from({ length: last - first }, (_, place) => first + place);
+    const positions = [...kept.filter((at) => at < first), ...visible, ...kept.filter((at) => at >= last)];
+
+    const keyOf = (row: Row, at: number): string | number => {
+      if (this.textSelection.isActive) return this.keys.get(row.id) ?? `row ${row.id}`;
+      return isTold(row) ? `told ${at}` : (at + this.pool - (this.drawn.origin % this.pool)) % this.pool;
+    };
+    this.rendered = positions.map((at) => this.rows[at] as Row);
+    this.keys = new Map(this.rendered.map((row, place) => [row.id, keyOf(row, positions[place] ?? 0)]));
+    return positions;
+  }
+
+  /** The rows from `skippedFrom` until this one are not rendered, so it leaves space for them. */
+  private row(at: number, skippedFrom: number): JSX.Element {
+    const row = this.rows[at] as Row;
+    const key = this.keys.get(row.id);
+    const marginTop = skippedFrom < at ? `${(this.offsets[at] ?? 0) - (this.offsets[skippedFrom] ?? 0)}px` : "";
+    if (isTold(row)) {
+      const { folded } = row;
+      return (
+        <li key={key} class={`told ${folded ? "fold" : row.tone}`} style={{ marginTop }}>
+          <span>{withCode(row.told)}</span>
+          {folded && <button type="button" class="do" onClick={() => this.props.unfold(folded)}>Show</button>}
+        </li>
+      );
+    }
+
     const { selected, expanded, centre, whole, sought, columns, actions } = this.props;
     const isOpen = whole || row === expanded || row === centre;
     const text = isOpen ? this.wholeText(row).trimEnd() : "";
     let shown = isOpen ? pieces(text, soughtIn(row.summary, sought)) : this.collapsed(row);
-    if (isOpen && row.text.includes("\x1b[")) shown = coloured(shown, inked(row.text).inks);
+    if (isOpen && row.text.includes("\x1b[") && (whole || longForm(row.text) === row.text)) shown = coloured(shown, inked(row.text).inks);
     // A collapsed row has no links, because a click anywhere on it must open the details.
     if (isOpen) shown = linked(shown);
     if (isOpen || this.state.isNarrow) {
@@ -417,14 +452,13 @@ export class List extends Component<Shown, Place> {
     const isPlain = !isOpen && !this.state.isNarrow;
     // Most rows are one run of padded text, because a grid takes several times as long to lay out.
     const fit = isPlain ? padded : (text: string): string => text;
-    const key = (at + this.pool - (this.drawn.origin % this.pool)) % this.pool;
     if (isPlain && !centre && !columns.length && this.isFlying) {
       const before = clock(row.ms) + SPACE + fit(level, levels) + fit(oneLine(siteOf(row) ?? ""), site) + fit(oneLine(hostOf(row)), host) + fit(oneLine(serviceOf(row)), service);
       return <li key={key} data-at={at} class={`plain ${tone(level)}`} style={{ height: `${ROW}px` }}>{before + shown.map((one) => one.text).join("")}</li>;
     }
     return (
       <li key={key} data-at={at} class={`${isHere ? "here " : ""}${isPlain ? "plain " : ""}${centre ? this.props.near(row) : ""}`}
-        aria-current={isHere ? "true" : undefined} style={{ height: `${(this.offsets[at + 1] ?? 0) - (this.offsets[at] ?? 0) - (row === centre ? 6 : 0)}px` }}>
+        aria-current={isHere ? "true" : undefined} style={{ marginTop, height: `${(this.offsets[at + 1] ?? 0) - (this.offsets[at] ?? 0) - (row === centre ? 6 : 0)}px` }}>
         <a href={this.props.link(row)} title="Show context">{clock(row.ms)}</a>
         {isPlain && SPACE}
         {centre && <i>{isPlain ? difference(row, centre).padStart(8) + SPACE : difference(row, centre)}</i>}

@@ -3,7 +3,7 @@
 import { render, type JSX } from "preact";
 import { aroundText, contextOf, isSearchView, write, type Search, type View } from "./address";
 import { AlertsView } from "./alerts/view";
-import { base, needsLogin, tenant } from "./api";
+import { base, hub, needsLogin, tenant } from "./api";
 import { Bars } from "./bars";
 import { Box } from "./box";
 import { Changes } from "./changes/view";
@@ -15,12 +15,15 @@ import { mistake } from "./complete";
 import { DashboardsView } from "./dashboards/view";
 import { Details } from "./details/panel";
 import { Fresh, Nothing } from "./empty";
+import type { Feed } from "./feed";
+import { FindBar, finder, foundText, openFinder } from "./find";
+import { Folding } from "./folding";
 import { Head } from "./head";
 import { History, recordSearch } from "./history";
 import { HostsView } from "./hosts/view";
 import { Help, shownKeys } from "./keys";
 import { clean, hostOf, identity, siteOf, type Line } from "./line";
-import { List } from "./list";
+import { List, type Bookmark } from "./list";
 import { Login } from "./login";
 import { Manual } from "./manual/view";
 import { NavBar } from "./nav";
@@ -28,7 +31,7 @@ import { page } from "./page";
 import { Patterns } from "./patterns/view";
 import { marker, type Kept } from "./query";
 import { RangeButtons } from "./range-buttons";
-import { currentRows } from "./rows";
+import { currentRows, type Row } from "./rows";
 import { SavedSearches } from "./saved";
 import { hasSession, isLoggedOut, loadSession, mayRead, syncSession } from "./session";
 import { Facets, Fields, ThisLine } from "./side";
@@ -39,11 +42,27 @@ import { withoutSites } from "./sites/warnings";
 import { sortedRows } from "./sorting";
 import { TenantForm } from "./tenant-form";
 import { initTheme } from "./theme";
-import { brief, clock, shown, type Range } from "./when";
+import { brief, clock, foreignZone, shown, type Range } from "./when";
 
 const root = document.querySelector("#app") as HTMLElement;
 let [list, bars, box] = [null as List | null, null as Bars | null, null as Box | null];
-let [isHelp, isNarrowing, isQueryExpanded] = [false, false, false];
+let [isHelp, isNarrowing] = [false, false];
+
+/** If folding leaves fewer rows than this, more lines are loaded, up to the second number. */
+const FILLED_ROWS = 60;
+const FILLING_LINES_MAX = 5000;
+
+/** What the user has done in the list of each feed. */
+const readings = new WeakMap<Feed, Bookmark & { folding: Folding }>();
+
+function readingOf(feed: Feed): Bookmark & { folding: Folding } {
+  const mode = page.sort ? "off" : page.search.fold;
+  const reading = readings.get(feed) ?? { folding: new Folding(mode) };
+
+  if (reading.folding.mode !== mode) reading.folding = new Folding(mode);
+  readings.set(feed, reading);
+  return reading;
+}
 
 /** A cache for recently rendered lines. A weak map of all lines would cause garbage collection pauses. */
 const identities = new Map<Line, string>();
@@ -76,18 +95,24 @@ function closeDetails(): void {
   requestAnimationFrame(() => list?.focus());
 }
 
+function skipToContent(): void {
+  if (list) list.focus();
+  else document.querySelector("main")?.focus();
+}
+
 function Top(): JSX.Element {
   const { search, error, counts, around } = page;
   const line = around?.line;
   return (
     <header class="banner">
+      <button type="button" class="skip" onClick={skipToContent}>Skip to {hasSearch() ? "results" : "content"}</button>
       <NavBar />
       {hasSearch() && <div class="top" onFocusOut={draw}>
         <Box own={(one) => void (box = one)} text={search.around ? search.around.text : search.text} kept={search.around ? [] : search.kept} range={search.range}
           when={search.around ? "Any time" : search.live ? "Now" : ""} error={error?.status === 400 ? error.message : ""} asked={search.text} facets={counts?.facets ?? []}
           around={line ? `context of ${clock(line.ms)}${hostOf(line) && ` on ${hostOf(line)}`}` : search.around ? "context" : ""}
           ask={(text) => (search.around ? page.go({ around: { ...search.around, text } }) : page.go({ text }))}
-          type={(text) => void page.type(text)} keep={keep} setFilters={(kept) => page.refine({ kept })} leave={() => page.go({ around: undefined })}
+          type={(text) => void page.type(text)} keep={keep} setFilters={(kept) => page.refine({ kept })} leave={() => page.leaveContext()}
           choose={(range) => page.go({ range, live: false, around: undefined })} />
         <History />
         {!page.isMetric && <button type="button" class={search.live ? "do" : "do secondary"} onClick={() => page.go({ live: !search.live, around: undefined, view: "lines" })}>{search.live ? "Stop live tail" : "Live tail"}</button>}
@@ -107,7 +132,7 @@ function Side(): JSX.Element {
       {isLines && !search.around && counts && <>
         <Facets facets={counts.facets} isLoading={!counts.isSettled && !search.live && !page.error}
           kept={search.kept} keep={keep} />
-        {feed && feed.lines.length > 0 && !search.live && counts.isSettled && <Fields key={feed.id} feed={feed} total={counts.isDone && !page.warnings.length ? counts.total : Infinity} columns={search.columns} keep={keep} column={(name) => page.toggleColumn(name)} />}
+        {feed && feed.lines.length > 0 && !search.live && counts.isSettled && <Fields key={feed.id} feed={feed} columns={search.columns} keep={keep} column={(name) => page.toggleColumn(name)} />}
       </>}
     </aside>
   );
@@ -135,10 +160,22 @@ function End(): JSX.Element | null {
   return <button type="button" class="do" onClick={() => void feed.loadMore(!page.sort)}>Load {further} lines</button>;
 }
 
+function foldedRows(feed: Feed, rows: readonly Row[]): readonly Row[] {
+  const { folding } = readingOf(feed);
+  folding.reveal(page.around?.line);
+  folding.reveal(page.selected);
+  const folded = folding.apply(rows);
+
+  // A list that does not fill the screen cannot be scrolled to load more.
+  const isShort = folded.length < Math.min(FILLED_ROWS, rows.length) && feed.lines.length < FILLING_LINES_MAX;
+  if (isShort && !hub.hasSites && !page.search.live && !feed.isPaused) void feed.loadMore();
+  return folded;
+}
+
 function Lines(): JSX.Element {
   const { feed, counts, search, around, sort } = page;
   const values = page.loadColumns();
-  const all = !feed ? [] : sort ? sortedRows(feed, sort, counts?.total ?? 0, values) : currentRows(feed, !search.around && !search.live);
+  const all = !feed ? [] : sort ? sortedRows(feed, sort, counts?.total ?? 0, values) : foldedRows(feed, currentRows(feed, !search.around && !search.live));
   const prefix = `#${write({ ...search, around: undefined, live: false })}`;
   const link = (line: Line): string => {
     const context = contextOf(line, identityOf(line));
@@ -156,16 +193,18 @@ function Lines(): JSX.Element {
       {values?.problem && <p class="warn partial" role="alert">
         Failed to load the values marked with ?: {values.problem.slice(0, 300)} <button type="button" class="do" onClick={() => values.retry()}>Retry</button>
       </p>}
+      {finder.isOpen && feed && <FindBar rows={all} count={feed.lines.length} closed={() => list?.focus()} />}
       <div class="results">
         {feed && <List key={`list ${feed.id}`} own={(one) => void (list = one)} rows={all} selected={page.selected} centre={around?.line} whole={search.whole}
-          sought={marker(page.sought)} columns={search.columns} values={values} label={`Lines${search.text && !search.around ? " found" : ""}, ${sort ? `sorted by ${sort.name}` : feed.isForward ? "oldest first" : "newest first"}`}
+          bookmark={readingOf(feed)} hasMore={!feed.isComplete} unfold={(lines) => { readingOf(feed).folding.unfold(lines); list?.focus(); draw(); }}
+          sought={foundText() ?? marker(page.sought)} columns={search.columns} values={values} label={`Lines${search.text && !search.around ? " found" : ""}, ${sort ? `sorted by ${sort.name}` : feed.isForward ? "oldest first" : "newest first"}`}
           {...(around ? { actions: actions(around.line) } : {})} end={<End />} isTop={search.live ? !page.isPaused : !around && (feed.isMerging || sort !== undefined)} near={nearOf}
           link={link} select={(line) => page.select(line)} inspect={(line) => page.select(line, true)} expanded={page.details ? undefined : page.selected}
           open={(line) => page.open(line)} loadMore={() => void (sort || feed.loadMore(true))}
           loadPrevious={() => void (search.live || sort || feed.loadPrevious(feed.isForward && !around ? feed.from : undefined))}
           sort={sort} setSort={around || search.live ? undefined : (next) => page.refine({ sort: next })}
           seen={(newest, oldest) => bars?.seen(newest, oldest)}
-          scrolled={(isAtTop) => !isAtTop && page.pause()} arrange={(columns) => page.go({ columns }, true)} />}
+          hold={() => page.pause()} arrange={(columns) => page.go({ columns }, true)} />}
         {page.details && <Details line={page.details} extracted={page.detailsFields} search={search} href={link(page.details)} close={closeDetails} />}
       </div>
     </>
@@ -179,7 +218,7 @@ function Timeline(): JSX.Element {
   return (
     <div class="timeline">
       {!search.live && <RangeButtons range={search.range} choose={(range) => page.go({ range })} />}
-      {counts && !(error && !feed?.lines.length) && <Bars key={feed?.id} own={(one) => void (bars = one)} counts={counts}
+      {counts && search.view !== "chart" && !(error && !feed?.lines.length) && <Bars key={feed?.id} own={(one) => void (bars = one)} counts={counts}
         isLive={search.live} isPartial={withoutSites(page.warnings).length > 0} hasList={search.view === "lines"}
         zoom={(from, to) => page.go({ range: { words: "", from, to } })} />}
     </div>
@@ -201,7 +240,7 @@ function Main(): JSX.Element {
   const isNothing = feed && !feed.lines.length && !feed.isReading && !error && !search.around && !search.live;
   return (
     <>
-      <Head search={search} narrow={() => { isNarrowing = true; draw(); }} />
+      <Head search={search} find={find} narrow={() => { isNarrowing = true; draw(); }} />
       <SitesNotice />
       {!search.around && <Timeline />}
       {error && !(error.status === 400 && mistake(search.text, error.message)) && <div class="page"><p class="error" role="alert">{error.message.slice(0, 1000)}</p>
@@ -220,15 +259,13 @@ function Main(): JSX.Element {
   );
 }
 
-/** The search as LogQL. A click shows all of a long query. */
-function GeneratedQuery(): JSX.Element {
+function CopyButtons(): JSX.Element {
   const query = (page.search.around && page.feed?.query) || page.query;
   const command = commandOf({ ...page.search, range: { ...page.search.range, ...page.span } }, base.href, tenant.name);
 
   return (
     <div class="logql">
-      <button type="button" title="The search as LogQL" aria-expanded={isQueryExpanded} onClick={() => { isQueryExpanded = !isQueryExpanded; draw(); }}><code>{query}</code></button>
-      <CopyButton text={query}>Copy LogQL</CopyButton>
+      <span title={query}><CopyButton text={query}>Copy LogQL</CopyButton></span>
       {!page.search.around && <CopyButton text={command}>Copy command</CopyButton>}
     </div>
   );
@@ -241,11 +278,11 @@ function App(): JSX.Element {
     <>
       <Top />
       {hasSearch() && <Side />}
-      <main class={hasSearch() ? "" : "wide"}><Main /></main>
+      <main tabIndex={-1} class={hasSearch() ? "" : "wide"}><Main /></main>
       <footer>
         {shownKeys(search, search.view === "lines" && Boolean(feed?.lines.length)).map(([key, says]) => <span key={key}><kbd>{key}</kbd>{says}</span>)}
         <button type="button" onClick={showHelp}><kbd aria-hidden="true">?</kbd>help</button>
-        {hasSearch() && <GeneratedQuery />}
+        {hasSearch() ? <CopyButtons /> : foreignZone() && <p class="zone">Times are in {foreignZone()}</p>}
       </footer>
       <div class="unseen" role="status">{selected && `${clock(selected.ms)} ${hostOf(selected)} ${clean(selected.text.slice(0, 300))}`}</div>
       {isHelp && <Help close={() => { isHelp = false; draw(); list?.focus(); }} />}
@@ -281,6 +318,22 @@ function draw(): void {
 
 const press = (selector: string): void => document.querySelector<HTMLElement>(selector)?.click();
 
+function find(): void {
+  openFinder();
+  // The input must exist before the next key arrives.
+  render(<App />, root);
+  const input = document.querySelector<HTMLInputElement>(".find .input");
+  input?.focus();
+  input?.select();
+}
+
+/** The browser's Find and Select all would see only the rendered rows. In the find bar, Ctrl+F still opens the browser's. */
+function listShortcut({ key, shiftKey, altKey }: KeyboardEvent, target: HTMLElement): (() => void) | undefined {
+  if (!list || shiftKey || altKey || target.closest(".details, .find")) return undefined;
+  if (key === "f") return find;
+  return key === "a" && !target.matches("input, textarea") ? () => list?.textSelection.selectAll() : undefined;
+}
+
 const searchKeys: Record<string, () => void> = {
   j: () => list?.move(1),
   k: () => list?.move(-1),
@@ -292,7 +345,7 @@ const searchKeys: Record<string, () => void> = {
   Escape: () => {
     if (isNarrowing) isNarrowing = false;
     else if (page.details) closeDetails();
-    else if (page.search.around) return page.go({ around: undefined });
+    else if (page.search.around) return page.leaveContext();
     else page.selected = undefined;
     draw();
   },
@@ -328,7 +381,12 @@ const globalKeys: Record<string, () => void> = {
 
 addEventListener("keydown", (event) => {
   const target = event.target as HTMLElement;
-  if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
+  if (document.querySelector("dialog[open]")) return;
+  if (event.ctrlKey || event.metaKey || event.altKey) {
+    const shortcut = listShortcut(event, target);
+    if (shortcut) event.preventDefault();
+    return shortcut?.();
+  }
   if (/^(INPUT|SELECT|TEXTAREA)$/.test(target.tagName)) return;
   // The focused control handles its own keys.
   if (/^(BUTTON|A|SUMMARY)$/.test(target.tagName) && /^( |Enter)$/.test(event.key)) return;

@@ -20,7 +20,7 @@ export function soughtIn(summary: LineSummary | undefined, sought: RegExp | unde
   // If a word of the search is in a value, it is the more precise match.
   const values = summary?.matches?.map(([, value]) => value).filter((value) => clean(value) && !(sought && value.search(sought) >= 0)) ?? [];
 
-  return values.length ? new RegExp([...values.map(wholeValue), ...(sought ? [sought.source] : [])].join("|"), "gi") : sought;
+  return values.length ? new RegExp([...values.map(wholeValue), ...(sought ? [sought.source] : [])].join("|"), sought?.flags ?? "gi") : sought;
 }
 
 /** Excerpts of a text with the matches that its short form lacks. */

@@ -1,7 +1,7 @@
 // Finds the fields that a search tests and that none of the selected lines has.
 
 import { newestLines } from "./charts/long-ranges";
-import { spoken } from "./complete";
+import { spoken } from "./field-names";
 import type { Fetcher } from "./loader";
 import { isLogQL, logql, termsOf, testedNames, type Kept } from "./query";
 import type { Range } from "./when";

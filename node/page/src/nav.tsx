@@ -7,13 +7,15 @@ import { AlertsBadge } from "./alerts/badge";
 import { hub } from "./api";
 import { NodesDown } from "./cluster";
 import { page } from "./page";
-import { Account, isLoggedOut, may, mayRead, session } from "./session";
+import { Account, hasSession, isLoggedOut, may, mayRead, session } from "./session";
 import { currentTheme, setTheme, THEMES, type Theme } from "./theme";
 
 const THEME_NAMES: Readonly<Record<Theme, string>> = { system: "System", light: "Light", dark: "Dark" };
 
 function isOffered(view: View): boolean {
   if (view === "sites") return hub.hasSites && (may("read") || may("admin"));
+  // The status of a single node is linked from Hosts.
+  if (view === "cluster" && mayRead()) return page.search.view === view || (hasSession() && session.clustered !== false);
   if (view === "manual" || mayRead()) return true;
   // Before a login, the search tab leads to the login form.
   return view === "cluster" ? may("admin") : view === "lines" && isLoggedOut();

@@ -10,10 +10,11 @@ import { ColumnLoader, fetchLineFields, type Fetched } from "./line-fields";
 import { categorized, Live, type State } from "./live";
 import { findOldest, hasLinesInMonth } from "./oldest";
 import { FIELDS_STAGE, isLogQL, isMetric, logql, ofSite, SITE, withTerms, type Kept } from "./query";
+import { RecentResults, resultsKey, type Results } from "./recent-results";
 import { bySite, condensed, summarize } from "./sites/warnings";
 import { SORTED_LINES, type Sort } from "./sorting";
 import { distinct, warningsOf, type SiteWarning, type Warning } from "./warnings";
-import { brief, clock, DAY, HOUR, last, MINUTE, QUERY_LENGTH_MAX, SECOND } from "./when";
+import { brief, clock, DAY, HOUR, last, MINUTE, QUERY_LENGTH_MAX, SECOND, type Range } from "./when";
 
 /** Limits on the lines of a live tail. They apply separately to the list and to the lines that are buffered during a pause. */
 const LIVE_MAX = 10_000;
@@ -73,6 +74,11 @@ class Page {
   private found: Feed | undefined;
   /** The feed of the last search, which may not be visible yet. */
   private upcoming: Feed | undefined;
+  private readonly recent = new RecentResults();
+  /** The key of the search that `upcoming` belongs to. */
+  private key = "";
+  /** Whether the last search outside a context was a live tail. */
+  private wasLive = false;
   private live: Live | undefined;
   private detailsRequest: AbortController | undefined;
   private columnLoader: ColumnLoader | undefined;
@@ -86,8 +92,11 @@ class Page {
     this.search = read(location.hash, entry?.type === "reload");
     addEventListener("hashchange", () => {
       if (location.hash.slice(1) === write(this.search)) return;
-      this.search = read(location.hash, false);
-      this.start();
+      const search = read(location.hash, false);
+      // Only an entry of the history that was shown before has a state. Its URL may lack the times of a relative range.
+      const shown = history.state as { range: Range } | null;
+      this.search = { ...search, range: shown?.range ?? search.range };
+      this.start(shown !== null);
     });
   }
 
@@ -140,19 +149,32 @@ class Page {
 
   /** Changes the search and runs it. With `isOnlyLooks`, only the presentation changes and no query is sent. */
   go(changes: Partial<Search>, isOnlyLooks = false): void {
+    this.navigate(changes, isOnlyLooks);
+    if (isOnlyLooks) this.draw();
+    else this.start();
+  }
+
+  /** Closes a context, and returns to the row from which it was opened. */
+  leaveContext(): void {
+    this.navigate({ around: undefined, range: this.search.range, live: this.wasLive }, false);
+    this.start(true);
+  }
+
+  /** Changes the search and the URL. */
+  private navigate(changes: Partial<Search>, isOnlyLooks: boolean): void {
     const { view = this.search.view } = changes;
-    const keepsParams = view === this.search.view || (isSearchView(view) && isSearchView(this.search.view));
+    const isSameView = view === this.search.view;
+    const keepsParams = isSameView || (isSearchView(view) && isSearchView(this.search.view));
     const next = { ...this.search, params: keepsParams ? this.search.params : {}, ...changes };
     const isSameMoment = "range" in changes || isOnlyLooks || next.around !== undefined;
     // A relative range ends at the time of each new search.
     this.search = next.range.words && !isSameMoment && this.isRecent(next.range.to) ? { ...next, range: last(next.range.words) } : next;
     const hash = `#${write(this.search)}`;
-    const isSameStep = isOnlyLooks || (this.wasTyped && "text" in changes);
-    if (!isOnlyLooks) [this.wasTyped, this.typing] = [false, this.typing + 1];
-    if (isSameStep) history.replaceState(null, "", hash);
-    else if (hash !== location.hash) history.pushState(null, "", hash);
-    if (isOnlyLooks) this.draw();
-    else this.start();
+    const isSameStep = (isOnlyLooks && isSameView) || (this.wasTyped && "text" in changes);
+    const state = { range: this.search.range };
+    if (!isOnlyLooks || !isSameView) [this.wasTyped, this.typing] = [false, this.typing + 1];
+    if (isSameStep) history.replaceState(state, "", hash);
+    else if (hash !== location.hash) history.pushState(state, "", hash);
   }
 
   /** Searches while the user types. LogQL runs only once it parses, and a metric query or a search on a hub only after Enter. */
@@ -253,8 +275,10 @@ class Page {
     this.draw();
   }
 
-  /** Runs the current search. */
-  start(): void {
+  /** Runs the current search. With `isReturning`, it shows the results that the user has left, if they are still in memory. */
+  start(isReturning = false): void {
+    history.replaceState({ range: this.search.range }, "");
+    this.keepResults();
     this.turn++;
     this.details = undefined;
     clearTimeout(this.timer);
@@ -267,11 +291,51 @@ class Page {
     [this.waiting, this.came, this.isPaused, this.liveState] = [[], 0, false, ""];
     const { view, around, live } = this.search;
     if (!this.feed) this.sought = around ? around.text : this.highlighted;
+    if (!around) this.wasLive = live;
     if (!isSearchView(view)) return this.draw();
-    if (around) void this.startAround(around);
+
+    this.key = resultsKey(this.search);
+    const results = isReturning && this.isSearch ? this.recent.get(this.key) : undefined;
+    // A live tail in which nobody was reading starts anew.
+    if (results && (!live || results.selected)) this.showAgain(results);
+    else if (around) void this.startAround(around);
     else if (this.isMetric && this.search.range.words !== "all") this.draw();
     else if (live && !this.isMetric) this.startLive();
     else void this.startLines();
+  }
+
+  private keepResults(): void {
+    const { feed, counts, span, waiting, came, search: { around } } = this;
+    if (!feed?.lines.length || feed !== this.upcoming || feed.isStopped || !counts) return;
+
+    // A click on a timestamp opens the context of a line without selecting it.
+    const opened = around && feed.lines.find((line) => line.t === around.t.padStart(19, "0") && identity(line) === around.id);
+    // Counts that are still running are about to be cancelled.
+    const isCounted = counts.isSettled && !counts.problem;
+    const selected = opened ?? this.selected;
+    this.recent.add(this.key, { feed, counts, isCounted, span, selected, hasDetails: this.details !== undefined, waiting, came });
+  }
+
+  private showAgain({ feed, counts, isCounted, span, selected, hasDetails, waiting, came }: Results): void {
+    feed.resume();
+    this.feed = this.found = this.upcoming = feed;
+    this.counts = counts;
+    this.span = span;
+    this.sought = this.highlighted;
+    this.columnLoader = undefined;
+
+    if (this.search.live) {
+      this.waiting = waiting;
+      this.came = came;
+      // The tail fetches the lines that have arrived in the meantime.
+      this.follow(feed, [...waiting, ...feed.lines], Date.now());
+    } else if (!isCounted) {
+      this.counts = new Counts(counts.query, counts.from, counts.to, counts.step, this.draw);
+      void this.counts.count(feed.sampleEnd, this.unfilteredQueries);
+    }
+
+    this.select(selected, hasDetails);
+    void this.loadForSort(feed);
   }
 
   /** Whether the view shows the results of a log query or a live tail. */
@@ -367,25 +431,30 @@ class Page {
       for (const one of feed.lines) if (one.ms >= from) counts.follow(one.ms, tone(levelOf(one)));
       // These lines stay incomplete when a site returns to the tail.
       feed.noteIncomplete(feed.lines[0]?.t ?? "", summarize(bySite(feed.warnings)));
-      const heard = {
-        lines: (found: Line[]) => this.hear(found),
-        filled: (count: number, since: number) => {
-          const seconds = Math.max(1, Math.round((Date.now() - since) / SECOND));
-          const t = `${since}000000`.padStart(19, "0");
-          feed.note(t, `Reconnected at ${brief(Date.now())} after ${seconds} s. Missed lines loaded: ${count}.`);
-          this.draw();
-        },
-        gaps: (sites: readonly SiteWarning[]) => {
-          this.liveGaps = sites;
-          this.draw();
-        },
-        state: (state: State, why: string) => {
-          [this.liveState, this.liveWhy] = [state, why];
-          this.draw();
-        },
-      };
-      this.live = new Live(feed.query, feed.lines[0]?.ms ?? now, feed.lines, heard);
+      this.follow(feed, feed.lines, now);
     });
+  }
+
+  /** Tails the lines that are newer than the known ones, or else than `since`. */
+  private follow(feed: Feed, known: readonly Line[], since: number): void {
+    const heard = {
+      lines: (found: Line[]) => this.hear(found),
+      filled: (count: number, since: number) => {
+        const seconds = Math.max(1, Math.round((Date.now() - since) / SECOND));
+        const t = `${since}000000`.padStart(19, "0");
+        feed.note(t, `Reconnected at ${brief(Date.now())} after ${seconds} s. Missed lines loaded: ${count}.`);
+        this.draw();
+      },
+      gaps: (sites: readonly SiteWarning[]) => {
+        this.liveGaps = sites;
+        this.draw();
+      },
+      state: (state: State, why: string) => {
+        [this.liveState, this.liveWhy] = [state, why];
+        this.draw();
+      },
+    };
+    this.live = new Live(feed.query, known[0]?.ms ?? since, known, heard);
   }
 
   private hear(found: Line[]): void {

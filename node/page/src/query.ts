@@ -51,7 +51,7 @@ const WHOLE_WORD = /^(word|message):\(?$/i;
 
 /** The texts that a term looks for. The node decides which lines match. */
 function soughtTexts([, negation, field = "", inQuotes, word = ""]: RegExpExecArray): string[] {
-  if (negation || /[!<>~[]|^_exists_:/.test(field) || /^(OR|AND|&&|\|\|)$/.test(word)) return [];
+  if (negation || /[!<>~[]|^_exists_:|^(detected_)?level[:=]/.test(field) || /^(OR|AND|&&|\|\|)$/.test(word)) return [];
   if (inQuotes) return [inQuotes.replaceAll("\\\"", "\"")];
   return (word.includes("(") ? word : word.replace(/\)+$/, "")).split("*").filter(Boolean);
 }
@@ -60,7 +60,7 @@ function soughtTexts([, negation, field = "", inQuotes, word = ""]: RegExpExecAr
 export function words(search: string): { text: string; isWhole: boolean }[] {
   return [...search.matchAll(TERM)].flatMap((term) => {
     const [, , field = "", , word = ""] = term;
-    return soughtTexts(term).map((text) => ({ text, isWhole: WHOLE_WORD.test(field) && !word.includes("*") }));
+    return soughtTexts(term).map((text) => ({ text, isWhole: field !== "" && !word.includes("*") }));
   });
 }
 

@@ -9,11 +9,16 @@ export interface Told {
   readonly id: string;
   readonly told: string;
   readonly tone: "warn" | "";
+  /** The lines that this row stands for. */
+  readonly folded?: readonly Line[];
 }
 
 export type Row = Line | Told;
 
 export const isTold = (row: Row): row is Told => "told" in row;
+
+/** The lines of these rows, including the folded ones. */
+export const linesIn = (rows: readonly Row[]): Line[] => rows.flatMap((row) => (isTold(row) ? (row.folded ?? []) : row));
 
 /** What was made before, to which older lines are added. */
 interface Made {

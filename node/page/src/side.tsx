@@ -4,12 +4,11 @@ import { Component, type JSX } from "preact";
 import { hub } from "./api";
 import type { Column } from "./address";
 import { recentBounds } from "./charts/long-ranges";
-import { spoken } from "./complete";
 import { countOf, topValues, type Facet } from "./counts";
 import { detectFields, findExtraction, type DetectedField } from "./extraction";
 import { FacetValues } from "./facet-values";
 import type { Feed } from "./feed";
-import { commonFirst, repeatsLabel } from "./field-names";
+import { commonFirst, repeatsLabel, shownName, spoken } from "./field-names";
 import { oneLine, type Line } from "./line";
 import { fetcherOf, messageOf } from "./loader";
 import { grouped } from "./number";
@@ -17,7 +16,7 @@ import { page } from "./page";
 import { LEVEL, logql, parserFor, SERVICE, type Kept } from "./query";
 import { similarLines } from "./similar";
 import type { Warning } from "./warnings";
-import { HOUR, QUERY_LENGTH_MAX, type Range } from "./when";
+import { HOUR, type Range } from "./when";
 
 const FIELDS = 8;
 
@@ -26,8 +25,6 @@ const sampleSize = (): number => (hub.hasSites ? 100 : 500);
 
 interface FieldsProps {
   readonly feed: Feed;
-  /** The number of matching lines, or infinity if it is unknown. */
-  readonly total: number;
   readonly columns: readonly Column[];
   keep(kept: Kept): void;
   column(name: string): void;
@@ -81,8 +78,7 @@ export class Fields extends Component<FieldsProps, FieldsState> {
   }
 
   override render(): JSX.Element | null {
-    const { columns, column, keep, feed, total } = this.props;
-    const isSampled = total > sampleSize() || feed.to - feed.from > QUERY_LENGTH_MAX;
+    const { columns, column, keep } = this.props;
     const { fields, values, isAll, status } = this.state;
     const others = fields.filter(({ label }) => !columns.some(({ name }) => name === label));
     if (!fields.length && !hub.hasSites) return null;
@@ -94,9 +90,8 @@ export class Fields extends Component<FieldsProps, FieldsState> {
           {status === "deferred" ? <button type="button" class="do" onClick={() => void this.load()}>Detect fields</button>
             : !fields.length && <small role="status">{status === "loading" ? "Loading…" : "No fields were detected."}</small>}
           <ul>
-            {others.slice(0, isAll ? undefined : FIELDS).map(({ label, cardinality }) => (
-              <li key={label}><button type="button" class="value" onClick={() => column(label)}>{label}</button>
-                <small title={isSampled ? "Counted in a sample of the lines" : undefined}>{isSampled ? `${cardinality}+ values` : cardinality === 1 ? "1 value" : `${cardinality} values`}</small></li>
+            {others.slice(0, isAll ? undefined : FIELDS).map(({ label }) => (
+              <li key={label}><button type="button" class="value" onClick={() => column(label)}>{shownName(label)}</button></li>
             ))}
             {!isAll && others.length > FIELDS && <li><button type="button" class="value" onClick={() => this.setState({ isAll: true })}>{others.length - FIELDS} more</button></li>}
           </ul>
@@ -166,7 +161,7 @@ export class ThisLine extends Component<LineProps, { now?: string; before?: stri
           <ul>
             {[...more, ...labels].map(([name, value, source]) => (
               <li key={name}>
-                <button type="button" class="value" onClick={() => keep({ name, value, not: false, source })}>{spoken(name)} <b>{oneLine(value)}</b></button>
+                <button type="button" class="value" onClick={() => keep({ name, value, not: false, source })}>{shownName(name)} <b>{oneLine(value)}</b></button>
                 <button type="button" class="not" onClick={() => keep({ name, value, not: true, source })}>not<span class="unseen"> {value}</span></button>
               </li>
             ))}

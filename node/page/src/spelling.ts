@@ -3,8 +3,9 @@
 import { isAborted } from "./api";
 import { newestLines } from "./charts/long-ranges";
 import { fieldName, type Measure } from "./charts/measure";
-import { labelNames, spoken } from "./complete";
+import { labelNames } from "./complete";
 import { mayBeField } from "./extraction";
+import { spoken } from "./field-names";
 import type { Span } from "./intervals";
 import type { Fetcher } from "./loader";
 import { FIELDS_STAGE, searchStage } from "./query";

@@ -27,9 +27,9 @@ export function messageField<F extends Pick<Pair, "title" | "value">>(fields: re
   return fields.filter((field) => field.value.trim() && rank(field) >= 0).sort((one, other) => rank(one) - rank(other))[0];
 }
 
-const firstLine = (text: string): string => /^(?:\s*\n)?([^\n]*)/.exec(text)?.[1] ?? "";
+const firstLine = (text: string): string => /^(?:\s*\n)?([^\n]*)/.exec(text)?.[1]?.replace(/(?<!\r)\r+$/, "") ?? "";
 const extraLines = (text: string): number => (text.includes("\n") ? text.trim().split("\n").length - 1 : 0);
-const pair = ({ title, value }: Pair): string => `${firstLine(title)}=${/\s|^$/.test(value) ? `"${firstLine(value)}"` : value}`;
+const pair = ({ title, value }: Pair): string => `${firstLine(title).replaceAll(".", "_")}=${/\s|^$/.test(value) ? `"${firstLine(value)}"` : value}`;
 
 function summarize(text: string): Summary {
   const json = text.length <= JSON_MAX ? findJson(text) : undefined;
@@ -48,6 +48,21 @@ function summarize(text: string): Summary {
     rest: [...(message ? pairs(false) : []), ...pairs(true), ...after].join(" ").trim(),
     hidden: fields.reduce((sum, { value }) => sum + extraLines(value), extraLines(prefix)),
   };
+}
+
+/** All of a JSON line: its message, its fields, and then the values that have several lines. Other lines stay as they are. */
+export function longForm(text: string): string {
+  const json = text.length <= JSON_MAX ? findJson(text) : undefined;
+  const fields = json ? [...pairsOf(json.source)] : [];
+  if (!json || !fields.length) return text;
+
+  const message = messageField(fields);
+  const others = fields.filter((field) => field !== message);
+  const isBlock = ({ value }: Pair): boolean => value.trim().includes("\n");
+  const pairs = [...others.filter((field) => !isBlock(field)).map(pair), json.prefix.trim()].join(" ").trim();
+  const blocks = others.filter(isBlock).map(({ title, value }) => `${title.replaceAll(".", "_")}: ${value.trim()}`);
+
+  return [[message?.value.trim(), pairs].filter(Boolean).join("  "), ...blocks].filter(Boolean).join("\n");
 }
 
 type Shown = Pick<Line, "text"> & Partial<Line>;
@@ -115,7 +130,7 @@ const CACHED_MAX = 300;
 
 /** The short form in at most `width` characters. */
 export function shortForm(line: Shown, sought: RegExp | undefined, width: number): Piece[] {
-  const key = `${width} ${sought?.source ?? ""}`;
+  const key = `${width} ${sought ?? ""}`;
   const known = cache.get(line);
   if (known?.key === key) return known.parts;
 

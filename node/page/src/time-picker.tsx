@@ -2,7 +2,7 @@
 
 import { Component, type JSX } from "preact";
 import { page } from "./page";
-import { calendarRange, dayName, last, ownZone, readRange, shown, typedRange, zone, type Range } from "./when";
+import { calendarRange, dayName, foreignZone, last, ownZone, readRange, shown, typedRange, zone, type Range } from "./when";
 
 const PRESETS = ["15m", "1h", "6h", "24h", "7d", "30d"];
 const CALENDAR_PRESETS = ["Previous week", "Previous month"];
@@ -55,7 +55,7 @@ export class TimePicker extends Component<Props, { isOpen: boolean; text: string
     return (
       <div class="time-picker" tabIndex={-1} onKeyDown={this.onKeyDown} onFocusOut={(event) => event.currentTarget.contains(event.relatedTarget as Node | null) || this.setState({ isOpen: false })}>
         <button type="button" class="when" ref={(button) => void (this.button = button)} aria-expanded={isOpen} aria-haspopup="dialog"
-          onClick={() => this.toggle()}>{label || shown(range)}</button>
+          onClick={() => this.toggle()}>{label || shown(range)}{foreignZone() && <> <b class="zone">{foreignZone()}</b></>}</button>
         {isOpen && this.menu()}
       </div>
     );

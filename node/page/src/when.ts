@@ -21,6 +21,11 @@ export const zone = { name: "" };
 /** The name of the browser's time zone. */
 export const ownZone = (): string => Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC";
 
+/** The name of the selected time zone, unless it is the browser's. A zone can have several names. */
+export function foreignZone(): string {
+  return zone.name && format({}).resolvedOptions().timeZone !== ownZone() ? zone.name : "";
+}
+
 const formats = new Map<string, Intl.DateTimeFormat>();
 
 function format(options: Intl.DateTimeFormatOptions): Intl.DateTimeFormat {

@@ -5,6 +5,7 @@ import "./range-steps";
 import "./query";
 import "./filters";
 import "./rows";
+import "./folding";
 import "./line";
 import "./details";
 import "./feed";

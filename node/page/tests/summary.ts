@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LineSummary } from "../src/api";
 import { marker } from "../src/query";
-import { shortForm } from "../src/summary";
+import { longForm, shortForm } from "../src/summary";
 import { linked } from "../src/urls";
 import { texts } from "./seeded";
 
@@ -11,7 +11,7 @@ const ID = "4bf92f3577b34da6a3ce929d0e0e4736";
 const row = (text: string, search = "", width = 200): string => shortForm({ text }, marker(search), width).map((part) => (part.as === "dim" ? `«${part.text.trim()}»` : part.text)).join("");
 
 test("the message comes first, and the other fields are dimmed", () => {
-  assert.equal(row(`{"ts":1,"level":"info","msg":"paid","http":{"url":"/a"},"id":9007199254740993}`), "paid«http.url=/a id=9007199254740993 ts=1 level=info»");
+  assert.equal(row(`{"ts":1,"level":"info","msg":"paid","http":{"url":"/a"},"id":9007199254740993}`), "paid«http_url=/a id=9007199254740993 ts=1 level=info»");
   assert.equal(row(`level=warn msg="disk full" path="/a b"`), `disk full«path="/a b" level=warn»`);
   assert.equal(row(`2026-12-28 04:55:00 INFO {"route":"/a"}`), "route=/a«2026-12-28 04:55:00 INFO»");
   assert.equal(row(`request failed {"code":7}`), "request failed code=7");
@@ -30,6 +30,20 @@ test("a stack trace is folded into a mark, except for a line of it that matches"
   assert.equal(row(stack), "boom +2 lines");
   assert.equal(row(stack, "c.D"), "boom«⏎ at»c.D +2 lines");
   assert.equal(row(JSON.stringify({ msg: "failed", stack })), `failed«stack="boom"» +2 lines`);
+});
+
+test("a carriage return is a line break", () => {
+  assert.equal(row("10%\r20%\r\n"), "10%⏎20%");
+  assert.equal(row(JSON.stringify({ msg: "failed", stack: "boom\r\nat a.B" })), `failed«stack="boom"» +1 line`);
+});
+
+test("the long form of JSON has the message, the fields, and then the stack trace", () => {
+  assert.equal(longForm(JSON.stringify({ err: { stack: "boom\nat a.B" }, id: 7, msg: "failed" })), "failed  id=7\nerr_stack: boom\nat a.B");
+  assert.equal(longForm("level=warn msg=full"), "level=warn msg=full");
+});
+
+test("the term of a field highlights only whole words, and a level none", () => {
+  assert.equal("errors of ada, not adam".replace(marker("level:error user:ada") ?? "", "#"), "errors of #, not adam");
 });
 
 test("a short form always fits one row", () => {

@@ -27,6 +27,8 @@ export interface Row {
   readonly chart: readonly number[];
   readonly baselineChart: readonly number[];
   readonly sample: string | null;
+  /** For a pattern with a sample, whether a built-in format already names its fields. */
+  readonly builtInFormat?: boolean | null;
   readonly query: string;
   readonly terms: string;
 }

@@ -2,11 +2,12 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
+import { many } from "../number";
 import { brief, clock, dayNumber, dayShort, minutes } from "../when";
 import { Count, Hide, More, Sample, Title, Trend } from "./cells";
 import { rangeOf, sourceOf, toMs, type Change, type Comparison } from "./model";
 
-/** So many rows of a group and so many ordinary groups are shown at first, besides the notable ones. */
+/** So many rows of a group are shown at first, besides the notable ones. */
 const SHOWN_MIN = 3;
 const COLUMNS = 7;
 
@@ -77,22 +78,17 @@ export function ChangeTable({ groups, comparison }: Props): JSX.Element {
   return <table class="changes by-source stacked"><Head />{groups.map((first) => <Group key={first.query} first={first} comparison={comparison} />)}</table>;
 }
 
-/** The differences that do not stand out, with one line each. */
+/** The differences that do not stand out, with one line each. The list is closed at first. */
 export function OrdinaryTable({ groups, comparison }: Props): JSX.Element {
-  const [showsAll, setShowsAll] = useState(false);
   const rows = groups.flatMap((first) => [first, ...first.related]);
-  const shown = rows.filter((row) => showsAll || row.notable || groups.slice(0, SHOWN_MIN).includes(row));
 
   return (
-    <>
-      <h2>Recurring or rare</h2>
+    <details class="set-aside">
+      <summary>Recurring or rare: {many(rows.length, "change")}</summary>
       <table class="ordinary by-source stacked">
         <Head />
-        <tbody>
-          {shown.map((row) => <ChangeRow row={row} comparison={comparison} hasSample={showsAll} />)}
-          <More count={rows.length - shown.length} columns={COLUMNS} show={() => setShowsAll(true)} />
-        </tbody>
+        <tbody>{rows.map((row) => <ChangeRow row={row} comparison={comparison} hasSample={false} />)}</tbody>
       </table>
-    </>
+    </details>
   );
 }

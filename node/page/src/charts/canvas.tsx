@@ -1,4 +1,4 @@
-// Draws curves with uPlot, and follows changes of the width and the theme.
+// Draws lines or stacked bars with uPlot, and follows changes of the width and the theme.
 
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
@@ -10,7 +10,11 @@ import { formatValue, type Unit } from "./measure";
 
 export interface CanvasProps {
   readonly library: typeof uPlot;
+  /** The ends of the intervals, or the times at which a metric query was evaluated. */
   readonly times: readonly number[];
+  /** The length of an interval. It is 0 for a metric query, which has its own window. */
+  readonly step: number;
+  readonly isStacked: boolean;
   readonly curves: readonly (Curve & { readonly color: string })[];
   /** The indexes of the intervals that are unfinished, or only partly inside the time range. */
   readonly partial: readonly number[];
@@ -35,10 +39,22 @@ function tickLabel(at: number, interval: number): string {
 const isolated = (values: Curve["values"]): number[] =>
   values.flatMap((value, index) => (value !== null && (values[index - 1] ?? values[index + 1] ?? null) === null ? [index] : []));
 
-function draw(box: HTMLElement, { library, times, curves, partial, unit, zoom, hover }: CanvasProps): uPlot {
-  const grid = { stroke: computedColor(box, "var(--rule)"), width: 1 };
-  const axis = { stroke: computedColor(box, "var(--low)"), grid, ticks: { show: false }, font: "11px Inter, system-ui, sans-serif" };
+interface Layers {
+  readonly series: uPlot.Series[];
+  readonly data: Curve["values"][];
+}
 
+/** Each bar reaches from the axis to the sum of its series and the earlier ones, which are drawn over it. */
+function bars(box: HTMLElement, { library, times, curves }: CanvasProps): Layers {
+  const paths = library.paths.bars?.({ size: [0.8, Infinity] }) ?? (() => null);
+  const data: number[][] = [];
+  for (const { values } of curves) data.unshift(times.map((_, index) => (data[0]?.[index] ?? 0) + (values[index] ?? 0)));
+
+  const series = curves.map(({ color }) => ({ paths, width: 0, fill: computedColor(box, color), points: { show: false } }));
+  return { series: series.reverse(), data };
+}
+
+function lines(box: HTMLElement, { curves, partial }: CanvasProps): Layers {
   // A line to a partial interval would look like a fall, so its value is a separate, hollow point.
   const whole = curves.map(({ values }) => values.map((value, index) => (partial.includes(index) ? null : value)));
   const cut = curves.map(({ values }) => values.map((value, index) => (partial.includes(index) ? value : null)));
@@ -50,18 +66,30 @@ function draw(box: HTMLElement, { library, times, curves, partial, unit, zoom, h
     )),
     ...strokes.map((stroke) => ({ stroke, paths: () => null, points: hollow })),
   ];
+  return { series, data: [...whole, ...cut] };
+}
+
+/** The steps of an axis without fractions. */
+const WHOLE_STEPS = Array.from({ length: 16 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat();
+
+function draw(box: HTMLElement, props: CanvasProps): uPlot {
+  const { library, times, step, isStacked, partial, unit, zoom, hover } = props;
+  const { series, data } = isStacked ? bars(box, props) : lines(box, props);
+  const isWhole = isStacked && data.every((values) => values.every(Number.isInteger));
+  const grid = { stroke: computedColor(box, "var(--rule)"), width: 1 };
+  const axis = { stroke: computedColor(box, "var(--low)"), grid, ticks: { show: false }, font: "11px Inter, system-ui, sans-serif" };
 
   const select = (plot: uPlot): void => {
     const { left, width } = plot.select;
     if (width > 3) zoom({ words: "", from: Math.floor(plot.posToVal(left, "x")), to: Math.ceil(plot.posToVal(left + width, "x")) });
   };
-  const shade = computedColor(box, "var(--rule)");
+  const shade = computedColor(box, isStacked ? "var(--paper)" : "var(--rule)");
   const shadePartial = (plot: uPlot): void => {
     const { ctx, bbox } = plot;
     ctx.save();
-    [ctx.fillStyle, ctx.globalAlpha] = [shade, 0.65];
+    [ctx.fillStyle, ctx.globalAlpha] = [shade, isStacked ? 0.5 : 0.65];
     for (const index of partial) {
-      const [left = 0, right = 0] = times.slice(Math.max(0, index - 1)).slice(0, 2).map((at) => plot.valToPos(at, "x", true));
+      const [left = 0, right = 0] = [step, 0].map((before) => plot.valToPos((times[index] ?? 0) - before, "x", true));
       ctx.fillRect(left, bbox.top, right - left, bbox.height);
     }
     ctx.restore();
@@ -69,15 +97,19 @@ function draw(box: HTMLElement, { library, times, curves, partial, unit, zoom, h
   return new library({
     width: box.clientWidth, height: box.clientHeight, ms: 1, legend: { show: false },
     tzDate: (at) => (zone.name ? library.tzDate(new Date(at), zone.name) : new Date(at)),
-    cursor: { y: false, drag: { x: true, y: false, setScale: false }, points: { size: 6 } },
-    scales: { y: { range: (_, min, max) => library.rangeNum(Math.min(0, min), Math.max(0, max), 0.1, true) } },
+    cursor: { y: false, drag: { x: true, y: false, setScale: false }, points: isStacked ? { show: false } : { size: 6 } },
+    scales: {
+      x: { range: (_, min, max) => [min - step / 2, max + step / 2] },
+      y: { range: (_, min, max) => library.rangeNum(Math.min(0, min), Math.max(0, max), 0.1, true) },
+    },
     axes: [
       { ...axis, size: 24, space: 72, values: (_plot, ticks, _axis, _space, interval) => ticks.map((at) => tickLabel(at, interval)) },
-      { ...axis, size: (_, labels) => 12 + 7 * Math.max(3, ...(labels ?? []).map(({ length }) => length)), values: (_, ticks) => ticks.map((value) => formatValue(value, unit)) },
+      { ...axis, ...(isWhole && { incrs: WHOLE_STEPS }), size: (_, labels) => 12 + 7 * Math.max(3, ...(labels ?? []).map(({ length }) => length)), values: (_, ticks) => ticks.map((value) => formatValue(value, unit)) },
     ],
     series: [{}, ...series],
-    hooks: { drawClear: [shadePartial], setSelect: [select], setCursor: [(plot) => hover(plot.cursor.idx ?? undefined)] },
-  }, [[...times], ...whole, ...cut], box);
+    // The shade makes a partial bar paler, as in the histogram.
+    hooks: { [isStacked ? "draw" : "drawClear"]: [shadePartial], setSelect: [select], setCursor: [(plot) => hover(plot.cursor.idx ?? undefined)] },
+  }, [times.map((end) => end - step / 2), ...data], box);
 }
 
 export function Canvas(props: CanvasProps): JSX.Element {
@@ -97,5 +129,5 @@ export function Canvas(props: CanvasProps): JSX.Element {
       plot.destroy();
     };
   }, [props.curves]);
-  return <div class="chart" ref={ref} role="img" aria-label="Chart of the series in the following table" />;
+  return <div class="chart" ref={ref} role="img" aria-label={`${props.isStacked ? "Stacked bars" : "Lines"} for the series in the following table`} />;
 }

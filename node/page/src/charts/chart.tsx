@@ -11,7 +11,7 @@ import { brief, lasted, rfc3339, type Range } from "../when";
 import { Canvas, type CanvasProps } from "./canvas";
 import { Palette, SharedPalette } from "./colors";
 import { fetchCurves, type Curve, type DataRequest } from "./data";
-import { formatValue, isMetricQuery, unitOf, withBaseUnit } from "./measure";
+import { formatValue, isAdditive, isMetricQuery, unitOf, withBaseUnit } from "./measure";
 import { NoData } from "./no-data";
 
 interface Props extends Omit<CanvasProps, "hover" | "curves"> {
@@ -20,30 +20,32 @@ interface Props extends Omit<CanvasProps, "hover" | "curves"> {
 }
 
 function Chart({ heading, ...props }: Props): JSX.Element {
-  const { times, unit, partial } = props;
+  const { times, step, isStacked, unit, partial } = props;
   const [palette] = useState(useContext(SharedPalette) ?? new Palette());
   const curves = useMemo(() => props.curves.map((curve) => ({ ...curve, color: palette.colorOf(curve.name) })), [props.curves]);
   const [hovered, hover] = useState<number | undefined>(undefined);
   const [selected, select] = useState("");
   const only = curves.find(({ name }) => name === selected);
-  const lastHeading = partial.includes(times.length - 1) ? "last (partial)" : "last";
+  const lastWhole = times.findLastIndex((_, index) => !partial.includes(index));
+  const overall = (values: Curve["values"]): number | null | undefined =>
+    (isStacked ? values.reduce<number>((sum, value) => sum + (value ?? 0), 0) : values[lastWhole]);
   const drawn = useMemo(() => (only ? [only] : curves), [curves, only]);
   return (
     <>
       <Canvas {...props} curves={drawn} hover={hover} />
       <div class="legend"><table>
         <thead><tr>
-          <th scope="col">{heading}</th><th scope="col" class="n">{hovered === undefined ? lastHeading : `${brief(times[hovered] ?? 0)}${partial.includes(hovered) ? " (partial)" : ""}`}</th>
-          <th scope="col" class="n">min</th><th scope="col" class="n">max</th>
+          <th scope="col">{heading}</th><th scope="col" class="n">{hovered === undefined ? (isStacked ? "total" : "last") : `${brief((times[hovered] ?? 0) - step)}${partial.includes(hovered) ? " (partial)" : ""}`}</th>
+          <th scope="col" class="n">max</th>
         </tr></thead>
-        <tbody>{curves.map(({ name, color, values }) => {
+        <tbody>{curves.map(({ name, title, color, values }) => {
           const numbers = values.filter((value) => value !== null);
           return (
             <tr key={name}>
               <td class="fill"><button type="button" title="Show only this series" aria-pressed={name === selected} onClick={() => select(name === selected ? "" : name)}>
-                <i style={{ background: color }} />{name}
+                <i style={{ background: color }} />{title}
               </button></td>
-              {[values.at(hovered ?? -1), Math.min(...numbers), Math.max(...numbers)].map((value) => <td class="n">{formatValue(value, unit)}</td>)}
+              {[hovered === undefined ? overall(values) : values[hovered], Math.max(...numbers)].map((value) => <td class="n">{formatValue(value, unit)}</td>)}
             </tr>
           );
         })}</tbody>
@@ -59,6 +61,7 @@ export async function loadChart(fetcher: Fetcher, request: DataRequest, zoom: (r
   const isMetric = isMetricQuery(request.query);
   const { from, to } = request.range;
   const partial = isMetric ? [] : times.flatMap((end, index) => (end - step < from || end > Math.min(to, Date.now()) ? [index] : []));
+  const isStacked = !isMetric && isAdditive(request.measure) && curves.every(({ values }) => values.every((value) => (value ?? 0) >= 0));
   const heading = isMetric ? "series" : `series, per ${lasted(step).replace(/^an? /, "")}`;
 
   const csvRows = (_: Fetcher, warn: (warning: Warning) => void): CsvRow[] => {
@@ -75,7 +78,7 @@ export async function loadChart(fetcher: Fetcher, request: DataRequest, zoom: (r
     <>
       {edit && !isMetric && <p><button type="button" class="do" onClick={() => edit(logql)}>Edit as LogQL</button></p>}
       {curves.length < total && <p>Showing the {curves.length} largest of {grouped(total)} series.</p>}
-      <Chart library={library} times={times} curves={curves} partial={partial} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
+      <Chart library={library} times={times} step={isMetric ? 0 : step} isStacked={isStacked} curves={curves} partial={partial} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
       <TableDownload name="chart" time={from} rows={csvRows} />
     </>
   );

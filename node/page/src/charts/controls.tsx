@@ -4,7 +4,7 @@ import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useId, useState } from "preact/hooks";
 import { labelNames } from "../complete";
 import { detectFields, type DetectedField } from "../extraction";
-import { commonFirst, repeatsLabel } from "../field-names";
+import { commonFirst, repeatsLabel, shownName } from "../field-names";
 import { LEVEL, SERVICE } from "../query";
 import { recentBounds } from "./long-ranges";
 import type { DataRequest } from "./data";
@@ -49,7 +49,10 @@ const OTHER = "…";
 /** Chooses a label or field. `names` come from a sample of the lines, so the user can also enter another one. */
 function NameSelect({ label, value, change, names, empty }: InputProps<string> & { readonly names: readonly string[]; readonly empty: string }): JSX.Element {
   const [isOther, setOther] = useState(false);
-  const listed = Object.fromEntries([...names, value].filter(Boolean).map((name) => [name, name]));
+  const all = [...names, value].filter(Boolean);
+  // Lines can also have a label or a field that is really called `service` or `level`.
+  const isShadowed = (name: string): boolean => all.some((other) => other !== name && shownName(other) === name);
+  const listed = Object.fromEntries(all.map((name) => [name, isShadowed(name) ? `${name} (as sent)` : shownName(name)]));
   const choose = (name: string): void => {
     setOther(name === OTHER);
     if (name !== OTHER) change(name);

@@ -1,9 +1,9 @@
 // Runs the metric queries for numbers, tables and charts.
 
 import { Refused, type Labels, type Series } from "../api";
-import { spoken } from "../complete";
 import { inBars } from "../counts";
 import { dropEmpty, findExtraction, type Extraction } from "../extraction";
+import { shownName, spoken } from "../field-names";
 import { overRange, perInterval, windowOf, type Windowed } from "../intervals";
 import type { Fetcher } from "../loader";
 import { escaped, parserFor, quoted } from "../query";
@@ -28,12 +28,14 @@ export interface Group {
 }
 
 export interface Curve {
+  /** The name in a download, and the one in the legend. */
   readonly name: string;
+  readonly title: string;
   /** One for each time of the chart. */
   readonly values: (number | null)[];
 }
 
-export const seriesName = (labels: Labels): string => Object.entries(labels).map(([name, value]) => `${spoken(name)} ${value}`).join(", ");
+export const seriesName = (labels: Labels, nameOf = spoken): string => Object.entries(labels).map(([name, value]) => `${nameOf(name)} ${value}`).join(", ");
 
 export interface Curves {
   /** The ends of the intervals, in milliseconds. */
@@ -143,7 +145,9 @@ export async function fetchCurves(fetcher: Fetcher, request: DataRequest): Promi
   const curves = series.map(({ metric, values: samples = [] }): Curve => {
     const byIndex = new Map(samples.map(([at, value]) => [Math.round((at * SECOND - start) / step), Number(value)]));
     const values = times.map((_, index) => byIndex.get(index) ?? missing).map((value) => (Number.isFinite(value) ? value : null));
-    return { name: seriesName(metric) || (measure.by ? `no ${groupNames(measure.by).map(spoken).join(" or ")}` : "all"), values };
+    const describe = (nameOf: typeof spoken): string =>
+      seriesName(metric, nameOf) || (measure.by ? `no ${groupNames(measure.by).map(nameOf).join(" or ")}` : "all");
+    return { name: describe(spoken), title: describe(shownName), values };
   });
   const size = ({ values }: Curve): number => values.reduce<number>((sum, value) => sum + Math.abs(value ?? 0), 0);
   return { times, step, curves: curves.sort((one, other) => size(other) - size(one)).slice(0, SERIES_MAX), total, logql: query(windowOf(step)) };

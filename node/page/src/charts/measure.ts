@@ -1,6 +1,6 @@
 // What a number, a table or a chart computes from log lines, and the LogQL for it.
 
-import { spoken } from "../complete";
+import { shownName } from "../field-names";
 import { isLogQL, isMetric } from "../query";
 
 export const FUNCTIONS = {
@@ -49,8 +49,8 @@ export function readMeasure(given: Readonly<Record<string, string | undefined>>,
 
 /** For example `Average of took by service`. */
 export function describe(measure: Measure): string {
-  const what = measure.function === "count" ? "Lines" : `${FUNCTIONS[measure.function]} of ${measure.field}`;
-  return measure.by ? `${what} by ${groupNames(measure.by).map(spoken).join(" and ")}` : what;
+  const what = measure.function === "count" ? "Lines" : `${FUNCTIONS[measure.function]} of ${shownName(measure.field)}`;
+  return measure.by ? `${what} by ${groupNames(measure.by).map(shownName).join(" and ")}` : what;
 }
 
 /** The metric query that applies a measure to the lines of a log query, which must extract its fields. */

@@ -2,9 +2,10 @@
 
 import type { JSX } from "preact";
 import { hub, type Params, type WarningFields } from "../api";
-import { labelNames, spoken } from "../complete";
+import { labelNames } from "../complete";
 import type { CsvRow } from "../csv";
 import { findMixedLabels, type Extraction } from "../extraction";
+import { shownName, spoken } from "../field-names";
 import type { Fetcher } from "../loader";
 import { grouped, many } from "../number";
 import { LEVEL, SERVICE, type Kept, type Source } from "../query";
@@ -108,7 +109,7 @@ export async function loadTopValues(fetcher: Fetcher, request: DataRequest, opti
     return isMetric ? text : <button type="button" class="count" title="Show these lines" onClick={() => showLines(filtersOf(group))}>{text}</button>;
   };
   const nameCells = (group: Group): JSX.Element[] => {
-    if (isMetric) return [<td class="group">{seriesName(group.labels) || "all"}</td>];
+    if (isMetric) return [<td class="group">{seriesName(group.labels, shownName) || "all"}</td>];
     return filtersOf(group).map((kept) => (
       <td class="group" aria-label={kept.value || "none"}><div>
         {kept.value
@@ -125,7 +126,7 @@ export async function loadTopValues(fetcher: Fetcher, request: DataRequest, opti
       {isDetailed && <p class="distinct">{distinct}{containing && ` with “${containing}”`}. {cutNotice}</p>}
       <table class="top-values" style={{ "--names": String(headings.length) }}>
         <thead><tr>
-          {headings.map((heading) => <th scope="col">{heading}</th>)}
+          {headings.map((heading) => <th scope="col">{shownName(heading)}</th>)}
           <th scope="col" class="n">{resultHeading}</th>
           {hasShares && <th scope="col" class="n">share</th>}
           <th scope="col" class="size"><span class="unseen">relative size</span></th>

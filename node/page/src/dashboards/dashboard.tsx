@@ -10,6 +10,7 @@ import { page } from "../page";
 import { may } from "../session";
 import { last } from "../when";
 import { createDashboard, deleteDashboard, editDashboard, renameDashboard } from "./client";
+import { PanelDownloads, type PanelTables } from "./downloads";
 import { Grid } from "./grid";
 import { openDashboard } from "./links";
 import { addPanel, EMPTY, isEqual, NEW_PANEL, setDefaults, type Dashboard, type Edit } from "./model";
@@ -32,6 +33,7 @@ export function DashboardPage({ dashboard, now, reload }: Props): JSX.Element {
   const [isEditing, setEditing] = useState(false);
   const [dialog, setDialog] = useState<JSX.Element>();
   const [error, setError] = useState("");
+  const [tables] = useState<PanelTables>(() => new Map());
   const [title, isWritable] = [name || "Overview", name !== "" && may("write")];
   const settings = readSettings(page.search.params, definition);
   const range = parseRange(settings.range, now);
@@ -51,6 +53,7 @@ export function DashboardPage({ dashboard, now, reload }: Props): JSX.Element {
         {isEditing && opener("Delete", <FormDialog title="Delete dashboard" action="Delete" submit={remove} close={close}><p>This deletes “{name}” for all users.</p></FormDialog>)}
         {isWritable && opener("Add panel", <PanelEditor title="Add panel" action="Add" initial={NEW_PANEL} scope={scope} save={(panel) => apply(addPanel(panel))} close={close} />)}
         {may("write") && opener("Duplicate", <NameDialog action="Duplicate" initial={`${title} copy`} save={(to) => createDashboard(to, { ...definition, ...settings })} close={close} />)}
+        <PanelDownloads panels={definition.panels} tables={tables} report={setError} />
         <button type="button" class="do" onClick={download}>Export</button>
         {isWritable && <button type="button" class={isEditing ? "button primary" : "button"} onClick={() => setEditing(!isEditing)}>{isEditing ? "Done" : "Edit"}</button>}
       </div>
@@ -64,7 +67,7 @@ export function DashboardPage({ dashboard, now, reload }: Props): JSX.Element {
       {!range && <p class="warn" role="alert">The time range “{settings.range}” is invalid. Showing the last hour.</p>}
       {!definition.panels.length && <p>This dashboard has no panels.{isWritable && " Choose Add panel, or run a search and choose Pin to dashboard."}</p>}
       <SharedWarnings retry={() => page.start()}>
-        <Grid definition={definition} scope={scope} isEditing={isEditing} apply={apply} report={report} />
+        <Grid definition={definition} scope={scope} isEditing={isEditing} tables={tables} apply={apply} report={report} />
       </SharedWarnings>
       {dialog}
     </>

@@ -4,6 +4,8 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Palette, SharedPalette } from "../charts/colors";
 import { FormDialog } from "../form-dialog";
+import { OfferTable } from "../table-download";
+import type { PanelTables } from "./downloads";
 import { searchLink } from "./links";
 import { addPanel, Conflict, movePanel, removePanel, replacePanel, titleOf, upgraded, type Definition, type Edit, type Panel } from "./model";
 import { PanelContent, searchOf, type Scope } from "./panel";
@@ -13,6 +15,7 @@ interface Props {
   readonly definition: Definition;
   readonly scope: Scope;
   readonly isEditing: boolean;
+  readonly tables: PanelTables;
   apply(edit: Edit): Promise<void>;
   report(error: unknown): void;
 }
@@ -28,7 +31,7 @@ function EditDialog({ definition, scope, apply, panel, index, close }: Props & {
 }
 
 export function Grid(props: Props): JSX.Element {
-  const { definition, scope, isEditing, apply, report } = props;
+  const { definition, scope, isEditing, tables, apply, report } = props;
   const [palette] = useState(() => new Palette());
   // The element keeps the version that the user saw, even if a refresh loads another one.
   const [dialog, setDialog] = useState<JSX.Element>();
@@ -56,7 +59,9 @@ export function Grid(props: Props): JSX.Element {
             <h2><a href={searchLink(searchOf(upgraded(panel), scope))} title={`Open in ${upgraded(panel).type === "silent" ? "Hosts" : "Search"}: ${titleOf(panel)}`}>{titleOf(panel)}</a></h2>
             {isEditing && tools(panel, index)}
           </div>
-          <PanelContent panel={upgraded(panel)} scope={scope} />
+          <OfferTable.Provider value={(table) => void (table ? tables.set(JSON.stringify(panel), table) : tables.delete(JSON.stringify(panel)))}>
+            <PanelContent panel={upgraded(panel)} scope={scope} />
+          </OfferTable.Provider>
         </section>
       ))}</div>
       {dialog}

@@ -8,6 +8,7 @@ import { FilterChips } from "../chips";
 import { FormDialog } from "../form-dialog";
 import { logql } from "../query";
 import { PANEL_TYPES, panelMeasure, titleOf, upgraded, type Panel } from "./model";
+import { OfferTable } from "../table-download";
 import { PanelContent, problemOf, type Scope } from "./panel";
 
 interface Props {
@@ -41,7 +42,9 @@ export function PanelEditor({ initial, scope: { range, filters, now }, children,
       {panel.filters.length > 0 && <div class="controls"><FilterChips filters={panel.filters} change={(own) => set({ filters: own })} /></div>}
       {panel.type !== "lines" && panel.type !== "silent" && !isMetricQuery(panel.query)
         && <MeasureControls type={panel.type} query={logql(panel.query, [...panel.filters, ...filters])} range={range} measure={measure} change={set} />}
-      <section class="dashboard-panel panel-preview" aria-label="Preview" tabIndex={0}><PanelContent panel={panel} scope={{ range, filters, now }} /></section>
+      <section class="dashboard-panel panel-preview" aria-label="Preview" tabIndex={0}>
+        <OfferTable.Provider value={() => undefined}><PanelContent panel={panel} scope={{ range, filters, now }} /></OfferTable.Provider>
+      </section>
     </FormDialog>
   );
 }

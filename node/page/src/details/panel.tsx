@@ -9,7 +9,7 @@ import type { Fetched } from "../line-fields";
 import { page } from "../page";
 import { PARSED_MAX } from "../pairs";
 import { SimilarButtons } from "../similar";
-import { clock, dayName } from "../when";
+import { clock, dayName, foreignZone } from "../when";
 import { rangeAround, showTrace } from "./actions";
 import { FieldList, LongText } from "./field-list";
 import { fieldsOf } from "./fields";
@@ -69,7 +69,7 @@ export class Details extends Component<Props, State> {
     return (
       <section class="details" aria-label="Line details" tabIndex={-1} ref={this.root} onClickCapture={this.onClick}>
         <div class="details-title">
-          <h2>{clock(line.ms)} <small>{dayName(line.ms)}</small></h2>
+          <h2>{clock(line.ms)} <small>{dayName(line.ms)} {foreignZone()}</small></h2>
           <button type="button" aria-label="Close details" title="Close (Esc)" onClick={close}>×</button>
         </div>
         <div class="details-actions">

@@ -78,7 +78,7 @@ export function HostRow({ host, period, activity, isRequested, retire }: Props):
         <td data-label="errors" class="n">{amount(activity?.errors, grouped, ERRORS)}</td>
         <td class="trend">{activity?.bytes && <Trend bytes={activity.bytes} errors={activity.errors} />}</td>
         <td class="retire">
-          {may("admin") && !host.site
+          {may("admin") && !host.site && host.state !== "healthy"
             && <button type="button" aria-label={`Retire ${name}`} onClick={() => retire(host)}>Retire</button>}
         </td>
       </tr>

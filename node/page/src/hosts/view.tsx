@@ -9,6 +9,7 @@ import { searchLink } from "../dashboards/links";
 import { FormDialog } from "../form-dialog";
 import { oneLine } from "../line";
 import { grouped, many } from "../number";
+import { session } from "../session";
 import { TenantForm } from "../tenant-form";
 import type { Host, HostList } from "./model";
 import { HostTable } from "./table";
@@ -103,6 +104,7 @@ export function HostsView(): JSX.Element {
         <Warnings texts={retireWarnings} />
         <ListWarnings texts={list.warnings ?? []} />
         {list.hosts.length ? <HostTable list={list} retire={setRetiring} /> : <FirstHost />}
+        {session.clustered === false && <p class="after"><a class="do" href={searchLink({ view: "cluster" })}>Status of this node</a></p>}
       </>}
       {retiring && <RetireDialog host={retiring} warn={setRetireWarnings} close={() => setRetiring(undefined)} />}
     </div>

@@ -30,6 +30,8 @@ function csvRows({ groups, exact }: Messages): CsvRow[] {
 }
 
 function PatternRow({ row, range, nameFields, messages: { baseline, exact } }: Props & { readonly row: Row }): JSX.Element {
+  const canName = may("write") && /<[_*]>/.test(row.value) && !row.builtInFormat;
+
   return (
     <tr class="pattern">
       <td class="n" data-label="lines"><Count row={row} lines={row.count} range={range} exact={exact} /></td>
@@ -37,7 +39,7 @@ function PatternRow({ row, range, nameFields, messages: { baseline, exact } }: P
       <td><Trend row={row} hasBaseline={baseline !== null} isError={/error|critical|fatal/.test(row.levels[0] ?? "")} /></td>
       <td class="pattern-levels">{row.levels.map((level, at) => <>{at > 0 && ", "}<span class={tone(level)}>{level}</span></>)}</td>
       <td class="fill"><Title row={row} text={row.value} range={range} /> <small>{hostsOf(row)}</small><Sample row={row} /></td>
-      <td>{may("write") && <button type="button" class="do" onClick={() => nameFields({ row, range })}>Name fields</button>} <Hide row={row} /></td>
+      <td>{canName && <button type="button" class="do" onClick={() => nameFields({ row, range })}>Name fields</button>} <Hide row={row} /></td>
     </tr>
   );
 }
