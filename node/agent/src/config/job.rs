@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::source::{Docker, Files, Journal, Syslog};
+use crate::files::pattern::Pattern;
 use crate::relabel::{Rule, read_rules};
 use crate::stages::{Pipeline, lint};
 use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
@@ -87,6 +88,8 @@ impl Job {
                 Pipeline::read(stages.as_ref(), remarks)?;
             }
         }
+        // `Setup` keeps the patterns.
+        read_allowed_links(&section)?;
         let rules = read_rules(section.get("relabel_configs"), remarks)?.into();
         let (source, line) = (read_source(&section)?, section.line);
         // Report a misspelled key first, because that is more helpful than reporting a missing source.
@@ -106,6 +109,17 @@ impl Job {
     pub fn pipeline(&self) -> Result<Pipeline, Problem> {
         Pipeline::read(self.stages.as_ref(), &Remarks::default())
     }
+}
+
+/// Parses `allow_unsafe_links`, the paths whose links are followed whoever made them.
+pub(super) fn read_allowed_links(job: &Section<'_>) -> Result<Vec<Pattern>, Problem> {
+    const NAME: &str = "allow_unsafe_links";
+    let pattern = |node: &Node| match node.text().filter(|text| text.starts_with('/')) {
+        Some(text) => Pattern::new(text, "/").map_err(|error| Problem::new(node.line, error)),
+        None => Err(job.wrong(node, NAME, "absolute paths or globs, such as [/var/log/app/current.log]")),
+    };
+
+    job.get(NAME).map_or(&[][..], Node::items).iter().map(pattern).collect()
 }
 
 fn stage(name: &str, line: usize) -> Node {

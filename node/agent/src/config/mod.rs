@@ -197,6 +197,7 @@ mod tests {
 
     #[test]
     fn what_would_lose_lines_is_refused_with_what_to_write() {
+        refused("scrape_configs:\n- {job_name: a, allow_unsafe_links: true, journal: }", 3, "absolute paths");
         refused("scrape_config: []", 2, "`scrape_configs`");
         refused("scrape_configs:\n- job_name: a\n  static_config: []", 4, "`static_configs`");
         refused(

@@ -10,12 +10,14 @@ use anyhow::{Context, Result, ensure};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use super::client::ClientLimits;
+use super::job::read_allowed_links;
 use super::{Config, Job, Journal};
 use crate::expand::expand;
+use crate::files::pattern::Pattern;
 use crate::flags::Flags;
 use crate::limits::CONFIG_BYTES_MAX;
 use crate::stages::lint;
-use crate::yaml::{self, Content, Node, Problem, Remarks};
+use crate::yaml::{self, Content, Node, Problem, Remarks, Section};
 
 /// A [`Config`] with the settings for which that released type has no fields.
 #[derive(Clone, Debug)]
@@ -30,6 +32,8 @@ pub struct Setup {
     pub(crate) allows_reload: bool,
     /// The names of the journal jobs with `always_resume`.
     pub(crate) resuming_journals: BTreeSet<String>,
+    /// The patterns in `allow_unsafe_links`, by job name.
+    pub(crate) allowed_links: BTreeMap<String, Vec<Pattern>>,
     /// Whether the agent reports its health to the servers that accept that.
     pub(crate) sends_reports: bool,
     /// A hash of the texts of all files.
@@ -44,6 +48,7 @@ impl From<Config> for Setup {
             job_digests: BTreeMap::new(),
             allows_reload: false,
             resuming_journals: BTreeSet::new(),
+            allowed_links: BTreeMap::new(),
             sends_reports: true,
             digest: 0,
         }
@@ -96,6 +101,11 @@ impl Setup {
         if Journal::always_resumes(settings) {
             self.resuming_journals.insert(job.name.clone());
         }
+
+        // `Job::read` has reported any error.
+        let allowed = Section::new("scrape_configs", settings, &Remarks::default())
+            .and_then(|job| read_allowed_links(&job));
+        self.allowed_links.entry(job.name.clone()).or_default().extend(allowed.unwrap_or_default());
         self.config.jobs.push(job);
     }
 

@@ -12,6 +12,7 @@ use std::time::UNIX_EPOCH;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::links::{self, Referrer};
 use super::name::{from_os, to_os};
 use super::shares::Share;
 
@@ -61,6 +62,19 @@ pub struct FileId {
     pub born: i64,
 }
 
+/// What the agent knows about a file that it opens, for the check of the links on its path.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// The path of the log that the file belongs to, or empty.
+    pub(super) log: String,
+    /// The file is the present or former target of the log's symbolic link, or was rotated from that target.
+    pub(super) is_link_target: bool,
+    /// The file was read before as part of this log, so its hard links were added later, for example by a backup.
+    pub(super) is_known: bool,
+    /// The configuration allows any link.
+    pub(super) is_allowed: bool,
+}
+
 /// A file system.
 pub trait Disk: Debug + Send + Sync {
     /// Lists the names in a directory.
@@ -80,6 +94,16 @@ pub trait Disk: Debug + Send + Sync {
 
     /// Opens a file for reading.
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>>;
+
+    /// Like [`Self::open`], for a file of a known log.
+    fn open_with(&self, path: &str, _access: &Access) -> io::Result<Box<dyn OpenFile>> {
+        self.open(path)
+    }
+
+    /// Fails if [`Self::open_with`] would refuse the path because of a link. Other errors are left to that method.
+    fn check_links(&self, _path: &str, _access: &Access) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Whether so many files are open that readers must close idle files and take turns.
     fn is_short_of_descriptors(&self) -> bool {
@@ -133,6 +157,9 @@ pub(crate) fn is_unresponsive(disk: &dyn Disk, path: &str) -> bool {
 }
 
 /// The real file system. Calls to a network file system that does not respond fail with `TimedOut`.
+///
+/// It opens only regular files, and fails with `PermissionDenied` if an account that can have made a link on the path
+/// cannot read the file.
 #[derive(Debug)]
 pub struct SystemDisk;
 
@@ -149,13 +176,24 @@ fn to_stat(metadata: &std::fs::Metadata) -> Stat {
 }
 
 /// Makes a call for a path, on the thread of its share if it has one.
-fn call<R: Send + 'static>(path: &str, call: fn(&Path) -> io::Result<R>) -> io::Result<R> {
+fn call<R: Send + 'static>(
+    path: &str,
+    call: impl FnOnce(&Path) -> io::Result<R> + Send + 'static,
+) -> io::Result<R> {
     let path = to_os(path).into_owned();
 
     match Share::of(&path) {
         Some(share) => share.call(move || call(&path)),
         None => call(&path),
     }
+}
+
+fn open_checked(path: &str, access: &Access) -> io::Result<File> {
+    // The link and its target can be on different shares.
+    let referrer = if access.is_link_target { call(&access.log, Referrer::of)? } else { Referrer::default() };
+    let access = access.clone();
+
+    call(path, move |path| links::open(path, &access, referrer))
 }
 
 impl Disk for SystemDisk {
@@ -182,7 +220,15 @@ impl Disk for SystemDisk {
     }
 
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
-        let file = call(path, |path| File::open(path))?;
+        self.open_with(path, &Access::default())
+    }
+
+    fn check_links(&self, path: &str, access: &Access) -> io::Result<()> {
+        self.open_with(path, access).err().filter(links::is_refusal).map_or(Ok(()), Err)
+    }
+
+    fn open_with(&self, path: &str, access: &Access) -> io::Result<Box<dyn OpenFile>> {
+        let file = open_checked(path, access)?;
         OPEN_FILES.fetch_add(1, Ordering::Relaxed);
         let file = CountedFile(file);
 
@@ -317,6 +363,14 @@ impl Disk for ErrorCollector<'_> {
 
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
         self.disk.open(path)
+    }
+
+    fn open_with(&self, path: &str, access: &Access) -> io::Result<Box<dyn OpenFile>> {
+        self.disk.open_with(path, access)
+    }
+
+    fn check_links(&self, path: &str, access: &Access) -> io::Result<()> {
+        self.disk.check_links(path, access)
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use encoding_rs::Encoding;
 
-use super::disk::{Disk, FileId, Stat};
+use super::disk::{Access, Disk, FileId, Stat};
 use super::losses;
 use super::name::display;
 use super::positions::Record;
@@ -79,6 +79,8 @@ pub(super) struct Known {
 struct Open {
     /// The target's number and the file ID.
     key: (u64, FileId),
+    /// For opening it again.
+    access: Access,
     labels: Arc<Labels>,
     tail: Tail,
     state: State,
@@ -266,6 +268,7 @@ impl Known {
         labels.insert(FILENAME.to_owned(), display(&self.record.log));
         self.open = Some(Box::new(Open {
             key: (found.target.number, found.stat.id),
+            access: Access { is_known: true, ..found.access() },
             labels: Arc::new(labels),
             tail,
             state: State::Reading,
@@ -302,7 +305,7 @@ impl Known {
     pub(super) fn reopen(&mut self, disk: &dyn Disk) {
         let Some(open) = &mut self.open else { return };
         let resumed = disk
-            .open(&self.record.path)
+            .open_with(&self.record.path, &open.access)
             .and_then(|file| Ok(file.stat()?.id == open.key.1 && open.tail.resume(file)?));
         match resumed {
             Ok(true) => (open.released, open.is_drained) = (None, false),

@@ -1,9 +1,11 @@
 //! The ways in which the content of a file can be dropped or altered.
 
 use std::fmt::Display;
+use std::io;
 
 use bytes::Bytes;
 
+use super::links::is_refusal;
 use crate::loss::{Effect, Loss};
 use crate::metrics::{DROPPED_LINES, FILE_LOSSES, Metrics};
 
@@ -17,6 +19,8 @@ const fn altered(reason: &'static str, message: &'static str) -> Loss {
 
 pub(crate) const UNREADABLE: Loss =
     dropped("file_unreadable", "failed to read a file or directory; retrying");
+const UNSAFE_LINK: Loss =
+    dropped("unsafe_link", "skipped a file that another account can have linked to but cannot read");
 pub(crate) const TRUNCATED: Loss = dropped(
     "file_truncated",
     "a file was truncated or overwritten; reading it from the start, so unread lines are lost and \
@@ -46,6 +50,11 @@ pub(crate) const INVALID_ENCODING: Loss = altered(
     "a line is not valid in the job's encoding and will show replacement characters; set `encoding`",
 );
 pub(crate) const NUL_BYTES: Loss = altered("nul_bytes", "skipped NUL bytes before a line");
+
+/// The loss for a file that cannot be opened: `unreadable`, unless the cause is a link.
+pub(crate) fn of_error(error: &io::Error, unreadable: &'static Loss) -> &'static Loss {
+    if is_refusal(error) { &UNSAFE_LINK } else { unreadable }
+}
 
 /// Reports unread lines of the file at `path`, and counts them for its log.
 pub(crate) fn report_lost(

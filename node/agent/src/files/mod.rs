@@ -6,13 +6,16 @@
 //!
 //! [`Tracker`] is given the current time and never sleeps.
 
+pub(crate) mod allowed;
 mod copies;
 pub mod disk;
 pub mod inflate;
 mod known;
+mod links;
 pub(crate) mod losses;
 pub(crate) mod name;
 pub mod pattern;
+mod permissions;
 pub mod positions;
 mod recognize;
 pub mod rotation;
@@ -20,6 +23,7 @@ pub(crate) mod shares;
 mod survey;
 pub mod tail;
 mod waiting;
+mod walk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,7 +32,7 @@ use bytes::Bytes;
 use encoding_rs::Encoding;
 
 use self::copies::{CopyDetector, Decision, Pending};
-use self::disk::{Disk, ErrorCollector, FileId, is_unresponsive};
+use self::disk::{Access, Disk, ErrorCollector, FileId, is_unresponsive};
 pub use self::known::Chunk;
 use self::known::{AWAY_WAIT, COPY_ORIGIN, Known, SECOND};
 use self::pattern::Pattern;
@@ -176,6 +180,7 @@ impl Tracker {
         let found = survey.files(&targets, &self.logs(now), self.own.as_deref());
         let mut errors = scanned.take_errors();
         errors.retain(|path, _| !targets.iter().any(|target| target.excludes(path)));
+        errors.append(&mut survey.refused.errors);
         let mut recognition = Recognition::of(&found, disk);
         recognition.recognize(&mut self.files, &self.job, self.encoding, now);
         errors.append(&mut recognition.errors);
@@ -196,6 +201,10 @@ impl Tracker {
         self.copies = detector.pending;
         let has_timeouts = errors.values().any(|error| error.kind() == io::ErrorKind::TimedOut);
         for file in self.files.iter_mut().filter(|file| file.record.job == self.job) {
+            // A refused file keeps its position, for the time when it is allowed.
+            if survey.refused.contains(&file.record.log, file.record.id) {
+                file.missing = None;
+            }
             // The search for a file begins when its share responds again.
             if has_timeouts && file.missing.is_some() && is_unresponsive(disk, &file.record.path) {
                 file.missing = Some(now);
@@ -249,6 +258,12 @@ impl Tracker {
             log.since = log.since.max(file.record.since);
             log.links.extend(file.record.link.as_deref());
             log.ids.insert(file.record.id);
+            if file.seen.is_some()
+                && file.missing.is_none()
+                && !self.unreadable.contains_key(&file.record.path)
+            {
+                log.accepted.insert((file.record.id, &file.record.path));
+            }
             log.is_recent |= !file.is_missing_for(AWAY_WAIT, now);
         }
         logs
@@ -280,7 +295,9 @@ impl Tracker {
         survey: &mut Survey<'_>,
         disk: &dyn Disk,
     ) -> Record {
-        let link = disk.link(&found.log);
+        // Later scans look for files at this path, and the link may have changed since it was checked.
+        let access = Access { is_link_target: true, is_known: true, ..found.access() };
+        let link = disk.link(&found.log).filter(|target| disk.check_links(target, &access).is_ok());
         Record {
             job: self.job.clone(),
             log: found.log.clone(),

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::walk::LINKS_MAX;
+
 /// The beginnings of the names of file system types that depend on a server or a daemon.
 const REMOTE_TYPES: [&str; 15] = [
     "9p", "afs", "autofs", "beegfs", "ceph", "cifs", "fuse", "gfs", "gpfs", "lustre", "nfs", "ocfs", "smb",
@@ -27,8 +29,6 @@ const SLOW_MAX: Duration = Duration::from_secs(20);
 const UNUSED_AFTER: Duration = Duration::from_secs(60);
 /// How long a thread relies on the list of mounts. It is below the interval between two scans for files.
 const MOUNTS_KEPT: Duration = Duration::from_millis(900);
-/// The number of symbolic links that Linux follows in one path.
-const LINKS_MAX: usize = 40;
 
 static SHARES: Mutex<Vec<Arc<Share>>> = Mutex::new(Vec::new());
 

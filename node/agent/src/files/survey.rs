@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::disk::{Disk, FileId, OpenFile, Stat};
+use super::disk::{Access, Disk, FileId, OpenFile, Stat};
 use super::inflate;
 use super::pattern::Pattern;
 use super::rotation::{is_rotated_name, split};
@@ -46,6 +46,8 @@ pub(super) struct Log<'a> {
     /// The targets that the path has had, if it is a symbolic link.
     pub(super) links: BTreeSet<&'a str>,
     pub(super) ids: BTreeSet<FileId>,
+    /// The files that the last scan found and accepted, with their paths.
+    pub(super) accepted: BTreeSet<(FileId, &'a str)>,
     /// Whether any of the files existed recently.
     pub(super) is_recent: bool,
 }
@@ -60,6 +62,10 @@ pub(super) struct Found<'a> {
     pub(super) log: String,
     /// As [`Log::since`], or `None` for a new log.
     pub(super) since: Option<i64>,
+    /// As [`Access::is_link_target`].
+    is_link_target: bool,
+    /// As [`Access::is_known`].
+    is_known: bool,
 }
 
 impl Found<'_> {
@@ -68,12 +74,46 @@ impl Found<'_> {
         self.path == self.log
     }
 
+    pub(super) fn access(&self) -> Access {
+        let Found { is_link_target, is_known, .. } = *self;
+
+        Access { log: self.log.clone(), is_link_target, is_known, is_allowed: false }
+    }
+
     /// Opens the file, decompressing it if needed. Also returns whether it is compressed.
     pub(super) fn open(&self, disk: &dyn Disk) -> io::Result<(Box<dyn OpenFile>, bool)> {
-        let file = disk.open(&self.path)?;
+        let file = disk.open_with(&self.path, &self.access())?;
         match file.stat()?.id == self.stat.id {
             true => inflate::open(file),
             false => Err(io::ErrorKind::NotFound.into()), // The file was just rotated.
+        }
+    }
+}
+
+/// The files that a scan left out because of their links.
+#[derive(Debug, Default)]
+pub(super) struct Refused {
+    /// By path.
+    pub(super) errors: BTreeMap<String, io::Error>,
+    ids: BTreeSet<FileId>,
+    /// The logs that still lead to such a file.
+    logs: BTreeSet<String>,
+}
+
+impl Refused {
+    pub(super) fn contains(&self, log: &str, id: FileId) -> bool {
+        self.ids.contains(&id) && self.logs.contains(log)
+    }
+
+    fn add(&mut self, found: &Found<'_>, error: io::Error) {
+        let is_new = self.ids.insert(found.stat.id);
+
+        if !found.is_link_target {
+            self.logs.insert(found.log.clone());
+        }
+        // The error of a link also stands for its target.
+        if is_new || !found.is_link_target {
+            self.errors.insert(found.path.clone(), error);
         }
     }
 }
@@ -82,11 +122,12 @@ impl Found<'_> {
 pub(super) struct Survey<'a> {
     disk: &'a dyn Disk,
     listed: BTreeMap<String, BTreeSet<String>>,
+    pub(super) refused: Refused,
 }
 
 impl<'a> Survey<'a> {
     pub(super) fn of(disk: &'a dyn Disk) -> Self {
-        Survey { disk, listed: BTreeMap::new() }
+        Survey { disk, listed: BTreeMap::new(), refused: Refused::default() }
     }
 
     /// Returns the files of all targets, once per target and oldest first. Paths that begin with `own` are excluded.
@@ -111,6 +152,8 @@ impl<'a> Survey<'a> {
                     path,
                     stat,
                     since: known.map(|(_, log)| log.since),
+                    is_link_target: false,
+                    is_known: known.is_some_and(|(_, log)| log.ids.contains(&stat.id)),
                 });
             }
         }
@@ -119,25 +162,45 @@ impl<'a> Survey<'a> {
                 |target: &&Watched| log.is_recent && target.pattern.matches(path) && !target.excludes(path);
             for target in named.remove(path).unwrap_or_else(|| targets.iter().filter(would_name).collect()) {
                 let mut files = self.rotated(path);
+                let beside = files.len();
                 for link in &log.links {
                     files.extend(file(self.disk, (*link).to_owned()));
                     files.extend(self.rotated(link));
                 }
-                files.retain(|(_, stat)| stat.modified > log.since || log.ids.contains(&stat.id));
-                let found = |(rotated, stat)| Found {
+                let found = |(at, (rotated, stat)): (usize, (String, Stat))| Found {
                     target,
                     path: rotated,
                     stat,
                     log: (*path).to_owned(),
                     since: Some(log.since),
+                    is_link_target: at >= beside,
+                    is_known: log.ids.contains(&stat.id),
                 };
-                all.extend(files.into_iter().map(found));
+                let files = files.into_iter().enumerate().map(found);
+                all.extend(files.filter(|found| found.stat.modified > log.since || found.is_known));
             }
         }
         let mut seen = BTreeSet::new();
-        all.retain(|found| seen.insert((found.target.number, found.stat.id)));
+        // A refused link must not hide the other names of its file.
+        all.retain(|found| {
+            let key = (found.target.number, found.stat.id);
+            !seen.contains(&key) && self.accepts(found, logs) && seen.insert(key)
+        });
         all.sort_by_key(|found| (found.stat.modified, found.is_named()));
         all
+    }
+
+    /// Checks the links of a file that is new at its path. Every open checks them again, so others need no check here.
+    fn accepts(&mut self, found: &Found<'_>, logs: &BTreeMap<&str, Log<'_>>) -> bool {
+        let file = (found.stat.id, found.path.as_str());
+        if logs.get(found.log.as_str()).is_some_and(|log| log.accepted.contains(&file)) {
+            return true;
+        }
+
+        self.disk
+            .check_links(&found.path, &found.access())
+            .map_err(|error| self.refused.add(found, error))
+            .is_ok()
     }
 
     /// For a new log, returns the time up to which its rotated files predate the agent's reading of it.

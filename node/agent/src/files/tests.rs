@@ -15,6 +15,7 @@ use crate::labels::Labels;
 use crate::metrics::INPUT_LOSSES;
 
 mod copies;
+mod links;
 mod reading;
 
 struct Site {

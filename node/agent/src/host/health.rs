@@ -18,7 +18,7 @@ const PROBLEMS_KEPT_MAX: usize = 100;
 const RETRY_MARGIN: Duration = Duration::from_secs(15);
 
 /// The reasons for dropped input that are no loss of lines.
-const HARMLESS: [&str; 12] = [
+const HARMLESS: [&str; 13] = [
     // The agent retries the source.
     "docker_log_unreadable",
     "docker_unavailable",
@@ -26,6 +26,7 @@ const HARMLESS: [&str; 12] = [
     "journal_not_found",
     "journal_unreadable",
     "socket_error",
+    "unsafe_link",
     // The input has no log line.
     "empty_message",
     "journal_no_message",

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::file::{JournalEntry, JournalFile, Place, Record};
 use super::losses::{DAMAGED_FILE, NO_JOURNAL, TOO_OLD, UNREADABLE};
 use crate::files::disk::{Disk, FileId, Stat, is_unresponsive};
-use crate::files::losses::{BUFFER_FULL, report_lost};
+use crate::files::losses::{BUFFER_FULL, of_error, report_lost};
 use crate::metrics::Metrics;
 
 /// The persistent and the volatile journal of a host.
@@ -311,7 +311,7 @@ impl Reading {
 }
 
 fn report_unreadable(metrics: &Metrics, path: &str, error: &io::Error) {
-    metrics.report(&UNREADABLE, path, 1, error);
+    metrics.report(of_error(error, &UNREADABLE), path, 1, error);
     metrics.health.handle_unreadable(path, error, Duration::ZERO);
 }
 

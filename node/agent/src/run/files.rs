@@ -200,7 +200,8 @@ impl FileReader {
         }
 
         for (path, error) in tracker.look(self.steady_time(), &*self.disk) {
-            self.worker.shared.metrics.report(&losses::UNREADABLE, &name::display(&path), 1, &error);
+            let loss = losses::of_error(&error, &losses::UNREADABLE);
+            self.worker.shared.metrics.report(loss, &name::display(&path), 1, &error);
         }
         if self.counts {
             let metrics = &self.worker.shared.metrics;

@@ -22,6 +22,8 @@ use crate::config::{Config, Docker, Files, Job, Journal, Setup, Source};
 use crate::discovery;
 use crate::docker::{self, Daemon};
 use crate::entry::Entry;
+use crate::files::allowed::AllowingDisk;
+use crate::files::disk::Disk;
 use crate::files::pattern::Pattern;
 use crate::files::positions::Record;
 use crate::files::{Target, Tracker};
@@ -68,6 +70,16 @@ pub(super) struct Surroundings<'a> {
     pub(super) env: &'a Env,
     pub(super) shared: &'a Shared,
     pub(super) book: &'a Arc<Book>,
+}
+
+impl Surroundings<'_> {
+    /// The disk from which a job reads.
+    fn disk(&self, job: &Job) -> Arc<dyn Disk> {
+        let patterns = self.setup.allowed_links.get(&job.name).cloned().unwrap_or_default();
+        let disk = self.env.disk.clone();
+
+        if patterns.is_empty() { disk } else { Arc::new(AllowingDisk { disk, patterns }) }
+    }
 }
 
 /// A job that runs until it is stopped or dropped.
@@ -167,7 +179,7 @@ impl RunningJob {
                 read_bytes: 0,
                 tracker,
                 worker,
-                disk: env.disk.clone(),
+                disk: around.disk(&self.job),
                 targets: targets.clone(),
                 period: config.scan_period,
                 limits: config.limits,
@@ -201,7 +213,7 @@ impl RunningJob {
             let reader = JournalReader {
                 config: Journal { max_age: journal.max_age.saturating_add(extra_age), ..journal.clone() },
                 rules: self.job.rules.clone(),
-                disk: around.env.disk.clone(),
+                disk: around.disk(&self.job),
                 cursor,
                 worker,
                 end: self.end.subscribe(),
