@@ -4,6 +4,8 @@
 mod files;
 /// Joining a node, health reports and the budget.
 mod joining;
+/// Links that other accounts have made.
+mod links;
 /// The agent against journald, Podman and a Kubernetes API server.
 pub mod sources;
 /// The agent's `tls_config`.

@@ -50,7 +50,7 @@ impl Bench {
     }
 }
 
-fn lines(node: &Client, selector: &str) -> Vec<String> {
+pub(super) fn lines(node: &Client, selector: &str) -> Vec<String> {
     let query = forward(selector, node.now_ns() - HOUR, node.now_ns() + HOUR);
     let found = node.lines(&Query { limit: 1000, ..query });
     found.all().into_iter().map(|(_, line)| line).collect()
