@@ -27,6 +27,7 @@ const PACKAGES: &[(&str, &str)] = &[
     ("systemd-nspawn", "systemd-container"),
     ("logger", "bsdutils"),
     ("chromium", "chromium"),
+    ("firefox-esr", "firefox-esr"),
     ("rpm", "rpm"),
     ("dnf", "dnf"),
     ("createrepo_c", "createrepo-c"),

@@ -7,6 +7,9 @@ use crate::harness::browser::CHROMIUM;
 use crate::harness::node::GRAPEVINE;
 use crate::harness::tools::{skipped, tool};
 
+/// The path of Debian's Firefox.
+const FIREFOX: &str = "/usr/bin/firefox-esr";
+
 #[test]
 fn a_person_finds_reads_narrows_and_follows_lines_in_a_browser() {
     run_script("page.cjs");
@@ -72,17 +75,43 @@ fn clicks_change_the_filters_and_the_time_range_in_a_browser() {
     run_script("filters.cjs");
 }
 
+#[test]
+fn a_reader_keeps_the_place_and_copies_folds_and_finds_lines_in_a_browser() {
+    run_script("reading.cjs");
+}
+
+#[test]
+fn a_person_finds_reads_narrows_and_follows_lines_in_firefox() {
+    run_in("FIREFOX", FIREFOX, "page.cjs");
+}
+
+#[test]
+fn a_reader_keeps_the_place_and_copies_folds_and_finds_lines_in_firefox() {
+    run_in("FIREFOX", FIREFOX, "reading.cjs");
+}
+
+#[test]
+fn a_spike_is_compared_with_its_baselines_in_firefox() {
+    run_in("FIREFOX", FIREFOX, "changes.cjs");
+}
+
 fn run_script(name: &str) {
+    run_in("CHROMIUM", CHROMIUM, name);
+}
+
+/// Runs a script in a browser, whose path it reads from this environment variable.
+fn run_in(variable: &str, browser: &str, name: &str) {
     let Some(modules) = tool("node/node_modules/axe-core") else { return };
-    if !Path::new(CHROMIUM).exists() {
-        skipped(&format!("there is no {CHROMIUM}; run `cargo xtask tools`"));
+    if !Path::new(browser).exists() {
+        skipped(&format!("there is no {browser}; run `cargo xtask tools`"));
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/browser").join(name);
     let mut command = Command::new("node");
     command.arg(script).arg(GRAPEVINE).arg(dir.path());
-    command.env("NODE_PATH", modules.parent().unwrap()).env("CHROMIUM", CHROMIUM).env_remove("PAGE");
+    command.env("NODE_PATH", modules.parent().unwrap()).env_remove("PAGE").env_remove("FIREFOX");
+    command.env(variable, browser);
     let output = command.output().unwrap();
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(output.status.success(), "{stdout}\n{stderr}");
