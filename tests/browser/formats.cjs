@@ -121,6 +121,17 @@ async function missingFields(page, site) {
   await accessible(page, "a missing field");
 }
 
+async function builtIn(page, site) {
+  step("a row starts with its message, and a built-in format or a constant text has no fields to name");
+  const lines = ["41:M 03 Jan 2027 01:39:56.099 * Background saving started by pid 7", "the cache is warm"];
+  await push(site, [[{ app: "cache" }, lines.map((line, at) => [Date.now() - 1000 - at, line])]]);
+  await open(page, site, "is=app:cache");
+  await becomes(() => trimmed(page, ".lines p"), ["Background saving started by pid 7  41:M *", "the cache is warm"]);
+  await button(page, "Patterns").click();
+  await becomes(() => button(page, "Hide").count(), 2);
+  assert.equal(await button(page, "Name fields").count(), 0);
+}
+
 async function naming(page, site, app) {
   const enter = async (label, value) => {
     await page.getByLabel(label).fill(value);
@@ -178,4 +189,5 @@ run({}, async ({ page, site, newPage }) => {
   await naming(page, site, "till");
   await naming(await newPage(PHONE), site, "json");
   await customFormats(await newPage(), site);
+  await builtIn(page, site);
 });

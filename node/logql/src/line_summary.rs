@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::ast::Stage;
-use crate::formats::Formats;
 use crate::formats::summary::shortened;
+use crate::formats::{Event, Formats};
 use crate::search::highlight::Highlighter;
 use crate::search::level::Level;
 use crate::stage::entry::EntryScratch;
@@ -22,12 +22,12 @@ const MESSAGE_BYTES_MAX: usize = 32 << 10;
 pub struct LineSummary {
     /// The value of `log_pattern`.
     pattern: String,
-    /// The two parts of the format's summary.
+    /// The two parts of the format's summary, or else the message and the header that its program has written.
     #[serde(skip_serializing_if = "String::is_empty")]
     text: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     detail: String,
-    /// Without a summary, the line without its envelopes, if it has any.
+    /// If the format has no summary, the line without its envelopes, if it has any.
     #[serde(skip_serializing_if = "String::is_empty")]
     message: String,
     /// What the envelopes say besides the time, and the status.
@@ -113,14 +113,25 @@ impl Summarizer {
         );
 
         let message = event.displayed_text(formats);
-        if let Some(form) = event.summary(formats) {
+        let form = event.summary(formats);
+        if form.is_none() && message != line.trim_ascii() && message.len() <= MESSAGE_BYTES_MAX {
+            summary.message = String::from_utf8_lossy(message).into_owned();
+        }
+
+        if let Some(form) = form.or_else(|| event.message_before_header(formats)) {
             summary.text = form.text;
             summary.detail = form.detail;
-        } else if message != line.trim_ascii() && message.len() <= MESSAGE_BYTES_MAX {
-            summary.message = String::from_utf8_lossy(message).into_owned();
         }
         summary
     }
+}
+
+/// Whether a line of this service has the built-in format of a program, and not only envelopes.
+pub fn has_built_in_format(service: &str, line: &[u8]) -> bool {
+    let formats = Formats::default().for_stream(&[("service_name", service)]);
+    let mut event = Event::default();
+
+    formats.read(line, &mut event) && event.is_from_known_program(&formats)
 }
 
 #[cfg(test)]
@@ -129,7 +140,7 @@ mod tests {
     use proptest::sample::{Index, select};
     use serde_json::{Value, json};
 
-    use super::Summarizer;
+    use super::{Summarizer, has_built_in_format};
     use crate::formats::{Formats, built_in};
     use crate::parse::parse_log;
 
@@ -168,6 +179,48 @@ mod tests {
         ] {
             assert_eq!(summary("", format!("{header} {message}"))["message"], message);
         }
+    }
+
+    #[test]
+    fn a_message_comes_before_the_header_of_its_program() {
+        for (header, message, detail) in [
+            ("41:M 03 Jan 2027 01:39:56.099 * ", "10000 changes in 60 seconds. Saving...", "41:M *"),
+            ("LOG:  ", "checkpoint starting", "LOG"),
+            ("2027/01/03 01:39:56 [error] 61#61: *729 ", "upstream timed out", "[error] 61#61: *729"),
+            (
+                "2027-01-03 01:39:56.099 UTC [54] shop@shop LOG:  ",
+                "checkpoint starting",
+                "[54] shop@shop LOG",
+            ),
+            (
+                "2027-01-03T01:39:56.099000Z 0 [System] [MY-010931] [Server] ",
+                "ready",
+                "0 [System] [MY-010931] [Server]",
+            ),
+            (
+                "[Sun Jan 03 01:39:56 2027] [error] [client 192.0.2.7] ",
+                "No such file",
+                "[error] [client 192.0.2.7]",
+            ),
+            ("2027-01-03T01:39:56.099+0000 I NETWORK  [listener] ", "waiting", "I NETWORK [listener]"),
+        ] {
+            let own = format!("{header}{message}");
+
+            for line in [format!("{HEADER}{own}"), json!({"log": own}).to_string(), own] {
+                let summary = summary("", &line);
+                assert_eq!([&summary["text"], &summary["detail"]], [message, detail], "{line}");
+            }
+        }
+
+        for line in ["error: maximum authentication attempts exceeded", "Jan  3 01:39:56 [1] [2] done"] {
+            assert_eq!(summary("", line)["text"], Value::Null);
+        }
+    }
+
+    #[test]
+    fn an_envelope_is_not_the_format_of_a_program() {
+        assert!(has_built_in_format("shop", REQUEST.as_bytes()));
+        assert!(!has_built_in_format("shop", format!("{HEADER}sold 7 items").as_bytes()));
     }
 
     #[test]

@@ -27,7 +27,7 @@ impl Event {
         })
     }
 
-    fn captures_of(&self, layer: &Layer) -> &[Value] {
+    pub(super) fn captures_of(&self, layer: &Layer) -> &[Value] {
         &self.captures[layer.captures.clone().unwrap_or_default()]
     }
 

@@ -6,6 +6,7 @@
 mod conditions;
 mod display;
 mod fields;
+mod header;
 mod message;
 mod unwrap;
 mod value;

@@ -3,7 +3,9 @@
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
+use grapevine_base::runtime::exec::Lane;
 use grapevine_logql::ast::{Expr, LogExpr};
+use grapevine_logql::line_summary::has_built_in_format;
 use grapevine_querier::Querier;
 use grapevine_querier::changes::{Assessment, Kind, Period, Report, Row, Verdict, lookback_periods};
 use serde_json::{Value, json};
@@ -78,8 +80,11 @@ pub(crate) async fn messages(
     };
 
     let mut body = body(&report, selected)?;
-    body["data"]["groups"] =
-        report.groups.iter().map(|group| Value::from_iter(group.iter().map(row))).collect();
+    let groups = report.groups;
+    // The first use of the formats compiles them, which must not block the runtime.
+    let rows =
+        move || Value::from_iter(groups.iter().map(|group| Value::from_iter(group.iter().map(pattern))));
+    body["data"]["groups"] = service.env.exec.run(Lane::Scan, rows).await;
     Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &report.warnings)).await)
 }
 
@@ -205,6 +210,14 @@ fn row(row: &Row) -> Value {
         "query": row.query,
         "terms": row.terms,
     })
+}
+
+fn pattern(own: &Row) -> Value {
+    let mut value = row(own);
+
+    value["builtInFormat"] =
+        json!(own.sample.as_ref().map(|sample| has_built_in_format(&own.service, sample.as_bytes())));
+    value
 }
 
 fn change(own: &Row, related: &[Row], is_exact: bool) -> Value {
