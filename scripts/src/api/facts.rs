@@ -62,12 +62,20 @@ impl fmt::Display for Fact {
     }
 }
 
+/// The API of the workspace.
+#[derive(Default)]
+pub(super) struct Api {
+    pub(super) facts: Facts,
+    /// The paths of the members with `#[doc(hidden)]`, each with the crate that declares it.
+    pub(super) hidden_members: BTreeMap<String, String>,
+}
+
 /// Describes all exports, and the types without an importable path that they lead to.
-pub(super) fn collect(workspace: &Workspace, exports: &Exports<'_>) -> Result<Facts> {
+pub(super) fn collect(workspace: &Workspace, exports: &Exports<'_>) -> Result<Api> {
     let mentioned = RefCell::default();
     let impls = impls_by_owner(workspace, exports);
     let mut collector =
-        Collector { workspace, exports, impls: &impls, mentioned: &mentioned, facts: Facts::new() };
+        Collector { workspace, exports, impls: &impls, mentioned: &mentioned, api: Api::default() };
     let mut described = BTreeSet::new();
     for export in &exports.all {
         let name = exports.names.get(&export.definition).unwrap_or(&export.definition.path);
@@ -86,7 +94,7 @@ pub(super) fn collect(workspace: &Workspace, exports: &Exports<'_>) -> Result<Fa
             }
         }
     }
-    Ok(collector.facts)
+    Ok(collector.api)
 }
 
 /// Returns the kind of the fact that declares `export`.
@@ -131,12 +139,21 @@ struct Collector<'a> {
     exports: &'a Exports<'a>,
     impls: &'a BTreeMap<Definition, Vec<Item<'a>>>,
     mentioned: &'a RefCell<Vec<Definition>>,
-    facts: Facts,
+    api: Api,
 }
 
 impl<'a> Collector<'a> {
     fn add(&mut self, path: &str, kind: &str, details: &str) {
-        self.facts.insert(Fact::new(path, kind, details));
+        self.api.facts.insert(Fact::new(path, kind, details));
+    }
+
+    /// Remembers a member of the item at `path` if it is hidden, or if its parent is a hidden impl block.
+    fn add_if_hidden(&mut self, path: &str, parent: Item<'a>, member: Item<'a>) {
+        if member.is_hidden() || (parent.kind() == "impl" && parent.is_hidden()) {
+            self.api
+                .hidden_members
+                .insert(format!("{path}::{}", member.name()), member.crate_name().to_owned());
+        }
     }
 
     fn scope(&self, item: Item<'a>) -> Scope<'a> {
@@ -172,6 +189,7 @@ impl<'a> Collector<'a> {
         let fields = item.children(ids)?;
         for field in fields.iter().filter(|field| field.is_public()) {
             self.add(&format!("{path}::{}", field.name()), "field", &scope.ty(field.body()));
+            self.add_if_hidden(path, item, *field);
         }
         if is_exhaustive(item) && fields.iter().all(|field| field.is_public()) {
             self.add(path, "exhaustive", &format!("{open}{}{close}", sorted_names(&fields)));
@@ -189,6 +207,8 @@ impl<'a> Collector<'a> {
             || variants.iter().all(|&variant| shape(variant).1.get(0).is_none());
         let mut discriminant: i128 = -1;
         for variant in variants {
+            self.add_if_hidden(path, item, variant);
+
             let path = format!("{path}::{}", variant.name());
             discriminant = match text(&variant.body()["discriminant"]["value"]) {
                 "" => discriminant + 1,
@@ -214,6 +234,7 @@ impl<'a> Collector<'a> {
         for member in item.children(&item.body()["items"])? {
             let details = declaration(&scope.enter(member), member);
             self.add(&format!("{path}::{}", member.name()), keyword(member), &details);
+            self.add_if_hidden(path, item, member);
             if member.body()["has_body"] != true && member.body()["value"].is_null() {
                 self.add(path, REQUIRED, member.name());
             }
@@ -232,6 +253,7 @@ impl<'a> Collector<'a> {
                 let header = enclose(" in impl ", &scope.generic(&body["generics"], &target), "");
                 let details = declaration(&scope.enter(member), member) + &header;
                 self.add(&format!("{path}::{}", member.name()), keyword(member), &details);
+                self.add_if_hidden(path, block, member);
             }
         } else {
             let header = scope.generic(&body["generics"], &words(&[&scope.path(&body["trait"]), &target]));

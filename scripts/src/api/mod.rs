@@ -14,6 +14,7 @@
 
 mod exports;
 mod facts;
+mod hidden;
 mod rustdoc;
 mod signature;
 #[cfg(test)]
@@ -64,8 +65,14 @@ fn check_crates(json_dir: &Path, lists_dir: &Path, crates: &[&str]) -> Result<()
     let exports = Exports::find(&workspace, crates, &declared.collect())?;
     let current = facts::collect(&workspace, &exports)?;
 
-    let mut differences = lost_facts(&released, &current);
-    differences.extend(forbidden_additions(&released, &current, &exports));
+    let mut differences = lost_facts(&released, &current.facts);
+    differences.extend(forbidden_additions(&released, &current.facts, &exports));
+    differences.extend(hidden::new_members(
+        &released,
+        &current,
+        crates,
+        &hidden::read_exceptions(lists_dir)?,
+    ));
     ensure!(
         differences.is_empty(),
         "the Rust API differs from the released API in `{}`:\n{}",
@@ -77,7 +84,7 @@ fn check_crates(json_dir: &Path, lists_dir: &Path, crates: &[&str]) -> Result<()
 
 fn record_crates(json_dir: &Path, lists_dir: &Path, crates: &[&str]) -> Result<()> {
     let workspace = Workspace::read(json_dir)?;
-    let facts = facts::collect(&workspace, &Exports::find(&workspace, crates, &BTreeSet::new())?)?;
+    let facts = facts::collect(&workspace, &Exports::find(&workspace, crates, &BTreeSet::new())?)?.facts;
     fs::create_dir_all(lists_dir).with_context(|| format!("create `{}`", lists_dir.display()))?;
     for name in crates {
         let prefix = format!("{name}::");

@@ -123,6 +123,11 @@ impl<'a> Item<'a> {
         text(&self.json["name"])
     }
 
+    /// Returns the name of the crate that declares the item.
+    pub(super) fn crate_name(self) -> &'a str {
+        text(&self.file["index"][self.file["root"].to_string()]["name"])
+    }
+
     pub(super) fn kind(self) -> &'a str {
         tagged(&self.json["inner"]).0
     }
@@ -139,6 +144,10 @@ impl<'a> Item<'a> {
 
     pub(super) fn is_deprecated(self) -> bool {
         !self.json["deprecation"].is_null()
+    }
+
+    pub(super) fn is_hidden(self) -> bool {
+        list(&self.json["attrs"]).any(|attribute| attribute["other"] == "#[doc(hidden)]")
     }
 
     pub(super) fn attribute(self, name: &str) -> Option<&'a Value> {

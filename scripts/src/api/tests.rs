@@ -5,6 +5,7 @@ use std::process::Command;
 
 use tempfile::{TempDir, tempdir};
 
+use super::hidden::EXCEPTIONS;
 use super::{FACADE, check_crates, record_crates};
 
 /// Documents crates, given as name and source. Each crate can use those before it.
@@ -45,10 +46,13 @@ fn compare(name: &str, old: &str, new: &[(&str, &str)]) -> String {
 /// so that all cases share two runs of rustdoc.
 fn compare_cases(name: &str, cases: &[&str]) -> String {
     let modules = cases.iter().enumerate().map(|(n, case)| format!("pub mod case{n} {{ {case} }}"));
-    let source = modules.collect::<Vec<_>>().join("\n");
-    let (old, new): (String, String) =
-        source.split(['«', '»']).map(|part| part.split_once('|').unwrap_or((part, part))).unzip();
+    let (old, new) = versions(&modules.collect::<Vec<_>>().join("\n"));
     compare(name, &old, &[(name, &new)])
+}
+
+/// Returns the source before and after the edits that `«old|new»` marks.
+fn versions(source: &str) -> (String, String) {
+    source.split(['«', '»']).map(|part| part.split_once('|').unwrap_or((part, part))).unzip()
 }
 
 /// Asserts that each case is reported with the given text.
@@ -246,6 +250,65 @@ fn items_are_followed_into_internal_crates() {
     assert_eq!(split(base), "");
     let report = split(&base.replace("pub size: u8", "pub size: u8, pub added: u8"));
     assert!(report.ends_with("exhaustive\n    was: {size}\n    now: {added, size}"), "{report}");
+}
+
+/// Compares two versions of an internal crate whose module `shared` the facade exports.
+fn compare_internal(source: &str, exceptions: &str) -> String {
+    let (old, new) = versions(source);
+    let with_facade = |base: &str| document(&[("base", base), (FACADE, "pub use base::shared;")]);
+    let old = with_facade(&old);
+    record_crates(old.path(), old.path(), &[FACADE]).unwrap();
+    fs::write(old.path().join(EXCEPTIONS), exceptions).unwrap();
+
+    let result = check_crates(with_facade(&new).path(), old.path(), &[FACADE]);
+    result.err().map(|error| format!("{error:#}")).unwrap_or_default()
+}
+
+#[test]
+fn released_types_of_internal_crates_cannot_gain_hidden_members() {
+    let source = "mod private { pub struct U; impl U { «|#[doc(hidden)] pub fn f() {}» } }
+        pub mod shared {
+            pub struct S { a: u8, «|#[doc(hidden)] pub b: u8» }
+            impl S { «|#[doc(hidden)] pub fn f() {} #[doc(hidden)] pub const C: u8 = 0;» }
+            «|#[doc(hidden)] impl S { pub fn g() {} }»
+            pub trait T { «|#[doc(hidden)] fn f(&self) {}» }
+            #[non_exhaustive] pub enum E { A, «|#[doc(hidden)] B» }
+            pub fn unnamed(u: crate::private::U) {}
+        }";
+
+    let report = compare_internal(source, "");
+    for member in [
+        "shared::S::b",
+        "shared::S::f",
+        "shared::S::C",
+        "shared::S::g",
+        "shared::T::f",
+        "shared::E::B",
+        "{U}::f",
+    ] {
+        assert!(report.contains(&format!("new hidden member: grapevine::{member}\n")), "{member}: {report}");
+    }
+}
+
+#[test]
+fn released_listed_and_unexported_hidden_members_pass() {
+    let source = "pub mod shared {
+            pub struct S;
+            impl S {
+                #[doc(hidden)] pub fn released() {}
+                «|#[doc(hidden)] pub fn listed() {} pub fn documented() {}»
+            }
+        }
+        «|pub trait Extension { #[doc(hidden)] fn f() {} } impl Extension for shared::S {}»
+        pub struct Internal;
+        impl Internal { «|#[doc(hidden)] pub fn f() {}» }";
+    let exception = "# A comment.\ngrapevine::shared::S::listed # It reads a private field.\n";
+    assert_eq!(compare_internal(source, exception), "");
+
+    let report = compare_internal(source, &format!("{exception}grapevine::shared::S::released\n"));
+    assert!(report.contains("unused exception: grapevine::shared::S::released\n"), "{report}");
+
+    assert_eq!(compare_cases("library", &["pub struct S; impl S { «|#[doc(hidden)] pub fn f() {}» }"]), "");
 }
 
 #[test]
