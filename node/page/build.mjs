@@ -1,8 +1,8 @@
-// Type-checks and tests the web UI, then writes `built/`, which the node serves.
+// Lints, type-checks and tests the web UI, then writes `built/`, which the node serves.
 //
-//   node build.mjs            builds the UI
-//   node build.mjs --check    fails if `built/` is stale; CI runs this
-//   node build.mjs --quick    builds without the type check and tests
+//   node build.mjs            formats the source and builds the UI
+//   node build.mjs --check    fails if the source is not formatted or `built/` is stale; CI runs this
+//   node build.mjs --quick    builds without the linter, the type check and tests
 //
 // `cargo xtask tools` installs the npm packages in `target/tools/node`. Set GRAPEVINE_TOOLS to use another directory.
 import { spawnSync } from "node:child_process";
@@ -70,6 +70,13 @@ function run(program, args, environment = {}) {
   if (error || status !== 0) throw new Error(`${program} ${args.join(" ")}: ${error ?? `status ${status}`}`);
 }
 
+/** Lints and formats the TypeScript files that `biome-exempt.json` does not list. */
+function lint(canWrite) {
+  const biome = join(modules, "@biomejs/biome/bin/biome");
+  if (canWrite) run(process.execPath, [biome, "format", "--write"]);
+  run(process.execPath, [biome, "check", "--error-on-warnings"]);
+}
+
 /** Runs in a folder from which the packages are found, whatever folder they lie in. */
 async function verify() {
   const folder = mkdtempSync(join(tools, "page-"));
@@ -87,7 +94,10 @@ async function verify() {
 
 if (resolve(process.argv[1] ?? "") === fileURLToPath(import.meta.url)) {
   const mode = process.argv[2];
-  if (mode !== "--quick") await verify();
+  if (mode !== "--quick") {
+    lint(mode !== "--check");
+    await verify();
+  }
   const made = await make();
   const files = served(made);
   const wire = FILES.reduce((sum, name) => sum + (files.get(`${name}.gz`) ?? files.get(name)).length, 0);
