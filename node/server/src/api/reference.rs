@@ -1,4 +1,4 @@
-//! Generates the manual's HTTP API reference from the route table.
+//! Generates the manual's HTTP API reference from the route table, and from the fields in `responses.md`.
 
 use std::fmt::Write;
 
@@ -32,7 +32,7 @@ fn markdown() -> String {
             writeln!(page, "| `{paths}` | {methods} | {permission} | {} |", route.description).unwrap();
         }
     }
-    page
+    page + "\n" + include_str!("responses.md")
 }
 
 #[test]

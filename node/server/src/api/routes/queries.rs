@@ -23,7 +23,7 @@ pub(crate) static QUERIES: Section = Section {
                 range, `limit` (default 100), `direction`, `step` and `interval`. The extensions \
                 `cursor=start` and `explain=true` turn on pagination and return the query plan. With \
                 `Accept: application/x-ndjson`, a [hub](sites.md) sends lines as its sites respond. \
-                `summaries=true` adds a [summary](querying.md#summaries) to each line.",
+                `summaries=true` adds a [summary](#summaries) to each line.",
         },
         Route {
             methods: "GET POST",
@@ -110,16 +110,16 @@ pub(crate) static QUERIES: Section = Section {
             paths: "/changes",
             handler: |methods| on(methods, changes::changes),
             class: Class::QUERY,
-            description: "Returns [what changed](changes.md#api) in the lines of a log query. Parameters: \
-                `query`, the time range, and `baseline`, which is `previous` (the default), `day` or `week`.",
+            description: "Returns [what changed](#fields-of-changes-and-messages) in the lines of a log query. \
+                Parameters: `query`, the time range, and `baseline`, which is `previous` (the default), `day` or `week`.",
         },
         Route {
             methods: "GET POST",
             paths: "/messages",
             handler: |methods| on(methods, changes::messages),
             class: Class::QUERY,
-            description: "Returns the [messages](changes.md#api) of a log query by service, with exact counts. \
-                Parameters: `query` and the time range.",
+            description: "Returns the [messages](#fields-of-changes-and-messages) of a log query by service, \
+                with exact counts. Parameters: `query` and the time range.",
         },
         Route {
             methods: "GET POST",
