@@ -5,6 +5,7 @@
 //! - `run`: run it while a node serves the directory `data`.
 //! - `run: node stopped`: run it on the same directory without a node.
 //! - `run: until printed`: repeat it until it prints the lines of the next block.
+//! - `run: first command may fail`: like `run`, but the first command may exit with 1.
 //! - `printed`: the earlier commands must have printed these lines. A leading `…` stands for any text.
 //! - `query`: run this LogQL query. Its comments must be the whole result.
 //! - `file: PATH`: write it to this file.
@@ -34,6 +35,8 @@ const GRAPEVINE: &str = env!("CARGO_BIN_EXE_grapevine");
 const ADDRESS: &str = "127.0.0.1:3100";
 /// The node of a page that does not start its own.
 const SERVE: &str = "grapevine serve --data-dir=data";
+/// A shell function that runs a command, and accepts the exit codes 0 and 1.
+const MAY_FAIL: &str = r#"may_fail() { "$@" || [ $? = 1 ]; }"#;
 
 /// A document for users.
 struct Page {
@@ -72,6 +75,22 @@ fn pages() -> Vec<Page> {
     names
         .map(|name| Page { blocks: blocks(&std::fs::read_to_string(root().join(&name)).unwrap()), name })
         .collect()
+}
+
+/// The changelog and the documents for contributors: the Markdown files in the root and in each crate's folder.
+fn other_documents() -> Vec<String> {
+    let entries = |folder: &Path| std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let is_crate = |folder: &PathBuf| folder.join("Cargo.toml").exists();
+    let crates = entries(&root()).chain(entries(&root().join("node"))).filter(is_crate);
+
+    let mut names: Vec<String> = Vec::new();
+    for folder in crates.chain([root()]) {
+        assert!(folder.join("README.md").exists(), "{} has no README", folder.display());
+
+        let documents = entries(&folder).filter(|path| path.extension().is_some_and(|end| end == "md"));
+        names.extend(documents.map(|path| path.strip_prefix(root()).unwrap().display().to_string()));
+    }
+    names
 }
 
 /// The first block of a manual page that contains `with`.
@@ -246,6 +265,10 @@ fn follow(page: &Page) -> String {
                 sandbox.start_node(SERVE);
                 printed += &sandbox.shell(&[], text);
             }
+            ("run", "first command may fail") => {
+                sandbox.start_node(SERVE);
+                printed += &sandbox.shell(&[], &format!("{MAY_FAIL}\nmay_fail {text}"));
+            }
             ("run", "node stopped") => printed += &sandbox.shell(&[], text),
             ("run", "until printed") => printed += &sandbox.repeat_until(text, &page.blocks[index + 1].text),
             ("printed", "") => {
@@ -388,7 +411,7 @@ fn the_contents_and_the_readme_list_every_page_in_the_same_parts() {
 
 #[test]
 fn every_relative_link_leads_to_a_file_and_a_heading() {
-    for name in pages().into_iter().map(|page| page.name).chain(["CHANGELOG.md".to_owned()]) {
+    for name in pages().into_iter().map(|page| page.name).chain(other_documents()) {
         let path = root().join(&name);
         for link in
             links(&std::fs::read_to_string(&path).unwrap()).iter().filter(|link| !link.contains("://"))
