@@ -68,9 +68,7 @@ fn a_service_is_installed_fed_secured_and_removed_as_the_manual_says() {
     assert!(root.runs(&commands("agent", "agent check")).contains("GET /basket"));
     root.starts("agent", &commands("agent", "-check-syntax"));
     root.sees("journalctl --unit=tail", "GET /basket");
-    root.runs(&commands("collecting", "[Upload]"));
-    root.sees("grapevine labels job", "journal");
-    root.runs("systemctl stop tail agent systemd-journal-upload");
+    root.runs("systemctl stop tail agent");
 
     let secure = commands("security", "openssl req");
     let (make, ask) = secure.split_once('\n').unwrap();
@@ -81,6 +79,18 @@ fn a_service_is_installed_fed_secured_and_removed_as_the_manual_says() {
     );
     root.runs(&commands("security", "useradd"));
     assert!(root.runs(ask).contains("GET /basket"));
+
+    root.runs(
+        "install -m 644 cert.pem /etc/ssl/grapevine-ca.pem; cd /etc/grapevine
+        echo PASSWORD | grapevine user add journal --permission push --file users.toml
+        echo secret-word | grapevine user add reader --file users.toml
+        echo GRAPEVINE_HTTP_USERS=$PWD/users.toml >> environment; systemctl restart grapevine",
+    );
+    root.runs(&commands("collecting", "[Upload]"));
+    let login =
+        "--addr https://logs.example.net:3100 --ca-cert cert.pem --username reader --password secret-word";
+    root.sees(&format!("grapevine labels job {login}"), "journal");
+    root.runs("systemctl stop systemd-journal-upload");
 
     root.runs("cp /usr/local/bin/grapevine /usr/bin");
     root.runs(&commands("install", "disable --now"));

@@ -247,14 +247,16 @@ fn upload_journal(node: &Client, entries: &[Entry]) {
     post(node, "/upload", "application/vnd.fdo.journal", body);
 }
 
-/// The manual's configuration of rsyslog, for the node at `url`.
+/// The manual's configuration of rsyslog, for the node at `url`, which has no HTTPS.
 fn elasticsearch_recipe(url: &str) -> String {
     let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/manual/senders.md")).unwrap();
     let start = manual.find(r#"module(load="omelasticsearch")"#).unwrap();
     let (recipe, _) = manual[start..].split_once("```").unwrap();
-    let (before, after) = recipe.split_once("http://logs.example.net:3100").unwrap();
+    let (before, after) = recipe.split_once("https://logs.example.net:3100").unwrap();
+    let (options, rest) = after.split_once("tls.cacert=").unwrap();
+    let (_ca_file, rest) = rest.split_once(' ').unwrap();
 
-    [before, url, after].concat()
+    [before, url, options, rest].concat()
 }
 
 #[test]
