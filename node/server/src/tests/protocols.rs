@@ -372,6 +372,30 @@ async fn the_stream_limit_does_not_reject_the_lines_of_active_streams() {
 }
 
 #[tokio::test]
+async fn tokens_are_redacted_and_only_retries_are_merged() {
+    let tokens = [new_token().unwrap(), new_token().unwrap()];
+
+    for bed in
+        [Testbed::new(NOW, &[]).await, with_pipeline("pipeline_stages: [static_labels: {env: test}]").await]
+    {
+        for protocol in ["jsonl", "bulk", "hec", "otlp", "loki"] {
+            for token in [&tokens[0], &tokens[1], &tokens[0]] {
+                // Only in Loki's protocol is a request with a single text taken for a retry.
+                let records = [format!("a\n{token}").as_str(), "other"]
+                    .map(|line| record_with_fraction(protocol, line));
+                let count = if protocol == "loki" { 1 } else { 2 };
+                assert!(send(&bed, protocol, &records[..count]).await);
+            }
+
+            let lines = stored(&bed, protocol, r#"!= "other""#).await;
+            assert_eq!(lines.len(), 2, "{protocol}: {lines:?}");
+            assert!(lines.iter().all(|line| line.contains("gv_REDACTED")), "{protocol}: {lines:?}");
+        }
+        assert!(bed.node.metrics.text().contains("grapevine_redacted_secrets_total{tenant=\"fake\"} 15\n"));
+    }
+}
+
+#[tokio::test]
 async fn tokens_in_fields_are_redacted() {
     let bed = Testbed::new(NOW, &[]).await;
     let token = new_token().unwrap();
