@@ -212,7 +212,10 @@ mod tests {
             }
         }
 
-        for line in ["error: maximum authentication attempts exceeded", "Jan  3 01:39:56 [1] [2] done"] {
+        for line in [
+            "error: maximum authentication attempts exceeded",
+            "2026-09-22T04:51:01.120Z [7F2A81C0 error 'Default'] connection lost",
+        ] {
             assert_eq!(summary("", line)["text"], Value::Null);
         }
     }

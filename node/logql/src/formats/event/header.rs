@@ -33,7 +33,8 @@ impl Event {
         let captured_end = [&time, &level, &thread].into_iter().flatten().map(|place| place.end).max()?;
 
         let end = captured_end + rest_of_header(&self.text[captured_end..layer.text.end])?;
-        if end - start > HEADER_BYTES_MAX {
+        let count = |bracket: u8| memchr::memchr_iter(bracket, &self.text[start..end]).count();
+        if end - start > HEADER_BYTES_MAX || count(b'[') != count(b']') {
             return None;
         }
 
@@ -42,7 +43,7 @@ impl Event {
         let before = String::from_utf8_lossy(&self.text[start..time.start]);
         let after = String::from_utf8_lossy(&self.text[time.end..end]);
         let header = format!("{before}{after}").replace("[]", "");
-        let detail = Vec::from_iter(header.split_whitespace()).join(" ").trim_matches(':').to_owned();
+        let detail = Vec::from_iter(header.split_whitespace()).join(" ").trim_matches([':', ' ']).to_owned();
 
         Some(ShortForm { text: first_line(&self.text[end..layer.text.end]), detail })
     }
