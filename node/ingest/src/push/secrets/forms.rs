@@ -2,7 +2,7 @@
 //!
 //! | Secret | Form | What proves it |
 //! | --- | --- | --- |
-//! | user token, session | `gv_` and 32 bytes in Base64 | It is a whole word of the exact length and encoding. |
+//! | user token, session | `gv_` and 32 bytes in Base64 | It has the exact length and encoding, and touches no letter or digit. |
 //! | host credential | `gvhost~NAME~TENANT~SECRET` | It has all parts, and a secret that a node would accept. |
 //! | host token, site token | `gvhost1-` or `gvsite1-`, and Base64 | It decodes to a name and a secret of the first form. |
 //! | cluster invitation | `gvi1-` and Base64 | Its checksum is correct. |
@@ -74,9 +74,11 @@ fn secret_at(text: &[u8], at: usize) -> Option<Range<usize>> {
 }
 
 fn user_token(before: &[u8], rest: &[u8]) -> Option<Range<usize>> {
-    let code = word(rest, USER_CHARS + 1);
+    let code = word(rest, USER_CHARS);
+    let is_joined = matches!(before.last(), Some(b'-' | b'_'));
+    let ends = rest.get(USER_CHARS).is_none_or(|next| !next.is_ascii_alphanumeric());
 
-    (is_user_code(code) && is_word_start(before)).then_some(0..code.len())
+    (ends && is_user_code(code) && (is_joined || is_word_start(before))).then_some(0..code.len())
 }
 
 /// Identifiers are usually in one case. Fewer than one in a billion tokens are.

@@ -94,6 +94,13 @@ proptest! {
     }
 
     #[test]
+    fn a_user_token_is_replaced_as_a_part_of_a_name(seed in any::<[u8; 32]>(), before in "(a[_-])?", after in "([_-]b)?") {
+        let text = format!("{before}{}{after}", user_token(seed));
+
+        assert_eq!(redacted(&text), (format!("{before}gv_REDACTED{after}"), 1));
+    }
+
+    #[test]
     fn similar_text_is_unchanged(
         seed in any::<[u8; 32]>(),
         code in "[A-Za-z0-9_-]{0,300}",
