@@ -184,3 +184,17 @@ fn links_of_root_and_links_to_the_accounts_own_files_keep_working() {
     COMMANDS[..2].iter().for_each(|command| site.succeeds(command));
     site.shell("test -z \"$(find disk/data ! -type l -uid 0)\"");
 }
+
+#[test]
+fn a_linked_index_gets_files_of_the_account_and_keeps_those_of_root() {
+    let Some(site) = Site::new() else { return };
+    site.shell(
+        "mv home/data/index disk; rm -r disk/2* home/data/packs/fake; cp private/secret disk; sleep 2.1",
+    );
+    site.link("home/data/index", "disk");
+
+    for command in ["restore backup", "index rebuild"] {
+        site.succeeds(command);
+        site.shell(r#"test -f disk/2*/data.mdb; test "$(find disk -uid 0)" = disk/secret"#);
+    }
+}

@@ -5,8 +5,10 @@ use std::ffi::CStr;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use grapevine_base::runtime::env::{SystemClock, WallClock};
 use rustix::fs::{
-    AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, fchown, fstat, mkdirat, open, openat,
+    AtFlags, Dir, FileType, Gid, Mode, OFlags, StatxFlags, Uid, chownat, fchown, fstat, mkdirat, open,
+    openat, statx,
 };
 use rustix::io::Result;
 
@@ -22,12 +24,18 @@ pub(crate) struct Owner {
     folder: OwnedFd,
     user: Uid,
     group: Gid,
+    /// The second before the command began to create files.
+    began: i64,
 }
 
 impl Owner {
+    fn new(folder: OwnedFd, user: Uid, group: Gid) -> Self {
+        Owner { folder, user, group, began: SystemClock.now() / 1_000_000_000 - 1 }
+    }
+
     /// The owner of a directory. Returns `None` if this process is not root, or if root owns the directory.
     pub(crate) fn of(dir: &Path) -> Option<Self> {
-        open_foreign(dir).map(|(folder, user, group)| Owner { folder, user, group })
+        open_foreign(dir).map(|(folder, user, group)| Owner::new(folder, user, group))
     }
 
     /// Creates the directory if it does not exist, with the owner of its parent.
@@ -43,37 +51,57 @@ impl Owner {
             folder = openat(&folder, name, FOLDER | OFlags::NOFOLLOW, Mode::empty())?;
             fchown(&folder, Some(user), Some(group))?;
         }
-        Ok(Some(Owner { folder, user, group }))
+        Ok(Some(Owner::new(folder, user, group)))
     }
 
-    /// Never follows a symbolic link, which the owner could use to gain ownership of its target.
-    fn give(&self, folder: &OwnedFd, depth: usize) -> Result<()> {
+    /// Behind a symbolic link, only new files are given. The owner could otherwise use one to gain other files of root.
+    fn give(&self, folder: &OwnedFd, depth: usize, is_linked: bool) -> Result<()> {
         for entry in Dir::read_from(folder)? {
             let entry = entry?;
             let name = entry.file_name();
             if [c".", c".."].contains(&name) {
                 continue;
             }
-            self.give_one(folder, name, depth)?;
+            self.give_one(folder, name, depth, is_linked)?;
         }
         Ok(())
     }
 
-    fn give_one(&self, folder: &OwnedFd, name: &CStr, depth: usize) -> Result<()> {
+    fn give_one(&self, folder: &OwnedFd, name: &CStr, depth: usize, is_linked: bool) -> Result<()> {
         // The owner can replace the entry at any time, so it is checked and changed through one descriptor.
         let file = openat(folder, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
         let found = fstat(&file)?;
         let kind = FileType::from_raw_mode(found.st_mode);
         let is_folder = kind == FileType::Directory;
         if is_folder && depth < DEPTH_MAX {
-            self.give(&openat(&file, c".", FOLDER, Mode::empty())?, depth + 1)?;
+            self.give(&openat(&file, c".", FOLDER, Mode::empty())?, depth + 1, is_linked)?;
+        }
+
+        // A chunk store can hang, and has an `Owner` of its own.
+        if kind == FileType::Symlink
+            && depth == 0
+            && name != c"packs"
+            && let Ok(target) = openat(folder, name, FOLDER, Mode::empty())
+            && fstat(&target)?.st_uid == self.user.as_raw()
+        {
+            self.give(&target, 1, true)?;
         }
 
         // A hard link may refer to a file that does not belong to the node. A symbolic link is trusted while root owns it.
-        if found.st_uid == 0 && (is_folder || (kind == FileType::RegularFile && found.st_nlink == 1)) {
+        let has_one_name = is_folder || (kind == FileType::RegularFile && found.st_nlink == 1);
+        if found.st_uid == 0 && has_one_name && (!is_linked || self.is_new(&file)?) {
             chownat(&file, c"", Some(self.user), Some(self.group), AtFlags::EMPTY_PATH)?;
         }
         Ok(())
+    }
+
+    /// Uses the time of the last write if the file system does not record that of the creation.
+    fn is_new(&self, file: &OwnedFd) -> Result<bool> {
+        let found = statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::BTIME | StatxFlags::MTIME)?;
+        let has_creation = found.stx_mask & StatxFlags::BTIME.bits() != 0;
+        let time = if has_creation { found.stx_btime } else { found.stx_mtime };
+
+        Ok(time.tv_sec >= self.began)
     }
 }
 
@@ -87,7 +115,7 @@ fn open_foreign(dir: &Path) -> Option<(OwnedFd, Uid, Gid)> {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        if let Err(error) = self.give(&self.folder, 0) {
+        if let Err(error) = self.give(&self.folder, 0, false) {
             eprintln!(
                 "warning: failed to change the owner of the new files: {error}; `chown` them to the \
                  node's user, or the node may be unable to read them"
