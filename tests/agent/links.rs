@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use grapevine_agent::files::disk::{Disk, SystemDisk, read_full};
 use rustix::fs::{CWD, RenameFlags, XattrFlags, renameat_with, setxattr};
@@ -135,6 +136,17 @@ fn a_link_is_refused_wherever_it_is_on_the_path() {
 }
 
 #[test]
+fn a_link_of_root_is_refused_after_it_was_renamed() {
+    let Some(host) = Host::new() else { return };
+    symlink(host.path("etc/secret.log"), host.path("log/shop/admin.txt")).unwrap();
+    assert_eq!(host.read("log/shop/admin.txt").unwrap(), "etc/secret.log");
+
+    std::thread::park_timeout(Duration::from_millis(300));
+    fs::rename(host.path("log/shop/admin.txt"), host.path("log/shop/renamed.log")).unwrap();
+    host.refuses("log/shop/renamed.log", "user 4321 can have linked it");
+}
+
+#[test]
 fn a_readable_mode_is_not_enough_if_something_else_denies_access() {
     let Some(host) = Host::new() else { return };
     host.directory("closed", 0, 0, 0o700);
@@ -245,4 +257,22 @@ fn a_refused_link_is_a_problem_of_the_host_until_it_is_allowed() {
     let setting = format!("allow_unsafe_links: [{}]", host.path("log/shop/debug.log").display());
     let _agent = host.start(&node.url(), port, &setting);
     assert_stored(&node, &["etc/public", "etc/secret.log", "log/shop/own.log", "more"]);
+}
+
+#[test]
+fn doctor_reports_a_link_that_the_agent_inside_a_node_refuses() {
+    let Some(host) = Host::new() else { return };
+    let pattern = host.path("log/shop/*.log");
+    let job = format!("{{job_name: app, static_configs: [{{labels: {{job: app, __path__: {pattern:?}}}}}]}}");
+    fs::write(host.path("agent.yml"), format!("scrape_configs: [{job}]")).unwrap();
+    host.link("log/shop/debug.log", SHOP, "etc/secret.log");
+
+    let serve = Serve::on(&host.path("node")).with("--agent").listing("link");
+    let node = serve.set("agent.config_file", host.path("agent.yml").to_str().unwrap()).start();
+    let is_reported =
+        || String::from_utf8_lossy(&node.run(&["doctor"]).stdout).contains("debug.log: it is a");
+    until("the finding", || is_reported().then_some(()));
+
+    fs::remove_file(host.path("log/shop/debug.log")).unwrap();
+    until("the end of the finding", || (!is_reported()).then_some(()));
 }

@@ -7,7 +7,7 @@
 use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fmt, io};
 
 use rustix::fs::{Dir, Mode, OFlags, openat};
@@ -19,9 +19,11 @@ use super::walk::{Handle, Inode, Link, Walk};
 
 /// The owner that Linux shows for all accounts that a user namespace or an NFS server does not map.
 const UNMAPPED_USER: u32 = 65_534;
-/// A link that changed more than so many seconds after its creation may have been renamed. Programs that replace a link
+/// A link that changed more than this long after its creation may have been renamed. Programs that replace a link
 /// rename it at once.
-const CREATION_SECONDS: u64 = 1;
+const CREATION_TIME: Duration = Duration::from_millis(100);
+/// How the message of a refusal ends.
+pub(crate) const ADVICE: &str = "; remove the link, or list the path in `allow_unsafe_links`";
 
 /// An account that can have made a link.
 #[derive(Clone, Debug)]
@@ -64,7 +66,7 @@ impl fmt::Display for Refusal {
                 write!(f, "{link} is a hard link that {account} can have made, and cannot read")?
             }
         }
-        f.write_str("; remove the link, or list the path in `allow_unsafe_links`")
+        f.write_str(ADVICE)
     }
 }
 
@@ -143,10 +145,15 @@ fn authors(link: &Link) -> Vec<Author> {
 }
 
 fn may_be_moved(link: &Metadata) -> bool {
-    let born = link.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
-    let created = born.and_then(|born| i64::try_from(born.as_secs()).ok()).unwrap_or(link.mtime());
+    let created = link
+        .created()
+        .or_else(|_| link.modified())
+        .ok()
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let changed = Duration::from_secs(link.ctime().unsigned_abs())
+        + Duration::from_nanos(link.ctime_nsec().unsigned_abs());
 
-    link.nlink() > 1 || link.ctime().abs_diff(created) > CREATION_SECONDS
+    link.nlink() > 1 || created.is_none_or(|created| created.abs_diff(changed) > CREATION_TIME)
 }
 
 fn writers(directory: &Handle, link: &Path, role: Role) -> Vec<Author> {

@@ -11,7 +11,7 @@ mod copies;
 pub mod disk;
 pub mod inflate;
 mod known;
-mod links;
+pub(crate) mod links;
 pub(crate) mod losses;
 pub(crate) mod name;
 pub mod pattern;

@@ -232,6 +232,8 @@ pub static KINDS: &[Kind] = &[
         "An agent runs an older release than the node."),
     kind("host_list_full", Per::Cluster, Risk::None, "the monitoring of further hosts",
         "The list of hosts has reached its limit."),
+    kind("unsafe_link", Per::Node, Risk::NewLines, "the lines of that file",
+        "The agent inside the node does not collect a file, because an account that cannot read it can have linked to it."),
     kind("few_open_files", Per::Subject, Risk::NewLines, "connections and queries under load",
         "The limit of open files is below 4096."),
     kind("unsuitable_disk", Per::Node, Risk::Redundancy, "",

@@ -2,7 +2,7 @@
 //! host.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -15,6 +15,7 @@ use grapevine_agent::discovery::host_name;
 use grapevine_agent::exec::Exec;
 use grapevine_agent::files::disk::SystemDisk;
 use grapevine_agent::flags::Flags;
+use grapevine_agent::host::refused_links;
 use grapevine_agent::metrics::Metrics;
 use grapevine_agent::relabel::Rule;
 use grapevine_agent::run::reload::Reloads;
@@ -25,6 +26,7 @@ use grapevine_agent::syslog::listen::finish;
 use grapevine_base::config::Config;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::runtime::env::WallClock;
+use grapevine_base::telemetry::problems::Problems;
 use grapevine_ingest::push::request::Endpoint;
 use grapevine_ingest::tenant::{SINGLE_TENANT, check_name};
 use grapevine_server::distributor::{Distributor, PushHeaders};
@@ -33,12 +35,16 @@ use grapevine_server::listeners::syslog::Sockets;
 use grapevine_server::node::Node;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::sleep;
 
 /// The client URL that stands for the local node in the agent's configuration. Nothing is sent to it.
 const THIS_NODE: &str = "http://this-node/loki/api/v1/push";
 
 /// How long a node that stops waits for received syslog and GELF messages to be stored.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+
+/// How often the embedded agent's refused links are looked up.
+const LINKS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The rules that give journal entries `unit` and `level`. A unit is a better name than the program, except for scopes, which
 /// differ for each login session.
@@ -107,16 +113,23 @@ impl Sources {
         }
         let agent = self.agent.map(|setup| {
             let settings = node.config.clone();
+            let metrics = node.metrics.clone();
+            let within = Arc::new(Within::new(node));
             let env = AgentEnv {
                 clock: Arc::new(NodeClock(node.env.clock.clone())),
                 disk: Arc::new(SystemDisk),
-                stores: Arc::new(Within::new(node)),
+                stores: within.clone(),
                 exec: Exec::Threads,
             };
             let (end, ends) = oneshot::channel();
             let running = async move {
                 // A dropped sender also means shutdown.
-                let end = async { drop(ends.await) };
+                let end = async {
+                    tokio::select! {
+                        _ = ends => {}
+                        () = within.report_links(&metrics.problems) => {}
+                    }
+                };
                 let reloads = Reloads::new(move || agent(&settings)).on_hangup();
                 let ran = async { run::run_with_reloads(*setup, env, false, reloads?, end).await };
                 if let Err(error) = ran.await {
@@ -237,17 +250,41 @@ struct Within {
     /// The default tenant.
     tenant: String,
     tenancy: Tenancy,
+    /// Those of the agent, once it has started.
+    metrics: OnceLock<Metrics>,
 }
 
 impl Within {
     fn new(node: &Node) -> Within {
-        let tenancy = node.config.server.tenancy;
-        Within { distributor: node.distributor.clone(), tenant: node.config.agent.tenant.clone(), tenancy }
+        Within {
+            distributor: node.distributor.clone(),
+            tenant: node.config.agent.tenant.clone(),
+            tenancy: node.config.server.tenancy,
+            metrics: OnceLock::new(),
+        }
+    }
+
+    /// Reports the links that the agent refuses as a problem of the node, until it is dropped.
+    async fn report_links(&self, problems: &Problems) {
+        loop {
+            let refused = self.metrics.get().map(refused_links).unwrap_or_default();
+            let description = refused.first().map(|first| match refused.len() - 1 {
+                0 => format!("the agent has {first}"),
+                others => format!("the agent has {first} (and {others} more)"),
+            });
+
+            let fix =
+                "sudo find /var/log -type l -ls # then remove the link, or allow it in `agent.config_file`";
+            problems.set("unsafe_link", description, fix);
+            sleep(LINKS_INTERVAL).await;
+        }
     }
 }
 
 impl Stores for Within {
     fn open(&self, client: &Client, metrics: &Metrics) -> Result<Arc<dyn Store>> {
+        self.metrics.get_or_init(|| metrics.clone());
+
         match client.name.as_str() {
             THIS_NODE => Ok(Arc::new(self.clone())),
             _ => Network.open(client, metrics),
