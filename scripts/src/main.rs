@@ -34,6 +34,7 @@ usage: cargo xtask COMMAND
   cached COMMAND...   run a command in a copy of this checkout that keeps its build in ~/.cache/grapevine, as CI does
   lint                run only the checks of `check` that run no Rust test
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
+  binary              build the optimized binary that `check` tests, and print its path
   advisories          download the RustSec database, and check the dependencies for known vulnerabilities
   api [--record]      compare the public Rust items with the released ones; --record declares them released
   bench [--search] [--old FILE] [--keep DIR] [--only TEXT] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
@@ -113,6 +114,7 @@ fn main() -> ExitCode {
         ["cached", program, arguments @ ..] => cached::run_in_copy(program, arguments),
         ["lint"] => check::lint(),
         ["sim", arguments @ ..] => check::sim(arguments),
+        ["binary"] => check::binary(),
         ["advisories"] => check::lint::advisories(),
         ["api"] => check::lint::rust_api(false),
         ["api", "--record"] => check::lint::rust_api(true),

@@ -3,6 +3,7 @@
 //! Cluster tests mostly wait for real timers. The linters and the simulator do not depend on real time, so they run
 //! meanwhile at low priority.
 
+mod cargo_test;
 mod dependencies;
 pub(crate) mod lint;
 mod quick;
@@ -80,7 +81,7 @@ pub(crate) fn test(arguments: &[&str]) -> Result<()> {
             Build::Optimized => timings.step("install the test runner", tools::install_nextest)?,
         }
         if tools::nextest().is_none() {
-            return suite::run_quick_with_cargo(filters);
+            return cargo_test::run_quick(filters, timings);
         }
 
         timings.step("build the tests", || build.run(Level::Quick))?;
@@ -154,10 +155,28 @@ fn search_seeds(seeds: u64) -> Result<()> {
 
 /// Builds the simulator as its tests do, and runs it.
 pub(crate) fn sim(arguments: &[&str]) -> Result<()> {
-    // Selecting a test target selects the features of the dependencies that the tests use.
-    run(command("cargo", &["build", "--bin=grapevine-sim", "--test=simulator"])
-        .args(Build::Optimized.arguments()))?;
+    build_optimized("grapevine-sim", "simulator")?;
     run_simulator(arguments)
+}
+
+/// Builds the binary that the end-to-end tests of `check` run, and prints its path.
+pub(crate) fn binary() -> Result<()> {
+    let copy = target_dir().join("optimized/grapevine");
+    build_optimized("grapevine", "tests")?;
+
+    // The next plain build replaces the original. A rename leaves the previous copy to the processes that run it.
+    let partial = copy.with_extension("partial");
+    std::fs::create_dir_all(target_dir().join("optimized"))?;
+    std::fs::copy(target_dir().join("debug/grapevine"), &partial).context("copy the binary")?;
+    std::fs::rename(&partial, &copy).with_context(|| format!("replace `{}`", copy.display()))?;
+
+    println!("{}", std::path::absolute(copy)?.display());
+    Ok(())
+}
+
+/// Builds a program. Selecting a test target as well selects the features of the dependencies that the tests use.
+fn build_optimized(program: &str, test: &str) -> Result<()> {
+    run(command("cargo", &["build", "--bin", program, "--test", test]).args(Build::Optimized.arguments()))
 }
 
 fn run_simulator(arguments: &[&str]) -> Result<()> {

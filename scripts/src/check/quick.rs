@@ -62,9 +62,17 @@ pub(super) fn filterset() -> String {
 /// The names that `cargo test` must skip. `listing` is the output of the end-to-end tests with `--list`.
 pub(super) fn skipped(listing: &str) -> Vec<&str> {
     let is_quick = |name: &&str| MODULES.iter().any(|module| name.starts_with(&format!("{module}::")));
-    let names = listing.lines().filter_map(|line| line.strip_suffix(": test"));
 
-    names.filter(|name| !is_quick(name)).chain(EXCEPTIONS).collect()
+    names(listing).filter(|name| !is_quick(name)).chain(EXCEPTIONS).collect()
+}
+
+/// The names that `cargo test` must skip to run only the quick unit tests.
+pub(super) fn all_end_to_end(listing: &str) -> Vec<&str> {
+    names(listing).chain(EXCEPTIONS).collect()
+}
+
+fn names(listing: &str) -> impl Iterator<Item = &str> {
+    listing.lines().filter_map(|line| line.strip_suffix(": test"))
 }
 
 #[cfg(test)]

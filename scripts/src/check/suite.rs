@@ -1,15 +1,15 @@
-//! Builds and runs tests with `cargo nextest`, or the quick ones with `cargo test`.
+//! Builds and runs tests with `cargo nextest`.
 
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use super::lint::ALL_OF_XTASK;
 use super::timings::Timings;
 use super::{quick, scratch};
-use crate::run::{command, lock, output, root, run, target_dir, tools_dir};
+use crate::run::{command, lock, root, run, target_dir, tools_dir};
 use crate::tools;
 
 /// Which tests of a suite run.
@@ -43,13 +43,15 @@ pub(super) enum Build {
 
 impl Build {
     /// The arguments of cargo.
-    pub(super) fn arguments(self) -> [&'static str; 5] {
-        let choice = match self {
-            Build::Plain => "--exclude=grapevine-simulations",
-            Build::Optimized => "--config=.cargo/optimized.toml",
+    pub(super) fn arguments(self) -> Vec<&'static str> {
+        let is_incremental = std::env::var_os("CARGO_INCREMENTAL").is_none_or(|value| value != "0");
+        let choice: &[&str] = match self {
+            Build::Plain => &["--exclude=grapevine-simulations"],
+            Build::Optimized if is_incremental => &["--config=.cargo/optimized.toml"],
+            Build::Optimized => &["--config=.cargo/optimized.toml", "--config=.cargo/whole-crates.toml"],
         };
 
-        ["--locked", "--workspace", ALL_OF_XTASK, "--exclude=grapevine-macros", choice]
+        [&["--locked", "--workspace", ALL_OF_XTASK, "--exclude=grapevine-macros"], choice].concat()
     }
 
     pub(super) fn run(self, level: Level) -> Result<()> {
@@ -128,29 +130,7 @@ impl Suite {
     }
 }
 
-/// Builds and runs the quick tests with `cargo test`, which is slower than nextest, but faster than compiling it.
-pub(super) fn run_quick_with_cargo(filters: &[&str]) -> Result<()> {
-    let cargo = |arguments: &[&str]| {
-        command("cargo", &[&["test"][..], &Build::Plain.arguments(), arguments].concat())
-    };
-    run(&mut cargo(&["--tests", "--no-run"]))?;
-
-    let (is_listed, listing) = output(&mut cargo(&["--test=tests", "--", "--list"]))?;
-    ensure!(is_listed, "failed to list the end-to-end tests");
-    let selected = |option: &str| {
-        let mut tests = cargo(&["--tests", "--no-fail-fast", "--", option]);
-        tests.args(quick::skipped(&listing).into_iter().flat_map(|name| ["--skip", name])).args(filters);
-        tests
-    };
-    ensure!(output(&mut selected("--list"))?.1.contains(": test"), "no test matches {filters:?}");
-
-    let mut tests = selected("--test-threads=3");
-    set_environment(&mut tests, Level::Quick)?;
-    let _turn = Suite::Product.await_turn()?;
-    run(&mut tests)
-}
-
-fn set_environment(tests: &mut Command, level: Level) -> Result<()> {
+pub(super) fn set_environment(tests: &mut Command, level: Level) -> Result<()> {
     // A quick test that needs a tool fails even where the tool is installed.
     let tools = if level == Level::Quick { target_dir().join("no-tools") } else { tools_dir() };
 
