@@ -395,11 +395,14 @@ impl Run {
         }
     }
 
-    /// A node that keeps old days on a disk above the limit must report that, and only such a node.
+    /// A node that keeps old days on a disk above the limit must report that, and only such a node. An excess of up to a
+    /// day needs no report, because the next eviction ends it.
     fn check_eviction_report(&self) {
         let node = &self.nodes[0];
         let excess = self.volumes[0].used() - self.volumes[0].percent(RETENTION_PERCENT);
-        if excess.abs() <= TOLERANCE || self.ledger.days() == [self.today] {
+        let days = self.day_bytes.values().copied().chain([self.volumes[0].day_bytes(self.today)]);
+        let day = days.max().unwrap().max(self.volumes[0].percent(1));
+        if (-TOLERANCE..=day + TOLERANCE).contains(&excess) || self.ledger.days() == [self.today] {
             return;
         }
 
