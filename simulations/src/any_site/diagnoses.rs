@@ -10,7 +10,7 @@ const TRIO: &str = "nodes = 3";
 const FORGETFUL: &str = "nodes = 3\n[config]\n'cluster.forget_after' = '30s'";
 const EXPIRING: &str = "nodes = 3\n[config]\n'limits.retention_period' = '30d'";
 const EVICTING: &str = "nodes = 1\n[config]\n'disk.retention_percent' = '70'";
-const REFUSING: &str = "nodes = 1\n[config]\n'disk.retention_percent' = '70'\n'disk.refuse_percent' = '75'";
+const REFUSING: &str = "nodes = 1\n[config]\n'disk.refuse_percent' = '75'";
 const SHARED: &str = "nodes = 3\nshared_store = true";
 const COLD: &str = "nodes = 3\ncold_store = true\nold_days = 2";
 
