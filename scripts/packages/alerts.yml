@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: "Data on {{ $labels.instance }} is under-replicated; run `grapevine doctor`"
       - alert: GrapevineDiskFillsUp
-        expr: grapevine_disk_used_ratio > 0.85
+        expr: grapevine_disk_used_ratio > 0.85 unless grapevine_disk_evictable_bytes > 0
         for: 15m
         annotations:
           summary: "The disk of {{ $labels.instance }} is {{ $value | humanizePercentage }} full; by default, pushes are rejected at 92%"

@@ -27,19 +27,6 @@ pub enum Watermark {
     ReadOnly,
 }
 
-/// How far below the first watermark caches stay, in percent. They must never cause an eviction or a rejected push.
-const CACHE_HEADROOM_PERCENT: u8 = 10;
-
-/// The bytes that a cache may use, given that it now uses `own` and may have at most `percent` of the disk.
-pub fn cache_allowance(disk: &Disk, usage: Usage, own: u64, percent: u8) -> u64 {
-    let of_disk = |percent: u8| usage.total / 100 * u64::from(percent);
-    let first_watermark =
-        if disk.retention_percent > 0 { disk.retention_percent } else { disk.refuse_percent };
-    let room =
-        (of_disk(first_watermark.saturating_sub(CACHE_HEADROOM_PERCENT)) + own).saturating_sub(usage.used);
-    room.min(of_disk(percent))
-}
-
 /// How full a disk is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {

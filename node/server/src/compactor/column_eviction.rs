@@ -8,8 +8,6 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
-use grapevine_base::config::sections::server::Disk;
-use grapevine_base::disk::{Usage, cache_allowance};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_querier::columns::cache::ColumnCache;
 use grapevine_querier::scan::read_cache::{PAGES, ReadCache};
@@ -17,6 +15,7 @@ use grapevine_storage::columns::StoredColumn;
 use grapevine_storage::index::{DayIndex, IndexError, PackId};
 
 use super::cache_folders::list_if_changed;
+use super::disk_budget::DiskBudget;
 use crate::packs::storage::{Memo, Storage};
 
 /// Eviction leaves this percentage of the allowance free, so that queries can always add new columns.
@@ -38,6 +37,7 @@ struct Unlisted(#[source] io::Error);
 #[derive(Debug)]
 pub(crate) struct ColumnEviction {
     storage: Arc<Storage>,
+    budget: Arc<DiskBudget>,
     cache: Arc<ColumnCache>,
     pages: Option<Arc<ReadCache>>,
     pages_percent: AtomicU8,
@@ -47,17 +47,20 @@ impl ColumnEviction {
     /// Gives the cache its first room, as if it were empty. The first round corrects that.
     pub(crate) fn new(
         storage: Arc<Storage>,
+        budget: Arc<DiskBudget>,
         cache: Arc<ColumnCache>,
         pages: Option<Arc<ReadCache>>,
         config: &Config,
     ) -> Self {
-        let (disk, percent) = (&config.disk, Extension::of(config).disk.read_cache_percent);
-        let usage = Usage::of(&storage.env.exec, &storage.env.data_dir, 0).unwrap_or_default();
-        cache.set_room(cache_allowance(disk, usage, 0, disk.columns_percent) / 100 * FREE_PERCENT);
-        pages
-            .iter()
-            .for_each(|pages| pages.set_room(cache_allowance(disk, usage, 0, percent) / 100 * FREE_PERCENT));
-        ColumnEviction { storage, cache, pages, pages_percent: percent.into() }
+        let pages_percent = Extension::of(config).disk.read_cache_percent;
+        let disk = budget.measure();
+        let room = |percent: u8| {
+            disk.as_ref().map_or(0, |disk| disk.cache_bytes_max(0, percent) / 100 * FREE_PERCENT)
+        };
+
+        cache.set_room(room(config.disk.columns_percent));
+        pages.iter().for_each(|pages| pages.set_room(room(pages_percent)));
+        ColumnEviction { storage, budget, cache, pages, pages_percent: pages_percent.into() }
     }
 
     pub(crate) fn reload(&self, config: &Config) {
@@ -65,12 +68,12 @@ impl ColumnEviction {
     }
 
     /// Runs one round.
-    pub(crate) async fn evict(self: &Arc<Self>, disk: &Disk) -> anyhow::Result<()> {
-        let (this, disk) = (self.clone(), disk.clone());
-        self.storage.env.exec.run(Lane::Disk, move || this.evict_now(&disk)).await
+    pub(crate) async fn evict(self: &Arc<Self>) -> anyhow::Result<()> {
+        let this = self.clone();
+        self.storage.env.exec.run(Lane::Disk, move || this.evict_now()).await
     }
 
-    fn evict_now(&self, disk: &Disk) -> anyhow::Result<()> {
+    fn evict_now(&self) -> anyhow::Result<()> {
         let Storage { env, index, .. } = &*self.storage;
         let mut days = Vec::new();
         for day in index.days()? {
@@ -97,17 +100,17 @@ impl ColumnEviction {
         .flatten()
         .filter(|file| file.has_key(PAGES));
         let used = days.iter().map(|(_, sizes)| sizes.pages).sum();
-        let pages_room = self.shrink(used, pages, disk, self.pages_percent.load(Ordering::Relaxed))?;
+        let pages_room = self.shrink(used, pages, self.pages_percent.load(Ordering::Relaxed))?;
 
         let with_columns = days.iter().filter(|(_, sizes)| sizes.columns > 0);
         let columns = with_columns
             .flat_map(|(day, _)| oldest_first(day.columns().list()))
             .filter(|file| !file.has_key(PAGES));
         let used = days.iter().map(|(_, sizes)| sizes.columns).sum();
-        let room = self.shrink(used, columns, disk, disk.columns_percent)?;
+        let room = self.shrink(used, columns, self.budget.limits.columns_percent)?;
 
         // Both caches may grow into the same free space.
-        let free = self.shrink(0, std::iter::empty(), disk, 100)?;
+        let free = self.shrink(0, std::iter::empty(), 100)?;
         self.pages.iter().for_each(|pages| pages.set_room(pages_room.min(free / 2)));
         self.cache.set_room(room);
         Ok(())
@@ -118,13 +121,16 @@ impl ColumnEviction {
         &self,
         mut used: u64,
         mut files: impl Iterator<Item = StoredColumn>,
-        disk: &Disk,
         percent: u8,
     ) -> anyhow::Result<u64> {
-        let env = &self.storage.env;
-        let allowance = cache_allowance(disk, Usage::of(&env.exec, &env.data_dir, 0)?, used, percent);
+        let budget = self.budget.measure()?;
+        let allowance = budget.cache_bytes_max(used, percent);
 
-        while used > allowance - allowance / 100 * FREE_PERCENT
+        // Where old days make room, only the cache's own share needs a free part.
+        let bound = if budget.displaces() { budget.levels.share(percent) } else { allowance };
+        let kept = allowance.min(bound - bound / 100 * FREE_PERCENT);
+
+        while used > kept
             && let Some(file) = files.next()
         {
             remove(&file)?;

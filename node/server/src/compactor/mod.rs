@@ -23,6 +23,7 @@ pub mod catalog;
 pub mod clock_check;
 mod column_eviction;
 pub mod compaction;
+mod disk_budget;
 pub mod disk_eviction;
 mod footer_repair;
 mod inodes;
@@ -61,6 +62,7 @@ use self::catalog::recover::Restorer;
 use self::clock_check::ClockCheck;
 use self::column_eviction::ColumnEviction;
 use self::compaction::{PackCompaction, Unmergeable};
+use self::disk_budget::DiskBudget;
 use self::disk_eviction::{ClusterEviction, DiskSpace};
 use self::repair::Repairer;
 use self::retention::Expiry;
@@ -190,7 +192,9 @@ impl Compactor {
             metrics: metrics.clone(),
             worker: background.retention.clone(),
         });
+        let budget = Arc::new(DiskBudget::new(storage.clone(), config.disk.clone()));
         let merger = Arc::new(PackCompaction {
+            budget: budget.clone(),
             storage: storage.clone(),
             retention: retention.clone(),
             deletes: deletes.clone(),
@@ -230,7 +234,7 @@ impl Compactor {
             },
             disk_space: DiskSpace {
                 storage: storage.clone(),
-                limits: config.disk.clone().into(),
+                budget: budget.clone(),
                 disk: disk.clone(),
                 expiry: expiry.clone(),
                 metrics: metrics.clone(),
@@ -238,6 +242,9 @@ impl Compactor {
                 wal_dir: Default::default(),
                 open_packs: None,
                 eviction: Default::default(),
+                has_failed: Default::default(),
+                is_nearly_full: Default::default(),
+                flush_wanted: Default::default(),
                 cluster: None,
             },
             deleter: Deleter {
@@ -254,6 +261,7 @@ impl Compactor {
             },
             slicer: SearchIndexer {
                 storage: storage.clone(),
+                budget,
                 unreadable: unsliceable,
                 columns: None,
                 postponed: Default::default(),
@@ -284,6 +292,7 @@ impl Compactor {
     pub(crate) fn with_columns(mut self, builder: ColumnPrebuilder, config: &Config) -> Self {
         let eviction = ColumnEviction::new(
             self.storage.clone(),
+            self.disk_space.budget.clone(),
             builder.cache.clone(),
             builder.packs.read_cache(),
             config,
@@ -359,48 +368,52 @@ impl Compactor {
         self.column_eviction.iter().for_each(|eviction| eviction.reload(new));
         self.slicer.columns.iter().for_each(|columns| columns.reload(new));
         *lock(&self.scrubber.settings) = new.housekeeping.clone();
-        self.disk_space.limits.replace(new.disk.clone())
+        self.disk_space.budget.limits.replace(new.disk.clone())
     }
 
     /// Runs the workers alongside the ingester until the future is dropped.
     #[compile_once]
     pub async fn run(&self, ingester: &Ingester) {
         let (background, storage) = (&self.background, &self.storage);
-        tokio::join!(
-            OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::run)),
-            background.disk.keep(Rhythm::every(DISK_INTERVAL), || self.disk_space.watch_disk()),
-            background.relief.keep(Rhythm::every(DISK_INTERVAL), || self.evict_if_full()),
-            background
-                .rebuild_indexes
-                .keep(Rhythm::every(INDEX_CHECK_INTERVAL), || storage.alone(self.rebuild_indexes())),
-            self.run_as_owner(&background.retention, || self.expire()),
-            self.run_as_owner(&background.delete, || async {
-                let erased = storage.alone(self.erase(ingester)).await;
-                ingester.wake_shipper();
-                erased
-            }),
-            self.deleter.watch_requests(),
-            self.run_as_owner(&background.merge, || async {
-                let merged = self.compact().await;
-                ingester.wake_shipper();
-                merged
-            }),
-            background.slice.keep(Rhythm::every(MAINTENANCE_INTERVAL), || self
-                .build_search_index(self.slicer.least(), !background.slice.is_requested())),
-            background
-                .scrub
-                .keep(Rhythm::every(SCRUB_INTERVAL), || self.scrub(background.scrub.is_requested())),
-            background.reconcile.keep(RECONCILE, || async {
-                let reconciled = self.reconcile().await;
-                ingester.wake_shipper();
-                reconciled
-            }),
-            background.missing.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
-                let looked = self.rescan_missing().await;
-                ingester.wake_shipper();
-                looked
-            }),
-        );
+        let flushes = self.disk_space.flush_on_demand(ingester);
+        let workers = async {
+            tokio::join!(
+                OptionFuture::from(self.clock_check.as_ref().map(ClockCheck::run)),
+                background.disk.keep(Rhythm::every(DISK_INTERVAL), || self.disk_space.watch_disk()),
+                background.relief.keep(Rhythm::every(DISK_INTERVAL), || self.evict_if_full()),
+                background
+                    .rebuild_indexes
+                    .keep(Rhythm::every(INDEX_CHECK_INTERVAL), || storage.alone(self.rebuild_indexes())),
+                self.run_as_owner(&background.retention, || self.expire()),
+                self.run_as_owner(&background.delete, || async {
+                    let erased = storage.alone(self.erase(ingester)).await;
+                    ingester.wake_shipper();
+                    erased
+                }),
+                self.deleter.watch_requests(),
+                self.run_as_owner(&background.merge, || async {
+                    let merged = self.compact().await;
+                    ingester.wake_shipper();
+                    merged
+                }),
+                background.slice.keep(Rhythm::every(MAINTENANCE_INTERVAL), || self
+                    .build_search_index(self.slicer.least(), !background.slice.is_requested())),
+                background
+                    .scrub
+                    .keep(Rhythm::every(SCRUB_INTERVAL), || self.scrub(background.scrub.is_requested())),
+                background.reconcile.keep(RECONCILE, || async {
+                    let reconciled = self.reconcile().await;
+                    ingester.wake_shipper();
+                    reconciled
+                }),
+                background.missing.keep(Rhythm::every(MAINTENANCE_INTERVAL), || async {
+                    let looked = self.rescan_missing().await;
+                    ingester.wake_shipper();
+                    looked
+                }),
+            );
+        };
+        Box::pin(futures_util::future::join(flushes, workers)).await;
     }
 
     /// Runs a worker that deletes in the chunk store. A joining node may not know the owner of the store yet, which is an
@@ -496,10 +509,8 @@ impl Compactor {
     }
 
     async fn build_search_index(&self, filter_bytes_min: u64, may_postpone: bool) -> anyhow::Result<()> {
-        let disk = &self.disk_space.limits;
-        let evicted =
-            OptionFuture::from(self.column_eviction.as_ref().map(|columns| columns.evict(disk))).await;
-        self.slicer.slice(disk, filter_bytes_min, may_postpone).await.and(evicted.unwrap_or(Ok(())))
+        let evicted = OptionFuture::from(self.column_eviction.as_ref().map(ColumnEviction::evict)).await;
+        self.slicer.slice(filter_bytes_min, may_postpone).await.and(evicted.unwrap_or(Ok(())))
     }
 
     pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {

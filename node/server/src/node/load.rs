@@ -13,7 +13,7 @@ use grapevine_storage::index::{Day, Index, IndexError};
 use tokio::time::timeout;
 
 use super::Node;
-use super::footprint::{self, Footprint};
+use crate::packs::footprint::{self, Footprint};
 use crate::packs::listing;
 
 /// How long `grapevine capacity` waits for the listing of the cold store.

@@ -1,7 +1,6 @@
 //! Assembles all components into a node that is ready to serve requests.
 
 mod backup;
-mod footprint;
 mod load;
 mod memory;
 mod policy;

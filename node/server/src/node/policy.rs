@@ -246,6 +246,10 @@ impl Node {
             problems.entry(kind).or_default().push((subject.to_owned(), problem));
         }
 
+        // Eviction reports another subject of this kind.
+        let evicted = problems.remove(EVICTED_DAYS).and_then(|mut found| found.pop());
+        self.metrics.problems.set(EVICTED_DAYS, evicted.map(|(_, problem)| problem.description), KEEP_MORE);
+
         for (kind, problems) in problems {
             self.metrics.problems.replace(kind, problems.into_iter());
         }

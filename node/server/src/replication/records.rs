@@ -389,6 +389,10 @@ impl ClusterEviction for NodeRecords {
         self.publish_shared_eviction(day, true).await
     }
 
+    async fn flush(&self) -> Result<()> {
+        self.replication.flush_everywhere().await
+    }
+
     fn unfinished_day(&self) -> Option<Day> {
         let members = self.placements().members();
 

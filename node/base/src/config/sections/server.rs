@@ -109,10 +109,11 @@ table! {
         /// ends. 0 turns eviction off, so a full disk leads to rejected pushes and never to deleted data.
         /// Eviction applies only to a chunk store that is a directory.
         retention_percent: u8 = 0,
-        /// File system usage, in percent, above which pushes are rejected with 429 and `Retry-After`.
+        /// File system usage, in percent, above which pushes are rejected with 429 and `Retry-After`. With eviction, the
+        /// logs stop growing there instead, and pushes are accepted while old days make room for them.
         refuse_percent: u8 = 92,
-        /// File system usage, in percent, above which the node is read-only: compaction stops, and so do uploads to a chunk
-        /// store that is a directory.
+        /// File system usage, in percent, above which the node is read-only: pushes and compaction stop, and so do uploads
+        /// to a chunk store that is a directory.
         read_only_percent: u8 = 97,
         /// Maximum total size of the packs in a chunk store that is a directory. Above it, the oldest days are evicted. With 0,
         /// only the percentages apply.

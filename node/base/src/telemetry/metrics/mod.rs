@@ -385,6 +385,8 @@ metrics! {
     memory_rejections: Family<MemoryRejectionLabel, Counter> = Family::default(), "grapevine_memory_rejected_queries";
     /// Used fraction of the file system that holds the data directory, from 0 to 1.
     disk_used: Gauge<f64, AtomicU64> = Gauge::default(), "grapevine_disk_used_ratio";
+    /// Bytes of old days that eviction can free on the file system of the data directory. It is 0 without eviction.
+    disk_evictable: Gauge = Gauge::default(), "grapevine_disk_evictable_bytes";
     /// Highest disk threshold exceeded: 0 for none, 1 for evicting old days, 2 for rejecting pushes, 3 for read-only.
     disk_watermark: Gauge = Gauge::default(), "grapevine_disk_watermark";
     /// Alias of `grapevine_disk_watermark`.

@@ -79,7 +79,8 @@ fn respond(response: &DamageResponse) -> Result<Response, ApiError> {
 
 /// `POST /damage/acknowledge`: accepts all current damage as permanent, and lists it.
 pub(crate) async fn acknowledge(State(registry): State<Registry>) -> Result<Response, ApiError> {
-    let lost_days = registry.describe(LOST_DAYS).or_else(|| registry.describe(EVICTED_DAYS));
+    let evicted_days = registry.metrics.problems.find(EVICTED_DAYS, "").map(|problem| problem.description);
+    let lost_days = registry.describe(LOST_DAYS).or(evicted_days);
     let mut saved = registry.damage.acknowledge().await.map_err(anyhow::Error::from);
     if let Some(records) = &registry.records {
         saved = saved.and(Box::pin(records.acknowledge()).await);

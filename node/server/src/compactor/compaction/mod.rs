@@ -34,6 +34,7 @@ use grapevine_storage::pack::{Level, PackReader};
 use grapevine_storage::skip_index::GroupBloomFilter;
 use grapevine_storage::stream::StreamId;
 
+use super::disk_budget::DiskBudget;
 use super::retention::expiry_check::ExpiryCache;
 use crate::packs::catalog::rebuild::is_caused_by_pack;
 use crate::packs::ownership::PackRole;
@@ -180,6 +181,15 @@ fn within_memory(batches: Vec<Batch>, bytes: usize) -> Vec<Batch> {
     batches.into_iter().flat_map(split).collect()
 }
 
+/// Splits the batches that the disk has no room for. Rewriting a pack for its expired streams frees space, so it never waits.
+fn within_room(batches: Vec<Batch>, bytes_max: u64) -> Vec<Batch> {
+    let split = |batch: Batch| {
+        if batch.iter().any(has_expired_streams) { vec![batch] } else { runs(batch, bytes_max) }
+    };
+
+    batches.into_iter().flat_map(split).collect()
+}
+
 fn runs_within(mut packs: Vec<Candidate>, bytes_max: u64, chunks_max: u32) -> Vec<Batch> {
     packs.sort_by_key(|pack| (pack.record.arrival, pack.record.first_ts, pack.id));
     let mut runs: Vec<Batch> = Vec::new();
@@ -205,6 +215,14 @@ pub(crate) struct Merged {
     pub(crate) shared: Vec<GroupBloomFilter>,
 }
 
+/// The batches of one day.
+#[derive(Debug)]
+struct DayPlan {
+    batches: Vec<Batch>,
+    /// Whether they remove duplicates, which frees space.
+    are_duplicates: bool,
+}
+
 /// Compacts packs.
 #[derive(Debug)]
 pub(crate) struct PackCompaction {
@@ -213,6 +231,7 @@ pub(crate) struct PackCompaction {
     pub(crate) deletes: Arc<Deletes>,
     /// How full the disk is.
     pub(crate) disk: Arc<DiskGate>,
+    pub(crate) budget: Arc<DiskBudget>,
     /// The expiry results for packs that also contain other nodes' streams.
     pub(crate) judged: Arc<ExpiryCache>,
     pub(crate) unmergeable: Arc<Unmergeable>,
@@ -283,7 +302,7 @@ impl PackCompaction {
         let revision = index.revision();
         let steady_inputs = self.steady_inputs(day);
         let own_inputs = self.own_inputs(day);
-        let Some(batches) = self.plan_day(index.clone(), day).await? else {
+        let Some(DayPlan { batches, are_duplicates }) = self.plan_day(index.clone(), day).await? else {
             if steady_inputs == self.steady_inputs(day) {
                 Memo::Compacted.record(&index, revision, steady_inputs);
             }
@@ -293,7 +312,13 @@ impl PackCompaction {
         if batches.is_empty() && own_inputs == self.own_inputs(day) {
             Memo::CompactedHere.record(&index, revision, own_inputs);
         }
-        Ok(batches)
+        if batches.is_empty() || are_duplicates {
+            return Ok(batches);
+        }
+
+        let budget = self.budget.clone();
+        let room = self.storage.env.exec.run(Lane::Disk, move || budget.compaction_input_max()).await?;
+        Ok(within_room(batches, room))
     }
 
     fn is_compacted(&self, index: &DayIndex) -> bool {
@@ -327,7 +352,7 @@ impl PackCompaction {
     }
 
     /// Returns the batches of this node, or `None` if no node has any.
-    async fn plan_day(&self, index: Arc<DayIndex>, day: Day) -> anyhow::Result<Option<Vec<Batch>>> {
+    async fn plan_day(&self, index: Arc<DayIndex>, day: Day) -> anyhow::Result<Option<DayPlan>> {
         let ownership = &self.storage.ownership;
         let sees_all = ownership.sees_all();
         let unmergeable = lock(&self.unmergeable).clone();
@@ -360,7 +385,7 @@ impl PackCompaction {
         let roles: BTreeMap<PackId, PackRole> = packs.iter().map(|pack| (pack.id, role(pack))).collect();
         let duplicates = self.duplicates(pairs, day, &packs, &roles);
         if !duplicates.is_empty() {
-            return Ok(Some(duplicates));
+            return Ok(Some(DayPlan { batches: duplicates, are_duplicates: true }));
         }
         packs.retain(|pack| roles[&pack.id].is_primary);
         if !sees_all {
@@ -370,7 +395,8 @@ impl PackCompaction {
         }
 
         let batches = self.plan_groups(day, packs, |pack| roles[&pack.id].group);
-        Ok(Some(within_memory(batches, self.storage.env.exec.budget().background_bytes())))
+        let batches = within_memory(batches, self.storage.env.exec.budget().background_bytes());
+        Ok(Some(DayPlan { batches, are_duplicates: false }))
     }
 
     fn plan_groups(
@@ -608,6 +634,16 @@ pub(crate) mod tests {
         check(vec![mostly.clone(), barely, pack(3, "a", 100)], false, &[&[1], &[2]]);
         let record = PackRecord { state: PackState::Spooled, ..mostly.record.clone() };
         check(vec![Candidate { record, ..mostly }], true, &[]);
+    }
+
+    #[test]
+    fn a_batch_is_split_to_fit_on_the_disk_unless_it_drops_expired_streams() {
+        let expired = Candidate { live_bytes: 0, ..pack(9, "a", 50) };
+        let batches = vec![(1..=5).map(|id| pack(id, "a", 2)).collect(), vec![expired]];
+        let lengths =
+            |mib| Vec::from_iter(super::within_room(batches.clone(), mib * MIB).iter().map(Vec::len));
+
+        assert_eq!([10, 6, 3].map(lengths), [vec![5, 1], vec![3, 2, 1], vec![1]]);
     }
 
     #[test]

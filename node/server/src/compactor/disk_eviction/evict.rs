@@ -1,29 +1,36 @@
-//! Evicts the oldest day while the [plan](super::plan) or `disk.size_max` asks for room, and measures again after each day.
+//! Evicts the oldest day while the [budget](crate::compactor::disk_budget) or `disk.size_max` asks for room, and measures again after each day.
 //!
 //! Only new logs cause an eviction. Files that wait for their deletion and temporary copies do not count, and go first.
 //!
 //! Eviction spares the audit trail while it is small. Otherwise anybody who can push could erase it by filling the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
+use grapevine_base::disk::Usage;
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file::StateFile;
-use grapevine_base::telemetry::problems::{DATA_DIR_LOST, Problem};
+use grapevine_base::telemetry::problems::DATA_DIR_LOST;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_storage::index::Day;
 
-use super::plan::{Measurement, Obstacle, Planner};
-use super::{DayContents, DiskSpace, contents, day_to_give_up};
+use super::index_sizes::IndexSizes;
+use super::{DayContents, DiskSpace, contents, day_to_give_up, findings};
+use crate::compactor::disk_budget::EvictedDisk;
+use crate::compactor::disk_budget::allowance::{Allowance, REPORTING_DELAY, Saved};
+use crate::compactor::disk_budget::budget::{Holdings, Levels, Logs};
 use crate::compactor::retention::tenants;
+use crate::metadata::nodes::EVICTED_DAYS;
 use crate::packs::removal::Remover;
 use crate::packs::removal::decision::Reason;
-use crate::packs::storage::Place;
+use crate::packs::storage::{Place, Storage};
 use crate::packs::{listing, room};
 
 /// Days that hold only audit records are evicted when they make up more than this share of all packs. A higher value
@@ -31,7 +38,9 @@ use crate::packs::{listing, room};
 const AUDIT_PERCENT_MAX: u64 = 10;
 /// The kind of problem of a disk that eviction cannot bring below its limit.
 const EVICTION_STOPPED: &str = "eviction_stopped";
-const FILE: StateFile<Planner> = StateFile::json("eviction.json", 1024);
+/// The subject of the information about how many days fit.
+const CAPACITY: &str = "capacity";
+const FILE: StateFile<Saved> = StateFile::json("eviction.json", 1024);
 
 /// Coordinates evictions with the other nodes.
 #[async_trait::async_trait]
@@ -44,6 +53,9 @@ pub(crate) trait ClusterEviction: Send + Sync + std::fmt::Debug {
 
     /// Tells them that it has deleted the files of that day.
     async fn announce_end(&self, day: Day) -> Result<()>;
+
+    /// Flushes the heads of all live nodes.
+    async fn flush(&self) -> Result<()>;
 
     /// A day that this node has begun to evict from a shared store, and has not finished.
     fn unfinished_day(&self) -> Option<Day>;
@@ -58,63 +70,136 @@ pub(crate) trait ClusterEviction: Send + Sync + std::fmt::Debug {
 /// What the worker keeps between rounds.
 #[derive(Debug, Default)]
 pub(crate) struct EvictionState {
-    planner: Planner,
+    allowance: Allowance,
     /// The content of the file, once it has been read.
-    saved: Option<Planner>,
-    wal_below_limit: Option<u64>,
+    saved: Option<Saved>,
+    index_sizes: IndexSizes,
+    /// The number of writes to the WAL when the logs were last within their allowance.
+    wal_writes: u64,
+    /// The times of recent evictions, each with the bytes that the disk did not report as free at once.
+    unreported: Vec<(i64, u64)>,
     /// The bytes of this node's packs when it last listed a shared store, and the bytes of all old days there.
     listed: Option<(u64, u64)>,
     /// The revision at which the index of an evicted day last agreed with the shared store.
     checked: BTreeMap<Day, u64>,
 }
 
-/// The room that the disk of the packs needs.
-#[derive(Default)]
-struct Need {
-    disk: Option<Measurement>,
-    /// By how much it is above its limit, and how much of that eviction may free.
-    excess: u64,
-    planned: u64,
-    is_refusing: bool,
+/// One measurement of the disk that holds the packs.
+#[derive(Clone, Copy)]
+struct Measurement {
+    holdings: Holdings,
+    /// The usage as the file system has reported it.
+    usage: Usage,
+    has_data_dir: bool,
+    bytes_to_evict: u64,
 }
 
 impl DiskSpace {
     /// Evicts the oldest day if the disk of the chunk store is too full.
     pub(crate) async fn evict_if_full(&self) -> Result<()> {
+        let outcome = Box::pin(self.run_round()).await;
+
+        self.has_failed.store(outcome.is_err(), Ordering::Relaxed);
+        outcome
+    }
+
+    async fn run_round(&self) -> Result<()> {
         let state = &mut *self.eviction.lock().await;
         Box::pin(self.follow_shared_evictions(state)).await?;
 
-        let limits = self.cluster.iter().fold(Disk::clone(&self.limits), |own, cluster| cluster.limits(own));
+        let own = Disk::clone(&self.budget.limits);
+        let percent = own.retention_percent;
+        let limits = self.cluster.iter().fold(own, |own, cluster| cluster.limits(own));
+        Box::pin(self.delete_marked_files()).await?;
         if !self.may_evict(&limits) {
-            self.metrics.problems.clear(EVICTION_STOPPED, "");
+            self.publish(state, percent, None, &[], 0);
             return Ok(());
         }
 
         let remover = Remover::lock(&self.storage).await;
-        let days = self.days().await?;
-        let today = Day::of(self.storage.env.clock.now());
-        let need = self.need(state, &limits, &days, &remover).await?;
+        let mut days = self.days().await?;
+        let disk = match limits.retention_percent {
+            0 => None,
+            _ => Some(Box::pin(self.measure(state, &limits, &mut days, &remover)).await?),
+        };
+        self.publish(state, percent, disk, &days, limits.size_max.0);
 
         let packs: u64 = days.iter().map(|day| day.bytes).sum();
         let over_size = if limits.size_max.0 > 0 { packs.saturating_sub(limits.size_max.0) } else { 0 };
-        let is_full = self.exceeds_temporary_data(&need, over_size).await?;
+        let is_full = self.exceeds_temporary_data(disk, over_size).await?;
 
-        if let Some(&day) = next_eviction(&days, is_full, today) {
+        if let Some(&day) = next_eviction(&days, is_full, Day::of(self.storage.env.clock.now())) {
             tracing::warn!(
                 day = %day.day,
                 bytes = day.bytes,
-                needed = need.planned.max(over_size),
+                needed = disk.map_or(0, |disk| disk.bytes_to_evict).max(over_size),
                 "disk usage is above the limit; evicting the oldest day before its retention ends"
             );
-            let deleted = Box::pin(self.evict(&remover, day)).await?;
-            need.disk.into_iter().for_each(|before| state.planner.on_evicted(before, day.bytes, deleted));
-
-            self.relief.progress(1, 1);
-            self.watch_disk().await?;
+            Box::pin(self.evict(&remover, day)).await?;
+            self.on_evicted(state, day, disk).await?;
         }
 
-        self.save(state).await;
+        self.save(state, disk.map_or(0, |disk| disk.usage.total)).await;
         Ok(())
+    }
+
+    async fn on_evicted(
+        &self,
+        state: &mut EvictionState,
+        day: DayContents,
+        before: Option<Measurement>,
+    ) -> Result<()> {
+        state.allowance.saved.last_day = day.cost;
+        state.index_sizes.forget(day.day);
+
+        if let Some(before) = before {
+            let storage = self.storage.clone();
+            let measure = move || room::store_usage(&storage.env, &storage.store);
+            let after = self.storage.env.exec.run(Lane::Disk, measure).await?;
+
+            let freed = before.usage.used.saturating_sub(after.used);
+            state.unreported.push((self.storage.env.clock.now(), day.cost.saturating_sub(freed)));
+
+            // The next day may be needed too. Nodes that share the disk first hear of each other's evictions.
+            if !before.holdings.logs.is_partial {
+                self.relief.wake();
+            }
+        }
+
+        self.relief.progress(1, 1);
+        self.watch_disk().await
+    }
+
+    /// Passes a measurement on to the budget, the metrics and `doctor`. `percent` is the node's own limit.
+    fn publish(
+        &self,
+        state: &mut EvictionState,
+        percent: u8,
+        disk: Option<Measurement>,
+        days: &[DayContents],
+        size_max: u64,
+    ) {
+        let holdings = disk.map(|disk| disk.holdings);
+        let (evicted, evictable) = match disk {
+            None => (EvictedDisk::None, 0),
+            Some(Measurement { has_data_dir: false, .. }) => (EvictedDisk::Store, 0),
+            Some(Measurement { holdings, .. }) => (EvictedDisk::Data(holdings), holdings.logs.evictable),
+        };
+        self.budget.publish(percent, evicted);
+        self.metrics.disk_evictable.set(i64::try_from(evictable).unwrap_or(i64::MAX));
+
+        let now = self.storage.env.clock.now();
+        state.unreported.retain(|(at, _)| (0..REPORTING_DELAY).contains(&now.saturating_sub(*at)));
+        let unreported: u64 = state.unreported.iter().map(|(_, bytes)| bytes).sum();
+
+        let problems = &self.metrics.problems;
+        let obstacle = holdings.and_then(|holdings| findings::obstacle(holdings, days.len(), unreported));
+        problems.replace(EVICTION_STOPPED, obstacle.map(|problem| (String::new(), problem)).into_iter());
+
+        match findings::capacity(days, holdings, size_max, state.allowance.saved.last_day > 0) {
+            Some(information) => problems.report(EVICTED_DAYS, CAPACITY, information),
+            None => problems.clear(EVICTED_DAYS, CAPACITY),
+        };
     }
 
     fn may_evict(&self, limits: &Disk) -> bool {
@@ -136,16 +221,15 @@ impl DiskSpace {
         Ok(self.storage.env.exec.run(Lane::Disk, move || contents(&index)).await?)
     }
 
-    /// Deletes a day, and returns the bytes of its files.
-    async fn evict(&self, remover: &Remover<'_>, contents: DayContents) -> Result<u64> {
-        let DayContents { day, bytes, has_audit, has_logs } = contents;
+    async fn evict(&self, remover: &Remover<'_>, contents: DayContents) -> Result<()> {
+        let DayContents { day, bytes, has_audit, has_logs, .. } = contents;
         self.storage.check_owner().await?;
         if let Some(cluster) = &self.cluster {
             cluster.announce(day, bytes).await?;
         }
 
         let is_evicted = |tenant: &str| tenant != AUDIT_TENANT || (has_audit && !has_logs);
-        let deleted = Box::pin(remover.delete_day(day, &is_evicted, Reason::Evicted)).await?;
+        Box::pin(remover.delete_day(day, &is_evicted, Reason::Evicted)).await?;
         if has_audit && has_logs {
             self.expiry.rebuilder.rebuild_day(day).await?;
         }
@@ -153,67 +237,76 @@ impl DiskSpace {
         if let Some(cluster) = &self.cluster {
             cluster.announce_end(day).await?;
         }
-        Ok(deleted)
+        Ok(())
     }
 
-    /// Measures the disk of the packs, and reports why eviction cannot help if that is so.
-    async fn need(
+    /// Measures the disk of the packs, and completes the cost of each day. Above the limit, it deletes the marked files early.
+    async fn measure(
         &self,
         state: &mut EvictionState,
         limits: &Disk,
-        days: &[DayContents],
+        days: &mut [DayContents],
         remover: &Remover<'_>,
-    ) -> Result<Need> {
-        if limits.retention_percent == 0 {
-            self.metrics.problems.clear(EVICTION_STOPPED, "");
-            return Ok(Need::default());
-        }
+    ) -> Result<Measurement> {
+        let env = &self.storage.env;
         if state.saved.is_none() {
-            state.planner = FILE.load(&self.storage.env).await.ok().flatten().unwrap_or_default();
-            state.saved = Some(state.planner.clone());
+            state.allowance.saved = FILE.load(env).await.ok().flatten().unwrap_or_default();
+            state.saved = Some(state.allowance.saved);
         }
 
-        let disk = self.measure(limits.retention_percent, days, remover).await?;
-        let excess = disk.excess();
-        let evictable = if excess > 0 { self.evictable_bytes(state, disk, days).await? } else { 0 };
-        let wal_below_limit = state.wal_below_limit.filter(|_| excess > 0).unwrap_or(disk.wal);
-        state.wal_below_limit = Some(wal_below_limit);
-
-        let plan = match planted::is("evicts-without-plan") {
-            true => Ok(excess),
-            false => state.planner.plan(disk, evictable, wal_below_limit),
-        };
-        let problem = plan.err().map(|obstacle| (String::new(), describe(obstacle, disk, evictable)));
-        self.metrics.problems.replace(EVICTION_STOPPED, problem.into_iter());
-
-        let is_refusing = disk.used > room::percent_of(disk.total, limits.refuse_percent);
-        Ok(Need { disk: Some(disk), excess, planned: plan.unwrap_or(0), is_refusing })
-    }
-
-    /// Also deletes the marked files early if the disk is above the limit.
-    async fn measure(&self, percent: u8, days: &[DayContents], remover: &Remover<'_>) -> Result<Measurement> {
         let storage = self.storage.clone();
+        let percent = limits.retention_percent;
+        let listed = Vec::from_iter(days.iter().map(|day| day.day));
+        let mut sizes = std::mem::take(&mut state.index_sizes);
         let measure = move || {
             let usage = room::store_usage(&storage.env, &storage.store)?;
             let is_over =
                 usage.used > room::percent_of(usage.total, percent) && !planted::is("evicts-for-copies");
-            anyhow::Ok((usage, if is_over { room::transient_bytes(&storage)? } else { 0 }))
+            let transient = if is_over { room::transient_bytes(&storage)? } else { 0 };
+
+            let has_data_dir = is_beside_packs(&storage, &storage.env.data_dir);
+            let index_dir = storage.env.data_dir.join("index");
+            if !storage.env.exec.is_inline() && is_beside_packs(&storage, &index_dir) {
+                sizes.update(&index_dir, listed.into_iter(), usage);
+            }
+            anyhow::Ok((usage, transient, has_data_dir, sizes))
         };
-        let (usage, transient) = self.storage.env.exec.run(Lane::Disk, measure).await?;
+        let (usage, transient, has_data_dir, sizes) = env.exec.run(Lane::Disk, measure).await?;
         if transient > 0 {
             self.expiry.delete_early(remover).await?;
         }
 
-        let is_beside_wal = self.storage.shared_name(Place::Primary).is_none();
-        let next_day = next_eviction(days, self.indexes_whole_store(), Day::of(self.storage.env.clock.now()));
-        Ok(Measurement {
-            next_day: next_day.map_or(0, |day| day.bytes),
-            percent,
-            total: usage.total,
-            used: usage.used.saturating_sub(transient),
-            packs: days.iter().map(|day| day.bytes).sum(),
-            wal: if is_beside_wal { self.metrics.wal_bytes.get().unsigned_abs() } else { 0 },
-        })
+        for day in days.iter_mut() {
+            day.cost = if self.is_simulated() { day.bytes } else { day.cost + sizes.bytes(day.day) };
+        }
+        state.index_sizes = sizes;
+
+        let mut levels = Levels::new(limits, usage);
+        let wal = if has_data_dir { self.wal_bytes() } else { 0 };
+        let lasting_wal = wal.min(levels.wal_share());
+        levels.used = levels.used.saturating_sub(transient + (wal - lasting_wal));
+
+        let now = env.clock.now();
+        let logs = Logs {
+            bytes: days.iter().map(|day| day.cost).sum::<u64>() + lasting_wal,
+            next_day: next_eviction(days, true, Day::of(now)).map_or(0, |day| day.cost),
+            evictable: self.evictable_bytes(state, levels.excess(), days).await?,
+            is_partial: !self.indexes_whole_store(),
+        };
+        let holdings = state.allowance.update(percent, levels, logs, now);
+
+        let wal_writes = self.metrics.wal_syncs.get();
+        let has_new_lines = wal_writes != state.wal_writes;
+        if holdings.growth() == 0 || levels.excess() == 0 {
+            state.wal_writes = wal_writes;
+        }
+
+        let bytes_to_evict = match () {
+            () if planted::is("evicts-without-plan") => levels.excess(),
+            () if planted::is("stops-after-eviction") && state.allowance.saved.last_day > 0 => 0,
+            () => holdings.bytes_to_evict(has_new_lines),
+        };
+        Ok(Measurement { holdings, usage, has_data_dir, bytes_to_evict })
     }
 
     fn indexes_whole_store(&self) -> bool {
@@ -224,29 +317,32 @@ impl DiskSpace {
     async fn evictable_bytes(
         &self,
         state: &mut EvictionState,
-        disk: Measurement,
+        excess: u64,
         days: &[DayContents],
     ) -> Result<u64> {
         let today = Day::of(self.storage.env.clock.now());
-        let indexed: u64 = days.iter().filter(|day| day.day < today).map(|day| day.bytes).sum();
-        if indexed >= disk.excess() || self.indexes_whole_store() {
+        let indexed: u64 = days.iter().filter(|day| day.day < today).map(|day| day.cost).sum();
+        if indexed >= excess || self.indexes_whole_store() {
             return Ok(indexed);
         }
-        if let Some((_, stored)) = state.listed.filter(|(packs, _)| *packs == disk.packs) {
+
+        let packs: u64 = days.iter().map(|day| day.bytes).sum();
+        if let Some((_, stored)) = state.listed.filter(|(then, _)| *then == packs) {
             return Ok(stored.max(indexed));
         }
 
         let sizes = Box::pin(listing::sizes(&self.storage.store)).await?;
         let old = sizes.iter().filter(|(key, _)| PackName::parse(key).is_some_and(|name| name.day < today));
         let stored: u64 = old.map(|(_, bytes)| bytes).sum();
-        state.listed = Some((disk.packs, stored));
+        state.listed = Some((packs, stored));
         Ok(stored)
     }
 
     /// Whether the lasting data exceeds a limit. If temporary copies do, it has them released.
-    async fn exceeds_temporary_data(&self, need: &Need, over_size: u64) -> Result<bool> {
-        let excess = need.excess.max(over_size);
-        let planned = need.planned.max(over_size);
+    async fn exceeds_temporary_data(&self, disk: Option<Measurement>, over_size: u64) -> Result<bool> {
+        let levels = disk.map(|disk| disk.holdings.levels);
+        let excess = levels.map_or(0, Levels::excess).max(over_size);
+        let planned = disk.map_or(0, |disk| disk.bytes_to_evict).max(over_size);
         if excess == 0 || planted::is("evicts-for-copies") {
             return Ok(planned > 0);
         }
@@ -264,18 +360,20 @@ impl DiskSpace {
 
         // A temporary copy that no other node can confirm must not keep new logs out forever.
         let is_needed = planned > 0
-            && (need.is_refusing || planned > self.storage.env.exec.run(Lane::Disk, measure).await?);
+            && (levels.is_some_and(Levels::is_above_refuse)
+                || planned > self.storage.env.exec.run(Lane::Disk, measure).await?);
         self.expiry.bytes_to_release.store(if is_needed { 0 } else { excess }, Ordering::Relaxed);
         Ok(is_needed)
     }
 
-    async fn save(&self, state: &mut EvictionState) {
-        if state.saved.as_ref().is_none_or(|saved| *saved == state.planner) {
+    async fn save(&self, state: &mut EvictionState, total: u64) {
+        let current = state.allowance.saved;
+        if state.saved.is_none_or(|saved| !current.supersedes(saved, total)) {
             return;
         }
 
-        match FILE.write(&self.storage.env, state.planner.clone()).await {
-            Ok(()) => state.saved = Some(state.planner.clone()),
+        match FILE.write(&self.storage.env, current).await {
+            Ok(()) => state.saved = Some(current),
             Err(error) => tracing::debug!(%error, "failed to write `{}`; retrying", FILE.name),
         }
     }
@@ -286,7 +384,7 @@ impl DiskSpace {
 
         if let Some(day) = cluster.unfinished_day() {
             let remover = Remover::lock(&self.storage).await;
-            self.evict(&remover, DayContents { day, bytes: 0, has_audit: false, has_logs: true }).await?;
+            self.evict(&remover, DayContents { has_logs: true, ..DayContents::empty(day) }).await?;
             self.index_remaining_packs(day).await?;
         }
 
@@ -347,28 +445,13 @@ fn next_eviction(days: &[DayContents], is_full: bool, today: Day) -> Option<&Day
     days.iter().find(|day| day.day == chosen)
 }
 
-fn describe(obstacle: Obstacle, disk: Measurement, evictable: u64) -> Problem {
-    let megabytes = |bytes: u64| format!("{:.1} MB", bytes as f64 / 1e6);
-    let (reason, advice) = match obstacle {
-        Obstacle::SpaceNotReturned => (
-            "evicting the last day freed no space".to_owned(),
-            "then remove the snapshots, hard links or processes that keep its files",
-        ),
-        Obstacle::TooFewOldLogs => (
-            format!("the logs before today take only {}", megabytes(evictable)),
-            "then enlarge the disk, or move other files off it",
-        ),
-        Obstacle::OtherFiles => (
-            "other files have grown, and not the logs".to_owned(),
-            "then enlarge the disk, or move those files off it",
-        ),
-    };
+/// Whether a directory is on the file system of the packs. It blocks.
+fn is_beside_packs(storage: &Storage, directory: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    let object = storage.store.primary().local_path("object");
 
-    Problem {
-        description: format!(
-            "the disk of the packs is {} above `disk.retention_percent`, but no day is evicted, because {reason}",
-            megabytes(disk.excess())
-        ),
-        fix: format!("df -h # {advice}"),
+    match object.as_deref().and_then(Path::parent).and_then(device) {
+        Some(of_packs) => device(directory) == Some(of_packs),
+        None => storage.shared_name(Place::Primary).is_none(),
     }
 }

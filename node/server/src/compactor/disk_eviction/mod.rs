@@ -2,16 +2,18 @@
 //! Another evicts days while usage is above the limit; see the module `evict`.
 
 mod evict;
-mod plan;
+mod findings;
+mod index_sizes;
+mod own_files;
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use grapevine_base::config::latest::Latest;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{DiskGate, Usage, Watermark, watermark};
 use grapevine_base::planted;
@@ -22,18 +24,21 @@ use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_querier::scan::packs::Packs;
 use grapevine_storage::index::{Day, Index, IndexError};
+use tokio::sync::Notify;
 
 pub(crate) use self::evict::ClusterEviction;
 use self::evict::EvictionState;
+use super::disk_budget::DiskBudget;
 use super::inodes;
 use super::retention::Expiry;
+use crate::packs::footprint;
 use crate::packs::storage::Storage;
 
 /// Keeps the disk from filling up.
 #[derive(Debug)]
 pub(crate) struct DiskSpace {
     pub(crate) storage: Arc<Storage>,
-    pub(crate) limits: Latest<Disk>,
+    pub(crate) budget: Arc<DiskBudget>,
     /// `None` on a standalone node.
     pub(crate) cluster: Option<Arc<dyn ClusterEviction>>,
     /// The gate that tells the write path whether the disk has room.
@@ -48,6 +53,10 @@ pub(crate) struct DiskSpace {
     /// The packs that queries keep open. `None` in commands that work on a stopped node.
     pub(crate) open_packs: Option<Arc<Packs>>,
     pub(crate) eviction: tokio::sync::Mutex<EvictionState>,
+    /// Whether the last round of eviction has failed.
+    pub(crate) has_failed: AtomicBool,
+    pub(crate) is_nearly_full: AtomicBool,
+    pub(crate) flush_wanted: Notify,
 }
 
 impl DiskSpace {
@@ -65,10 +74,21 @@ impl DiskSpace {
         };
 
         let usage = self.storage.env.exec.run(Lane::Disk, measure).await?;
-        let watermark = watermark(&self.limits, usage);
+        let budget = self.budget.at(usage);
+        self.is_nearly_full.store(budget.is_nearly_full(), Ordering::Relaxed);
+        if budget.needs_flush(self.wal_bytes()) {
+            self.flush_wanted.notify_waiters();
+        }
+
+        let mut limits = Disk::clone(&self.budget.limits);
+        if budget.replaces_lines() && !self.relief.is_paused() && !self.has_failed.load(Ordering::Relaxed) {
+            limits.refuse_percent = limits.read_only_percent;
+        }
+
+        let watermark = watermark(&limits, usage);
         self.metrics.disk_used.set(usage.ratio());
         self.metrics.disk_watermark.set(watermark as i64);
-        let told = told(watermark, usage, &self.limits);
+        let told = told(watermark, usage, &limits);
         match (self.disk.watermark(), watermark) {
             (before, now) if before == now => {}
             (_, Watermark::Free) => tracing::info!("{told}"),
@@ -77,6 +97,11 @@ impl DiskSpace {
         self.disk.set(watermark, told);
         self.check_inodes().await;
         Ok(())
+    }
+
+    /// Only packs count on a simulated disk.
+    fn is_simulated(&self) -> bool {
+        self.storage.env.exec.is_inline()
     }
 
     async fn check_inodes(&self) {
@@ -170,21 +195,26 @@ pub fn sizes(index: &Index) -> Result<Vec<(Day, u64)>, IndexError> {
 
 /// The days that have more than audit records, each with the number of its lines.
 pub(crate) fn days_with_logs(index: &Index) -> Result<BTreeMap<i32, u64>, IndexError> {
-    let mut days = BTreeMap::new();
-    for DayContents { day, .. } in contents(index)?.into_iter().filter(|day| day.has_logs) {
-        let Some(open) = index.day(day)? else { continue };
-        days.insert(day.0, open.overview()?.entries);
-    }
-    Ok(days)
+    Ok(contents(index)?.into_iter().filter(|day| day.has_logs).map(|day| (day.day.0, day.lines)).collect())
 }
 
 /// What the packs of a day hold.
 #[derive(Clone, Copy, Debug)]
 struct DayContents {
     day: Day,
+    /// The sizes of its packs.
     bytes: u64,
+    /// The space that the day takes on the disk of the packs.
+    cost: u64,
+    lines: u64,
     has_audit: bool,
     has_logs: bool,
+}
+
+impl DayContents {
+    fn empty(day: Day) -> Self {
+        DayContents { day, bytes: 0, cost: 0, lines: 0, has_audit: false, has_logs: false }
+    }
 }
 
 fn contents(index: &Index) -> Result<Vec<DayContents>, IndexError> {
@@ -194,7 +224,14 @@ fn contents(index: &Index) -> Result<Vec<DayContents>, IndexError> {
         let overview = open.overview()?;
         let has_audit = overview.tenants.iter().any(|tenant| &**tenant == AUDIT_TENANT);
         let has_logs = overview.tenants.len() > usize::from(has_audit);
-        days.push(DayContents { day, bytes: overview.pack_bytes, has_audit, has_logs });
+        days.push(DayContents {
+            day,
+            bytes: overview.pack_bytes,
+            cost: footprint::of_packs(&overview).bytes,
+            lines: overview.entries,
+            has_audit,
+            has_logs,
+        });
     }
     Ok(days)
 }

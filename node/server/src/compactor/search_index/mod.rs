@@ -11,8 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 
-use grapevine_base::config::sections::server::Disk;
-use grapevine_base::disk::{Usage, cache_allowance};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
@@ -24,6 +22,8 @@ use grapevine_storage::skip_index::{SidecarDirectory, SidecarKind};
 use self::sidecar::{PlannedSidecar, SidecarWriteError};
 use super::cache_folders::list_if_changed;
 use super::compaction::is_transient;
+use super::disk_budget::DiskBudget;
+use super::disk_budget::budget::Budget;
 use crate::compactor::search_index::columns::{NewPackColumns, is_worth_columns};
 use crate::packs::handoff::IndexedPack;
 use crate::packs::storage::{Memo, Storage};
@@ -49,6 +49,7 @@ pub(crate) type UnindexablePacks = Mutex<BTreeSet<PackId>>;
 #[derive(Debug)]
 pub(crate) struct SearchIndexer {
     pub(crate) storage: Arc<Storage>,
+    pub(crate) budget: Arc<DiskBudget>,
     pub(crate) unreadable: Arc<UnindexablePacks>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) worker: Arc<Worker>,
@@ -98,11 +99,6 @@ fn is_worth_building(kind: SidecarKind, record: &PackRecord) -> bool {
     }
 }
 
-/// The bytes that sidecars may use, given that they currently use `own`.
-fn budget(disk: &Disk, usage: Usage, own: u64) -> u64 {
-    cache_allowance(disk, usage, own, disk.sliced_filters_percent)
-}
-
 impl SearchIndexer {
     /// The total bytes of Bloom filters below which no bit-sliced filters are built.
     pub(crate) fn least(&self) -> u64 {
@@ -115,11 +111,15 @@ impl SearchIndexer {
 
     /// Runs one round over all days. No bit-sliced filters are built while all Bloom filters total less than `least`
     /// bytes. With `may_postpone`, packs that are about to be compacted wait for the next round.
-    pub(crate) async fn slice(&self, disk: &Disk, least: u64, may_postpone: bool) -> anyhow::Result<()> {
-        let (env, storage, disk) = (self.storage.env.clone(), self.storage.clone(), disk.clone());
+    pub(crate) async fn slice(&self, least: u64, may_postpone: bool) -> anyhow::Result<()> {
+        let storage = self.storage.clone();
+        let budget = self.budget.clone();
         let plan = move || {
             let (all, packs) = candidates(&storage)?;
-            anyhow::Ok((make_room(all, &disk, Usage::of(&env.exec, &env.data_dir, 0)?, least)?, packs))
+            anyhow::Ok((
+                make_room(all, budget.measure()?, budget.limits.sliced_filters_percent, least)?,
+                packs,
+            ))
         };
         let ((mut wanted, lacks_space), mut packs) = self.storage.env.exec.run(Lane::Disk, plan).await?;
         self.report_space(lacks_space);
@@ -249,12 +249,14 @@ fn sidecar_sizes(storage: &Storage, day: &DayIndex) -> Vec<BTreeMap<PackId, u64>
 /// the budget, so that no sidecar is repeatedly built and deleted. Also returns whether an emptier disk would have more of them.
 fn make_room(
     all: Vec<Candidate>,
-    disk: &Disk,
-    usage: Usage,
+    disk: Budget,
+    percent: u8,
     least: u64,
 ) -> anyhow::Result<(Vec<PlannedSidecar>, bool)> {
-    let (unconstrained, mut lacks_space) = (budget(disk, Usage { used: 0, ..usage }, 0), false);
-    let budget = budget(disk, usage, all.iter().filter_map(|candidate| candidate.kept).sum());
+    let unconstrained = disk.emptied().cache_bytes_max(0, percent);
+    let budget = disk.cache_bytes_max(all.iter().filter_map(|candidate| candidate.kept).sum(), percent);
+    let mut lacks_space = false;
+
     let sliced =
         all.iter().map(|candidate| &candidate.wanted).filter(|wanted| wanted.kind == SidecarKind::Sliced);
     let slices = sliced.map(|wanted| wanted.record.footer().filters_bytes).sum::<u64>() >= least;
@@ -270,21 +272,7 @@ fn make_room(
             _ => {}
         }
     }
-    Ok((to_make, lacks_space))
-}
 
-#[cfg(test)]
-mod tests {
-    use super::{Disk, Usage, budget};
-
-    #[test]
-    fn sidecars_shrink_before_a_day_is_deleted_or_a_push_is_rejected() {
-        let disk = Disk { refuse_percent: 90, ..Disk::default() };
-        let of = |disk: &Disk, used, own| budget(disk, Usage { used, total: 1000, spool: 0 }, own);
-        assert_eq!(
-            [of(&disk, 0, 0), of(&disk, 760, 0), of(&disk, 830, 100), of(&disk, 950, 100)],
-            [100, 40, 70, 0]
-        );
-        assert_eq!(of(&Disk { retention_percent: 50, ..disk }, 390, 0), 10);
-    }
+    // Where old days make room, the others get theirs in later rounds.
+    Ok((to_make, lacks_space && !disk.displaces()))
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use grapevine_base::disk::Usage;
 use grapevine_base::runtime::exec::Exec;
-use grapevine_storage::index::{Day, Index, IndexError};
+use grapevine_storage::index::{Day, DayOverview, Index, IndexError};
 
 /// What a pack takes besides its bytes: a folder, and half a block on average.
 const PACK_OVERHEAD: Footprint = Footprint { bytes: 4096 + 2048, inodes: 2 };
@@ -17,8 +17,8 @@ const DAY_OVERHEAD: Footprint = Footprint { bytes: 4096, inodes: 1 };
 const SECTOR_BYTES: u64 = 512;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Footprint {
-    pub(super) bytes: u64,
+pub(crate) struct Footprint {
+    pub(crate) bytes: u64,
     inodes: u64,
 }
 
@@ -32,7 +32,7 @@ impl Footprint {
     }
 
     /// What is free until pushes are rejected. Flushes need a reserve of inodes as they do of bytes.
-    pub(super) fn free(exec: &Exec, directory: &Path, refuse_percent: u8) -> io::Result<Self> {
+    pub(crate) fn free(exec: &Exec, directory: &Path, refuse_percent: u8) -> io::Result<Self> {
         let usage = Usage::of(exec, directory, 0)?;
         let bytes = (usage.total / 100 * u64::from(refuse_percent)).saturating_sub(usage.used);
 
@@ -50,7 +50,7 @@ impl Footprint {
     }
 
     /// The bytes of days like these that fit, until either the blocks or the inodes run out.
-    pub(super) fn room_for(self, days: &[(Day, Footprint)]) -> u64 {
+    pub(crate) fn room_for(self, days: &[(Day, Footprint)]) -> u64 {
         let used = days.iter().map(|(_, day)| *day).fold(Footprint::default(), Footprint::plus);
         let by_inodes =
             used.bytes.checked_div(used.inodes).map_or(u64::MAX, |bytes| bytes.saturating_mul(self.inodes));
@@ -60,23 +60,25 @@ impl Footprint {
 }
 
 /// The footprint of each day. `index_dir` is set if the index is on the same disk as the packs.
-pub(super) fn of_days(index: &Index, index_dir: Option<&Path>) -> Result<Vec<(Day, Footprint)>, IndexError> {
+pub(crate) fn of_days(index: &Index, index_dir: Option<&Path>) -> Result<Vec<(Day, Footprint)>, IndexError> {
     let mut days = Vec::new();
     for day in index.days()? {
         let Some(open) = index.day(day)? else { continue };
-        let overview = open.overview()?;
-        let packs = Footprint { bytes: overview.pack_bytes, inodes: 0 }
-            .plus(PACK_OVERHEAD.times(overview.packs))
-            .plus(DAY_OVERHEAD.times(overview.tenants.len() as u64));
+        let packs = of_packs(&*open.overview()?);
 
         days.push((day, index_dir.map_or(packs, |dir| packs.plus(of_tree(&dir.join(day.to_string()))))));
     }
     Ok(days)
 }
 
-/// Leaves out files that are deleted meanwhile, and the bytes of the column cache. That cache gives way when space runs out, but
-/// not when inodes do.
-fn of_tree(path: &Path) -> Footprint {
+pub(crate) fn of_packs(day: &DayOverview) -> Footprint {
+    Footprint { bytes: day.pack_bytes, inodes: 0 }
+        .plus(PACK_OVERHEAD.times(day.packs))
+        .plus(DAY_OVERHEAD.times(day.tenants.len() as u64))
+}
+
+/// Leaves out files that are deleted meanwhile.
+pub(crate) fn of_tree(path: &Path) -> Footprint {
     let Ok(file) = path.symlink_metadata() else { return Footprint::default() };
     let own = Footprint { bytes: file.blocks() * SECTOR_BYTES, inodes: 1 };
     if !file.is_dir() {
@@ -84,9 +86,6 @@ fn of_tree(path: &Path) -> Footprint {
     }
 
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
-    if path.ends_with("columns") {
-        return own.plus(Footprint { bytes: 0, inodes: entries.count() as u64 });
-    }
     entries.map(|entry| of_tree(&entry.path())).fold(own, Footprint::plus)
 }
 
@@ -109,14 +108,18 @@ mod tests {
     }
 
     #[test]
-    fn holes_and_cached_columns_take_inodes_but_no_space() {
+    fn cached_columns_take_space_and_holes_do_not() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("columns")).unwrap();
-        std::fs::write(dir.path().join("columns/cached"), vec![1; 1 << 20]).unwrap();
+        std::fs::write(
+            dir.path().join("columns/cached"),
+            Vec::from_iter((0..1 << 20).map(|_| rand::random::<u8>())),
+        )
+        .unwrap();
         std::fs::File::create(dir.path().join("data.mdb")).unwrap().set_len(1 << 20).unwrap();
 
         let found = of_tree(dir.path());
-        assert!(found.inodes == 4 && found.bytes < 1 << 20, "{found:?}");
+        assert!(found.inodes == 4 && found.bytes >> 20 == 1, "{found:?}");
     }
 
     #[test]
