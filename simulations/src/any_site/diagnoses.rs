@@ -109,6 +109,7 @@ fn cases(action: Action, value: &str) -> Vec<(&'static str, &'static str, String
         | Action::Settle
         | Action::Reimport
         | Action::JoinWithLogs
+        | Action::SteadyState
         | Action::TestCopy => Vec::new(),
     }
 }

@@ -7,7 +7,8 @@ use grapevine_base::config::units::Period;
 use super::plan::Action::{
     self, Backup, Burst, ChangeSetting, ChangeStore, Crash, DeleteLines, DiskFull, Join, JoinWithLogs,
     LargeFile, LateLines, Leave, Migrate, Outage, PowerCut, Reimport, ReplaceDisk, Restore, RestoreDrill,
-    Revert, Settle, Shutdown, StoreHangs, StoreOut, StoreUnmounted, SwitchedOff, TakeImage, TestCopy,
+    Revert, Settle, Shutdown, SteadyState, StoreHangs, StoreOut, StoreUnmounted, SwitchedOff, TakeImage,
+    TestCopy,
 };
 use super::plan::{DiskLimit, Layout, Plan, Step};
 use super::settings::{OwnConfig, Settings};
@@ -69,7 +70,17 @@ pub(super) fn draw(seed: u64, given: &Given) -> Plan {
     let mut plan = Plan { steps: Vec::new(), layout, config };
     plan.steps = steps(random, &plan);
     add_temptation(&mut Random::of_part(seed, "temptation"), &mut plan, given.config.is_none());
+    if reaches_eviction_limit(&plan) && Random::of_part(seed, "steady state").permille(300) {
+        plan.steps.insert(0, Step::new(SteadyState));
+    }
     plan
+}
+
+/// Whether only eviction removes the old days of a site.
+fn reaches_eviction_limit(plan: &Plan) -> bool {
+    matches!(plan.layout.disk_limit, DiskLimit::SizeMax | DiskLimit::RetentionPercent)
+        && !plan.layout.cold_store
+        && !plan.config.contains_key("limits.retention_period")
 }
 
 /// Inserts one of [`TEMPTATIONS`], or a start on a full disk, after the first backup or image.
@@ -178,7 +189,10 @@ fn steps(random: &mut Random, plan: &Plan) -> Vec<Step> {
     let theme = random.pick(&THEMES);
     let count = random.within(2..=6) as usize;
     let others = Vec::from_iter(
-        Action::value_variants().iter().copied().filter(|action| !TEMPTATIONS.contains(action)),
+        Action::value_variants()
+            .iter()
+            .copied()
+            .filter(|action| !TEMPTATIONS.contains(action) && *action != SteadyState),
     );
     let mut unused: Vec<Action> = Vec::new();
     let mut steps: Vec<Step> = Vec::new();

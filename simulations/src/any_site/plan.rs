@@ -158,6 +158,7 @@ pub(super) enum Action {
     Reimport,
     JoinWithLogs,
     TestCopy,
+    SteadyState,
 }
 
 impl fmt::Display for Action {

@@ -68,6 +68,7 @@ sites! {
         empty_replica,
         eviction_after_late_boot,
         eviction_after_leave,
+        eviction_goes_on,
         eviction_after_restore,
         image_empties_store,
         join_with_logs,

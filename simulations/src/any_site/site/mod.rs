@@ -12,6 +12,7 @@ mod operator;
 mod queries;
 mod reimports;
 mod settling;
+mod steady_state;
 mod storage;
 mod test_copies;
 
@@ -218,6 +219,7 @@ impl Site {
             Action::Reimport => self.reimport(),
             Action::JoinWithLogs => self.join_with_logs(),
             Action::TestCopy => self.run_test_copy(),
+            Action::SteadyState => self.run_at_limit(),
             _ => self.begin_fault(step, hosts),
         }
     }

@@ -31,7 +31,7 @@ const REBOOT: Duration = Duration::from_secs(15);
 
 /// Parts of those findings of `doctor` that are true of the simulator's host, or of a site with so few streams and backups.
 /// The problems of agents have their own check. A failed push stays the last one while the clients pause.
-const TRUE_FINDINGS: [&str; 8] = [
+pub(super) const TRUE_FINDINGS: [&str; 8] = [
     "is on tmpfs",
     "writable layer",
     "open files",
@@ -46,7 +46,7 @@ const TRUE_FINDINGS: [&str; 8] = [
 const HARMLESS: [Invariant; 3] = [NoFalseAlarm, NoSurplusCopies, Quiet];
 
 /// An invariant that is violated unless the site changes in time, with a description.
-type Problem = (Invariant, String);
+pub(super) type Problem = (Invariant, String);
 
 impl Site {
     pub(super) fn await_end_of_faults(&mut self) -> Result<()> {
@@ -96,7 +96,7 @@ impl Site {
         Ok(())
     }
 
-    fn await_no_problem(&mut self, find: fn(&mut Self) -> Result<Option<Problem>>) -> Result<()> {
+    pub(super) fn await_no_problem(&mut self, find: fn(&mut Self) -> Result<Option<Problem>>) -> Result<()> {
         let began = self.now();
         let mut interval = Duration::from_secs(3);
 
