@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -32,10 +33,18 @@ impl SmallDisk {
 
     /// Mounts a small btrfs. If that is not possible, reports a skip and returns `None`.
     pub fn mount_btrfs() -> Option<Self> {
+        Self::mount_btrfs_with(BTRFS_BYTES, "--metadata=single")
+    }
+
+    /// The same with 32 MiB, which data and metadata share.
+    pub fn mount_small_btrfs() -> Option<Self> {
+        Self::mount_btrfs_with(32 << 20, "--mixed")
+    }
+
+    fn mount_btrfs_with(bytes: u64, option: &str) -> Option<Self> {
         let (disk, image) = (SmallDisk(TempDir::new().unwrap()), NamedTempFile::new().unwrap());
-        image.as_file().set_len(BTRFS_BYTES).unwrap();
-        let made =
-            Command::new("mkfs.btrfs").args(["--quiet", "--metadata=single"]).arg(image.path()).output();
+        image.as_file().set_len(bytes).unwrap();
+        let made = Command::new("mkfs.btrfs").args(["--quiet", option]).arg(image.path()).output();
         if !made.is_ok_and(|made| made.status.success()) {
             skipped("there is no `mkfs.btrfs`; run `cargo xtask tools`");
             return None;
@@ -110,4 +119,18 @@ impl Drop for SmallDisk {
         // Unmount lazily, because a failed test may leave files open.
         self.run("umount", &["--lazy"]);
     }
+}
+
+/// The bytes that are allocated to the files and directories under `root` whose path contains `text`.
+pub fn allocated(root: &Path, text: &str) -> i64 {
+    let paths = walk(root).into_iter().filter(|path| path.to_str().unwrap().contains(text));
+
+    paths.filter_map(|path| path.symlink_metadata().ok()).map(|file| file.blocks() as i64 * 512).sum()
+}
+
+/// A path and everything under it. A running node can delete any of them during the walk.
+pub fn walk(root: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(root).into_iter().flatten().flatten();
+
+    entries.flat_map(|entry| walk(&entry.path())).chain([root.to_owned()]).collect()
 }

@@ -16,6 +16,8 @@ mod damage;
 mod disk;
 /// Seeded workloads on small file systems, compared with a ledger and with the kernel's accounting.
 mod disk_ledger;
+/// Years of eviction on small file systems.
+mod disk_years;
 /// Rebuilding a missing or damaged index from packs.
 mod index_damage;
 /// Sources of S3 credentials.

@@ -2,11 +2,10 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::ledger::Day;
-use crate::harness::disk::SmallDisk;
+use crate::harness::disk::{SmallDisk, allocated, walk};
 
 /// The bytes by which two measurements may differ, because a node rewrites small state files at any time.
 pub const TOLERANCE: i64 = 128 << 10;
@@ -122,18 +121,4 @@ impl Volume {
             .filter(|entry| entry.contains(root.to_str().unwrap()) && entry.ends_with(" (deleted)"))
             .collect()
     }
-}
-
-/// The bytes that are allocated to the files and directories under `root` whose path contains `text`.
-fn allocated(root: &Path, text: &str) -> i64 {
-    let paths = walk(root).into_iter().filter(|path| path.to_str().unwrap().contains(text));
-
-    paths.filter_map(|path| path.symlink_metadata().ok()).map(|file| file.blocks() as i64 * 512).sum()
-}
-
-/// A path and everything under it. A running node can delete any of them during the walk.
-fn walk(root: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(root).into_iter().flatten().flatten();
-
-    entries.flat_map(|entry| walk(&entry.path())).chain([root.to_owned()]).collect()
 }
