@@ -90,6 +90,9 @@ pub struct PushArgs {
     /// Limit the average upload rate, such as 4KB on a metered link. By default, or with 0, there is no limit.
     #[arg(long, value_name = "SIZE")]
     max_bytes_per_second: Option<ByteSize>,
+    /// Do not print the number of sent lines and their time range. Warnings are still printed.
+    #[arg(long, short)]
+    quiet: bool,
 }
 
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
@@ -147,9 +150,16 @@ pub async fn run(args: PushArgs) -> Result<Exit> {
         }
         let report = pushed?;
         report.notes.iter().for_each(|note| eprintln!("{note}"));
+        if !args.quiet
+            && let Some(range) = &report.time_range
+        {
+            eprintln!("{range}");
+        }
         is_incomplete |= report.is_incomplete;
     }
-    eprintln!("{} sent", counted(sender.sent, "line"));
+    if !args.quiet {
+        eprintln!("{} sent", counted(sender.sent, "line"));
+    }
     Ok(if is_incomplete { Exit::Incomplete } else { Exit::Done })
 }
 
@@ -157,6 +167,8 @@ pub async fn run(args: PushArgs) -> Result<Exit> {
 #[derive(Debug, Default)]
 struct Report {
     notes: Vec<String>,
+    /// The time range of a file in which every line has a timestamp. Otherwise it is part of a note.
+    time_range: Option<String>,
     /// Whether text, timestamps or the structure of documents were lost.
     is_incomplete: bool,
 }
@@ -223,14 +235,15 @@ impl Times {
             report.warn(self.missing, true, name, what);
         }
         let shown = |time: i64| jiff::Timestamp::from_nanosecond(time.into()).unwrap_or_default();
-        let mut note = format!("`{name}`: ");
+        let range = format!("the time range is {:.0} to {:.0}", shown(first), shown(last));
 
         let undated = self.missing + self.future;
         if undated > 0 {
-            note +=
-                &format!("{undated} of {} had no usable timestamp; ", counted(undated + self.usable, "line"));
+            let all = counted(undated + self.usable, "line");
+            report.notes.push(format!("`{name}`: {undated} of {all} had no usable timestamp; {range}"));
+        } else {
+            report.time_range = Some(format!("`{name}`: {range}"));
         }
-        report.notes.push(format!("{note}the time range is {:.0} to {:.0}", shown(first), shown(last)));
     }
 }
 
