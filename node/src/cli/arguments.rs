@@ -77,11 +77,23 @@ pub enum OutputFormat {
     Jsonl,
 }
 
-/// [`OutputFormat`], which is released and cannot grow, and CSV.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+/// [`OutputFormat`], which is released and cannot grow, and summaries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LineFormat {
+    /// Timestamp, labels and log line, as in logcli.
+    Default,
+    /// Only the log line.
+    Raw,
+    /// One JSON object per line.
+    Jsonl,
+    /// Time, source, level and message, and then the other fields, as in the web UI.
+    Summary,
+}
+
+/// [`LineFormat`] and CSV.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum QueryFormat {
     /// Timestamp, labels and log line, as in logcli.
-    #[default]
     Default,
     /// Only the log line.
     Raw,
@@ -89,6 +101,8 @@ pub(crate) enum QueryFormat {
     Jsonl,
     /// CSV for spreadsheets.
     Csv,
+    /// Time, source, level and message, and then the other fields, as in the web UI.
+    Summary,
 }
 
 /// A file, or `-` for standard input.

@@ -2,6 +2,7 @@
 
 mod exports;
 mod on_call;
+mod reading;
 mod slow_link;
 
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -114,7 +115,7 @@ fn each_way_to_fail_has_its_exit_code_and_says_why() {
     };
     check(&node, &["query", "{"], 4, "parse error");
     check(&node, &["query", "{a=\"b\"}", "--since=yesterday"], 2, "invalid duration `yesterday`");
-    check(&node, &["query"], 2, "<QUERY>");
+    check(&node, &["query", "--limit"], 2, "<LIMIT>");
     check(&node, &["push", "/nowhere/at/all"], 2, "cannot read `/nowhere/at/all`");
     check(&node, &["labels", "--addr=localhost:3100"], 2, "include the scheme");
     // Port 1 is reserved, and nothing listens on it.
@@ -131,6 +132,10 @@ impl Tail {
     fn start(client: &Client, tenant: &str, query: &str) -> Self {
         let mut command = Command::new(GRAPEVINE);
         command.args(["tail", "--output=raw", "--org-id", tenant, query]).env("GRAPEVINE_ADDR", client.url());
+        Self::spawn(&mut command)
+    }
+
+    fn spawn(command: &mut Command) -> Self {
         let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
         Tail { process, lines }

@@ -57,7 +57,7 @@ fn a_terminal_gets_hints_local_times_and_sorted_values() {
     assert_eq!(Vec::from_iter(rows.lines().map(value)), ["1", "2"]);
 
     printed(&node, &["push", "--label=host=dc1", &format!("--label=detail={}", "x".repeat(80))], "logon\n");
-    let row = on_terminal("query logon");
+    let row = on_terminal("query --output default logon");
     assert!(
         row.split_once(" logon ").is_some_and(|(a, b)| a.contains("dc1") && b.contains("detail")),
         "{row}"

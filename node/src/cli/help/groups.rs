@@ -2,22 +2,36 @@
 
 use clap::Command;
 
-const GROUPS: [(&str, &[&str]); 9] = [
+use crate::cli::output::terminal::Destination;
+
+/// Commands that few users need. A terminal gets only their names.
+const ADVANCED: &[&str] = &["clock", "hash", "index", "series", "store"];
+
+const GROUPS: [(&str, &[&str]); 10] = [
     ("Run a server", &["demo", "setup", "serve", "config"]),
-    ("Search logs", &["query", "tail", "changes", "labels", "series", "formats"]),
+    ("Search logs", &["query", "tail", "patterns", "changes", "labels", "formats"]),
     ("Send logs", &["agent", "host", "push", "import", "pipeline"]),
     ("Manage alerts", &["alert", "rules", "silence"]),
-    ("Manage users", &["user", "hash"]),
-    ("Check the nodes", &["doctor", "capacity", "workers", "clock"]),
+    ("Manage users", &["user"]),
+    ("Check the nodes", &["doctor", "capacity", "workers"]),
     ("Manage clusters and sites", &["cluster", "ring", "upgrade", "leave", "replace", "site"]),
-    ("Back up and repair data", &["backup", "restore", "store", "damage", "fsck", "index", "pack"]),
+    ("Back up and repair data", &["backup", "restore", "damage", "fsck", "pack"]),
+    ("Advanced", ADVANCED),
     // Clap appends `help` to the last group.
     ("Get help", &["completions", "man"]),
 ];
 
 /// Replaces the list of commands in the program's help.
 pub(crate) fn attach(program: Command) -> Command {
-    let names = GROUPS.iter().flat_map(|(_, names)| names.iter());
+    attach_for(program, Destination::stdout())
+}
+
+fn attach_for(program: Command, destination: Destination) -> Command {
+    let is_short = destination == Destination::Terminal;
+    let names = GROUPS
+        .iter()
+        .flat_map(|(_, names)| names.iter())
+        .filter(|name| !(is_short && ADVANCED.contains(*name)));
     let rows = names.filter_map(|name| {
         Some(Command::new(*name).about(program.find_subcommand(name)?.get_about()?.clone()))
     });
@@ -40,17 +54,21 @@ pub(crate) fn attach(program: Command) -> Command {
         template.extend(group.map(|(title, _)| format!("  \n  {}", heading(title))));
         template.extend([line, "\n"]);
     }
+    if is_short {
+        template +=
+            &format!("\nAdvanced commands: {}. See `grapevine COMMAND --help`.\n", ADVANCED.join(", "));
+    }
     program.help_template(template + "\n" + &heading("Options") + "{options}{after-help}")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::GROUPS;
+    use super::{ADVANCED, Destination, GROUPS, attach_for};
     use crate::cli::program::extension::definition;
 
     #[test]
     fn each_command_is_listed_once_under_its_task() {
-        let mut program = definition();
+        let mut program = attach_for(definition(), Destination::Other);
         let help = program.render_help().to_string();
 
         for name in
@@ -68,5 +86,16 @@ mod tests {
             assert!(block.contains(&format!("  \n  {title}:\n  {} ", names[0])), "{title}:\n{help}");
         }
         assert!(help.contains("--version") && help.contains("Exit codes"), "{help}");
+    }
+
+    #[test]
+    fn a_terminal_gets_only_the_names_of_advanced_commands() {
+        let help = attach_for(definition(), Destination::Terminal).render_help().to_string();
+
+        assert!(ADVANCED.iter().all(|name| !help.contains(&format!("\n  {name} "))), "{help}");
+        assert!(
+            help.contains("\n  patterns ") && help.contains("clock, hash, index, series, store"),
+            "{help}"
+        );
     }
 }

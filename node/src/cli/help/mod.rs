@@ -13,8 +13,8 @@ use crate::cli::exit::Exit;
 use crate::cli::program::extension::definition;
 use crate::manual::text;
 
-/// Handles `grapevine help TOPIC`: prints the help of the command with that name, if any, and then the manual
-/// page. Returns `None` for any other arguments.
+/// Handles `grapevine help TOPIC`: prints the manual page, and then the help of the command with that name, if
+/// any. Returns `None` for any other arguments.
 pub fn page(arguments: &[String]) -> Option<Exit> {
     let [_, help, topic] = arguments else { return None };
     let page = text(topic).filter(|_| help == "help")?;
@@ -23,9 +23,9 @@ pub fn page(arguments: &[String]) -> Option<Exit> {
     let mut command = definition();
     command.build();
     let own = command.find_subcommand_mut(topic).map(Command::render_long_help);
-    let own = own.map(|help| format!("{help}\n")).unwrap_or_default();
+    let own = own.map(|help| format!("\n{help}")).unwrap_or_default();
     // A reader that closes the pipe early, such as `head`, is not an error.
-    let _ = stdout().write_all(format!("{own}{page}").as_bytes());
+    let _ = stdout().write_all(format!("{page}{own}").as_bytes());
     Some(Exit::Done)
 }
 

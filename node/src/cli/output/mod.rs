@@ -1,7 +1,9 @@
 //! Prints log lines and metric results to a terminal or a pipe. The reader of a pipe may exit at any time.
 
 pub(super) mod csv;
+mod fields;
 pub(super) mod metric_table;
+pub(super) mod summary;
 pub(super) mod table;
 pub(super) mod terminal;
 
@@ -15,8 +17,9 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::json;
 
+use self::summary::Summary;
 use self::terminal::Destination;
-use crate::cli::arguments::OutputFormat;
+use crate::cli::arguments::{LineFormat, OutputFormat};
 
 /// Standard output. Its reader may exit at any time, as `head` does; see [`reader_is_gone`].
 #[derive(Debug)]
@@ -90,10 +93,12 @@ pub struct Line {
     pub text: String,
 }
 
-/// A line, and those of its labels that identify its stream.
+/// A line, those of its labels that identify its stream, and its summary.
+#[derive(Clone)]
 pub(crate) struct StreamLine {
     pub(crate) line: Line,
     pub(crate) stream: Arc<LabelMap>,
+    pub(crate) summary: Summary,
 }
 
 impl Borrow<Line> for StreamLine {
@@ -106,6 +111,8 @@ impl Borrow<Line> for StreamLine {
 #[derive(Debug)]
 pub struct Printer {
     format: OutputFormat,
+    /// Whether summaries replace `format`, whose type is released and cannot grow.
+    summarizes: bool,
     colour: bool,
     destination: Destination,
     /// The common labels, which are not repeated on each line.
@@ -138,6 +145,7 @@ impl Printer {
     pub fn new(format: OutputFormat, colour: bool) -> Self {
         Printer {
             format,
+            summarizes: false,
             colour,
             destination: Destination::Other,
             hidden: LabelMap::new(),
@@ -146,10 +154,17 @@ impl Printer {
     }
 
     /// A printer for standard output. On a terminal it colors labels and escapes control characters.
-    pub(crate) fn for_stdout(format: OutputFormat) -> Self {
+    pub(crate) fn for_stdout(format: LineFormat) -> Self {
+        let summarizes = format == LineFormat::Summary;
+        let format = match format {
+            LineFormat::Default | LineFormat::Summary => OutputFormat::Default,
+            LineFormat::Raw => OutputFormat::Raw,
+            LineFormat::Jsonl => OutputFormat::Jsonl,
+        };
+
         let destination = Destination::stdout();
         let colour = destination == Destination::Terminal && std::env::var_os("NO_COLOR").is_none();
-        Printer { destination, zone: stdout_zone(), ..Printer::new(format, colour) }
+        Printer { summarizes, destination, zone: stdout_zone(), ..Printer::new(format, colour) }
     }
 
     /// Sets the time zone of the default format.
@@ -170,13 +185,20 @@ impl Printer {
         self.marked_line(out, line, None)
     }
 
-    /// Writes one line. Among context lines, `is_match` says whether it matches the query.
-    pub(crate) fn marked_line(
+    /// Writes one line or its summary. Among context lines, `is_match` says whether it matches the query.
+    pub(crate) fn entry(
         &self,
         out: &mut impl Write,
-        line: &Line,
+        entry: &StreamLine,
         is_match: Option<bool>,
     ) -> io::Result<()> {
+        if !self.summarizes {
+            return self.marked_line(out, &entry.line, is_match);
+        }
+        writeln!(out, "{}{}", mark(is_match), entry.summary.row(&entry.line, &self.zone, self.colour))
+    }
+
+    fn marked_line(&self, out: &mut impl Write, line: &Line, is_match: Option<bool>) -> io::Result<()> {
         match self.format {
             OutputFormat::Raw => writeln!(out, "{}", self.destination.log_line(&line.text)),
             OutputFormat::Jsonl => {
@@ -189,11 +211,10 @@ impl Printer {
             }
             OutputFormat::Default => {
                 let (leading, trailing) = self.split_labels(&line.labels);
-                let mark = is_match.map_or("", |is_match| if is_match { "> " } else { "  " });
                 let time = show_time_in(line.timestamp, &self.zone);
                 let text = self.destination.log_entry(&line.text);
 
-                write!(out, "{mark}{time} {} {text}", self.show_labels(&leading))?;
+                write!(out, "{}{time} {} {text}", mark(is_match), self.show_labels(&leading))?;
                 if !trailing.is_empty() {
                     write!(out, " {}", self.show_labels(&trailing))?;
                 }
@@ -222,6 +243,11 @@ impl Printer {
         let colour = PALETTE[text.bytes().map(usize::from).sum::<usize>() % PALETTE.len()];
         format!("\u{1b}[{colour}m{text}\u{1b}[0m")
     }
+}
+
+/// The start of a row among context lines.
+fn mark(is_match: Option<bool>) -> &'static str {
+    is_match.map_or("", |is_match| if is_match { "> " } else { "  " })
 }
 
 /// `{a="b", c="d"}`

@@ -15,7 +15,7 @@ use crate::cli::exit::Exit;
 use crate::cli::help::groups;
 use crate::cli::ingest::join;
 use crate::cli::membership::host;
-use crate::cli::querying::{changes, formats, search};
+use crate::cli::querying::{changes, formats, patterns, search};
 use crate::cli::server::setup;
 use crate::cli::storage::store;
 use crate::cli::{Cli, Command};
@@ -31,6 +31,8 @@ pub(crate) enum AddedCommand {
     Formats(formats::FormatsArgs),
     /// Invite, list, revoke or retire the hosts that send logs.
     Host(host::HostArgs),
+    /// Group similar log lines into patterns, and count them.
+    Patterns(patterns::PatternsArgs),
     /// Set up this host as a server: create a certificate and a login, and accept connections from other hosts.
     Setup(setup::SetupArgs),
     /// Add, list or expire the silences that mute alert notifications.
@@ -46,6 +48,7 @@ impl AddedCommand {
             Self::Changes(args) => changes::run(args).await,
             Self::Formats(args) => formats::run(args).await,
             Self::Host(args) => Box::pin(host::run(args)).await,
+            Self::Patterns(args) => patterns::run(args).await,
             Self::Setup(args) => Box::pin(setup::run(args)).await,
             Self::Silence(args) => silence::run(args).await,
             Self::Store(args) => store::run(args).await,

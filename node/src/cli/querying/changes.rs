@@ -285,23 +285,27 @@ impl Change {
         [self].into_iter().chain(&self.related)
     }
 
-    /// Such as `nginx on web-1, web-2 +4`.
     fn source(&self) -> String {
-        let shown = self.hosts.len().min(3);
-        let mut hosts = self.hosts[..shown].join(", ");
-        if self.host_count > shown {
-            hosts += &format!(" +{}", self.host_count - shown);
-        }
-
-        let mut text = self.service.clone();
-        for (separator, part) in [(" on ", &hosts), (" at ", &self.site)] {
-            if !text.is_empty() && !part.is_empty() {
-                text += separator;
-            }
-            text += part;
-        }
-        text
+        source_text(&self.service, &self.hosts, self.host_count, &self.site)
     }
+}
+
+/// Such as `nginx on web-1, web-2 +4`.
+pub(super) fn source_text(service: &str, hosts: &[String], host_count: usize, site: &str) -> String {
+    let shown = hosts.len().min(3);
+    let mut hosts = hosts[..shown].join(", ");
+    if host_count > shown {
+        hosts += &format!(" +{}", host_count - shown);
+    }
+
+    let mut text = service.to_owned();
+    for (separator, part) in [(" on ", hosts.as_str()), (" at ", site)] {
+        if !text.is_empty() && !part.is_empty() {
+            text += separator;
+        }
+        text += part;
+    }
+    text
 }
 
 fn sample_cells(sample: &str) -> [String; 6] {

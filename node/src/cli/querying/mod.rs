@@ -1,10 +1,12 @@
 //! The commands that read logs, and the pagination that they share.
 
 pub(super) mod changes;
+mod entry;
 pub(super) mod formats;
 pub mod labels;
 mod long_range;
 pub mod pages;
+pub(super) mod patterns;
 pub mod query;
 pub(super) mod search;
 pub mod tail;

@@ -13,6 +13,9 @@ use regex::Regex;
 use crate::cli::arguments::QueryFormat;
 use crate::cli::exit::{Exit, ExitError};
 
+/// The selector of a search, and the query of a command without one.
+pub(super) const ALL_STREAMS: &str = r#"{service_name=~".+"}"#;
+
 /// Recognizes LogQL with a mistake, which must fail instead of being searched for as text: a selector at the start or after
 /// a parenthesis, a line filter or a range. It also matches a blank or percent-encoded query.
 static LOGQL: LazyLock<Regex> = LazyLock::new(|| {
@@ -48,7 +51,7 @@ pub(crate) fn to_logql(query: &str, terms: &[String], is_metric: bool) -> Result
         (false, _) => {
             let terms: Vec<&str> =
                 [query].into_iter().chain(terms.iter().map(String::as_str)).map(str::trim).collect();
-            Ok(format!(r#"{{service_name=~".+"}} | {SEARCH_LABEL}={}"#, quote(&terms.join(" "))))
+            Ok(format!("{ALL_STREAMS} | {SEARCH_LABEL}={}", quote(&terms.join(" "))))
         }
     }
 }
@@ -71,7 +74,7 @@ pub(crate) fn with_negated_terms(arguments: &[OsString]) -> Option<Vec<OsString>
         None => argument.clone(),
     };
     let command = arguments.get(1)?;
-    (command == "query" || command == "tail" || command == "changes")
+    (command == "query" || command == "tail" || command == "changes" || command == "patterns")
         .then(|| arguments.iter().map(protect).collect())
 }
 

@@ -18,13 +18,14 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{self, Message};
 use tokio_tungstenite::{Connector, connect_async_tls_with_config};
 
-use super::search::to_logql;
+use super::entry::Entry;
+use super::search::{ALL_STREAMS, to_logql};
 use super::tail_position::Resume;
-use crate::cli::arguments::{ClientArgs, OutputFormat};
+use crate::cli::arguments::{ClientArgs, LineFormat};
 use crate::cli::client::{self, Client};
 use crate::cli::exit::{Exit, ExitError};
-use crate::cli::output::terminal::eprint_row;
-use crate::cli::output::{LabelMap, Line, Printer, out};
+use crate::cli::output::terminal::{Destination, eprint_row};
+use crate::cli::output::{LabelMap, Printer, out};
 
 /// The initial and the maximum delay before reconnecting.
 const RETRY_FIRST: Duration = Duration::from_millis(250);
@@ -39,6 +40,7 @@ const PASSING: [&str; 4] = ["shutting down", "max duration", "closed the connect
 #[derive(Debug, Args)]
 pub struct TailArgs {
     /// LogQL log query, or a search such as 'level:error -healthz'. Metric queries are not supported.
+    #[arg(default_value = ALL_STREAMS)]
     query: String,
     /// More search terms.
     terms: Vec<String>,
@@ -50,9 +52,16 @@ pub struct TailArgs {
     /// Seconds to wait for late lines so that they are printed in order, at most 5.
     #[arg(long, default_value_t = 0)]
     delay_for: u32,
-    /// Output format.
-    #[arg(long, short, value_enum, default_value_t)]
-    output: OutputFormat,
+    /// Output format [default: `summary` on a terminal, and otherwise `default`].
+    #[arg(long, short, value_enum)]
+    output: Option<LineFormat>,
+}
+
+impl TailArgs {
+    fn format(&self) -> LineFormat {
+        let is_terminal = Destination::stdout() == Destination::Terminal;
+        self.output.unwrap_or(if is_terminal { LineFormat::Summary } else { LineFormat::Default })
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -68,7 +77,7 @@ struct Frame {
 #[derive(Debug, Deserialize)]
 struct Stream {
     stream: LabelMap,
-    values: Vec<(String, String)>,
+    values: Vec<Entry>,
 }
 
 /// Runs `grapevine tail` until it is interrupted.
@@ -78,7 +87,8 @@ struct Stream {
 pub async fn run(mut args: TailArgs) -> Result<Exit> {
     args.query = to_logql(&args.query, &args.terms, false)?;
     let client = Client::new(&args.client)?;
-    let mut tail = Tail { printer: Printer::for_stdout(args.output), resume: Resume::new(SystemClock.now()) };
+    let mut tail =
+        Tail { printer: Printer::for_stdout(args.format()), resume: Resume::new(SystemClock.now()) };
     let mut start = None;
     let mut wait = RETRY_FIRST;
     loop {
@@ -152,13 +162,13 @@ impl Tail {
     fn print(&mut self, text: &str) -> Result<()> {
         let frame: Frame = serde_json::from_str(text).context("unexpected tail message from the node")?;
         let mut out = out();
-        for stream in frame.streams {
-            for (time, text) in stream.values {
-                let timestamp =
-                    time.parse().with_context(|| format!("invalid timestamp `{time}` in the response"))?;
-                let line = Line { timestamp, labels: stream.stream.clone(), text };
-                if self.resume.is_new(&line) {
-                    self.printer.line(&mut out, &line).context("write to standard output")?;
+        for Stream { stream, values } in frame.streams {
+            let stream = Arc::new(stream);
+
+            for entry in values {
+                let entry = entry.into_line(&stream, true)?;
+                if self.resume.is_new(&entry.line) {
+                    self.printer.entry(&mut out, &entry, None).context("write to standard output")?;
                 }
             }
         }
@@ -186,6 +196,9 @@ fn request(
         .append_pair("delay_for", &args.delay_for.to_string());
     if let Some(start) = start {
         url.query_pairs_mut().append_pair("start", &start.to_string());
+    }
+    if args.format() == LineFormat::Summary {
+        url.query_pairs_mut().append_pair("summaries", "true");
     }
     let mut request = url.as_str().into_client_request().context("build the request")?;
     if let Some(tenant) = client.org_id() {

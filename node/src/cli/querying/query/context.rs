@@ -6,11 +6,11 @@ use std::io::{BufWriter, Write};
 use anyhow::Result;
 use grapevine_logql::quote::quote;
 
-use super::{QueryArgs, lines_of, page_parameters, query_range, split_range, warn};
+use super::{QueryArgs, page_parameters, query_range, split_range, stream_lines_of, warn};
 use crate::cli::arguments::QueryFormat;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
-use crate::cli::output::{LabelMap, Line, out};
+use crate::cli::output::{LabelMap, StreamLine, out};
 use crate::cli::querying::pages::Pages;
 
 /// How far from a match its neighbors are searched for, in nanoseconds.
@@ -21,7 +21,7 @@ const NOT_FOUND: &str = "some matches are shown without context, because they we
     remove the stages that change lines or stream labels";
 
 /// Consecutive lines of a stream, each with whether it matches.
-type Group = Vec<(Line, bool)>;
+type Group = Vec<(StreamLine, bool)>;
 
 /// Prints the matches of `pages` with their context, oldest first. Returns the exit status and the number of matches.
 pub(super) async fn run(
@@ -32,29 +32,31 @@ pub(super) async fn run(
 ) -> Result<(Exit, usize)> {
     let [before, after] =
         [args.before_context, args.after_context].map(|own| usize::from(own.or(args.context).unwrap_or(0)));
-    let mut reader = Reader { client, warnings: BTreeSet::new() };
-    let mut streams: BTreeMap<LabelMap, Vec<Line>> = BTreeMap::new();
+    let mut reader = Reader { client, format: args.format(), warnings: BTreeSet::new() };
+    let mut streams: BTreeMap<LabelMap, Vec<StreamLine>> = BTreeMap::new();
     while let Some(lines) = reader.next_page(&args.query, pages, forward).await? {
-        for line in lines {
-            streams.entry(line.labels.clone()).or_default().push(line);
+        for entry in lines {
+            streams.entry(entry.line.labels.clone()).or_default().push(entry);
         }
     }
     let count = streams.values().map(Vec::len).sum();
     let mut groups: Vec<Group> = Vec::new();
     for (labels, matches) in streams {
         let mut known = reader.surroundings(&labels, &matches, before, after).await?;
-        for line in matches {
-            let mut candidates = known.get_mut(&line.timestamp).into_iter().flatten();
-            if let Some((_, is_match)) = candidates.find(|(other, is_match)| !is_match && *other == line) {
+        for entry in matches {
+            let mut candidates = known.get_mut(&entry.line.timestamp).into_iter().flatten();
+            if let Some((_, is_match)) =
+                candidates.find(|(other, is_match)| !is_match && other.line == entry.line)
+            {
                 *is_match = true;
             } else {
                 reader.warnings.insert(NOT_FOUND.to_owned());
-                groups.push(vec![(line, true)]);
+                groups.push(vec![(entry, true)]);
             }
         }
         groups.extend(select(&known.into_values().flatten().collect::<Group>(), before, after));
     }
-    groups.sort_by_key(|group| group.first().map(|(line, _)| line.timestamp));
+    groups.sort_by_key(|group| group.first().map(|(entry, _)| entry.line.timestamp));
     print_groups(&groups, args)?;
     Ok((warn(&Vec::from_iter(reader.warnings), Exit::Done), count))
 }
@@ -62,6 +64,7 @@ pub(super) async fn run(
 /// Reads lines with only their stream labels, and collects the warnings of all responses.
 struct Reader<'a> {
     client: &'a Client,
+    format: QueryFormat,
     warnings: BTreeSet<String>,
 }
 
@@ -71,9 +74,10 @@ impl Reader<'_> {
         query: &str,
         pages: &mut Pages,
         forward: bool,
-    ) -> Result<Option<Vec<Line>>> {
+    ) -> Result<Option<Vec<StreamLine>>> {
         let Some(page) = pages.poll_next() else { return Ok(None) };
-        let answer = match query_range(self.client, query, &page_parameters(query, page, forward)).await {
+        let parameters = page_parameters(query, page, forward, self.format);
+        let answer = match query_range(self.client, query, &parameters).await {
             Ok(answer) => answer,
             Err(error) => return split_range(pages, query, error).map(|()| Some(Vec::new())),
         };
@@ -82,7 +86,7 @@ impl Reader<'_> {
             return Err(ExitError { exit: Exit::Usage, message }.into());
         }
         self.warnings.extend(answer.warnings);
-        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward, false)?);
+        let lines = pages.handle_entries(page, stream_lines_of(answer.data.result, forward, false)?);
         Ok(Some(lines.map_err(|message| ExitError { exit: Exit::Incomplete, message })?))
     }
 
@@ -91,7 +95,7 @@ impl Reader<'_> {
     async fn surroundings(
         &mut self,
         labels: &LabelMap,
-        matches: &[Line],
+        matches: &[StreamLine],
         before: usize,
         after: usize,
     ) -> Result<BTreeMap<i64, Group>> {
@@ -101,12 +105,12 @@ impl Reader<'_> {
             return Ok(known);
         }
         let mut selector = labels.clone();
-        for time in matches.iter().map(|line| line.timestamp).collect::<BTreeSet<i64>>() {
+        for time in matches.iter().map(|entry| entry.line.timestamp).collect::<BTreeSet<i64>>() {
             let mut lines = self.neighbors(&mut selector, time, before, false).await?;
             lines.reverse();
             lines.extend(self.neighbors(&mut selector, time, after, true).await?);
-            for run in lines.chunk_by(|a, b| a.timestamp == b.timestamp) {
-                known.insert(run[0].timestamp, run.iter().map(|line| (line.clone(), false)).collect());
+            for run in lines.chunk_by(|a, b| a.line.timestamp == b.line.timestamp) {
+                known.insert(run[0].line.timestamp, run.iter().map(|entry| (entry.clone(), false)).collect());
             }
         }
         Ok(known)
@@ -120,7 +124,7 @@ impl Reader<'_> {
         time: i64,
         count: usize,
         forward: bool,
-    ) -> Result<Vec<Line>> {
+    ) -> Result<Vec<StreamLine>> {
         let (start, end) = if forward {
             (time, time.saturating_add(DISTANCE_MAX + 1))
         } else {
@@ -131,20 +135,22 @@ impl Reader<'_> {
                 selector.iter().map(|(name, value)| format!("{name}={}", quote(value))).collect();
             let query = format!("{{{}}}", matchers.join(","));
             let mut pages = Pages::new(start, end, forward, 0, BATCH);
-            let mut lines: Vec<Line> = Vec::new();
+            let mut lines: Vec<StreamLine> = Vec::new();
             let mut found = 0;
             while let Some(page) = self.next_page(&query, &mut pages, forward).await? {
-                for line in page {
+                for entry in page {
+                    let line = &entry.line;
                     // A selector also matches the streams with additional labels, unless it requires those to be empty.
                     if let Some(name) = line.labels.keys().find(|name| !selector.contains_key(*name)) {
                         selector.insert(name.clone(), String::new());
                         continue 'restart;
                     }
-                    if found > count && lines.last().is_some_and(|last| last.timestamp != line.timestamp) {
+                    if found > count && lines.last().is_some_and(|last| last.line.timestamp != line.timestamp)
+                    {
                         return Ok(lines);
                     }
                     found += usize::from(line.timestamp != time);
-                    lines.push(line);
+                    lines.push(entry);
                 }
             }
             return Ok(lines);
@@ -170,11 +176,11 @@ fn print_groups(groups: &[Group], args: &QueryArgs) -> std::io::Result<()> {
     let mut out = BufWriter::new(out());
 
     for (index, group) in groups.iter().enumerate() {
-        if index > 0 && args.output != QueryFormat::Jsonl {
+        if index > 0 && args.format() != QueryFormat::Jsonl {
             writeln!(out, "--")?;
         }
-        for (line, is_match) in group {
-            printer.marked_line(&mut out, line, Some(*is_match))?;
+        for (entry, is_match) in group {
+            printer.entry(&mut out, entry, Some(*is_match))?;
         }
     }
     out.flush()

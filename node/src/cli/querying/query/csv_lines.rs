@@ -47,7 +47,11 @@ impl<'a> CsvLines<'a> {
         }
     }
 
-    fn row(&mut self, StreamLine { line, stream }: &StreamLine, destination: Destination) -> Result<String> {
+    fn row(
+        &mut self,
+        StreamLine { line, stream, .. }: &StreamLine,
+        destination: Destination,
+    ) -> Result<String> {
         // With a fixed number of digits, times sort as text.
         let time = Timestamp::from_nanosecond(line.timestamp.into())?;
         let time = format!("{:.9}", time.display_with_offset(self.zone.to_offset(time)));

@@ -6,7 +6,6 @@ mod csv_lines;
 mod metric_parts;
 mod missing_fields;
 
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +20,16 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use self::csv_lines::CsvLines;
+use super::entry::Entry;
 use super::long_range::length_limit;
 use super::pages::{Page, Pages};
-use super::search::to_logql;
-use crate::cli::arguments::{ClientArgs, OutputFormat, QueryFormat, RangeArgs};
+use super::search::{ALL_STREAMS, to_logql};
+use crate::cli::arguments::{ClientArgs, LineFormat, QueryFormat, RangeArgs};
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::metric_table::{metric_csv, metric_table, sort_by_value};
 use crate::cli::output::terminal::{Destination, eprint_row};
-use crate::cli::output::{
-    LabelMap, Line, Printer, StreamLine, common, counted, out, print, show, stdout_zone,
-};
+use crate::cli::output::{LabelMap, Printer, StreamLine, common, counted, out, print, show, stdout_zone};
 use crate::cli::time::TimeArgs;
 
 /// The delay before the first progress message on standard error, and the interval between the following
@@ -48,6 +46,7 @@ const WHOLE_RANGE: &str = "[$__range]";
 #[derive(Debug, Args)]
 pub struct QueryArgs {
     /// LogQL query, or a search such as 'level:error -healthz'. See `grapevine help search`.
+    #[arg(default_value = ALL_STREAMS)]
     pub query: String,
     /// More search terms.
     terms: Vec<String>,
@@ -86,12 +85,12 @@ pub struct QueryArgs {
     /// Evaluate a metric query once, at --to, instead of over a range.
     #[arg(long)]
     instant: bool,
-    /// Print the query plan and the skipped data on standard error.
+    /// Print the LogQL of a search, the query plan and the skipped data on standard error.
     #[arg(long)]
     explain: bool,
-    /// Output format.
-    #[arg(long, short, value_enum, default_value_t)]
-    output: QueryFormat,
+    /// Output format [default: `summary` on a terminal, and otherwise `default`].
+    #[arg(long, short, value_enum)]
+    output: Option<QueryFormat>,
     /// Fields or labels to add as columns to the CSV of a log query, such as user,client_ip.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     columns: Vec<String>,
@@ -134,10 +133,6 @@ struct StreamResult {
     values: Vec<Entry>,
 }
 
-/// A timestamp, a line and, if labels are categorized, those that are not stream labels.
-#[derive(Debug, Deserialize)]
-struct Entry(String, String, #[serde(default)] BTreeMap<String, LabelMap>);
-
 /// Runs the command.
 pub async fn run(mut args: QueryArgs) -> Result<Exit> {
     let now = SystemClock.now();
@@ -148,10 +143,10 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
     }
 
     let logql = to_logql(&args.query, &args.terms, args.instant || args.step.is_some())?;
-    if logql != args.query {
+    if args.explain && logql != args.query {
         args.tell(&format!("LogQL: {logql}"));
-        args.query = logql;
     }
+    args.query = logql;
     args.check_flags(is_whole_range)?;
     args.request_fields();
 
@@ -223,16 +218,15 @@ async fn print_pages(
         let is_first = printed == 0;
         printed += entries.len();
 
-        if args.output == QueryFormat::Csv {
+        if args.format() == QueryFormat::Csv {
             csv.print(&entries)?;
         } else {
-            let lines: Vec<Line> = entries.into_iter().map(|entry| entry.line).collect();
-            if is_first && args.output == QueryFormat::Default {
+            if is_first && args.format() == QueryFormat::Default {
                 // An export keeps the source on each line.
                 let keeps_labels = args.quiet || args.is_export() || pages.poll_next().is_some();
-                hide_common(&mut printer, &lines, keeps_labels);
+                hide_common(&mut printer, &entries, keeps_labels);
             }
-            print_lines(&printer, &lines)?;
+            print_lines(&printer, &entries)?;
         }
 
         if began.elapsed() > PROGRESS_AFTER {
@@ -288,7 +282,8 @@ async fn has_more(client: &Client, args: &QueryArgs, mut pages: Pages, forward: 
     let mut is_found = pages.has_surplus();
     while let Some(page) = pages.poll_next().filter(|_| !is_found) {
         let answer: Answer = query_range(client, &args.query, &args.parameters(page, forward)).await?;
-        let lines = pages.handle_answer(page, lines_of(answer.data.result, forward, !args.has_context())?);
+        let lines =
+            pages.handle_entries(page, stream_lines_of(answer.data.result, forward, !args.has_context())?);
         is_found = !lines.map_err(anyhow::Error::msg)?.is_empty();
 
         if let Some(message) = answer.warnings.into_iter().next().filter(|_| !is_found) {
@@ -298,7 +293,12 @@ async fn has_more(client: &Client, args: &QueryArgs, mut pages: Pages, forward: 
     Ok(is_found)
 }
 
-fn page_parameters(query: &str, page: Page, forward: bool) -> Vec<(&'static str, String)> {
+fn page_parameters(
+    query: &str,
+    page: Page,
+    forward: bool,
+    format: QueryFormat,
+) -> Vec<(&'static str, String)> {
     let direction = if forward { "forward" } else { "backward" };
     let mut parameters = vec![
         ("query", query.to_owned()),
@@ -308,13 +308,19 @@ fn page_parameters(query: &str, page: Page, forward: bool) -> Vec<(&'static str,
         ("direction", direction.to_owned()),
     ];
     parameters.extend(page.whole.then(|| ("cursor", "start".to_owned())));
+    parameters.extend((format == QueryFormat::Summary).then(|| ("summaries", "true".to_owned())));
     parameters
 }
 
 impl QueryArgs {
+    fn format(&self) -> QueryFormat {
+        let is_terminal = Destination::stdout() == Destination::Terminal;
+        self.output.unwrap_or(if is_terminal { QueryFormat::Summary } else { QueryFormat::Default })
+    }
+
     /// Whether the user expects all matching lines.
     fn is_export(&self) -> bool {
-        self.output == QueryFormat::Csv
+        self.format() == QueryFormat::Csv
             || (self.time.range.is_some() && Destination::stdout() == Destination::Other)
     }
 
@@ -332,17 +338,18 @@ impl QueryArgs {
     }
 
     fn printer(&self) -> Printer {
-        let format = match self.output {
-            QueryFormat::Default | QueryFormat::Csv => OutputFormat::Default,
-            QueryFormat::Raw => OutputFormat::Raw,
-            QueryFormat::Jsonl => OutputFormat::Jsonl,
+        let format = match self.format() {
+            QueryFormat::Default | QueryFormat::Csv => LineFormat::Default,
+            QueryFormat::Raw => LineFormat::Raw,
+            QueryFormat::Jsonl => LineFormat::Jsonl,
+            QueryFormat::Summary => LineFormat::Summary,
         };
         Printer::for_stdout(format).in_zone(self.display_zone())
     }
 
     /// Rejects the combinations in which a flag would be ignored.
     fn check_flags(&self, is_whole_range: bool) -> Result<()> {
-        let is_csv = self.output == QueryFormat::Csv;
+        let is_csv = self.format() == QueryFormat::Csv;
         let is_metric = parse(&self.query).is_ok() && parse_log(&self.query).is_err();
 
         let message = if is_csv && self.has_context() {
@@ -367,7 +374,7 @@ impl QueryArgs {
     }
 
     fn parameters(&self, page: Page, forward: bool) -> Vec<(&'static str, String)> {
-        let mut parameters = page_parameters(&self.query, page, forward);
+        let mut parameters = page_parameters(&self.query, page, forward, self.format());
         parameters.extend(self.explain.then(|| ("explain", "true".to_owned())));
         parameters.extend(self.step.clone().map(|step| ("step", step)));
         parameters
@@ -448,25 +455,16 @@ async fn query_range(client: &Client, query: &str, parameters: &[(&str, String)]
     })
 }
 
-fn lines_of(result: Value, forward: bool, has_fields: bool) -> Result<Vec<Line>> {
-    Ok(stream_lines_of(result, forward, has_fields)?.into_iter().map(|entry| entry.line).collect())
-}
-
 /// Merges the lines of all streams in timestamp order. With `has_fields`, their labels include metadata and parsed fields.
 fn stream_lines_of(result: Value, forward: bool, has_fields: bool) -> Result<Vec<StreamLine>> {
     let streams: Vec<StreamResult> =
         serde_json::from_value(result).context("parse the streams in the response")?;
-    let mut lines = Vec::new();
+    let mut lines: Vec<StreamLine> = Vec::new();
     for StreamResult { stream, values } in streams {
         let stream = Arc::new(stream);
 
-        for Entry(time, text, categories) in values {
-            let timestamp =
-                time.parse().with_context(|| format!("invalid timestamp `{time}` in the response"))?;
-            let mut labels = LabelMap::clone(&stream);
-            // `parsed` overrides `structuredMetadata`.
-            labels.extend(categories.into_values().rev().flatten().filter(|_| has_fields));
-            lines.push(StreamLine { line: Line { timestamp, labels, text }, stream: Arc::clone(&stream) });
+        for entry in values {
+            lines.push(entry.into_line(&stream, has_fields)?);
         }
     }
     // Stable: lines of one stream with one timestamp keep the server's order.
@@ -479,8 +477,8 @@ fn stream_lines_of(result: Value, forward: bool, has_fields: bool) -> Result<Vec
 }
 
 /// Prints the common labels once and hides them on each line. They are unknown while more pages may follow.
-fn hide_common(printer: &mut Printer, lines: &[Line], silent: bool) {
-    let shared = common(lines.iter().map(|line| &line.labels));
+fn hide_common(printer: &mut Printer, lines: &[StreamLine], silent: bool) {
+    let shared = common(lines.iter().map(|entry| &entry.line.labels));
     if silent || shared.is_empty() || lines.len() < 2 {
         return;
     }
@@ -488,18 +486,20 @@ fn hide_common(printer: &mut Printer, lines: &[Line], silent: bool) {
     printer.hide(shared);
 }
 
-fn print_lines(printer: &Printer, lines: &[Line]) -> Result<()> {
+fn print_lines(printer: &Printer, lines: &[StreamLine]) -> Result<()> {
     let mut out = io::BufWriter::new(out());
     for line in lines {
-        printer.line(&mut out, line).context("write to standard output")?;
+        printer.entry(&mut out, line, None).context("write to standard output")?;
     }
     out.flush().context("write to standard output")
 }
 
 /// Prints a metric result. The default is a table on a terminal, and otherwise JSON, like logcli.
 fn print_numbers(mut data: Data, args: &QueryArgs) -> Result<()> {
-    let is_csv = args.output == QueryFormat::Csv;
-    if is_csv || (args.output == QueryFormat::Default && Destination::stdout() == Destination::Terminal) {
+    let is_csv = args.format() == QueryFormat::Csv;
+    let is_table = args.format() == QueryFormat::Summary
+        || (args.format() == QueryFormat::Default && Destination::stdout() == Destination::Terminal);
+    if is_csv || is_table {
         let is_sorted = args.query.contains("sort(") || args.query.trim_start().starts_with("sort");
         if data.result_type == "vector"
             && !is_sorted
@@ -513,7 +513,7 @@ fn print_numbers(mut data: Data, args: &QueryArgs) -> Result<()> {
         }
         return print(metric_table(&data.result_type, &data.result, &args.display_zone())?);
     }
-    if args.output == QueryFormat::Jsonl {
+    if args.format() == QueryFormat::Jsonl {
         let rows = match data.result {
             Value::Array(series) if data.result_type != "scalar" => series,
             sample => vec![json!({"metric": {}, "value": sample})],
