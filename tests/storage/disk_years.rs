@@ -2,7 +2,8 @@
 //!
 //! The days have past timestamps and arrive in order, so that years take minutes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
@@ -10,11 +11,11 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::harness::client::forward;
-use crate::harness::cluster::{Site, agreed};
+use crate::harness::cluster::{Site, agreed, printed};
 use crate::harness::disk::{SmallDisk, allocated, walk};
 use crate::harness::http::Request;
 use crate::harness::node::{Node, Serve};
-use crate::harness::push::{Form, Push};
+use crate::harness::push::{Form, Push, request};
 use crate::harness::{Random, until};
 
 const LIMIT_PERCENT: u64 = 75;
@@ -24,6 +25,8 @@ const FIRST_DAY: i64 = 19_000;
 const LINE_BYTES: u64 = 2000;
 /// From this many lines, a pack is large enough for a search index and for columns.
 const INDEXED_LINES: u64 = 600;
+/// A push takes about 4 % of a disk in the WAL.
+const PUSH_LINES: u64 = 400;
 
 #[test]
 fn a_node_on_ext4_stays_healthy_at_its_limit() {
@@ -73,6 +76,56 @@ fn another_file_costs_one_day_each_day_and_new_lines_still_arrive() {
     let (used, total) = usage(run.disks[0].path());
     assert!(counts[0] >= 11 && counts.windows(2).all(|pair| pair[0] - pair[1] <= 1), "{counts:?}");
     assert!(used * 100 <= total * LIMIT_PERCENT && counts[7] == counts[8], "{counts:?}");
+}
+
+#[test]
+fn a_burst_that_fills_the_disk_with_its_wal_displaces_old_days() {
+    let mut run = Run::start(vec![SmallDisk::mount_ext4(24)]);
+    for day in FIRST_DAY..FIRST_DAY + 12 {
+        run.store(day, INDEXED_LINES);
+    }
+    run.evict();
+
+    run.options[0] = ["disk", "write-ahead log", "flush", "index"]
+        .into_iter()
+        .fold(run.options[0].clone(), Serve::listing);
+    run.restart(0, false);
+    let node = &run.nodes[0];
+    let now = node.now_ns();
+    let mut number = 0;
+    let mut push = || {
+        number += 1;
+        let text: String = (0..12_000).map(|_| format!("{:016x}", run.random.draw())).collect();
+        node.send(request(Form::Json, &[Push::new([("app", "api")], vec![(now + number, text)])]))
+            .unwrap()
+            .status
+    };
+
+    // Nothing measures the disk until it is full.
+    node.send(Request::post("/workers/disk/pause", "")).unwrap().expect(200);
+    node.send(Request::post("/workers/relief/pause", "")).unwrap().expect(200);
+    while push() == 204 {}
+    for worker in ["disk", "relief"] {
+        node.send(Request::post(format!("/workers/{worker}/resume"), "")).unwrap().expect(200);
+    }
+
+    until("a flush", || (node.metric("grapevine_wal_bytes") < 1e6).then_some(()));
+    until("an accepted push", || (push() == 204).then_some(()));
+    assert!(run.stored_days(0).len() >= 4, "{:?}", run.stored_days(0));
+}
+
+#[test]
+fn capacity_expects_no_full_disk_with_eviction() {
+    let mut run = Run::start(vec![SmallDisk::mount_ext4(24)]);
+    let today = run.nodes[0].now_ns() / DAY_NS;
+    for day in today - 5..today {
+        run.store(day, INDEXED_LINES);
+    }
+    run.evict();
+
+    let table = printed(&run.nodes[0].run(&["capacity"]));
+    let row = Vec::from_iter(table.lines().nth(1).unwrap().split_whitespace());
+    assert_eq!(row[5], "never", "{table}");
 }
 
 #[test]
@@ -142,7 +195,16 @@ impl Run {
             // Another program's file grows to 8 % of the first disk, and is then deleted.
             let phase = (day - FIRST_DAY) as u64 % 30;
             let other_percent = if (18..28).contains(&phase) { 2 * (phase - 17).min(4) } else { 0 };
+            let before = self.stored_days(0);
             self.resize_file(&other, total * other_percent / 100);
+
+            // Lines that were waiting for a whole day may take it now. After the file's deletion, a minute's worth may.
+            let is_first_file = day < FIRST_DAY + 30;
+            assert!(
+                !is_first_file || before.len() - self.stored_days(0).len() <= 1,
+                "another file has cost days"
+            );
+            self.check_history(0, &before, largest_day);
 
             let lines = [1, 40, 700, 900, 1100, 1300, 1500, 1700][self.random.below(8) as usize];
             let before = Vec::from_iter((0..self.nodes.len()).map(|node| self.stored_days(node)));
@@ -166,9 +228,10 @@ impl Run {
         self.check_end();
     }
 
-    /// Pushes a day in two parts, which must be accepted at once, and compacts it.
+    /// Pushes a day in several parts, which must be accepted at once, and compacts it.
     fn store(&mut self, day: i64, lines: u64) {
-        for part in [0..lines / 2, lines / 2..lines].into_iter().filter(|part| !part.is_empty()) {
+        for first in (0..lines).step_by(PUSH_LINES as usize) {
+            let part = first..lines.min(first + PUSH_LINES);
             let entries = part.map(|n| {
                 let padding: String =
                     (0..LINE_BYTES / 16).map(|_| format!("{:016x}", self.random.draw())).collect();
@@ -180,10 +243,24 @@ impl Run {
             until("a flush", || {
                 (self.nodes[0].send(Request::post("/flush", "")).unwrap().status == 204).then_some(())
             });
+            self.await_replicas(day);
         }
 
         self.lines.insert(day, lines);
-        self.work(&["merge", "ship", "retention", "slice"]);
+        self.work(&["merge", "ship"]);
+        self.await_replicas(day);
+        self.work(&["slice"]);
+    }
+
+    /// Waits until all nodes have the same packs of a day, and have freed their WAL, as they would within a real day.
+    fn await_replicas(&self, day: i64) {
+        until("equal replicas", || {
+            self.work(&["ship", "retention", "relief"]);
+
+            let is_equal = (1..self.nodes.len()).all(|node| self.packs(node, day) == self.packs(0, day));
+            let is_flushed = self.nodes.iter().all(|node| node.metric("grapevine_wal_bytes") < 1e6);
+            (is_equal && is_flushed).then_some(())
+        });
     }
 
     fn work(&self, workers: &[&str]) {
@@ -206,7 +283,6 @@ impl Run {
     }
 
     fn resize_file(&self, path: &Path, bytes: u64) {
-        let before = self.stored_days(0);
         if path.metadata().map_or(0, |file| file.len()) == bytes {
             return;
         }
@@ -214,9 +290,6 @@ impl Run {
         fs::write(path, vec![1; bytes as usize]).unwrap();
         rustix::fs::syncfs(File::open(path).unwrap()).unwrap();
         self.evict();
-
-        // Lines that were waiting for a whole day may take it now.
-        assert!(before.len() - self.stored_days(0).len() <= 1, "another file has cost days");
     }
 
     fn restart(&mut self, index: usize, kill: bool) {
@@ -231,13 +304,15 @@ impl Run {
         self.await_nodes();
     }
 
-    fn stored_days(&self, node: usize) -> Vec<i64> {
-        let has_packs = |day: &i64| {
-            let folder = self.disks[node].path().join("data/packs/fake").join(date(*day));
-            walk(&folder).iter().any(|path| path.extension().is_some_and(|ending| ending == "gz"))
-        };
+    fn packs(&self, node: usize, day: i64) -> BTreeSet<OsString> {
+        let files = walk(&self.disks[node].path().join("data/packs/fake").join(date(day))).into_iter();
+        let packs = files.filter(|path| path.extension().is_some_and(|ending| ending == "gz"));
 
-        self.lines.keys().copied().filter(has_packs).collect()
+        packs.map(|path| path.file_name().unwrap().to_owned()).collect()
+    }
+
+    fn stored_days(&self, node: usize) -> Vec<i64> {
+        self.lines.keys().copied().filter(|day| !self.packs(node, *day).is_empty()).collect()
     }
 
     /// The kinds of the findings that ask for action.
@@ -316,6 +391,7 @@ fn serve(dir: &Path, site: Option<&Site>, number: u8) -> Serve {
     let serve = Serve::on(dir)
         .set("disk.retention_percent", &LIMIT_PERCENT.to_string())
         .set("limits.max_query_length", "0s")
+        .set("memory.result_cache_size", "0")
         .set("housekeeping.delete_after", "0s");
     let serve = ["evict", "incomplete record"].into_iter().fold(serve, Serve::listing);
     let Some(site) = site else { return serve };

@@ -245,6 +245,7 @@ impl Compactor {
                 has_failed: Default::default(),
                 is_nearly_full: Default::default(),
                 flush_wanted: Default::default(),
+                days_that_fit: Default::default(),
                 cluster: None,
             },
             deleter: Deleter {
@@ -515,6 +516,13 @@ impl Compactor {
 
     pub(crate) async fn evict_if_full(&self) -> anyhow::Result<()> {
         self.disk_space.evict_if_full().await
+    }
+
+    /// How many complete days eviction keeps, if it is on.
+    pub(crate) fn days_kept_by_eviction(&self) -> Option<u32> {
+        let fitting = (*lock(&self.disk_space.days_that_fit))?;
+
+        u32::try_from(fitting.saturating_sub(1)).ok().filter(|days| *days > 0)
     }
 
     /// Has the next round of eviction begin now.

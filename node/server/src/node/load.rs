@@ -69,7 +69,8 @@ impl Grows for Node {
             let growth = Growth::new(room, &sizes, today, self.limits.everyone());
             let days = Extension::of(&self.in_effect()).cold.after.0.as_secs() / 86_400 + 1;
             let local_days = self.store.cold().and(u32::try_from(days).ok());
-            Ok(Growth { kept: growth.kept.into_iter().chain(local_days).min(), ..growth })
+            let kept = [growth.kept, local_days, self.housekeeper.days_kept_by_eviction()];
+            Ok(Growth { kept: kept.into_iter().flatten().min(), ..growth })
         })
     }
 

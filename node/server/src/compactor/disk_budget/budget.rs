@@ -60,9 +60,9 @@ impl Levels {
         self.used > self.refuse
     }
 
-    /// The part of the WAL that counts as logs. A flush frees the rest.
-    pub(in crate::compactor) fn wal_share(self) -> u64 {
-        self.share(WAL_PERCENT)
+    /// The part of a WAL that counts as logs. A flush frees the rest, unless the disk may have no room for its packs.
+    pub(in crate::compactor) fn lasting_wal(self, wal: u64) -> u64 {
+        if self.used + wal < self.total { wal.min(self.share(WAL_PERCENT)) } else { wal }
     }
 
     pub(in crate::compactor) fn share(self, percent: u8) -> u64 {
@@ -209,13 +209,13 @@ impl Budget {
         self.levels.used + self.levels.share(NEAR_PERCENT) >= self.levels.limit
     }
 
-    /// Whether a WAL of this size should be flushed now. Its packs take at most half as much, as a rule.
+    /// Whether a WAL of this size should be flushed now. Its packs take a sixteenth to a half of it, as a rule.
     pub(in crate::compactor) fn needs_flush(self, wal: u64) -> bool {
         let Levels { total, used, refuse, .. } = self.levels;
-        let exceeds_share = self.is_nearly_full() && wal >= self.levels.wal_share();
+        let exceeds_share = self.is_nearly_full() && wal >= self.levels.share(WAL_PERCENT);
         let rejects_pushes = !self.replaces_lines() && used >= refuse && used < refuse + wal / 2;
 
-        (exceeds_share || rejects_pushes) && wal >= FLUSH_BYTES_MIN && used + wal / 2 < total
+        (exceeds_share || rejects_pushes) && wal >= FLUSH_BYTES_MIN && used + wal / 16 < total
     }
 }
 
@@ -323,6 +323,13 @@ pub(in crate::compactor) mod tests {
     }
 
     #[test]
+    fn a_wal_displaces_days_if_there_is_no_room_to_flush_it() {
+        let lasting = |(used, wal)| levels(used).lasting_wal(wal);
+
+        assert_eq!([(850, 5), (850, 100), (950, 100)].map(lasting), [5, 10, 100]);
+    }
+
+    #[test]
     fn the_wal_is_flushed_if_it_is_large_near_a_limit_or_keeps_pushes_out() {
         let megabytes = 1_000_000;
 
@@ -332,7 +339,8 @@ pub(in crate::compactor) mod tests {
             (880, 10, true),
             (922, 6, true),
             (930, 6, false),
-            (990, 50, false),
+            (990, 50, true),
+            (998, 50, false),
         ] {
             let budget = without_eviction(used * megabytes, 1000 * megabytes);
             assert_eq!(budget.needs_flush(wal * megabytes), expected, "{used} {wal}");

@@ -13,7 +13,7 @@ use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::Usage;
 use grapevine_base::planted;
-use grapevine_base::runtime::exec::Lane;
+use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::problems::DATA_DIR_LOST;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -159,11 +159,11 @@ impl DiskSpace {
 
             let freed = before.usage.used.saturating_sub(after.used);
             state.unreported.push((self.storage.env.clock.now(), day.cost.saturating_sub(freed)));
+        }
 
-            // The next day may be needed too. Nodes that share the disk first hear of each other's evictions.
-            if !before.holdings.logs.is_partial {
-                self.relief.wake();
-            }
+        // The next day may be needed too. Nodes that share a store first hear of each other's evictions.
+        if self.indexes_whole_store() {
+            self.relief.wake();
         }
 
         self.relief.progress(1, 1);
@@ -193,10 +193,15 @@ impl DiskSpace {
         let unreported: u64 = state.unreported.iter().map(|(_, bytes)| bytes).sum();
 
         let problems = &self.metrics.problems;
-        let obstacle = holdings.and_then(|holdings| findings::obstacle(holdings, days.len(), unreported));
+        let obstacle =
+            holdings.and_then(|holdings| findings::obstacle(holdings, days, Day::of(now), unreported));
         problems.replace(EVICTION_STOPPED, obstacle.map(|problem| (String::new(), problem)).into_iter());
 
-        match findings::capacity(days, holdings, size_max, state.allowance.saved.last_day > 0) {
+        let fitting = findings::days_that_fit(days, holdings, size_max);
+        *lock(&self.days_that_fit) = fitting;
+        match fitting
+            .and_then(|fitting| findings::capacity(days, fitting, state.allowance.saved.last_day > 0))
+        {
             Some(information) => problems.report(EVICTED_DAYS, CAPACITY, information),
             None => problems.clear(EVICTED_DAYS, CAPACITY),
         };
@@ -283,7 +288,7 @@ impl DiskSpace {
 
         let mut levels = Levels::new(limits, usage);
         let wal = if has_data_dir { self.wal_bytes() } else { 0 };
-        let lasting_wal = wal.min(levels.wal_share());
+        let lasting_wal = levels.lasting_wal(wal);
         levels.used = levels.used.saturating_sub(transient + (wal - lasting_wal));
 
         let now = env.clock.now();

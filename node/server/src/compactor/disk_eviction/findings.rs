@@ -1,6 +1,7 @@
 //! Decides what `doctor` says about eviction. These functions do no I/O.
 
 use grapevine_base::telemetry::problems::Problem;
+use grapevine_storage::index::Day;
 
 use super::DayContents;
 use crate::compactor::disk_budget::budget::Holdings;
@@ -11,23 +12,34 @@ const TOLERANCE_PERCENT: u8 = 1;
 const NOTICE_DAYS: u64 = 2;
 
 /// Explains why a disk stays above its limit. `unreported` is the evicted space that it may still report as used.
-pub(super) fn obstacle(holdings: Holdings, days: usize, unreported: u64) -> Option<Problem> {
+pub(super) fn obstacle(
+    holdings: Holdings,
+    days: &[DayContents],
+    today: Day,
+    unreported: u64,
+) -> Option<Problem> {
     let Holdings { levels, logs, .. } = holdings;
     let excess = levels.excess().saturating_sub(unreported);
 
     // The next eviction makes up for less than a day.
-    let mean_day = logs.bytes / days.max(1) as u64;
+    let mean_day = logs.bytes / days.len().max(1) as u64;
     let tolerance = mean_day.min(levels.refuse - levels.limit).max(levels.share(TOLERANCE_PERCENT));
 
     let (reason, advice) = if logs.evictable < excess {
         let old = megabytes(logs.evictable);
+        let later = match days.iter().filter(|day| day.day.0 > today.0.saturating_add(1)).count() {
+            0 => String::new(),
+            count => format!("; {count} stored days are later than {today}, so check the clock"),
+        };
         (
-            format!("but no day is evicted while pushes fit, because the logs before today take only {old}"),
+            format!(
+                "but no day is evicted while pushes fit, because the logs before today take only {old}{later}"
+            ),
             "or move other files off it",
         )
     } else if excess.saturating_sub(holdings.growth()) > tolerance {
         (
-            "because other files have grown or hold the space of evicted days, so one more day is evicted each day".to_owned(),
+            "because other files have grown or hold the space of evicted days, so one more day will be evicted each day".to_owned(),
             "move other files off it, or remove its snapshots",
         )
     } else {
@@ -43,25 +55,25 @@ pub(super) fn obstacle(holdings: Holdings, days: usize, unreported: u64) -> Opti
     })
 }
 
-/// Says how many days like the stored ones fit, once that matters.
-pub(super) fn capacity(
-    days: &[DayContents],
-    holdings: Option<Holdings>,
-    size_max: u64,
-    has_evicted: bool,
-) -> Option<Problem> {
-    let stored = days.iter().filter(|day| day.has_logs).count() as u64;
+/// Estimates how many days like the stored ones fit within the limits.
+pub(super) fn days_that_fit(days: &[DayContents], holdings: Option<Holdings>, size_max: u64) -> Option<u64> {
+    let stored = days.iter().filter(|day| day.has_logs).count();
     let scaled = |room: u64, bytes: u64| (stored as f64 * room as f64 / bytes.max(1) as f64).round() as u64;
 
     let on_disk = holdings.map(|Holdings { levels, logs, .. }| {
         scaled((logs.bytes + levels.limit).saturating_sub(levels.used), logs.bytes)
     });
     let in_size = (size_max > 0).then(|| scaled(size_max, days.iter().map(|day| day.bytes).sum()));
-    let fitting = on_disk.into_iter().chain(in_size).min()?;
+    on_disk.into_iter().chain(in_size).min()
+}
+
+/// Says how many days fit, once that matters.
+pub(super) fn capacity(days: &[DayContents], fitting: u64, has_evicted: bool) -> Option<Problem> {
+    let stored = days.iter().filter(|day| day.has_logs).count() as u64;
 
     (fitting > 0 && (has_evicted || (stored > 1 && fitting <= stored + NOTICE_DAYS))).then(|| Problem {
         description: format!(
-            "about {fitting} {} on the disk, and older days are evicted",
+            "about {fitting} {} on the disk before the oldest is evicted",
             if fitting == 1 { "day of logs fits" } else { "days of logs fit" }
         ),
         fix: "grapevine capacity # to keep more days, add disk space".to_owned(),
@@ -74,9 +86,7 @@ fn megabytes(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_storage::index::Day;
-
-    use super::{DayContents, Holdings, capacity, obstacle};
+    use super::{Day, DayContents, Holdings, capacity, days_that_fit, obstacle};
     use crate::compactor::disk_budget::budget::tests::{levels, logs};
 
     fn holdings(others: u64, bytes: u64) -> Holdings {
@@ -93,7 +103,8 @@ mod tests {
             (450, 400, 40, ""),
             (790, 100, 0, "no day is evicted"),
         ] {
-            let found = obstacle(holdings(others, bytes), bytes as usize / 40, unreported);
+            let days = vec![DayContents::empty(Day(1)); bytes as usize / 40];
+            let found = obstacle(holdings(others, bytes), &days, Day(1), unreported);
             let text = found.map(|problem| problem.description).unwrap_or_default();
 
             assert!(
@@ -104,10 +115,17 @@ mod tests {
     }
 
     #[test]
+    fn days_in_the_future_point_to_the_clock() {
+        let found = obstacle(holdings(790, 40), &[DayContents::empty(Day(400))], Day(1), 0).unwrap();
+
+        assert!(found.description.ends_with("later than 1970-01-02, so check the clock"), "{found:?}");
+    }
+
+    #[test]
     fn the_days_that_fit_are_reported_near_the_lowest_limit_and_after_an_eviction() {
         let days = [DayContents { bytes: 30, has_logs: true, ..DayContents::empty(Day(1)) }; 10];
         let said = |others, size_max, has_evicted| {
-            capacity(&days, Some(holdings(others, 400)), size_max, has_evicted)
+            capacity(&days, days_that_fit(&days, Some(holdings(others, 400)), size_max)?, has_evicted)
                 .map(|problem| problem.description)
         };
 

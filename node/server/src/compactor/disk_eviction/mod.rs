@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{DiskGate, Usage, Watermark, watermark};
@@ -57,6 +57,8 @@ pub(crate) struct DiskSpace {
     pub(crate) has_failed: AtomicBool,
     pub(crate) is_nearly_full: AtomicBool,
     pub(crate) flush_wanted: Notify,
+    /// How many days like the stored ones eviction would keep, including today.
+    pub(crate) days_that_fit: Mutex<Option<u64>>,
 }
 
 impl DiskSpace {

@@ -13,8 +13,8 @@ use crate::packs::storage::Place;
 
 /// How long a replica may take to free its WAL after a flush, in seconds.
 const RECLAIM_SECONDS: u32 = 5;
-/// The wait after a flush that has freed nothing.
-const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The wait after a flush that has freed nothing doubles up to this.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 impl DiskSpace {
     /// The bytes of the WAL. A simulated disk does not count them.
@@ -24,6 +24,8 @@ impl DiskSpace {
 
     /// Flushes whenever a measurement of the disk asks for it, until the future is dropped.
     pub(crate) async fn flush_on_demand(&self, ingester: &Ingester) {
+        let mut delay = Duration::ZERO;
+
         loop {
             self.flush_wanted.notified().await;
             let before = self.wal_bytes();
@@ -33,8 +35,11 @@ impl DiskSpace {
                     "failed to flush the write-ahead log of a nearly full disk; retrying: {error:#}"
                 );
             }
-            if !self.awaits_wal_below(before).await {
-                sleep(RETRY_DELAY).await;
+            if self.awaits_wal_below(before).await {
+                delay = Duration::ZERO;
+            } else {
+                sleep(delay).await;
+                delay = (2 * delay).clamp(Duration::from_secs(5), RETRY_DELAY_MAX);
             }
 
             // Pushes can resume at once. The worker reports a failed measurement.
