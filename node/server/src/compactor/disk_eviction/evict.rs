@@ -1,4 +1,5 @@
-//! Evicts the oldest day while the [budget](crate::compactor::disk_budget) or `disk.size_max` asks for room, and measures again after each day.
+//! Evicts the oldest day while the [budget](crate::compactor::disk_budget) or `disk.size_max` asks for room, and
+//! measures again after each day.
 //!
 //! Only new logs cause an eviction. Files that wait for their deletion and temporary copies do not count, and go first.
 //!

@@ -39,7 +39,9 @@ pub(super) fn obstacle(
         )
     } else if excess.saturating_sub(holdings.growth()) > tolerance {
         (
-            "because other files have grown or hold the space of evicted days, so one more day will be evicted each day".to_owned(),
+            "because other files have grown or hold the space of evicted days, \
+             so one more day will be evicted each day"
+                .to_owned(),
             "move other files off it, or remove its snapshots",
         )
     } else {
