@@ -51,7 +51,8 @@ async function place(page, site) {
   const top = await scrollTop(page);
   const isAtRow = async (at) => {
     await becomes(() => page.locator(".lines:not(.around) .here p").allTextContents(), [order(at)]);
-    await becomes(() => scrollTop(page), top);
+    // Firefox scrolls by fractions of a pixel, and rounds them.
+    await becomes(async () => Math.abs((await scrollTop(page)) - top) <= 1, true);
   };
 
   await link.click();
