@@ -53,9 +53,13 @@ impl Site {
             Err(error) => return Ok(Some((Maintenance, format!("`doctor` fails: {error:#}")))),
         };
 
-        let is_unfounded =
-            |finding: &&Finding| !TRUE_FINDINGS.iter().any(|part| finding.problem.contains(part));
-        let unfounded = findings.iter().find(is_unfounded);
+        let is_small = self.members().len() < self.config().cluster.replication_factor;
+        let is_true = |problem: &str| {
+            TRUE_FINDINGS.iter().any(|part| problem.contains(part))
+                || (is_small && problem.contains("replication_factor"))
+        };
+
+        let unfounded = findings.iter().find(|finding| !is_true(&finding.problem));
         Ok(unfounded
             .map(|finding| (NoFalseAlarm, format!("`doctor` reports at the limit: {}", finding.problem))))
     }
