@@ -296,7 +296,7 @@ class Page {
 
     this.key = resultsKey(this.search);
     const results = isReturning && this.isSearch ? this.recent.get(this.key) : undefined;
-    // A live tail in which nobody was reading starts anew.
+    // A live tail without a selected row restarts.
     if (results && (!live || results.selected)) this.showAgain(results);
     else if (around) void this.startAround(around);
     else if (this.isMetric && this.search.range.words !== "all") this.draw();
