@@ -101,6 +101,37 @@ pub struct ReportResponse {
     pub is_cloned: bool,
 }
 
+/// A [`JoinRequest`] with the fields that were added after 0.5.0. All are in one JSON object.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[expect(missing_debug_implementations, reason = "it contains secrets")]
+pub struct ExtendedJoinRequest {
+    /// The fields of 0.5.0.
+    #[serde(flatten)]
+    pub base: JoinRequest,
+}
+
+/// A [`Report`] with the fields that were added after 0.5.0. All are in one JSON object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ExtendedReport {
+    /// The fields of 0.5.0.
+    #[serde(flatten)]
+    pub base: Report,
+}
+
+/// A [`ReportResponse`] with the fields that were added after 0.5.0. All are in one JSON object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ExtendedResponse {
+    /// The fields of 0.5.0.
+    #[serde(flatten)]
+    pub base: ReportResponse,
+}
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

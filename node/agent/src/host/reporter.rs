@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::health::Health;
 use super::lag::Backlog;
-use super::protocol::{PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX};
+use super::protocol::{ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX};
 use crate::clock::{Clock, SECOND};
 use crate::files::shares;
 use crate::send::{Destination, Lane};
@@ -68,7 +68,8 @@ impl Reporter {
             () = self.report_regularly() => {}
         }
 
-        let report = Report { is_stopping: true, ..self.report() };
+        let mut report = self.report();
+        report.base.is_stopping = true;
         // Without it, the node still notices the silence.
         let _ = timeout(LAST_REPORT_WAIT, self.destination.report(report)).await;
     }
@@ -95,7 +96,7 @@ impl Reporter {
         match outcome {
             Ok(false) => {}
             Ok(true) => {
-                self.delivered = report;
+                self.delivered = report.base;
                 if had_failed {
                     self.destination.retry_now();
                 }
@@ -122,7 +123,7 @@ impl Reporter {
         readers.into_iter().map(|(number, backlog)| (Place::Reader(number), backlog)).chain(queues).collect()
     }
 
-    fn report(&self) -> Report {
+    fn report(&self) -> ExtendedReport {
         let backlogs = self.backlogs();
         let (sampled, earlier) = &self.baseline;
         let lags = backlogs
@@ -142,7 +143,7 @@ impl Reporter {
         problems.extend(self.health.problems());
         problems.dedup();
 
-        Report {
+        let base = Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             process: self.health.process(),
             time: Some(self.clock.now() / SECOND),
@@ -151,7 +152,9 @@ impl Reporter {
             problems: problems.into_iter().take(PROBLEMS_MAX).map(shorten).collect(),
             losses: self.health.losses(self.lanes[0].host()),
             ..Report::default()
-        }
+        };
+
+        ExtendedReport { base, ..ExtendedReport::default() }
     }
 }
 

@@ -19,7 +19,7 @@ use crate::clock::{Clock, SECOND, Stamps};
 use crate::config::{Client, ClientLimits, Setup};
 use crate::entry::Entry;
 use crate::host::name::reported_name;
-use crate::host::protocol::Report;
+use crate::host::protocol::ExtendedReport;
 use crate::loss::{Effect, Loss};
 use crate::metrics::{BATCH_RETRIES, CLOCK_OFFSET, DROPPED_BYTES, DROPPED_ENTRIES, Metrics};
 use crate::planted;
@@ -168,17 +168,19 @@ impl Destination {
     }
 
     /// Completes and sends a health report, and learns from the response. Returns whether the server takes reports.
-    pub(crate) async fn report(&self, report: Report) -> Result<bool, String> {
+    pub(crate) async fn report(&self, mut report: ExtendedReport) -> Result<bool, String> {
         let connection = self.connection();
         let Some((name, config)) = connection.reported.clone() else { return Ok(false) };
-        let report = Report { name, config, ..report };
-        let Some(response) = connection.store.report(connection.client.tenant.as_deref(), &report).await?
-        else {
+        report.base.name = name;
+        report.base.config = config;
+
+        let tenant = connection.client.tenant.as_deref();
+        let Some(response) = connection.store.report_extended(tenant, &report).await? else {
             return Ok(false);
         };
 
-        self.set_budget(response.budget);
-        if response.is_cloned && !std::mem::replace(&mut self.lock().is_cloned, true) {
+        self.set_budget(response.base.budget);
+        if response.base.is_cloned && !std::mem::replace(&mut self.lock().is_cloned, true) {
             tracing::warn!(
                 host = self.host,
                 "another agent has the identity of this host; adding the label `{CLONE_LABEL}` to new lines. \

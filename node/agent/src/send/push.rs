@@ -23,7 +23,9 @@ use super::store::{Store, Stores};
 use super::verdict::{Answer, Reply, Response};
 use crate::config::{Client, Login, Secret, Tls};
 use crate::exec::Exec;
-use crate::host::protocol::{CREDENTIAL_PREFIX, REPORT_PATH, Report, ReportResponse, SUPPORT_HEADER};
+use crate::host::protocol::{
+    CREDENTIAL_PREFIX, ExtendedReport, ExtendedResponse, REPORT_PATH, Report, ReportResponse, SUPPORT_HEADER,
+};
 use crate::identity::Identity;
 use crate::metrics::{Metrics, REQUEST_DURATION};
 use crate::response::{beginning, excerpt};
@@ -287,13 +289,13 @@ fn route(push: &Url, path: &str) -> Url {
     url
 }
 
-async fn send_report(request: RequestBuilder, url: &Url) -> Result<ReportResponse, String> {
+async fn send_report(request: RequestBuilder, url: &Url) -> Result<ExtendedResponse, String> {
     let response = request.timeout(REPORT_TIMEOUT).send().await.map_err(|error| unreachable(url, &error))?;
     let status = response.status();
     let text = excerpt(response).await;
 
     match status {
-        StatusCode::NO_CONTENT => Ok(ReportResponse::default()),
+        StatusCode::NO_CONTENT => Ok(ExtendedResponse::default()),
         StatusCode::OK => {
             serde_json::from_str(&text).map_err(|error| format!("invalid response from `{url}`: {error}"))
         }
@@ -359,13 +361,23 @@ impl Store for Http {
     }
 
     async fn report(&self, tenant: Option<&str>, report: &Report) -> Result<Option<ReportResponse>, String> {
+        let report = ExtendedReport { base: report.clone(), ..ExtendedReport::default() };
+
+        Ok(self.report_extended(tenant, &report).await?.map(|response| response.base))
+    }
+
+    async fn report_extended(
+        &self,
+        tenant: Option<&str>,
+        report: &ExtendedReport,
+    ) -> Result<Option<ExtendedResponse>, String> {
         let login = self.login()?;
         let token = login.as_deref().and_then(|login| login.split_once(' '));
         let has_credential = token.is_some_and(|(_, token)| token.starts_with(CREDENTIAL_PREFIX));
         let mut report = report.clone();
         if has_credential {
-            report.name.clear();
-        } else if report.name.is_empty() {
+            report.base.name.clear();
+        } else if report.base.name.is_empty() {
             return Ok(None);
         }
 

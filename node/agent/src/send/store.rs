@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::encoding::Encoding;
 use super::verdict::{Answer, Response};
 use crate::config::Client;
-use crate::host::protocol::{Report, ReportResponse};
+use crate::host::protocol::{ExtendedReport, ExtendedResponse, Report, ReportResponse};
 use crate::metrics::Metrics;
 
 /// A connection to a log server.
@@ -38,6 +38,20 @@ pub trait Store: Debug + Send + Sync {
         _report: &Report,
     ) -> Result<Option<ReportResponse>, String> {
         Ok(None)
+    }
+
+    /// Sends a health report with all fields. Returns `None` if the server takes none.
+    ///
+    /// # Errors
+    /// The report did not arrive.
+    async fn report_extended(
+        &self,
+        tenant: Option<&str>,
+        report: &ExtendedReport,
+    ) -> Result<Option<ExtendedResponse>, String> {
+        let response = self.report(tenant, &report.base).await?;
+
+        Ok(response.map(|base| ExtendedResponse { base, ..ExtendedResponse::default() }))
     }
 
     /// The compression format that the server prefers.

@@ -4,7 +4,7 @@
 //! lost. The nodes store only its hash.
 
 use grapevine_access::hash::{of_token, token_text};
-use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, JoinRequest, JoinResponse};
+use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, ExtendedJoinRequest, JoinRequest, JoinResponse};
 use grapevine_base::clock::rfc3339;
 use grapevine_base::planted;
 use grapevine_base::policy::HostIdentity;
@@ -68,7 +68,9 @@ impl Hosts {
     }
 
     /// Exchanges an invitation for a credential.
-    pub(crate) async fn join(&self, request: &JoinRequest) -> Result<JoinResponse, HostError> {
+    pub(crate) async fn join(&self, extended: &ExtendedJoinRequest) -> Result<JoinResponse, HostError> {
+        let request = &extended.base;
+
         // A stranger must not make the other requests wait.
         self.registry.catch_up().await;
         self.find_invitation(request)?;

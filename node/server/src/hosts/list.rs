@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use grapevine_agent::host::protocol::{BUDGET_MARKER, Report, ReportResponse};
+use grapevine_agent::host::protocol::{BUDGET_MARKER, ExtendedReport, ExtendedResponse, ReportResponse};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::{Extension, Hosts as Defaults};
 use grapevine_base::policy::HostIdentity;
@@ -198,9 +198,9 @@ impl Hosts {
         &self,
         tenant: &str,
         host: Option<&HostIdentity>,
-        report: &Report,
-    ) -> Result<ReportResponse, HostError> {
-        let name = host.map_or(&report.name, |host| &host.name);
+        report: &ExtendedReport,
+    ) -> Result<ExtendedResponse, HostError> {
+        let name = host.map_or(&report.base.name, |host| &host.name);
 
         self.with_table(|table, records, now| {
             if host.is_none()
@@ -218,10 +218,13 @@ impl Hosts {
             row.record_report(report, host.is_some(), now);
 
             let cloned_at = row.seen.stamp(Event::Clone).map(|stamp| stamp.listening);
-            Ok(ReportResponse {
+            let mut response = ExtendedResponse::default();
+            response.base = ReportResponse {
                 budget: host.map_or(0, |_| self.budget(tenant, name, records)),
                 is_cloned: cloned_at.is_some_and(|at| now.listening.saturating_sub(at) <= CLONE_SECONDS),
-            })
+            };
+
+            Ok(response)
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_agent::host::protocol::{PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX};
+use grapevine_agent::host::protocol::{ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, TEXT_BYTES_MAX};
 use grapevine_ruler::SECOND;
 
 use super::budget::Budget;
@@ -139,7 +139,8 @@ impl Row {
     }
 
     /// Records the report of an agent. Without a credential, several agents may have one name.
-    pub(super) fn record_report(&mut self, report: &Report, has_credential: bool, now: Now) {
+    pub(super) fn record_report(&mut self, extended: &ExtendedReport, has_credential: bool, now: Now) {
+        let report = &extended.base;
         let time = now.wall / SECOND;
         let previous = self.process();
         let is_same = previous == Some(report.process);

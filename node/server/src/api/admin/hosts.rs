@@ -8,7 +8,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_access::hash::new_token;
 use grapevine_access::principal::{Principal, Privilege};
-use grapevine_agent::host::protocol::{JoinRequest, REQUEST_BYTES_MAX, Report, ReportResponse};
+use grapevine_agent::host::protocol::{
+    ExtendedJoinRequest, ExtendedReport, ExtendedResponse, REQUEST_BYTES_MAX,
+};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::policy;
 use grapevine_base::policy::stream_filter::StreamFilter;
@@ -92,13 +94,13 @@ pub(crate) async fn close_invitation(
 
 pub(crate) async fn join(State(node): State<Arc<Node>>, request: Request) -> Result<Response, ApiError> {
     let notes = Notes::of(request.extensions());
-    let request: JoinRequest = parse(request).await?;
+    let request: ExtendedJoinRequest = parse(request).await?;
 
     let joined = match Box::pin(node.hosts.join(&request)).await {
         Err(HostError::Denied(reason)) => return Ok(denied(reason)),
         result => result.map_err(api_error)?,
     };
-    notes.set("invitation", || request.invitation.clone());
+    notes.set("invitation", || request.base.invitation.clone());
 
     let mut response = uncached(&node, &joined).await;
     response.extensions_mut().insert(Arc::new(Principal::of_host(SINGLE_TENANT, &joined.name)));
@@ -107,18 +109,18 @@ pub(crate) async fn join(State(node): State<Arc<Node>>, request: Request) -> Res
 
 pub(crate) async fn report(State(node): State<Arc<Node>>, request: Request) -> Result<Response, ApiError> {
     let tenant = tenant_of(&node, request.headers())?;
-    let report: Report = parse(request).await?;
+    let report: ExtendedReport = parse(request).await?;
 
     let policy = policy::of_request();
     let filter = policy.filter(&tenant);
     if policy.host.is_none()
-        && filter.conditions_given("host", &report.name).any(|any_of| any_of.count() == 0)
+        && filter.conditions_given("host", &report.base.name).any(|any_of| any_of.count() == 0)
     {
         return Err(ApiError::new(StatusCode::FORBIDDEN, format!("you may report only for {filter}\n")));
     }
 
     let response = node.hosts.record_report(&tenant, policy.host.as_ref(), &report).map_err(api_error)?;
-    match response == ReportResponse::default() {
+    match response == ExtendedResponse::default() {
         true => Ok(StatusCode::NO_CONTENT.into_response()),
         false => Ok(uncached(&node, &response).await),
     }

@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result};
 use grapevine_agent::discovery::host_name;
-use grapevine_agent::host::protocol::JoinRequest;
+use grapevine_agent::host::protocol::{ExtendedJoinRequest, JoinRequest};
 use grapevine_server::sites::token::Token;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -84,7 +84,8 @@ pub(super) async fn establish(layout: &Layout, token: &Token, name: Option<Strin
     record.pending = Some(join.clone());
     record.save(layout)?;
 
-    let request = JoinRequest {
+    let mut request = ExtendedJoinRequest::default();
+    request.base = JoinRequest {
         invitation: token.name.clone(),
         invitation_secret: token.secret().to_owned(),
         name,

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grapevine_agent::config::{Secret, Tls};
 use grapevine_agent::host::protocol::{
-    CREDENTIAL_PREFIX, JOIN_PATH, JoinRequest, JoinResponse, REQUEST_BYTES_MAX,
+    CREDENTIAL_PREFIX, ExtendedJoinRequest, JOIN_PATH, JoinResponse, REQUEST_BYTES_MAX,
 };
 use grapevine_agent::send::push::{USER_AGENT, client_builder, with_tls};
 use grapevine_server::sites::token::Token;
@@ -53,7 +53,7 @@ fn client(token: &Token) -> Result<Client> {
 }
 
 /// Asks each URL in turn. A rejection is final only if no other node accepts, because one may be of an older release.
-pub(super) async fn join(token: &Token, request: &JoinRequest) -> Result<JoinResponse> {
+pub(super) async fn join(token: &Token, request: &ExtendedJoinRequest) -> Result<JoinResponse> {
     let client = client(token)?;
     let deadline = Instant::now() + RETRY_FOR;
     let mut attempts: u32 = 0;
