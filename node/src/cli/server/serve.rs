@@ -1,6 +1,7 @@
 //! `grapevine serve`: runs a node until it receives a stop signal.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -30,6 +31,7 @@ use super::log_sources::Sources;
 use super::notify;
 use super::reload::{self, Hangups, KeptFiles};
 use super::shutdown::{self, Ending};
+use crate::cli::client::saved::{self, SERVICE_DIR};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::membership::cluster::MemberArgs;
 use crate::cli::privileges::links;
@@ -228,6 +230,10 @@ fn certificate(config: &Config) -> Result<Option<Arc<Certificate>>> {
 fn unusable(error: anyhow::Error) -> ExitError {
     let text = format!("{error:#}");
     let hint = match text.contains("Permission denied") {
+        true if Path::new(SERVICE_DIR).join(saved::FILE_NAME).exists() => {
+            "; if the configuration was copied from another machine, run `sudo grapevine setup`, which keeps it and lets \
+             the service read it; other files need the group `grapevine-config` and mode 640"
+        }
         true => {
             "; use `LoadCredential=` to give the service a file that only root can read, as in \
              scripts/systemd/grapevine.service.d/https.conf"

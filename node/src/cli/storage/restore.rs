@@ -26,6 +26,7 @@ use crate::cli::exit::Exit;
 use crate::cli::output::tell;
 use crate::cli::server::config_sources::ConfigArgs;
 use crate::cli::server::service::Place;
+use crate::cli::server::setup::restored;
 use crate::cli::time;
 
 /// Arguments of `grapevine restore`.
@@ -106,6 +107,9 @@ pub async fn run(args: RestoreArgs) -> Result<Exit> {
     }
 
     let lost = Box::pin(lost_stores(&node, &env, args.allow_empty_store)).await?;
+    if node.is_service {
+        restored::repair_access().context("give the service access to its configuration")?;
+    }
     node.await_stopped(Box::pin(restore(&node, &env, &place, plan, &lost))).await
 }
 

@@ -10,6 +10,7 @@ mod logins;
 mod names;
 mod plan;
 mod report;
+pub(crate) mod restored;
 mod settings;
 mod systemd;
 
@@ -55,6 +56,9 @@ pub(crate) async fn run(args: SetupArgs) -> Result<Exit> {
         args.data_dir.as_deref().map(Owner::making).transpose().context("create the data directory")?;
     let _lock = lock(dir)?;
     let readers = if is_service { systemd::prepare(&config_file)? } else { Readers::Owner };
+    if is_service {
+        restored::repair_access()?;
+    }
     let password = create_files(&plan, dir, readers)?;
 
     // The password is printed before the steps that may fail. A closed pipe would otherwise count as success.

@@ -74,7 +74,7 @@ pub(super) fn prepare(config_file: &Path) -> Result<Readers> {
     Ok(Readers::Group(id))
 }
 
-fn output_of(program: &str, arguments: &[&str]) -> Result<String> {
+pub(super) fn output_of(program: &str, arguments: &[&str]) -> Result<String> {
     let output =
         Command::new(program).args(arguments).output().with_context(|| format!("run `{program}`"))?;
     ensure!(
