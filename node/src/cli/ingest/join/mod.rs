@@ -21,6 +21,7 @@ use self::service::Service;
 use super::agent::{self, AgentArgs};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::secret_arguments::read_token;
+use crate::cli::server::service::unused;
 
 /// Join a server with a token, and start sending this host's journal, log files and container logs.
 #[derive(Debug, Args)]
@@ -85,9 +86,12 @@ async fn join_as_service(token: &Token, name: Option<String>) -> Result<Exit> {
     service
         .start()
         .context("the host has joined, but its agent does not run; fix the cause and repeat this command")?;
-    eprintln!(
-        "The service `grapevine-agent` is running. `grapevine host list` on the server shows its state."
-    );
+    if unused::stop().context("the host has joined, but its unused node may still run")? {
+        eprintln!(
+            "Stopped and disabled the service `grapevine`, because that node had no settings and no data."
+        );
+    }
+    eprintln!("The service `grapevine-agent` is running. `sudo grapevine agent status` shows its state.");
     Ok(Exit::Done)
 }
 

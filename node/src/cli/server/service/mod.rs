@@ -1,6 +1,7 @@
 //! Finds the configuration of the systemd service on this host, and stops and starts the service.
 
 mod unit;
+pub(crate) mod unused;
 
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
