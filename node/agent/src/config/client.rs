@@ -131,11 +131,13 @@ pub(crate) struct ClientLimits {
     pub(crate) bytes_per_second: Option<u64>,
     /// The maximum disk space of each outbox.
     pub(crate) buffer_bytes: u64,
+    /// Whether the times that the agent assigns follow the clock of a node.
+    pub(crate) corrects_clock: bool,
 }
 
 impl Default for ClientLimits {
     fn default() -> Self {
-        ClientLimits { bytes_per_second: None, buffer_bytes: SPOOL_BYTES_MAX }
+        ClientLimits { bytes_per_second: None, buffer_bytes: SPOOL_BYTES_MAX, corrects_clock: true }
     }
 }
 
@@ -146,6 +148,7 @@ impl ClientLimits {
         Ok(ClientLimits {
             bytes_per_second: size("max_bytes_per_second")?,
             buffer_bytes: size("max_buffer_size")?.unwrap_or(SPOOL_BYTES_MAX),
+            corrects_clock: section.truth("correct_clock")?.unwrap_or(true),
         })
     }
 }

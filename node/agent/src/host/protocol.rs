@@ -13,6 +13,9 @@ pub const JOIN_PATH: &str = "/host/join";
 pub const REPORT_PATH: &str = "/host/report";
 /// A node that accepts reports sets this header in its responses to Loki pushes and to `/ready`.
 pub const SUPPORT_HEADER: &str = "x-grapevine-hosts";
+/// In a request, this header has a random 32-bit number. A node responds with that number, a space, and its time in Unix
+/// seconds. A proxy may replace `Date`, and the number reveals a response from a cache.
+pub const TIME_HEADER: &str = "x-grapevine-time";
 /// The beginning of every host credential. A credential is sent as a bearer token.
 pub const CREDENTIAL_PREFIX: &str = "gvhost~";
 /// In a response with status 429, this text is followed by the host's budget in bytes of lines per second.

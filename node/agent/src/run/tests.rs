@@ -47,6 +47,8 @@ struct World(Instant, Arc<Mutex<State>>);
 struct State {
     is_down: bool,
     hides_time: bool,
+    /// If the server is not a node: by how much the `Date` headers of its proxy are ahead.
+    date_ahead: Option<i64>,
     ahead: i64,
     bytes_per_second: Option<f64>,
     rule: Option<Rule>,
@@ -128,7 +130,11 @@ impl Store for World {
             return Response::new(Answer::Later("timed out".into()), None);
         }
 
-        Response::new(self.push(tenant, body).await, self.time().await)
+        let response = Response::new(self.push(tenant, body).await, self.time().await);
+        match self.state().date_ahead {
+            Some(ahead) => response.with_date_header((self.true_time() + ahead) / SECOND * SECOND),
+            None => response,
+        }
     }
 
     async fn report(&self, _: Option<&str>, report: &Report) -> Result<Option<ReportResponse>, String> {
@@ -143,7 +149,8 @@ impl Store for World {
 
     async fn time(&self) -> Option<i64> {
         let state = self.state();
-        (!state.is_down && !state.hides_time).then(|| self.true_time() / SECOND * SECOND)
+        (!state.is_down && !state.hides_time && state.date_ahead.is_none())
+            .then(|| self.true_time() / SECOND * SECOND)
     }
 }
 
@@ -309,6 +316,43 @@ async fn lines_get_the_servers_time_before_and_after_a_wrong_clock_is_corrected(
             assert!((offset - (ahead / SECOND) as f64).abs() <= 1.0, "{offset}");
         }
         host.has_stored("a.log\", job=\"app\"}", 0..3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_statement_that_it_may_use_the_agent_corrects_only_rejected_lines() {
+    for (client, date_ahead) in [("", Some(0)), ("correct_clock: false", None)] {
+        for (ahead, stored_ahead) in [(HOUR / 12, HOUR / 12), (-HOUR, -HOUR), (HOUR, 0), (-9600 * HOUR, 0)] {
+            let mut host = Host::new(client, "");
+            *host.state() = State { ahead, date_ahead, ..State::default() };
+            for round in 0..2 {
+                let written = host.world.true_time();
+                host.write("a.log", round..round + 1);
+                host.run(20).await;
+
+                let line = host.state().stored.last().unwrap().clone();
+                assert!((line.timestamp - written - stored_ahead).abs() <= 2 * SECOND, "{ahead} {line:?}");
+                assert_eq!(line.metadata.is_empty(), stored_ahead == ahead);
+            }
+            host.has_stored("a.log", 0..2);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_clock_of_a_proxy_dates_no_line() {
+    for date_ahead in [2 * HOUR, HOUR / 12, -2 * HOUR, -9600 * HOUR] {
+        let mut host = Host::new("", OWN_TIME);
+        host.state().date_ahead = Some(date_ahead);
+        for text in ["none 0 without a time\n", "4000000000 1 rejected\n", "none 2 without a time\n"] {
+            let written = host.world.true_time();
+            host.append(&format!("{}.log", host.state().stored.len()), text);
+            host.run(20).await;
+
+            let line = host.state().stored.last().unwrap().clone();
+            assert!((0..20 * SECOND).contains(&(line.timestamp - written)), "{date_ahead} {line:?}");
+        }
+        host.has_stored(".log", 0..3);
     }
 }
 

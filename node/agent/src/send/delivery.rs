@@ -363,6 +363,7 @@ impl Delivery<'_> {
             _ => limits.handle_too_old(stream.clone(), rejected.end),
         };
         let tenant = self.manifest.tenant.as_deref();
+        self.lane.destination.handle_rejected_time(cause);
         let Some(changed) = self.lane.destination.restamp(tenant, &mut self.lines, Some(&learn)) else {
             return false;
         };

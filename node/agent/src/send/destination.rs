@@ -10,8 +10,9 @@ use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::body::Line;
+use super::cause::Cause;
 use super::link::Link;
-use super::offset::ClockOffset;
+use super::offset::{ResponseTime, ServerClock};
 use super::restamp::{ServerTime, TimeLimits};
 use super::store::Store;
 use super::verdict::{Answer, Response};
@@ -90,7 +91,7 @@ struct State {
     link: Link,
     /// Whether the last request failed.
     has_failed: bool,
-    offset: ClockOffset,
+    server_clock: ServerClock,
     /// The offset that was logged last.
     logged_offset: i64,
     /// By tenant.
@@ -132,7 +133,7 @@ impl Destination {
                 link: Link::new(connection.limits.bytes_per_second),
                 connection: Arc::new(connection),
                 has_failed: false,
-                offset: ClockOffset::default(),
+                server_clock: ServerClock::default(),
                 logged_offset: 0,
                 time_limits: BTreeMap::new(),
                 budget: 0,
@@ -155,6 +156,9 @@ impl Destination {
         let mut state = self.lock();
         if connection.limits != state.connection.limits {
             state.link = Link::new(connection.limits.bytes_per_second);
+        }
+        if !connection.limits.corrects_clock {
+            state.server_clock.stop_applying();
         }
         state.connection = Arc::new(connection);
         state.time_limits.clear();
@@ -268,8 +272,8 @@ impl Destination {
         }
 
         // Other responses may come from a proxy or a login page.
-        if let (Some(date), Answer::Taken | Answer::Refused(_)) = (response.date, &response.answer) {
-            self.handle_date(date, start);
+        if let (Some(time), Answer::Taken | Answer::Refused(_)) = (response.time, &response.answer) {
+            self.handle_time(time, start);
         }
         response
     }
@@ -279,7 +283,7 @@ impl Destination {
         let ask = async || {
             let start = Instant::now();
             if let Ok(Some(date)) = timeout(FIRST_CONTACT_WAIT, self.connection().store.time()).await {
-                self.handle_date(date, start);
+                self.handle_time(ResponseTime::Stated(date), start);
             }
         };
 
@@ -292,20 +296,22 @@ impl Destination {
         self.clock.is_none() || self.first_contact.initialized()
     }
 
-    fn handle_date(&self, date: i64, start: Instant) {
+    fn handle_time(&self, time: ResponseTime, start: Instant) {
         let Some(clock) = &self.clock else { return };
         let mut state = self.lock();
-        state.offset.handle_date(date, start.elapsed(), clock.now(), Instant::now());
+        let may_apply = state.connection.limits.corrects_clock;
+        state.server_clock.handle_response(time, start.elapsed(), clock.now(), may_apply);
 
-        let offset = state.offset.at(clock.now(), Instant::now());
-        let ahead_s = -(offset / SECOND);
+        let ahead_s = -(state.server_clock.apparent_time(clock.now()).offset / SECOND);
         self.metrics.set(&CLOCK_OFFSET, &[("host", &self.host)], ahead_s as f64);
+
+        let offset = state.server_clock.time(clock.now()).offset;
         if std::mem::replace(&mut state.logged_offset, offset) == offset {
             return;
         }
 
         if offset == 0 {
-            tracing::info!(host = self.host, "the clock of this host agrees with the server's again");
+            tracing::info!(host = self.host, "using the clock of this host again");
         } else {
             let message = "the clock of this host has an offset from the server's; using the server's time";
             tracing::warn!(host = self.host, ahead_s, "{message}");
@@ -314,17 +320,23 @@ impl Destination {
 
     /// The server's time, as far as it is known.
     pub(super) fn time(&self) -> Option<ServerTime> {
-        let mut state = self.lock();
-        let host = self.clock.as_ref()?.now();
-        let offset = state.offset.at(host, Instant::now());
+        Some(self.lock().server_clock.time(self.clock.as_ref()?.now()))
+    }
 
-        Some(ServerTime { now: host.saturating_add(offset), offset })
+    /// Learns from the rejection of a timestamp whether the host's clock is wrong.
+    pub(super) fn handle_rejected_time(&self, cause: Cause) {
+        if let Some(clock) = &self.clock {
+            self.lock().server_clock.handle_rejection(cause, clock.now());
+        }
     }
 
     /// Whether the server has rejected timestamps recently.
     pub(super) fn has_time_limits(&self) -> bool {
         let mut state = self.lock();
         state.time_limits.retain(|_, limits| limits.is_current(Instant::now()));
+        if state.time_limits.is_empty() {
+            state.server_clock.forget_rejections();
+        }
 
         !state.time_limits.is_empty()
     }
@@ -337,9 +349,10 @@ impl Destination {
         lines: &mut [Line],
         learn: Option<LimitUpdate<'_>>,
     ) -> Option<u64> {
-        let time = self.time().filter(|_| !planted::is_named("drops-rejected-timestamps"))?;
+        let clock = self.clock.as_ref().filter(|_| !planted::is_named("drops-rejected-timestamps"))?;
         let tenant = tenant.map(str::to_owned);
         let mut state = self.lock();
+        let time = state.server_clock.time_for_rejected(clock.now());
         if let Some(learn) = learn {
             learn(state.time_limits.entry(tenant.clone()).or_insert(TimeLimits::new(Instant::now())), time);
         }

@@ -1,22 +1,103 @@
-//! Learns how far the host's clock is from a server's, from the `Date` headers of its responses.
+//! Learns how far the host's clock is from a server's.
+//!
+//! Only a node's own statement changes the times that the agent assigns. A `Date` header may come from a proxy, so it serves only
+//! to correct rejected lines, and only after the server has rejected the agent's own idea of the current time.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::cause::Cause;
+use super::restamp::ServerTime;
 use crate::clock::{SECOND, TOLERANCE, nanos};
+
+/// The time in a response, in nanoseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ResponseTime {
+    /// A node has stated it for this request.
+    Stated(i64),
+    /// It is that of a `Date` header.
+    Date(i64),
+}
+
+/// What the agent knows about a server's clock. `host` is the current time of the host's clock.
+#[derive(Debug, Default)]
+pub(super) struct ServerClock {
+    applied: ClockOffset,
+    /// According to the latest response.
+    apparent: ClockOffset,
+    /// Whether the server has rejected the time that `applied` gives.
+    is_contradicted: bool,
+}
+
+impl ServerClock {
+    /// Takes the time of a response that has just arrived, `elapsed` after its request began.
+    pub(super) fn handle_response(
+        &mut self,
+        time: ResponseTime,
+        elapsed: Duration,
+        host: i64,
+        may_apply: bool,
+    ) {
+        let (ResponseTime::Stated(date) | ResponseTime::Date(date)) = time;
+        self.apparent.handle_date(date, elapsed, host, Instant::now());
+
+        if may_apply && matches!(time, ResponseTime::Stated(_)) {
+            self.applied.handle_date(date, elapsed, host, Instant::now());
+        }
+    }
+
+    pub(super) fn handle_rejection(&mut self, cause: Cause, host: i64) {
+        let now = self.time(host).now;
+
+        self.is_contradicted |= match cause {
+            Cause::TooNew(time) => time <= now.saturating_add(TOLERANCE),
+            Cause::TooOld(oldest) => oldest > now,
+            _ => false,
+        };
+    }
+
+    pub(super) fn forget_rejections(&mut self) {
+        self.is_contradicted = false;
+    }
+
+    pub(super) fn stop_applying(&mut self) {
+        self.applied = ClockOffset::default();
+    }
+
+    /// The time for new lines.
+    pub(super) fn time(&mut self, host: i64) -> ServerTime {
+        self.applied.time(host)
+    }
+
+    /// The time according to the latest response.
+    pub(super) fn apparent_time(&mut self, host: i64) -> ServerTime {
+        self.apparent.time(host)
+    }
+
+    /// The time for rejected lines.
+    pub(super) fn time_for_rejected(&mut self, host: i64) -> ServerTime {
+        if self.is_contradicted { self.apparent_time(host) } else { self.time(host) }
+    }
+}
 
 /// What must be added to the host's time to get the server's. It is 0 while the clocks agree within [`TOLERANCE`].
 #[derive(Debug, Default)]
-pub(super) struct ClockOffset {
+struct ClockOffset {
     offset: i64,
     /// The last reading of the host's clock and of the monotonic one, once a server has told its time.
     reading: Option<(i64, Instant)>,
 }
 
 impl ClockOffset {
+    fn time(&mut self, host: i64) -> ServerTime {
+        let offset = self.at(host, Instant::now());
+
+        ServerTime { now: host.saturating_add(offset), offset }
+    }
+
     /// The offset in nanoseconds. It follows a step of the host's clock at once, without a new response.
-    pub(super) fn at(&mut self, host: i64, now: Instant) -> i64 {
+    fn at(&mut self, host: i64, now: Instant) -> i64 {
         let Some((host_before, before)) = self.reading else { return 0 };
         let step = host.saturating_sub(host_before).saturating_sub(nanos(now - before));
         self.reading = Some((host, now));
@@ -33,8 +114,8 @@ impl ClockOffset {
         self.offset
     }
 
-    /// Takes the `Date` of a response that has just arrived, `elapsed` after its request began.
-    pub(super) fn handle_date(&mut self, date: i64, elapsed: Duration, host: i64, now: Instant) {
+    /// `date` has whole seconds.
+    fn handle_date(&mut self, date: i64, elapsed: Duration, host: i64, now: Instant) {
         let least = date.saturating_sub(host);
         let most = least.saturating_add(SECOND).saturating_add(nanos(elapsed));
         let possible = least.saturating_sub(TOLERANCE)..=most.saturating_add(TOLERANCE);

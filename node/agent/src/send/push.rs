@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use grapevine_tls::{advice, pem, trust};
 use reqwest::header::{
-    self, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, DATE, HeaderMap, HeaderName,
+    self, ACCEPT_ENCODING, AGE, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, DATE, HeaderMap, HeaderName,
     HeaderValue, LOCATION,
 };
 use reqwest::redirect::Policy;
@@ -19,12 +19,15 @@ use url::Url;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::encoding::{Encoding, unpack};
+use super::offset::ResponseTime;
 use super::store::{Store, Stores};
 use super::verdict::{Answer, Reply, Response};
+use crate::clock::SECOND;
 use crate::config::{Client, Login, Secret, Tls};
 use crate::exec::Exec;
 use crate::host::protocol::{
     CREDENTIAL_PREFIX, ExtendedReport, ExtendedResponse, REPORT_PATH, Report, ReportResponse, SUPPORT_HEADER,
+    TIME_HEADER,
 };
 use crate::identity::Identity;
 use crate::metrics::{Metrics, REQUEST_DURATION};
@@ -204,7 +207,8 @@ impl Http {
         let request =
             authorize(request, self.login()?.as_deref(), tenant).header(header::USER_AGENT, &self.user_agent);
         let start = tokio::time::Instant::now();
-        let sent = request.send().await;
+        let nonce: u32 = rand::random();
+        let sent = request.header(TIME_HEADER, nonce).send().await;
         let status = sent.as_ref().map_or("-1".to_owned(), |answer| answer.status().as_u16().to_string());
         let labels = [("status_code", status.as_str()), ("host", url.host_str().unwrap_or_default())];
         self.metrics.observe(&REQUEST_DURATION, &labels, start.elapsed().as_secs_f64());
@@ -231,7 +235,7 @@ impl Http {
             rejected,
             is_html,
             location,
-            date: date(&response),
+            time: response_time(response.headers(), nonce),
             text: beginning(response, RESPONSE_BYTES_MAX).await,
         })
     }
@@ -240,12 +244,14 @@ impl Http {
         self.login.header().map_err(|error| format!("failed to read the credentials: {error}"))
     }
 
-    async fn get_ready(&self, url: &Url) -> Option<reqwest::Response> {
+    /// Learns whether a server takes reports, and returns the time that it states. Returns `None` if it does not respond.
+    async fn get_ready(&self, url: &Url) -> Option<Option<i64>> {
+        let nonce: u32 = rand::random();
         let request = self.client.get(route(url, "/ready")).header(header::USER_AGENT, &self.user_agent);
-        let response = request.timeout(self.timeout).send().await.ok()?;
+        let response = request.header(TIME_HEADER, nonce).timeout(self.timeout).send().await.ok()?;
 
         self.learn_support(url, &response);
-        Some(response)
+        Some(stated_time(response.headers(), nonce))
     }
 
     fn support(&self) -> MutexGuard<'_, BTreeMap<Url, bool>> {
@@ -303,11 +309,21 @@ async fn send_report(request: RequestBuilder, url: &Url) -> Result<ExtendedRespo
     }
 }
 
-/// The `Date` of a response, in nanoseconds since the Unix epoch.
-fn date(response: &reqwest::Response) -> Option<i64> {
-    let time = jiff::fmt::rfc2822::parse(response.headers().get(DATE)?.to_str().ok()?).ok()?;
+/// The time that a node has stated for the request with this number, in nanoseconds since the Unix epoch.
+fn stated_time(headers: &HeaderMap, nonce: u32) -> Option<i64> {
+    let seconds = headers.get(TIME_HEADER)?.to_str().ok()?.strip_prefix(&format!("{nonce} "))?;
 
-    i64::try_from(time.timestamp().as_nanosecond()).ok()
+    seconds.parse::<i64>().ok()?.checked_mul(SECOND)
+}
+
+fn response_time(headers: &HeaderMap, nonce: u32) -> Option<ResponseTime> {
+    if headers.contains_key(TIME_HEADER) {
+        return stated_time(headers, nonce).map(ResponseTime::Stated);
+    }
+
+    let date = headers.get(DATE).filter(|_| !headers.contains_key(AGE))?;
+    let time = jiff::fmt::rfc2822::parse(date.to_str().ok()?).ok()?;
+    i64::try_from(time.timestamp().as_nanosecond()).ok().map(ResponseTime::Date)
 }
 
 fn unreachable(url: &Url, error: &reqwest::Error) -> String {
@@ -402,13 +418,9 @@ impl Store for Http {
 
     async fn time(&self) -> Option<i64> {
         for url in &self.urls {
-            let Some(response) = self.get_ready(url).await else { continue };
-
-            // Without TLS, a web page can come from a captive portal, whose clock proves nothing.
-            let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-            let is_page =
-                response.status().is_redirection() || kind.is_some_and(|kind| kind.contains("html"));
-            return date(&response).filter(|_| url.scheme() == "https" || !is_page);
+            if let Some(time) = self.get_ready(url).await {
+                return time;
+            }
         }
         None
     }
@@ -417,12 +429,12 @@ impl Store for Http {
 #[cfg(test)]
 mod tests {
     use axum::Router;
-    use axum::http::{StatusCode, header};
+    use axum::http::{HeaderMap, StatusCode, header};
     use axum::response::{Html, IntoResponse};
     use axum::routing::any;
     use bytes::Bytes;
 
-    use super::Http;
+    use super::{Http, ResponseTime, SECOND, TIME_HEADER, response_time};
     use crate::config::{Client, Login, Secret};
     use crate::host::protocol::{Report, SUPPORT_HEADER};
     use crate::metrics::Metrics;
@@ -505,6 +517,24 @@ mod tests {
                 expected,
                 "{servers} {token}"
             );
+        }
+    }
+
+    #[test]
+    fn a_time_from_a_cache_is_ignored() {
+        let date = ("date", "Thu, 01 Jan 1970 00:00:05 GMT");
+
+        for (headers, expected) in [
+            (&[date, (TIME_HEADER, "7 9")][..], Some(ResponseTime::Stated(9 * SECOND))),
+            (&[date], Some(ResponseTime::Date(5 * SECOND))),
+            (&[date, (TIME_HEADER, "6 9")], None),
+            (&[date, (TIME_HEADER, "7 99999999999")], None),
+            (&[date, ("age", "0")], None),
+        ] {
+            let map: HeaderMap =
+                headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+
+            assert_eq!(response_time(&map, 7), expected, "{headers:?}");
         }
     }
 

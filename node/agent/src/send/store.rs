@@ -24,7 +24,7 @@ pub trait Store: Debug + Send + Sync {
         Response::new(self.push(tenant, body).await, None)
     }
 
-    /// Asks for the server's time, in nanoseconds since the Unix epoch.
+    /// Asks the server to state its time, in nanoseconds since the Unix epoch. Only a node does.
     #[doc(hidden)]
     async fn time(&self) -> Option<i64> {
         None

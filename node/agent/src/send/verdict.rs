@@ -5,6 +5,8 @@
 
 use reqwest::StatusCode;
 
+use super::offset::ResponseTime;
+
 /// Number of bytes of a response that are quoted in messages.
 const REASON_BYTES_MAX: usize = 1024;
 
@@ -37,8 +39,7 @@ pub(super) struct Reply {
     pub(super) is_html: bool,
     /// Where it redirects to, or where it came from after a redirect that was followed.
     pub(super) location: Option<String>,
-    /// Its `Date`, in nanoseconds since the Unix epoch.
-    pub(super) date: Option<i64>,
+    pub(super) time: Option<ResponseTime>,
     /// The number of rejected lines, if the server says that it has stored the others.
     pub(super) rejected: Option<usize>,
 }
@@ -65,12 +66,13 @@ pub struct Response {
     /// The status code of an error, or 0.
     pub(super) status: u16,
     pub(super) text: String,
-    pub(super) date: Option<i64>,
+    pub(super) time: Option<ResponseTime>,
     pub(super) rejected: Option<usize>,
 }
 
 impl Response {
-    /// Takes the details from the reason that [`Answer::of`] gave. `date` is in nanoseconds since the Unix epoch.
+    /// Takes the details from the reason that [`Answer::of`] gave. `date` is the time that the server itself has stated,
+    /// in nanoseconds since the Unix epoch.
     pub fn new(answer: Answer, date: Option<i64>) -> Response {
         let text = match &answer {
             Answer::Taken => String::new(),
@@ -80,7 +82,13 @@ impl Response {
         };
         let status = text.get(..3).and_then(|status| status.parse().ok()).unwrap_or(0);
 
-        Response { answer, status, text, date, rejected: None }
+        Response { answer, status, text, time: date.map(ResponseTime::Stated), rejected: None }
+    }
+
+    /// Adds the time of a `Date` header.
+    #[cfg(test)]
+    pub(crate) fn with_date_header(self, date: i64) -> Response {
+        Response { time: Some(ResponseTime::Date(date)), ..self }
     }
 
     /// Whether the sender lacks the permission, so that nothing was stored.
@@ -115,10 +123,10 @@ impl Answer {
 
 impl Reply {
     pub(super) fn into_response(self) -> Response {
-        let response = Response::new(self.answer(), self.date);
+        let response = Response::new(self.answer(), None);
 
         // The reason in the answer is shortened.
-        Response { text: self.text, rejected: self.rejected, ..response }
+        Response { text: self.text, time: self.time, rejected: self.rejected, ..response }
     }
 
     /// What the response means, if it comes from a log store.

@@ -19,7 +19,7 @@ use super::login;
 use super::middleware::rebinding::{self, Names};
 use super::middleware::shared::Shared;
 use super::middleware::{
-    audit, auth, cross_site, host_credential, memory, misdirected, policy, prefix, progressive,
+    audit, auth, cross_site, host_credential, memory, misdirected, node_time, policy, prefix, progressive,
 };
 use super::routes::class::Class;
 use super::routes::route::mount;
@@ -41,7 +41,10 @@ pub fn router(node: Arc<Node>) -> Router {
         Some(access) => routes.layer(Shared(from_fn_with_state((node.clone(), access), auth::guard))),
         None => routes,
     };
-    let routes = routes.layer(Shared(from_fn_with_state(node.clone(), host_credential::guard)));
+    let routes = routes.layer(Shared((
+        from_fn_with_state(node.clone(), node_time::tell),
+        from_fn_with_state(node.clone(), host_credential::guard),
+    )));
     // No DNS rebinding check is needed with TLS, which proves the host name, or if each client must present a secret. A page
     // in a browser at the address of a trusted proxy needs none: it can set the user header.
     let http = &node.config.http;

@@ -7,6 +7,7 @@ pub mod cross_site;
 pub(crate) mod host_credential;
 pub(crate) mod memory;
 pub(crate) mod misdirected;
+pub(crate) mod node_time;
 pub(crate) mod policy;
 pub(crate) mod prefix;
 pub(crate) mod progressive;
