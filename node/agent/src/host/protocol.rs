@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const JOIN_PATH: &str = "/host/join";
 /// The route that takes a [`Report`]. It needs the same credentials and tenant as a push.
 pub const REPORT_PATH: &str = "/host/report";
+/// The route that retires the host whose credential the request has.
+pub const LEAVE_PATH: &str = "/host/leave";
 /// A node that accepts reports sets this header in its responses to Loki pushes and to `/ready`.
 pub const SUPPORT_HEADER: &str = "x-grapevine-hosts";
 /// In a request, this header has a random 32-bit number. A node responds with that number, a space, and its time in Unix

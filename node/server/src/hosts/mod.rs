@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! enrollment   invitations, credentials, revocations and settings, in the replicated registry
+//! leaving      lets a host retire itself
 //! list         records pushes and reports in the `table`, and applies each host's `budget`
 //! diagnosis    derives a host's state and `findings`
 //! monitor      advances the listening time, publishes the findings, and saves the table
@@ -16,6 +17,7 @@ mod diagnosis;
 pub(crate) mod enrollment;
 pub(crate) mod findings;
 pub mod json;
+mod leaving;
 pub(crate) mod list;
 pub(crate) mod monitor;
 mod sharing;

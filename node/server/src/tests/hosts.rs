@@ -323,6 +323,21 @@ async fn agents_that_all_stop_together_raise_one_alert() {
 }
 
 #[tokio::test]
+async fn a_host_retires_only_itself_and_not_while_it_has_a_clone() {
+    let server = Server::new().await;
+    let (web, db) = (server.join("web").await, server.join("db").await);
+    let leave = async |token: &str| server.call(token, "POST /host/leave", json!({"name": "db"})).await.0;
+    for process in [1, 2, 1] {
+        server.report(&db, json!({"process": process})).await;
+    }
+
+    assert_eq!([leave("own").await, leave("admin").await, leave(&db).await], [400, 400, 409]);
+    assert_eq!([leave(&web).await, leave(&web).await], [200, 401]);
+    assert_eq!(server.list("admin").await, ["db degraded cloned"]);
+    assert_eq!(server.push(&db, json!({"app": "a"}), "line").await, 204);
+}
+
+#[tokio::test]
 async fn restarts_are_not_a_clone_and_any_report_stays_text() {
     let mut server = Server::new().await;
     let web = server.join("web").await;

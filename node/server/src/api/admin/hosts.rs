@@ -142,6 +142,14 @@ pub(crate) async fn retire(
     changed(&node, node.hosts.retire(&tenant_of(&node, &headers)?, &name).await).await
 }
 
+pub(crate) async fn leave(State(node): State<Arc<Node>>) -> Result<Response, ApiError> {
+    let Some(host) = policy::of_request().host.clone() else {
+        return Err(ApiError::bad("the request needs the credential of a host that has joined\n"));
+    };
+
+    changed(&node, Box::pin(node.hosts.leave(&host)).await).await
+}
+
 pub(crate) async fn set(
     State(node): State<Arc<Node>>,
     Path(name): Path<String>,

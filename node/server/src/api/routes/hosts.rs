@@ -1,7 +1,7 @@
 //! The routes for hosts.
 
 use axum::routing::on;
-use grapevine_agent::host::protocol::{JOIN_PATH, REPORT_PATH};
+use grapevine_agent::host::protocol::{JOIN_PATH, LEAVE_PATH, REPORT_PATH};
 
 use super::class::{Audit, Class, Need};
 use super::route::{Route, Section};
@@ -64,6 +64,13 @@ pub(crate) static HOSTS: Section = Section {
             handler: |methods| on(methods, hosts::join),
             class: Class::new(Need::Nothing, Audit::Login),
             description: "Exchanges the secret of a token for a host credential. `grapevine agent join` calls it.",
+        },
+        Route {
+            methods: "POST",
+            paths: LEAVE_PATH,
+            handler: |methods| on(methods, hosts::leave),
+            class: Class::new(Need::Push, Audit::Admin),
+            description: "Retires the host whose credential the request has. `grapevine agent leave` calls it.",
         },
         Route {
             methods: "POST",

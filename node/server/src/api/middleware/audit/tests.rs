@@ -205,7 +205,7 @@ async fn only_routine_requests_are_not_recorded() {
         let found = records(&bed, &format!(r#"{{__audit__="{kind}", tenant="{tenant}"}}"#)).await;
         let count =
             found.iter().filter(|record| record["method"] == method && record["route"] == pattern).count();
-        let is_routine = class.need == Need::Push || ROUTINE.contains(&pattern);
+        let is_routine = class.need == Need::Push && pattern != "/host/leave" || ROUTINE.contains(&pattern);
         assert_eq!(count, usize::from(!is_routine), "{method} {pattern}");
     }
 }

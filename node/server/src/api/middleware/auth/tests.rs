@@ -263,6 +263,7 @@ async fn push_and_metrics_allow_nothing_else_and_are_part_of_write_and_admin() {
         "jsonl",
         "elastic",
         "collector",
+        "/host/leave",
         "/host/report",
     ];
     for (method, pattern, _) in endpoints().into_iter().filter(|(.., class)| class.need != Need::Nothing) {

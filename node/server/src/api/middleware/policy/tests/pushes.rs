@@ -29,7 +29,7 @@ fn push_of(pattern: &str, line: &str) -> Option<(&'static str, Vec<u8>)> {
     let record = json!({"timeUnixNano": NOW.to_string(), "body": {"stringValue": line}});
     let otlp = json!({"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]});
     let body = match pattern {
-        "/services/collector/ack" | "/host/report" => return None,
+        "/services/collector/ack" | "/host/leave" | "/host/report" => return None,
         OTLP_PATH => {
             return grpc(serde_json::from_value::<ExportLogsServiceRequest>(otlp).unwrap().encode_to_vec());
         }
