@@ -106,6 +106,8 @@ Collect logs and send them to a Loki-compatible server. Uses Promtail's configur
 
 Usage: grapevine agent -config.file=FILE [FLAGS]
        grapevine agent join [OPTIONS] [TOKEN]                            join a server and send logs; -h lists the options
+       grapevine agent status [OPTIONS]                                  show the connection, sources, backlog and losses
+       grapevine agent leave [OPTIONS]                                   send the backlog, and retire this host
        grapevine agent check [-config.expand-env] FILE [JOB] < LINES     show what each pipeline stage does to LINES
 
   -config.file=FILE                 path of the configuration file; FILE.d/*.yml add jobs, and SIGHUP reloads them all

@@ -34,6 +34,8 @@ mod response;
 pub mod run;
 pub mod send;
 pub mod stages;
+#[doc(hidden)]
+pub mod status;
 pub mod stdin;
 pub mod syslog;
 pub mod timestamp;

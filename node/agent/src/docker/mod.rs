@@ -215,7 +215,7 @@ impl Follower {
         let container = self.containers.entry(id).or_insert_with_key(|id| {
             let name = format!("cursor-{id}");
             let place = daemon.book.cursor(&daemon.client, &name);
-            let backlog = daemon.shared.metrics.health.gauge(&daemon.client);
+            let backlog = daemon.shared.metrics.health.stream_gauge(&daemon.client);
             let mut log = Log::new(id.clone(), daemon.cursor(name, place), backlog);
             log.stopped_after = first_start;
             Container { log: Some(log), status: String::new(), due: Instant::now(), pause: PAUSE_MIN }

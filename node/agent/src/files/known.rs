@@ -32,7 +32,7 @@ pub(super) const LAST_LINE_WAIT: i64 = 30 * SECOND;
 pub(super) const REPORT_WAIT: i64 = 5 * SECOND;
 /// The `origin` in the record of a copy, whose lines were sent from another file. Earlier versions treat such a record
 /// as that of a file that was read to its end.
-pub(super) const COPY_ORIGIN: &str = "copy";
+pub(crate) const COPY_ORIGIN: &str = "copy";
 
 /// Lines of one file.
 #[derive(Debug)]

@@ -33,8 +33,9 @@ use encoding_rs::Encoding;
 
 use self::copies::{CopyDetector, Decision, Pending};
 use self::disk::{Access, Disk, ErrorCollector, FileId, is_unresponsive};
+pub(crate) use self::known::COPY_ORIGIN;
 pub use self::known::Chunk;
-use self::known::{AWAY_WAIT, COPY_ORIGIN, Known, SECOND};
+use self::known::{AWAY_WAIT, Known, SECOND};
 use self::pattern::Pattern;
 use self::positions::Record;
 use self::recognize::Recognition;

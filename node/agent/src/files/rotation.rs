@@ -39,7 +39,7 @@ pub(super) fn split(path: &str) -> (&str, &str) {
 }
 
 /// Returns the path without its compression extension, if it has one.
-pub(super) fn uncompressed(path: &str) -> Option<&str> {
+pub(crate) fn uncompressed(path: &str) -> Option<&str> {
     path.rsplit_once('.').filter(|(_, ending)| COMPRESSED.contains(ending)).map(|(rest, _)| rest)
 }
 

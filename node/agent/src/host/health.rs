@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::lag::Backlog;
+use super::progress::Progress;
 use crate::loss::{Effect, Loss};
 
 /// The number of problems that are remembered. A report has room for far fewer.
@@ -53,6 +54,7 @@ struct State {
     losses: BTreeMap<(&'static str, Option<String>), u64>,
     /// By the number of the gauge.
     backlogs: BTreeMap<u64, Sample>,
+    progress: Progress,
     gauges_created: u64,
 }
 
@@ -106,13 +108,29 @@ impl Health {
 
     /// Creates the gauge of a reader that works for the client with this name.
     pub(crate) fn gauge(&self, client: &str) -> BacklogGauge {
-        let mut state = self.lock();
-        state.gauges_created += 1;
-
-        BacklogGauge { health: self.clone(), client: client.into(), number: state.gauges_created }
+        self.new_gauge(client, false)
     }
 
-    pub(super) fn problems(&self) -> Vec<String> {
+    /// Like [`Self::gauge`], for a reader that sets it only when lines arrive.
+    pub(crate) fn stream_gauge(&self, client: &str) -> BacklogGauge {
+        self.new_gauge(client, true)
+    }
+
+    fn new_gauge(&self, client: &str, is_stream: bool) -> BacklogGauge {
+        let mut state = self.lock();
+        state.gauges_created += 1;
+        let number = state.gauges_created;
+        state.progress.add(number, is_stream, Instant::now());
+
+        BacklogGauge { health: self.clone(), client: client.into(), number }
+    }
+
+    /// The time since the moment up to which all sources are read, if that is known.
+    pub(crate) fn reading_delay(&self) -> Option<Duration> {
+        self.lock().progress.delay(Instant::now())
+    }
+
+    pub(crate) fn problems(&self) -> Vec<String> {
         let state = self.lock();
         let current = state.problems.values().filter(|(_, expires)| Instant::now() < *expires);
 
@@ -120,7 +138,7 @@ impl Health {
     }
 
     /// The losses that concern the destination with this address.
-    pub(super) fn losses(&self, address: &str) -> BTreeMap<String, u64> {
+    pub(crate) fn losses(&self, address: &str) -> BTreeMap<String, u64> {
         let state = self.lock();
         let own =
             state.losses.iter().filter(|((_, only), _)| only.as_ref().is_none_or(|only| only == address));
@@ -129,7 +147,7 @@ impl Health {
     }
 
     /// The backlogs of a client's readers, by the number of their gauge. That of a blocked reader keeps aging.
-    pub(super) fn backlogs(&self, client: &str) -> Vec<(u64, Backlog)> {
+    pub(crate) fn backlogs(&self, client: &str) -> Vec<(u64, Backlog)> {
         let state = self.lock();
         let own = state.backlogs.iter().filter(|(_, sample)| *sample.client == *client);
         let aged =
@@ -142,7 +160,9 @@ impl Health {
 impl BacklogGauge {
     /// `None` means that the reader has caught up.
     pub(crate) fn set(&self, backlog: Option<Backlog>) {
-        let backlogs = &mut self.health.lock().backlogs;
+        let mut state = self.health.lock();
+        state.progress.handle_sample(self.number, backlog, Instant::now());
+        let backlogs = &mut state.backlogs;
 
         match backlog {
             Some(backlog) => backlogs
@@ -155,5 +175,6 @@ impl BacklogGauge {
 impl Drop for BacklogGauge {
     fn drop(&mut self) {
         self.set(None);
+        self.health.lock().progress.remove(self.number);
     }
 }

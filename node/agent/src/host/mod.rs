@@ -3,6 +3,7 @@
 pub(crate) mod health;
 pub(crate) mod lag;
 pub(crate) mod name;
+mod progress;
 pub mod protocol;
 pub(crate) mod reporter;
 

@@ -224,8 +224,7 @@ impl Book {
     /// Removes the sources of stopped jobs. Sources that are added later begin at the current positions.
     pub(super) fn begin_change(&self, stopped: &[Arc<dyn Kept>]) {
         let _writing = self.writing.lock().expect("no one panics with the positions locked");
-        let current = self.lock().clone();
-        let positions = current.into_positions();
+        let positions = self.current();
 
         let mut contents = self.lock();
         contents.before = positions;
@@ -267,14 +266,20 @@ impl Book {
         &self.path
     }
 
+    /// Collects the positions without saving them. This waits for the readers and for the disk.
+    pub(super) fn current(&self) -> Positions {
+        let current = self.lock().clone();
+
+        current.into_positions()
+    }
+
     /// Saves all positions and returns what was written.
     ///
     /// # Errors
     /// Returns file system errors.
     pub fn save(&self) -> Result<Positions> {
         let _writing = self.writing.lock().expect("no one panics with the positions locked");
-        let current = self.lock().clone();
-        let positions = current.into_positions();
+        let positions = self.current();
 
         positions.save(&self.path)?;
         Ok(positions)

@@ -8,6 +8,7 @@ mod jobs;
 mod pages;
 #[doc(hidden)]
 pub mod reload;
+mod status;
 pub mod worker;
 
 use std::future::Future;
@@ -128,6 +129,7 @@ async fn start(
         pages::start(server, pages, tasks).await?;
     }
     agent.apply(change).await?;
+    status::start(&agent, tasks);
 
     let exec = agent.env.exec;
     let period = positions.period;

@@ -23,7 +23,7 @@ use crate::labels::{Labels, from_selector, to_selector};
 use crate::receipt::Receipts;
 use crate::run::book::Book;
 
-const WAITING: &str = "batch";
+pub(crate) const WAITING: &str = "batch";
 const SENT: &str = "sent";
 /// The stem of a file that is about to replace a batch.
 const REPLACEMENT: &str = "replacement";
