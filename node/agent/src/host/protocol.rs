@@ -18,6 +18,9 @@ pub const SUPPORT_HEADER: &str = "x-grapevine-hosts";
 /// In a request, this header has a random 32-bit number. A node responds with that number, a space, and its time in Unix
 /// seconds. A proxy may replace `Date`, and the number reveals a response from a cache.
 pub const TIME_HEADER: &str = "x-grapevine-time";
+/// A node sets this header when it has stored a push of a joined host. The agent repeats the latest value in its pushes and
+/// reports, so that a restored node notices which lines it has lost.
+pub const RECEIPT_HEADER: &str = "x-grapevine-receipt";
 /// The beginning of every host credential. A credential is sent as a bearer token.
 pub const CREDENTIAL_PREFIX: &str = "gvhost~";
 /// In a response with status 429, this text is followed by the host's budget in bytes of lines per second.
@@ -135,6 +138,9 @@ pub struct ExtendedResponse {
     /// The fields of 0.5.0.
     #[serde(flatten)]
     pub base: ReportResponse,
+    /// Whether the node cannot reach most of its cluster, so that the agent should prefer another.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_isolated: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

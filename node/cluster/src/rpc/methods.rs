@@ -168,6 +168,12 @@ pub const HOST_SIGHTINGS: Method = first(114);
 /// Counts the messages, labels and fields of each source in one period.
 #[doc(hidden)]
 pub const COUNT_MESSAGES: Method = first(115);
+/// Syncs the labels and the lifetimes of hosts.
+#[doc(hidden)]
+pub const HOST_PROFILES: Method = first(116);
+/// Syncs the names in unknown host credentials.
+#[doc(hidden)]
+pub const UNKNOWN_HOSTS: Method = first(117);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -196,6 +202,8 @@ const ADDED: &[Method] = &[
     HOSTS,
     HOST_SIGHTINGS,
     COUNT_MESSAGES,
+    HOST_PROFILES,
+    UNKNOWN_HOSTS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

@@ -1,11 +1,12 @@
 //! Finds and sets the names of the hosts in a push.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use grapevine_base::policy::HostIdentity;
 use grapevine_storage::stream::{Labels, StreamId};
 
-use super::stream_cache::Naming;
+use super::stream_cache::{NamedStream, Naming};
 use crate::push::batch::{PushBatch, PushStream};
 use crate::push::checks::admit::line_bytes;
 
@@ -83,6 +84,51 @@ pub fn set_host(batch: &mut PushBatch, sender: &HostIdentity, naming: Naming<'_>
         has_replaced |= has_false_name;
     }
     has_replaced
+}
+
+/// Whether a label can hold nothing but the name of the sender.
+pub fn is_name_label(label: &str) -> bool {
+    OWN_LABELS.contains(&label)
+}
+
+/// Gives each entry the labels that its host had at the entry's time, in place of any with the same names.
+///
+/// `versions` has the labels from each time on, in order. The first also applies to all earlier times.
+pub fn set_labels(batch: &mut PushBatch, versions: &[(i64, BTreeMap<String, String>)], naming: Naming<'_>) {
+    let Some((_, changes)) = versions.split_first() else { return };
+    let version_at = |time: i64| changes.partition_point(|(since, _)| *since <= time);
+
+    for stream in std::mem::take(&mut batch.streams) {
+        // Such a stream is dropped or rejected later.
+        if stream.is_empty() || stream.named.duplicate.is_some() {
+            batch.streams.push(stream);
+            continue;
+        }
+
+        let mut labeled: BTreeMap<usize, Arc<NamedStream>> = BTreeMap::new();
+        let mut start = stream.entries.start;
+        let entries = &batch.entries[stream.entries.clone()];
+        for run in entries.chunk_by(|one, next| version_at(one.timestamp) == version_at(next.timestamp)) {
+            let version = version_at(run[0].timestamp);
+            let named =
+                labeled.entry(version).or_insert_with(|| with_labels(&stream, &versions[version].1, naming));
+
+            batch.streams.push(PushStream { named: named.clone(), entries: start..start + run.len() });
+            start += run.len();
+        }
+    }
+    batch.replayable = None;
+}
+
+fn with_labels(
+    stream: &PushStream,
+    labels: &BTreeMap<String, String>,
+    naming: Naming<'_>,
+) -> Arc<NamedStream> {
+    let own = stream.labels().iter().filter(|(label, _)| !labels.contains_key(*label));
+    let pairs = own.chain(labels.iter().map(|(label, value)| (label.as_str(), value.as_str())));
+
+    naming.stream(pairs.map(|(label, value)| (label.into(), value.into())).collect()).into()
 }
 
 /// The bytes of each stream's lines.
