@@ -19,6 +19,7 @@ pub const GRAPEVINE: &str = env!("CARGO_BIN_EXE_grapevine");
 /// How to start a node.
 #[derive(Clone, Debug)]
 pub struct Serve {
+    binary: PathBuf,
     dir: PathBuf,
     arguments: Vec<String>,
     variables: Vec<(String, String)>,
@@ -52,6 +53,7 @@ impl Serve {
     pub fn on(dir: &Path) -> Self {
         let (arguments, variables, listed, place) = Default::default();
         Serve {
+            binary: GRAPEVINE.into(),
             dir: dir.to_owned(),
             arguments,
             variables,
@@ -64,6 +66,11 @@ impl Serve {
         }
         .set("limits.max_entries_limit_per_query", &LIMIT.to_string())
         .set("limits.discover_log_levels", "false")
+    }
+
+    /// Runs another binary than the one under test.
+    pub fn with_binary(self, binary: &Path) -> Self {
+        Serve { binary: binary.to_owned(), ..self }
     }
 
     /// Adds a command-line argument.
@@ -128,10 +135,10 @@ impl Serve {
     }
 
     fn command(&self) -> Command {
-        let Some(file) = &self.resolv_conf else { return Command::new(GRAPEVINE) };
+        let Some(file) = &self.resolv_conf else { return Command::new(&self.binary) };
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/resolv.conf && exec "$@""#]);
-        command.arg(file).arg(GRAPEVINE);
+        command.arg(file).arg(&self.binary);
         command
     }
 
