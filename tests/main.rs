@@ -28,6 +28,8 @@ mod ingest;
 mod library;
 /// Queries, live tail, and compatibility with Loki and Grafana.
 mod query;
+/// The answers that earlier releases gave for their samples, configurations, rules and dashboards.
+mod releases;
 /// Hubs and their sites.
 mod sites;
 /// Durability, retention, chunk stores and backups.
