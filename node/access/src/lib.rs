@@ -247,7 +247,7 @@ fn read(path: &Path, proxies: Option<&Proxies>) -> anyhow::Result<Users> {
         "the users file `{}` is too large: {bytes} bytes, limit {FILE_BYTES_MAX}",
         path.display()
     );
-    let text = std::fs::read_to_string(path).with_context(wrong)?;
+    let text = grapevine_base::tls::text::read(path).with_context(wrong)?;
     let user_header = proxies.and_then(|proxies| proxies.0.user_header.as_ref());
     let credentials = user_header.map_or(Credentials::Required, |_| Credentials::Optional);
     Users::parse_with(&text, credentials).map_err(anyhow::Error::msg).with_context(wrong)

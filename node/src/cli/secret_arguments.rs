@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::{Context, Result};
+use grapevine_base::tls::text;
 use grapevine_ingest::push::secrets::forms;
 use grapevine_server::sites::token::TOKEN_BYTES_MAX;
 
@@ -22,23 +23,31 @@ unsafe extern "C" {
 /// Returns the token in the argument. Without one, or with `-`, it prompts on a terminal or reads standard input.
 /// `source` is the command that prints such a token.
 pub(crate) fn read_token(argument: Option<String>, source: &str) -> Result<String> {
-    if let Some(token) = argument.filter(|text| text != "-") {
-        return Ok(token);
+    if let Some(token) = argument.filter(|token| token != "-") {
+        return Ok(text::trim(&token).to_owned());
     }
 
     let input = match io::stdin().is_terminal() {
         true => rpassword::prompt_password("Token: "),
-        false => io::read_to_string(io::stdin().take(TOKEN_BYTES_MAX as u64 + 1)),
+        false => read_standard_input(),
     };
-    let token = input.context("failed to read the token")?;
+    let token = text::trim(&input.context("failed to read the token")?).to_owned();
 
-    if token.trim().is_empty() {
+    if token.is_empty() {
         let message = format!(
             "no token was given; paste the one from `{source}` at the prompt, or pass it on standard input"
         );
         return Err(ExitError { exit: Exit::Usage, message }.into());
     }
     Ok(token)
+}
+
+fn read_standard_input() -> io::Result<String> {
+    let mut bytes: Vec<u8> = Vec::new();
+    // This is enough for the longest token in UTF-16, with its mark and its line break.
+    io::stdin().take(2 * (TOKEN_BYTES_MAX as u64 + 4)).read_to_end(&mut bytes)?;
+
+    text::decode(&bytes)
 }
 
 /// Overwrites the secrets in the memory from which the kernel reports the command line. `arguments` is a copy of it.

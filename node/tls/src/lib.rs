@@ -6,6 +6,7 @@ pub mod advice;
 pub mod pem;
 #[cfg(test)]
 mod tests;
+pub mod text;
 pub mod trust;
 mod unverified;
 mod verifier;

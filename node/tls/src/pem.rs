@@ -32,7 +32,9 @@ fn without_bom(text: &str) -> Vec<u8> {
 
 fn read(path: &Path) -> Result<String, Error> {
     let bytes = std::fs::read(path).map_err(Error::Io)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+
+    // The comments between the sections can have any encoding.
+    Ok(crate::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 #[cfg(test)]

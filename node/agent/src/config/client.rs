@@ -42,7 +42,7 @@ impl Secret {
     pub fn read(&self) -> io::Result<String> {
         match self {
             Secret::Text(text) => Ok(text.clone()),
-            Secret::File(path) => Ok(std::fs::read_to_string(path)?.trim().to_owned()),
+            Secret::File(path) => Ok(grapevine_tls::text::read(path)?.trim().to_owned()),
         }
     }
 }

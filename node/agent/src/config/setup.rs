@@ -214,7 +214,7 @@ fn read_text(source: impl Read) -> Result<String> {
     let mut bytes = Vec::new();
     source.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes).context("failed to read the file")?;
     check_size(bytes.len())?;
-    String::from_utf8(bytes).context("the file is not valid UTF-8")
+    grapevine_tls::text::decode(&bytes).context("failed to read the file")
 }
 
 fn check_size(bytes: usize) -> Result<()> {

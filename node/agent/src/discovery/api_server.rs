@@ -112,7 +112,7 @@ fn from_settings(config: &Kubernetes) -> Result<Access> {
 
 /// The cluster and user of the current context of a kubeconfig file.
 fn kubeconfig(path: &Path) -> Result<Access> {
-    let root = yaml::read(&std::fs::read_to_string(path)?)?;
+    let root = yaml::read(&grapevine_tls::text::read(path)?)?;
     let named = |list: &str, kind: &str, name: Option<&str>| {
         let mut items = field(&root, list).map_or(&[][..], Node::items).iter();
         items.find(|item| name.is_some() && text(item, "name") == name).and_then(|item| field(item, kind))

@@ -52,10 +52,10 @@ impl Pipeline {
     /// Reads a pipeline file.
     pub fn load(path: &Path, tenancy: Tenancy) -> Result<Pipeline> {
         let load = || -> Result<Pipeline> {
-            let mut text = String::new();
-            File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-            ensure!(text.len() as u64 <= FILE_BYTES_MAX, "it is larger than {FILE_BYTES_MAX} bytes");
-            Ok(Pipeline::parse(&text, tenancy)?)
+            let mut bytes: Vec<u8> = Vec::new();
+            File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+            ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "it is larger than {FILE_BYTES_MAX} bytes");
+            Ok(Pipeline::parse(&grapevine_base::tls::text::decode(&bytes)?, tenancy)?)
         };
         load().with_context(|| format!("cannot use the pipeline file `{}`", path.display()))
     }

@@ -194,7 +194,7 @@ impl Config {
         let variable = |name: &str| self.environment.get(name).cloned();
         let options = S3Options { prefix: prefix.to_owned(), ..options }
             .or_from_env(variable)
-            .or_from_profile(variable, |path| std::fs::read_to_string(path).ok())?;
+            .or_from_profile(variable, |path| grapevine_base::tls::text::read(path).ok())?;
         let is_plain = options.endpoint.as_ref().is_some_and(|url| url.starts_with("http://"));
         let trust = if is_plain { Trust::System } else { trust };
         Ok(Candidate { location: StoreLocation::S3(options), is_guess: false, trust })

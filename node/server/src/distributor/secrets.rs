@@ -27,7 +27,7 @@ pub(crate) async fn redactor(env: &Env, cluster: &Cluster) -> Result<Redactor> {
     let key = read.context("failed to read `cluster.key_file`")?.unwrap_or_default();
 
     // A binary key cannot be part of a command line or a setting.
-    Ok(Redactor::with_shared_key(std::str::from_utf8(&key).unwrap_or_default().trim_ascii()))
+    Ok(Redactor::with_shared_key(grapevine_base::tls::text::decode(&key).unwrap_or_default().trim_ascii()))
 }
 
 impl Distributor {

@@ -208,8 +208,9 @@ fn given(text: &str) -> Option<String> {
 }
 
 fn resolved(given: S3Options, variable: Variables<'_>) -> Result<S3Options, String> {
-    let options =
-        given.or_from_env(variable).or_from_profile(variable, |path| std::fs::read_to_string(path).ok());
+    let options = given
+        .or_from_env(variable)
+        .or_from_profile(variable, |path| grapevine_base::tls::text::read(path).ok());
 
     options.map_err(|error| error.to_string())
 }

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Read, Write};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use grapevine_access::hash::{PasswordHash, new_token, of_token, token_text};
+use grapevine_base::tls::text;
 
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::out;
@@ -12,7 +13,7 @@ use crate::cli::output::out;
 /// Maximum size of a password. A node does not accept much longer credentials.
 const PASSWORD_BYTES_MAX: usize = 2800;
 /// Maximum size of the line that holds a password.
-const LINE_BYTES_MAX: u64 = 4096;
+const LINE_BYTES_MAX: u64 = 8192;
 
 /// Arguments of `grapevine hash`.
 #[derive(Debug, Args)]
@@ -48,17 +49,17 @@ pub fn run(args: &HashArgs) -> Result<Exit> {
 /// Reads a password: twice and without echo from a terminal, or else as the first line of standard input.
 pub(crate) fn read_password() -> Result<String> {
     let usage = |message: &str| ExitError { exit: Exit::Usage, message: message.to_owned() };
-    let mut password = String::new();
-    if io::stdin().is_terminal() {
+    let password = if io::stdin().is_terminal() {
         let prompt = |text: &str| rpassword::prompt_password(text).context("read the password");
-        password = prompt("Password: ")?;
+        let password = prompt("Password: ")?;
         ensure!(
             password.is_empty() || prompt("Repeat the password: ")? == password,
             usage("the passwords differ")
         );
+        password
     } else {
-        io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut password).context("read the password")?;
-    }
+        first_line(io::stdin().lock()).context("read the password")?
+    };
     let password = password.trim_end_matches(['\r', '\n']);
     ensure!(!password.is_empty(), usage("the password is empty"));
     ensure!(
@@ -66,4 +67,16 @@ pub(crate) fn read_password() -> Result<String> {
         usage(&format!("the password is longer than {PASSWORD_BYTES_MAX} bytes"))
     );
     Ok(password.to_owned())
+}
+
+fn first_line(input: impl BufRead) -> io::Result<String> {
+    let mut input = input.take(LINE_BYTES_MAX);
+    let mut bytes: Vec<u8> = Vec::new();
+    input.read_until(b'\n', &mut bytes)?;
+
+    // In UTF-16, that byte can be a part of another character.
+    if text::is_utf16(&bytes) {
+        input.read_to_end(&mut bytes)?;
+    }
+    Ok(text::decode(&bytes)?.lines().next().unwrap_or_default().to_owned())
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use grapevine_base::tls::trust;
+use grapevine_base::tls::{text, trust};
 use reqwest::{ClientBuilder, Method, RequestBuilder, Response, StatusCode};
 use serde::de::DeserializeOwned;
 
@@ -200,16 +200,16 @@ pub(crate) fn unreachable(base: &str, cause: impl std::fmt::Display) -> ExitErro
 /// Builds the value of `Authorization` from the arguments.
 fn login(args: &ClientArgs) -> Result<Option<String>> {
     if let Some(name) = &args.username {
-        let password = args.password.as_deref().unwrap_or_default();
+        let password = args.password.as_deref().unwrap_or_default().trim_start_matches('\u{feff}');
         return Ok(Some(format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))));
     }
     let token = match (&args.bearer_token, &args.bearer_token_file) {
         (Some(token), _) => Some(token.clone()),
         (None, Some(path)) => {
             let wrong = || format!("read --bearer-token-file `{}`", path.display());
-            Some(std::fs::read_to_string(path).with_context(wrong)?)
+            Some(text::read(path).with_context(wrong)?)
         }
         (None, None) => None,
     };
-    Ok(token.map(|token| format!("Bearer {}", token.trim())))
+    Ok(token.map(|token| format!("Bearer {}", text::trim(&token))))
 }

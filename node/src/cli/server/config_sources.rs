@@ -130,7 +130,13 @@ fn credentials() -> Result<Vec<(String, String)>> {
     let Some(folder) = std::env::var_os("CREDENTIALS_DIRECTORY") else { return Ok(Vec::new()) };
     let given = |key: &&str| Path::new(&folder).join(key).exists();
     let file = |key: &str| Path::new(&folder).join(key);
-    let text = |key: &str| -> Result<_> { Ok((variable_of(key), read(&file(key))?.trim_end().to_owned())) };
+    let text = |key: &str| -> Result<_> {
+        let decoded = read(&file(key))?;
+        // A byte order mark is a part of the cluster key, which must not change in an upgrade.
+        let exact = (key == "cluster.key").then(|| std::fs::read_to_string(file(key)).ok()).flatten();
+
+        Ok((variable_of(key), exact.unwrap_or(decoded).trim_end().to_owned()))
+    };
     let texts = CREDENTIALS.into_iter().filter(given).map(text);
     let files = CREDENTIAL_FILES.into_iter().filter(given);
     let files = files.map(|key| Ok((variable_of(key), file(key).display().to_string())));
@@ -185,7 +191,7 @@ fn read(path: &Path) -> Result<String> {
         );
         return Err(usage(text).into());
     }
-    std::fs::read_to_string(path)
+    grapevine_base::tls::text::read(path)
         .map_err(|error| usage(format!("cannot read `{}`: {error}", path.display())).into())
 }
 

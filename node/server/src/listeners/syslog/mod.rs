@@ -77,7 +77,7 @@ impl Sockets {
 
 fn acceptor(config: &Syslog) -> Result<Option<TlsAcceptor>> {
     let read = |path: &Path| {
-        let text = (!path.as_os_str().is_empty()).then(|| std::fs::read_to_string(path));
+        let text = (!path.as_os_str().is_empty()).then(|| grapevine_base::tls::text::read(path));
         text.transpose().with_context(|| format!("failed to read `{}`", path.display()))
     };
     if config.tls_cert.as_os_str().is_empty() || config.tls_key.as_os_str().is_empty() {

@@ -304,7 +304,7 @@ fn message(mail: &Mail) -> Result<Message, lettre::error::Error> {
 /// The first line of a file.
 fn secret(path: &Path) -> Result<String, SendError> {
     let read = grapevine_storage::durable::read(path, SECRET_BYTES_MAX);
-    let text = read.ok().flatten().and_then(|bytes| String::from_utf8(bytes).ok());
+    let text = read.ok().flatten().and_then(|bytes| grapevine_base::tls::text::decode(&bytes).ok());
     let text =
         text.ok_or_else(|| SendError::later(format!("failed to read the secret file `{}`", path.display())))?;
     Ok(text.lines().next().unwrap_or_default().trim().to_owned())

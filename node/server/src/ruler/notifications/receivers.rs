@@ -85,7 +85,7 @@ impl Address {
             Address::Written(secret) => (secret.reveal().to_owned(), "the receivers file".to_owned()),
             Address::File(path) => {
                 let place = format!("`{}`", path.display());
-                (std::fs::read_to_string(path).with_context(|| format!("read {place}"))?, place)
+                (grapevine_base::tls::text::read(path).with_context(|| format!("read {place}"))?, place)
             }
         };
         let url = Url::parse(text.trim()).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
@@ -233,7 +233,7 @@ impl Receivers {
             .with_context(|| format!("read `{shown}`"))?;
         let bytes =
             bytes.with_context(|| format!("the file `{shown}` (`rules.receivers`) does not exist"))?;
-        let text = String::from_utf8(bytes).with_context(|| format!("`{shown}` is not valid UTF-8"))?;
+        let text = grapevine_base::tls::text::decode(&bytes).with_context(|| format!("read `{shown}`"))?;
         Self::parse(&text, path.parent().unwrap_or(Path::new(""))).with_context(|| format!("parse `{shown}`"))
     }
 

@@ -20,16 +20,17 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 pub(crate) fn read(path: &Path) -> Result<Option<String>> {
     links::resolve(path)?;
 
-    let mut text = String::new();
-    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
+    let action = || format!("read the users file `{}`", path.display());
+    let mut bytes: Vec<u8> = Vec::new();
+    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        result => result.with_context(|| format!("read the users file `{}`", path.display()))?,
+        result => result.with_context(action)?,
     };
-    check_size(&text)?;
-    Ok(Some(text))
+    check_size(&bytes)?;
+    grapevine_base::tls::text::decode(&bytes).map(Some).with_context(action)
 }
 
-fn check_size(text: &str) -> Result<()> {
+fn check_size(text: &[u8]) -> Result<()> {
     ensure!(
         text.len() as u64 <= FILE_BYTES_MAX,
         "the users file exceeds the limit of {FILE_BYTES_MAX} bytes"
@@ -62,7 +63,7 @@ impl Locked {
 
     /// Replaces the file, and keeps its owner and permissions. Only the owner can read a new file.
     pub(crate) fn replace(self, text: &str) -> Result<()> {
-        check_size(text)?;
+        check_size(text.as_bytes())?;
         let mut temporary = self.path.clone().into_os_string();
         temporary.push(".grapevine-tmp");
         // An interrupted command may have left the file.

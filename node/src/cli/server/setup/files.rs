@@ -42,7 +42,7 @@ pub(super) fn read(path: &Path) -> Result<Option<String>> {
     let action = || format!("read `{}`", path.display());
     let bytes = durable::read(path, FILE_BYTES_MAX).with_context(action)?;
 
-    bytes.map(String::from_utf8).transpose().with_context(action)
+    bytes.as_deref().map(grapevine_base::tls::text::decode).transpose().with_context(action)
 }
 
 /// Creates or atomically replaces a file. An existing file keeps its owner and permissions.
