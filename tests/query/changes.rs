@@ -46,11 +46,8 @@ pub(super) fn request(client: &Client, query: &str, start: i64, baseline: &str) 
     client.ask("/changes", &[("query", query), ("start", &start), ("end", &end), ("baseline", baseline)])
 }
 
-pub(super) fn with_related(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array()
-        .unwrap()
-        .iter()
-        .flat_map(|row| [row].into_iter().chain(row["related"].as_array().unwrap()))
+pub(super) fn listed(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().unwrap().iter()
 }
 
 fn rows(list: &Value) -> Vec<String> {
@@ -59,7 +56,7 @@ fn rows(list: &Value) -> Vec<String> {
         format!("{change} {value} {} {}", row["count"], row["baselineCount"])
     };
 
-    let mut rows: Vec<String> = with_related(list).map(describe).collect();
+    let mut rows: Vec<String> = listed(list).map(describe).collect();
     rows.sort();
     rows
 }
@@ -72,9 +69,7 @@ fn assert_incident(client: &Client, start: i64) {
     assert_eq!(changes[0]["hosts"], json!(["db2"]));
     assert_eq!(changes[0]["sample"], "Dec 10 00:00:00 ERROR disk (  0) is full");
 
-    with_related(changes)
-        .chain(&patterns(client, ALL, start))
-        .for_each(|row| assert_counts(client, row, start));
+    listed(changes).chain(&patterns(client, ALL, start)).for_each(|row| assert_counts(client, row, start));
 }
 
 fn patterns(client: &Client, query: &str, start: i64) -> Vec<Value> {
@@ -114,9 +109,7 @@ fn assert_counts(client: &Client, row: &Value, start: i64) {
 #[track_caller]
 fn assert_rows(client: &Client, query: &str, start: i64, expected: &[&str]) -> Value {
     let response = request(client, query, start, "previous").expect(200).json();
-    let rows = Vec::from_iter(
-        with_related(&response["data"]["changes"]).filter(|row| row["verdict"] == "significant"),
-    );
+    let rows = Vec::from_iter(listed(&response["data"]["changes"]));
     let describe =
         |row: &&Value| format!("{} {} {}", row["hosts"], row["change"], row["title"]).replace('"', "");
     assert_eq!(Vec::from_iter(rows.iter().map(describe)), expected, "{response}");
@@ -189,10 +182,49 @@ fn a_new_message_stands_out_among_others_that_come_and_go() {
     }
 
     let response = request(&node, ALL, start, "previous").json();
-    let first = &response["data"]["changes"][0];
-    assert_eq!(rows(&response["data"]["changes"]), ["new fan failed 3 0", "new lease renewed 3 0"]);
-    assert_eq!(first["related"][0]["verdict"], "recurring");
-    assert_eq!(first["related"][0]["alsoAt"], json!([(start - 40 * LENGTH).to_string()]));
+    let [first, other] = ["changes", "ordinary"].map(|list| &response["data"][list][0]);
+    assert_eq!(rows(&response["data"]["changes"]), ["new fan failed 3 0"]);
+    assert_eq!(rows(&response["data"]["ordinary"]), ["new lease renewed 3 0"]);
+    assert_eq!((&other["verdict"], &other["group"]), (&json!("recurring"), &first["group"]));
+    assert_eq!(other["alsoAt"], json!([(start - 40 * LENGTH).to_string()]));
+}
+
+#[test]
+fn each_significant_change_of_a_service_has_its_own_row() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let start = node.now_ns() - 2 * LENGTH;
+
+    for age in 0..5 {
+        let version = |n: i64| if age == 0 && n >= 20 { 2 } else { 1 };
+        let build = if age == 0 { "b" } else { "a" };
+        let canary = if age == 0 { " canary=yes" } else { "" };
+
+        push(&node, "api", start - age * LENGTH, 100, |n| {
+            format!("msg=done build={build} version={}", version(n))
+        });
+        push(&node, "web", start - age * LENGTH, 100, |_| format!("msg=done{canary}"));
+        push(&node, "db", start - age * LENGTH, 100, |_| "done".to_owned());
+    }
+    push(&node, "db", start, 30, |_| r#"{"level":"error","message":"disk is full"}"#.to_owned());
+    push(&node, "db", start + 1, 25, |n| format!("ERROR {}", "x ".repeat(n as usize + 1)));
+
+    assert_rows(&node, r#"{host="api"}"#, start, &["[api] new build=b", "[api] new version=2"]);
+    assert_rows(&node, r#"{host="web"}"#, start, &["[web] new canary=yes"]);
+
+    let response = request(&node, r#"{host="db"}"#, start, "previous").json();
+    let data = &response["data"];
+    let named =
+        listed(&data["changes"]).filter(|row| row["name"] != "").map(|row| [&row["name"], &row["value"]]);
+    assert_eq!(json!(Vec::from_iter(named)), json!([["message", "disk is full"]]), "{response}");
+    assert_eq!((listed(&data["changes"]).count(), &data["truncated"]), (26, &json!(false)), "{response}");
+    assert!(listed(&data["changes"]).all(|row| row["group"] == 0 && row["related"] == json!([])));
+
+    let time = |age: i64| (start - age * LENGTH).to_string();
+    assert_eq!(
+        data["history"],
+        json!([2, 3, 4].map(|age| json!({"start": time(age), "end": time(age - 1)})))
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use grapevine_storage::testdata::{LogLines, Random};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::changes::{ALL, LENGTH, request as compare, with_related};
+use super::changes::{ALL, LENGTH, listed, request as compare};
 use crate::harness::client::Client;
 use crate::harness::node::Serve;
 use crate::harness::push::{Form, Push};
@@ -100,10 +100,7 @@ fn push_usual(client: &Client, periods: i64) -> i64 {
 
 fn significant(client: &Client, query: &str, start: i64) -> Vec<Value> {
     let response = compare(client, query, start, "previous").expect(200).json();
-    with_related(&response["data"]["changes"])
-        .filter(|row| row["verdict"] == "significant")
-        .cloned()
-        .collect()
+    listed(&response["data"]["changes"]).cloned().collect()
 }
 
 /// Checks that one of the first three rows has a text.
@@ -115,7 +112,7 @@ fn assert_cause(client: &Client, logs: Logs, case: usize, cause: &str) {
     let response = compare(client, &query, start, "previous").expect(200).json();
     let describe =
         |row: &Value| format!("{}: {}", row["hosts"][0].as_str().unwrap(), row["title"].as_str().unwrap());
-    let rows = Vec::from_iter(with_related(&response["data"]["changes"]).map(describe));
+    let rows = Vec::from_iter(listed(&response["data"]["changes"]).map(describe));
 
     assert!(rows.iter().take(3).any(|row| row.contains(cause)), "{cause}: {rows:#?}");
 }

@@ -18,7 +18,29 @@ const SHARED_PERCENT_MIN: usize = 55;
 
 struct Member<'a> {
     text: &'a str,
-    words: Vec<&'a str>,
+    /// The start and the end of each word. Slices would take up to eight times as much memory as the text.
+    words: Box<[[u16; 2]]>,
+}
+
+impl<'a> Member<'a> {
+    fn new(text: &'a str) -> Self {
+        let offset = |offset: usize| u16::try_from(offset).expect("the size of a message is limited");
+        let mut words: Vec<[u16; 2]> = Vec::new();
+        let mut end: usize = 0;
+
+        for token in tokens(text) {
+            end += token.len();
+            if is_word(token) {
+                words.push([end - token.len(), end].map(offset));
+            }
+        }
+        Member { text, words: words.as_slice().into() }
+    }
+
+    fn word(&self, position: usize) -> &'a str {
+        let [start, end] = self.words[position].map(usize::from);
+        &self.text[start..end]
+    }
 }
 
 /// Divides the messages with the same punctuation at their least variable word, until the rest is one family. Templates of
@@ -30,11 +52,9 @@ pub(super) fn group<'a>(messages: impl Iterator<Item = &'a str>) -> Vec<Vec<&'a 
         shapes.entry(shape.collect()).or_default().push(text);
     }
 
-    let member =
-        |text: &'a str| Member { text, words: tokens(text).filter(|token| is_word(token)).collect() };
     let mut families = Vec::new();
     for texts in shapes.into_values() {
-        let mut pending = vec![Vec::from_iter(texts.into_iter().map(member))];
+        let mut pending = vec![Vec::from_iter(texts.into_iter().map(Member::new))];
 
         while let Some(members) = pending.pop() {
             let Some(position) = dividing_position(&members) else {
@@ -44,7 +64,7 @@ pub(super) fn group<'a>(messages: impl Iterator<Item = &'a str>) -> Vec<Vec<&'a 
 
             let mut parts: BTreeMap<&str, Vec<Member<'_>>> = BTreeMap::new();
             for member in members {
-                parts.entry(member.words[position]).or_default().push(member);
+                parts.entry(member.word(position)).or_default().push(member);
             }
             pending.extend(parts.into_values());
         }
@@ -57,13 +77,13 @@ fn dividing_position(members: &[Member<'_>]) -> Option<usize> {
     let mut shared = 0;
     let mut varying = Vec::new();
 
-    for (position, word) in first.words.iter().enumerate() {
-        let variants = BTreeSet::from_iter(members.iter().map(|member| member.words[position]));
+    for position in 0..first.words.len() {
+        let variants = BTreeSet::from_iter(members.iter().map(|member| member.word(position)));
 
         if variants.contains(ANY_WORD) {
             continue;
         } else if variants.len() == 1 {
-            shared += usize::from(*word != PLACEHOLDER);
+            shared += usize::from(first.word(position) != PLACEHOLDER);
         } else if variants.iter().filter(|word| is_meaningful(word)).count() * 3 >= variants.len() {
             return Some(position);
         } else {

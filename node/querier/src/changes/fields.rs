@@ -1,18 +1,24 @@
 //! Nominates the values and numbers of a service that may have changed. Their lines are counted afterwards.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::by_host::{ByHost, Host};
 use super::counts::Series;
-use super::findings::Finding;
+use super::findings::{Finding, Role};
 use super::numbers::shift;
+use super::ranking::{Judged, Verdict};
 use super::selection::{HOSTS_MAX, Scope, Subject};
-use super::services::{ByHost, Service};
+use super::services::Service;
 use super::significance::{RATIO_MIN, SCORE_MIN, likelihood_ratio};
 use super::table::{FieldCounts, Scale};
 use super::vocabulary::{Class, is_client, is_duration, is_sender, repeats_message};
 
-/// The number of nominations of one service. Lines have many fields, which mostly describe the same change.
-const NOMINATIONS_MAX: usize = 3;
+/// The maximum number of nominations, and of details among them. Each reads its source again.
+pub(super) const NOMINATIONS_MAX: usize = 12;
+pub(super) const DETAILS_MAX: usize = 3;
+/// The number of ordinary values of one service. Lines have many fields, which mostly describe the same change.
+const SERVICE_VALUES_MAX: usize = 5;
 /// A field with more values, such as a path, has some that come and go in any period.
 const FEW_VALUES_MAX: usize = 20;
 /// The part of such a field's lines that the rise of one value must account for.
@@ -23,39 +29,67 @@ const JITTER_SECONDS: f64 = 0.01;
 /// The selected period and the baseline.
 type Pair = [FieldCounts; 2];
 
-/// `known` are the service's other findings.
-pub(super) fn nominate(service: &Service, known: &[Finding]) -> Vec<Finding> {
-    let mut found = Vec::new();
-
-    for ((scale, name), hosts) in &service.fields {
-        let field = Field { service, known, scale: *scale, name, hosts };
-        match scale {
-            Scale::Label | Scale::Text => found.extend(field.values()),
-            Scale::Number | Scale::Duration => found.extend(field.numbers()),
-        }
-    }
-
-    sort(&mut found);
-    let kept = found.iter().filter(|finding| finding.class >= Class::Presence && !finding.is_detail).count();
-    found.truncate(NOMINATIONS_MAX.max(kept.min(HOSTS_MAX)));
-    for finding in found.iter_mut().skip(1).filter(|finding| finding.class == Class::Plain) {
-        finding.is_detail = true;
-    }
-    found
+/// The most promising nominations.
+#[derive(Default)]
+pub(super) struct Nominations {
+    /// The best comes first.
+    pub(super) best: Vec<Finding>,
+    /// Whether one that could be significant is left out.
+    pub(super) is_truncated: bool,
 }
 
-/// Puts the most promising nominations first.
-pub(super) fn sort(nominations: &mut [Finding]) {
-    nominations.sort_by(|one, other| {
-        (one.is_detail, other.class)
-            .cmp(&(other.is_detail, one.class))
-            .then(other.estimate.total_cmp(&one.estimate))
-    });
+impl Nominations {
+    pub(super) fn push(&mut self, finding: Finding, limit: usize) {
+        let key = |one: &Finding| (one.role, Reverse(one.class));
+        let is_ahead = |one: &Finding| {
+            key(one).cmp(&key(&finding)).then(finding.estimate.total_cmp(&one.estimate)).is_le()
+        };
+
+        let position: usize = self.best.partition_point(is_ahead);
+        self.best.insert(position, finding);
+        self.truncate(limit);
+    }
+
+    fn truncate(&mut self, limit: usize) {
+        self.is_truncated |= self.best.get(limit).is_some_and(|finding| finding.role != Role::Detail);
+        self.best.truncate(limit);
+    }
+
+    /// Nominates the values and numbers of a service. `known` are its other findings.
+    pub(super) fn add_fields(&mut self, service: &Service, known: &[Judged], burst: u64) {
+        let mut own = Nominations::default();
+        for ((scale, name), hosts) in &service.fields {
+            let field = Field { service, known, scale: *scale, name, hosts };
+            let push = |finding: Finding| own.push(finding, NOMINATIONS_MAX);
+
+            match scale {
+                Scale::Label | Scale::Text => field.values().for_each(push),
+                Scale::Number | Scale::Duration => field.numbers().into_iter().for_each(push),
+            }
+        }
+
+        let urgent: usize = own
+            .best
+            .partition_point(|finding| finding.class >= Class::Presence && finding.role == Role::Main);
+        own.truncate(SERVICE_VALUES_MAX.max(urgent));
+        self.is_truncated |= own.is_truncated;
+
+        for (rank, mut finding) in own.best.into_iter().enumerate() {
+            if rank > 0 && finding.class == Class::Plain {
+                finding.role = finding.role.max(Role::Secondary);
+            }
+
+            finding.background.burst = burst;
+            if rank < DETAILS_MAX || finding.role != Role::Detail {
+                self.push(finding, NOMINATIONS_MAX);
+            }
+        }
+    }
 }
 
 struct Field<'a> {
     service: &'a Service,
-    known: &'a [Finding],
+    known: &'a [Judged],
     scale: Scale,
     name: &'a str,
     hosts: &'a ByHost<Pair>,
@@ -63,7 +97,7 @@ struct Field<'a> {
 
 impl Field<'_> {
     /// The scope and the counts of some hosts. It has all hosts if none or too many are given.
-    fn on(&self, hosts: &[&String]) -> (Scope, Pair) {
+    fn on(&self, hosts: &[&Host]) -> (Scope, Pair) {
         let scope = match hosts.len() {
             1..=HOSTS_MAX => self.service.scope.on_hosts(hosts),
             _ => self.service.scope.on_all_hosts(&self.service.totals, Series::is_present),
@@ -89,19 +123,21 @@ impl Field<'_> {
 
         Some(Finding {
             estimate: shift.score,
-            is_detail: !is_time || is_jitter,
+            role: if is_time && !is_jitter { Role::Main } else { Role::Detail },
             ..Finding::new(scope, subject, Series::default(), class)
         })
     }
 
-    fn values(&self) -> Vec<Finding> {
+    fn values(&self) -> impl Iterator<Item = Finding> {
         let (_, all) = self.on(&[]);
-        let mut changed = BTreeMap::from_iter(self.changed_values(&all).map(|change| (change, Vec::new())));
+        let owned = |(value, is_rise): (&str, bool)| (value.to_owned(), is_rise);
+        let mut changed =
+            BTreeMap::from_iter(self.changed_values(&all).map(|change| (owned(change), Vec::new())));
 
-        for (host, pair) in self.hosts {
-            self.changed_values(pair).for_each(|change| changed.entry(change).or_default().push(host));
+        for (host, pair) in self.hosts.iter() {
+            self.changed_values(pair).for_each(|change| changed.entry(owned(change)).or_default().push(host));
         }
-        changed.into_iter().filter_map(|((value, _), hosts)| self.value(value, &hosts)).collect()
+        changed.into_iter().filter_map(|((value, _), hosts)| self.value(&value, &hosts))
     }
 
     fn is_varied(&self, [selected, baseline]: &Pair) -> bool {
@@ -125,7 +161,6 @@ impl Field<'_> {
             let is_clear = likelihood_ratio((now, before), 1.0) >= SCORE_MIN;
 
             let has_risen = now >= RATIO_MIN * expected
-                && (baseline.lines > 0 || is_varied)
                 && (!is_varied || now - before >= SHARE_MIN * selected.lines as f64)
                 && (is_clear || before == 0.0 && Class::of_value(self.name, value) == Class::Error);
             let has_stopped =
@@ -143,26 +178,40 @@ impl Field<'_> {
         probes.map(|(_, counts)| counts.lines as f64).sum()
     }
 
-    fn value(&self, value: &str, hosts: &[&String]) -> Option<Finding> {
+    fn value(&self, value: &str, hosts: &[&Host]) -> Option<Finding> {
         let (scope, pair) = self.on(hosts);
         let (now, before) = lines(&pair, value);
         let class = if now == 0.0 { Class::Presence } else { Class::of_value(self.name, value) };
 
-        let nearby = || self.known.iter().filter(|finding| !finding.scope.hosts.is_disjoint(&scope.hosts));
-        let rises = nearby()
-            .filter(|finding| finding.class.max(Class::Warning) >= class)
-            .map(|finding| finding.series.totals());
-        let explained: f64 = rises.map(|(now, before)| (now - before).max(0.0)).sum();
-        let is_explained = now > before && explained * RATIO_MIN >= now - before;
+        let nearby = || self.known.iter().filter(|one| !one.finding.scope.hosts.is_disjoint(&scope.hosts));
+        let is_explained_by = |weakest: Verdict| {
+            let causes = nearby()
+                .filter(|one| one.verdict <= weakest && one.finding.class.max(Class::Warning) >= class);
+            let rises =
+                causes.map(|one| one.finding.series.totals()).map(|(now, before)| (now - before).max(0.0));
 
-        let is_silent = |finding: &Finding| finding.subject == Subject::Source && finding.series.is_gone();
-        if is_explained && repeats_message(self.name) || now == 0.0 && nearby().any(is_silent) {
+            now > before && rises.sum::<f64>() * RATIO_MIN >= now - before
+        };
+        let is_explained: bool = is_explained_by(Verdict::Recurring);
+        let is_varied: bool = self.is_varied(&pair);
+
+        // A new message brings its own fields.
+        let is_redundant: bool = repeats_message(self.name) || pair[1].lines == 0 && !is_varied;
+        let is_silent = |one: &Judged| one.finding.subject == Subject::Source && one.finding.series.is_gone();
+        if is_explained && is_redundant || now == 0.0 && nearby().any(is_silent) {
             return None;
         }
 
         // One client that outnumbers the whole baseline is more than turnover, unless it is a scanner.
         let usual = scope.sum(&self.service.totals).totals().1;
         let is_flood = usual > 0.0 && now - before >= usual && self.probe_lines(&scope) * RATIO_MIN < now;
+
+        let role: Role = match is_explained {
+            true if !is_varied && is_explained_by(Verdict::Significant) => Role::Secondary,
+            true => Role::Detail,
+            false if class <= Class::Plain && is_varied && !is_flood => Role::Detail,
+            false => Role::Main,
+        };
 
         let name = self.name.to_owned();
         let value = value.to_owned();
@@ -173,7 +222,7 @@ impl Field<'_> {
         };
         Some(Finding {
             estimate: likelihood_ratio((now, before), 1.0),
-            is_detail: is_explained || class <= Class::Plain && self.is_varied(&pair) && !is_flood,
+            role,
             ..Finding::new(scope, subject, Series::default(), class)
         })
     }

@@ -3,16 +3,21 @@
 use std::collections::BTreeSet;
 
 use grapevine_logql::message::ANY_WORD;
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 
+use super::by_host::{ByHost, Host};
 use super::counts::{Period, Series, Timeline};
-use super::fields;
+use super::fields::{NOMINATIONS_MAX, Nominations};
+use super::ranking::Judged;
 use super::selection::{HOSTS_MAX, Scope, Subject};
-use super::services::{ByHost, Family, Service};
+use super::services::{Family, Service};
+use super::shortlist::Shortlist;
 use super::significance::{RATIO_MIN, SCORE_MIN, is_bursty, likelihood_ratio, pause, score};
 use super::vocabulary::Class;
 
-/// The maximum number of findings of one service.
-const FINDINGS_MAX: usize = 200;
+/// The maximum numbers of findings of one service, and of all. Both exceed the rows that a result can have for them.
+const SERVICE_FINDINGS_MAX: usize = 200;
+const FINDINGS_MAX: usize = 1500;
 
 /// A difference between the periods.
 #[derive(Clone, Debug)]
@@ -26,8 +31,27 @@ pub(super) struct Finding {
     pub(super) background: Background,
     /// For a subject that is not counted yet: the score of its estimate.
     pub(super) estimate: f64,
-    /// Whether it only describes other changes, as the address of a client does.
-    pub(super) is_detail: bool,
+    pub(super) role: Role,
+}
+
+/// How a finding relates to the others of its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    Main,
+    /// A value that has changed along with a message or another value. It can be significant, but is listed after them.
+    Secondary,
+    /// It only describes other changes, as the address of a client does. It is never significant.
+    Detail,
+}
+
+/// The differences of all services.
+pub(super) struct Found {
+    /// The sources and messages, whose counts are exact.
+    pub(super) judged: Vec<Judged>,
+    pub(super) nominations: Vec<Finding>,
+    /// Whether something important may have been left out.
+    pub(super) is_truncated: bool,
+    pub(super) memory: Reservation,
 }
 
 /// What is usual on all hosts of the service.
@@ -48,37 +72,37 @@ pub(super) struct Background {
 impl Finding {
     pub(super) fn new(scope: Scope, subject: Subject, series: Series, class: Class) -> Self {
         let background = Background::default();
-        Finding { scope, subject, series, class, pause: None, background, estimate: 0.0, is_detail: false }
+        Finding { scope, subject, series, class, pause: None, background, estimate: 0.0, role: Role::Main }
     }
 }
 
-/// Returns the findings of a service, and whether an error had to be left out.
-pub(super) fn find(service: &Service, timeline: Timeline) -> (Vec<Finding>, bool) {
-    let families = Vec::from_iter(service.families());
-    let bursts = service.totals.values().filter(|series| is_bursty(series, timeline)).map(Series::peak);
-    let background = Background { burst: bursts.max().unwrap_or(0), ..background(&families, timeline) };
-    let mut search = Search { service, timeline, background, quieter: BTreeSet::new(), found: Vec::new() };
+/// Returns the best differences, and reserves their memory.
+pub(super) fn find(
+    services: Vec<Service>,
+    timeline: Timeline,
+    mut memory: Reservation,
+) -> Result<Found, MemoryExhausted> {
+    let mut shortlist = Shortlist::new(FINDINGS_MAX);
+    let mut nominations = Nominations::default();
+    let mut is_truncated = false;
 
-    search.quieter_sources();
-    for family in families.iter().filter(|family| family.total.is_present()) {
-        if !search.message(family, true) {
-            search.members(family);
-            search.errors(family);
+    for service in services {
+        let (judged, has_more) = Search::run(&service, timeline, &mut nominations);
+        is_truncated |= has_more;
+
+        // Services take turns, so that a varied one does not displace the others.
+        for (rank, one) in judged.into_iter().enumerate() {
+            shortlist.push(rank, one);
         }
+        memory.resize(shortlist.bytes())?;
     }
-    search.louder_sources();
 
-    let mut found = search.found;
-    found.sort_by_key(|finding| std::cmp::Reverse((finding.class, finding.series.selected.lines)));
-    let is_truncated = found.get(FINDINGS_MAX).is_some_and(|finding| finding.class >= Class::Presence);
-    found.truncate(FINDINGS_MAX);
-
-    found.extend(fields::nominate(service, &found));
-    found.iter_mut().for_each(|finding| finding.background.burst = background.burst);
-    (found, is_truncated)
+    let (judged, has_more) = shortlist.finish();
+    is_truncated |= has_more || nominations.is_truncated;
+    Ok(Found { judged, nominations: nominations.best, is_truncated, memory })
 }
 
-fn background(families: &[Family<'_>], timeline: Timeline) -> Background {
+fn background<'a>(families: impl Iterator<Item = Family<'a>>, timeline: Timeline) -> Background {
     let mut novel_periods = BTreeSet::new();
     let mut novel_lines = 0_u64;
 
@@ -99,11 +123,56 @@ struct Search<'a> {
     timeline: Timeline,
     background: Background,
     /// The hosts that have a row for fewer lines, which covers their messages.
-    quieter: BTreeSet<String>,
-    found: Vec<Finding>,
+    quieter: BTreeSet<Host>,
+    /// The hosts that have a row for more lines of a message, which says more than one for all their lines.
+    described: BTreeSet<Host>,
+    found: Shortlist,
+    nominations: &'a mut Nominations,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    /// Returns the best findings of a service, and whether an important one is left out.
+    fn run(
+        service: &'a Service,
+        timeline: Timeline,
+        nominations: &'a mut Nominations,
+    ) -> (Vec<Judged>, bool) {
+        let messages: Vec<Vec<&str>> = service.families();
+        let families = || messages.iter().map(|members| service.family(members));
+        let bursts = service.totals.values().filter(|series| is_bursty(series, timeline)).map(Series::peak);
+        let mut search = Search {
+            service,
+            timeline,
+            background: Background { burst: bursts.max().unwrap_or(0), ..background(families(), timeline) },
+            quieter: BTreeSet::new(),
+            described: BTreeSet::new(),
+            found: Shortlist::new(SERVICE_FINDINGS_MAX),
+            nominations,
+        };
+
+        search.quieter_sources();
+        for family in families().filter(|family| family.total.is_present()) {
+            if !search.message(&family, true) {
+                search.members(&family);
+                search.errors(&family);
+            }
+        }
+        search.louder_sources();
+
+        let (judged, is_truncated) = search.found.finish();
+        search.nominations.add_fields(service, &judged, search.background.burst);
+        (judged, is_truncated)
+    }
+
+    fn add(&mut self, mut finding: Finding) {
+        if finding.series.is_rise() && (finding.class >= Class::Presence || self.has_risen(&finding.series)) {
+            self.described.extend(finding.scope.hosts.iter().cloned());
+        }
+
+        finding.background.burst = self.background.burst;
+        self.found.push(0, Judged::new(finding, self.timeline));
+    }
+
     fn has_risen(&self, series: &Series) -> bool {
         series.is_rise() && score(series, self.timeline) >= SCORE_MIN
     }
@@ -133,14 +202,15 @@ impl Search<'_> {
     fn quieter_sources(&mut self) {
         let selected = self.timeline.selected;
         let periods = self.timeline.known_periods().len();
+        let mut found: Vec<Finding> = Vec::new();
 
         // A host that always logs must not share a row with those that are often silent.
         for is_steady in [true, false] {
             let fits = |series: &Series| (series.earlier_periods().count() >= periods) == is_steady;
-            self.found.extend(self.sources(Class::Presence, |_, series| series.is_gone() && fits(series)));
+            found.extend(self.sources(Class::Presence, |_, series| series.is_gone() && fits(series)));
         }
 
-        for (host, series) in &self.service.totals {
+        for (host, series) in self.service.totals.iter() {
             if let Some(pause) = pause(series, selected) {
                 let finding = Finding::new(
                     self.service.scope.on_hosts(&[host]),
@@ -148,30 +218,28 @@ impl Search<'_> {
                     series.clone(),
                     Class::Presence,
                 );
-                self.found.push(Finding { pause: Some(pause), ..finding });
+                found.push(Finding { pause: Some(pause), ..finding });
             }
         }
 
         let is_running = |series: &Series| !series.is_gone() && pause(series, selected).is_none();
-        self.found
-            .extend(self.sources(Class::Plain, |_, series| is_running(series) && self.has_fallen(series)));
-        self.quieter = self.found.iter().flat_map(|finding| finding.scope.hosts.clone()).collect();
+        found.extend(self.sources(Class::Plain, |_, series| is_running(series) && self.has_fallen(series)));
+
+        for finding in found {
+            self.quieter.extend(finding.scope.hosts.iter().cloned());
+            self.add(finding);
+        }
     }
 
     /// Adds the sources with more lines, unless a message says more about them.
     fn louder_sources(&mut self) {
-        let rises = self.found.iter().filter(|finding| finding.series.is_rise());
-        let rises =
-            rises.filter(|finding| finding.class >= Class::Presence || self.has_risen(&finding.series));
-        let described = BTreeSet::from_iter(rises.flat_map(|finding| finding.scope.hosts.clone()));
-
-        self.found.extend(
-            self.sources(Class::Presence, |host, series| !described.contains(host) && series.is_new()),
-        );
+        let new =
+            self.sources(Class::Presence, |host, series| !self.described.contains(host) && series.is_new());
         let louder = self.sources(Class::Plain, |host, series| {
-            !described.contains(host) && !series.is_new() && self.has_risen(series)
+            !self.described.contains(host) && !series.is_new() && self.has_risen(series)
         });
-        self.found.extend(louder);
+
+        new.into_iter().chain(louder).for_each(|finding| self.add(finding));
     }
 
     /// Adds the changes of a family, and returns whether it has risen anywhere.
@@ -212,13 +280,13 @@ impl Search<'_> {
             let class = match Class::of_message(&template, &series.selected) {
                 Class::Probe => Class::Probe,
                 _ if !series.is_rise() => Class::Plain,
-                class if scope.hosts.iter().all(|host| self.service.totals[host].is_new()) => {
+                class if scope.hosts.iter().all(|host| self.service.totals[&**host].is_new()) => {
                     class.max(Class::Presence)
                 }
                 class => class,
             };
 
-            self.found.push(Finding {
+            self.add(Finding {
                 background,
                 ..Finding::new(scope, Subject::Message(template), series, class)
             });
@@ -233,13 +301,13 @@ impl Search<'_> {
             return;
         }
 
-        let members = Vec::from_iter(family.members.iter().map(|member| Family::new(vec![*member])));
-        let is_steady = members.iter().all(|member| member.total.selected.lines > 0);
+        let members = || family.members.iter().map(|member| Family::new(vec![*member]));
+        let is_steady = members().all(|member| member.total.selected.lines > 0);
         let usual = Class::of_message(&family.template(&self.service.scope), &family.total.baseline);
 
-        for member in members.iter().filter(|member| member.total.is_rise()) {
+        for member in members().filter(|member| member.total.is_rise()) {
             let is_worse = Class::of_message(member.members[0].0, &member.total.selected) > usual;
-            self.message(member, is_steady || is_worse);
+            self.message(&member, is_steady || is_worse);
         }
     }
 
@@ -257,9 +325,10 @@ impl Search<'_> {
         for scope in self.scopes(&family.hosts, has_more) {
             let estimate = likelihood_ratio(errors(&scope.sum(&family.hosts)), 1.0);
             let subject = Subject::Errors(family.template(&scope));
+            let background = Background { burst: self.background.burst, ..Background::default() };
+            let finding = Finding::new(scope, subject, Series::default(), Class::Error);
 
-            self.found
-                .push(Finding { estimate, ..Finding::new(scope, subject, Series::default(), Class::Error) });
+            self.nominations.push(Finding { estimate, background, ..finding }, NOMINATIONS_MAX);
         }
     }
 }

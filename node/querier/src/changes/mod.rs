@@ -7,6 +7,7 @@
 //!
 //! Only this file, `coverage` and `subquery` do I/O.
 
+mod by_host;
 mod counter;
 mod counts;
 mod coverage;
@@ -19,6 +20,7 @@ mod released;
 mod report;
 mod selection;
 mod services;
+mod shortlist;
 mod significance;
 pub(crate) mod subquery;
 mod table;
@@ -37,11 +39,15 @@ use grapevine_logql::reservation::Reservation;
 use grapevine_macros::compile_once;
 use tokio::time::Instant;
 
+use self::by_host::Host;
 use self::counts::{BUCKETS, HISTORY_PERIODS_MAX, Timeline};
 pub use self::counts::{Kind, Period};
-use self::findings::Finding;
+use self::fields::DETAILS_MAX;
+use self::findings::{Finding, Role};
+use self::ranking::Judged;
 pub use self::ranking::Verdict;
-pub use self::released::{Change, ChangeQuery, Comparison};
+pub use self::released::{Change, ChangeQuery, Comparison, history_periods};
+use self::report::Groups;
 pub use self::report::{Assessment, Report, Row};
 use self::significance::RATIO_MIN;
 use self::subquery::{ChangeSubquery, Detail, Pass, TABLE_BYTES_MAX};
@@ -56,13 +62,13 @@ const DAY: i64 = 24 * HOUR;
 
 /// The history is shortened to about this many lines, but not below two periods.
 const HISTORY_LINES: u64 = 3_000_000;
-/// The maximum number of nominations that are counted, and of mere details among them. Each reads its source again.
-const NOMINATIONS_MAX: usize = 12;
-const DETAILS_MAX: usize = 3;
 /// The maximum number of sample lines, their size, and the time for all. Each needs a small query.
-const SAMPLES_MAX: usize = 60;
+const SAMPLES_MAX: usize = 64;
 const SAMPLE_BYTES_MAX: usize = 1000;
 const SAMPLES_TIMEOUT: Duration = Duration::from_secs(10);
+/// The fields that the `name` of a changed message can have, in order of preference.
+const MESSAGE_FIELDS: [&str; 8] =
+    ["msg", "message", "Message", "MESSAGE", "_message", "_mt", "_m", "short_message"];
 
 /// The choices for the history of a baseline, the longest first. That one includes the daily jobs of the day before.
 pub fn lookback_periods(baseline: Period) -> [Period; 2] {
@@ -100,20 +106,16 @@ impl Querier {
 
         let mut timeline = Timeline { selected, baseline, history_periods: 0, empty_periods: 0 };
         let history = run.read_history(&mut timeline, lookback).await?;
-        let find = move || {
-            let services = services::join([now, before, history]);
-            Vec::from_iter(services.iter().map(|service| findings::find(service, timeline)))
-        };
-        let found = self.env.exec.run(Lane::Scan, find).await;
-        run.report.is_truncated |= found.iter().any(|(_, is_truncated)| *is_truncated);
+        let memory = budget::reservation();
+        let find = move || findings::find(services::join([now, before, history]), timeline, memory);
+        let found = self.env.exec.run(Lane::Scan, find).await?;
+        run.report.is_truncated |= found.is_truncated;
+        run.memory = found.memory;
 
-        let (mut findings, nominations): (Vec<_>, Vec<_>) = found
-            .into_iter()
-            .flat_map(|(findings, _)| findings)
-            .partition(|finding| finding.subject.is_counted());
-        findings.extend(run.count_nominations(nominations, timeline).await?);
+        let mut judged = found.judged;
+        judged.extend(run.count_nominations(found.nominations, timeline).await?);
 
-        run.finish(move |log| report::changes(&ranking::rank(findings, timeline), log)).await
+        run.finish(move |log, memory| report::changes(&ranking::rank(judged, timeline), log, memory)).await
     }
 
     /// Counts the messages of a period by service. The baseline is left out if it cannot be read whole.
@@ -141,7 +143,10 @@ impl Querier {
 
         run.report.count = now.total().lines;
         run.report.baseline_count = before.total().lines;
-        run.finish(move |log| report::patterns(&services::join([now, before, Table::default()]), log)).await
+        run.finish(move |log, memory| {
+            report::patterns(&services::join([now, before, Table::default()]), log, memory)
+        })
+        .await
     }
 }
 
@@ -251,7 +256,8 @@ impl<'a> Run<'a> {
         timeline.history_periods = history_periods;
         timeline.empty_periods =
             table.total().buckets.iter().position(|lines| *lines > 0).unwrap_or(history_periods);
-        self.report.history = Some(pass.period);
+        let start: i64 = pass.period.bucket_start(timeline.empty_periods, history_periods);
+        self.report.history = Some(Period { start, ..pass.period }).filter(|history| history.length() > 0);
         Ok(table)
     }
 
@@ -260,14 +266,18 @@ impl<'a> Run<'a> {
         &mut self,
         mut nominations: Vec<Finding>,
         timeline: Timeline,
-    ) -> Result<Vec<Finding>, QueryError> {
-        fields::sort(&mut nominations);
-        let important = nominations.partition_point(|finding| !finding.is_detail);
-        self.report.is_truncated |= important > NOMINATIONS_MAX;
-        nominations.truncate(NOMINATIONS_MAX.min(important + DETAILS_MAX));
+    ) -> Result<Vec<Judged>, QueryError> {
+        let important = nominations.partition_point(|finding| finding.role != Role::Detail);
+        nominations.truncate(important + DETAILS_MAX);
 
         let mut changed = Vec::new();
         for mut finding in nominations {
+            // The result is useful without them, so they must not make it time out.
+            if finding.role == Role::Secondary && self.context().timeout < self.context.timeout / 2 {
+                self.report.is_truncated = true;
+                continue;
+            }
+
             // The filters can make a query too long.
             let Ok(log) = parse_log(&finding.subject.query(&finding.scope, &self.log)) else {
                 self.report.is_truncated = true;
@@ -288,28 +298,29 @@ impl<'a> Run<'a> {
                     .sources
                     .into_keys()
                     .chain(before.sources.into_keys())
-                    .map(|source| source.host)
+                    .map(|source| Host::from(source.host))
                     .collect();
             }
-            if !finding.is_detail && !timeline.known_periods().is_empty() {
+            if finding.role != Role::Detail && !timeline.known_periods().is_empty() {
                 let history = self.read_optional(log, self.history_pass(timeline, Detail::Lines)).await?;
                 finding.series.history = history.unwrap_or_default().total();
             }
-            changed.push(finding);
+            changed.push(Judged::new(finding, timeline));
         }
         Ok(changed)
     }
 
-    /// `rows` returns the groups, and whether it has left out any rows.
     async fn finish(
         mut self,
-        rows: impl FnOnce(&LogExpr) -> (Vec<Vec<Row>>, bool) + Send + 'static,
+        rows: impl FnOnce(&LogExpr, &mut Reservation) -> Groups + Send + 'static,
     ) -> Result<Report, QueryError> {
         let log = self.log.clone();
-        let (mut groups, is_truncated) = self.querier.env.exec.run(Lane::Scan, move || rows(&log)).await;
+        let mut memory = budget::reservation();
+        let (rows, memory) =
+            self.querier.env.exec.run(Lane::Scan, move || (rows(&log, &mut memory), memory)).await;
+        let (mut groups, is_truncated) = rows?;
 
-        self.memory
-            .resize(groups.iter().flatten().map(|row| size_of::<Row>() + 2 * row.query.len()).sum())?;
+        self.memory = memory;
         self.add_samples(&mut groups).await;
         self.name_older_releases()?;
         Ok(Report { groups, is_truncated: is_truncated || self.report.is_truncated, ..self.report })
@@ -328,14 +339,21 @@ impl<'a> Run<'a> {
 
         for (_, row) in rows {
             let start = row.sample_time();
-            let Ok(log) = parse_log(&row.query) else { continue };
-            let Ok(line) = self.last_line(log, Period { start, end: start.saturating_add(1) }).await else {
+            let has_name: bool = row.kind == Kind::Message && row.assessment.is_some();
+            let fields: &str = if has_name { r#" | __fields__="*""# } else { "" };
+            let Ok(log) = parse_log(&format!("{}{fields}", row.query)) else { continue };
+            let Ok(found) = self.last_line(log, Period { start, end: start.saturating_add(1) }).await else {
                 break;
             };
+            let Some(LogLine { line, labels, .. }) = found else { continue };
 
-            row.sample = line.map(|LogLine { line, .. }| {
-                String::from_utf8_lossy(&line[..line.len().min(SAMPLE_BYTES_MAX)]).into_owned()
-            });
+            row.sample =
+                Some(String::from_utf8_lossy(&line[..line.len().min(SAMPLE_BYTES_MAX)]).into_owned());
+            if has_name {
+                let has_field =
+                    |field: &&str| labels.parsed.iter().any(|(name, text)| name == field && !text.is_empty());
+                row.name = MESSAGE_FIELDS.into_iter().find(has_field).unwrap_or_default().to_owned();
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::counts::{BUCKETS, Timeline};
-use super::findings::Finding;
+use super::findings::{Finding, Role};
 use super::selection::Subject;
 use super::significance::{RECORD_RATIO, SCORE_MIN, onset, score, similar_periods};
 use super::vocabulary::Class;
@@ -34,7 +34,7 @@ pub(super) struct Judged {
     pub(super) also_at: Vec<i64>,
     /// The earliest and the latest time at which the change may have begun.
     pub(super) began: (i64, i64),
-    weight: f64,
+    pub(super) weight: f64,
 }
 
 impl Judged {
@@ -94,7 +94,12 @@ impl Judged {
     /// Whether it is always shown: a new error, a restart, a source that starts or stops, or a significant warning.
     pub(super) fn is_notable(&self) -> bool {
         let lowest = if self.verdict == Verdict::Significant { Class::Warning } else { Class::Presence };
-        self.finding.class >= lowest && !self.finding.is_detail
+        self.finding.class >= lowest && self.finding.role == Role::Main
+    }
+
+    /// Whether a result that leaves it out must say so.
+    pub(super) fn is_important(&self) -> bool {
+        self.verdict == Verdict::Significant || self.is_notable()
     }
 }
 
@@ -110,7 +115,7 @@ fn stands_out(finding: &Finding, score: f64) -> bool {
     let is_novel = series.is_new() && background.periods == 0 && background.novelty < NOVELTY_MAX;
 
     match finding.class {
-        _ if finding.is_detail => false,
+        _ if finding.role == Role::Detail || finding.role == Role::Secondary && !is_clear => false,
         Class::Probe if series.selected.lines / RECORD_RATIO < background.burst => false,
         Class::Plain if series.selected.lines < background.burst && !is_novel => false,
         Class::Presence if series.is_new() => is_clear || background.periods < 2,
@@ -153,17 +158,19 @@ fn began(Finding { series, pause, .. }: &Finding, Timeline { selected, .. }: Tim
 }
 
 /// Returns the groups, the most important first. The first finding of each is its headline.
-pub(super) fn rank(findings: Vec<Finding>, timeline: Timeline) -> Vec<Vec<Judged>> {
-    let mut judged = Vec::from_iter(findings.into_iter().map(|finding| Judged::new(finding, timeline)));
+pub(super) fn rank(mut judged: Vec<Judged>, timeline: Timeline) -> Vec<Vec<Judged>> {
     judged.sort_by(|one, other| other.weight.total_cmp(&one.weight));
-    judged.sort_by_key(|one| (one.verdict != Verdict::Significant, !one.is_notable()));
+    judged.sort_by_key(|one| {
+        (one.verdict != Verdict::Significant, !one.is_notable(), one.finding.role == Role::Secondary)
+    });
 
     let (mut groups, ordinary): (Vec<_>, Vec<_>) =
         by_source(judged).into_iter().partition(|group| group[0].verdict == Verdict::Significant);
     let window = INCIDENT_NANOSECONDS.max(timeline.selected.length().unsigned_abs() / BUCKETS as u64 * 2);
 
     for group in &mut groups {
-        let significant = group.partition_point(|one| one.verdict == Verdict::Significant);
+        let significant = group
+            .partition_point(|one| one.verdict == Verdict::Significant && one.finding.role == Role::Main);
         let weight = group[0].weight;
 
         order_incidents(&mut group[..significant], window, |one| one);

@@ -3,7 +3,7 @@
 use grapevine_logql::ast::LogExpr;
 use grapevine_macros::compile_once;
 
-use super::{Kind, Period, Row, Verdict};
+use super::{Kind, Period, Report, Row, Verdict};
 use crate::response::error::QueryError;
 use crate::{Querier, QueryContext};
 
@@ -18,9 +18,10 @@ pub struct ChangeQuery {
     pub lookback: Option<Period>,
 }
 
-/// A part of a [`super::Report`].
+/// A part of a [`Report`].
 #[derive(Clone, Debug, Default)]
 pub struct Comparison {
+    /// The significant ones come first.
     pub changes: Vec<Change>,
     pub count: u64,
     pub baseline_count: u64,
@@ -40,13 +41,21 @@ pub struct Change {
     pub baseline_count: u64,
     pub first: Option<i64>,
     pub query: String,
-    /// The other changes of its source.
+    /// It is empty, because each change has its own row.
     pub related: Vec<Change>,
 }
 
 fn change(Row { kind, name, value, count, baseline_count, first, query, assessment, .. }: Row) -> Change {
     let verdict = assessment.map_or(Verdict::Rare, |assessment| assessment.verdict);
     Change { kind, name, value, verdict, count, baseline_count, first, query, related: Vec::new() }
+}
+
+/// The history of a report in periods of the baseline's length, the latest first.
+pub fn history_periods(report: &Report) -> Vec<Period> {
+    let (Some(baseline), Some(history)) = (report.baseline, report.history) else { return Vec::new() };
+    let length: i64 = baseline.length().max(1);
+
+    (1..=history.length() / length).map(|periods| baseline.earlier_by(periods * length)).collect()
 }
 
 impl Querier {
@@ -59,16 +68,15 @@ impl Querier {
         query: ChangeQuery,
     ) -> Result<Comparison, QueryError> {
         let report = self.compare(context, query.log, query.selected, query.baseline, query.lookback).await?;
-        let headline = |mut group: Vec<Row>| {
-            let related = group.drain(1..).map(change).collect();
-            Change { related, ..change(group.remove(0)) }
-        };
+        let history: Vec<Period> = history_periods(&report);
+        let mut changes = Vec::from_iter(report.groups.into_iter().flatten().map(change));
+        changes.sort_by_key(|change| change.verdict != Verdict::Significant);
 
         Ok(Comparison {
-            changes: report.groups.into_iter().map(headline).collect(),
+            changes,
             count: report.count,
             baseline_count: report.baseline_count,
-            history: Vec::from_iter(report.history),
+            history,
             is_truncated: report.is_truncated,
             warnings: report.warnings,
         })

@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 
 use grapevine_logql::ast::LogExpr;
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 
+use super::SAMPLE_BYTES_MAX;
 use super::counts::{BUCKETS, Kind, LEVELS, Period, Series};
 use super::ranking::{Judged, Verdict};
 use super::selection::{HOSTS_MAX, Scope, Subject};
@@ -15,6 +17,8 @@ use super::vocabulary::Class;
 const GROUPS_MAX: usize = 60;
 const GROUP_ROWS_MAX: usize = 20;
 const PATTERNS_MAX: usize = 500;
+/// The number of important rows by which all groups together may exceed their size.
+const EXTRA_ROWS_MAX: usize = 60;
 /// The maximum number of earlier occurrences that a row names.
 const ALSO_AT_MAX: usize = 3;
 /// The service of a stream without any label that names one.
@@ -27,7 +31,7 @@ pub struct Report {
     pub groups: Vec<Vec<Row>>,
     pub count: u64,
     pub baseline_count: u64,
-    /// The baseline and the time before it, if they were read.
+    /// The baseline and the time before it from its first period with lines, if they were read.
     pub baseline: Option<Period>,
     pub history: Option<Period>,
     /// Whether there were too many fields or rows to consider all.
@@ -40,7 +44,7 @@ pub struct Report {
 #[derive(Clone, Debug)]
 pub struct Row {
     pub kind: Kind,
-    /// The label or the field, if any.
+    /// The label or the field, if any. For a changed message, it is the field that has the message in the sample.
     pub name: String,
     /// The message, the value, or a limit such as `>=2s`.
     pub value: String,
@@ -94,7 +98,9 @@ impl Row {
         let latest = if selected.lines > 0 { selected } else { baseline };
 
         let (kind, name, value) = match subject {
-            Subject::Source if hosts.len() == 1 => (Kind::Label, scope.host_label.as_str(), hosts[0].clone()),
+            Subject::Source if hosts.len() == 1 => {
+                (Kind::Label, scope.host_label.as_str(), hosts[0].to_string())
+            }
             Subject::Source if scope.service.is_empty() => (Kind::Total, "", String::new()),
             Subject::Source => (Kind::Label, SERVICE_LABEL, scope.service.clone()),
             Subject::Message(template) | Subject::Errors(template) => (Kind::Message, "", template.clone()),
@@ -110,7 +116,7 @@ impl Row {
             site: scope.site.clone(),
             service: if scope.service == UNKNOWN_SERVICE { String::new() } else { scope.service.clone() },
             host_count: hosts.len(),
-            hosts: hosts.into_iter().take(HOSTS_MAX).cloned().collect(),
+            hosts: hosts.into_iter().take(HOSTS_MAX).map(ToString::to_string).collect(),
             levels: (0..LEVELS.len())
                 .filter(|bit| latest.levels & (1 << bit) != 0)
                 .map(|bit| LEVELS[bit])
@@ -146,6 +152,15 @@ impl Row {
         }
     }
 
+    /// Reserves its memory, including its message and its sample.
+    fn reserved(self, memory: &mut Reservation) -> Result<Self, MemoryExhausted> {
+        let texts =
+            [&self.query, &self.terms, &self.service, &self.site, &self.value].into_iter().chain(&self.hosts);
+
+        memory.grow(size_of::<Row>() + 2 * SAMPLE_BYTES_MAX + texts.map(String::capacity).sum::<usize>())?;
+        Ok(self)
+    }
+
     pub fn is_significant(&self) -> bool {
         self.assessment.as_ref().is_some_and(|assessment| assessment.verdict == Verdict::Significant)
     }
@@ -172,14 +187,21 @@ fn title(subject: &Subject) -> String {
     }
 }
 
-/// Returns the rows of ranked groups, and whether a notable one is left out.
-pub(super) fn changes(groups: &[Vec<Judged>], log: &LogExpr) -> (Vec<Vec<Row>>, bool) {
-    let mut is_truncated = groups
-        .get(GROUPS_MAX)
-        .is_some_and(|group| group[0].verdict == Verdict::Significant || group[0].is_notable());
+/// The rows of each group, and whether any that matters is left out.
+pub(super) type Groups = Result<(Vec<Vec<Row>>, bool), MemoryExhausted>;
+
+/// Returns the rows of ranked groups.
+pub(super) fn changes(groups: &[Vec<Judged>], log: &LogExpr, memory: &mut Reservation) -> Groups {
+    let mut is_truncated = groups.iter().skip(GROUPS_MAX).flatten().any(Judged::is_important);
+    let mut extra_rows = EXTRA_ROWS_MAX;
     let mut rows = Vec::new();
 
     for group in groups.iter().take(GROUPS_MAX) {
+        let important: usize = group.iter().filter(|one| one.is_important()).count();
+        let size: usize = important.clamp(GROUP_ROWS_MAX, GROUP_ROWS_MAX + extra_rows);
+        extra_rows -= size - GROUP_ROWS_MAX;
+        is_truncated |= important > size;
+
         let mut kept = Vec::from_iter(0..group.len());
         kept[1..].sort_by_key(|at| {
             Reverse((
@@ -188,34 +210,48 @@ pub(super) fn changes(groups: &[Vec<Judged>], log: &LogExpr) -> (Vec<Vec<Row>>, 
                 group[*at].finding.class,
             ))
         });
-        is_truncated |= kept.get(GROUP_ROWS_MAX).is_some_and(|at| group[*at].is_notable());
 
-        kept.truncate(GROUP_ROWS_MAX);
+        kept.truncate(size);
         kept.sort_unstable();
-        rows.push(kept.into_iter().map(|at| Row::of_change(&group[at], log)).collect());
+        rows.push(
+            kept.into_iter()
+                .map(|at| Row::of_change(&group[at], log).reserved(memory))
+                .collect::<Result<_, _>>()?,
+        );
     }
-    (rows, is_truncated)
+    Ok((rows, is_truncated))
 }
 
-/// Returns the messages of each service, the most frequent first, and whether any is left out.
-pub(super) fn patterns(services: &[Service], log: &LogExpr) -> (Vec<Vec<Row>>, bool) {
+/// Returns the messages of each service, the most frequent first.
+pub(super) fn patterns(services: &[Service], log: &LogExpr, memory: &mut Reservation) -> Groups {
     let mut all = Vec::new();
     for (at, service) in services.iter().enumerate() {
-        let mut families =
-            Vec::from_iter(service.families().filter(|family| family.total.selected.lines > 0));
-        families.sort_by_key(|family| Reverse(family.total.selected.lines));
-        all.extend(families.into_iter().enumerate().map(|(rank, family)| (rank, at, family)));
+        let counted = service
+            .families()
+            .into_iter()
+            .map(|members| (service.family(&members).total.selected.lines, members));
+        let mut families = Vec::from_iter(counted.filter(|(lines, _)| *lines > 0));
+
+        families.sort_by_key(|(lines, _)| Reverse(*lines));
+        all.extend(
+            families.into_iter().enumerate().map(|(rank, (lines, members))| (rank, lines, at, members)),
+        );
     }
 
     // Services take turns, so that a varied one does not displace the others.
-    all.sort_by_key(|(rank, _, family)| (*rank, Reverse(family.total.selected.lines)));
+    all.sort_by_key(|(rank, lines, ..)| (*rank, Reverse(*lines)));
     let mut groups = vec![Vec::new(); services.len()];
-    for (_, at, family) in all.iter().take(PATTERNS_MAX) {
+    for (_, _, at, members) in all.iter().take(PATTERNS_MAX) {
+        let family = services[*at].family(members);
         let scope = services[*at].scope.on_all_hosts(&family.hosts, |series| series.selected.lines > 0);
-        groups[*at].push(Row::new(&Subject::Message(family.template(&scope)), &scope, &family.total, log));
+
+        groups[*at].push(
+            Row::new(&Subject::Message(family.template(&scope)), &scope, &family.total, log)
+                .reserved(memory)?,
+        );
     }
 
     groups.retain(|group| !group.is_empty());
     groups.sort_by_key(|group| Reverse(group[0].count));
-    (groups, all.len() > PATTERNS_MAX)
+    Ok((groups, all.len() > PATTERNS_MAX))
 }

@@ -8,8 +8,8 @@ use grapevine_logql::print::to_query;
 use grapevine_logql::quote::quote;
 use grapevine_logql::search::{self, SEARCH_LABEL};
 
+use super::by_host::{ByHost, Host};
 use super::counts::Series;
-use super::services::ByHost;
 use super::table::SERVICE_LABEL;
 use crate::sites::labels::SITE_LABEL;
 
@@ -25,13 +25,13 @@ pub(super) struct Scope {
     /// They select the service on all hosts.
     pub(super) matchers: Vec<Matcher>,
     /// The hosts that have the lines.
-    pub(super) hosts: BTreeSet<String>,
+    pub(super) hosts: BTreeSet<Host>,
     /// Whether other hosts are excluded.
     pub(super) names_hosts: bool,
 }
 
 impl Scope {
-    pub(super) fn on_hosts(&self, hosts: &[&String]) -> Scope {
+    pub(super) fn on_hosts(&self, hosts: &[&Host]) -> Scope {
         assert!((1..=HOSTS_MAX).contains(&hosts.len()));
 
         let hosts = hosts.iter().copied().cloned().collect();
@@ -89,11 +89,6 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    /// Whether the tables have its exact counts.
-    pub(super) fn is_counted(&self) -> bool {
-        matches!(self, Subject::Source | Subject::Message(_))
-    }
-
     fn term(&self) -> Option<String> {
         match self {
             Subject::Source => None,

@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_logql::ast::{MatchOp, Matcher};
 
+use super::by_host::{ByHost, Host};
 use super::counts::{Counts, Series};
 use super::families;
 use super::selection::{Scope, equal};
 use super::table::{FieldCounts, HOST_LABELS, SERVICE_LABEL, Scale, ServiceId, Source, Table};
 use crate::sites::labels::SITE_LABEL;
-
-pub(super) type ByHost<T = Series> = BTreeMap<String, T>;
 
 /// The counts of one service.
 #[derive(Default)]
@@ -32,9 +31,9 @@ pub(super) struct Family<'a> {
 
 impl<'a> Family<'a> {
     pub(super) fn new(members: Vec<(&'a str, &'a ByHost)>) -> Self {
-        let mut hosts = ByHost::<Series>::new();
-        for (host, series) in members.iter().flat_map(|member| member.1) {
-            hosts.entry(host.clone()).or_default().add(series);
+        let mut hosts = ByHost::<Series>::default();
+        for (host, series) in members.iter().flat_map(|member| member.1.iter()) {
+            hosts.entry(host).add(series);
         }
 
         Family { members, total: Series::sum(hosts.values()), hosts }
@@ -49,9 +48,14 @@ impl<'a> Family<'a> {
 }
 
 impl Service {
-    pub(super) fn families(&self) -> impl Iterator<Item = Family<'_>> {
-        let groups = families::group(self.messages.keys().map(String::as_str)).into_iter();
-        groups.map(|texts| Family::new(texts.into_iter().map(|text| (text, &self.messages[text])).collect()))
+    /// The messages of each family.
+    pub(super) fn families(&self) -> Vec<Vec<&str>> {
+        families::group(self.messages.keys().map(String::as_str))
+    }
+
+    /// Adds up the counts of some messages. The result is as large as they are, so callers keep few at a time.
+    pub(super) fn family<'a>(&'a self, messages: &[&'a str]) -> Family<'a> {
+        Family::new(messages.iter().map(|text| (*text, &self.messages[*text])).collect())
     }
 }
 
@@ -62,8 +66,9 @@ pub(super) fn join(tables: [Table; 3]) -> Vec<Service> {
     for (period, table) in tables.into_iter().enumerate() {
         for (Source { service, host }, source) in table.sources {
             let service = services.entry(service).or_default();
+            let host = Host::from(host);
             let set = |hosts: &mut ByHost, counts: Counts| {
-                let Series { selected, baseline, history } = hosts.entry(host.clone()).or_default();
+                let Series { selected, baseline, history } = hosts.entry(&host);
                 *[selected, baseline, history][period] = counts;
             };
 
@@ -72,7 +77,7 @@ pub(super) fn join(tables: [Table; 3]) -> Vec<Service> {
                 set(service.messages.entry(text).or_default(), counts);
             }
             for (name, field) in source.fields.into_iter().filter(|_| period < 2) {
-                service.fields.entry(name).or_default().entry(host.clone()).or_default()[period] = field;
+                service.fields.entry(name).or_default().entry(&host)[period] = field;
             }
         }
     }

@@ -1,10 +1,14 @@
 //! Tests that counts stay exact in limited memory. `tests/query/incidents.rs` tests which rows a comparison has.
 
+use std::collections::BTreeSet;
+
 use grapevine_logql::message::Template;
+use grapevine_logql::reservation::Reservation;
 use grapevine_storage::testdata::Random;
 use proptest::prelude::{prop, proptest};
 
 use super::counts::{BUCKETS, Counts, Period, Timeline};
+use super::findings::Found;
 use super::selection::Subject;
 use super::table::{Scale, Source, Table};
 use super::{families, findings, services};
@@ -38,14 +42,43 @@ fn three_new_lines_are_found_among_a_million_with_too_many_different_words() {
     });
 
     let services = services::join([selected, baseline, Table::default()]);
-    assert!(services[0].families().any(|family| family.total.totals() == (21_000.0, 21_000.0)));
+    let totals = |members: &Vec<&str>| services[0].family(members).total.totals();
+    assert!(services[0].families().iter().any(|members| totals(members) == (21_000.0, 21_000.0)));
 
+    let found = find(services);
+    let rows = found.judged.into_iter().map(|one| (one.finding.subject, one.finding.series.totals()));
+    assert_eq!(Vec::from_iter(rows), [(Subject::Message("fan <_> failed".to_owned()), (3.0, 0.0))]);
+    assert!(!found.is_truncated);
+}
+
+fn find(services: Vec<services::Service>) -> Found {
     let selected = Period { start: 100, end: 200 };
     let timeline =
         Timeline { selected, baseline: selected.earlier_by(100), history_periods: 0, empty_periods: 0 };
-    let found =
-        findings::find(&services[0], timeline).0.into_iter().map(|one| (one.subject, one.series.totals()));
-    assert_eq!(Vec::from_iter(found), [(Subject::Message("fan <_> failed".to_owned()), (3.0, 0.0))]);
+
+    findings::find(services, timeline, Reservation::default()).unwrap()
+}
+
+#[test]
+fn a_flood_of_new_messages_leaves_few_findings_with_some_of_each_service_and_says_so() {
+    let mut random = Random(3);
+    let counts = Counts { lines: 50, buckets: vec![50], ..Counts::default() };
+    let mut table = Table::new(16 * TABLE_BYTES, BUCKETS);
+
+    for service in 0..40 {
+        let mut writer = table.source(&Source::of(&[("service_name", &format!("app-{service}"))]));
+        for _ in 0..450 {
+            writer.counts.total.add(&counts);
+            writer.message(&word(&mut random), false, |sum| sum.add(&counts));
+        }
+    }
+
+    let found = find(services::join([table, Table::default(), Table::default()]));
+    let services = BTreeSet::from_iter(found.judged.iter().map(|one| &one.finding.scope.service));
+
+    assert!(found.is_truncated);
+    assert_eq!((found.judged.len(), services.len()), (1500, 40));
+    assert!((1 << 20..16 << 20).contains(&found.memory.bytes()));
 }
 
 #[test]

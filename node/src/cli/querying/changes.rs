@@ -1,5 +1,8 @@
 //! `grapevine changes`: shows how a time range differs from an earlier one.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use grapevine_base::runtime::env::{SystemClock, WallClock};
@@ -77,7 +80,7 @@ struct Period {
     end: String,
 }
 
-/// Release 0.4.0 sends no fields after `related`.
+/// Release 0.4.0 sends no fields after `related`, and 0.5.0 sends no `group`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Change {
@@ -101,6 +104,7 @@ struct Change {
     also_at: Vec<String>,
     pause: Option<Period>,
     sample: Option<String>,
+    group: Option<usize>,
 }
 
 pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
@@ -119,16 +123,17 @@ pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
 
     let response: Response = Client::new(&args.client)?.get("/changes", &parameters).await?;
     let comparison = Comparison::deserialize(&response.data).context("read the node's comparison")?;
+    let is_truncated = comparison.truncated;
 
     let destination = Destination::stdout();
     let zone = args.time.timezone.unwrap_or_else(stdout_zone);
     print(match args.output {
-        Format::Table => comparison.summary(&zone) + &comparison.table(&zone, args.all),
+        Format::Table => comparison.summary(&zone) + &comparison.grouped().table(&zone, args.all),
         Format::Json => format!("{}\n", destination.json(&response.data.to_string())),
         Format::Csv => comparison.csv(destination, args.all),
     })?;
 
-    if comparison.truncated {
+    if is_truncated {
         eprint_row(
             "note: there are too many messages or changes to consider all; narrow the search to see more",
         );
@@ -137,6 +142,21 @@ pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
 }
 
 impl Comparison {
+    /// Leaves the first row of each group in the lists, and moves the others to its `related`.
+    fn grouped(mut self) -> Self {
+        let mut groups: BTreeMap<usize, Change> = BTreeMap::new();
+
+        for (position, row) in self.changes.drain(..).chain(self.ordinary.drain(..)).enumerate() {
+            match groups.entry(row.group.unwrap_or(position)) {
+                Entry::Occupied(first) => first.into_mut().related.push(row),
+                Entry::Vacant(place) => _ = place.insert(row),
+            }
+        }
+
+        (self.changes, self.ordinary) = groups.into_values().partition(Change::is_significant);
+        self
+    }
+
     fn show_count(&self, count: u64) -> String {
         format!("{count}{}", if self.exact { "" } else { "+" })
     }
@@ -257,9 +277,9 @@ impl Comparison {
         let accuracy = if self.exact { "exact" } else { "at least" };
 
         let mut text = csv::header(names, destination);
-        let ordinary = self.ordinary.iter().filter(|group| shows_all || group.notable);
-        for (rank, row) in (1..).zip(self.changes.iter().chain(ordinary)) {
-            for change in row.rows() {
+        let is_listed = |change: &&Change| shows_all || change.is_significant() || change.notable;
+        for (rank, row) in (1..).zip(self.changes.iter().chain(&self.ordinary).filter(is_listed)) {
+            for change in row.rows().filter(is_listed) {
                 let Change { direction, verdict, kind, name, value, query, .. } = change;
                 let source = change.source();
                 let sample = change.sample.as_deref().unwrap_or_default();
@@ -281,6 +301,10 @@ impl Comparison {
 }
 
 impl Change {
+    fn is_significant(&self) -> bool {
+        self.verdict == "significant"
+    }
+
     fn rows(&self) -> impl Iterator<Item = &Change> {
         [self].into_iter().chain(&self.related)
     }
@@ -320,6 +344,55 @@ fn sample_cells(sample: &str) -> [String; 6] {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
+    use super::{Change, Comparison, Destination};
+
+    fn comparison(changes: &Value, ordinary: &Value) -> Comparison {
+        let period = json!({"start": "0", "end": "1"});
+        let data = json!({
+            "selected": period, "baseline": period, "count": 1, "baselineCount": 1, "exact": true, "truncated": false,
+            "changes": changes, "ordinary": ordinary,
+        });
+
+        serde_json::from_value(data).unwrap()
+    }
+
+    #[test]
+    fn the_rows_of_this_release_and_of_the_last_give_the_same_groups_and_csv_rows() {
+        let row = |value: &str, verdict: &str, group: Option<usize>| {
+            let is_notable: bool = value == "d";
+            json!({"value": value, "verdict": verdict, "group": group, "notable": is_notable})
+        };
+        let flat = comparison(
+            &json!([row("a", "significant", Some(0)), row("b", "significant", Some(0))]),
+            &json!([row("c", "rare", Some(0)), row("d", "rare", Some(1))]),
+        );
+
+        let related: Value = json!([row("b", "significant", None), row("c", "rare", None)]);
+        let nested = comparison(
+            &json!([{"value": "a", "verdict": "significant", "related": related}]),
+            &json!([row("d", "rare", None)]),
+        );
+
+        for comparison in [flat, nested] {
+            for (shows_all, expected) in [(false, "abd"), (true, "abcd")] {
+                let csv: String = comparison.csv(Destination::Other, shows_all).replace('"', "");
+                assert_eq!(
+                    String::from_iter(csv.lines().skip(1).filter_map(|row| row.split(',').nth(5))),
+                    expected
+                );
+            }
+
+            let Comparison { changes, ordinary, .. } = comparison.grouped();
+            let values = |group: &Change| String::from_iter(group.rows().map(|row| row.value.as_str()));
+            assert_eq!(
+                [changes, ordinary].map(|groups| Vec::from_iter(groups.iter().map(values))),
+                [["abc"], ["d"]]
+            );
+        }
+    }
+
     #[test]
     fn a_sample_has_no_color_codes() {
         assert_eq!(super::sample_cells("\x1b[01;31mERROR \x1b[mdisk full")[5], "> ERROR disk full");

@@ -7,7 +7,9 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_logql::line_summary::has_built_in_format;
 use grapevine_querier::Querier;
-use grapevine_querier::changes::{Assessment, Kind, Period, Report, Row, Verdict, lookback_periods};
+use grapevine_querier::changes::{
+    Assessment, Kind, Period, Report, Row, Verdict, history_periods, lookback_periods,
+};
 use serde_json::{Value, json};
 
 use super::guard::{self, strictest};
@@ -42,15 +44,21 @@ pub(crate) async fn changes(
 
     let report =
         service.querier.compare(&asker(&service, &tenants), log, selected, baseline, lookback).await?;
-    let groups = |is_significant: bool| -> Value {
-        let wanted = report.groups.iter().filter(|group| group[0].is_significant() == is_significant);
-        wanted.map(|group| change(&group[0], &group[1..], report.warnings.is_empty())).collect()
+    let rows = |is_significant: bool| -> Value {
+        let all = report
+            .groups
+            .iter()
+            .enumerate()
+            .flat_map(|(group, rows)| rows.iter().map(move |row| (group, row)));
+        let wanted = all.filter(|(_, row)| row.is_significant() == is_significant);
+
+        wanted.map(|(group, row)| change(row, group, report.warnings.is_empty())).collect()
     };
 
     let mut body = body(&report, selected)?;
-    body["data"]["history"] = report.history.into_iter().map(period).collect();
-    body["data"]["changes"] = groups(true);
-    body["data"]["ordinary"] = groups(false);
+    body["data"]["history"] = history_periods(&report).into_iter().map(period).collect();
+    body["data"]["changes"] = rows(true);
+    body["data"]["ordinary"] = rows(false);
     Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &report.warnings)).await)
 }
 
@@ -169,7 +177,10 @@ fn period(period: Period) -> Value {
 /// The response without its rows, for which it reserves memory.
 fn body(report: &Report, selected: Period) -> Result<Value, ApiError> {
     for row in report.groups.iter().flatten() {
-        let texts = [&row.query, &row.terms, &row.value].into_iter().chain(&row.sample).chain(&row.hosts);
+        let texts = [&row.query, &row.terms, &row.value, &row.service, &row.site]
+            .into_iter()
+            .chain(&row.sample)
+            .chain(&row.hosts);
         hold_tree(100, texts.map(|text| json_bytes_of(text.as_bytes())).sum())?;
     }
 
@@ -220,7 +231,7 @@ fn pattern(own: &Row) -> Value {
     value
 }
 
-fn change(own: &Row, related: &[Row], is_exact: bool) -> Value {
+fn change(own: &Row, group: usize, is_exact: bool) -> Value {
     let Assessment { title, verdict, is_notable, is_error, since, also_at, pause } =
         own.assessment.as_ref().expect("a comparison assesses its rows");
 
@@ -247,6 +258,8 @@ fn change(own: &Row, related: &[Row], is_exact: bool) -> Value {
     value["since"] = json!(since.to_string());
     value["alsoAt"] = also_at.iter().map(i64::to_string).collect();
     value["pause"] = json!(pause.map(period));
-    value["related"] = related.iter().map(|other| change(other, &[], is_exact)).collect();
+    value["group"] = json!(group);
+    // Each change has its own row, but programs for earlier releases read this list too.
+    value["related"] = json!([]);
     value
 }
