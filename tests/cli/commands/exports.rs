@@ -97,7 +97,7 @@ fn a_column_has_all_values_of_a_nested_field() {
         ("items", r#"[{"sku":"a"},{"sku":"b"}]"#),
         ("items.sku", r#"["a","b"]"#),
         ("cart", r#"{"total":1.10}"#),
-        ("cart_total", "'1.10"),
+        ("cart_total", "1.10"),
         ("IDs", "[1,123456789012345678901]"),
         ("User-Agent", "curl"),
         ("@v", "two"),

@@ -12,8 +12,6 @@ use super::terminal::Destination;
 
 /// Without it, Excel does not read the file as UTF-8.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
-/// The number of digits that a spreadsheet keeps.
-const DIGITS_MAX: usize = 15;
 const FORMULA_SIGN: &str = r"[=+\-@＝＋－＠]";
 
 /// A spreadsheet skips some control characters, such as NUL, and would then find a formula behind them.
@@ -23,9 +21,9 @@ static FORMULA: LazyLock<Regex> =
 /// A spreadsheet that expects another separator ignores the quotes, and starts a cell at that separator or a line break.
 static INNER_FORMULA: LazyLock<Regex> = LazyLock::new(|| inner_formula(";"));
 static INNER_FORMULA_WITH_COMMA: LazyLock<Regex> = LazyLock::new(|| inner_formula(";,"));
-/// The whole part, the fraction and the exponent of a number.
-static NUMBER: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"^ *([0-9]*)(?:[.,]([0-9]*))?([eE][+-]?[0-9]+)? *$"));
+/// The IDs that a spreadsheet alters: it drops leading zeros, keeps 15 digits, and reads a hexadecimal ID such as `12e45` as a
+/// power of ten. Decimals are amounts, and must stay numbers.
+static ALTERED_ID: LazyLock<Regex> = LazyLock::new(|| pattern(r"^(0[0-9]+|[0-9]{16,}|[0-9]+[eE][0-9]+)$"));
 
 /// The value of `--separator`. Like the [`Destination`], it is a property of the process's standard output.
 static SEPARATOR: OnceLock<Separator> = OnceLock::new();
@@ -65,25 +63,12 @@ impl Separator {
     }
 }
 
-/// Whether a spreadsheet reads the text as a number with other digits. A hexadecimal ID such as `12e45` is a power of ten.
-fn loses_digits(text: &str) -> bool {
-    let Some(number) = NUMBER.captures(text) else { return false };
-    let [whole, fraction, exponent] =
-        [1, 2, 3].map(|group| number.get(group).map_or("", |part| part.as_str()));
-    let digits = whole.len() + fraction.len();
-
-    digits > DIGITS_MAX
-        || (digits > 0 && !exponent.is_empty())
-        || (whole.len() > 1 && whole.starts_with('0'))
-        || fraction.ends_with('0')
-}
-
-/// Escapes control characters, and puts an apostrophe before everything that a spreadsheet would evaluate or round.
+/// Escapes control characters, and puts an apostrophe before formulas and IDs that a spreadsheet would alter.
 fn protect(text: &str, separator: Separator) -> String {
     let escape = |found: &Captures<'_>| format!("\\x{:02x}", found[0].chars().next().map_or(0, u32::from));
     let text = CONTROL.replace_all(text, escape);
 
-    let apostrophe = if FORMULA.is_match(&text) || loses_digits(&text) { "'" } else { "" };
+    let apostrophe = if FORMULA.is_match(&text) || ALTERED_ID.is_match(&text) { "'" } else { "" };
     let inner = if separator == Separator::Comma { &INNER_FORMULA } else { &INNER_FORMULA_WITH_COMMA };
     format!("{apostrophe}{}", inner.replace_all(&text, "${1}'${2}"))
 }
@@ -152,11 +137,10 @@ mod tests {
     }
 
     #[test]
-    fn only_decimals_that_would_lose_digits_stay_text() {
-        for text in ["1.10", "1,10", "1735725600.123456", "01.5", "1.5e-3", " 007"] {
-            assert_eq!(protect(text, Separator::Comma), format!("'{text}"));
-        }
-        for text in ["", "0.25", "100", "10.0.0.10", "e5"] {
+    fn decimals_stay_numbers() {
+        for text in
+            ["", "7.90", "7,90", "0.0", "1735725600.123456", "1.5e-3", "0.25", "100", "10.0.0.10", "e5"]
+        {
             assert_eq!(protect(text, Separator::Comma), text);
         }
     }
