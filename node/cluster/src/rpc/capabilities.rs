@@ -54,7 +54,7 @@ pub fn schedules_by_client(peer: &Peer) -> bool {
 
 /// Whether a node's `doctor` tells information from problems, as it does since release 0.5.0.
 pub(crate) fn shows_information(peer: &Peer) -> bool {
-    !lacks_current_formats(&peer.profile.build)
+    !is_before_release_0_5(&peer.profile.build)
 }
 
 /// Whether a node or a site with this version is known to have no log formats.
@@ -62,16 +62,21 @@ pub fn lacks_log_formats(version: &str) -> bool {
     ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release))
 }
 
-/// Whether a node or a site with this version is known to lack the built-in formats and the syntax of release 0.5.0.
-pub fn lacks_current_formats(version: &str) -> bool {
+/// Whether a node or a site with this version is known to be older than release 0.5.0.
+pub fn is_before_release_0_5(version: &str) -> bool {
     lacks_log_formats(version) || version.starts_with("0.4.")
 }
 
-/// Returns a member of the cluster that [lacks the current formats](lacks_current_formats), even if it is down.
-pub fn node_without_current_formats(view: &View) -> Option<NodeId> {
+/// Whether a node or a site with this version is known to give some lines other fields than this release does.
+pub fn lacks_current_formats(version: &str) -> bool {
+    is_before_release_0_5(version) || version.starts_with("0.5.")
+}
+
+/// Returns a member of the cluster that is older than release 0.5.0, even if it is down.
+pub fn node_before_release_0_5(view: &View) -> Option<NodeId> {
     let mut members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
 
-    members.find(|peer| lacks_current_formats(&peer.profile.build)).map(|peer| peer.id.clone())
+    members.find(|peer| is_before_release_0_5(&peer.profile.build)).map(|peer| peer.id.clone())
 }
 
 /// Whether a call failed because the node does not have the method.

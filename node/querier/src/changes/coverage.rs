@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_cluster::rpc::capabilities::lacks_current_formats;
+use grapevine_cluster::rpc::capabilities::is_before_release_0_5;
 use grapevine_gossip::membership::State;
 use grapevine_logql::ast::{LogExpr, Matcher};
 use grapevine_storage::index::{Day, TimeRange};
@@ -21,13 +21,13 @@ impl Run<'_> {
         }
 
         let sites = self.querier.targets(&self.context.tenants, std::slice::from_ref(&self.log.selector))?;
-        let sites = sites.iter().filter(|target| lacks_current_formats(&target.links.version(&target.site)));
+        let sites = sites.iter().filter(|target| is_before_release_0_5(&target.links.version(&target.site)));
         let mut places = Vec::from_iter(sites.map(|target| format!("site `{}`", target.site)));
 
         if let Some(cluster) = self.querier.neighbours.get() {
             let view = cluster.view();
             let members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
-            let older = members.filter(|peer| lacks_current_formats(&peer.profile.build));
+            let older = members.filter(|peer| is_before_release_0_5(&peer.profile.build));
             places.extend(older.map(|peer| format!("node `{}`", peer.id)));
         }
 

@@ -5,11 +5,11 @@
 
 use std::net::IpAddr;
 
-use grapevine_cluster::rpc::capabilities::{lacks_current_formats, lacks_log_formats};
+use grapevine_cluster::rpc::capabilities::{is_before_release_0_5, lacks_current_formats, lacks_log_formats};
 use grapevine_gossip::membership::View;
 use grapevine_gossip::ring::NodeId;
 use grapevine_logql::ast::{LabelFilter, LogExpr, MatchOp, Matcher, Stage};
-use grapevine_logql::formats::{Formats, are_used_by, is_stage};
+use grapevine_logql::formats::{Formats, are_used_by, built_in, is_stage};
 use grapevine_logql::level::LEVEL_LABEL;
 use grapevine_logql::search;
 
@@ -33,14 +33,21 @@ pub(crate) enum OlderRelease {
     WithoutFormats,
     /// Release 0.4.0, which recognizes fewer lines and rejects newer syntax.
     WithFewerFormats,
+    /// Release 0.5.0, which accepts all definitions, but gives some lines other fields.
+    WithSameSyntax,
 }
 
 impl OlderRelease {
+    pub(crate) const ALL: [Self; 3] = [Self::WithoutFormats, Self::WithFewerFormats, Self::WithSameSyntax];
+
     fn of_version(version: &str) -> Option<Self> {
         if lacks_log_formats(version) {
             return Some(Self::WithoutFormats);
         }
-        lacks_current_formats(version).then_some(Self::WithFewerFormats)
+        if is_before_release_0_5(version) {
+            return Some(Self::WithFewerFormats);
+        }
+        lacks_current_formats(version).then_some(Self::WithSameSyntax)
     }
 
     pub(crate) fn of_node(view: &View, node: &NodeId) -> Option<Self> {
@@ -50,8 +57,10 @@ impl OlderRelease {
     /// The query for this release, if it differs.
     pub(crate) fn query(self, log: &LogExpr) -> Option<LogExpr> {
         let stage = log.stages.iter().find(|stage| is_stage(stage))?;
-        if self == Self::WithoutFormats {
-            return Some(without_formats(log));
+        match self {
+            Self::WithoutFormats => return Some(without_formats(log)),
+            Self::WithFewerFormats => {}
+            Self::WithSameSyntax => return None,
         }
 
         let formats = Formats::of_stage(stage)?.ok()?;
@@ -65,26 +74,38 @@ impl OlderRelease {
     pub(crate) fn subquery<Q: Subquery>(self, subquery: &Q) -> Result<Option<Q>, QueryError> {
         subquery.log().and_then(|log| self.query(&log)).map(|log| subquery.with_log(log)).transpose()
     }
+
+    /// Whether this release may select other lines for a query, or give them other fields.
+    pub(crate) fn affects(self, log: &LogExpr) -> bool {
+        let affects_search = |text: &str| match self {
+            Self::WithSameSyntax => has_field_of_format(text, &Formats::of_stages(&log.stages)),
+            _ => !search::field_names(text).is_empty() || has_address(text),
+        };
+        let is_affected = |stage: &Stage| match (stage, search::text_of(stage)) {
+            (_, Some(text)) => has_special_term(text) || affects_search(text),
+            _ if search::is_fields_stage(stage) => true,
+            (Stage::LabelFilter(filter), _) => !is_stage(stage) && filter.to_string().contains(LEVEL_LABEL),
+            _ => false,
+        };
+
+        are_used_by(&log.stages) && log.stages.iter().any(is_affected)
+    }
 }
 
-/// Whether an older release may select other lines for a query, or give them other fields.
-pub(crate) fn needs_formats(log: &LogExpr) -> bool {
-    let is_affected = |stage: &Stage| match (stage, search::text_of(stage)) {
-        (_, Some(text)) => has_named_term(text) || has_address(text),
-        _ if search::is_fields_stage(stage) => true,
-        (Stage::LabelFilter(filter), _) => !is_stage(stage) && filter.to_string().contains(LEVEL_LABEL),
-        _ => false,
-    };
+/// Whether a search names a field that a format can set.
+fn has_field_of_format(text: &str, formats: &Formats) -> bool {
+    let names = search::field_names(text);
+    let fields = built_in().iter().chain(formats.custom()).flat_map(|format| format.fields());
 
-    are_used_by(&log.stages) && log.stages.iter().any(is_affected)
+    fields.chain(["log_format"]).any(|field| names.iter().any(|name| name.eq_ignore_ascii_case(field)))
 }
 
-fn has_named_term(text: &str) -> bool {
+fn has_special_term(text: &str) -> bool {
     let lower = text.to_ascii_lowercase();
     let is_term =
         |name: &str| lower.split(name).skip(1).any(|rest| rest.starts_with([':', '=', '<', '>', '!']));
 
-    SPECIAL_NAMES.into_iter().any(is_term) || !search::field_names(text).is_empty()
+    SPECIAL_NAMES.into_iter().any(is_term)
 }
 
 /// Older releases search for an address or a network as text, so they select other lines.
@@ -101,17 +122,20 @@ pub(crate) fn node_warning(node: &NodeId) -> Warning {
 /// The query for a site, if it differs, and the warning that the site's response calls for.
 pub(crate) fn for_site(target: &Target, log: &LogExpr) -> (Option<LogExpr>, Option<SiteWarning>) {
     let has_stage = log.stages.iter().any(is_stage);
-    let is_needed = needs_formats(log);
+    let is_needed = OlderRelease::WithoutFormats.affects(log);
+    if !has_stage && !is_needed {
+        return (None, None);
+    }
 
-    if (has_stage || is_needed)
-        && let Some(release) = OlderRelease::of_version(&target.links.version(&target.site))
-    {
-        let warning = is_needed.then(|| SiteWarning::partial(&target.site, DETAIL));
+    let release = OlderRelease::of_version(&target.links.version(&target.site));
+    let is_affected = release.is_some_and(|release| release.affects(log));
+    let warning = is_affected.then(|| SiteWarning::partial(&target.site, DETAIL));
+    if let Some(release) = release.filter(|release| *release != OlderRelease::WithSameSyntax) {
         return (release.query(log), warning);
     }
 
     // The hub knows the version of only one node of the site. One without formats must fail instead of omitting lines.
-    ((is_needed && !has_stage).then(|| with_formats(log, &[])), None)
+    ((!has_stage).then(|| with_formats(log, &[])), warning)
 }
 
 /// Replaces the custom formats of a query.
@@ -129,7 +153,7 @@ mod tests {
     use grapevine_logql::formats::Formats;
     use grapevine_logql::parse::parse_log;
 
-    use super::{OlderRelease, needs_formats};
+    use super::OlderRelease;
 
     #[test]
     fn an_older_release_gets_only_the_formats_that_it_supports() {
@@ -146,6 +170,7 @@ mod tests {
         assert_eq!(sent("0.3.0", &[grok, plain]), Some(query(&[])));
         assert_eq!(sent("0.4.0", &[grok, plain]), Some(query(&[plain])));
         assert_eq!(sent("0.4.0", &[plain]), None);
+        assert_eq!(sent("0.5.0", &[grok, plain]), None);
         assert_eq!(sent(env!("CARGO_PKG_VERSION"), &[grok, plain]), None);
     }
 
@@ -162,7 +187,28 @@ mod tests {
         ] {
             let log = parse_log(&format!(r#"{{a="b"}} | {stages}"#)).unwrap();
 
-            assert_eq!(needs_formats(&log), expected, "{stages}");
+            assert_eq!(OlderRelease::WithoutFormats.affects(&log), expected, "{stages}");
         }
+    }
+
+    #[test]
+    fn release_0_5_affects_only_the_fields_of_formats() {
+        let release = OlderRelease::of_version("0.5.0").unwrap();
+        let formats = Formats::with_custom(&["name = 'a'\n[[messages]]\npattern = '%{int:Till}'"]).unwrap();
+
+        for (stages, expected) in [
+            (r#"__search__="water order_id=7 10.0.0.0/8""#, false),
+            (r#"__search__="USER=root""#, true),
+            (r#"__search__="till=7""#, true),
+            (r#"__search__="log_format=windows""#, true),
+            (r#"__search__="level:error""#, true),
+            (r#"__fields__="*""#, true),
+        ] {
+            let mut log = parse_log(&format!(r#"{{a="b"}} | {stages}"#)).unwrap();
+            log.stages.extend(formats.stage());
+
+            assert_eq!(release.affects(&log), expected, "{stages}");
+        }
+        assert_eq!(OlderRelease::of_version(env!("CARGO_PKG_VERSION")), None);
     }
 }

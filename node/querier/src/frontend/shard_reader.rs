@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::Querier;
-use crate::formats::older_releases::{OlderRelease, needs_formats, node_warning};
+use crate::formats::older_releases::{OlderRelease, node_warning};
 use crate::read_repair::{Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, UnconfirmedItem};
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
@@ -167,7 +167,7 @@ impl ShardReader {
         let (found, mut notes) =
             self.exchange(querier, address, (Q::METHOD, body), question, piece, receiving).await?;
 
-        if older.is_some() && question.log().is_some_and(|log| needs_formats(&log)) {
+        if older.is_some_and(|release| question.log().is_some_and(|log| release.affects(&log))) {
             notes.warnings.push(node_warning(&self.node));
         }
         Ok((found, notes))

@@ -40,7 +40,7 @@ use super::sites::SiteTail;
 use super::wire::{Batch, CALL_TIMEOUT, MISSED_MAX};
 pub use super::wire::{TailRequest, TailResponse};
 use crate::Querier;
-use crate::formats::older_releases::{OlderRelease, needs_formats};
+use crate::formats::older_releases::OlderRelease;
 use crate::frontend::cluster_view::ClusterView;
 use crate::response::error::QueryError;
 use crate::response::result::LogLine;
@@ -199,7 +199,9 @@ impl Querier {
                 request: self.tail_request(tenant, log, &options)?,
                 request_without_formats: request_for(OlderRelease::WithoutFormats)?,
                 request_with_fewer_formats: request_for(OlderRelease::WithFewerFormats)?,
-                needs_formats: needs_formats(log),
+                affecting_releases: Vec::from_iter(
+                    OlderRelease::ALL.into_iter().filter(|release| release.affects(log)),
+                ),
                 sender,
                 by_content: tail.sent_lines.by_content(),
                 gaps: tail.gaps.clone(),
@@ -320,7 +322,8 @@ struct PeerTails {
     /// The same for nodes of older releases.
     request_without_formats: (Method, Bytes),
     request_with_fewer_formats: (Method, Bytes),
-    needs_formats: bool,
+    /// The releases whose log formats may give the query other results.
+    affecting_releases: Vec<OlderRelease>,
     sender: mpsc::Sender<Batch>,
     views: watch::Receiver<Arc<View>>,
     /// Set once there is a subscription to a node that sends no entry IDs.
@@ -391,14 +394,14 @@ impl PeerTails {
             }
 
             let older = OlderRelease::of_node(&view, &peer.id);
-            if older.is_some() && self.needs_formats {
+            if older.is_some_and(|release| self.affecting_releases.contains(&release)) {
                 lock(&self.gaps).on_older_node(&peer.id);
             }
 
             let request = match older {
                 Some(OlderRelease::WithoutFormats) => self.request_without_formats.clone(),
                 Some(OlderRelease::WithFewerFormats) => self.request_with_fewer_formats.clone(),
-                None => self.request.clone(),
+                Some(OlderRelease::WithSameSyntax) | None => self.request.clone(),
             };
             let (ready, listens) = oneshot::channel();
             let (neighbours, sender) = (self.neighbours.clone(), self.sender.clone());

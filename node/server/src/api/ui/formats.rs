@@ -9,7 +9,7 @@ use grapevine_base::policy;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::rpc::capabilities::node_without_current_formats;
+use grapevine_cluster::rpc::capabilities::node_before_release_0_5;
 use grapevine_logql::formats::{Format, built_in};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -104,7 +104,7 @@ pub(crate) async fn save(
         ApiError::bad(format!("invalid request body, expected `{{\"definition\": \"…\"}}`: {error}\n"))
     })?;
 
-    let older_node = cluster.and_then(|cluster| node_without_current_formats(&cluster.view()));
+    let older_node = cluster.and_then(|cluster| node_before_release_0_5(&cluster.view()));
     formats.save(key.clone(), definition, older_node).await?;
     if let Some(replication) = replication {
         replication.send_entries(&formats.store, &[key]).await;
