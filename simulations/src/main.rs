@@ -63,8 +63,7 @@ enum Task {
     /// Run a seed twice in separate processes, and compare all events.
     Replay(One),
     /// Search a range of seeds for a failure. The first failing seed is minimized by removing faults, and the
-    /// command that replays it is printed. Exits with 1 if data is lost, revived or silently wrong, with 4 after other
-    /// violations, and with 3 if the simulator fails.
+    /// command that replays it is printed. Exits with 1 if an invariant is violated, and with 3 if the simulator fails.
     Hunt(SeedSearch),
     /// Repeat one seed, and cut the power of the first node before a different disk operation each time. Other
     /// faults are injected only on request.
@@ -109,6 +108,9 @@ struct SeedSearch {
     /// Continue after the first failing seed, and do not minimize it.
     #[arg(long)]
     all: bool,
+    /// Exit with 4 instead of 1 if no data is lost, revived or silently wrong.
+    #[arg(long)]
+    graded: bool,
     /// For `any-site` and site files: invariants whose violations do not fail a seed.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     expect: Vec<String>,
@@ -446,7 +448,7 @@ fn hunt(options: SeedSearch) -> Result<ExitCode> {
         println!("minimizing: removing those of the {events} faults that the failure does not need");
         println!("{}", headline(what, *seed, &hunt.shrink(*seed, events)?));
     }
-    Ok(rates.exit_code().into())
+    Ok(rates.exit_code(options.graded).into())
 }
 
 fn search_sites(source: Source, hunt: Hunt, options: SeedSearch) -> Result<ExitCode> {
@@ -471,5 +473,5 @@ fn search_sites(source: Source, hunt: Hunt, options: SeedSearch) -> Result<ExitC
             std::fs::write(&path, file).with_context(|| format!("failed to write `{}`", path.display()))?;
         }
     }
-    Ok(rates.exit_code().into())
+    Ok(rates.exit_code(options.graded).into())
 }

@@ -10,7 +10,7 @@ use crate::invariant::Invariant;
 
 /// The exit code if the simulator itself failed, or two runs of a seed differed.
 pub const EXIT_FAILED: u8 = 3;
-/// The exit code of a search that found violations, but none that concerns data.
+/// The graded exit code of a search that found violations, but none that concerns data.
 const EXIT_DATA_INTACT: u8 = 4;
 
 /// The seeds that violate each invariant.
@@ -46,8 +46,8 @@ impl Rates {
         }
     }
 
-    /// The exit code for the worst result of any seed.
-    pub fn exit_code(&self) -> u8 {
+    /// The exit code for the worst result of any seed. Unless it is graded, all violations have the same one.
+    pub fn exit_code(&self, is_graded: bool) -> u8 {
         let is_unexpected = |invariant: &&Invariant| !self.expected.contains(&format!("{invariant:?}"));
         let violated: Vec<&Invariant> = self.violations.keys().filter(is_unexpected).collect();
 
@@ -56,7 +56,7 @@ impl Rates {
         } else if !self.failures.is_empty() {
             EXIT_FAILED
         } else if !violated.is_empty() {
-            EXIT_DATA_INTACT
+            if is_graded { EXIT_DATA_INTACT } else { EXIT_BROKEN }
         } else {
             0
         }
@@ -115,7 +115,8 @@ mod tests {
             (Verdict::Failed(String::new()), 1),
         ] {
             rates.add(0, &verdict);
-            assert_eq!(rates.exit_code(), code, "{verdict}");
+            assert_eq!(rates.exit_code(true), code, "{verdict}");
+            assert_eq!(rates.exit_code(false), if code == 4 { 1 } else { code }, "{verdict}");
         }
     }
 

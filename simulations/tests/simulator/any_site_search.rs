@@ -56,6 +56,7 @@ fn a_search_reports_rates_and_tells_losses_from_false_alarms_by_its_exit_code() 
             faults,
             "--seeds=0..2",
             "--all",
+            "--graded",
             "--canary",
             bug,
         ]);
