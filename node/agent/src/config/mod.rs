@@ -4,6 +4,7 @@
 //! cause a warning, and mistakes that would lose lines cause an error that says how to fix them.
 
 mod client;
+mod drop_ins;
 mod ignored;
 mod job;
 mod setup;

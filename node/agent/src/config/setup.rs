@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::hash::Hash;
-use std::io::{ErrorKind, Read};
-use std::path::{Path, PathBuf};
+use std::io::Read;
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use super::client::ClientLimits;
+use super::drop_ins::DropIns;
 use super::job::read_allowed_links;
 use super::{Config, Job, Journal};
 use crate::expand::expand;
@@ -74,7 +75,14 @@ impl Setup {
     pub fn load(path: &Path, flags: &Flags) -> Result<Setup> {
         let mut setup = parse_file(path, flags, |text| Setup::parse(text, flags))?;
 
-        for file in drop_ins(path)? {
+        let drop_ins = DropIns::of(path)?;
+        for file in &drop_ins.skipped {
+            eprintln!(
+                "{}: skipped, because a drop-in must be a file whose name ends in `.yml` or `.yaml`",
+                file.display()
+            );
+        }
+        for file in drop_ins.files {
             let added = parse_file(&file, flags, |text| Ok(((), setup.add_drop_in(text)?)));
             added.with_context(|| format!("drop-in `{}`", file.display()))?;
         }
@@ -161,29 +169,6 @@ fn hash(node: &Node, names_files: bool, hasher: &mut Xxh3) {
             }
         }
     }
-}
-
-/// The drop-ins of a configuration file, sorted by name. The backups of editors and package managers are not among them.
-fn drop_ins(main: &Path) -> Result<Vec<PathBuf>> {
-    let directory = main.with_added_extension("d");
-    let failed = || format!("failed to list `{}`", directory.display());
-    let entries = match fs::read_dir(&directory) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(Vec::new());
-        }
-        entries => entries.with_context(failed)?,
-    };
-
-    let mut files = Vec::new();
-    for entry in entries {
-        let name = entry.with_context(failed)?.file_name();
-        let text = name.to_string_lossy();
-        if !text.starts_with('.') && (text.ends_with(".yml") || text.ends_with(".yaml")) {
-            files.push(directory.join(name));
-        }
-    }
-    files.sort_unstable();
-    Ok(files)
 }
 
 fn parse_file<T>(
