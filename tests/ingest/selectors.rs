@@ -204,14 +204,15 @@ fn a_mistyped_or_unfinished_selector_is_an_error() {
 fn the_checks_reject_a_selector_that_cannot_match_and_warn_about_one_that_might() {
     let dir = TempDir::new().unwrap();
 
-    for (selector, in_node, in_agent, expected) in [
-        (r#"{detected_level="debug"}"#, 2, 2, "level:debug"),
-        (r#"{detected_level!="error"}"#, 2, 2, "matches every stream"),
-        (r#"{client_ip="192.0.2.7"}"#, 2, 2, "client_ip=192.0.2.7"),
-        (r#"{app="a", app=~"b.*"}"#, 2, 2, "no value of `app`"),
-        (r#"{status="404"}"#, 0, 2, "status=404"),
-        (r#"{level="debug"}"#, 0, 0, "level:debug"),
-        (r#"{dest_ip="192.0.2.7", app=~"a.*", app!="ab"}"#, 0, 0, ""),
+    for (selector, expected_code, expected) in [
+        (r#"{app="a", app=~"b.*"}"#, 2, "no value of `app`"),
+        (r#"{__search__="level:debug"}"#, 2, "is not a stream label"),
+        (r#"{detected_level="debug"}"#, 0, "level:debug"),
+        (r#"{detected_level!="error"}"#, 0, "matches every stream"),
+        (r#"{client_ip="192.0.2.7"}"#, 0, "client_ip=192.0.2.7"),
+        (r#"{status="404"}"#, 0, "status=404"),
+        (r#"{level="debug"}"#, 0, "level:debug"),
+        (r#"{dest_ip="192.0.2.7", app=~"a.*", app!="ab"}"#, 0, ""),
     ] {
         let check = |arguments: &[&str], expected_code: i32| {
             let (code, _, error) = grapevine(arguments, "");
@@ -221,15 +222,15 @@ fn the_checks_reject_a_selector_that_cannot_match_and_warn_about_one_that_might(
         let file = pipeline_file(&dir, &stages);
         let config = format!("[ingest]\npipeline_file = '{file}'\n");
 
-        check(&["pipeline", "test", &file], in_node);
-        check(&["config", "check", &write(&dir, "node.toml", &config)], in_node);
-        check(&["agent", &agent_flag(&dir, &stages), "-check-syntax"], in_agent);
+        check(&["pipeline", "test", &file], expected_code);
+        check(&["config", "check", &write(&dir, "node.toml", &config)], expected_code);
+        check(&["agent", &agent_flag(&dir, &stages), "-check-syntax"], expected_code);
         check(&["agent", &agent_flag(&dir, &stages), "-stdin", "-dry-run"], 0);
 
         pipeline_file(&dir, &json!([stages[0]]));
         let config =
             format!("{config}[limits]\nretention_stream = [{{selector = '{selector}', period = '1d'}}]");
-        check(&["config", "check", &write(&dir, "node.toml", &config)], in_node);
+        check(&["config", "check", &write(&dir, "node.toml", &config)], expected_code);
     }
 }
 
