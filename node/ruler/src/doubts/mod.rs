@@ -23,6 +23,19 @@ use crate::recorded::LABEL;
 /// An alert with a threshold of up to this many lines is assumed to look for single events, not for a sustained rate.
 const FEW_LINES: f64 = 10.0;
 
+/// The phrases of the warnings that assume what the author of a rule means.
+const GUESSES: [&str; 4] = [
+    "is unlikely to fire",
+    "an annotation mentions minutes",
+    "must match the whole label value",
+    "matches this text literally",
+];
+
+/// Whether a rule with this warning may be right. Nodes of all releases send only the text.
+pub fn is_guess(warning: &str) -> bool {
+    GUESSES.iter().any(|phrase| warning.contains(phrase))
+}
+
 /// Returns the lint warnings for a rule. `interval` is its evaluation interval, ns.
 pub fn doubts(group: &Group, rule: &Rule, expr: &Expr, interval: i64) -> Vec<String> {
     let mut found = Vec::new();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use grapevine_ruler::doubts::is_guess;
 use serde::Deserialize;
 
 use crate::cli::arguments::ClientArgs;
@@ -97,7 +98,7 @@ pub async fn run(args: RulesArgs) -> Result<Exit> {
 }
 
 fn exit_code(answer: &Answer) -> Exit {
-    let is_well = |rule: &Tried| rule.error.is_empty() && rule.doubts.is_empty();
+    let is_well = |rule: &Tried| rule.error.is_empty() && rule.doubts.iter().all(|doubt| is_guess(doubt));
 
     if !answer.complaints.is_empty() || !answer.rules.iter().all(is_well) {
         Exit::Failed
@@ -157,6 +158,11 @@ fn report(answer: &Answer, since: &str, destination: Destination) -> String {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_logql::parse::parse;
+    use grapevine_ruler::SECOND;
+    use grapevine_ruler::doubts::doubts;
+    use grapevine_ruler::group::{Group, Rule};
+
     use super::{Answer, Destination, Exit, exit_code, report};
 
     #[test]
@@ -168,6 +174,28 @@ mod tests {
             }]});
 
             assert_eq!(exit_code(&serde_json::from_value(answer).unwrap()), expected);
+        }
+    }
+
+    #[test]
+    fn a_guess_does_not_fail_a_backtest_and_a_fact_does() {
+        for (expr, hold, expected) in [
+            (r#"count_over_time({a="b"} |= "x|y" [5m]) > 0"#, 0, Exit::Done),
+            (r#"count_over_time({a="b"} | msg =~ "failed" [5m]) > 0"#, 0, Exit::Done),
+            (r#"count_over_time({a="b"} [5m]) > 0"#, 600 * SECOND, Exit::Done),
+            (r#"rate({a="b"} [5m]) > 20"#, 0, Exit::Done),
+            (r#"count_over_time({a="b"} |= "x|y" [5m]) == 0"#, 0, Exit::Failed),
+        ] {
+            let annotations = [("summary".to_owned(), "20 errors per minute".to_owned())].into();
+            let rule = Rule { alert: "A".into(), hold, annotations, ..Rule::default() };
+            let found = doubts(&Group::default(), &rule, &parse(expr).unwrap(), 60 * SECOND);
+            let answer = serde_json::json!({"rules": [{
+                "group": "g", "alert": "A", "record": "", "error": "", "doubts": found, "times": 0, "fired": [],
+                "incomplete": false,
+            }]});
+
+            assert!(!found.is_empty(), "{expr}");
+            assert_eq!(exit_code(&serde_json::from_value(answer).unwrap()), expected, "{expr}");
         }
     }
 
