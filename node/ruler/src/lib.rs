@@ -13,6 +13,7 @@
 //! facts      the replicated state: groups, the notification log, silences
 //! silence    silences and label matchers
 //! notify     which notifications are due: grouping, repeats, silences
+//! urgent     alerts that do not wait for `group_interval`
 //! queue      notifications that wait to be delivered
 //! backlog    alerts that wait for an unreachable Alertmanager
 //! message    the text and payload of a notification, in each receiver's format
@@ -42,6 +43,7 @@ mod replay;
 pub mod schedule;
 pub mod silence;
 pub mod state;
+mod urgent;
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::evaluate::{Alert, Phase};
 use crate::facts::Told;
 use crate::silence::{Matcher, Silence};
-use crate::{Labels, SECOND};
+use crate::{Labels, SECOND, urgent};
 
 /// A time that lies further ahead than this (ns) stems from a different clock, and is not waited for.
 pub(crate) const CLOCK_TOLERANCE: i64 = 5 * SECOND;
@@ -83,7 +83,7 @@ pub fn due<'a>(
     let audible = alerts.filter(|alert| !is_hidden(alert, now, is_silenced));
     let messages = groups(wish, audible, &external).into_iter().filter_map(|(group, alerts)| {
         let before = told(&group).unwrap_or_default();
-        Some(Due { group, ..message(wish, &alerts, &before, now, Some(now))? })
+        Some(Due { group, ..message(wish, &alerts, &before, (now, Some(now)), &|_| false)? })
     });
     messages.collect()
 }
@@ -144,8 +144,8 @@ pub(crate) fn message<'a>(
     wish: &Wish,
     alerts: &[&'a Alert],
     before: &Told,
-    now: i64,
-    repeat_time: Option<i64>,
+    (now, repeat_time): (i64, Option<i64>),
+    is_urgent: &dyn Fn(&Alert) -> bool,
 ) -> Option<Due<'a>> {
     let was_firing = |alert: &&Alert| before.firing.contains(&alert.fingerprint());
     let (mut firing, all_resolved): (Vec<&Alert>, Vec<&Alert>) =
@@ -164,7 +164,11 @@ pub(crate) fn message<'a>(
             || !unreported.is_empty()
             || !resolved.is_empty() && (firing.is_empty() || !wish.firing_only);
         let has_passed = |time: i64, interval: i64| time.saturating_sub(before.at) >= interval;
-        has_changed && has_passed(now, rhythm.group_interval)
+        let is_overtaking = || {
+            let urgent = Vec::from_iter(alerts.iter().copied().filter(|alert| is_urgent(alert)));
+            urgent::is_due(&urgent, rhythm, before, now)
+        };
+        has_changed && (has_passed(now, rhythm.group_interval) || is_overtaking())
             || !firing.is_empty() && repeat_time.is_some_and(|time| has_passed(time, rhythm.repeat_interval))
     };
     if !is_due {
@@ -194,7 +198,12 @@ pub(crate) fn message<'a>(
         told.firing = unreported.iter().map(|alert| alert.fingerprint()).collect();
         firing = unreported;
     } else {
-        resolved.extend(unreported);
+        // An urgent alert is announced first, and its resolution follows in a later notification.
+        let (urgent, others): (Vec<&Alert>, Vec<&Alert>) =
+            unreported.into_iter().partition(|alert| is_urgent(alert));
+        told.firing.extend(urgent.iter().map(|alert| alert.fingerprint()));
+        firing.extend(urgent);
+        resolved.extend(others);
     }
     firing.sort_by_key(|alert| alert.fired_at);
     Some(Due { group: Vec::new(), firing, resolved, told })

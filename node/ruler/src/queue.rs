@@ -146,10 +146,22 @@ impl Planner<'_> {
     /// `jumped` is how far the clock has jumped ahead since the last notification, in ns; that time causes no repeat.
     pub fn plan(
         &mut self,
+        queue: (QueueId<'_>, Queue<'_>),
+        live: &[&Alert],
+        before: &Told,
+        jumped: i64,
+    ) -> Option<[(Key, What); 2]> {
+        self.plan_with_urgent(queue, live, before, jumped, &|_| false)
+    }
+
+    /// Like [`Self::plan`], but a new urgent alert does not wait for `group_interval`, and is never sent only as resolved.
+    pub fn plan_with_urgent(
+        &mut self,
         (id, queue): (QueueId<'_>, Queue<'_>),
         live: &[&Alert],
         before: &Told,
         jumped: i64,
+        is_urgent: &dyn Fn(&Alert) -> bool,
     ) -> Option<[(Key, What); 2]> {
         let is_silenced = self.is_silenced;
         let is_muted = |alert: &Alert| is_silenced(alert, self.now);
@@ -170,7 +182,7 @@ impl Planner<'_> {
         let queued = queue.notifications().count();
         let repeat_time = (queued == 0).then_some(self.now.saturating_sub(jumped));
         let (muted, audible): (Vec<&Alert>, Vec<&Alert>) = alerts.iter().partition(|alert| is_muted(alert));
-        let mut due = message(self.wish, &audible, before, self.now, repeat_time)
+        let mut due = message(self.wish, &audible, before, (self.now, repeat_time), is_urgent)
             .filter(|_| queued < NOTIFICATIONS_MAX);
         if let Some(due) = &mut due {
             // Their resolutions wait for the end of the silence, or until the missing alerts count as resolved.

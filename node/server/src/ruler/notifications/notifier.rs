@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +13,14 @@ use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::facts::{Facts, Key, What};
 use grapevine_ruler::notify::{groups, is_silenced};
 use grapevine_ruler::queue::{Planner, Queue, QueueId, add_open_groups};
+use grapevine_ruler::state::GroupState;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::destination::Destination;
 use crate::metadata::rules::kept::{Groups, Name};
-use crate::ruler::identity::with_states;
+use crate::ruler::built_in::group_name;
+use crate::ruler::identity::{key_of, with_states};
 use crate::ruler::{PEERS_WAIT_MAX, Ruler, TICK};
 
 /// How long the loop waits for further changes after an alert has changed.
@@ -140,6 +142,15 @@ impl Ruler {
             all.map(|alert| (&alert.labels, alert.phase)).collect::<BTreeMap<&Labels, Phase>>()
         });
         let phase_of = &|labels: &Labels| phases.get(labels).copied();
+        let built_in = LazyCell::new(|| {
+            let alerts = facts.group(&key_of(&group_name(tenant))).into_iter().flat_map(GroupState::alerts);
+            alerts.map(|alert| &alert.labels).collect::<BTreeSet<&Labels>>()
+        });
+        // A queue can outlast the state of an alert. Only its annotations then show where it came from.
+        let is_built_in = &|alert: &Alert| {
+            built_in.contains(&alert.labels)
+                || phase_of(&alert.labels).is_none() && alert.annotations.keys().eq(["fix", "summary"])
+        };
         add_open_groups(&mut groups, queues.iter().copied());
         let numbers = queues.iter().flat_map(|(_, queue)| queue.notifications()).map(|queued| queued.number);
         let last_number = numbers.max().unwrap_or(0);
@@ -155,7 +166,8 @@ impl Ruler {
             let told = id.told(facts).or_else(|| of_receiver.told(facts)).cloned().unwrap_or_default();
             let jumped = lock(&self.jumps).since(told.at).max(unconfirmed);
             let jumped = if planted::is(Bug::RepeatsAfterJumps) { 0 } else { jumped };
-            changes.extend(planner.plan((id, id.queue(facts)), alerts, &told, jumped).into_iter().flatten());
+            let planned = planner.plan_with_urgent((id, id.queue(facts)), alerts, &told, jumped, is_built_in);
+            changes.extend(planned.into_iter().flatten());
         }
         changes
     }
