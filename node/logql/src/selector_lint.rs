@@ -12,10 +12,13 @@ use crate::search::SEARCH_LABEL;
 use crate::selector::Selector;
 
 /// Names whose values belong to one line, and not to its source.
-const LINE_NAMES: [&str; 6] = [LEVEL_LABEL, SEARCH_LABEL, "client_ip", "client_port", "dest_ip", "dest_port"];
+const LINE_NAMES: [&str; 7] =
+    [LEVEL_LABEL, SEARCH_LABEL, "level", "client_ip", "client_port", "dest_ip", "dest_port"];
 /// Usual stream labels, which are not reported even if a format has such a field.
 const SOURCE_NAMES: &str = "app component container database datacenter device facility filename host hostname job name \
                             namespace program role server service service_name severity site source stream tag type unit";
+/// The start of a warning that is wrong if a stream has the label which follows.
+const UNLESS: &str = "unless `";
 
 /// The stream labels that a configuration sets.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +43,11 @@ pub fn lint(matchers: &[Matcher], known: &KnownLabels, advice: fn(&str) -> Strin
     let misplaced = matchers.iter().filter_map(|matcher| misplaced_name(matcher, known, advice));
 
     contradiction(matchers).into_iter().chain(misplaced).collect()
+}
+
+/// The label that a warning of [`lint`] assumes no stream to have.
+pub fn doubted_label(finding: &Finding) -> Option<&str> {
+    Some(finding.message.strip_prefix(UNLESS)?.split_once('`')?.0)
 }
 
 fn accepts(matcher: &Matcher, value: &str) -> bool {
@@ -70,20 +78,17 @@ fn misplaced_name(matcher: &Matcher, known: &KnownLabels, advice: fn(&str) -> St
         return None;
     }
 
-    let matches_all = accepts(matcher, "");
-    let is_error = match name {
-        _ if LINE_NAMES.contains(&name) => true,
-        "level" => false,
-        _ if name == "log_format" || built_in().iter().any(|format| format.fields().contains(name)) => {
-            known.is_complete && !matches_all
-        }
-        _ => return None,
-    };
+    let is_field = || name == "log_format" || built_in().iter().any(|format| format.fields().contains(name));
+    if !LINE_NAMES.contains(&name) && !is_field() {
+        return None;
+    }
 
-    let effect = if matches_all { "matches every stream" } else { "never matches" };
+    // A sender, or another job with the same stages, can have a label with any name except the reserved one.
+    let is_error = name == SEARCH_LABEL;
+    let effect = if accepts(matcher, "") { "matches every stream" } else { "never matches" };
     let problem = match is_error {
         true => format!("`{name}` is not a stream label, so its matcher {effect}"),
-        false => format!("unless `{name}` is a stream label, its matcher {effect}"),
+        false => format!("{UNLESS}{name}` is a stream label, its matcher {effect}"),
     };
     Some(Finding { is_error, message: format!("{problem}; {}", advice(&to_search(matcher))) })
 }

@@ -18,7 +18,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
         Some(unit) => {
             let (pairs, []) = bytes.as_chunks::<2>() else { return Err(invalid("UTF-16")) };
             char::decode_utf16(pairs.iter().copied().map(unit))
-                .collect::<Result<_, _>>()
+                .collect::<Result<String, _>>()
                 .map_err(|_| invalid("UTF-16"))?
         }
     };

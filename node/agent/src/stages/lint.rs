@@ -1,6 +1,6 @@
 //! Finds `match` and `drop` stages that are valid, but cannot select what their author means.
 //!
-//! Such a stage fails a check of the configuration. It does not prevent a start, so that existing configurations keep working.
+//! A stage that cannot match fails a check of the configuration, and one that may match gets a warning. Neither prevents a start.
 
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::level::LEVEL_LABEL;

@@ -136,6 +136,7 @@ pub(super) static RULES: &[Rule] = {
         (&["missing_copies"], &["failed_backup"], &[SameNode, Says(&["missing copies"])]),
         (&["lost_days", "incomplete_restore"], &["failed_backup"], &[Quotes]),
         (&["failed_backup"], &["stale_backup"], &[SameNode]),
+        (&["differing_setting"], &["missing_receivers"], &[NamesSubject]),
         (&["undelivered_notifications"], &["dropped_notifications"], &[SameSubject]),
         (&["host_silent", "host_failing", "host_over_budget"], &["host_lagging"], &[SameSubject]),
     ]

@@ -27,7 +27,7 @@ pub struct Facts {
     pub open_files: u64,
     /// The name of the data directory's file system and the reason, if it is unsuitable.
     pub disk: Option<(String, String)>,
-    /// When the HTTP API's certificate expires, in seconds since 1970, if it has one.
+    /// When the HTTP API's certificate expires, in seconds since 1970, if it is due for renewal.
     pub certificate_ends: Option<i64>,
     /// Its chunk store, or an empty string if it stores packs locally.
     pub store: String,
@@ -48,7 +48,8 @@ pub(super) async fn facts(env: &Env, config: &Config, store: &ChunkStore, marker
         },
     };
     let (dir, chain) = (env.data_dir.clone(), config.http.tls_cert.clone());
-    let looked = env.exec.run(Lane::Disk, move || (unfit(&dir), certificate_expiry(&chain))).await;
+    let now = env.clock.now() / 1_000_000_000;
+    let looked = env.exec.run(Lane::Disk, move || (unfit(&dir), certificate_expiry(&chain, now))).await;
     Facts {
         now: env.clock.now(),
         open_files: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
@@ -78,11 +79,11 @@ fn unfit(dir: &Path) -> Option<(String, String)> {
     None
 }
 
-fn certificate_expiry(chain: &Path) -> Option<i64> {
+fn certificate_expiry(chain: &Path, now: i64) -> Option<i64> {
     if chain.as_os_str().is_empty() {
         return None;
     }
-    certificate::end(pem::certificates(chain).ok()?.first()?)
+    Some(certificate::expiring(pem::certificates(chain).ok()?.get(..1)?, &[], now).first()?.ends)
 }
 
 /// The host names in the configuration that do not resolve.

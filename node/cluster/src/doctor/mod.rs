@@ -5,7 +5,8 @@
 
 #[doc(hidden)]
 pub mod causes;
-mod certificate;
+#[doc(hidden)]
+pub mod certificate;
 pub mod checkup;
 mod encryption;
 pub mod facts;
@@ -28,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use self::causes::Observation;
+use self::certificate::{Expiring, NOTICE_MAX};
 use self::facts::Facts;
 use crate::Cluster;
 use crate::rpc::methods;
@@ -42,8 +44,6 @@ const CALLS_MAX: usize = 32;
 /// The maximum clock offset from the median. Lines from two hosts are only ordered as well as their clocks
 /// agree.
 const CLOCK_SKEW_MAX: i64 = 5_000_000_000;
-/// How many seconds before its expiry a certificate is reported, which leaves time to renew it.
-const CERTIFICATE_LEFT_MIN: i64 = 30 * 86_400;
 /// The minimum limit of open files. A node needs one per index day, per pack being read and per connection.
 const OPEN_FILES_MIN: u64 = 4096;
 
@@ -223,7 +223,9 @@ fn network_advice(address: &str) -> String {
     format!("otherwise check the network: `--advertise`, UDP port {port}, and an MTU of at least 1280")
 }
 
-fn host_name() -> String {
+/// The name of a standalone node in findings.
+#[doc(hidden)]
+pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
@@ -300,11 +302,9 @@ fn check_host(facts: &Facts, ahead: i64, now: i64, observe: &mut impl FnMut(&str
         observe("unsuitable_disk", "", format!("its data directory is on {name}: {why}"), fix);
     }
 
-    if let Some(left @ ..CERTIFICATE_LEFT_MIN) = facts.certificate_ends.map(|end| end.saturating_sub(now)) {
-        let state = if left > 0 { &format!("expires in {} days", left / 86_400) } else { "has expired" };
-        let fix = "sudo cp cert.pem key.pem /etc/grapevine/ && sudo systemctl restart grapevine # with the renewed \
-                   certificate";
-        observe("certificate_expiry", "", format!("its HTTPS certificate {state}"), fix);
+    if let Some(ends) = facts.certificate_ends.filter(|ends| ends.saturating_sub(now) < NOTICE_MAX) {
+        let certificate = Expiring { authority: None, ends };
+        observe("certificate_expiry", "", certificate.description(now), certificate.fix());
     }
 
     if let limit @ ..OPEN_FILES_MIN = facts.open_files {

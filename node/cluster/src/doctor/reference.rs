@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
-use grapevine_base::telemetry::problem_kinds::{KINDS, Kind};
+use grapevine_base::telemetry::problem_kinds::{KINDS, Kind, Risk};
 use grapevine_test_support::assert_current;
 
 use super::causes::RULES;
@@ -27,7 +27,9 @@ fn the_findings_reference_is_current() {
         if !affects.is_empty() {
             write!(page, "It affects {affects}. ").unwrap();
         }
-        writeln!(page, "{}", risk.text()).unwrap();
+        let is_warning = affects.is_empty() && *risk == Risk::Intended;
+        writeln!(page, "{}", if is_warning { "It does not count as a problem." } else { risk.text() })
+            .unwrap();
 
         let causes = RULES.iter().filter(|(_, effects, _)| effects.contains(name)).flat_map(|rule| rule.0);
         let causes = BTreeSet::from_iter(causes.map(|cause| format!("`{cause}`")));

@@ -6,6 +6,7 @@ mod memory;
 mod policy;
 mod reload;
 mod running;
+mod selectors;
 mod sources;
 pub(crate) mod storage_report;
 

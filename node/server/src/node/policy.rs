@@ -32,6 +32,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the days and the members are listed without a sign of change.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
 const DIFFERING_SETTING: &str = "differing_setting";
+const MISSING_RECEIVERS: &str = "missing_receivers";
 const MISSING_COPIES: &str = "missing_copies";
 const MAKE_ROOM: &str = "grapevine capacity # then start absent nodes, add one, or free disk space";
 const ACKNOWLEDGE: &str = "sudo grapevine restore --whole-cluster BACKUP # stop all nodes, and run it on each; without a \
@@ -186,6 +187,7 @@ impl Node {
             self.apply_site_access(&members, cluster);
             self.housekeeper.expiry().storage.guard(Place::Primary, &self.store);
             self.report_differences(&members);
+            self.report_missing_receivers(&members);
             self.report_gaps(&records.placements().gaps(&Scope::of(TimeRange::ALL)), &members, cluster);
 
             let losses = records.known_losses();
@@ -219,6 +221,20 @@ impl Node {
             )
         });
         self.metrics.problems.replace(DIFFERING_SETTING, problems);
+    }
+
+    fn report_missing_receivers(&self, members: &Members) {
+        let nodes = members.without_receivers();
+        let description = (!nodes.is_empty()).then(|| {
+            format!(
+                "there are no receivers on `{}`, although other nodes have some in `rules.receivers`",
+                nodes.join("`, `")
+            )
+        });
+        let fix =
+            "grapevine alert test # on each node, after copying the receivers file and its secrets there";
+
+        self.metrics.problems.set(MISSING_RECEIVERS, description, fix);
     }
 
     /// Reports the gaps that a command on this node can end.

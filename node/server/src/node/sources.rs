@@ -14,7 +14,13 @@ use crate::hosts::monitor::{INTERVAL, Monitor};
 const RECONNECT_TIME: Duration = Duration::from_secs(15 * 60);
 
 impl Node {
-    /// Runs from the first host or site until the future is dropped.
+    async fn await_expiring_certificate(&self) {
+        while self.ruler.certificate_findings().is_empty() {
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Runs from the first host, site or expiring certificate until the future is dropped.
     pub(super) async fn watch_sources(self: Arc<Self>) {
         let restarted = self.hub.has_sites().then(Instant::now);
         if self.ruler.tenants_with_built_in_state().is_empty() {
@@ -22,6 +28,7 @@ impl Node {
                 biased;
                 () = self.hosts.filled() => {}
                 () = self.hub.filled() => {}
+                () = self.await_expiring_certificate() => {}
             }
         }
 
@@ -36,6 +43,7 @@ impl Node {
             if !Extension::of(&self.in_effect()).hosts.alerts {
                 findings.clear();
             }
+            findings.extend(self.ruler.certificate_findings());
             Box::pin(self.ruler.update_built_in_alerts(&findings)).await;
         }
     }

@@ -393,9 +393,10 @@ impl Ruler {
         }
     }
 
-    /// Adds the receivers and the rule files to this node's record.
+    /// Adds the receivers, the expiring certificates and the rule files to this node's record.
     pub(crate) fn describe(&self, record: &mut NodeRecord) {
         record.has_receivers = !self.receivers().list.is_empty();
+        record.expiring_certificates.clone_from(&lock(&self.certificates));
         if !self.parts.config.evaluate || self.parts.config.directory.as_os_str().is_empty() {
             record.file_groups = None;
         } else if let Some(names) = &*lock(&self.from_files) {

@@ -7,6 +7,7 @@
 //! query         runs a rule's query, and finds the lines of its alerts
 //! late          repeats evaluations for lines that arrived late
 //! built_in      fires the alerts about hosts and sites
+//! certificates  reports the certificates that are due for renewal
 //! identity      the keys of groups and rules
 //! clock_jumps   keeps clock jumps from repeating notifications
 //! notifier      queues the notifications that are due, one queue for each `destination`
@@ -29,6 +30,7 @@
 
 pub mod backtest;
 pub(crate) mod built_in;
+pub(crate) mod certificates;
 pub mod directory;
 mod evaluation;
 mod health;
@@ -59,6 +61,7 @@ use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
+use grapevine_cluster::doctor::certificate::Expiring;
 use grapevine_gossip::ring::NodeId;
 use grapevine_macros::compile_once;
 use grapevine_querier::Querier;
@@ -154,11 +157,13 @@ pub struct Ruler {
     late: Arc<LateLines>,
     minority_since: Mutex<Option<Instant>>,
     notified_groups: Mutex<built_in::NotifiedGroups>,
+    /// This node's certificates that are due for renewal.
+    certificates: Mutex<Vec<Expiring>>,
 }
 
 grapevine_base::thread_safe! {
     Ruler: parts receivers outbox evaluating sending history from_files removed_from_files queue_lock alertmanagers deadman
-    jumps remote complained absences late minority_since network notified_groups
+    jumps remote complained absences late minority_since network notified_groups certificates
 }
 
 impl Ruler {
@@ -196,6 +201,7 @@ impl Ruler {
             late,
             minority_since: Mutex::default(),
             notified_groups: Mutex::default(),
+            certificates: Mutex::default(),
         }))
     }
 

@@ -1,5 +1,7 @@
 //! The commands that configure and run a node, and their integration with systemd.
 
+mod certificate_expiry;
+mod cluster_key;
 pub mod config;
 pub(super) mod config_sources;
 pub mod demo;

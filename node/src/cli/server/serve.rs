@@ -28,9 +28,9 @@ use tokio::sync::oneshot;
 
 pub use super::config_sources::ConfigArgs;
 use super::log_sources::Sources;
-use super::notify;
 use super::reload::{self, Hangups, KeptFiles};
 use super::shutdown::{self, Ending};
+use super::{certificate_expiry, cluster_key, notify};
 use crate::cli::client::saved::{self, SERVICE_DIR};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::membership::cluster::MemberArgs;
@@ -126,6 +126,9 @@ async fn serve_with(
         config.http.check_exposure_of("grpc.listen_address", address).map_err(usage)?;
     }
     config.cluster.shared_key().map_err(|error| usage(format!("{error:#}")))?;
+    if let Some(warning) = cluster_key::warning(&config) {
+        tracing::warn!("{warning}");
+    }
     Oidc::check(&config.oidc).map_err(unusable)?;
     let certificate = certificate(&config).map_err(unusable)?;
     // Report an invalid users file or login method before a long WAL replay, not after it.
@@ -174,8 +177,9 @@ async fn serve_with(
     let (node, loops) = Node::open(env, config, store).await?;
     node.hub.listens_on(address);
     let _ = opened.send(node.clone()); // The receiver is gone if shutdown has begun.
-    let files = kept_files(&node, certificate);
+    let files = kept_files(&node, certificate.clone());
     let mut watching: Vec<_> = files.iter().map(|kept| kept.watch(&node.env.exec)).collect();
+    watching.extend(certificate.map(|served| tokio::spawn(certificate_expiry::watch(node.clone(), served))));
     watching.extend(hangups.map(|hangups| tokio::spawn(hangups.heed(node.clone(), files))));
     let served = async {
         door.open(crate::assets::router(node.clone()));

@@ -9,7 +9,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::telemetry::problem_kinds::is_information;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::doctor::causes::{Observation, group};
-use grapevine_cluster::doctor::{Doctor, Finding};
+use grapevine_cluster::doctor::{Doctor, Finding, host_name};
 use grapevine_querier::gaps::{Cause, Days, Gap, Scope};
 use grapevine_storage::index::TimeRange;
 
@@ -17,6 +17,7 @@ use super::balance::RingReport;
 use crate::api::codec::request::UrlParams;
 use crate::api::codec::respond;
 use crate::node::Node;
+use crate::ruler::certificates::EXPIRY;
 
 /// Returns what [`examine`] finds, and the problems that the nodes themselves have detected, grouped by cause.
 pub(crate) async fn diagnose(
@@ -33,14 +34,36 @@ pub(crate) async fn diagnose(
         let zones = balance.unequal_zones.into_iter().map(|one| Observation::new("unequal_zones", "", one));
         Some(Vec::from_iter(streams.chain(zones)))
     };
-    let (of_hosts, of_nodes, of_disks) =
-        tokio::join!(doctor.observations(cluster), checkup.findings(), imbalances);
+    let (mut of_hosts, of_nodes, of_disks, of_selectors) = tokio::join!(
+        doctor.observations(cluster),
+        checkup.findings(),
+        imbalances,
+        Box::pin(selectors(&node))
+    );
+
+    // A node reports the certificate that it serves, and its facts have the one in the file.
+    let served =
+        Vec::from_iter(of_nodes.iter().filter(|one| one.kind == EXPIRY.id && one.subject.is_empty()));
+    of_hosts.retain(|one| {
+        one.kind != EXPIRY.id || served.iter().all(|other| other.finding.node != one.finding.node)
+    });
 
     // Older clients take every element for a problem.
-    let mut found = [of_hosts, of_nodes, of_disks.unwrap_or_default()].concat();
+    let mut found = [of_hosts, of_nodes, of_disks.unwrap_or_default(), of_selectors].concat();
     found.extend(absent_copies(&node));
     found.retain(|one| params.get("information") == Some("true") || !is_information(&one.kind));
     respond::json(&node.env.exec, &headers, &group(found)).await
+}
+
+async fn selectors(node: &Node) -> Vec<Observation> {
+    let name = node.cluster.as_ref().map_or_else(host_name, |cluster| cluster.me().to_string());
+    let found = node.unmatched_selectors().await.into_iter();
+
+    found
+        .map(|(kind, problem)| {
+            Observation::new(kind, "", Finding::new(&name, problem.description, problem.fix))
+        })
+        .collect()
 }
 
 /// Reports the lines that only absent nodes may have, as queries do.

@@ -11,6 +11,7 @@ use axum::serve::Listener;
 use grapevine_base::tls::pem;
 use rustls::ServerConfig;
 use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::net::{TcpListener, TcpStream};
@@ -57,6 +58,11 @@ impl Certificate {
         let read = read(&self.chain, &self.key)?;
         *self.current.write().expect(POISON) = Arc::new(read);
         Ok(())
+    }
+
+    /// The chain that is served, which is not that of the file after a failed reload.
+    pub fn chain(&self) -> Vec<CertificateDer<'static>> {
+        self.current.read().expect(POISON).cert.clone()
     }
 
     /// The paths of the certificate chain and the key.

@@ -46,6 +46,24 @@ impl Members {
         values
     }
 
+    /// The records of the nodes that have neither left nor been forgotten.
+    pub(crate) fn current(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
+        self.records.iter().filter(|(node, record)| !record.has_left && !self.forgotten.contains(*node))
+    }
+
+    /// The running nodes that could take over the notifications but have no receivers, if another node has some.
+    pub(crate) fn without_receivers(&self) -> Vec<&str> {
+        let is_wanted = self.records.values().any(|record| record.has_receivers && !record.has_left);
+        let lacking = self.current().filter(|(node, record)| {
+            is_wanted
+                && record.settings.evaluates_rules
+                && !record.has_receivers
+                && !self.unconfirmed.contains(*node)
+        });
+
+        lacking.map(|(node, _)| node.as_str()).collect()
+    }
+
     /// Each cluster-wide setting that differs, with the nodes that do not have its most common value.
     pub(crate) fn differences(&self) -> BTreeMap<&str, Vec<&str>> {
         let records = || self.records.iter();

@@ -15,6 +15,7 @@ use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::config::scope::cluster_wide_hashes;
 use grapevine_base::config::sections::site::PerTenant;
 use grapevine_base::state_file::StateFile;
+use grapevine_cluster::doctor::certificate::Expiring;
 use grapevine_cluster::rpc::methods::NODE_RECORDS;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
@@ -46,6 +47,8 @@ pub(crate) struct NodeRecord {
     /// Whether the node has handed off its data and left. Gossip says so only for `cluster.forget_after`.
     pub(crate) has_left: bool,
     pub(crate) has_receivers: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) expiring_certificates: Vec<Expiring>,
     /// Hashes of the names of the groups in `rules.directory`, if the node has one.
     pub(crate) file_groups: Option<BTreeSet<u64>>,
     /// Whether the node rejects pushes for lack of disk space.

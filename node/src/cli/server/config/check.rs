@@ -25,7 +25,7 @@ use grapevine_server::sites::settings::Settings;
 use crate::cli::exit::Exit;
 use crate::cli::output::print;
 use crate::cli::server::config_sources::{ConfigArgs, Sources};
-use crate::cli::server::service;
+use crate::cli::server::{cluster_key, service};
 
 /// Arguments of `grapevine config check`.
 #[derive(Debug, Args)]
@@ -94,6 +94,7 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
     check(if has_secret { "oidc.ca_cert" } else { "oidc.issuer" }, Oidc::check(&config.oidc));
     let key = if config.cluster.key.reveal().is_empty() { "cluster.key_file" } else { "cluster.key" };
     check(key, config.cluster.shared_key().map(drop));
+    cluster_key::warning(config).iter().for_each(|warning| eprintln!("warning: {warning}"));
     check("hub.urls", parse_urls(&config.hub.urls).map(drop));
     match PipelineFile::configured(config) {
         Ok(pipeline) => {
