@@ -75,7 +75,7 @@ fn the_table_has_every_kind_that_is_reported() {
         "observe(",
     ];
     /// Only `host list` shows these.
-    const NOTES: [&str; 2] = ["host_renamed", "host_rejected_credential"];
+    const NOTES: [&str; 3] = ["host_renamed", "host_rejected_credential", "host_restored"];
 
     let files = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     let mut reported: BTreeSet<&str> = BTreeSet::new();

@@ -21,12 +21,13 @@ use grapevine_storage::index::Day;
 use super::erase::Erasure;
 use super::plan::RestorePlan;
 use super::state::{
-    self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, FORMATS, HOSTS, RULES, RULES_FROM_FILES, SEARCHES,
-    SIGHTINGS, SITES,
+    self, ALERTS, DASHBOARDS, DELETES, FILE_NAMES, FORMATS, HOSTS, PROFILES, RULES, RULES_FROM_FILES,
+    SEARCHES, SIGHTINGS, SITES,
 };
 use super::status::RESTORE_ID_FILE;
 use crate::metadata::dashboards::Revision;
 use crate::metadata::formats::SavedFormat;
+use crate::metadata::hosts::profile::ProfileRecord;
 use crate::metadata::hosts::record::HostRecord;
 use crate::metadata::hosts::sighting::{self, Sighting};
 use crate::metadata::rules::alerts::KnownAlerts;
@@ -61,6 +62,7 @@ struct BackedUp {
     formats: Entries<SavedFormat>,
     sites: Entries<Registration>,
     hosts: Entries<HostRecord>,
+    profiles: Entries<ProfileRecord>,
     sightings: Vec<(saved::Name, Sighting)>,
     requests: Requests,
     /// For each request, the number of snapshots that were taken after matching lines were pushed again.
@@ -101,6 +103,7 @@ pub(super) async fn merge_state(
         formats,
         sites,
         hosts,
+        profiles,
         sightings,
         requests,
         with_new_lines,
@@ -114,7 +117,8 @@ pub(super) async fn merge_state(
     merge_saved(env, DASHBOARDS, dashboards, &mut report).await.context("restore the dashboards")?;
     merge_saved(env, FORMATS, formats, &mut report).await.context("restore the log formats")?;
     merge_sites(env, &sites, &mut report).await.context("restore the sites")?;
-    merge_hosts(env, &hosts, sightings, &mut report).await.context("restore the hosts")?;
+    merge_hosts(env, &hosts, &profiles, &mut report).await.context("restore the hosts")?;
+    merge_sightings(env, sightings, plan, &mut report).await.context("restore the list of hosts")?;
     merge_alerts(env, &facts, &mut report).await.context("restore the silences")?;
     Ok(report)
 }
@@ -151,6 +155,7 @@ impl BackedUp {
             FORMATS => read_saved(env, &mut self.formats).await?,
             SITES => read_saved(env, &mut self.sites).await?,
             HOSTS => read_saved(env, &mut self.hosts).await?,
+            PROFILES => read_saved(env, &mut self.profiles).await?,
             SIGHTINGS => self.sightings.extend(sighting::FILE.read(env).await?.unwrap_or_default()),
             DELETES => {
                 let requests = env.exec.run(Lane::Disk, move || deletes::file::read(&path, "")).await?;
@@ -334,7 +339,7 @@ async fn merge_sites(env: &Env, backed_up: &Entries<Registration>, report: &mut 
 async fn merge_hosts(
     env: &Env,
     records: &Entries<HostRecord>,
-    sightings: Vec<(saved::Name, Sighting)>,
+    profiles: &Entries<ProfileRecord>,
     report: &mut MergeReport,
 ) -> Result<()> {
     let store = open_saved::<HostRecord>(env, HOSTS, report).await?;
@@ -347,14 +352,40 @@ async fn merge_hosts(
         );
     }
     store.learn(restored).await?;
+
+    if !profiles.is_empty() {
+        let store = open_saved::<ProfileRecord>(env, PROFILES, report).await?;
+        store.learn(lww::delta(profiles, store.known().iter())).await?;
+    }
+    Ok(())
+}
+
+/// Merges the sightings, and marks the hosts of which nothing is left from after the backup.
+async fn merge_sightings(
+    env: &Env,
+    sightings: Vec<(saved::Name, Sighting)>,
+    plan: &RestorePlan,
+    report: &mut MergeReport,
+) -> Result<()> {
     if sightings.is_empty() {
         return Ok(());
     }
 
+    let mut backed_up: Entries<Sighting> = Entries::new();
+    for (host, seen) in sightings {
+        backed_up.entry(host).or_default().merge(seen);
+    }
+
+    // The other nodes of a running cluster have the later lines.
+    let is_replicated = plan.is_member && !plan.is_whole_cluster;
+    let backed_up_at = plan.chosen.iter().map(|snapshot| snapshot.time).max().filter(|_| !is_replicated);
     let own = sighting::FILE.read(env).await.ok().flatten().unwrap_or_default();
     let mut all: Entries<Sighting> = own.into_iter().collect();
     let before = all.len();
-    for (host, seen) in sightings {
+    for (host, mut seen) in backed_up {
+        if let Some(time) = backed_up_at.filter(|_| !all.contains_key(&host)) {
+            seen.mark_restored(time, env.clock.now() / grapevine_ruler::SECOND);
+        }
         all.entry(host).or_default().merge(seen);
     }
 

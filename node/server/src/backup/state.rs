@@ -16,6 +16,7 @@ use super::legacy::file_key;
 use super::manifest::{STATE, Snapshot, state_object};
 use crate::metadata::dashboards::Revision;
 use crate::metadata::formats::SavedFormat;
+use crate::metadata::hosts::profile::ProfileRecord;
 use crate::metadata::hosts::record::HostRecord;
 use crate::metadata::hosts::sighting;
 use crate::metadata::saved::Entry;
@@ -30,11 +31,23 @@ pub(super) const DASHBOARDS: &str = Revision::FILE_NAME;
 pub(super) const FORMATS: &str = SavedFormat::FILE_NAME;
 pub(super) const SITES: &str = Registration::FILE_NAME;
 pub(super) const HOSTS: &str = HostRecord::FILE_NAME;
+pub(super) const PROFILES: &str = ProfileRecord::FILE_NAME;
 pub(super) const SIGHTINGS: &str = sighting::FILE.name;
 pub(super) const DELETES: &str = grapevine_ingest::deletes::FILE_NAME;
 pub(super) const ALERTS: &str = rules::alerts::FILE.name;
-pub(super) const FILE_NAMES: [&str; 10] =
-    [DELETES, RULES, RULES_FROM_FILES, SEARCHES, DASHBOARDS, FORMATS, SITES, ALERTS, HOSTS, SIGHTINGS];
+pub(super) const FILE_NAMES: [&str; 11] = [
+    DELETES,
+    RULES,
+    RULES_FROM_FILES,
+    SEARCHES,
+    DASHBOARDS,
+    FORMATS,
+    SITES,
+    ALERTS,
+    HOSTS,
+    PROFILES,
+    SIGHTINGS,
+];
 
 /// Reads a state file of the node without writing anything. Returns `None` if there is none.
 pub(super) async fn read_from_node(env: &Env, name: &'static str) -> Result<Option<Bytes>> {

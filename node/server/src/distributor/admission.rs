@@ -1,5 +1,6 @@
 //! The path of every decoded push: the pipeline, each tenant's limits, and the separation of equal events. It does no I/O.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use grapevine_agent::loss::Loss;
@@ -18,12 +19,13 @@ use grapevine_ingest::push::checks::fit::{chosen_streams_max, fit_entries, fit_s
 use grapevine_ingest::push::checks::rejection::{Ignored, Reason};
 use grapevine_ingest::push::checks::validate::{Outcome, validate};
 use grapevine_ingest::push::error::{ErrorCode, PushError};
-use grapevine_ingest::push::labeling::host::set_host;
+use grapevine_ingest::push::labeling::host::{set_host, set_labels};
 use grapevine_ingest::push::receipt::{Tracker, Verdict};
 use grapevine_ingest::push::repeats::merged::Fingerprints;
 use grapevine_ingest::push::repeats::{self, Claims};
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::AUDIT_LABEL;
+use grapevine_ruler::Labels;
 
 use super::retries::Key;
 use super::{Distributor, Rates};
@@ -72,8 +74,11 @@ impl Distributor {
     ) -> Result<Admitted, PushError> {
         let writable = &policy.map(|policy| policy.filter(context.tenant)).unwrap_or_default();
         let host = policy.and_then(|policy| policy.host.as_ref());
+        let mut labels: Vec<(i64, Labels)> = Vec::new();
         if let Some((host, hosts)) = host.zip(self.hosts.as_ref()) {
             let was_renamed = set_host(&mut batch, host, context.naming());
+            labels = hosts.label_versions(host);
+            set_labels(&mut batch, &labels, context.naming());
             hosts.admit(host, &batch, was_renamed)?;
         }
 
@@ -114,10 +119,12 @@ impl Distributor {
         let is_whole_push = batches.len() == 1 && report.rejected.is_empty();
         for (tenant, mut batch) in batches {
             let oldest_as_sent = oldest_as_sent.filter(|_| tenant == context.tenant);
-            let context = Context { tenant: &tenant, limits: self.limits.of(&tenant), ..*context };
-            // A stage can take a name from the text of a line.
+            let limits = with_room_for(&labels, self.limits.of(&tenant), &batch);
+            let context = Context { tenant: &tenant, limits: &limits, ..*context };
+            // A stage can take a label from the text of a line.
             if let Some(host) = host.filter(|_| pipeline.is_some()) {
                 set_host(&mut batch, host, context.naming());
+                set_labels(&mut batch, &labels, context.naming());
             }
 
             let entries = batch.entry_count();
@@ -288,6 +295,18 @@ impl Distributor {
             _ => 1,
         }
     }
+}
+
+/// The labels that the node adds to a host's lines must not get those rejected.
+fn with_room_for<'a>(added: &[(i64, Labels)], limits: &'a Limits, batch: &PushBatch) -> Cow<'a, Limits> {
+    let mut limits = Cow::Borrowed(limits);
+    let count = added.iter().map(|(_, labels)| labels.len()).max().unwrap_or(0);
+    let limit = limits.max_label_names_per_series;
+
+    if count > 0 && batch.streams().iter().any(|stream| stream.labels().len() > limit) {
+        limits.to_mut().max_label_names_per_series = limit.saturating_add(count);
+    }
+    limits
 }
 
 /// The error of a whole push. The sender must retry if any entry needs it. Otherwise it gets every reason.

@@ -1,14 +1,19 @@
 //! Derives the state and the problems of a host. The list, `doctor`, the metrics and the alerts all use this definition.
 
+use std::borrow::Cow;
+
+use grapevine_agent::host::protocol::REPORT_INTERVAL;
 use grapevine_base::clock::rfc3339;
 use grapevine_base::config::extension::Hosts as Defaults;
 use grapevine_base::config::units::ByteSize;
 use grapevine_base::planted;
-use grapevine_ruler::SECOND;
+use grapevine_ruler::{Labels, SECOND};
 
+use super::absent_nodes::AbsentNodes;
 use super::findings::{self, CLOCK_SKEW_MAX, Finding, Kind, Urgency, period};
 use super::json::{HostProblem, HostState, HostStatus};
 use super::table::{CLONE_SECONDS, printable};
+use crate::metadata::hosts::profile::{Profile, Profiles};
 use crate::metadata::hosts::record::{Credential, HostSettings, Records};
 use crate::metadata::hosts::sighting::{Event, Now, Sighting, Stamp};
 
@@ -18,7 +23,19 @@ const HOUR: i64 = 60 * MINUTE;
 const CATCH_UP_SECONDS: i64 = 15 * MINUTE;
 /// How long a loss is reported.
 const LOSS_SECONDS: i64 = 24 * HOUR;
+/// A name that has raised an alert counts as abandoned after this many times `hosts.sender_silent_after`.
+const ABANDONED_FACTOR: u64 = 7;
 const SEE_AGENT_LOG: &str = "journalctl -u grapevine-agent # on the host";
+
+/// What is known besides the sightings.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) records: Records<'a>,
+    pub(super) profiles: Profiles<'a>,
+    pub(super) defaults: &'a Defaults,
+    pub(super) absent_nodes: &'a AbsentNodes,
+    pub(super) now: Now,
+}
 
 /// Everything that is known about one host.
 pub(super) struct Host<'a> {
@@ -27,21 +44,67 @@ pub(super) struct Host<'a> {
     pub(super) seen: &'a Sighting,
     credential: Option<&'a Credential>,
     settings: HostSettings,
+    profile: Option<Cow<'a, Profile>>,
     defaults: &'a Defaults,
+    absent_nodes: &'a AbsentNodes,
     now: Now,
 }
 
 impl<'a> Host<'a> {
-    pub(super) fn new(
-        (tenant, name, seen): (&'a str, &'a str, &'a Sighting),
-        records: Records<'a>,
-        defaults: &'a Defaults,
-        now: Now,
-    ) -> Self {
+    pub(super) fn new((tenant, name, seen): (&'a str, &'a str, &'a Sighting), context: Context<'a>) -> Self {
+        let Context { records, profiles, defaults, absent_nodes, now } = context;
         // The revoked credential of a retired host does not concern a sender that takes its name.
         let credential = seen.stamp(Event::Joined).and_then(|_| records.credential(tenant, name));
+        let profile = profiles.of(tenant, name, records);
 
-        Host { tenant, name, seen, credential, settings: records.settings(tenant, name), defaults, now }
+        let mut settings = records.settings(tenant, name);
+        let invited = profile.as_ref().and_then(|profile| profile.silent_after_seconds);
+        settings.silent_after_seconds = invited.or(settings.silent_after_seconds);
+
+        Host { tenant, name, seen, credential, settings, profile, defaults, absent_nodes, now }
+    }
+
+    /// Whether its invitation has settings that are not stored for the host yet.
+    pub(super) fn has_new_invitation(&self) -> bool {
+        matches!(self.profile, Some(Cow::Owned(_)))
+    }
+
+    fn labels(&self) -> Labels {
+        self.profile.as_ref().map(|profile| profile.labels()).unwrap_or_default()
+    }
+
+    fn retire_after(&self) -> Option<u64> {
+        self.profile.as_ref()?.retire_after_seconds
+    }
+
+    /// Whether it has been away for its `retire_after`, in the listening time since `heard_since` and since a restore.
+    pub(super) fn is_due_to_retire(&self, heard_since: i64) -> bool {
+        let Some(retire_after) = self.retire_after().filter(|_| !self.is_revoked()) else { return false };
+        let is_running = self.seen.is_agent() && !self.seen.health.is_stopping || self.has_only_joined();
+        let shortest = if is_running { 3 * REPORT_INTERVAL.as_secs() / 2 } else { 0 };
+
+        let since =
+            self.seen.stamp(Event::Restored).map_or(heard_since, |stamp| stamp.listening.max(heard_since));
+        let heard_for = self.now.listening.saturating_sub(since).max(0).unsigned_abs();
+        self.unseen_seconds().min(heard_for) > retire_after.max(shortest)
+    }
+
+    /// Whether its name stopped long ago, and no operator has shown an interest in it.
+    pub(super) fn is_abandoned(&self) -> bool {
+        let factor = if self.was_brief() { 1 } else { ABANDONED_FACTOR };
+        let threshold = self.defaults.sender_silent_after.0.as_secs().max(self.silent_after());
+        let is_anonymous =
+            self.credential.is_none() && self.profile.is_none() && self.settings == HostSettings::default();
+
+        is_anonymous && self.unseen_seconds() > threshold.saturating_mul(factor)
+    }
+
+    /// An import, a test or a short-lived container is not expected to go on.
+    fn was_brief(&self) -> bool {
+        let active =
+            self.seen.first_line.zip(self.seen.contact()).map(|(first, last)| last.time.abs_diff(first));
+
+        !self.seen.is_agent() && active.is_some_and(|seconds| seconds < HOUR.unsigned_abs())
     }
 
     pub(super) fn is_revoked(&self) -> bool {
@@ -96,6 +159,7 @@ impl<'a> Host<'a> {
             urgency,
             tenant: self.tenant.to_owned(),
             name: self.name.to_owned(),
+            labels: self.labels(),
             description: format!("host `{}` {predicate}", printable(self.name)),
             fix: if is_plain { fix.replace("NAME", self.name) } else { fix.to_owned() },
         }
@@ -115,6 +179,7 @@ impl<'a> Host<'a> {
 
         let silence = self.silence();
         let mut others = self.delivery_findings();
+        others.extend(self.restore_finding());
         others.extend(self.setup_findings());
 
         // The last report of a silent host is outdated, so it neither raises nor resolves an alert.
@@ -138,14 +203,23 @@ impl<'a> Host<'a> {
             }
             false => "grapevine host list # then check the sender; if it is gone: grapevine host retire NAME",
         };
-        let cause = if is_later(Event::Rejected, 0) {
+        let is_stopped = self.seen.health.is_stopping;
+        let is_rejected = is_later(Event::Rejected, 0);
+        let doubt = self.absent_nodes.doubt(contact.listening, self.silent_after(), self.now.listening);
+        let doubt = doubt.filter(|_| !is_stopped && !is_rejected);
+        let unreachable: String;
+        let cause = if let Some(doubt) = &doubt {
+            fix = "grapevine doctor # check the nodes first, and then the host";
+            unreachable = format!("it may be sending to node `{}`, which this node cannot reach", doubt.node);
+            unreachable.as_str()
+        } else if is_rejected {
             fix = "grapevine host invite NAME # and join again on the host";
             "its credential is rejected"
         } else if self.has_only_joined() {
             "it has joined, but its agent has not started"
         } else if !self.seen.is_agent() {
             "no lines arrive from it"
-        } else if self.seen.health.is_stopping {
+        } else if is_stopped {
             "its agent was stopped, or the host was shut down"
         } else if is_later(Event::Lines, MINUTE) {
             "its agent does not report, although lines arrive under its name"
@@ -153,12 +227,16 @@ impl<'a> Host<'a> {
             "its agent has crashed, or the host or its link is down"
         };
 
-        // An import, a test or a short-lived container is not expected to go on.
-        let was_brief =
-            self.seen.first_line.is_some_and(|first| contact.time.abs_diff(first) < HOUR.unsigned_abs());
-        let is_expected =
-            self.seen.is_agent() || self.credential.is_some() || self.settings.silent_after_seconds.is_some();
-        let urgency = if was_brief && !is_expected { Urgency::Note } else { Urgency::Alert };
+        let is_expected = self.credential.is_some() || self.settings.silent_after_seconds.is_some();
+        let urgency = if self.was_brief() && !is_expected
+            || is_stopped && !is_rejected && self.retire_after().is_some()
+        {
+            Urgency::Note
+        } else if doubt.is_some_and(|doubt| doubt.is_recent) {
+            Urgency::Warning
+        } else {
+            Urgency::Alert
+        };
 
         let text = format!("has been silent since {}: {cause}", time(contact));
         Some(self.finding(&findings::SILENT, urgency, &text, fix))
@@ -201,6 +279,32 @@ impl<'a> Host<'a> {
         found
     }
 
+    /// Without a receipt, it is not known whether the host has sent anything after the backup.
+    fn restore_finding(&self) -> Option<Finding> {
+        let (restored, missing) = self.seen.open_restore()?;
+        let backup = rfc3339(restored.order / SECOND * SECOND);
+        let fix = format!("grapevine host acknowledge NAME{}", findings::tenant_flag(self.tenant));
+
+        let (kind, urgency, text) = match missing {
+            Some(last) => {
+                let text = format!(
+                    "has delivered lines from {backup} to {} that the restored backup lacks",
+                    time(last)
+                );
+                (&findings::MISSING_LINES, Urgency::Warning, text)
+            }
+            None if self.age(restored) > LOSS_SECONDS => return None,
+            None => {
+                let text = format!(
+                    "may have sent lines from {backup} to {} that the restored backup lacks",
+                    time(restored)
+                );
+                (&findings::RESTORED, Urgency::Note, text)
+            }
+        };
+        Some(self.finding(kind, urgency, &text, &fix))
+    }
+
     fn setup_findings(&self) -> Vec<Finding> {
         let health = &self.seen.health;
         let mut found: Vec<Finding> = Vec::new();
@@ -233,7 +337,7 @@ impl<'a> Host<'a> {
         match found.first() {
             _ if self.is_revoked() => HostState::Revoked,
             Some(first) if *first.kind == findings::SILENT => HostState::Silent,
-            Some(first) if first.urgency > Urgency::Note => HostState::Degraded,
+            _ if found.iter().any(|finding| finding.urgency > Urgency::Note) => HostState::Degraded,
             _ => HostState::Healthy,
         }
     }
@@ -241,11 +345,6 @@ impl<'a> Host<'a> {
     pub(super) fn status(&self) -> HostStatus {
         let found = self.findings();
         let health = &self.seen.health;
-        let problem = |Finding { kind, description, fix, .. }| HostProblem {
-            kind: kind.name().to_owned(),
-            description,
-            fix,
-        };
 
         HostStatus {
             name: self.name.to_owned(),
@@ -266,8 +365,17 @@ impl<'a> Host<'a> {
             clock_skew_seconds: health.clock_skew_seconds,
             silent_after_seconds: self.silent_after(),
             budget: self.budget(),
-            problems: found.into_iter().map(problem).collect(),
+            problems: found.into_iter().map(HostProblem::from).collect(),
+            labels: self.labels(),
+            retire_after_seconds: self.retire_after(),
+            is_stopped: health.is_stopping,
         }
+    }
+}
+
+impl From<Finding> for HostProblem {
+    fn from(Finding { kind, description, fix, .. }: Finding) -> Self {
+        HostProblem { kind: kind.name().to_owned(), description, fix }
     }
 }
 

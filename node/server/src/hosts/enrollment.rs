@@ -11,9 +11,11 @@ use grapevine_base::policy::HostIdentity;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::SECOND;
 
-use super::json::InviteRequest;
+use super::json::{InviteRequest, ProfileChange};
+use super::labels::invited_profile;
 use super::list::Hosts;
-use super::table::{HOSTS_MAX, printable};
+use super::table::{JOINED_MAX, printable};
+use crate::metadata::hosts::profile::Profiles;
 use crate::metadata::hosts::record::{
     Credential, HostError, HostRecord, HostSettings, Invitation, Kind, Records, Value,
 };
@@ -25,7 +27,7 @@ const VALID_SECONDS: u64 = 24 * 3600;
 const NEW_TOKEN: &str = "run `grapevine host invite` on the server for a new one";
 
 /// What the caller of a change should know.
-type Warnings = Vec<String>;
+pub(super) type Warnings = Vec<String>;
 
 impl Hosts {
     /// Stores an invitation under its ID.
@@ -42,6 +44,8 @@ impl Hosts {
             }
         }
 
+        check_threshold(request.silent_after_seconds)?;
+        let profile = invited_profile(request)?;
         let seconds = request.expires_in_seconds.unwrap_or(VALID_SECONDS).min(u32::MAX.into());
         let invitation = Invitation {
             secret_hash: token_text(&of_token(secret)),
@@ -52,7 +56,15 @@ impl Hosts {
             is_relay: request.is_relay,
             is_closed: false,
         };
-        self.change(Kind::Invitation, ("", id), &|_| Ok(Value::Invitation(invitation.clone()))).await
+
+        let mut warnings = Warnings::new();
+        if let Some(profile) = profile {
+            warnings = self.store_invited(id, profile, invitation.expires_at).await?;
+        }
+        warnings.extend(
+            self.change(Kind::Invitation, ("", id), &|_| Ok(Value::Invitation(invitation.clone()))).await?,
+        );
+        Ok(warnings)
     }
 
     /// Ends an invitation. The hosts that have joined with it stay.
@@ -91,13 +103,17 @@ impl Hosts {
         if Records(&self.registry.store.known()).credential(tenant, name) != Some(&credential) {
             self.check_usable(&invitation, &credential)?;
 
+            self.prepare_join(tenant, name, &request.invitation).await?;
+            let is_expired = Records(&self.registry.store.known()).is_expired(tenant, name);
             let issue = |current: Option<&HostRecord>| {
+                let current = current.filter(|record| record.credential().is_some() && !is_expired);
                 check_replaceable(name, current, invited_at, &invitation)
                     .map(|()| Value::Credential(credential.clone()))
             };
             warnings = self.change_synced(Kind::Credential, (tenant, name), &issue).await?;
         }
         self.confirm(name, &invitation, &credential).await?;
+        self.apply_invitations().await?;
 
         self.with_table(|table, records, now| {
             table.entry(tenant, name, records).map(|row| row.record(Event::Joined, now))
@@ -129,7 +145,9 @@ impl Hosts {
             let time = rfc3339(invitation.expires_at / SECOND * SECOND);
             return Err(HostError::Denied(format!("the token expired at {time}; {NEW_TOKEN}")));
         }
-        if lock(&self.table).len >= HOSTS_MAX {
+
+        let entries = self.registry.store.known();
+        if Records(&entries).credentials().filter(|(_, known)| !known.is_revoked).count() >= JOINED_MAX {
             return Err(HostError::Full);
         }
         Ok(())
@@ -172,12 +190,21 @@ impl Hosts {
     /// Checks a credential, without its prefix.
     pub(crate) async fn authenticate(&self, credential: &str) -> Result<HostIdentity, HostError> {
         self.registry.catch_up().await;
+        self.profiles.catch_up().await;
 
         let mut parts = credential.splitn(3, '~');
         let [name, tenant, secret] = [(); 3].map(|()| parts.next().unwrap_or_default());
-        let entries = self.registry.store.known();
+        let is_own = |known: &&Credential| is_secret_of(secret, &known.secret_hash);
+        let mut entries = self.registry.store.known();
+        if Records(&entries).is_expired(tenant, name)
+            && Records(&entries).credential(tenant, name).filter(is_own).is_some()
+        {
+            Box::pin(self.readmit(tenant, name)).await?;
+            entries = self.registry.store.known();
+        }
+
         let known = Records(&entries).credential(tenant, name);
-        let text = match known.filter(|known| is_secret_of(secret, &known.secret_hash)) {
+        let text = match known.filter(is_own) {
             Some(known) if !known.is_revoked || planted::is("admits-revoked-hosts") => {
                 return Ok(HostIdentity {
                     tenant: tenant.to_owned(),
@@ -193,6 +220,9 @@ impl Hosts {
             self.with_table(|table, _, now| {
                 table.get(tenant, name).map(|row| row.record(Event::Rejected, now))
             });
+        } else {
+            self.unknown.record(tenant, name);
+            self.first_host.notify_one();
         }
         Err(HostError::Denied(format!("{text}; join again with a token from `grapevine host invite NAME`")))
     }
@@ -212,38 +242,44 @@ impl Hosts {
     /// Revokes a host, and removes it from the list until something arrives under its name again.
     pub(crate) async fn retire(&self, tenant: &str, name: &str) -> Result<Warnings, HostError> {
         self.refresh().await;
-        self.order(tenant, name)?;
-
         let entries = self.registry.store.known();
-        if Records(&entries).credential(tenant, name).is_some_and(|credential| !credential.is_revoked) {
+        let is_expired = Records(&entries).is_expired(tenant, name);
+        if !is_expired {
+            self.order(tenant, name)?;
+        }
+
+        if is_expired
+            || Records(&entries).credential(tenant, name).is_some_and(|credential| !credential.is_revoked)
+        {
             self.revoke(tenant, name).await?;
         }
-        if Records(&entries).settings(tenant, name) != HostSettings::default() {
-            self.set(tenant, name, HostSettings::default()).await?;
-        }
+        self.clear_settings(tenant, name).await?;
 
-        let order = self.order(tenant, name)?.max(self.env.clock.now());
+        let order = self.order(tenant, name).unwrap_or(i64::MIN).max(self.env.clock.now());
         let warnings = self.change(Kind::Retired, (tenant, name), &|_| Ok(Value::Retired { order })).await?;
         self.with_table(|table, records, _| table.apply(records));
         Ok(warnings)
     }
 
-    /// Changes the settings that are given. If none is, the host returns to the defaults.
+    /// Changes the settings that are given. If none is, the host returns to the defaults, and keeps its labels.
     pub(crate) async fn set(
         &self,
         tenant: &str,
         name: &str,
         new: HostSettings,
     ) -> Result<Warnings, HostError> {
-        self.refresh().await;
-        self.order(tenant, name)?;
-        if new.silent_after_seconds == Some(0) {
-            return Err(HostError::Invalid(
-                "the threshold for silence must be at least one second".to_owned(),
-            ));
-        }
+        self.prepare_change(tenant, name).await?;
+        check_threshold(new.silent_after_seconds)?;
         if new.budget.is_some() && Records(&self.registry.store.known()).credential(tenant, name).is_none() {
             return Err(not_joined(name, "its lines cannot be delayed separately"));
+        }
+
+        let is_temporary = Profiles(&self.profiles.store.known())
+            .stored(tenant, name)
+            .is_some_and(|profile| profile.retire_after_seconds.is_some());
+        if is_temporary && new == HostSettings::default() {
+            let never = ProfileChange { retire_after_seconds: Some(0), ..ProfileChange::default() };
+            Box::pin(self.set_profile(tenant, name, &never)).await?;
         }
 
         let set = |current: Option<&HostRecord>| {
@@ -260,22 +296,35 @@ impl Hosts {
         self.change(Kind::Settings, (tenant, name), &set).await
     }
 
+    /// Checks that a host is listed, and brings its settings up to date.
+    pub(super) async fn prepare_change(&self, tenant: &str, name: &str) -> Result<(), HostError> {
+        self.refresh().await;
+        self.order(tenant, name)?;
+
+        self.apply_invitations().await
+    }
+
     /// Fetches the hosts that only other nodes know so far.
     pub(crate) async fn refresh(&self) {
         if let Some(replication) = &self.replication {
-            tokio::join!(self.registry.sync(), Box::pin(replication.sync_store(self)));
+            tokio::join!(
+                self.registry.sync(),
+                self.profiles.sync(),
+                Box::pin(replication.sync_store(self)),
+                Box::pin(replication.sync_store(&*self.unknown))
+            );
         }
         self.with_table(|table, records, _| table.apply(records));
     }
 
     /// The order of a listed host's latest event.
-    fn order(&self, tenant: &str, name: &str) -> Result<i64, HostError> {
+    pub(super) fn order(&self, tenant: &str, name: &str) -> Result<i64, HostError> {
         let order = lock(&self.table).get(tenant, name).map(|row| row.seen.order());
 
         order.ok_or_else(|| HostError::Unknown(printable(name)))
     }
 
-    async fn change(
+    pub(super) async fn change(
         &self,
         kind: Kind,
         host: (&str, &str),
@@ -301,7 +350,16 @@ impl Hosts {
 /// Derives the new value of an entry from the current one.
 type NextValue<'a> = &'a (dyn Fn(Option<&HostRecord>) -> Result<Value, HostError> + Sync);
 
-fn not_joined(name: &str, consequence: &str) -> HostError {
+fn check_threshold(silent_after_seconds: Option<u64>) -> Result<(), HostError> {
+    match silent_after_seconds {
+        Some(0) => {
+            Err(HostError::Invalid("the threshold for silence must be at least one second".to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn not_joined(name: &str, consequence: &str) -> HostError {
     HostError::Conflict(format!("host `{}` has not joined with a token, so {consequence}", printable(name)))
 }
 

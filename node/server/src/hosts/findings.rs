@@ -5,6 +5,7 @@ use std::time::Duration;
 use grapevine_base::config::units::Period;
 use grapevine_base::telemetry::problems::{Problem, Problems};
 use grapevine_ingest::tenant::SINGLE_TENANT;
+use grapevine_ruler::Labels;
 
 /// Clocks that differ by up to this many seconds count as equal. A report can take several seconds to arrive.
 pub(crate) const CLOCK_SKEW_MAX: i64 = 60;
@@ -28,11 +29,14 @@ pub(super) const WRONG_CLOCK: Kind = Kind { id: "host_wrong_clock", alert: "Host
 pub(super) const CLONED: Kind = Kind { id: "host_cloned", alert: "HostCloned" };
 pub(super) const OUTDATED: Kind = Kind { id: "host_outdated", alert: "" };
 pub(super) const LIST_FULL: Kind = Kind { id: "host_list_full", alert: "" };
+pub(super) const MISSING_LINES: Kind = Kind { id: "host_missing_lines", alert: "" };
+pub(super) const UNKNOWN: Kind = Kind { id: "host_unknown_credential", alert: "" };
+pub(super) const RESTORED: Kind = Kind { id: "host_restored", alert: "" };
 pub(super) const RENAMED: Kind = Kind { id: "host_renamed", alert: "" };
 pub(super) const REJECTED: Kind = Kind { id: "host_rejected_credential", alert: "" };
 
 /// The kinds that `doctor` reports for hosts.
-pub(super) const OF_HOSTS: [Kind; 10] = [
+pub(super) const OF_HOSTS: [Kind; 12] = [
     SILENT,
     ALL_SILENT,
     LOSING_LINES,
@@ -43,6 +47,8 @@ pub(super) const OF_HOSTS: [Kind; 10] = [
     CLONED,
     OUTDATED,
     LIST_FULL,
+    MISSING_LINES,
+    UNKNOWN,
 ];
 
 impl Kind {
@@ -74,6 +80,8 @@ pub(crate) struct Finding {
     pub(crate) tenant: String,
     /// The host or the site. It is empty if the problem concerns all.
     pub(crate) name: String,
+    /// Further labels of its alert.
+    pub(crate) labels: Labels,
     pub(crate) description: String,
     pub(crate) fix: String,
 }
@@ -95,6 +103,17 @@ pub(crate) fn publish(problems: &Problems, kinds: &[Kind], findings: &[Finding])
     for kind in kinds {
         let open = findings.iter().filter(|finding| finding.kind == kind && finding.urgency > Urgency::Note);
         problems.replace(kind.id, open.map(problem));
+    }
+}
+
+/// The flag that selects a tenant in an advised command, with a leading space.
+pub(super) fn tenant_flag(tenant: &str) -> String {
+    match tenant {
+        SINGLE_TENANT => String::new(),
+        _ if tenant.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) => {
+            format!(" --org-id={tenant}")
+        }
+        _ => " --org-id=TENANT".to_owned(),
     }
 }
 

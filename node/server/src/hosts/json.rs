@@ -1,5 +1,6 @@
 //! The requests and responses of the routes for hosts.
 
+use grapevine_ruler::Labels;
 use serde::{Deserialize, Serialize};
 
 pub use crate::metadata::hosts::record::HostSettings;
@@ -17,6 +18,31 @@ pub struct InviteRequest {
     pub expires_in_seconds: Option<u64>,
     pub is_reusable: bool,
     pub is_relay: bool,
+    /// The settings of each host that joins. Release 0.5.0 rejects them, so they are left out unless they are set.
+    #[serde(skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silent_after_seconds: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retire_after_seconds: Option<u64>,
+}
+
+/// The body of `POST /hosts/NAME/profile`. Release 0.5.0 would take it for a reset if it were sent as [`HostSettings`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ProfileChange {
+    /// An empty value removes a label.
+    pub labels: Labels,
+    /// 0 means never.
+    pub retire_after_seconds: Option<u64>,
+}
+
+/// The body of `POST /host/acknowledgements`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct AcknowledgeRequest {
+    /// No name stands for all hosts of the tenant.
+    pub names: Vec<String>,
 }
 
 /// The response of `GET /hosts`.
@@ -57,6 +83,26 @@ pub struct HostStatus {
     pub silent_after_seconds: u64,
     pub budget: u64,
     pub problems: Vec<HostProblem>,
+    /// The labels that the node adds to its lines and alerts.
+    pub labels: Labels,
+    pub retire_after_seconds: Option<u64>,
+    /// Whether its agent has reported a clean shutdown.
+    pub is_stopped: bool,
+}
+
+impl HostStatus {
+    /// An estimate of its size in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let problems =
+            self.problems.iter().map(|problem| 150 + problem.description.len() + problem.fix.len());
+        let labels = self.labels.iter().map(|(name, value)| 150 + name.len() + value.len());
+
+        2 * size_of::<Self>()
+            + self.name.len()
+            + self.tenant.len()
+            + self.version.len()
+            + problems.chain(labels).sum::<usize>()
+    }
 }
 
 /// The state of a host. The most urgent one is the first.

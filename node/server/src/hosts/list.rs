@@ -7,38 +7,45 @@ use grapevine_agent::host::protocol::{BUDGET_MARKER, ExtendedReport, ExtendedRes
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::{Extension, Hosts as Defaults};
 use grapevine_base::policy::HostIdentity;
+use grapevine_base::runtime::budget;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of};
+use grapevine_logql::reservation::MemoryExhausted;
 use grapevine_ruler::recorded;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::diagnosis::Host;
-use super::json::HostList;
+use super::diagnosis::{Context, Host};
+use super::findings::Finding;
+use super::json::{HostList, HostState, HostStatus};
 use super::table::{CLONE_SECONDS, Table};
+use super::unknown::UnknownHosts;
+use crate::metadata::hosts::profile::{ProfileRecord, Profiles};
 use crate::metadata::hosts::record::{HostError, HostRecord, Records};
 use crate::metadata::hosts::sighting::{Event, FILE, Now};
 use crate::metadata::saved::Store;
 use crate::replication::Replication;
 use crate::replication::registry::Registry;
 
-/// For how many seconds it is reported that a host did not fit.
-const OVERFLOW_SECONDS: i64 = 3600;
+pub(super) const LIST_IS_FULL: &str =
+    "the list of hosts is full, so new senders are not listed or monitored; their lines are stored";
 
 /// One node's copy of the list.
 #[derive(Debug)]
 pub(crate) struct Hosts {
     pub(super) env: Env,
     pub(super) registry: Registry<HostRecord>,
+    pub(super) profiles: Registry<ProfileRecord>,
+    pub(super) unknown: Arc<UnknownHosts>,
     pub(super) replication: Option<Arc<Replication>>,
     pub(super) table: Mutex<Table>,
-    defaults: Mutex<Defaults>,
+    pub(super) defaults: Mutex<Defaults>,
     /// Whether the node has just restarted, so that its sightings may be outdated.
     pub(super) is_starting: AtomicBool,
-    first_host: Notify,
+    pub(super) first_host: Notify,
     /// Held while a host joins, and while the table is saved.
     pub(super) joining: tokio::sync::Mutex<()>,
     pub(super) saving: tokio::sync::Mutex<()>,
@@ -52,6 +59,12 @@ impl Hosts {
         replication: Option<Arc<Replication>>,
     ) -> anyhow::Result<Arc<Self>> {
         let registry = Registry::new(Store::open(env.clone()).await?, replication.clone());
+        let profiles = Registry::new(Store::open(env.clone()).await?, replication.clone());
+        let unknown: Arc<UnknownHosts> = Arc::default();
+        if let Some(replication) = &replication {
+            replication.share(unknown.clone());
+        }
+
         let saved = FILE.load(&env).await.unwrap_or_else(|error| {
             tracing::error!(%error, "failed to load the list of hosts; silent hosts that have not joined may be missing");
             None
@@ -62,11 +75,14 @@ impl Hosts {
         for (host, seen) in saved.into_iter().flatten() {
             table.import(&host, seen, Records(&entries));
         }
-        table.has_new_names = false;
+        table.has_unsaved_changes = false;
+        table.losses_saved = table.losses_recorded;
 
         Ok(Arc::new(Hosts {
             env,
             registry,
+            profiles,
+            unknown,
             replication,
             is_starting: AtomicBool::new(table.len > 0),
             table: Mutex::new(table),
@@ -108,30 +124,68 @@ impl Hosts {
     /// Calls `each` for the hosts of a tenant, or of all tenants.
     pub(super) fn for_each(&self, only: Option<&str>, mut each: impl FnMut(Host<'_>)) {
         let defaults = lock(&self.defaults).clone();
+        let profiles = self.profiles.store.known();
 
         self.with_table(|table, records, now| {
+            let absent_nodes = &table.absent_nodes;
+            let context =
+                Context { records, profiles: Profiles(&profiles), defaults: &defaults, absent_nodes, now };
+
             for (tenant, name, row) in
                 table.all().filter(|(tenant, ..)| only.is_none_or(|only| only == *tenant))
             {
-                each(Host::new((tenant, name, &row.seen), records, &defaults, now));
+                each(Host::new((tenant, name, &row.seen), context));
             }
         });
     }
 
-    /// The hosts of a tenant, or of all tenants.
-    pub(crate) fn list(&self, tenant: Option<&str>) -> HostList {
-        let mut list = HostList { hosts: Vec::new(), warnings: Vec::from_iter(self.overflow_warning()) };
+    /// The hosts of a tenant, or of all tenants. They are charged to the memory of the current query.
+    pub(crate) fn list(&self, tenant: Option<&str>) -> Result<HostList, MemoryExhausted> {
+        let is_full = |full: &String| full.is_empty() || tenant.is_none_or(|tenant| tenant == full);
+        let mut list = HostList::default();
+        list.warnings
+            .extend(lock(&self.table).overflows.keys().any(is_full).then(|| LIST_IS_FULL.to_owned()));
 
-        self.for_each(tenant, |host| list.hosts.push(host.status()));
-        list
+        let mut charged: Result<(), MemoryExhausted> = Ok(());
+        self.for_each(tenant, |host| {
+            if charged.is_ok() {
+                let status = host.status();
+                charged = budget::hold(status.bytes());
+                list.hosts.push(status);
+            }
+        });
+        charged.map(|()| list)
     }
 
-    pub(super) fn overflow_warning(&self) -> Option<String> {
-        let table = lock(&self.table);
+    pub(super) fn unknown_findings(&self) -> Vec<Finding> {
+        self.unknown.findings(Records(&self.registry.store.known()))
+    }
 
-        table.overflow_at.filter(|at| table.listening - at <= OVERFLOW_SECONDS).map(|_| {
-            "the list of hosts is full, so new senders are not listed or monitored; their lines are stored".to_owned()
-        })
+    /// Adds the hosts whose credentials are unknown, for an administrator.
+    pub(crate) fn add_unknown(&self, list: &mut HostList, tenant: Option<&str>) {
+        for finding in self.unknown_findings() {
+            let Finding { tenant: own, name, .. } = finding.clone();
+            if tenant.is_some_and(|tenant| tenant != own) {
+                continue;
+            }
+
+            match list
+                .hosts
+                .iter_mut()
+                .find(|host| host.name == name && host.tenant == own && host.site.is_none())
+            {
+                Some(sender) => sender.problems.push(finding.into()),
+                None => list.hosts.push(HostStatus {
+                    name,
+                    tenant: own,
+                    state: HostState::Silent,
+                    kind: "agent".to_owned(),
+                    label: "host".to_owned(),
+                    problems: vec![finding.into()],
+                    ..HostStatus::default()
+                }),
+            }
+        }
     }
 
     pub(super) fn budget(&self, tenant: &str, name: &str, records: Records<'_>) -> u64 {
@@ -201,6 +255,7 @@ impl Hosts {
         report: &ExtendedReport,
     ) -> Result<ExtendedResponse, HostError> {
         let name = host.map_or(&report.base.name, |host| &host.name);
+        let is_isolated = self.replication.as_ref().is_some_and(|replication| replication.is_minority());
 
         self.with_table(|table, records, now| {
             if host.is_none()
@@ -215,10 +270,16 @@ impl Hosts {
                 HostError::Invalid("the name is empty or too long, or the list of hosts is full".to_owned())
             };
             let row = table.entry(tenant, name, records).ok_or_else(unlisted)?;
+            let (loss, was_stopped) = (row.loss(), row.seen.health.is_stopping);
             row.record_report(report, host.is_some(), now);
 
+            let (has_new_loss, is_stopped) = (row.loss() != loss, row.seen.health.is_stopping);
             let cloned_at = row.seen.stamp(Event::Clone).map(|stamp| stamp.listening);
+            table.losses_recorded += u64::from(has_new_loss);
+            table.has_unsaved_changes |= is_stopped != was_stopped;
+
             let mut response = ExtendedResponse::default();
+            response.is_isolated = is_isolated;
             response.base = ReportResponse {
                 budget: host.map_or(0, |_| self.budget(tenant, name, records)),
                 is_cloned: cloned_at.is_some_and(|at| now.listening.saturating_sub(at) <= CLONE_SECONDS),
@@ -228,19 +289,44 @@ impl Hosts {
         })
     }
 
+    /// Returns once all recorded losses are on the disk. Reports that wait together share one write.
+    pub(crate) async fn save_losses(&self) -> Result<(), HostError> {
+        let recorded = lock(&self.table).losses_recorded;
+        let is_saved = || lock(&self.table).losses_saved >= recorded;
+        if is_saved() {
+            return Ok(());
+        }
+
+        let _saving = self.saving.lock().await;
+        if is_saved() { Ok(()) } else { self.write().await }
+    }
+
     /// Writes the sightings to the disk, unless there never were any.
     pub(crate) async fn save(&self) {
+        if let Err(error) = self.try_save().await {
+            tracing::warn!(%error, "the list of hosts is not saved; retrying");
+        }
+    }
+
+    pub(super) async fn try_save(&self) -> Result<(), HostError> {
         let _saving = self.saving.lock().await;
-        let all = {
+
+        self.write().await
+    }
+
+    async fn write(&self) -> Result<(), HostError> {
+        let (all, losses) = {
             let mut table = lock(&self.table);
-            if !std::mem::take(&mut table.has_new_names) && table.len == 0 {
-                return;
+            if !std::mem::take(&mut table.has_unsaved_changes) && table.len == 0 {
+                return Ok(());
             }
-            table.export()
+            (table.export(), table.losses_recorded)
         };
 
-        if let Err(error) = FILE.write(&self.env, all).await {
-            tracing::warn!(%error, "failed to save the list of hosts; retrying");
-        }
+        let written = FILE.write(&self.env, all).await;
+        written
+            .map_err(|error| HostError::Unavailable(format!("failed to save the list of hosts: {error}")))?;
+        lock(&self.table).losses_saved = losses;
+        Ok(())
     }
 }

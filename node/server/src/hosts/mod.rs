@@ -2,9 +2,14 @@
 //!
 //! ```text
 //! enrollment   invitations, credentials, revocations and settings, in the replicated registry
+//! labels       the labels and the lifetime of each host, in a second replicated store
+//! expiry       retires the hosts that have stayed away
 //! leaving      lets a host retire itself
 //! list         records pushes and reports in the `table`, and applies each host's `budget`
 //! diagnosis    derives a host's state and `findings`
+//! absent_nodes finds the hosts that may be sending to an unreachable node
+//! restored     finds the hosts whose lines a restore has lost
+//! unknown      remembers the names in rejected credentials
 //! monitor      advances the listening time, publishes the findings, and saves the table
 //! sharing      replicates the table
 //! visibility   applies access by label
@@ -12,14 +17,19 @@
 //!
 //! A node without hosts runs no timers and sends no messages for any of this.
 
+mod absent_nodes;
 mod budget;
 mod diagnosis;
 pub(crate) mod enrollment;
+mod expiry;
 pub(crate) mod findings;
 pub mod json;
+mod labels;
 mod leaving;
 pub(crate) mod list;
 pub(crate) mod monitor;
+mod restored;
 mod sharing;
 mod table;
+mod unknown;
 pub(crate) mod visibility;

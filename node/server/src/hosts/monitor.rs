@@ -6,14 +6,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use grapevine_agent::host::protocol::REPORT_INTERVAL;
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::{HostProblemLabel, HostStateLabel, Metrics};
 use grapevine_ingest::tenant::SINGLE_TENANT;
+use grapevine_ruler::Labels;
 use tokio::task::JoinSet;
 
+use super::absent_nodes::unreachable;
 use super::findings::{self, Finding, Urgency};
 use super::json::HostState;
-use super::list::Hosts;
+use super::list::{Hosts, LIST_IS_FULL};
 use super::table::printable;
 
 /// The time between two checks.
@@ -36,15 +39,22 @@ pub(crate) struct Monitor {
     saved_at: Option<u64>,
     /// When all agents were last overdue.
     all_overdue_at: Option<u64>,
+    /// The listening time at which they were. Before it, the node's own link may have been down.
+    heard_since: i64,
+    /// The uptime at which the agents have had the time to report after a restart.
+    settled_at: u64,
     published: BTreeSet<HostProblemLabel>,
     has_unsaved_problems: bool,
     /// A slow disk or peer must not delay the checks.
     saving: JoinSet<()>,
     sending: JoinSet<usize>,
+    updating: JoinSet<()>,
 }
 
 impl Monitor {
     pub(crate) fn new(hosts: Arc<Hosts>, metrics: Arc<Metrics>) -> Self {
+        let has_restarted = hosts.is_starting.load(Ordering::Relaxed);
+
         Monitor {
             hosts,
             metrics,
@@ -52,10 +62,13 @@ impl Monitor {
             in_minority: 0,
             saved_at: None,
             all_overdue_at: None,
+            heard_since: i64::MIN,
+            settled_at: if has_restarted { 2 * REPORT_INTERVAL.as_secs() } else { 0 },
             published: BTreeSet::new(),
             has_unsaved_problems: false,
             saving: JoinSet::new(),
             sending: JoinSet::new(),
+            updating: JoinSet::new(),
         }
     }
 
@@ -64,10 +77,23 @@ impl Monitor {
         let is_listening = self.advance(passed.as_secs());
         let found = self.examine();
 
-        findings::publish(&self.metrics.problems, &findings::OF_HOSTS, &found);
+        let has_alerts = lock(&self.hosts.defaults).alerts;
+        findings::publish(
+            &self.metrics.problems,
+            &findings::OF_HOSTS,
+            if has_alerts { found.as_slice() } else { &[] },
+        );
         self.publish_problem_metrics(&found);
+        self.remove_abandoned();
+        self.update_registry();
         self.send_and_save();
         is_listening.then_some(found)
+    }
+
+    /// Waits for the changes to the registry that the last check has started.
+    #[cfg(test)]
+    pub(crate) async fn finish_updates(&mut self) {
+        while self.updating.join_next().await.is_some() {}
     }
 
     /// Returns whether the time counts as listening time.
@@ -80,10 +106,13 @@ impl Monitor {
             self.hosts.is_starting.store(false, Ordering::Relaxed);
         }
 
-        let is_listening = !self.hosts.is_starting.load(Ordering::Relaxed)
-            && !(1..MINORITY_SECONDS).contains(&self.in_minority);
+        let is_starting = self.hosts.is_starting.load(Ordering::Relaxed);
+        let is_listening = !is_starting && !(1..MINORITY_SECONDS).contains(&self.in_minority);
+        let replication = self.hosts.replication.as_deref().filter(|_| !planted::is("ignores-absent-nodes"));
+        let absent = replication.map(unreachable).unwrap_or_default();
         self.hosts.with_table(|table, records, _| {
             table.listening += if is_listening { seconds as i64 } else { 0 };
+            table.absent_nodes.update(absent, self.uptime, table.listening, is_starting);
             table.apply(records);
         });
         is_listening
@@ -108,15 +137,69 @@ impl Monitor {
         }
 
         self.replace_common_silence(&mut found, &unseen_agents);
-        found.extend(self.hosts.overflow_warning().map(|description| Finding {
+        found.extend(self.hosts.unknown_findings());
+        found.extend(lock(&self.hosts.table).overflows.keys().map(|tenant| Finding {
             kind: &findings::LIST_FULL,
             urgency: Urgency::Warning,
-            tenant: SINGLE_TENANT.to_owned(),
+            tenant: if tenant.is_empty() { SINGLE_TENANT } else { tenant }.to_owned(),
             name: String::new(),
-            description,
+            labels: Labels::new(),
+            description: LIST_IS_FULL.to_owned(),
             fix: "grapevine host list # for hosts that are gone: grapevine host retire NAME".to_owned(),
         }));
         found
+    }
+
+    /// Makes room in the tenants that need it. All nodes choose the same names, those that stopped first.
+    fn remove_abandoned(&self) {
+        let crowded: Vec<(String, usize)> = self.hosts.with_table(|table, _, _| {
+            let excess = table.rows.keys().map(|tenant| (tenant, table.excess(tenant)));
+            excess
+                .filter(|(_, excess)| *excess > 0)
+                .map(|(tenant, excess)| (tenant.clone(), excess))
+                .collect()
+        });
+
+        for (tenant, excess) in crowded {
+            let mut abandoned: BTreeSet<(i64, String)> = BTreeSet::new();
+            self.hosts.for_each(Some(&tenant), |host| {
+                abandoned.extend(host.is_abandoned().then(|| (host.seen.order(), host.name.to_owned())));
+            });
+
+            let mut table = lock(&self.hosts.table);
+            abandoned.iter().take(excess).for_each(|(_, name)| table.remove(&tenant, name));
+        }
+    }
+
+    /// Stores the settings of invitations, and retires hosts. No host is retired while a node is absent, which may hear from it.
+    fn update_registry(&mut self) {
+        while self.updating.try_join_next().is_some() {}
+        if !self.updating.is_empty() || self.hosts.profiles.store.known().is_empty() {
+            return;
+        }
+
+        let heard_since = self.heard_since;
+        let mut has_invitations = false;
+        let mut must_retire = false;
+        self.hosts.for_each(None, |host| {
+            has_invitations |= host.has_new_invitation();
+            must_retire |= host.is_due_to_retire(heard_since);
+        });
+        must_retire &= self.uptime >= self.settled_at && lock(&self.hosts.table).absent_nodes.is_empty();
+        if !has_invitations && !must_retire {
+            return;
+        }
+
+        let hosts = self.hosts.clone();
+        self.updating.spawn(async move {
+            let mut result = hosts.apply_invitations().await;
+            if must_retire && result.is_ok() {
+                result = hosts.expire(heard_since).await;
+            }
+            if let Err(error) = result {
+                tracing::warn!(%error, "failed to update the registry of hosts; retrying");
+            }
+        });
     }
 
     /// Raises one alert instead of one for each host if all agents have stopped together.
@@ -127,6 +210,7 @@ impl Monitor {
         let are_all_overdue = shortest > 3 * interval / 2 && together >= COMMON_CAUSE_AGENTS;
         if are_all_overdue {
             self.all_overdue_at = Some(self.uptime);
+            self.heard_since = lock(&self.hosts.table).listening;
         }
         // The agents return one after another.
         if self.all_overdue_at.is_none_or(|at| self.uptime - at > 2 * interval) {
@@ -146,6 +230,7 @@ impl Monitor {
             urgency: Urgency::Alert,
             tenant,
             name: String::new(),
+            labels: Labels::new(),
             description: "all agents are silent; check the node's network, proxy and certificate".to_owned(),
             fix: "journalctl -u grapevine-agent # on any host".to_owned(),
         }));
@@ -180,7 +265,7 @@ impl Monitor {
             self.sending.spawn(async move { replication.broadcast::<Hosts>(updates).await });
         }
 
-        let has_changed = self.has_unsaved_problems || lock(&self.hosts.table).has_new_names;
+        let has_changed = self.has_unsaved_problems || lock(&self.hosts.table).has_unsaved_changes;
         let delay = if has_changed { SAVE_CHANGES_SECONDS } else { SAVE_SECONDS };
         let is_due =
             self.saved_at.map_or(has_changed || self.uptime >= delay, |at| self.uptime - at >= delay);

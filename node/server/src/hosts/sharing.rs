@@ -59,7 +59,9 @@ impl ReplicatedSet for Hosts {
         table.all().fold(0, |hash: u64, (tenant, name, row)| {
             let recent_seconds = if row.seen.is_agent() { 60 } else { 1800 };
             let old = row.seen.contact().filter(|stamp| stamp.listening < table.listening - recent_seconds);
-            let orders = [old, row.seen.stamp(Event::Loss)].map(|stamp| stamp.map(|stamp| stamp.order));
+            let lasting = [Event::Loss, Event::Missing, Event::Settled].map(|event| row.seen.stamp(event));
+            let orders =
+                [old.map(|stamp| stamp.order), lasting.into_iter().flatten().map(|stamp| stamp.order).max()];
 
             hash ^ fingerprint(&(tenant, name, orders))
         })

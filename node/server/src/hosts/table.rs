@@ -5,17 +5,24 @@ use std::collections::BTreeMap;
 use grapevine_agent::host::protocol::{ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, TEXT_BYTES_MAX};
 use grapevine_ruler::SECOND;
 
+use super::absent_nodes::AbsentNodes;
 use super::budget::Budget;
 use crate::metadata::hosts::record::{Records, Value};
 use crate::metadata::hosts::sighting::{Event, Health, Now, Sighting};
 use crate::metadata::saved::Name;
 
-/// Maximum number of hosts.
-pub(super) const HOSTS_MAX: usize = 20_000;
-/// A host that has not joined is added only while there are fewer hosts than this, in all tenants and in its own. Made-up
-/// names therefore keep out neither a joining host nor the senders of other tenants.
-const SENDERS_MAX: usize = 15_000;
+/// Maximum number of hosts that have joined.
+pub(super) const JOINED_MAX: usize = 20_000;
+/// Another host is added only while its tenant has fewer hosts than this, and fewer than there are free places among
+/// [`PLACES`]. Each tenant that makes up names therefore leaves half of the room to the others.
 const TENANT_SENDERS_MAX: usize = 10_000;
+const PLACES: usize = 30_000;
+/// With fewer free places, a tenant's abandoned names are removed.
+const HEADROOM: usize = 1_000;
+/// The number of tenants whose overflow is recorded separately.
+const OVERFLOWS_MAX: usize = 1_000;
+/// For how many seconds it is reported that a host did not fit.
+const OVERFLOW_SECONDS: i64 = 3600;
 /// Maximum length of a name, which is that of a domain name.
 const NAME_BYTES_MAX: usize = 255;
 /// For how many seconds a replaced process is remembered, and a clone is reported.
@@ -44,10 +51,14 @@ pub(super) struct Table {
     pub(super) len: usize,
     /// The listening time.
     pub(super) listening: i64,
-    /// When a host was last left out for lack of room.
-    pub(super) overflow_at: Option<i64>,
-    /// Whether hosts were added or removed since the last save.
-    pub(super) has_new_names: bool,
+    /// When a host of each tenant was last left out for lack of room. The empty name stands for any tenant.
+    pub(super) overflows: BTreeMap<String, i64>,
+    pub(super) absent_nodes: AbsentNodes,
+    /// Whether a change should be saved soon, such as a new host.
+    pub(super) has_unsaved_changes: bool,
+    /// How many losses were recorded since the start, and how many of them are on the disk.
+    pub(super) losses_recorded: u64,
+    pub(super) losses_saved: u64,
 }
 
 impl Table {
@@ -61,20 +72,49 @@ impl Table {
         self.rows.get_mut(tenant)?.get_mut(name)
     }
 
+    fn hosts_of(&self, tenant: &str) -> usize {
+        self.rows.get(tenant).map_or(0, BTreeMap::len)
+    }
+
+    /// The number of hosts from which a tenant gets no further senders.
+    fn limit(&self) -> usize {
+        TENANT_SENDERS_MAX.min(PLACES.saturating_sub(self.len))
+    }
+
+    /// How many of a tenant's abandoned names should make room.
+    pub(super) fn excess(&self, tenant: &str) -> usize {
+        (self.hosts_of(tenant) + HEADROOM).saturating_sub(self.limit())
+    }
+
+    pub(super) fn remove(&mut self, tenant: &str, name: &str) {
+        if self.rows.get_mut(tenant).and_then(|rows| rows.remove(name)).is_some() {
+            self.len -= 1;
+            self.has_unsaved_changes = true;
+        }
+    }
+
     /// The row of a host, which is added if there is room.
     pub(super) fn entry(&mut self, tenant: &str, name: &str, records: Records<'_>) -> Option<&mut Row> {
+        self.entry_below(self.limit(), (tenant, name), records)
+    }
+
+    fn entry_below(
+        &mut self,
+        limit: usize,
+        (tenant, name): (&str, &str),
+        records: Records<'_>,
+    ) -> Option<&mut Row> {
         if self.get(tenant, name).is_none() && (1..=NAME_BYTES_MAX).contains(&name.len()) {
-            let of_tenant = self.rows.get(tenant).map_or(0, BTreeMap::len);
-            let has_room = self.len < SENDERS_MAX && of_tenant < TENANT_SENDERS_MAX;
-            if !has_room && records.credential(tenant, name).is_none() {
-                self.overflow_at = Some(self.listening);
+            if self.hosts_of(tenant) >= limit && records.credential(tenant, name).is_none() {
+                let is_own = self.overflows.len() < OVERFLOWS_MAX || self.overflows.contains_key(tenant);
+                self.overflows.insert(if is_own { tenant } else { "" }.to_owned(), self.listening);
                 return None;
             }
 
             let row = Row { floor: records.retired_order(tenant, name), ..Row::default() };
             self.rows.entry(tenant.to_owned()).or_default().insert(name.to_owned(), row);
             self.len += 1;
-            self.has_new_names = true;
+            self.has_unsaved_changes = true;
         }
         self.get(tenant, name)
     }
@@ -97,12 +137,22 @@ impl Table {
             return None;
         }
 
+        // What fits depends on the order of arrival, and a host that a node has listed must stay listed.
+        let limit = if self.len < PLACES + JOINED_MAX { TENANT_SENDERS_MAX } else { 0 };
         let listening = self.listening;
-        let row = self.entry(&host.tenant, &host.name, records)?;
-        let process = row.process();
+        let row = self.entry_below(limit, (&host.tenant, &host.name), records)?;
+        let (process, loss) = (row.process(), row.loss());
+        let has_survivor = seen.has_outlived(&row.seen) || row.seen.has_outlived(&seen);
+
         row.seen.merge(seen.shifted(listening));
         row.note_replaced(process, listening);
-        Some(row)
+        if has_survivor {
+            row.record(Event::Settled, Now { wall: row.seen.order(), listening });
+        }
+        if row.loss() != loss {
+            self.losses_recorded += 1;
+        }
+        self.get(&host.tenant, &host.name)
     }
 
     /// Removes the retired hosts, and adds the joined ones of which a crash has left no sighting.
@@ -114,9 +164,7 @@ impl Table {
                 Value::Retired { order }
                     if self.get(tenant, name).is_some_and(|row| row.seen.order() <= *order) =>
                 {
-                    self.rows.get_mut(tenant).expect("the tenant has a row").remove(name);
-                    self.len -= 1;
-                    self.has_new_names = true;
+                    self.remove(tenant, name);
                 }
                 Value::Credential(credential) if !credential.is_revoked => {
                     if let Some(row) = self.entry(tenant, name, records)
@@ -129,6 +177,7 @@ impl Table {
             }
         }
         self.rows.retain(|_, rows| !rows.is_empty());
+        self.overflows.retain(|_, at| listening - *at <= OVERFLOW_SECONDS);
     }
 }
 
@@ -188,6 +237,11 @@ impl Row {
             .stamp(Event::Resumed)
             .is_some_and(|stamp| now.listening.abs_diff(stamp.listening) < EXCUSE_SECONDS);
         gap > 3 * interval / 2 && (was_node_down || !is_repeated)
+    }
+
+    /// The order of its last loss.
+    pub(super) fn loss(&self) -> Option<i64> {
+        self.seen.stamp(Event::Loss).map(|stamp| stamp.order)
     }
 
     fn process(&self) -> Option<u32> {

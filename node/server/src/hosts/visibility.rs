@@ -7,6 +7,7 @@ use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::policy::Policy;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_logql::ast::{MatchOp, Matcher};
+use grapevine_logql::reservation::MemoryExhausted;
 use grapevine_querier::{Querier, QueryContext};
 use grapevine_ruler::SECOND;
 use grapevine_storage::index::TimeRange;
@@ -26,8 +27,8 @@ impl Hosts {
         filter: StreamFilter,
         querier: &Querier,
         limits: &TenantLimits,
-    ) -> HostList {
-        let mut list = self.list(Some(tenant));
+    ) -> Result<HostList, MemoryExhausted> {
+        let mut list = self.list(Some(tenant))?;
         let others: Vec<HostStatus> =
             list.hosts.extract_if(.., |host| !allows_all_lines(&filter, host)).collect();
 
@@ -56,7 +57,7 @@ impl Hosts {
             }
             list.hosts.push(host);
         }
-        list
+        Ok(list)
     }
 }
 

@@ -139,7 +139,7 @@ fn update_alerts<'a>(state: &mut RuleState, findings: impl Iterator<Item = &'a F
     for finding in findings {
         let source =
             (!finding.name.is_empty()).then(|| (finding.kind.label().to_owned(), finding.name.clone()));
-        let series = Labels::from_iter(source);
+        let series = Labels::from_iter(finding.labels.clone().into_iter().chain(source));
         match finding.urgency {
             _ if firing.contains(&series) => {}
             Urgency::Alert if room > 0 => room -= 1,

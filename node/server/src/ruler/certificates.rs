@@ -6,7 +6,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::doctor::certificate::{Expiring, expiring};
 use grapevine_ingest::tenant::SINGLE_TENANT;
-use grapevine_ruler::SECOND;
+use grapevine_ruler::{Labels, SECOND};
 use rustls::pki_types::CertificateDer;
 
 use super::Ruler;
@@ -56,6 +56,7 @@ fn finding(node: &str, certificate: &Expiring, now: i64) -> Finding {
         urgency: Urgency::Alert,
         tenant: SINGLE_TENANT.to_owned(),
         name: certificate.authority.clone().unwrap_or(name),
+        labels: Labels::new(),
         description: format!("{owner}: {}", certificate.description(now)),
         fix: certificate.fix().to_owned(),
     }

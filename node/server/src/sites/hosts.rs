@@ -130,6 +130,7 @@ pub(super) async fn serve(
     }
 
     let list = queries.hosts.list_for(&tenant, filter, &queries.querier, &queries.limits).await;
+    let list = list.map_err(|error| Refusal::new(RefusalCode::Failed, error.to_string()))?;
     let mut parts: Vec<HostList> = list
         .hosts
         .chunks(ITEM_HOSTS)

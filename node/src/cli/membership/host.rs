@@ -6,7 +6,9 @@ use anyhow::{Context, Result};
 use clap::{ArgGroup, Args, Subcommand};
 use grapevine_base::config::units::{ByteSize, Period};
 use grapevine_server::api::admin::ring::size;
-use grapevine_server::hosts::json::{HostList, HostSettings, HostStatus, InviteRequest};
+use grapevine_server::hosts::json::{
+    AcknowledgeRequest, HostList, HostSettings, HostStatus, InviteRequest, ProfileChange,
+};
 use grapevine_server::sites::hub::json::{InviteResponse, RevokeResponse};
 use grapevine_server::sites::token::Token;
 
@@ -15,6 +17,7 @@ use super::site::show::{ShowArgs, cell, duration, warn};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
+use crate::cli::ingest::push::pair;
 use crate::cli::output::print;
 use crate::cli::output::table::{aligned, to_csv};
 use crate::cli::output::terminal::eprint_row;
@@ -34,12 +37,14 @@ enum HostCommand {
     ///
     /// The command exits with code 5 if hosts may be missing, for example those of an offline site.
     List(ShowArgs),
-    /// Set how long a host may be silent, or how much it may send.
+    /// Set a host's labels, how long it may be silent, or how much it may send.
     Set(SetArgs),
     /// Reject a host's credential on all nodes. The host stays listed, and its lines are kept.
     Revoke(RevokeArgs),
     /// Revoke hosts that no longer exist, and remove them from the list. Their lines are kept.
     Retire(RetireArgs),
+    /// Stop reporting the lines that hosts have lost in a restore.
+    Acknowledge(AcknowledgeArgs),
 }
 
 #[derive(Debug, Args)]
@@ -62,6 +67,15 @@ struct InviteArgs {
     /// Allow the host to send lines under other names, as a syslog relay does.
     #[arg(long)]
     relay: bool,
+    /// Label that the node adds to the lines and alerts of each host; can be repeated.
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
+    labels: Vec<(String, String)>,
+    /// How long each host may be silent or behind before it alerts, such as 14d.
+    #[arg(long, value_name = "DURATION")]
+    silent_after: Option<Period>,
+    /// Retire each host this long after its last contact, such as 1h. It is listed again if it returns.
+    #[arg(long, value_name = "DURATION")]
+    retire_after: Option<Period>,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -77,8 +91,17 @@ struct SetArgs {
     /// Bytes of lines per second, such as 200KB, above which lines are delayed. 0 means no limit.
     #[arg(long, value_name = "SIZE", group = "change")]
     budget: Option<ByteSize>,
-    /// Return to the defaults of the node's configuration.
-    #[arg(long, group = "change", conflicts_with_all = ["silent_after", "budget"])]
+    /// Label that the node adds to the host's new lines and its alerts; can be repeated.
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair, group = "change")]
+    labels: Vec<(String, String)>,
+    /// Stop adding this label; can be repeated.
+    #[arg(long, value_name = "NAME", group = "change")]
+    remove_label: Vec<String>,
+    /// Retire the host this long after its last contact, such as 1h. 0 means never.
+    #[arg(long, value_name = "DURATION", group = "change")]
+    retire_after: Option<Period>,
+    /// Return to the defaults of the node's configuration. The labels are kept.
+    #[arg(long, group = "change", conflicts_with_all = ["silent_after", "budget", "retire_after"])]
     reset: bool,
     #[command(flatten)]
     client: ClientArgs,
@@ -105,6 +128,15 @@ struct RetireArgs {
     client: ClientArgs,
 }
 
+#[derive(Debug, Args)]
+struct AcknowledgeArgs {
+    /// Names of the hosts [default: all].
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
 pub(crate) async fn run(args: HostArgs) -> Result<Exit> {
     match args.command {
         HostCommand::Invite(args) => invite(args).await,
@@ -112,6 +144,7 @@ pub(crate) async fn run(args: HostArgs) -> Result<Exit> {
         HostCommand::Set(args) => set(args).await,
         HostCommand::Revoke(args) => revoke(args).await,
         HostCommand::Retire(args) => retire(args).await,
+        HostCommand::Acknowledge(args) => acknowledge(args).await,
     }
 }
 
@@ -126,6 +159,9 @@ async fn invite(args: InviteArgs) -> Result<Exit> {
         expires_in_seconds: Some(args.expires.0.as_secs()),
         is_reusable: args.reusable,
         is_relay: args.relay,
+        labels: args.labels.into_iter().collect(),
+        silent_after_seconds: args.silent_after.map(seconds),
+        retire_after_seconds: args.retire_after.map(seconds),
     };
 
     let response: InviteResponse = client.ask("/host/invitations", serde_json::to_string(&request)?).await?;
@@ -161,21 +197,43 @@ async fn list(args: ShowArgs) -> Result<Exit> {
 }
 
 async fn set(args: SetArgs) -> Result<Exit> {
+    let client = Client::new(&args.client)?;
+    let removed = args.remove_label.into_iter().map(|name| (name, String::new()));
+    let change = ProfileChange {
+        labels: removed.chain(args.labels).collect(),
+        retire_after_seconds: args.retire_after.map(seconds),
+    };
     let settings = HostSettings {
         silent_after_seconds: args.silent_after.map(|period| period.0.as_secs()),
         budget: args.budget.map(|bytes| bytes.0),
     };
-    assert_eq!(
-        args.reset,
-        settings == HostSettings::default(),
-        "the parser requires either a setting or --reset"
-    );
 
-    let path = format!("/hosts/{}/settings", segment(&args.name));
-    let response: RevokeResponse =
-        Client::new(&args.client)?.ask(&path, serde_json::to_string(&settings)?).await?;
+    let mut warnings: Vec<String> = Vec::new();
+    for (route, body, is_given) in [
+        ("profile", serde_json::to_string(&change)?, change != ProfileChange::default()),
+        ("settings", serde_json::to_string(&settings)?, args.reset || settings != HostSettings::default()),
+    ] {
+        if is_given {
+            let response: RevokeResponse =
+                client.ask(&format!("/hosts/{}/{route}", segment(&args.name)), body).await?;
+            warnings.extend(response.warnings);
+        }
+    }
 
     eprint_row(&format!("Changed the settings of the host `{}`.", args.name));
+    Ok(finish(&warnings))
+}
+
+/// Rounds up, because 0 has its own meaning.
+fn seconds(period: Period) -> u64 {
+    period.0.as_secs().saturating_add(u64::from(period.0.subsec_nanos() > 0))
+}
+
+async fn acknowledge(args: AcknowledgeArgs) -> Result<Exit> {
+    let request = serde_json::to_string(&AcknowledgeRequest { names: args.names })?;
+    let response: RevokeResponse = Client::new(&args.client)?.ask("/host/acknowledgements", request).await?;
+
+    eprintln!("The lines that were lost in the restore are no longer reported.");
     Ok(finish(&response.warnings))
 }
 
@@ -226,17 +284,24 @@ fn segment(name: &str) -> String {
     url::form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
 }
 
-/// A header and one row for each host. Sites and tenants get a column only if there are several.
+/// A header and one row for each host. Sites and tenants get a column only if there are several, and labels and lifetimes only
+/// if they are used.
 fn rows(hosts: &[HostStatus]) -> Vec<Vec<String>> {
     let has_sites = hosts.iter().any(|host| host.site.is_some());
     let has_tenants = hosts.iter().any(|host| host.tenant != hosts[0].tenant);
-    let select = |[name, site, tenant, rest @ ..]: [String; 9]| -> Vec<String> {
-        [Some(name), has_sites.then_some(site), has_tenants.then_some(tenant)]
-            .into_iter()
-            .flatten()
-            .chain(rest)
-            .collect()
-    };
+    let has_lifetimes = hosts.iter().any(|host| host.retire_after_seconds.is_some());
+    let has_labels = hosts.iter().any(|host| !host.labels.is_empty());
+    let select =
+        |[name, site, tenant, rest @ .., stopped, retire_after, labels]: [String; 12]| -> Vec<String> {
+            let first = [Some(name), has_sites.then_some(site), has_tenants.then_some(tenant)];
+            let last = [
+                has_lifetimes.then_some(stopped),
+                has_lifetimes.then_some(retire_after),
+                has_labels.then_some(labels),
+            ];
+
+            first.into_iter().chain(rest.map(Some)).chain(last).flatten().collect()
+        };
 
     let row = |host: &HostStatus| {
         [
@@ -249,9 +314,29 @@ fn rows(hosts: &[HostStatus]) -> Vec<Vec<String>> {
             if host.unread_bytes > 0 { size(host.unread_bytes) } else { String::new() },
             if host.lag_seconds > 0 { duration(host.lag_seconds) } else { String::new() },
             host.problems.iter().map(|problem| problem.kind.as_str()).collect::<Vec<&str>>().join(","),
+            if host.is_stopped { "clean" } else { "" }.to_owned(),
+            host.retire_after_seconds.map(duration).unwrap_or_default(),
+            host.labels
+                .iter()
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect::<Vec<String>>()
+                .join(","),
         ]
     };
-    let header = ["NAME", "SITE", "TENANT", "STATE", "LAST SEEN", "AGENT", "UNREAD", "LAG", "PROBLEMS"];
+    let header = [
+        "NAME",
+        "SITE",
+        "TENANT",
+        "STATE",
+        "LAST SEEN",
+        "AGENT",
+        "UNREAD",
+        "LAG",
+        "PROBLEMS",
+        "SHUTDOWN",
+        "RETIRE AFTER",
+        "LABELS",
+    ];
     [header.map(str::to_owned)].into_iter().chain(hosts.iter().map(row)).map(select).collect()
 }
 

@@ -14,6 +14,7 @@ use grapevine_agent::host::protocol::{
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::policy;
 use grapevine_base::policy::stream_filter::StreamFilter;
+use grapevine_base::runtime::budget;
 use grapevine_ingest::tenant::{SINGLE_TENANT, tenant};
 use grapevine_querier::sites::links::SiteLinks;
 use serde::Serialize;
@@ -26,8 +27,9 @@ use crate::api::codec::request::Tenants;
 use crate::api::codec::respond;
 use crate::api::middleware::audit::Notes;
 use crate::api::middleware::host_credential::denied;
+use crate::api::middleware::memory::hold_text;
 use crate::api::stream_access::LABEL_POLICY;
-use crate::hosts::json::{HostList, InviteRequest};
+use crate::hosts::json::{AcknowledgeRequest, HostList, HostStatus, InviteRequest};
 use crate::metadata::hosts::record::HostError;
 use crate::node::Node;
 use crate::sites::hosts::add_hosts_of_sites;
@@ -42,18 +44,24 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, mut parts: Parts) -> Res
 
     let mut list = HostList::default();
     if sees_all && node.config.server.tenancy != Tenancy::Single && org_id(&parts.headers).is_none() {
-        list = node.hosts.list(None);
+        list = node.hosts.list(None)?;
+        node.hosts.add_unknown(&mut list, None);
         list.warnings
             .extend(node.hub.has_sites().then(|| "name a tenant to see the hosts of sites".to_owned()));
     } else {
         let Tenants(tenants) = Tenants::from_request_parts(&mut parts, &node).await?;
         for tenant in &tenants {
             let filter = if sees_all { StreamFilter::default() } else { policy::of_request().filter(tenant) };
+            let before = list.hosts.len();
             Box::pin(add_hosts_of_sites(&mut list, &*links, tenant, &filter)).await;
+            budget::hold(list.hosts[before..].iter().map(HostStatus::bytes).sum())?;
 
-            let own = node.hosts.list_for(tenant, filter, &node.querier, &node.limits).await;
+            let own = node.hosts.list_for(tenant, filter, &node.querier, &node.limits).await?;
             list.hosts.extend(own.hosts);
             list.warnings.extend(own.warnings);
+            if sees_all {
+                node.hosts.add_unknown(&mut list, Some(tenant));
+            }
         }
     }
 
@@ -62,6 +70,7 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, mut parts: Parts) -> Res
     });
     list.warnings.sort();
     list.warnings.dedup();
+    hold_text(list.hosts.iter().map(HostStatus::bytes).sum())?;
     Ok(respond::json(&node.env.exec, &parts.headers, &list).await)
 }
 
@@ -120,6 +129,11 @@ pub(crate) async fn report(State(node): State<Arc<Node>>, request: Request) -> R
     }
 
     let response = node.hosts.record_report(&tenant, policy.host.as_ref(), &report).map_err(api_error)?;
+    // The agent forgets the losses of a report that has succeeded.
+    if !report.base.losses.is_empty() {
+        Box::pin(node.hosts.save_losses()).await.map_err(api_error)?;
+    }
+
     match response == ExtendedResponse::default() {
         true => Ok(StatusCode::NO_CONTENT.into_response()),
         false => Ok(uncached(&node, &response).await),
@@ -158,6 +172,26 @@ pub(crate) async fn set(
     let tenant = tenant_of(&node, request.headers())?;
 
     changed(&node, node.hosts.set(&tenant, &name, parse(request).await?).await).await
+}
+
+pub(crate) async fn set_profile(
+    State(node): State<Arc<Node>>,
+    Path(name): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let tenant = tenant_of(&node, request.headers())?;
+
+    changed(&node, node.hosts.set_profile(&tenant, &name, &parse(request).await?).await).await
+}
+
+pub(crate) async fn acknowledge(
+    State(node): State<Arc<Node>>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let tenant = tenant_of(&node, request.headers())?;
+    let AcknowledgeRequest { names } = parse(request).await?;
+
+    changed(&node, node.hosts.acknowledge(&tenant, &names).await).await
 }
 
 fn tenant_of(node: &Node, headers: &HeaderMap) -> Result<String, ApiError> {

@@ -8,7 +8,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use grapevine_access::login::Denial;
 use grapevine_access::principal::Principal;
-use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, SUPPORT_HEADER};
+use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, RECEIPT_HEADER, REPORT_PATH, SUPPORT_HEADER};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::policy::HostIdentity;
 
@@ -34,6 +34,11 @@ pub(crate) async fn guard(State(node): State<Arc<Node>>, mut request: Request, n
         Err(error) => return denied(error.to_string()),
     };
 
+    if let Some(receipt) = text(request.headers(), RECEIPT_HEADER).and_then(|receipt| receipt.parse().ok()) {
+        node.hosts.check_receipt(&host, receipt);
+    }
+    let receipt = (request.uri().path() != REPORT_PATH).then(|| node.env.clock.now());
+
     let user = Arc::new(Principal::of_host(&host.tenant, &host.name));
     let mut response = match admit(&host, need, node.config.server.tenancy, &mut request) {
         Ok(()) => {
@@ -43,6 +48,9 @@ pub(crate) async fn guard(State(node): State<Arc<Node>>, mut request: Request, n
         }
         Err(error) => error.into_response(),
     };
+    if let Some(receipt) = receipt.filter(|_| response.status().is_success()) {
+        response.headers_mut().insert(RECEIPT_HEADER, receipt.into());
+    }
     response.extensions_mut().insert(user);
     response
 }

@@ -3,7 +3,7 @@
 use axum::routing::on;
 use grapevine_agent::host::protocol::{JOIN_PATH, LEAVE_PATH, REPORT_PATH};
 
-use super::class::{Audit, Class, Need};
+use super::class::{Audit, Class, Memory, Need};
 use super::route::{Route, Section};
 use crate::api::admin::hosts;
 
@@ -16,7 +16,10 @@ pub(crate) static HOSTS: Section = Section {
             methods: "GET",
             paths: "/hosts",
             handler: |methods| on(methods, hosts::list),
-            class: Class::new(Need::ReadOrAdmin, Audit::Read).routine(),
+            class: Class {
+                memory: Memory::QueryBudget,
+                ..Class::new(Need::ReadOrAdmin, Audit::Read).routine()
+            },
             description: "Lists the `hosts` with their `name`, `state` and `problems`. A reader sees the hosts \
                 that the selectors allow. A user with `admin` sees all, and needs neither `read` nor a \
                 tenant.",
@@ -45,11 +48,27 @@ pub(crate) static HOSTS: Section = Section {
         },
         Route {
             methods: "POST",
+            paths: "/hosts/{name}/profile",
+            handler: |methods| on(methods, hosts::set_profile),
+            class: Class::ADMIN,
+            description: "Changes a host's `labels` or its `retire_after_seconds`. An empty value removes a label, and 0 \
+                turns the retirement off.",
+        },
+        Route {
+            methods: "POST",
+            paths: "/host/acknowledgements",
+            handler: |methods| on(methods, hosts::acknowledge),
+            class: Class::ADMIN,
+            description: "Ends the findings about a restore for the hosts in `names`, or for all.",
+        },
+        Route {
+            methods: "POST",
             paths: "/host/invitations",
             handler: |methods| on(methods, hosts::invite),
             class: Class::ADMIN,
             description: "Returns a `token` for joining. The body can have the server's `urls`, the host's `name`, \
-                `expires_in_seconds`, `is_reusable` and `is_relay`.",
+                `expires_in_seconds`, `is_reusable` and `is_relay`, and the `labels`, `silent_after_seconds` and \
+                `retire_after_seconds` of each host that joins.",
         },
         Route {
             methods: "DELETE",

@@ -55,7 +55,10 @@ fn a_path_has_the_class_of_its_route() {
 #[test]
 fn only_routes_that_read_are_repeated_when_memory_runs_out() {
     for (method, pattern, class) in endpoints() {
-        assert!(class.memory == Memory::Handler || class.need == Need::Read, "{method} {pattern}");
+        assert!(
+            class.memory == Memory::Handler || matches!(class.need, Need::Read | Need::ReadOrAdmin),
+            "{method} {pattern}"
+        );
     }
 }
 

@@ -29,6 +29,11 @@ pub(crate) enum Value {
     },
 }
 
+impl Value {
+    /// A tombstone for an entry of any kind. It voids no events.
+    pub(crate) const DELETED: Value = Value::Retired { order: i64::MIN };
+}
+
 /// The permission to join.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 pub(crate) struct Invitation {
@@ -91,20 +96,28 @@ pub(crate) enum Kind {
     Credential,
     Settings,
     Retired,
+    /// A copy of a credential that was revoked only because its host stayed away.
+    Expired,
+    /// It is in the store of profiles.
+    Profile,
 }
 
 impl Kind {
     /// The key of an entry. The host takes the place of the tenant, so that only the quota for the whole store applies.
     /// The tenant of an invitation is empty.
     pub(crate) fn key(self, tenant: &str, name: &str) -> Name {
-        let kind = match self {
+        Name { tenant: [tenant, "/", name].concat(), name: self.name().to_owned() }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
             Kind::Invitation => "invitation",
             Kind::Credential => "credential",
             Kind::Settings => "settings",
             Kind::Retired => "retired",
-        };
-
-        Name { tenant: [tenant, "/", name].concat(), name: kind.to_owned() }
+            Kind::Expired => "expired",
+            Kind::Profile => "profile",
+        }
     }
 }
 
@@ -118,17 +131,35 @@ impl<'a> Records<'a> {
         self.0.iter().filter_map(|(key, record)| Some((key.tenant.split_once('/')?, record)))
     }
 
+    /// The entries of the kind [`Kind::Credential`].
+    pub(crate) fn credentials(self) -> impl Iterator<Item = ((&'a str, &'a str), &'a Credential)> {
+        let own = self.0.iter().filter(|(key, _)| key.name == Kind::Credential.name());
+
+        own.filter_map(|(key, record)| key.tenant.split_once('/').zip(record.credential()))
+    }
+
+    pub(crate) fn get(self, kind: Kind, tenant: &str, name: &str) -> Option<&'a HostRecord> {
+        self.0.get(&kind.key(tenant, name))
+    }
+
     pub(crate) fn credential(self, tenant: &str, name: &str) -> Option<&'a Credential> {
-        self.0.get(&Kind::Credential.key(tenant, name))?.credential()
+        self.get(Kind::Credential, tenant, name)?.credential()
+    }
+
+    /// Whether a host was retired automatically, and may return with its credential.
+    pub(crate) fn is_expired(self, tenant: &str, name: &str) -> bool {
+        let mark = self.get(Kind::Expired, tenant, name).filter(|mark| mark.credential().is_some());
+
+        mark.is_some() && mark == self.get(Kind::Credential, tenant, name)
     }
 
     pub(crate) fn settings(self, tenant: &str, name: &str) -> HostSettings {
-        self.0.get(&Kind::Settings.key(tenant, name)).map(HostRecord::settings).unwrap_or_default()
+        self.get(Kind::Settings, tenant, name).map(HostRecord::settings).unwrap_or_default()
     }
 
     /// The order up to which the events of a host are void.
     pub(crate) fn retired_order(self, tenant: &str, name: &str) -> i64 {
-        match self.0.get(&Kind::Retired.key(tenant, name)) {
+        match self.get(Kind::Retired, tenant, name) {
             Some(HostRecord { value: Value::Retired { order }, .. }) => *order,
             _ => i64::MIN,
         }

@@ -41,6 +41,12 @@ pub(crate) enum Event {
     Rejected = 8,
     /// Its agent reported again after a gap.
     Resumed = 9,
+    /// The node was restored, and had nothing later of the host. The order is the time of the backup.
+    Restored = 10,
+    /// Its agent has delivered lines after that backup. The time is that of its last push.
+    Missing = 11,
+    /// That restore has lost none of its lines, or an operator has acknowledged the loss.
+    Settled = 12,
 }
 
 /// A moment on both clocks of a node.
@@ -118,6 +124,38 @@ impl Sighting {
             .into_iter()
             .filter_map(|event| self.stamp(event))
             .max_by_key(|stamp| (stamp.listening, stamp.order))
+    }
+
+    /// Whether there was any activity after an order.
+    fn has_contact_after(&self, order: i64) -> bool {
+        let stamps = [Event::Lines, Event::Push, Event::Report].map(|event| self.stamp(event));
+
+        stamps.into_iter().flatten().any(|stamp| stamp.order > order)
+    }
+
+    /// Records a restore from a backup. Both times are in Unix seconds.
+    ///
+    /// The order stays at the backup, so that the event does not undo a later retirement.
+    pub(crate) fn mark_restored(&mut self, backed_up_at: i64, now: i64) {
+        let order = backed_up_at.saturating_mul(SECOND).max(self.order().saturating_add(1));
+
+        self.events.insert(Event::Restored as u8, Stamp { order, time: now, listening: 0 });
+    }
+
+    /// The [`Event::Restored`] that is not settled, with its [`Event::Missing`].
+    pub(crate) fn open_restore(&self) -> Option<(Stamp, Option<Stamp>)> {
+        let restored = self.stamp(Event::Restored)?;
+        let later = |event: Event| self.stamp(event).filter(|stamp| stamp.order > restored.order);
+
+        later(Event::Settled).is_none().then(|| (restored, later(Event::Missing)))
+    }
+
+    /// Whether this is from a node that has seen the host after the backup of another, and was not restored itself.
+    pub(crate) fn has_outlived(&self, other: &Sighting) -> bool {
+        other.open_restore().is_some_and(|(restored, _)| {
+            self.has_contact_after(restored.order)
+                && self.stamp(Event::Restored).is_none_or(|own| own.time < restored.order / SECOND)
+        })
     }
 
     /// Whether lines arrived around the clock on its last day. Two slots allow for a restart of the node.

@@ -6,6 +6,7 @@ use grapevine_base::config::units::Period;
 use grapevine_base::telemetry::metrics::{Metrics, SiteLabel};
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_ingest::tenant::SINGLE_TENANT;
+use grapevine_ruler::Labels;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
@@ -61,6 +62,7 @@ pub(super) fn findings_of(sites: &[Presence], alert_after: Duration, urgency: Ur
             urgency,
             tenant: if tenant == "*" { SINGLE_TENANT } else { tenant }.to_owned(),
             name: status.name.clone(),
+            labels: Labels::new(),
             description: problem.description.clone(),
             fix: problem.fix.clone(),
         }));

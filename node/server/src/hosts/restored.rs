@@ -1,0 +1,60 @@
+//! Finds out which hosts have lost lines in a restore.
+//!
+//! The restore marks each host with the time of the backup. The receipt that an agent has from its last push then shows whether
+//! it has delivered anything after that time.
+
+use grapevine_base::policy::HostIdentity;
+use grapevine_ruler::SECOND;
+
+use super::enrollment::Warnings;
+use super::list::Hosts;
+use super::table::Row;
+use crate::metadata::hosts::record::HostError;
+use crate::metadata::hosts::sighting::{Event, Now};
+
+impl Hosts {
+    /// Checks the receipt that a host presents, which is the time at which a node has last taken a push from it.
+    pub(crate) fn check_receipt(&self, host: &HostIdentity, receipt: i64) {
+        self.with_table(|table, _, now| {
+            let Some(row) = table.get(&host.tenant, &host.name) else { return };
+            let Some((restored, None)) = row.seen.open_restore() else { return };
+
+            if receipt <= restored.order {
+                row.record(Event::Settled, now);
+            } else if receipt / SECOND <= restored.time {
+                row.record(Event::Missing, Now { wall: receipt, ..now });
+            } else {
+                // The agent has restarted, and its receipt is from the restored node.
+                return;
+            }
+            table.has_unsaved_changes = true;
+        });
+    }
+
+    /// Ends the findings about a restore for these hosts, or for all hosts of the tenant.
+    pub(crate) async fn acknowledge(&self, tenant: &str, names: &[String]) -> Result<Warnings, HostError> {
+        self.refresh().await;
+        for name in names {
+            self.order(tenant, name)?;
+        }
+
+        self.with_table(|table, _, now| {
+            let rows = table.rows.get_mut(tenant).into_iter().flatten();
+            rows.filter(|(name, _)| names.is_empty() || names.contains(name))
+                .for_each(|(_, row)| row.settle(now));
+        });
+        self.try_save().await?;
+
+        let Some(replication) = &self.replication else { return Ok(Warnings::new()) };
+        let stored = 1 + Box::pin(replication.broadcast::<Hosts>(self.take_updates())).await;
+        Ok(self.registry.warn_of_missing_nodes(stored, "cluster", "hosts"))
+    }
+}
+
+impl Row {
+    fn settle(&mut self, now: Now) {
+        if self.seen.open_restore().is_some() {
+            self.record(Event::Settled, now);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The labels and the lifetime of hosts. They have their own store, because release 0.5.0 rejects other values in the registry.
+
+use std::borrow::Cow;
+
+use bincode::{Decode, Encode};
+use grapevine_cluster::rpc::methods::HOST_PROFILES;
+use grapevine_gossip::rpc::Method;
+use grapevine_ruler::lww::Deletable;
+use grapevine_ruler::{Labels, SECOND};
+use serde::{Deserialize, Serialize};
+
+use super::record::{HostError, Kind, Records};
+use crate::metadata::saved::{Entries, Entry};
+
+/// New labels apply this long after a change, in nanoseconds, so that all nodes know them by then.
+pub(crate) const LABEL_DELAY: i64 = SECOND;
+/// The number of label sets that are kept. A line that is sent again after more changes is stored twice.
+const VERSIONS_MAX: usize = 4;
+
+/// What an invitation or `host set` has chosen.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
+)]
+#[serde(default)]
+pub(crate) struct Profile {
+    /// The labels from each time on. They depend on the time of a line, so that its retry reaches the same stream.
+    pub(crate) versions: Vec<(i64, Labels)>,
+    pub(crate) retire_after_seconds: Option<u64>,
+    /// Only an invitation stores it. For a host, it is in the registry, where all releases find it.
+    pub(crate) silent_after_seconds: Option<u64>,
+    /// The invitation and the time of the credential that the host had when this was written.
+    pub(crate) invitation: String,
+    pub(crate) joined_at: i64,
+}
+
+impl Profile {
+    /// The current labels.
+    pub(crate) fn labels(&self) -> Labels {
+        self.versions.last().map(|(_, labels)| labels.clone()).unwrap_or_default()
+    }
+
+    /// Replaces the labels of the lines from a time on.
+    pub(crate) fn set_labels(&mut self, labels: Labels, since: i64) {
+        if labels == self.labels() {
+            return;
+        }
+
+        self.versions.retain(|(earlier, _)| *earlier < since);
+        if self.versions.is_empty() {
+            self.versions.push((i64::MIN, Labels::new()));
+        }
+        self.versions.push((since, labels));
+        self.versions.drain(..self.versions.len().saturating_sub(VERSIONS_MAX));
+    }
+}
+
+/// One entry. The later one wins.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
+pub(crate) struct ProfileRecord {
+    pub(crate) at: i64,
+    /// It is `None` in a tombstone.
+    pub(crate) profile: Option<Profile>,
+    /// When the invitation expires, if this belongs to one.
+    pub(crate) expires_at: Option<i64>,
+}
+
+impl ProfileRecord {
+    pub(crate) fn of_host(at: i64, profile: Option<Profile>) -> Self {
+        ProfileRecord { at, profile, expires_at: None }
+    }
+}
+
+/// Typed access to all entries.
+#[derive(Clone, Copy)]
+pub(crate) struct Profiles<'a>(pub(crate) &'a Entries<ProfileRecord>);
+
+impl<'a> Profiles<'a> {
+    pub(crate) fn stored(self, tenant: &str, name: &str) -> Option<&'a Profile> {
+        self.0.get(&Kind::Profile.key(tenant, name))?.profile.as_ref()
+    }
+
+    /// The profile of a host. It is owned if it includes an invitation that the stored one does not have yet.
+    ///
+    /// A join writes only the credential, so it is atomic, and works through a node of any release.
+    pub(crate) fn of(self, tenant: &str, name: &str, records: Records<'_>) -> Option<Cow<'a, Profile>> {
+        if self.0.is_empty() {
+            return None;
+        }
+
+        let own = self.stored(tenant, name);
+        self.with_invitation(own, tenant, name, records).map(Cow::Owned).or(own.map(Cow::Borrowed))
+    }
+
+    fn with_invitation(
+        self,
+        own: Option<&Profile>,
+        tenant: &str,
+        name: &str,
+        records: Records<'_>,
+    ) -> Option<Profile> {
+        let record = records.get(Kind::Credential, tenant, name)?;
+        let credential = record.credential().filter(|credential| !credential.is_revoked)?;
+        if own.is_some_and(|own| own.invitation == credential.invitation || own.joined_at >= record.at) {
+            return None;
+        }
+
+        let mut profile = self.stored("", &credential.invitation)?.clone();
+        if let Some(own) = own {
+            let invited = profile.labels();
+            profile.versions.clone_from(&own.versions);
+            profile.retire_after_seconds = profile.retire_after_seconds.or(own.retire_after_seconds);
+            if !invited.is_empty() {
+                profile.set_labels(invited, record.at.saturating_add(LABEL_DELAY));
+            }
+        }
+        Some(Profile { invitation: credential.invitation.clone(), joined_at: record.at, ..profile })
+    }
+}
+
+impl Deletable for ProfileRecord {
+    fn deleted_at(&self) -> Option<i64> {
+        self.expires_at.or(self.profile.is_none().then_some(self.at))
+    }
+}
+
+impl Entry for ProfileRecord {
+    type Error = HostError;
+
+    const FILE_NAME: &'static str = "host-profiles.json";
+    const SYNC_METHOD: Method = HOST_PROFILES;
+    const SINGULAR: &'static str = "host profile";
+    const PLURAL: &'static str = "host profiles";
+    const OVERHEAD_BYTES: usize = 2_500;
+    const FULL: HostError = HostError::Full;
+
+    fn time(&self) -> i64 {
+        self.at
+    }
+
+    fn with_time(self, at: i64) -> Self {
+        ProfileRecord { at, ..self }
+    }
+
+    fn content(&self) -> Option<&str> {
+        self.deleted_at().is_none().then_some("")
+    }
+}
