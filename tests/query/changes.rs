@@ -204,6 +204,9 @@ fn each_significant_change_of_a_service_has_its_own_row() {
             format!("msg=done build={build} version={}", version(n))
         });
         push(&node, "web", start - age * LENGTH, 100, |_| format!("msg=done{canary}"));
+        push(&node, "map", start - age * LENGTH, 100, |n| {
+            format!("msg=done build={} size={n}", 8 - age.min(1))
+        });
         push(&node, "db", start - age * LENGTH, 100, |_| "done".to_owned());
     }
     push(&node, "db", start, 30, |_| r#"{"level":"error","message":"disk is full"}"#.to_owned());
@@ -211,6 +214,7 @@ fn each_significant_change_of_a_service_has_its_own_row() {
 
     assert_rows(&node, r#"{host="api"}"#, start, &["[api] new build=b", "[api] new version=2"]);
     assert_rows(&node, r#"{host="web"}"#, start, &["[web] new canary=yes"]);
+    assert_rows(&node, r#"{host="map"}"#, start, &["[map] new build=8"]);
 
     let response = request(&node, r#"{host="db"}"#, start, "previous").json();
     let data = &response["data"];

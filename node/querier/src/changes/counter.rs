@@ -14,6 +14,8 @@ use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL};
 
 /// If a block has more values of a field, only those in at least this fraction of its rows are counted.
 const FREQUENT_ONE_IN: u64 = 64;
+/// A field with so few different numbers may use them as names, as with the number of a build.
+const FEW_NUMBERS_MAX: usize = 8;
 
 /// Counts the rows of one stream.
 pub(super) struct Counter<'a> {
@@ -159,6 +161,7 @@ impl<'a> Counter<'a> {
     /// Counts the numbers and durations of the current field, and removes them from its values.
     fn take_numbers(&mut self, name: &str, values: &Values, writer: &mut SourceWriter<'_>) {
         let mut scales = [[(0, 0.0); RANGES]; 2];
+        let mut first: Vec<(u32, u64)> = Vec::new();
 
         for (code, lines) in (0..).zip(&mut self.values).skip(1).filter(|(_, lines)| **lines > 0) {
             let number = values.number(code).map(|number| (number, false));
@@ -166,6 +169,10 @@ impl<'a> Counter<'a> {
             else {
                 continue;
             };
+
+            if !has_unit && first.len() <= FEW_NUMBERS_MAX {
+                first.push((code, *lines));
+            }
 
             let range = &mut scales[usize::from(has_unit)][range_of(number)];
             range.1 += number * *lines as f64;
@@ -182,6 +189,15 @@ impl<'a> Counter<'a> {
                         .zip(ranges)
                         .filter(|(_, range)| range.0 > 0)
                         .for_each(|(at, range)| field.add_range(at, *range));
+
+                    if scale == Scale::Number && first.len() <= FEW_NUMBERS_MAX {
+                        for (code, lines) in &first {
+                            let text: &str = values.text(*code, &mut self.buffer);
+                            if field.values.len() <= FEW_NUMBERS_MAX && text.len() <= VALUE_BYTES_MAX {
+                                field.add_value(text, *lines);
+                            }
+                        }
+                    }
                 });
             }
         }

@@ -60,11 +60,13 @@ impl Nominations {
         let mut own = Nominations::default();
         for ((scale, name), hosts) in &service.fields {
             let field = Field { service, known, scale: *scale, name, hosts };
-            let push = |finding: Finding| own.push(finding, NOMINATIONS_MAX);
+            let mut push = |finding: Finding| own.push(finding, NOMINATIONS_MAX);
 
-            match scale {
-                Scale::Label | Scale::Text => field.values().for_each(push),
-                Scale::Number | Scale::Duration => field.numbers().into_iter().for_each(push),
+            if matches!(scale, Scale::Number | Scale::Duration) {
+                field.numbers().into_iter().for_each(&mut push);
+            }
+            if *scale != Scale::Number || !is_duration(name) {
+                field.values().for_each(push);
             }
         }
 
@@ -142,10 +144,9 @@ impl Field<'_> {
 
     fn is_varied(&self, [selected, baseline]: &Pair) -> bool {
         let gone = baseline.values.keys().filter(|value| !selected.values.contains_key(*value)).count();
-        let counted = baseline.values.values().copied().fold(0, u64::saturating_add);
 
         is_client(self.name)
-            || counted < baseline.lines
+            || is_incomplete(baseline)
             || !is_sender(self.name) && (gone > 2 || baseline.values.len() > FEW_VALUES_MAX)
     }
 
@@ -195,8 +196,14 @@ impl Field<'_> {
         let is_explained: bool = is_explained_by(Verdict::Recurring);
         let is_varied: bool = self.is_varied(&pair);
 
-        // A new message brings its own fields.
-        let is_redundant: bool = repeats_message(self.name) || pair[1].lines == 0 && !is_varied;
+        // Numbers are amounts, unless there are so few that all were counted.
+        let is_number: bool = self.scale == Scale::Number;
+        if is_number && (is_varied || is_incomplete(&pair[0])) {
+            return None;
+        }
+
+        // A new message brings its own fields and numbers.
+        let is_redundant: bool = is_number || repeats_message(self.name) || pair[1].lines == 0 && !is_varied;
         let is_silent = |one: &Judged| one.finding.subject == Subject::Source && one.finding.series.is_gone();
         if is_explained && is_redundant || now == 0.0 && nearby().any(is_silent) {
             return None;
@@ -226,6 +233,11 @@ impl Field<'_> {
             ..Finding::new(scope, subject, Series::default(), class)
         })
     }
+}
+
+/// Whether the values of some lines were not counted.
+fn is_incomplete(field: &FieldCounts) -> bool {
+    field.values.values().copied().fold(0, u64::saturating_add) < field.lines
 }
 
 fn lines(pair: &Pair, value: &str) -> (f64, f64) {
