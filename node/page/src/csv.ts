@@ -7,30 +7,21 @@ export type CsvRow = readonly Cell[];
 /** Without it, Excel does not read the file as UTF-8. */
 export const BYTE_ORDER_MARK = "\ufeff";
 
-/** The number of digits that a spreadsheet keeps. */
-const DIGITS_MAX = 15;
-
 /** A spreadsheet skips some control characters, such as NUL, and would then find a formula behind them. */
 const CONTROL = /(?![\t\r\n])\p{Cc}/gu;
 const FORMULA = /^(?:[\t\r\n]|\s*[=+\-@＝＋－＠])/;
 /** A spreadsheet that expects another separator ignores the quotes, and starts a cell at that separator or a line break. */
 const INNER_FORMULA = /([;\t\r\n](?:[^\S\t\r\n]|")*)([=+\-@＝＋－＠])/g;
-const NUMBER = /^(\d*)(?:[.,](\d*))?(e[+-]?\d+)?$/i;
-
-/** Whether a spreadsheet reads the text as a number with other digits. A hexadecimal ID such as `12e45` is a power of ten. */
-function losesDigits(text: string): boolean {
-  const [, whole = "", fraction = "", exponent = ""] = NUMBER.exec(text.trim()) ?? [];
-  const digits = whole.length + fraction.length;
-
-  return digits > DIGITS_MAX || (digits > 0 && exponent !== "") || /^0./.test(whole) || fraction.endsWith("0");
-}
+/** A spreadsheet drops leading zeros, keeps 15 digits, and reads a hexadecimal ID such as `12e45` as a power of ten. Decimals are
+ * amounts, and must stay numbers. */
+const ALTERED_ID = /^(?:0\d+|\d{16,}|\d+e\d+)$/i;
 
 /** Quotes a cell. A leading apostrophe makes a spreadsheet treat it as text. */
 export function cell(value: Cell): string {
   if (typeof value !== "string") return Number.isFinite(value) ? String(value) : "";
 
   const text = value.replace(CONTROL, (control) => `\\x${control.charCodeAt(0).toString(16).padStart(2, "0")}`);
-  const apostrophe = FORMULA.test(text) || losesDigits(text) ? "'" : "";
+  const apostrophe = FORMULA.test(text) || ALTERED_ID.test(text) ? "'" : "";
   const safe = apostrophe + text.replace(INNER_FORMULA, "$1'$2");
   return `"${safe.replaceAll("\"", "\"\"")}"`;
 }

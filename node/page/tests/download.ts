@@ -23,9 +23,9 @@ test("no part of a cell is a formula, whatever separator the spreadsheet expects
   }
 });
 
-test("only decimals that would lose digits stay text", () => {
-  for (const text of ["1.10", "1,10", "1735725600.123456", "01.5", "1.5e-3", " 007"]) assert.equal(cell(text), `"'${text}"`);
-  for (const text of ["", "0.25", "100", "10.0.0.10", "e5"]) assert.equal(cell(text), `"${text}"`);
+test("decimals stay numbers", () => {
+  const decimals = ["7.90", "7,90", "0.0", "1735725600.123456", "1.5e-3", "0.25"];
+  for (const text of [...decimals, "", "100", "10.0.0.10", "e5"]) assert.equal(cell(text), `"${text}"`);
 });
 
 test("a line keeps its nanoseconds in every format", () => inZone("UTC", () => {
