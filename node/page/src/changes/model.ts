@@ -42,6 +42,8 @@ export interface Change extends Row {
   readonly since: string;
   readonly alsoAt: readonly string[];
   readonly pause: Period | null;
+  /** A node of release 0.5.0 sends the other rows of the group in `related` instead. */
+  readonly group?: number;
   readonly related: readonly Change[];
 }
 
@@ -62,6 +64,17 @@ export interface Comparison extends Report {
 
 export interface Messages extends Report {
   readonly groups: readonly (readonly [Row, ...Row[]])[];
+}
+
+/** The first row of each group, with the others in `related`. */
+export function groupsOf({ changes, ordinary }: Comparison): Change[] {
+  const groups: Change[] = [];
+
+  for (const [at, row] of [...changes, ...ordinary].entries()) {
+    const first = groups[row.group ?? at];
+    groups[row.group ?? at] = first ? { ...first, related: [...first.related, row] } : row;
+  }
+  return groups;
 }
 
 const HOSTS_SHOWN = 3;

@@ -9,7 +9,7 @@ import { page } from "../page";
 import { offerTable } from "../save";
 import { OfferTable, TableDownload } from "../table-download";
 import { brief, zone, type Range } from "../when";
-import { BASELINES, csvRows, toMs, type Baseline, type Comparison, type Period } from "./model";
+import { BASELINES, csvRows, groupsOf, toMs, type Baseline, type Comparison, type Period } from "./model";
 import { ChangeTable, OrdinaryTable } from "./table";
 
 function NoChanges({ comparison: { exact, count, baselineCount } }: { readonly comparison: Comparison }): JSX.Element {
@@ -20,6 +20,9 @@ function NoChanges({ comparison: { exact, count, baselineCount } }: { readonly c
 
 async function loadChanges(fetcher: Fetcher, range: Range, baseline: Baseline): Promise<JSX.Element> {
   const { data } = await fetcher<{ data: Comparison }>("/changes", { query: page.query, ...bounds(range.from, range.to), baseline });
+  const groups = groupsOf(data);
+  const significant = groups.filter(({ verdict }) => verdict === "significant");
+  const ordinary = groups.filter(({ verdict }) => verdict !== "significant");
   const describe = (lines: number, { start, end }: Period): string =>
     `${data.exact ? "" : "at least "}${many(lines, "line")} from ${brief(toMs(start))} to ${brief(toMs(end))}`;
 
@@ -27,10 +30,10 @@ async function loadChanges(fetcher: Fetcher, range: Range, baseline: Baseline): 
     <>
       <p>Compared {describe(data.count, data.selected)} with {describe(data.baselineCount, data.baseline)}.</p>
       {data.truncated && <p>There are too many messages or changes to consider all. Narrow the search to see more.</p>}
-      {data.changes.length > 0
-        ? <ChangeTable groups={data.changes} comparison={data} />
+      {significant.length > 0
+        ? <ChangeTable groups={significant} comparison={data} />
         : <NoChanges comparison={data} />}
-      {data.ordinary.length > 0 && <OrdinaryTable groups={data.ordinary} comparison={data} />}
+      {ordinary.length > 0 && <OrdinaryTable groups={ordinary} comparison={data} />}
       <OfferTable.Provider value={offerTable}><TableDownload name="changes" time={range.from} rows={() => csvRows(data)} /></OfferTable.Provider>
     </>
   );
