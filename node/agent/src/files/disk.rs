@@ -1,6 +1,6 @@
 //! The file system interface of the agent, which tests and the simulator replace, and its real implementation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -319,16 +319,23 @@ impl OpenFile for RemoteFile {
 pub(super) struct ErrorCollector<'a> {
     disk: &'a dyn Disk,
     errors: Mutex<BTreeMap<String, io::Error>>,
+    /// The paths of devices, FIFOs and sockets.
+    special: Mutex<BTreeSet<String>>,
 }
 
 impl<'a> ErrorCollector<'a> {
     pub(super) fn new(disk: &'a dyn Disk) -> Self {
-        ErrorCollector { disk, errors: Mutex::default() }
+        ErrorCollector { disk, errors: Mutex::default(), special: Mutex::default() }
     }
 
     /// Returns the errors so far, by path.
     pub(super) fn take_errors(&self) -> BTreeMap<String, io::Error> {
         std::mem::take(&mut *self.errors.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the paths so far that are neither files nor directories.
+    pub(super) fn take_special(&self) -> BTreeSet<String> {
+        std::mem::take(&mut *self.special.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn note(&self, path: &str, error: &io::Error) {
@@ -348,7 +355,7 @@ impl Disk for ErrorCollector<'_> {
     fn stat(&self, path: &str) -> io::Result<Stat> {
         let stat = self.disk.stat(path).inspect_err(|error| self.note(path, error))?;
         if !stat.is_file && !stat.is_dir {
-            self.note(path, &io::Error::other("not a regular file"));
+            self.special.lock().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned());
         }
         Ok(stat)
     }

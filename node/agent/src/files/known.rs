@@ -8,13 +8,13 @@ use bytes::Bytes;
 use encoding_rs::Encoding;
 
 use super::disk::{Access, Disk, FileId, Stat};
-use super::losses;
 use super::name::display;
 use super::positions::Record;
 use super::rotation::{is_derived, is_rotated_path, uncompressed};
 use super::survey::Found;
 use super::tail::{Lines, Position, Print, Read, Tail};
 use super::waiting::Waiting;
+use super::{binary, losses};
 pub(super) use crate::clock::SECOND;
 use crate::labels::{FILENAME, Labels};
 use crate::metrics::Metrics;
@@ -72,6 +72,8 @@ pub(super) struct Known {
     pub(super) was_unreachable: bool,
     /// After the first read since a restart: the lines that precede those that were read.
     pub(super) context: Vec<Bytes>,
+    /// Whether binary data was skipped, or `None` if that has not been examined since the start.
+    has_binary_data: Option<bool>,
     waiting: Waiting,
 }
 
@@ -145,12 +147,43 @@ impl Known {
             is_examined: false,
             was_unreachable: false,
             context: Vec::new(),
+            has_binary_data: None,
             waiting: Waiting::default(),
         }
     }
 
     pub(super) fn is_copy(&self) -> bool {
         self.record.origin == COPY_ORIGIN
+    }
+
+    /// Whether it has had nothing but binary data.
+    fn is_binary(&self) -> bool {
+        self.has_binary_data == Some(true) && self.fingerprint().1.lines == 0
+    }
+
+    /// Why its content is not sent.
+    pub(super) fn skip_reason(&self) -> Option<&'static str> {
+        if self.is_copy() {
+            return Some("it is a copy of a file that was sent");
+        }
+
+        self.is_binary().then_some("it is a binary file")
+    }
+
+    /// Finds out after a restart whether the position is past binary data. The record does not say so.
+    pub(super) fn recall_binary(&mut self, disk: &dyn Disk, metrics: &Metrics) {
+        if self.has_binary_data.is_some() || self.missing.is_some() || self.is_copy() {
+            return;
+        }
+
+        let position = self.fingerprint().1;
+        let is_binary = position.offset > 0
+            && position.lines == 0
+            && binary::is_binary_file(disk, &self.record.path).unwrap_or(false);
+        if is_binary {
+            metrics.report(&losses::BINARY, &display(&self.record.path), 1, &"");
+        }
+        self.has_binary_data = Some(is_binary);
     }
 
     pub(super) fn has_descriptor(&self) -> bool {
@@ -340,6 +373,9 @@ impl Known {
                     }
                     let (path, labels) = (display(&record.log), open.labels.clone());
                     open.tail.report(metrics, &path);
+                    if open.tail.has_skipped_binary() && self.has_binary_data.replace(true) != Some(true) {
+                        metrics.report(&losses::BINARY, &path, 1, &"");
+                    }
                     let Stat { size, modified, .. } = open.tail.stat().unwrap_or_default();
                     open.written = Some(modified);
                     return Some(Chunk { path, labels, lines, offset: open.tail.position().offset, size });
@@ -451,7 +487,7 @@ impl Known {
 
     /// Reports, once, the lines that are or may be lost because the file is not found any more.
     pub(super) fn report_if_lost(&mut self, now: i64, disk: &dyn Disk, metrics: &Metrics) {
-        if self.missing.is_none() || self.is_examined || self.is_copy() {
+        if self.missing.is_none() || self.is_examined || self.is_copy() || self.is_binary() {
             return;
         }
         let (record, offset) = (&self.record, self.fingerprint().1.offset);

@@ -35,6 +35,9 @@ pub(crate) const BUFFER_FULL: Loss = dropped(
     "a file was deleted before its lines were sent, and they cannot be saved; raise `max_buffer_size`, or free disk space \
      next to the positions file",
 );
+pub(super) const BINARY: Loss = dropped("binary_file", "skipped a binary file");
+pub(super) const NOT_A_FILE: Loss =
+    dropped("not_a_file", "skipped a device, FIFO or socket that a pattern matches");
 pub(crate) const DAMAGED: Loss =
     dropped("archive_damaged", "a compressed file is damaged or incomplete; read it up to the damage");
 const LINE_DROPPED: Loss = dropped("line_too_long", "dropped a line longer than max_line_size");

@@ -7,6 +7,7 @@
 //! [`Tracker`] is given the current time and never sleeps.
 
 pub(crate) mod allowed;
+mod binary;
 mod copies;
 pub mod disk;
 pub mod inflate;
@@ -43,6 +44,7 @@ use self::rotation::{is_alike, is_rotated_path, stem, uncompressed};
 pub use self::survey::Target;
 use self::survey::{Found, Log, Survey, Watched};
 use self::tail::{Position, Print};
+use crate::host::health::SourceState;
 use crate::metrics::Metrics;
 
 /// How long a log is remembered after all of its files are gone. Its file system may just be unmounted.
@@ -75,6 +77,8 @@ pub struct Tracker {
     own: Option<String>,
     /// Paths that were unreadable in the last scan, with their errors.
     pub(crate) unreadable: BTreeMap<String, String>,
+    /// The devices, FIFOs and sockets that the last scan has skipped.
+    special: BTreeSet<String>,
     metrics: Metrics,
 }
 
@@ -109,6 +113,7 @@ impl Tracker {
             newest,
             own: None,
             unreadable: BTreeMap::new(),
+            special: BTreeSet::new(),
             metrics: Metrics::default(),
         }
     }
@@ -181,6 +186,7 @@ impl Tracker {
         let found = survey.files(&targets, &self.logs(now), self.own.as_deref());
         let mut errors = scanned.take_errors();
         errors.retain(|path, _| !targets.iter().any(|target| target.excludes(path)));
+        errors.extend(self.skip_special(scanned.take_special(), &targets, disk));
         errors.append(&mut survey.refused.errors);
         let mut recognition = Recognition::of(&found, disk);
         recognition.recognize(&mut self.files, &self.job, self.encoding, now);
@@ -211,6 +217,7 @@ impl Tracker {
                 file.missing = Some(now);
                 file.was_unreachable = true;
             }
+            file.recall_binary(disk, &self.metrics);
             file.report_if_lost(now, disk, &self.metrics);
         }
         targets.iter_mut().for_each(|target| target.looked = Some(now));
@@ -224,6 +231,45 @@ impl Tracker {
         let before = std::mem::replace(&mut self.unreadable, unreadable);
         errors.retain(|path, _| !before.contains_key(path));
         errors
+    }
+
+    /// Records the paths that are not regular files. Returns errors for those that a target names exactly, unless they are links
+    /// to `/dev/null`, which has no lines to miss.
+    fn skip_special(
+        &mut self,
+        mut paths: BTreeSet<String>,
+        targets: &[Watched],
+        disk: &dyn Disk,
+    ) -> Vec<(String, io::Error)> {
+        paths.retain(|path| !targets.iter().any(|target| target.excludes(path)));
+        let is_wanted = |path: &String| {
+            targets.iter().any(|watched| watched.target.path == *path)
+                && disk.link(path).as_deref() != Some("/dev/null")
+        };
+        let wanted = paths.extract_if(.., is_wanted);
+        let errors = wanted.map(|path| (path, io::Error::other("not a regular file"))).collect();
+
+        for path in paths.difference(&self.special) {
+            self.metrics.report(&losses::NOT_A_FILE, &name::display(path), 1, &"");
+        }
+        self.special = paths;
+        errors
+    }
+
+    /// The files that the last scan has found.
+    pub(crate) fn sources(&self) -> Vec<SourceState> {
+        let state = |path: &str, id, skipped| SourceState {
+            job: self.job.clone(),
+            name: name::display(path),
+            id,
+            skipped,
+        };
+        let found = self.files.iter().filter(|file| file.record.job == self.job && file.missing.is_none());
+        let files = found.map(|file| state(&file.record.path, Some(file.record.id), file.skip_reason()));
+
+        files
+            .chain(self.special.iter().map(|path| state(path, None, Some("it is not a regular file"))))
+            .collect()
     }
 
     /// If descriptors are short, closes idle files. Then reopens files that have something to read, those that have

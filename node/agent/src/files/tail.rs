@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::disk::{OpenFile, Stat, read_full};
-use super::{inflate, losses};
+use super::{binary, inflate, losses};
 use crate::limits::{LINE_BYTES_MAX, READ_BYTES};
 use crate::metrics::Metrics;
 use crate::planted::{self, Bug};
@@ -209,6 +209,7 @@ pub struct Tail {
     is_finished: bool,
     /// The last read ended inside a line that is too long.
     was_split: bool,
+    has_skipped_binary: bool,
     damage: Option<String>,
     alterations: Alterations,
 }
@@ -251,6 +252,7 @@ impl Tail {
             must_reopen: false,
             is_finished: false,
             was_split: false,
+            has_skipped_binary: from.offset > 0 && from.lines == 0 && binary::is_binary(&head),
             damage: None,
             alterations: Alterations::default(),
         })
@@ -276,6 +278,10 @@ impl Tail {
 
     pub(super) fn must_reopen(&self) -> bool {
         self.must_reopen
+    }
+
+    pub(super) fn has_skipped_binary(&self) -> bool {
+        self.has_skipped_binary
     }
 
     pub(super) fn is_linked(&self) -> bool {
@@ -474,6 +480,13 @@ impl Tail {
             if is_hole && is_full && self.unit().0 == 1 {
                 return self.skip_hole(now, ends);
             }
+            // Once a file has had a line, all of it is read.
+            if self.next.lines == 0 && self.unit().0 == 1 && self.is_binary(&buffer[back..], is_full) {
+                self.advance(&buffer, self.text_end(&buffer), 0);
+                self.has_skipped_binary = true;
+                let lines = Lines { texts: Vec::new(), first: 1, receipts: Receipts::default() };
+                return Ok(Read::Lines(self.with_receipts(lines)));
+            }
             let end = if is_hole { None } else { self.last_line_end(&buffer[back..]) };
             let end = match end {
                 Some(end) => back + end,
@@ -523,6 +536,15 @@ impl Tail {
         let is_part_of_mark = matches!(start, [0xff | 0xfe | 0xef] | [0xef, 0xbb]);
         let is_undecided = inflate::may_be_compressed(start) && !start.iter().all(u8::is_ascii_graphic);
         !(self.must_reopen || is_part_of_mark || is_undecided)
+    }
+
+    /// After binary data, only plain text at the end of the file counts as the beginning of a log.
+    fn is_binary(&self, bytes: &[u8], is_full: bool) -> bool {
+        if !self.has_skipped_binary {
+            return binary::is_binary(bytes);
+        }
+
+        bytes.iter().any(|byte| *byte != 0) && (is_full || !binary::is_plain(bytes))
     }
 
     /// Where the text ends. Zeros after it are reserved space, in which the line may be continued.

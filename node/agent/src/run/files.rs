@@ -221,6 +221,8 @@ impl FileReader {
             self.worker.shared.metrics.health.handle_unreadable(&name::display(path), error, next_scan);
         }
 
+        self.backlog.set_sources(tracker.sources());
+
         let now = self.steady_time();
         self.backlog.set(tracker.backlog(now).map(|(bytes, written)| Backlog {
             bytes,
