@@ -57,7 +57,7 @@ pub struct Progress {
     pub files: Vec<Record>,
     /// The cursors of other sources, by name, each in the source's own format.
     pub cursors: BTreeMap<String, String>,
-    /// The line number at each cursor.
+    /// The line number at each cursor. Names of the form `kind:subject` have other numbers, such as unreported losses.
     #[serde(default)]
     pub numbers: BTreeMap<String, u64>,
 }
@@ -90,6 +90,11 @@ fn beside(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".agent");
     name.into()
+}
+
+/// Whether both files exist.
+pub(crate) fn exist(path: &Path) -> bool {
+    path.exists() && beside(path).exists()
 }
 
 fn read_if_there(path: &Path) -> Result<Option<String>> {

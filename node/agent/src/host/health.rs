@@ -10,35 +10,26 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::lag::Backlog;
+use super::losses::Losses;
 use super::progress::Progress;
-use crate::loss::{Effect, Loss};
+use crate::files::disk::FileId;
+use crate::loss::Loss;
 
 /// The number of problems that are remembered. A report has room for far fewer.
 const PROBLEMS_KEPT_MAX: usize = 100;
 /// How late a retry may be before its problem counts as solved.
 const RETRY_MARGIN: Duration = Duration::from_secs(15);
 
-/// The reasons for dropped input that are no loss of lines.
-const HARMLESS: [&str; 13] = [
-    // The agent retries the source.
-    "docker_log_unreadable",
-    "docker_unavailable",
-    "file_unreadable",
-    "journal_not_found",
-    "journal_unreadable",
-    "socket_error",
-    "unsafe_link",
-    // The input has no log line.
-    "empty_message",
-    "journal_no_message",
-    "not_syslog",
-    "tls_handshake",
-    // A stage is configured to drop the line.
-    "json_malformed",
-    "rate_limited",
-];
-/// The reasons whose source is the address of one destination.
-const OF_DESTINATION: [&str; 2] = ["batch_unreadable", "rejected_by_store"];
+/// A file or another source, and whether it is read.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SourceState {
+    pub(crate) job: String,
+    /// The path of a file.
+    pub(crate) name: String,
+    pub(crate) id: Option<FileId>,
+    /// Why it is not read, as in "it is a binary file".
+    pub(crate) skipped: Option<&'static str>,
+}
 
 /// The health of one agent. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -50,8 +41,9 @@ struct State {
     reload_failure: Option<String>,
     /// For each failing source, the description and when it expires.
     problems: BTreeMap<String, (String, Instant)>,
-    /// By reason, and by the address of the destination if they concern only one.
-    losses: BTreeMap<(&'static str, Option<String>), u64>,
+    losses: Losses,
+    /// By the number of the gauge.
+    sources: BTreeMap<u64, Vec<SourceState>>,
     /// By the number of the gauge.
     backlogs: BTreeMap<u64, Sample>,
     progress: Progress,
@@ -65,7 +57,7 @@ struct Sample {
     taken: Instant,
 }
 
-/// Publishes the backlog of one reader until it is dropped.
+/// Publishes the backlog and the sources of one reader until it is dropped.
 #[derive(Debug)]
 pub(crate) struct BacklogGauge {
     health: Health,
@@ -89,21 +81,45 @@ impl Health {
 
     /// Records that a source cannot be read. The problem ends unless the next attempt, after `retry`, records it again.
     pub(crate) fn handle_unreadable(&self, source: &str, error: &dyn Display, retry: Duration) {
+        self.handle_problem(source, format!("failed to read {source}: {error:#}"), retry);
+    }
+
+    /// Like [`Self::handle_unreadable`], for the positions and the batches.
+    pub(crate) fn handle_unsaved(&self, error: &dyn Display, retry: Duration) {
+        let description =
+            format!("the agent cannot save its state, so a restart may repeat or lose lines: {error:#}");
+        let expires = Instant::now() + retry + RETRY_MARGIN;
+
+        // The empty name comes first, so that a report has room for it.
+        self.lock().problems.insert(String::new(), (description, expires));
+    }
+
+    /// Like [`Self::handle_unreadable`], with a whole sentence.
+    pub(crate) fn handle_problem(&self, source: &str, description: String, retry: Duration) {
         let now = Instant::now();
         let problems = &mut self.lock().problems;
         problems.retain(|_, (_, expires)| now < *expires);
 
         if problems.len() < PROBLEMS_KEPT_MAX || problems.contains_key(source) {
-            let description = format!("failed to read {source}: {error:#}");
             problems.insert(source.to_owned(), (description, now + retry + RETRY_MARGIN));
         }
     }
 
     pub(crate) fn handle_loss(&self, loss: &Loss, source: &str, count: u64) {
-        if loss.effect == Effect::Dropped && count > 0 && !HARMLESS.contains(&loss.reason) {
-            let destination = OF_DESTINATION.contains(&loss.reason).then(|| source.to_owned());
-            *self.lock().losses.entry((loss.reason, destination)).or_default() += count;
-        }
+        self.lock().losses.handle_loss(loss, source, count);
+    }
+
+    pub(crate) fn with_losses<R>(&self, action: impl FnOnce(&mut Losses) -> R) -> R {
+        action(&mut self.lock().losses)
+    }
+
+    /// The files that are read or skipped, sorted by job and path.
+    pub(crate) fn sources(&self) -> Vec<SourceState> {
+        let mut sources: Vec<SourceState> = self.lock().sources.values().flatten().cloned().collect();
+
+        sources.sort_unstable();
+        sources.dedup();
+        sources
     }
 
     /// Creates the gauge of a reader that works for the client with this name.
@@ -137,15 +153,6 @@ impl Health {
         state.reload_failure.iter().chain(current.map(|(description, _)| description)).cloned().collect()
     }
 
-    /// The losses that concern the destination with this address.
-    pub(crate) fn losses(&self, address: &str) -> BTreeMap<String, u64> {
-        let state = self.lock();
-        let own =
-            state.losses.iter().filter(|((_, only), _)| only.as_ref().is_none_or(|only| only == address));
-
-        own.map(|((reason, _), count)| ((*reason).to_owned(), *count)).collect()
-    }
-
     /// The backlogs of a client's readers, by the number of their gauge. That of a blocked reader keeps aging.
     pub(crate) fn backlogs(&self, client: &str) -> Vec<(u64, Backlog)> {
         let state = self.lock();
@@ -158,6 +165,10 @@ impl Health {
 }
 
 impl BacklogGauge {
+    pub(crate) fn set_sources(&self, sources: Vec<SourceState>) {
+        self.health.lock().sources.insert(self.number, sources);
+    }
+
     /// `None` means that the reader has caught up.
     pub(crate) fn set(&self, backlog: Option<Backlog>) {
         let mut state = self.health.lock();
@@ -175,6 +186,9 @@ impl BacklogGauge {
 impl Drop for BacklogGauge {
     fn drop(&mut self) {
         self.set(None);
-        self.health.lock().progress.remove(self.number);
+
+        let mut state = self.health.lock();
+        state.progress.remove(self.number);
+        state.sources.remove(&self.number);
     }
 }

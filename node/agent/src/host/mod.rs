@@ -2,6 +2,7 @@
 
 pub(crate) mod health;
 pub(crate) mod lag;
+pub(crate) mod losses;
 pub(crate) mod name;
 mod progress;
 pub mod protocol;

@@ -19,6 +19,9 @@ const LAST_REPORT_WAIT: Duration = Duration::from_secs(2);
 /// The delay between a report and the sample that progress is measured from. It lets readers fill the send queue at startup.
 const BASELINE_DELAY: Duration = Duration::from_secs(5);
 
+const NO_OUTBOX: &str = "the agent failed to open the directory for unsent lines next to its positions file, so a crash may \
+    repeat or lose lines; make it writable, and restart the agent";
+
 /// Where lines wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
@@ -48,6 +51,7 @@ impl Reporter {
         health: Health,
     ) -> Reporter {
         let baseline = (Instant::now(), BTreeMap::new());
+        health.with_losses(|losses| losses.handle_client_started(lanes[0].name(), lanes[0].host()));
 
         Reporter {
             destination,
@@ -71,7 +75,18 @@ impl Reporter {
         let mut report = self.report();
         report.base.is_stopping = true;
         // Without it, the node still notices the silence.
-        let _ = timeout(LAST_REPORT_WAIT, self.destination.report(report)).await;
+        let _ = timeout(LAST_REPORT_WAIT, self.deliver(report)).await;
+    }
+
+    /// Returns whether the server takes reports.
+    async fn deliver(&self, report: ExtendedReport) -> Result<bool, String> {
+        let totals = report.base.losses.clone();
+        let is_accepted = self.destination.report(report).await?;
+
+        if is_accepted {
+            self.health.with_losses(|losses| losses.handle_confirmed(self.lanes[0].name(), &totals));
+        }
+        Ok(is_accepted)
     }
 
     async fn report_regularly(&mut self) {
@@ -90,7 +105,7 @@ impl Reporter {
 
     async fn send(&mut self) {
         let report = self.report();
-        let outcome = self.destination.report(report.clone()).await;
+        let outcome = self.deliver(report.clone()).await;
         let had_failed = std::mem::replace(&mut self.has_failed, outcome != Ok(true));
 
         match outcome {
@@ -139,6 +154,9 @@ impl Reporter {
             problems.retain(|problem| self.delivered.problems.contains(problem));
         }
 
+        if self.lanes.iter().any(|lane| lane.outbox().is_none()) {
+            problems.push(NO_OUTBOX.to_owned());
+        }
         problems.extend(shares::unresponsive().iter().map(ToString::to_string));
         problems.extend(self.health.problems());
         problems.dedup();
@@ -150,7 +168,7 @@ impl Reporter {
             unread_bytes: backlogs.values().map(|backlog| backlog.bytes).fold(0, u64::saturating_add),
             lag_seconds,
             problems: problems.into_iter().take(PROBLEMS_MAX).map(shorten).collect(),
-            losses: self.health.losses(self.lanes[0].host()),
+            losses: self.health.with_losses(|losses| losses.totals(self.lanes[0].name())),
             ..Report::default()
         };
 

@@ -10,7 +10,8 @@ use anyhow::Result;
 
 use crate::files::Tracker;
 use crate::files::disk::{Disk, SystemDisk};
-use crate::files::positions::{Positions, Progress};
+use crate::files::positions::{self, Positions, Progress};
+use crate::host::health::Health;
 use crate::receipt::{Ledger, Origin, Receipts};
 
 /// A source whose position is checkpointed.
@@ -56,13 +57,15 @@ struct State {
     settled: (Option<String>, u64),
     /// The cursor after the last line that was read.
     reached: Option<String>,
+    /// Further numbers that the source saves with its cursor, by name.
+    notes: BTreeMap<&'static str, u64>,
 }
 
 impl Cursor {
     /// Starts at `place`, or at the beginning if it is `None`.
     pub fn new(name: String, place: Option<String>, for_promtail: fn(&str) -> String) -> Cursor {
         let ledger = Ledger::new(Origin::new(name.clone()));
-        let state = State { ledger, settled: (place.clone(), 0), reached: place };
+        let state = State { ledger, settled: (place.clone(), 0), reached: place, notes: BTreeMap::new() };
         Cursor { name, state: Mutex::new(state), for_promtail }
     }
 
@@ -70,6 +73,22 @@ impl Cursor {
     pub(crate) fn numbered(self, number: u64) -> Cursor {
         self.lock().settled.1 = number;
         self
+    }
+
+    /// Restores these notes from the checkpoint of the cursor that was named `earlier`.
+    pub(super) fn with_notes(self, notes: &[&'static str], earlier: &str, progress: &Progress) -> Cursor {
+        for note in notes {
+            self.set_note(note, progress.numbers.get(&format!("{note}:{earlier}")).copied().unwrap_or(0));
+        }
+        self
+    }
+
+    pub(crate) fn note(&self, name: &str) -> u64 {
+        self.lock().notes.get(name).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn set_note(&self, name: &'static str, value: u64) {
+        self.lock().notes.insert(name, value);
     }
 
     /// The number of the last acknowledged line.
@@ -111,6 +130,10 @@ impl Kept for Cursor {
     fn keep(&self, progress: &mut Progress, known: &mut BTreeMap<String, String>) {
         let (place, number) = self.settled();
         progress.numbers.insert(self.name.clone(), number);
+        for (note, value) in &self.lock().notes {
+            progress.numbers.insert(format!("{note}:{}", self.name), *value);
+        }
+
         if let Some(place) = place {
             known.insert(self.name.clone(), (self.for_promtail)(&place));
             progress.cursors.insert(self.name.clone(), place);
@@ -124,8 +147,10 @@ pub struct Book {
     path: PathBuf,
     /// The content of Promtail's file at startup.
     known: BTreeMap<String, String>,
-    /// Held while positions are collected and saved, so that older ones never overwrite newer ones.
-    writing: Mutex<()>,
+    /// What the files contain, if this process has written them. The lock is held while positions are collected and saved, so
+    /// that older ones never overwrite newer ones.
+    written: Mutex<Option<Positions>>,
+    health: Health,
     contents: Mutex<Contents>,
 }
 
@@ -152,13 +177,30 @@ impl Book {
         let contents =
             Contents { before, sources: Vec::new(), is_changing: false, disk: Arc::new(SystemDisk) };
 
-        Ok(Book { path, known, writing: Mutex::default(), contents: Mutex::new(contents) })
+        Ok(Book {
+            path,
+            known,
+            written: Mutex::default(),
+            health: Health::default(),
+            contents: Mutex::new(contents),
+        })
     }
 
     /// Sets the disk that has the logs.
     pub(super) fn on(self, disk: Arc<dyn Disk>) -> Book {
         self.lock().disk = disk;
         self
+    }
+
+    /// Gives the saved losses to `health`, and saves those that it has from now on.
+    pub(super) fn with_health(self, health: Health) -> Book {
+        health.with_losses(|losses| losses.restore(&self.lock().before.clients));
+
+        Book { health, ..self }
+    }
+
+    pub(crate) fn health(&self) -> &Health {
+        &self.health
     }
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
@@ -223,7 +265,7 @@ impl Book {
 
     /// Removes the sources of stopped jobs. Sources that are added later begin at the current positions.
     pub(super) fn begin_change(&self, stopped: &[Arc<dyn Kept>]) {
-        let _writing = self.writing.lock().expect("no one panics with the positions locked");
+        let _written = self.written.lock().expect("no one panics with the positions locked");
         let positions = self.current();
 
         let mut contents = self.lock();
@@ -259,6 +301,9 @@ impl Book {
         let progress = contents.before.clients.remove(old).unwrap_or_default();
         contents.before.clients.insert(new.to_owned(), progress);
         contents.sources.retain(|(client, _)| client != old);
+        drop(contents);
+
+        self.health.with_losses(|losses| losses.handle_client_renamed(old, new));
     }
 
     /// The path of the positions file.
@@ -273,15 +318,21 @@ impl Book {
         current.into_positions()
     }
 
-    /// Saves all positions and returns what was written.
+    /// Saves all positions unless they are unchanged, and returns them.
     ///
     /// # Errors
     /// Returns file system errors.
     pub fn save(&self) -> Result<Positions> {
-        let _writing = self.writing.lock().expect("no one panics with the positions locked");
-        let positions = self.current();
+        let mut written = self.written.lock().expect("no one panics with the positions locked");
+        let mut positions = self.current();
+        // The losses come last, so that no position passes a loss that is not saved with it.
+        self.health.with_losses(|losses| losses.keep(&mut positions.clients));
 
-        positions.save(&self.path)?;
+        if written.as_ref() != Some(&positions) || !positions::exist(&self.path) {
+            *written = None;
+            positions.save(&self.path)?;
+            *written = Some(positions.clone());
+        }
         Ok(positions)
     }
 }

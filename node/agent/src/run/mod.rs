@@ -13,6 +13,7 @@ pub mod worker;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use tokio::sync::watch;
@@ -87,7 +88,7 @@ pub async fn run_with_reloads(
     agent.shut_down().await;
     tasks.shutdown().await;
     if !prints {
-        save(agent.env.exec, &agent.book, &agent.shown.subscribe()).await;
+        save(agent.env.exec, &agent.book, &agent.shown.subscribe(), Duration::ZERO).await;
     }
     Ok(())
 }
@@ -106,7 +107,8 @@ async fn start(
     }
 
     let positions = &setup.config.positions;
-    let book = Arc::new(Book::open(positions.path.clone(), positions.ignores_damage)?.on(env.disk.clone()));
+    let book = Book::open(positions.path.clone(), positions.ignores_damage)?.on(env.disk.clone());
+    let book = Arc::new(book.with_health(shared.metrics.health.clone()));
     let (shown, showing) = watch::channel(Shown::default());
     let mut agent = Agent {
         env,
@@ -136,7 +138,7 @@ async fn start(
     if !prints {
         tasks.spawn(async move {
             loop {
-                save(exec, &book, &showing).await;
+                save(exec, &book, &showing, period).await;
                 sleep(period).await;
             }
         });
@@ -179,7 +181,9 @@ async fn reload(agent: &mut Agent, reloads: &Reloads, first: &Setup) -> Result<R
     Ok(Ok(message))
 }
 
-async fn save(exec: Exec, book: &Arc<Book>, shown: &watch::Receiver<Shown>) {
+/// Saves a checkpoint. The next one is due after `period`.
+async fn save(exec: Exec, book: &Arc<Book>, shown: &watch::Receiver<Shown>, period: Duration) {
+    let health = book.health();
     let book = book.clone();
     let lanes = shown.borrow().lanes.clone();
     let save = move || {
@@ -190,6 +194,7 @@ async fn save(exec: Exec, book: &Arc<Book>, shown: &watch::Receiver<Shown>) {
 
     if let Err(error) = exec.run(save).await {
         tracing::error!("failed to save positions: {error:#}; lines may be sent again after a restart");
+        health.handle_unsaved(&error, period);
     }
 }
 

@@ -8,6 +8,7 @@
 //! file gets the extension `.sent` and keeps only the header.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -19,6 +20,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::Client;
 use crate::files::positions::{Positions, create_directory, sync_directory};
+use crate::host::losses::Losses;
+use crate::host::protocol::REPORT_INTERVAL;
 use crate::labels::{Labels, from_selector, to_selector};
 use crate::receipt::Receipts;
 use crate::run::book::Book;
@@ -174,6 +177,19 @@ impl Outbox {
         self.directory.join(format!("{number:020}.{ending}"))
     }
 
+    fn report_failure(&self, error: &dyn Display) {
+        self.book.health().handle_unsaved(error, REPORT_INTERVAL);
+    }
+
+    /// Saves the count of the lines that a batch has lost, before they leave the disk.
+    fn save_losses(&self) {
+        if self.book.health().with_losses(Losses::take_batch_loss)
+            && let Err(error) = self.book.save()
+        {
+            self.report_failure(&error);
+        }
+    }
+
     /// Saves a batch and returns its number once it is durable.
     pub fn keep(&self, manifest: &Manifest, receipts: &Receipts, packed: &[u8]) -> anyhow::Result<u64> {
         self.add(manifest, None, receipts, packed)
@@ -203,7 +219,8 @@ impl Outbox {
         };
 
         let path = self.path(number, WAITING);
-        write(&path, manifest, addressing, packed, || sync_directory(&self.directory))?;
+        write(&path, manifest, addressing, packed, || sync_directory(&self.directory))
+            .inspect_err(|error| self.report_failure(error))?;
         self.lock().bytes += size(&path);
         Ok(number)
     }
@@ -216,10 +233,12 @@ impl Outbox {
         addressing: Option<&Addressing>,
         packed: &[u8],
     ) -> anyhow::Result<()> {
+        self.save_losses();
         let path = self.path(number, WAITING);
         let temporary = self.directory.join(format!("{REPLACEMENT}.{number}"));
         let old_size = size(&path);
-        write(&temporary, manifest, addressing, packed, || fs::rename(&temporary, &path))?;
+        write(&temporary, manifest, addressing, packed, || fs::rename(&temporary, &path))
+            .inspect_err(|error| self.report_failure(error))?;
 
         let new_size = size(&path);
         {
@@ -248,6 +267,7 @@ impl Outbox {
 
     /// Marks a batch as delivered. If a power failure undoes this, the batch is sent again.
     pub fn arrived(&self, number: u64, manifest: &Manifest) -> io::Result<()> {
+        self.save_losses();
         let path = self.path(number, WAITING);
         let size = size(&path);
         {

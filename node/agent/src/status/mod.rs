@@ -84,7 +84,7 @@ impl Status {
                 status.backlog_bytes = status.backlog_bytes.saturating_add(backlog.bytes);
                 status.backlog_age_seconds = status.backlog_age_seconds.max(backlog.age.as_secs());
             }
-            status.losses.extend(health.losses(lanes[0].host()));
+            status.losses.extend(health.with_losses(|losses| losses.totals(lanes[0].name())));
             status.problems.extend(lanes.iter().flat_map(|lane| lane.problems()));
         }
 
