@@ -253,16 +253,33 @@ async function longRanges(page, site) {
 }
 
 async function earlierPanel(page, site) {
-  step("a panel of an earlier release for silent services keeps its result, also after an edit");
-  await fetch(`${site.url}dashboards/Jobs`, { method: "PUT", body: JSON.stringify({ panels: [{ type: "silent", by: "app" }] }) });
+  step("a panel with a search lists the hosts on which those lines have stopped, and the silent hosts that had them");
+  await push(site, [
+    [{ app: "backup", host: "web2" }, [[Date.now() - 15 * MINUTE, "saved"]]],
+    [{ app: "backup", host: "web1" }, [[Date.now() - 5 * MINUTE, "saved"]]],
+    [{ app: "backup", host: "db1" }, [[Date.now() - 20 * MINUTE, "saved"]]],
+    [{ app: "backup", host: "tape" }, [[Date.now() - 3 * DAY, "saved"]]],
+  ]);
+  await listSilentHosts(page, { tape: 3 * DAY, db1: 20 * MINUTE, retired: 50 * DAY });
+  const panels = [
+    { type: "silent", by: "app" },
+    { title: "Searched", type: "silent", query: "app=backup" },
+    { title: "Filtered", type: "silent", filters: [{ name: "app", value: "backup" }] },
+  ];
+  await fetch(`${site.url}dashboards/Jobs`, { method: "PUT", body: JSON.stringify({ panels }) });
   await page.goto(`${site.url}#view=dashboards&dashboard=Jobs`);
-  await row(panel(page, "Silent hosts"), "app job9 13");
+  for (const title of ["Searched", "Filtered"]) {
+    await becomes(() => panel(page, title).locator("td a").allInnerTexts(), ["tape", "db1", "web2"]);
+  }
+
+  step("a panel of an earlier release for silent services keeps its result, also after an edit");
+  await row(panel(page, "Silent hosts"), /^job9 .* ago$/);
 
   await button(page, "Edit").click();
   await button(panel(page, "Silent hosts"), "Edit").click();
   await field(page, "Title").fill("Silent jobs");
   await submit(page, "Save");
-  await row(panel(page, "Silent jobs"), "app job9 13");
+  await row(panel(page, "Silent jobs"), /^job9 .* ago$/);
 }
 
 void run({ settings: ["limits.reject_old_samples=false"] }, async ({ page, site, newPage }) => {

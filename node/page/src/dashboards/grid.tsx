@@ -7,7 +7,7 @@ import { FormDialog } from "../form-dialog";
 import { OfferTable } from "../table-download";
 import type { PanelTables } from "./downloads";
 import { searchLink } from "./links";
-import { addPanel, Conflict, movePanel, removePanel, replacePanel, titleOf, upgraded, type Definition, type Edit, type Panel } from "./model";
+import { addPanel, Conflict, movePanel, removePanel, replacePanel, titleOf, type Definition, type Edit, type Panel } from "./model";
 import { PanelContent, searchOf, type Scope } from "./panel";
 import { PanelEditor } from "./panel-editor";
 
@@ -56,11 +56,11 @@ export function Grid(props: Props): JSX.Element {
       <div class="dashboard-grid">{definition.panels.map((panel, index) => (
         <section key={keys[index]} class="dashboard-panel" data-size={panel.wide ? "full" : panel.type === "number" ? "small" : "normal"} aria-label={titleOf(panel)}>
           <div class="panel-heading">
-            <h2><a href={searchLink(searchOf(upgraded(panel), scope))} title={`Open in ${upgraded(panel).type === "silent" ? "Hosts" : "Search"}: ${titleOf(panel)}`}>{titleOf(panel)}</a></h2>
+            <h2><a href={searchLink(searchOf(panel, scope))} title={`Open in ${searchOf(panel, scope).view === "hosts" ? "Hosts" : "Search"}: ${titleOf(panel)}`}>{titleOf(panel)}</a></h2>
             {isEditing && tools(panel, index)}
           </div>
           <OfferTable.Provider value={(table) => void (table ? tables.set(JSON.stringify(panel), table) : tables.delete(JSON.stringify(panel)))}>
-            <PanelContent panel={upgraded(panel)} scope={scope} />
+            <PanelContent panel={panel} scope={scope} />
           </OfferTable.Provider>
         </section>
       ))}</div>

@@ -1,7 +1,7 @@
 // The definition of a dashboard, and the edits that the UI makes to it.
 
-import { describe, isMetricQuery, LINE_COUNT, metricQuery, type Measure } from "../charts/measure";
-import { logql, SERVICE, type Kept } from "../query";
+import { describe, isMetricQuery, LINE_COUNT, type Measure } from "../charts/measure";
+import { SERVICE, type Kept } from "../query";
 
 export const PANEL_TYPES = { lines: "Log lines", number: "Number", top: "Top values", chart: "Chart", silent: "Silent hosts" } as const;
 
@@ -50,7 +50,8 @@ export const OVERVIEW: Dashboard = { name: "", version: "", definition: { ...EMP
 
 /** The parts of a panel's measure that apply to its type and query. */
 export function panelMeasure({ type, query, function: name, field, unit, by }: Panel): Measure {
-  if (type === "lines" || type === "silent" || isMetricQuery(query)) return LINE_COUNT;
+  if (type === "lines" || isMetricQuery(query)) return LINE_COUNT;
+  if (type === "silent") return { ...LINE_COUNT, by };
   return { function: name, field, unit, by: type === "number" ? "" : type === "top" ? by || SERVICE : by };
 }
 
@@ -60,17 +61,6 @@ export function titleOf(panel: Panel): string {
   const what = type === "lines" || type === "silent" ? PANEL_TYPES[type] : describe(panelMeasure(panel));
   const terms = [query, ...filters.map(({ value, not }) => (not ? `not ${value}` : value))].filter(Boolean);
   return terms.length ? `${what}: ${terms.join(", ")}` : what;
-}
-
-/** Earlier releases saved panels for the silent values of any label. The list of hosts does not have those, so such a panel becomes
- * a metric query. */
-export function upgraded(panel: Panel): Panel {
-  const { type, query, filters, by } = panel;
-  if (type !== "silent" || ["", "host", "hostname", "host_name"].includes(by) || isMetricQuery(query)) return panel;
-
-  const lines = logql(query, [...filters, { name: by, value: "", not: true, source: "line" }]);
-  const count = (window: string): string => metricQuery(lines, { ...LINE_COUNT, by }, window);
-  return { ...panel, ...LINE_COUNT, title: titleOf(panel), type: "top", query: `${count("[24h]")} unless ${count("[10m]")}`, filters: [] };
 }
 
 /** An edit is applied to the latest version, so it keeps the changes of other users. It throws a `Conflict` if it would undo one. */

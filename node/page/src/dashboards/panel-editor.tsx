@@ -7,7 +7,7 @@ import { isMetricQuery } from "../charts/measure";
 import { FilterChips } from "../chips";
 import { FormDialog } from "../form-dialog";
 import { logql } from "../query";
-import { PANEL_TYPES, panelMeasure, titleOf, upgraded, type Panel } from "./model";
+import { PANEL_TYPES, panelMeasure, titleOf, type Panel } from "./model";
 import { OfferTable } from "../table-download";
 import { PanelContent, problemOf, type Scope } from "./panel";
 
@@ -23,7 +23,7 @@ interface Props {
 }
 
 export function PanelEditor({ initial, scope: { range, filters, now }, children, save, ...dialog }: Props): JSX.Element {
-  const [panel, setPanel] = useState(upgraded(initial));
+  const [panel, setPanel] = useState(initial);
   const set = (changes: Partial<Panel>): void => setPanel({ ...panel, ...changes });
   const measure = panelMeasure(panel);
   const submit = async (): Promise<void> => {

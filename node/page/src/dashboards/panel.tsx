@@ -9,7 +9,7 @@ import { formatValue, isMetricQuery, unitOf } from "../charts/measure";
 import { NoData } from "../charts/no-data";
 import { loadTopValues } from "../charts/top-values";
 import { searchWith } from "../charts/view";
-import { loadSilentHosts, SILENT_HOSTS } from "../hosts/panel";
+import { isNarrowed, loadSilentHosts, SILENT_HOSTS } from "../hosts/panel";
 import { levelOf, serviceOf, siteOf, tone } from "../line";
 import { ShortLine } from "../line-text";
 import { Loader, type Fetcher } from "../loader";
@@ -34,10 +34,11 @@ export interface Scope {
 /** The search that shows the same data as a panel. */
 export function searchOf(panel: Panel, { range, filters }: Scope): Search {
   const measure = panelMeasure(panel);
-  if (panel.type === "silent") return { ...blank(), ...SILENT_HOSTS, text: panel.query, kept: [...panel.filters, ...filters], range };
+  const search: Search = { ...blank(), by: measure.by, text: panel.query, kept: [...panel.filters, ...filters], range };
+  if (panel.type === "silent" && !isNarrowed(search)) return { ...search, ...SILENT_HOSTS };
 
   const view = panel.type === "top" ? "values" : panel.type === "chart" || measure.function !== "count" ? "chart" : "lines";
-  return { ...blank(), ...(view !== "lines" && searchWith(measure)), by: measure.by, text: panel.query, kept: [...panel.filters, ...filters], range, view };
+  return { ...search, ...(view !== "lines" && searchWith(measure)), by: measure.by, view };
 }
 
 async function loadLines(fetcher: Fetcher, { query, range }: DataRequest, search: Search): Promise<JSX.Element> {
