@@ -3,13 +3,14 @@
 use std::io::Read;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use grapevine_macros::compile_once;
 
 use crate::check;
-use crate::clock::{Clock, SystemClock};
+use crate::clock::SystemClock;
 use crate::config::{Config, Setup};
 use crate::exec::Exec;
 use crate::files::disk::SystemDisk;
@@ -140,11 +141,10 @@ pub async fn run(config: Config, flags: &Flags) -> Result<()> {
 #[doc(hidden)]
 #[compile_once]
 pub async fn run_setup(setup: Setup, flags: &Flags, on_start: fn()) -> Result<()> {
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let env = system_env();
     if flags.stdin {
-        return stdin::run_setup(&setup, clock, flags.dry_run).await;
+        return stdin::run_setup(&setup, env.clock, flags.dry_run).await;
     }
-    let env = Env { clock, disk: Arc::new(SystemDisk), stores: Arc::new(Network), exec: Exec::Threads };
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
         .context("failed to install the SIGTERM handler")?;
     let end = async move {
@@ -161,4 +161,25 @@ pub async fn run_setup(setup: Setup, flags: &Flags, on_start: fn()) -> Result<()
         Setup::load(path, &own_flags).with_context(|| format!("`{}`", path.display()))
     });
     run::run_with_reloads(setup, env, flags.dry_run, reloads.on_hangup()?, end).await
+}
+
+/// Runs the agent until `end` completes, which is first polled when all jobs run.
+///
+/// # Errors
+/// As [`run()`].
+#[doc(hidden)]
+#[compile_once]
+pub async fn run_until(setup: Setup, end: Pin<Box<dyn Future<Output = ()> + Send>>) -> Result<()> {
+    let reloads = Reloads::new(|| bail!("this agent cannot reload its configuration"));
+
+    run::run_with_reloads(setup, system_env(), false, reloads, end).await
+}
+
+fn system_env() -> Env {
+    Env {
+        clock: Arc::new(SystemClock),
+        disk: Arc::new(SystemDisk),
+        stores: Arc::new(Network),
+        exec: Exec::Threads,
+    }
 }

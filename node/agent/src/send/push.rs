@@ -1,5 +1,8 @@
 //! The HTTP client for the push API of Loki, VictoriaLogs and Grapevine.
 
+#[doc(hidden)]
+pub mod commands;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,5 +1,7 @@
 //! Suggests fixes for error responses and connection failures.
 
+use crate::cli::server::service::unused;
+
 /// Parts of Loki's error messages that do not name their limit, and the settings in `[limits]` that cause them.
 const LIMITS: [(&str, &[&str]); 13] = [
     ("ingestion rate limit exceeded", &["ingestion_rate_mb", "ingestion_burst_size_mb"]),
@@ -63,6 +65,11 @@ pub(crate) fn of_connection(base: &str, cause: &str) -> String {
     }
     if let Some(fix) = grapevine_base::tls::advice::of(cause, "--ca-cert") {
         return fix;
+    }
+    if unused::is_agent_only(base) {
+        return "this host runs only an agent, whose state `sudo grapevine agent status` shows; run this command on the \
+                server, or set its address with --addr"
+            .to_owned();
     }
     "start one with `grapevine serve`, or set another address with --addr".to_owned()
 }

@@ -21,6 +21,7 @@ use crate::cli::ingest::push::pair;
 use crate::cli::output::print;
 use crate::cli::output::table::{aligned, to_csv};
 use crate::cli::output::terminal::eprint_row;
+use crate::cli::server::service::unused;
 
 /// Arguments of `grapevine host`.
 #[derive(Debug, Args)]
@@ -192,6 +193,11 @@ async fn list(args: ShowArgs) -> Result<Exit> {
     args.print(&list.hosts, |hosts| table(hosts), |hosts| to_csv(&rows(hosts)))?;
     if list.hosts.is_empty() {
         eprintln!("No hosts are listed. `grapevine host invite` adds one.");
+        if unused::is_joined_host() {
+            eprintln!(
+                "This host has joined a server. `sudo grapevine agent status` shows the state of its agent."
+            );
+        }
     }
     Ok(finish(&list.warnings))
 }

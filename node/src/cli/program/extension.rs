@@ -24,7 +24,7 @@ use crate::cli::{Cli, Command};
 #[derive(Debug, Subcommand)]
 pub(crate) enum AddedCommand {
     #[command(skip)]
-    AgentJoin(join::JoinArgs),
+    OfAgent(join::AgentCommand),
     /// Show the messages, sources and values that changed in a time range, compared with an earlier one.
     Changes(changes::ChangesArgs),
     /// List, add, delete or test the log formats that give lines their fields.
@@ -44,7 +44,7 @@ pub(crate) enum AddedCommand {
 impl AddedCommand {
     pub(crate) async fn run(self) -> anyhow::Result<Exit> {
         match self {
-            Self::AgentJoin(args) => Box::pin(join::run(args)).await,
+            Self::OfAgent(command) => command.run().await,
             Self::Changes(args) => changes::run(args).await,
             Self::Formats(args) => formats::run(args).await,
             Self::Host(args) => Box::pin(host::run(args)).await,
@@ -103,8 +103,8 @@ fn try_parse(arguments: &[OsString]) -> Result<Invocation, clap::Error> {
         separator.select();
     }
 
-    Ok(if let Some(args) = join::read(&matches)? {
-        Invocation::Added(Box::new(AddedCommand::AgentJoin(args)))
+    Ok(if let Some(command) = join::read(&matches)? {
+        Invocation::Added(Box::new(AddedCommand::OfAgent(command)))
     } else if matches.subcommand_name().is_some_and(AddedCommand::has_subcommand) {
         Invocation::Added(Box::new(AddedCommand::from_arg_matches(&matches)?))
     } else {

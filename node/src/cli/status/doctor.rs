@@ -35,7 +35,7 @@ pub async fn run(args: DoctorArgs) -> Result<Exit> {
     // Scripts take every element of the JSON array for a problem.
     let path = if args.json { "/doctor" } else { "/doctor?information=true" };
     let found = match client.order::<Vec<Observation>>(path).await {
-        Err(error) if of(&error) == Exit::Unreachable => of_silence(&error),
+        Err(error) if of(&error) == Exit::Unreachable => of_silence(&error, client.base()),
         found => found?,
     };
     let text = match args.json {
@@ -87,7 +87,7 @@ fn finding_lines(group: &[Observation]) -> Vec<String> {
 }
 
 /// The findings for a node that does not respond.
-fn of_silence(error: &anyhow::Error) -> Vec<Observation> {
+fn of_silence(error: &anyhow::Error, address: &str) -> Vec<Observation> {
     let observe = |kind: &str, problem: String, mend: &str| {
         let node = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Observation::new(kind, "", Finding { node, problem, mend: mend.to_owned() })
@@ -99,8 +99,11 @@ fn of_silence(error: &anyhow::Error) -> Vec<Observation> {
         Err(error) => vec![format!("{error:#}")],
     };
 
-    let start = "sudo systemctl start grapevine; journalctl -n 20 -u grapevine";
-    let mut found = vec![observe("no_response", format!("{error:#}"), start)];
+    let fix = match service::unused::is_agent_only(address) {
+        true => "sudo grapevine agent status",
+        false => "sudo systemctl start grapevine; journalctl -n 20 -u grapevine",
+    };
+    let mut found = vec![observe("no_response", format!("{error:#}"), fix)];
     found.extend(errors.into_iter().map(|text| observe("invalid_config", text, "grapevine config check")));
     group(found)
 }

@@ -48,6 +48,18 @@ pub(super) fn install(layout: &Layout, token: &Token, name: &str) -> Result<()> 
     Ok(())
 }
 
+/// Removes a generated configuration, and keeps what the user has written. Returns whether no configuration is left.
+pub(super) fn uninstall(layout: &Layout) -> Result<bool> {
+    if layout::read(&layout.config)?.is_some_and(|text| !is_generated(&text)) {
+        eprintln!("Kept your configuration `{}`.", layout.config.display());
+        return Ok(false);
+    }
+
+    // The directory stays if it has drop-ins.
+    let _ = std::fs::remove_dir(layout.config.with_added_extension("d"));
+    layout::remove(&layout.config).map(|()| true)
+}
+
 /// The client has a fixed name, so that its positions and unsent lines do not depend on the URLs.
 fn clients(layout: &Layout, token: &Token, name: &str) -> String {
     let mut text = format!(

@@ -55,6 +55,11 @@ impl Record {
     }
 }
 
+/// The name under which the host has joined, if that is recorded.
+pub(super) fn name(layout: &Layout) -> Option<String> {
+    Some(Record::load(layout).ok()?.joined?.name)
+}
+
 pub(super) async fn establish(layout: &Layout, token: &Token, name: Option<String>) -> Result<Host> {
     let mut record = Record::load(layout)?;
     let invitation = xxh3_64(token.secret().as_bytes());

@@ -2,12 +2,13 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{ErrorKind, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_storage::durable;
-use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, flock, openat, renameat, unlinkat};
+use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, flock, open, openat, renameat, unlinkat};
 use rustix::io::Errno;
 
 use crate::cli::privileges::links;
@@ -53,6 +54,49 @@ impl Layout {
         self.state.join("positions.yaml")
     }
 
+    pub(super) fn leave_record(&self) -> PathBuf {
+        self.settings.join("agent-leave")
+    }
+
+    /// Removes the positions, and the files beside them whose names extend theirs, such as the unsent lines.
+    pub(super) fn remove_state(&self) -> Result<()> {
+        let entries = fs::read_dir(&self.state)
+            .with_context(|| format!("failed to list `{}`", self.state.display()))?;
+        for entry in entries {
+            let path = entry?.path();
+            if path
+                .as_os_str()
+                .as_encoded_bytes()
+                .starts_with(self.positions().as_os_str().as_encoded_bytes())
+            {
+                remove(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the other files of a join. The record of the departure goes last, so that this can be repeated.
+    pub(super) fn remove_identity(&self) -> Result<()> {
+        let lock = self.state.join(LOCK);
+        for path in [self.certificates(), self.join_record(), self.credential(), lock, self.leave_record()] {
+            remove(&path)?;
+        }
+
+        if self.state != self.settings {
+            // It stays if it has other files.
+            let _ = fs::remove_dir(&self.state);
+        }
+        Ok(())
+    }
+
+    /// Whether a join, or the agent that it has started in the foreground, is running.
+    pub(super) fn is_locked(&self) -> bool {
+        let file =
+            open(self.state.join(LOCK), OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty());
+
+        file.is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK))
+    }
+
     /// Creates the directories, and keeps other joins out of them until the file is dropped.
     pub(super) fn lock(&self) -> Result<File> {
         let failed = |path: &Path| format!("failed to create `{}`", path.display());
@@ -87,6 +131,29 @@ pub(super) fn read(path: &Path) -> Result<Option<String>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         text => text.map(Some).with_context(|| format!("failed to read `{}`", path.display())),
     }
+}
+
+/// Removes a file or a directory tree, if it exists. Links are not followed.
+pub(super) fn remove(path: &Path) -> Result<()> {
+    let remove = || -> Result<()> {
+        let directory = links::open_directory(path.parent().context("it has no directory")?)?;
+        let name = path.file_name().context("it has no name")?;
+
+        match unlinkat(&directory, name, AtFlags::empty()) {
+            Ok(()) | Err(Errno::NOENT) => {}
+            // The path of the descriptor leads to the directory that was checked, even if another account renames it.
+            Err(Errno::ISDIR) => {
+                fs::remove_dir_all(Path::new(&format!("/proc/self/fd/{}", directory.as_raw_fd())).join(name))?
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(directory.sync_all()?)
+    };
+
+    if path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        return Ok(());
+    }
+    remove().with_context(|| format!("failed to remove `{}`", path.display()))
 }
 
 /// Replaces a file durably. Only its owner can read it.

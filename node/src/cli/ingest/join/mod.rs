@@ -1,19 +1,24 @@
 //! `grapevine agent join`: exchanges a token for the host's credential, configures the agent, and starts it.
 //!
-//! Each step can be repeated, so the same command completes a join that was interrupted.
+//! Each step can be repeated, so the same command completes a join that was interrupted. `agent status` and `agent leave`
+//! work on the files of a join, and are here too.
 
+mod backlog;
 mod config_file;
 mod default_jobs;
 mod identity;
+mod installation;
 mod layout;
+mod leave;
 mod request;
 mod service;
+mod status;
 mod syslog_files;
 
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use grapevine_server::sites::token::Token;
 
 use self::layout::Layout;
@@ -37,29 +42,46 @@ pub(crate) struct JoinArgs {
     data_dir: Option<PathBuf>,
 }
 
-/// Adds the command below `grapevine agent`, whose own arguments are released.
+// A doc comment here would replace the description of `grapevine agent` in the help.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AgentCommand {
+    Join(JoinArgs),
+    Status(status::StatusArgs),
+    Leave(leave::LeaveArgs),
+}
+
+impl AgentCommand {
+    pub(crate) async fn run(self) -> Result<Exit> {
+        match self {
+            Self::Join(args) => Box::pin(run(args)).await,
+            Self::Status(args) => Box::pin(status::run(args)).await,
+            Self::Leave(args) => Box::pin(leave::run(args)).await,
+        }
+    }
+}
+
+/// Adds the commands below `grapevine agent`, whose own arguments are released.
 pub(crate) fn attach(program: Command) -> Command {
-    // The command inherits that `agent` has no help flag.
+    // The commands inherit that `agent` has no help flag.
     let help = Arg::new("help").short('h').long("help").action(ArgAction::Help).help("Print help");
-    let join = JoinArgs::augment_args(Command::new("join")).arg(help);
 
     program.mut_subcommands(|command| match command.get_name() {
-        "agent" => command
-            .subcommand(join.clone())
+        "agent" => AgentCommand::augment_subcommands(command)
+            .mut_subcommands(|command| command.arg(help.clone()))
             .args_conflicts_with_subcommands(true)
             .disable_help_subcommand(true),
         _ => command,
     })
 }
 
-/// The arguments, if the command line has this command.
-pub(crate) fn read(program: &ArgMatches) -> Result<Option<JoinArgs>, clap::Error> {
-    let matches = program.subcommand_matches("agent").and_then(|agent| agent.subcommand_matches("join"));
+/// The command, if the command line has one of these.
+pub(crate) fn read(program: &ArgMatches) -> Result<Option<AgentCommand>, clap::Error> {
+    let matches = program.subcommand_matches("agent").filter(|agent| agent.subcommand().is_some());
 
-    matches.map(JoinArgs::from_arg_matches).transpose()
+    matches.map(AgentCommand::from_arg_matches).transpose()
 }
 
-pub(crate) async fn run(args: JoinArgs) -> Result<Exit> {
+async fn run(args: JoinArgs) -> Result<Exit> {
     let text = read_token(args.token, "grapevine host invite")?;
     let token = Token::parse_host(&text).map_err(usage)?;
 

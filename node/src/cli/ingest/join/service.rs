@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use grapevine_agent::flags;
+use grapevine_agent::flags::{self, Flags};
 
 use super::layout;
 use crate::cli::server::service::{assignments, systemctl};
@@ -23,6 +23,11 @@ pub(super) struct Service {
     pub(super) config: PathBuf,
     /// The text that the environment file needs for that, if it must change.
     environment: Option<String>,
+    /// The agent's arguments, as text and parsed.
+    words: String,
+    pub(super) flags: Flags,
+    /// The variables of the environment file.
+    pub(super) variables: Vec<(String, String)>,
 }
 
 impl Service {
@@ -30,6 +35,25 @@ impl Service {
     pub(super) fn find() -> Result<Service> {
         check_unit()?;
 
+        let service = Service::read()?;
+        if service.config.exists() {
+            let mut check = Command::new(std::env::current_exe()?);
+            let output = check
+                .args(["agent", "-check-syntax"])
+                .args(service.words.split_whitespace())
+                .envs(service.variables.clone())
+                .output()?;
+            ensure!(
+                output.status.success(),
+                "invalid configuration: {}",
+                String::from_utf8_lossy(&output.stderr).trim()
+            );
+        }
+        Ok(service)
+    }
+
+    /// Reads the settings of the service.
+    pub(super) fn read() -> Result<Service> {
         let text = layout::read(Path::new(ENVIRONMENT))?.unwrap_or_default();
         let variables = assignments(&text);
         let mut environment = None;
@@ -51,21 +75,8 @@ impl Service {
             format!("`{FLAGS}` in `{ENVIRONMENT}` must be valid and have -config.file with an absolute path")
         };
         let flags = flags::read(words.split_whitespace().map(str::to_owned)).with_context(invalid)?;
-        let config = flags.config_file.filter(|path| path.is_absolute()).with_context(invalid)?;
-        if config.exists() {
-            let mut check = Command::new(std::env::current_exe()?);
-            let output = check
-                .args(["agent", "-check-syntax"])
-                .args(words.split_whitespace())
-                .envs(variables)
-                .output()?;
-            ensure!(
-                output.status.success(),
-                "invalid configuration: {}",
-                String::from_utf8_lossy(&output.stderr).trim()
-            );
-        }
-        Ok(Service { config, environment })
+        let config = flags.config_file.clone().filter(|path| path.is_absolute()).with_context(invalid)?;
+        Ok(Service { config, environment, words, flags, variables })
     }
 
     /// Enables the service, and returns when the agent has notified systemd that it is ready.
@@ -74,11 +85,33 @@ impl Service {
             layout::write(Path::new(ENVIRONMENT), text)?;
         }
 
-        systemctl(&["enable", UNIT])?;
+        control("enable")?;
         // This resets the start rate limit. It fails for a unit that has never run.
-        let _ = systemctl(&["reset-failed", UNIT]);
-        systemctl(&["restart", UNIT]).map(drop)
+        let _ = control("reset-failed");
+        control("restart")
     }
+}
+
+pub(super) fn is_installed() -> bool {
+    property("LoadState").is_ok_and(|state| state != "not-found")
+}
+
+/// Whether the service is running or starting.
+pub(super) fn is_active() -> bool {
+    property("ActiveState").is_ok_and(|state| ["active", "activating", "reloading"].contains(&state.as_str()))
+}
+
+/// Runs a command of `systemctl` for the service.
+pub(super) fn control(command: &str) -> Result<()> {
+    systemctl(&[command, UNIT]).map(drop)
+}
+
+/// Removes the environment file if it has only what a join has written.
+pub(super) fn reset_environment() -> Result<()> {
+    let path = Path::new(ENVIRONMENT);
+    let is_generated = layout::read(path)? == Some(format!("{FLAGS}=-config.file={DEFAULT_CONFIG}\n"));
+
+    if is_generated { layout::remove(path) } else { Ok(()) }
 }
 
 fn check_unit() -> Result<()> {

@@ -2,7 +2,7 @@
 
 pub(super) mod invite;
 mod join;
-pub(super) mod show;
+pub(crate) mod show;
 mod target;
 
 use anyhow::Result;

@@ -1,4 +1,4 @@
-//! Stops the node that the package has started, on a host that turns out to need only the agent.
+//! Stops the node that the package has started, on a host that turns out to need only the agent, and recognizes such a host.
 
 use std::path::Path;
 use std::{fs, io};
@@ -6,6 +6,8 @@ use std::{fs, io};
 use anyhow::Result;
 
 use super::{DATA_DIR, is_installed, is_running, own_sources, systemctl};
+use crate::cli::arguments::DEFAULT_ADDR;
+use crate::cli::client::saved::{self, SERVICE_DIR};
 use crate::cli::server::config_sources::Sources;
 
 /// Where systemd keeps the data. The link to it exists only after a start.
@@ -40,6 +42,21 @@ pub(crate) fn stop() -> Result<bool> {
         return systemctl(&["start", "grapevine"]).map(|_| false);
     }
     systemctl(&["disable", "grapevine"]).map(|_| true)
+}
+
+/// Whether this host has joined a server, and has not been set up as one.
+pub(crate) fn is_joined_host() -> bool {
+    let dir = Path::new(SERVICE_DIR);
+
+    dir.join("agent.credential").exists() && !dir.join(saved::FILE_NAME).exists()
+}
+
+/// Whether a command that finds no node at this address has run on a host that is meant to have none.
+pub(crate) fn is_agent_only(address: &str) -> bool {
+    address == DEFAULT_ADDR
+        && is_joined_host()
+        && !is_running()
+        && systemctl(&["is-enabled", "grapevine"]).is_err()
 }
 
 fn has_defaults(Sources { file, variables, flags }: &Sources) -> bool {

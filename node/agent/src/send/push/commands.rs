@@ -1,0 +1,101 @@
+//! The requests of `agent status` and `agent leave`, which connect as the agent does.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use reqwest::StatusCode;
+use url::Url;
+
+use super::{Http, REPORT_TIMEOUT, authorize, route, unreachable};
+use crate::config::Client;
+use crate::host::protocol::LEAVE_PATH;
+use crate::metrics::Metrics;
+use crate::response::excerpt;
+use crate::send::Store;
+
+/// The length of a response that an error quotes.
+const REASON_CHARS_MAX: usize = 300;
+
+/// What one URL of a client has responded.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Contact {
+    /// The scheme, host and port.
+    pub url: String,
+    /// The status of the response, if there was one.
+    pub status: Option<u16>,
+    /// The text of a successful response, or else the reason for the failure.
+    pub outcome: Result<String, String>,
+}
+
+impl Contact {
+    fn new(url: &Url, response: Result<(StatusCode, bool, String), String>) -> Contact {
+        let (status, outcome) = match response {
+            Ok((status, true, text)) => (Some(status.as_u16()), Ok(text)),
+            Ok((status, false, text)) => (Some(status.as_u16()), Err(format!("{status}: {}", text.trim()))),
+            Err(reason) => (None, Err(reason)),
+        };
+
+        Contact { url: url.origin().ascii_serialization(), status, outcome }
+    }
+
+    /// Whether a node has said that the host's credential is not valid. A proxy's demand for a login does not count.
+    pub fn is_rejection(&self) -> bool {
+        self.status == Some(401)
+            && self.outcome.as_ref().is_err_and(|text| text.contains("grapevine host invite"))
+    }
+}
+
+/// Sends a push without lines to every URL of a client.
+///
+/// # Errors
+/// The client's settings cannot be used.
+pub async fn probe(client: &Client) -> Result<Vec<Contact>> {
+    let http = Arc::new(Http::new(client, Metrics::default())?);
+    let start = |url: &Url| tokio::spawn(probe_url(http.clone(), url.clone(), client.tenant.clone()));
+    let probes: Vec<_> = http.urls.iter().map(start).collect();
+
+    let mut contacts: Vec<Contact> = Vec::new();
+    for probe in probes {
+        contacts.push(probe.await?);
+    }
+    Ok(contacts)
+}
+
+async fn probe_url(http: Arc<Http>, url: Url, tenant: Option<String>) -> Contact {
+    let reply = http.post(&url, tenant.as_deref(), http.encoding().pack(&[]), http.timeout).await;
+    let response = reply.map(|reply| {
+        let (status, text) = (reply.status, reply.text.chars().take(REASON_CHARS_MAX).collect());
+        (status, reply.into_response().is_from_push_api(), text)
+    });
+
+    Contact::new(&url, response)
+}
+
+/// Asks the URLs of a client in turn to retire the host, until one does.
+///
+/// # Errors
+/// The client's settings cannot be used.
+pub async fn retire(client: &Client) -> Result<Vec<Contact>> {
+    let http = Http::new(client, Metrics::default())?;
+    let send = async |url: Url| {
+        let request =
+            authorize(http.client.post(url.clone()), http.login()?.as_deref(), None).body(Vec::new());
+        let response =
+            request.timeout(REPORT_TIMEOUT).send().await.map_err(|error| unreachable(&url, &error))?;
+        let status = response.status();
+        let text = excerpt(response).await;
+
+        // A captive portal also responds with 200.
+        Ok::<_, String>((status, status == StatusCode::OK && text.starts_with('{'), text))
+    };
+
+    let mut contacts: Vec<Contact> = Vec::new();
+    for url in &http.urls {
+        contacts.push(Contact::new(url, send(route(url, LEAVE_PATH)).await));
+        if contacts.iter().any(|contact| contact.outcome.is_ok()) {
+            break;
+        }
+    }
+    Ok(contacts)
+}

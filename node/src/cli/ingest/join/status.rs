@@ -1,0 +1,154 @@
+//! `grapevine agent status`: shows the connection, the sources, the backlog and the losses of this host's agent.
+
+use std::path::PathBuf;
+
+use anyhow::{Result, anyhow};
+use clap::{Args, ValueEnum};
+use grapevine_agent::config::Setup;
+use grapevine_agent::send::push::commands::probe;
+use grapevine_agent::status::{Status, socket};
+use grapevine_server::api::admin::ring::size;
+use serde::Serialize;
+
+use super::installation::Installation;
+use super::{identity, service, usage};
+use crate::cli::exit::Exit;
+use crate::cli::membership::site::show::{cell, duration};
+use crate::cli::output::print;
+use crate::cli::output::table::aligned;
+use crate::cli::output::terminal::Destination;
+
+/// Show the connection, the sources that are read or skipped, the backlog and the losses of this host's agent.
+///
+/// The command exits with code 1 if the agent is stopped or has a problem.
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// Directory with which the host has joined, instead of the systemd service.
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Output format.
+    #[arg(long, short, value_enum, default_value_t)]
+    output: Format,
+}
+
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+enum Format {
+    /// Aligned text.
+    #[default]
+    Table,
+    /// All details as JSON.
+    Json,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Overview {
+    /// The name under which the host has joined.
+    host: Option<String>,
+    is_running: bool,
+    connections: Vec<Connection>,
+    #[serde(flatten)]
+    status: Status,
+}
+
+/// The result of a test of one URL.
+#[derive(Debug, Serialize)]
+struct Connection {
+    url: String,
+    error: Option<String>,
+}
+
+pub(super) async fn run(args: StatusArgs) -> Result<Exit> {
+    let agent = Installation::find(args.data_dir.as_deref()).map_err(usage)?;
+    if !agent.layout.config.try_exists()? {
+        return Err(usage(anyhow!("this host has not joined a server; run `grapevine agent join`")).into());
+    }
+
+    let setup = agent.load();
+    let mut overview = ask(&agent, setup.as_ref().ok()).await;
+    match &setup {
+        Ok(setup) => overview.test_connections(setup).await,
+        Err(error) => overview.status.problems.push(format!("{error:#}")),
+    }
+
+    print(match args.output {
+        Format::Table => overview.to_text(),
+        Format::Json => {
+            Destination::stdout().json(&(serde_json::to_string_pretty(&overview)? + "\n")).into_owned()
+        }
+    })?;
+    Ok(if overview.status.problems.is_empty() { Exit::Done } else { Exit::Failed })
+}
+
+/// Asks the running agent, or else reads its files.
+async fn ask(agent: &Installation, setup: Option<&Setup>) -> Overview {
+    let host = identity::name(&agent.layout);
+    let (is_running, problem) = match socket::ask(&agent.positions(setup)).await {
+        Ok(Some((_, status))) => return Overview { host, is_running: true, status, ..Overview::default() },
+        Ok(None) if agent.is_service && service::is_active() || agent.layout.is_locked() => {
+            (true, "the agent is starting, or is of an older release; if this lasts, restart it".to_owned())
+        }
+        Ok(None) => (false, format!("the agent is not running; {}", agent.start_advice())),
+        Err(error) => (true, format!("{error:#}")),
+    };
+
+    let mut problems = vec![problem];
+    let saved = setup.map(Status::of_stopped).transpose();
+    let mut status =
+        saved.map_err(|error| problems.push(format!("{error:#}"))).ok().flatten().unwrap_or_default();
+    status.problems.splice(0..0, problems);
+    Overview { host, is_running, status, ..Overview::default() }
+}
+
+impl Overview {
+    /// One URL of each client must work, because the agent uses them in turn.
+    async fn test_connections(&mut self, setup: &Setup) {
+        for client in &setup.config.clients {
+            let contacts =
+                probe(client).await.map_err(|error| self.status.problems.push(format!("{error:#}")));
+            let Ok(contacts) = contacts else { continue };
+
+            if contacts.iter().all(|contact| contact.outcome.is_err()) {
+                self.status.problems.push(format!("no server of the client `{}` accepts lines", client.name));
+            }
+            self.connections.extend(
+                contacts
+                    .into_iter()
+                    .map(|contact| Connection { url: contact.url, error: contact.outcome.err() }),
+            );
+        }
+    }
+
+    fn to_text(&self) -> String {
+        let Status { sources, backlog_bytes, backlog_age_seconds, losses, problems, .. } = &self.status;
+        let backlog = match (*backlog_bytes, *backlog_age_seconds) {
+            (0, 0) => "none".to_owned(),
+            (0, age) => format!("the last {}", duration(age)),
+            (bytes, 0) => size(bytes),
+            (bytes, age) => format!("{}, from the last {}", size(bytes), duration(age)),
+        };
+        let losses: Vec<String> = losses.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+
+        let mut facts: Vec<(&str, String)> = Vec::from_iter(self.host.clone().map(|name| ("Host:", name)));
+        facts.push(("Agent:", if self.is_running { "running" } else { "stopped" }.to_owned()));
+        facts.extend(self.connections.iter().map(|Connection { url, error }| {
+            ("Server:", format!("{url}: {}", error.as_deref().unwrap_or("connected")))
+        }));
+        facts.push(("Backlog:", backlog));
+        facts.push(("Losses:", if losses.is_empty() { "none".to_owned() } else { losses.join(", ") }));
+
+        let mut rows = vec![["JOB", "SOURCE", "UNREAD", "STATE"].map(str::to_owned)];
+        rows.extend(sources.iter().map(|source| {
+            let unread = if source.unread_bytes > 0 { size(source.unread_bytes) } else { String::new() };
+            let state =
+                source.skipped.as_ref().map_or("read".to_owned(), |reason| format!("skipped: {reason}"));
+
+            [&source.job, &source.name, &unread, &state].map(|text| cell(text))
+        }));
+
+        let facts: Vec<[String; 2]> =
+            facts.iter().map(|(name, value)| [(*name).to_owned(), cell(value)]).collect();
+        let mut text = format!("{}\n{}", aligned(&facts), aligned(&rows));
+        text.extend(problems.iter().map(|problem| format!("\nproblem: {}\n", cell(problem))));
+        text
+    }
+}
