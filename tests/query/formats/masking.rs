@@ -71,6 +71,18 @@ fn the_agent_masks_with_the_formats_of_any_stage_of_the_job() {
 }
 
 #[test]
+fn a_value_in_the_message_is_masked_although_the_document_has_its_own() {
+    let dir = TempDir::new().unwrap();
+    let stages = write(&dir, "pipeline.yaml", "pipeline_stages: [mask: {fields: [user]}]");
+    let format = write(&dir, "reset.toml", "name = 'reset'\n[[messages]]\npattern = 'reset of %{word:user}'");
+
+    let line = r#"{"msg":"reset of guest","user":"helpdesk"}"#;
+    let (_, output, error) = grapevine(&["pipeline", "test", &stages, "--format-file", &format], line);
+
+    assert!(output.contains(r#"{"msg":"reset of [masked]","user":"[masked]"}"#), "{output}{error}");
+}
+
+#[test]
 fn the_agent_tries_formats_in_the_order_of_their_names() {
     let dir = TempDir::new().unwrap();
     let files = [write(&dir, "1.toml", TILL), write(&dir, "2.toml", &TILL.replace("'till'", "'a'"))];

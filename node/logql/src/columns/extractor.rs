@@ -13,7 +13,7 @@ use crate::level::LevelSources;
 use crate::pipeline::Pipeline;
 use crate::search::level::LevelReader;
 use crate::search::{FoldedLine, applies, column, fold};
-use crate::stage::entry;
+use crate::stage::entry::{self, Field};
 use crate::stage::extract::Flow;
 use crate::stage::fields::{FieldParser, FieldScratch, FieldSink};
 use crate::stage::named::NamedParser;
@@ -93,7 +93,7 @@ impl<'p> Extractor<'p> {
             Source::Field(parser, _) | Source::Errors(parser) if !self.parsers.contains(parser) => {
                 self.parsers.push(*parser)
             }
-            Source::Search(field) => name = Some(Box::new(column::name_finder(field))),
+            Source::Search(field) => name = Some(Box::new(column::name_finder(&field.to_ascii_lowercase()))),
             _ => {}
         }
         self.slots.push(Slot { source, name, value: String::new(), is_set: false });
@@ -201,21 +201,22 @@ impl<'p> Extractor<'p> {
     }
 
     fn read_search_fields(&mut self, line: &[u8], metadata: &[(&str, &str)]) {
-        let mut add = |name: &str, write: &mut dyn FnMut(&mut String)| {
+        let mut add = |is_tested_by: &dyn Fn(&str) -> bool, write: &mut dyn FnMut(&mut String)| {
             for slot in self
                 .slots
                 .iter_mut()
-                .filter(|slot| matches!(&slot.source, Source::Search(term) if applies(term, name)))
+                .filter(|slot| matches!(&slot.source, Source::Search(term) if is_tested_by(term)))
             {
                 column::push_value(&mut slot.value, std::mem::replace(&mut slot.is_set, true), &mut *write);
             }
             Flow::Continue
         };
         for (name, value) in metadata {
-            add(name, &mut |out| out.push_str(value));
+            add(&|term| applies(term, name), &mut |out| out.push_str(value));
         }
         entry::scan(line, metadata, &mut self.scratch.entry, &mut |mut field| {
-            add(field.name, &mut |out| field.write(out))
+            let Field { name, syntax, .. } = field;
+            add(&|term| syntax.is_tested_by(term, name), &mut |out| field.write(out))
         });
         self.folded.reset();
         for slot in self.slots.iter_mut().filter(|slot| !slot.is_set) {

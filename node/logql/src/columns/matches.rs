@@ -205,7 +205,8 @@ impl<'b, B: LazyBlock> BlockSearch<'_, 'b, '_, B> {
         if of_labels == Some(true) {
             return Matches::All(Truth::Yes);
         }
-        let Some(cells) = self.column(|source| matches!(source, Source::Search(name) if name == term.name()))
+        let Some(cells) =
+            self.column(|source| matches!(source, Source::Search(name) if name == term.spelling()))
         else {
             return Matches::All(Truth::Unknown);
         };

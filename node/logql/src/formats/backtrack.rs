@@ -5,6 +5,8 @@
 //! most choices, so few are kept for later. The engine gives up after a number of steps that is linear in the text, and the
 //! caller then uses the library.
 
+use std::ops::Range;
+
 use regex_automata::util::primitives::NonMaxUsize;
 
 use super::program::{Choice, END, Instruction, Program, Run};
@@ -28,6 +30,8 @@ struct Retry {
 pub(super) struct CaptureScratch {
     /// The start and the end of each group.
     pub(super) slots: Vec<Option<NonMaxUsize>>,
+    /// The index of the role and the place of each capture in the exact reading of a Grok pattern.
+    pub(super) exact: Vec<(usize, Range<usize>)>,
     /// The slots and the positions on the current path.
     saved: Vec<(usize, usize)>,
     stack: Vec<Retry>,
@@ -36,7 +40,7 @@ pub(super) struct CaptureScratch {
 impl Program {
     /// Fills the slots of the match that ends at `end`. Returns `None` if it has given up.
     pub(super) fn run(&self, whole: &[u8], end: usize, scratch: &mut CaptureScratch) -> Option<()> {
-        let CaptureScratch { slots, saved, stack } = scratch;
+        let CaptureScratch { slots, saved, stack, .. } = scratch;
         let text = &whole[..end];
         let mut steps_left = (self.nodes.len() + STEPS_PER_BYTE * end).min(STEPS_MAX);
         let mut next = self.start;
@@ -85,6 +89,7 @@ impl Program {
                 }
                 Instruction::End => at == whole.len(),
                 Instruction::WordBoundary => is_word(whole.get(at)) != is_word(whole[..at].last()),
+                Instruction::Guard(holds) => holds(whole, at),
                 Instruction::Match => break,
             };
 

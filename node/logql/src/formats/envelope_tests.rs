@@ -159,6 +159,100 @@ fn a_field_wins_over_a_pair_that_differs_in_case() {
 }
 
 #[test]
+fn a_pair_that_differs_in_case_is_found_by_its_exact_name() {
+    let line = "sudo:   deploy : TTY=pts/0 ; PWD=/srv ; USER=root ; COMMAND=/usr/bin/id";
+    assert!(matches("USER=root USER=deploy User!=root", line, &[]));
+    assert!(matches("status=500 Status=ok", "ok status=500", &[&with_pattern("%{word:Status} .*")]));
+
+    let mut block = BlockFields::new(line.as_bytes(), None);
+    block.read(0..line.len(), &[]);
+    for (search, is_shared, cell) in [("user=a", true, "deploy"), ("USER=a", false, "deploy\u{1f}root")] {
+        let plan = ColumnPlan::of_filters(&stages(search, &[])).unwrap();
+        let columns = plan.stream(&[], &options());
+        let mut extractor = columns.extractor(&[0]);
+        extractor.read(Some(line.as_bytes()), &[]);
+
+        assert_eq!(columns.origins(Some(&block.layout()))[0].cells != Cells::Own, is_shared, "{search}");
+        assert_eq!(Vec::from_iter(extractor.values()), [Some(cell)]);
+    }
+}
+
+fn values_of(name: &str, line: &str, format: &str) -> Vec<String> {
+    let mut event = Event::default();
+    Formats::with_custom(&[format]).unwrap().read(line.as_bytes(), &mut event);
+
+    event.fields().filter(|(other, _)| *other == name).map(|(_, value)| value.into_owned()).collect()
+}
+
+#[test]
+fn a_custom_format_replaces_no_field_of_a_document_around_its_message() {
+    let format = with_pattern("reset of %{word:user} at %{word:desk}");
+    let document = json!({"msg": "reset of guest at 7", "user": "helpdesk", "desk": "east"}).to_string();
+
+    for line in ENVELOPES.map(|envelope| envelope(&document)) {
+        assert_eq!(values_of("user", &line, &format), ["helpdesk"], "{line}");
+        assert_eq!(values_of("desk", &line, &format), ["east", "7"], "{line}");
+    }
+    assert_eq!(values_of("user", &document.replace("helpdesk", ""), &format), ["guest"]);
+
+    let windows = r#"{"winlog":{"provider_name":"a","event_data":{"SubjectUserName":"admin"}},"message":"reset of guest at 7"}"#;
+    assert_eq!(values_of("user", windows, &format), ["admin"]);
+}
+
+#[test]
+fn a_custom_format_for_a_document_or_inside_docker_sets_its_fields() {
+    let line = r#"{"msg":"reset","user":"7","name":"guest"}"#;
+
+    for message in
+        [r#"pattern = '.*"name":"%{quoted:user}".*'"#, "values.msg = 'reset'\nfields.user = '{name}'"]
+    {
+        assert_eq!(values_of("user", line, &format!("name = 'a'\n[[messages]]\n{message}")), ["guest"]);
+    }
+
+    let line = r#"{"log":"open cam-1","stream":"stdout"}"#;
+    assert_eq!(values_of("stream", line, &with_pattern("open %{word:stream}")), ["cam-1"]);
+}
+
+#[test]
+fn each_sample_has_its_fields_after_the_tag_of_any_program() {
+    for line in samples() {
+        let tagged = format!("any/program[411]: {line}");
+
+        assert_eq!(lost(line, &tagged), [""; 0], "{tagged}");
+    }
+    assert!(matches(
+        "program=sshd-session pid=411 user=deploy",
+        &format!("sshd-session[411]: {FAILED}"),
+        &[]
+    ));
+}
+
+#[test]
+fn a_tag_counts_only_before_a_format() {
+    assert!(!matches("program:* OR log_format:*", "items[0]: not found", &[]));
+    assert!(!matches("user:*", &format!("comment: {FAILED}"), &[]));
+
+    let format = format!("program = 'lock'\n{}", with_pattern("door %{int:door}"));
+    assert!(matches("door=7", "lock[9]: door 7", &[&format]));
+    assert!(!matches("door=7", "cron[9]: door 7", &[&format]));
+    assert!(matches("door=7", r#"{"msg":"lock[9]: door 7"}"#, &[&with_pattern("door %{int:door}")]));
+}
+
+#[test]
+fn a_reduced_windows_document_keeps_the_format_of_its_message() {
+    let line =
+        json!({"EventTime": "2026-09-22 04:51:01", "Hostname": "DC-1", "EventID": 4, "Message": FAILED});
+    assert!(matches("log_format=sshd user=deploy", &line.to_string(), &[]));
+
+    for line in [
+        r#"{"EventID":4625,"TargetUserName":"deploy"}"#,
+        r#"{"@timestamp":"2026-09-22T04:51:01Z","agent":{"type":"filebeat"},"event_id":4625}"#,
+    ] {
+        assert!(!matches("log_format:* OR action:*", line, &[]), "{line}");
+    }
+}
+
+#[test]
 fn a_reader_of_files_sees_neither_indented_nor_wrapped_lines() {
     let line = ENVELOPES[1](FAILED);
 

@@ -65,6 +65,10 @@ pub(super) struct Message {
     pub(super) is_certain: bool,
     /// Whether it starts with any text that an administrator has chosen, as the log prefix of a firewall.
     pub(super) has_prefix: bool,
+    /// Whether it is a header that counts only if the text after it has a format.
+    pub(super) is_bare_tag: bool,
+    /// Whether its values do not tell which program wrote the document's message, so that any format may follow.
+    pub(super) is_reduced: bool,
 }
 
 impl Message {
@@ -406,6 +410,8 @@ impl Compiler<'_> {
             is_fallback: self.definition.fallback || is_embedded,
             is_certain: !self.definition.fallback || pattern.has_capture(PROGRAM),
             has_prefix: pattern.has_capture("prefix"),
+            is_bare_tag: pattern.has_capture("_bare_tag"),
+            is_reduced: values.iter().any(|value| value.pattern.has_capture("_reduced")),
             has_pattern: message.pattern.is_some(),
             pattern,
             values,

@@ -13,6 +13,7 @@ use regex_automata::hybrid::dfa::{Cache, Config, DFA};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::pool::Pool;
 use regex_automata::{Anchored, Input};
+use regex_syntax::hir::Hir;
 
 use super::pattern::Pattern;
 use crate::cancellation::is_cancelled;
@@ -46,21 +47,34 @@ impl Matcher {
     pub(super) fn within_limit<'p>(
         patterns: impl Iterator<Item = &'p Pattern>,
     ) -> Result<Self, &'static str> {
-        Self::build(patterns, Some(NFA_BYTES_MAX), DFA::config().minimum_cache_clear_count(Some(0)))
-            .ok_or("the patterns are too large; replace counted repetitions such as `{1,1000}` with `+`")
+        Self::build(
+            patterns.map(|pattern| &pattern.hir),
+            Some(NFA_BYTES_MAX),
+            DFA::config().minimum_cache_clear_count(Some(0)),
+        )
+        .ok_or("the patterns are too large; replace counted repetitions such as `{1,1000}` with `+`")
     }
 
     /// For the built-in patterns, which have each been compiled before, and are always matched in one pass.
     pub(super) fn unlimited<'p>(patterns: impl Iterator<Item = &'p Pattern>) -> Self {
-        Self::build(patterns, None, DFA::config()).expect("only the limit can fail")
+        Self::build(patterns.map(|pattern| &pattern.hir), None, DFA::config())
+            .expect("only the limit can fail")
+    }
+
+    /// For the exact readings of Grok patterns that are within the limit. It ignores their guards.
+    pub(super) fn of_exact<'p>(patterns: impl Iterator<Item = &'p Pattern>) -> Self {
+        let expressions = patterns.flat_map(|pattern| &pattern.exact).map(|exact| &exact.hir);
+
+        Self::build(expressions, None, DFA::config().minimum_cache_clear_count(Some(0)))
+            .expect("only the limit can fail")
     }
 
     fn build<'p>(
-        patterns: impl Iterator<Item = &'p Pattern>,
+        expressions: impl Iterator<Item = &'p Hir>,
         bytes_max: Option<usize>,
         combined: Config,
     ) -> Option<Self> {
-        let hirs: Vec<_> = patterns.map(|pattern| &pattern.hir).collect();
+        let hirs: Vec<_> = expressions.collect();
         let config =
             thompson::Config::new().utf8(false).which_captures(WhichCaptures::None).nfa_size_limit(bytes_max);
         let nfa = thompson::Compiler::new().configure(config).build_many_from_hir(&hirs).ok()?;

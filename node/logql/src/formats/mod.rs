@@ -5,6 +5,7 @@
 //! ```text
 //! definition   the TOML file, as it is written
 //! pattern      expands placeholders into a regular expression
+//! grok         the types of Grok, and a matcher with its meaning
 //! program      compiles a pattern for `backtrack`
 //! backtrack    finds the captures of a match
 //! derived      values that are computed from other fields

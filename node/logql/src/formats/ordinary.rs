@@ -93,6 +93,7 @@ fn is_sentence(untrimmed: &[u8], formats: &Formats) -> bool {
     Formats::find_built_in(message).is_none()
         && formats.find_custom(message).is_none()
         && (message.len() == untrimmed.len() || formats.find_custom(untrimmed).is_none())
+        && formats.find_tag_for_custom(message).is_none()
         && prefix_length(message).is_none()
         && !starts_with_pair(message)
         && !message.contains(&b'#')

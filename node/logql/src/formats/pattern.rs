@@ -11,7 +11,7 @@ use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Dot, Hir, HirKind, Look};
 
 use super::backtrack::CaptureScratch;
-use super::grok;
+use super::grok::{self, ExactPattern};
 use super::program::Program;
 use crate::timestamp::DATETIME;
 
@@ -82,6 +82,8 @@ pub(super) struct Pattern {
     pub(super) roles: Vec<Role>,
     /// Whether release 0.4.0 rejects it.
     pub(super) has_new_syntax: bool,
+    /// Its exact reading, if it is a Grok pattern. The other members then have the lenient one.
+    pub(super) exact: Option<Box<ExactPattern>>,
     /// Most patterns never match on a node, and are never compiled.
     compiled: OnceLock<Compiled>,
 }
@@ -99,6 +101,8 @@ impl Pattern {
             text: String::new(),
             roles: Vec::new(),
             is_grok: false,
+            is_exact: false,
+            has_own_port: false,
             has_new_syntax: false,
         };
         let mut offsets = expansion.expand(source)?;
@@ -124,14 +128,17 @@ impl Pattern {
             return Err(PatternError { offset: offsets[at], message: message.to_owned() });
         }
 
-        Ok(Self::anchored(hir, expansion))
+        let exact = expansion.exact_reading(source).map(Box::new);
+        Ok(Pattern { exact, ..Self::anchored(hir, expansion) })
     }
 
     fn anchored(hir: Hir, expansion: Expansion<'_>) -> Self {
         let Expansion { mut roles, is_grok, has_new_syntax, .. } = expansion;
         let mut parts = if let HirKind::Concat(parts) = hir.kind() { parts.clone() } else { vec![hir] };
         let last = parts.last().expect("a concatenation is not empty");
-        let ends_with_message = roles.last() == Some(&Role::Message)
+        // The two readings of a Grok pattern can end at different places.
+        let ends_with_message = !is_grok
+            && roles.last() == Some(&Role::Message)
             && matches!(last.kind(), HirKind::Capture(group) if group.name.as_deref() == Some(&group_name(roles.len() - 1)));
 
         if ends_with_message {
@@ -153,6 +160,7 @@ impl Pattern {
             ends_with_message,
             roles,
             has_new_syntax,
+            exact: None,
             compiled: OnceLock::new(),
         }
     }
@@ -161,6 +169,7 @@ impl Pattern {
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.roles
             .iter()
+            .chain(self.exact.iter().flat_map(|exact| &exact.roles))
             .filter_map(|role| if let Role::Field(name) = role { Some(name.as_str()) } else { None })
     }
 
@@ -200,39 +209,65 @@ impl Pattern {
     }
 
     pub(super) fn is_match(&self, text: &[u8]) -> bool {
-        self.compiled().regex.is_match(Input::new(text.trim_ascii_end()).anchored(Anchored::Yes))
+        let text = text.trim_ascii_end();
+
+        self.compiled().regex.is_match(Input::new(text).anchored(Anchored::Yes)) || self.is_exact_match(text)
+    }
+
+    pub(super) fn is_exact_match(&self, text: &[u8]) -> bool {
+        self.exact.as_ref().is_some_and(|exact| exact.is_match(text))
     }
 
     /// The end of the match at the start of a text.
     pub(super) fn find(&self, text: &[u8]) -> Option<usize> {
-        self.compiled().regex.search_half(&Input::new(text).anchored(Anchored::Yes)).map(|end| end.offset())
+        let found = self.compiled().regex.search_half(&Input::new(text).anchored(Anchored::Yes));
+
+        found.map(|end| end.offset()).or_else(|| self.is_exact_match(text).then_some(text.len()))
     }
 
-    /// The captures of a match that ends at `end`.
+    /// The captures of a match that ends at `end`. Those of Grok come first. The lenient reading adds the fields that Grok
+    /// lacks or cuts short, so that searches and masks still cover them.
     pub(super) fn captures<'a>(
         &'a self,
         text: &[u8],
         end: usize,
         scratch: &'a mut CaptureScratch,
     ) -> impl Iterator<Item = (&'a Role, Range<usize>)> + use<'a> {
+        scratch.exact.clear();
+        let exact_roles =
+            self.exact.as_ref().filter(|exact| exact.capture(text, scratch)).map(|exact| &exact.roles);
+
         let Compiled { program, regex, groups } = self.compiled();
         scratch.slots.clear();
         scratch.slots.resize(regex.group_info().slot_len(), None);
 
         if program.as_ref().and_then(|program| program.run(text, end, scratch)).is_none() {
-            regex.search_slots(&Input::new(text).range(..end).anchored(Anchored::Yes), &mut scratch.slots);
+            let input = Input::new(text).range(..end).anchored(Anchored::Yes);
+
+            if regex.search_slots(&input, &mut scratch.slots).is_none() {
+                scratch.slots.fill(None);
+            }
         }
 
-        let slots = &scratch.slots;
-        self.roles.iter().zip(groups).filter_map(|(role, group)| {
+        let CaptureScratch { slots, exact, .. } = &*scratch;
+        let lenient = self.roles.iter().zip(groups).filter_map(move |(role, group)| {
             let slot = 2 * (*group)?;
             Some((role, slots[slot]?.get()..slots[slot + 1]?.get()))
-        })
+        });
+
+        let exact = exact.iter().filter_map(move |(role, place)| Some((&exact_roles?[*role], place.clone())));
+        exact.clone().chain(lenient.filter(move |(role, place)| {
+            let own = exact.clone().find(|(other, _)| other == role);
+
+            own.is_none_or(|(_, own)| {
+                matches!(role, Role::Field(_)) && own.start == place.start && own.end < place.end
+            })
+        }))
     }
 }
 
 /// Groups are numbered, because a name may occur several times.
-fn group_name(role: usize) -> String {
+pub(super) fn group_name(role: usize) -> String {
     format!("g{role}")
 }
 
@@ -274,6 +309,10 @@ struct Expansion<'d> {
     roles: Vec<Role>,
     /// Whether the pattern has a Grok type. As in Grok, its match can then end before the text does.
     is_grok: bool,
+    /// Whether it gives the exact reading of a Grok pattern.
+    is_exact: bool,
+    /// Whether the pattern itself captures `port`, so that `URIHOST` must not.
+    has_own_port: bool,
     has_new_syntax: bool,
 }
 
@@ -291,6 +330,21 @@ impl<'d> Expansion<'d> {
             offsets.resize(self.text.len(), offset);
         }
         Ok(offsets)
+    }
+
+    /// Expands a valid Grok pattern again. The result is at most a few times as large.
+    fn exact_reading(&self, source: &str) -> Option<ExactPattern> {
+        let mut exact = self.is_grok.then(|| Expansion {
+            bytes_max: self.text.len().saturating_mul(32),
+            text: String::new(),
+            roles: Vec::new(),
+            is_exact: true,
+            has_own_port: self.roles.iter().any(|role| matches!(role, Role::Field(name) if name == "port")),
+            ..*self
+        })?;
+
+        exact.expand(source).ok()?;
+        ExactPattern::parse(&exact.text, exact.roles)
     }
 
     /// Expands the start of a pattern, and returns the rest.
@@ -319,6 +373,13 @@ impl<'d> Expansion<'d> {
             source.strip_prefix("(?").unwrap_or_default().bytes().take_while(u8::is_ascii_alphabetic);
         if flags.any(|flag| matches!(flag, b'u' | b'x')) {
             return Err("the flags `u` and `x` are not supported".to_owned());
+        }
+
+        if self.is_exact
+            && let Some((flags, rest)) = grok::translate_flags(source)
+        {
+            self.text.push_str(&flags);
+            return Ok(rest);
         }
 
         let characters = if source.starts_with('\\') { 2 } else { 1 };
@@ -352,8 +413,10 @@ impl<'d> Expansion<'d> {
         }
 
         self.is_grok = true;
-        grok::check_position(kind, &self.text)?;
-        grok::pattern_of(kind).ok_or_else(|| {
+        if !self.is_exact {
+            grok::check_position(kind, &self.text)?;
+        }
+        grok::pattern_of(kind, self.is_exact && !(kind == "URIHOST" && self.has_own_port)).ok_or_else(|| {
             format!(
                 "unknown type {kind:?}; use one of {}, datetime, a common Grok type, or a name in [define]",
                 TYPES.map(|(name, _)| name).join(", ")
@@ -367,6 +430,13 @@ impl<'d> Expansion<'d> {
     }
 
     fn placeholder(&mut self, placeholder: &str, depth: usize) -> Result<(), String> {
+        if let Some(guard) = placeholder.strip_prefix('?').filter(|_| self.is_exact) {
+            // The position makes the name unique.
+            let position = self.text.len();
+            write!(self.text, "(?<{guard}.{position}>)").expect("a String takes any text");
+            return Ok(());
+        }
+
         let (kind, role) = match (placeholder, placeholder.split_once(':')) {
             ("message", _) => ("text", Some(Role::Message)),
             ("json_message", _) => ("quoted", Some(Role::JsonMessage)),
@@ -385,6 +455,10 @@ impl<'d> Expansion<'d> {
         match role {
             Some(role) => self.open(role),
             None => self.text.push_str("(?:"),
+        }
+        // Our own types span lines in a Grok pattern too.
+        if self.is_exact && TYPES.iter().any(|(name, _)| *name == kind) {
+            self.text.push_str("(?s)");
         }
         while !rest.is_empty() {
             rest = self.token(rest, depth + 1)?;

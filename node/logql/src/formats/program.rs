@@ -6,12 +6,17 @@ use std::array;
 
 use regex_syntax::hir::{Class, Hir, HirKind, Look, Repetition};
 
+use super::grok::guard_of;
+
 const INSTRUCTIONS_MAX: usize = 4096;
 /// Short repetitions such as `\d{4}` become part of an [`Instruction::Fixed`].
 const FIXED_REPETITIONS_MAX: u32 = 8;
 
 /// The symbol at the end of a match. The other symbols are the bytes.
 pub(super) const END: usize = 256;
+
+/// Tests the text around a position.
+pub(super) type Guard = fn(&[u8], usize) -> bool;
 
 /// A set of symbols.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +74,7 @@ pub(super) enum Instruction {
     Save(usize),
     End,
     WordBoundary,
+    Guard(Guard),
     Match,
 }
 
@@ -110,6 +116,12 @@ impl Program {
             HirKind::Literal(_) | HirKind::Class(_) => self.add_fixed(fixed(hir)?, next),
             HirKind::Look(Look::End) => self.push(Instruction::End, next, self.first[next]),
             HirKind::Look(Look::WordAscii) => self.push(Instruction::WordBoundary, next, self.first[next]),
+            HirKind::Look(Look::StartLF) => {
+                self.add_guard(|text, at| matches!(text[..at], [] | [.., b'\n']), next)
+            }
+            HirKind::Look(Look::EndLF) => {
+                self.add_guard(|text, at| matches!(text[at..], [] | [b'\n', ..]), next)
+            }
             HirKind::Look(_) => None,
             HirKind::Repetition(repetition) => self.add_repetition(repetition, next),
             HirKind::Concat(parts) => {
@@ -130,6 +142,10 @@ impl Program {
                 })
             }
             HirKind::Capture(group) => {
+                if let Some(guard) = group.name.as_deref().and_then(guard_of) {
+                    return self.add_guard(guard, next);
+                }
+
                 let slot = 2 * group.index as usize;
                 let end = self.push(Instruction::Save(slot + 1), next, self.first[next])?;
                 let inside = self.add(&group.sub, end)?;
@@ -137,6 +153,10 @@ impl Program {
                 self.push(Instruction::Save(slot), inside, self.first[inside])
             }
         }
+    }
+
+    fn add_guard(&mut self, guard: Guard, next: usize) -> Option<usize> {
+        self.push(Instruction::Guard(guard), next, self.first[next])
     }
 
     fn add_fixed(&mut self, sets: Vec<Symbols>, next: usize) -> Option<usize> {

@@ -42,6 +42,14 @@ impl Format {
             return error(&sample.line, "no pattern matches the whole sample".to_owned());
         }
         for (name, expected) in &sample.fields {
+            // A custom format can be older than the rule that gives another value the first place.
+            let mut values = event.fields().chain(event.displaced_fields());
+            if !formats.custom().is_empty()
+                && values.any(|(other, value)| other == name && value == *expected.get_ref())
+            {
+                continue;
+            }
+
             check(name, expected, &event.fields().find(|(other, _)| other == name).unwrap_or_default().1)?;
         }
         if let Some(expected) = &sample.summary {

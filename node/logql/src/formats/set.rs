@@ -20,6 +20,7 @@ use crate::ast::{self, LabelFilter, MatchOp, Stage};
 use crate::cancellation::is_cancelled;
 use crate::labels::DUPLICATE_SUFFIX;
 use crate::search::applies;
+use crate::stage::json_scan::is_document;
 
 /// The reserved label name of the stage.
 pub(crate) const FORMATS_LABEL: &str = "__formats__";
@@ -119,6 +120,8 @@ fn by_priority(formats: &[Arc<Format>], is_custom: bool) -> impl Iterator<Item =
 struct Custom {
     formats: Vec<Arc<Format>>,
     index: Index,
+    /// The exact readings of the Grok patterns in `index`, if it has any.
+    exact: Option<Index>,
     /// The messages that need more than their pattern, by priority. They are not in the index.
     conditional: Vec<MessageId>,
     /// The value of the stage.
@@ -194,7 +197,14 @@ impl Formats {
         }
         let encoded = serde_json::to_string(&stripped).expect("strings can be serialized");
 
+        let grok = Vec::from_iter(plain.iter().filter(|(_, message)| message.pattern.exact.is_some()));
+        let exact = (!grok.is_empty()).then(|| Index {
+            matcher: Matcher::of_exact(grok.iter().map(|(_, message)| &message.pattern)),
+            ids: grok.iter().map(|(id, _)| *id).collect(),
+        });
+
         let custom = Custom {
+            exact,
             index: Index { matcher, ids: plain.iter().map(|(id, _)| *id).collect() },
             conditional: conditional.iter().map(|(id, _)| *id).collect(),
             digest: xxh3_128(encoded.as_bytes()),
@@ -327,6 +337,20 @@ impl Formats {
 
     /// The first message that matches a text, and the end of the match.
     pub(super) fn find_built_in(text: &[u8]) -> Option<(MessageId, usize)> {
+        let has_format = |rest: &[u8]| {
+            is_document(rest) || Self::find_pattern(rest).is_some_and(|(id, _)| !is_bare_tag(id))
+        };
+
+        Self::find_pattern(text)
+            .filter(|(id, end)| !is_bare_tag(*id) || has_format(text[*end..].trim_ascii_start()))
+    }
+
+    /// A tag at the start of a text, if there are custom formats that may follow it.
+    pub(super) fn find_tag_for_custom(&self, text: &[u8]) -> Option<(MessageId, usize)> {
+        self.custom.as_ref().and_then(|_| Self::find_pattern(text)).filter(|(id, _)| is_bare_tag(*id))
+    }
+
+    fn find_pattern(text: &[u8]) -> Option<(MessageId, usize)> {
         let TextIndex { prefixed, others } = &*BY_TEXT;
         let found = others.find(text);
 
@@ -351,7 +375,19 @@ impl Formats {
     }
 
     pub(super) fn find_custom(&self, text: &[u8]) -> Option<(MessageId, usize)> {
-        self.custom.as_ref().filter(|_| !is_cancelled())?.index.find(text)
+        let custom = self.custom.as_ref().filter(|_| !is_cancelled())?;
+        let found = custom.index.find(text);
+        let Some(exact) = &custom.exact else { return found };
+
+        // Grok matches some texts that the lenient reading does not.
+        let first = exact.matcher.find(text).map_or(exact.ids.len(), |(pattern, _)| pattern);
+        let mut better =
+            exact.ids[first..].iter().take_while(|id| found.is_none_or(|(other, _)| **id < other));
+
+        better
+            .find(|id| self.message(**id).pattern.is_exact_match(text))
+            .map(|id| (*id, text.len()))
+            .or(found)
     }
 
     pub(super) fn format(&self, id: MessageId) -> &Arc<Format> {
@@ -365,6 +401,10 @@ impl Formats {
     pub(super) fn message(&self, id: MessageId) -> &Message {
         &self.format(id).messages[id.message]
     }
+}
+
+fn is_bare_tag(built_in_id: MessageId) -> bool {
+    built_in()[built_in_id.format].messages[built_in_id.message].is_bare_tag
 }
 
 /// Whether a stage is a [`Formats::stage`].

@@ -106,6 +106,8 @@ pub(super) fn network(value: &Value<'_>) -> Option<IpMatcher> {
 pub(crate) struct FieldTerm {
     /// The name in lower case, as parsers normalize it.
     name: String,
+    /// The same in the case in which it was typed.
+    spelling: String,
     pub(super) value: String,
     test: Test,
     /// The value, if it is an IPv6 address. The kernel writes those with all their zeros.
@@ -121,7 +123,8 @@ pub(crate) struct FieldTerm {
 impl FieldTerm {
     /// The caller negates a term with `!=` or `!~`.
     pub(super) fn new(prefix: Prefix<'_>, value: &Value<'_>, test: Test) -> Self {
-        let name = prefix.name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let spelling = prefix.name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let name = spelling.to_ascii_lowercase();
         let is_verbatim = matches!(test, Test::Equals(_) | Test::HasWord(..));
         let literal =
             if is_verbatim { verbatim_part(&value.text).to_ascii_lowercase() } else { String::new() };
@@ -134,6 +137,7 @@ impl FieldTerm {
         let source = TextPattern::of(&Value { text: source, ..*value });
         FieldTerm {
             name,
+            spelling,
             value: value.text.clone(),
             test,
             address,
@@ -146,6 +150,11 @@ impl FieldTerm {
     /// The normalized name.
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The normalized name in the case in which it was typed.
+    pub(crate) fn spelling(&self) -> &str {
+        &self.spelling
     }
 
     pub(super) fn operator(&self) -> u8 {
@@ -275,7 +284,7 @@ fn has_word(pattern: &TextPattern, is_number: bool, text: &[u8]) -> bool {
 
 /// Whether a term's normalized name stands for a label or a field. The web UI shows `service_name` as `service`.
 pub(crate) fn applies(term: &str, name: &str) -> bool {
-    name.eq_ignore_ascii_case(term) || term == "service" && name == "service_name"
+    name.eq_ignore_ascii_case(term) || name == "service_name" && term.eq_ignore_ascii_case("service")
 }
 
 pub(super) fn is_level(name: &str) -> bool {

@@ -17,7 +17,7 @@ use crate::stage::extract::Flow;
 #[derive(Debug)]
 pub(crate) struct SearchFilter {
     condition: Condition,
-    /// The names of the fields that it tests.
+    /// The names of the fields that it tests, in the case in which they were typed.
     pub(crate) fields: BTreeSet<String>,
     pub(crate) has_level: bool,
     pub(crate) has_message: bool,
@@ -43,7 +43,7 @@ impl SearchFilter {
             Term::Field(term) if term.is_word_search() => has_text = true,
             Term::Level(_) => has_level = true,
             Term::Message(_) => has_message = true,
-            Term::Field(term) => fields.extend([term.name().to_owned()]),
+            Term::Field(term) => fields.extend([term.spelling().to_owned()]),
         });
         Some(SearchFilter { condition, fields, has_level, has_message, has_text })
     }
@@ -53,7 +53,7 @@ impl SearchFilter {
         let mut operators = Vec::new();
 
         self.condition.visit(&mut |term| match term {
-            Term::Field(term) if term.name() == name => operators.push(term.operator()),
+            Term::Field(term) if term.spelling() == name => operators.push(term.operator()),
             _ => {}
         });
         operators
@@ -180,13 +180,13 @@ impl<'p> StreamSearch<'p> {
         let literal = term.literal();
         let may_be_in_line = literal.needle().is_empty() || literal.find(self.line.of(line)).is_some();
         if !may_be_in_line
-            && !self.generated.iter().any(|name| *name == term.name())
+            && !self.generated.iter().any(|name| *name == term.spelling())
             && !self.any_value(metadata, |value| literal.find(value).is_some())
         {
             return false;
         }
         entry::scan(line, metadata, &mut self.parser, &mut |mut field| {
-            if term.applies_to(field.name) {
+            if field.syntax.is_tested_by(term.spelling(), field.name) {
                 self.value.clear();
                 field.write(&mut self.value);
                 found = Some(term.accepts(&self.value, &mut self.folded));

@@ -12,7 +12,7 @@ use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, Snapsho
 use grapevine_storage::scan::LineFilter;
 
 use super::cache::{ColumnCache, is_worth_caching};
-use super::records::{FORMER_BUNDLE, Needs};
+use super::records::{FORMER_BUNDLES, Needs};
 use super::worker::ColumnWorker;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
@@ -55,8 +55,10 @@ impl ColumnPrebuilder {
         let options = Options { levels: self.limits.of(&record.tenant).level_sources(), now: 0 };
         let cache = self.cache.clone();
         let plan = move || {
-            // It usually does not exist, and is otherwise deleted with the pack.
-            day.columns().remove(pack, *FORMER_BUNDLE).ok();
+            // They usually do not exist, and are otherwise deleted with the pack.
+            for bundle in *FORMER_BUNDLES {
+                day.columns().remove(pack, bundle).ok();
+            }
 
             let levels = ColumnPlan::of_levels();
             let filter = LineFilter::new(&[]).expect("an empty filter is valid");

@@ -12,9 +12,10 @@ pub(super) static LAYOUT: LazyLock<ColumnKey> = LazyLock::new(|| key_of("layout"
 pub(super) static SHAPES: LazyLock<ColumnKey> = LazyLock::new(|| key_of("shapes"));
 /// All records of a block that were built in the background.
 pub(super) static BUNDLE: LazyLock<ColumnKey> = LazyLock::new(|| key_of("common columns"));
-/// The bundle of release 0.4.0, which can be larger than its pack.
-pub(super) static FORMER_BUNDLE: LazyLock<ColumnKey> =
-    LazyLock::new(|| ColumnKey(xxh3_128(b"0.4.0\nbundle")));
+/// The bundles of earlier releases. That of 0.4.0 can be larger than its pack.
+pub(super) static FORMER_BUNDLES: LazyLock<[ColumnKey; 2]> = LazyLock::new(|| {
+    ["0.4.0\nbundle", "0.5.0\ncommon columns"].map(|name| ColumnKey(xxh3_128(name.as_bytes())))
+});
 
 /// The key of a column with this name.
 pub(super) fn key_of(name: &str) -> ColumnKey {

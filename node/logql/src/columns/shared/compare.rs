@@ -7,7 +7,7 @@ use super::table::{Table, Value};
 use crate::columns::extractor::{LABELS_MAX, LINE_BYTES_MAX};
 use crate::formats::Formats;
 use crate::search::{FoldedLine, column};
-use crate::stage::entry::EntryScratch;
+use crate::stage::entry::{self, EntryScratch};
 use crate::stage::extract::Flow;
 use crate::stage::fields::{FieldParser, FieldScratch, FieldSink};
 use crate::stage::json_scan::skip_space;
@@ -91,6 +91,7 @@ impl Comparer {
                 }
 
                 field.differs = true;
+                field.shadowed += u32::from(found.syntax == entry::Syntax::Shadowed);
                 field.is_repeated |= !column::is_storable(found.value());
                 table.add(index, Value::Decoded(start..table.decoded.len()));
             }
@@ -107,6 +108,7 @@ impl Comparer {
                 found.write(&mut table.decoded);
                 let place = start..table.decoded.len();
 
+                table.fields[field].shadowed += u32::from(found.syntax == entry::Syntax::Shadowed);
                 table.fields[field].is_repeated |= !column::is_storable(&table.decoded[start..]);
                 if table.add(field, Value::Decoded(place.clone())) {
                     self.values.push(FirstValue { field, place: Some(place) });

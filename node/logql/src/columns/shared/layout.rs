@@ -43,6 +43,8 @@ pub(super) struct FieldInfo<'a> {
     pub(super) path: Option<&'a str>,
     /// Whether a search needs more than the first value of some line.
     pub(super) is_repeated: bool,
+    /// Whether a search in any case tests some value. Otherwise, all values are shadowed pairs.
+    pub(super) ignores_case: bool,
     /// Whether `json` or `logfmt` has another value in some line of its syntax.
     pub(super) differs: bool,
 }

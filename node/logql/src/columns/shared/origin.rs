@@ -225,8 +225,9 @@ impl Resolver<'_> {
     }
 
     fn search(&self, name: &str) -> Option<Origin> {
-        let mut fields =
-            self.layout.fields.iter().filter(|field| field.rows > 0 && applies(name, field.name));
+        let is_tested =
+            |field: &FieldInfo<'_>| field.name == name || field.ignores_case && applies(name, field.name);
+        let mut fields = self.layout.fields.iter().filter(|field| field.rows > 0 && is_tested(field));
         let field = fields.next();
         if fields.next().is_some()
             || field.is_some_and(|field| field.is_repeated)
@@ -244,17 +245,17 @@ impl Resolver<'_> {
     /// Whether a line without a field may have a term with its name as text.
     fn may_be_spelled(&self, name: &str) -> bool {
         let operators = self.pipeline.search().map(|search| search.operators_of(name)).unwrap_or_default();
-        let word = name.rsplit('_').next().unwrap_or_default();
+        let word = name.rsplit('_').next().unwrap_or_default().to_ascii_lowercase();
 
         // The scanner does not record the `=` after a key.
         let has_pairs = operators.contains(&b'=') && self.layout.rows(&[Text]) > 0;
         let is_similar_key = |field: &FieldInfo<'_>| {
             !field.is_metadata
                 && !applies(name, field.name)
-                && field.name.to_ascii_lowercase().ends_with(word)
+                && field.name.to_ascii_lowercase().ends_with(&word)
         };
 
-        self.layout.mentions.may_have(word, &operators)
+        self.layout.mentions.may_have(&word, &operators)
             || has_pairs && self.layout.fields.iter().any(is_similar_key)
     }
 }

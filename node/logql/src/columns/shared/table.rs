@@ -44,6 +44,8 @@ pub(super) struct Field<'t> {
     pub(super) is_repeated: bool,
     pub(super) differs: bool,
     pub(super) is_common: bool,
+    /// The number of values that are shadowed pairs.
+    pub(super) shadowed: u32,
     message_rank: Option<usize>,
     last_row: Option<u32>,
     /// The rows that have a value, if the field is wanted.
@@ -193,6 +195,7 @@ impl<'t> Table<'t> {
             rows: field.rows,
             path: field.path.as_deref().map(|path| if path == field.name { "" } else { path }),
             is_repeated: field.is_repeated,
+            ignores_case: field.is_repeated || field.shadowed < field.rows,
             differs: field.differs,
         });
 

@@ -23,7 +23,8 @@ impl Event {
         let mut candidates = BY_VALUES.iter().filter(|(required, _)| required & !roots == 0);
         let Some(found) = candidates.find_map(|(_, id)| self.test(context, *id)) else { return false };
 
-        self.named = Some(found.0).filter(|id| !context.formats.message(*id).is_fallback);
+        let message = context.formats.message(found.0);
+        self.named = Some(found.0).filter(|_| !message.is_fallback && !message.is_reduced);
         self.add_with_values(context, found);
         true
     }
@@ -102,8 +103,10 @@ impl Event {
         for optional in (0..values.len()).filter(|value| !values[*value].is_required) {
             self.match_value(context, found.0, optional);
         }
-        for (value, place, end) in
-            self.matched_values.drain(..).filter(|(value, ..)| !values[*value].pattern.roles.is_empty())
+        for (value, place, end) in self
+            .matched_values
+            .drain(..)
+            .filter(|(value, ..)| values[*value].pattern.names().next().is_some())
         {
             for (role, part) in
                 values[value].pattern.captures(&self.text[place.clone()], end, &mut self.scratch)

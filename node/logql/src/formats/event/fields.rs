@@ -2,8 +2,9 @@
 //!
 //! A name that a format sets has no other value, so that text in the line cannot forge it. Only a fallback, such as the syslog
 //! header with its `host`, leaves the message's own value in first place. A document around the message keeps its own values
-//! in first place too, because its message may come from a remote user.
+//! in first place too, even before those of a custom format, because its message may come from a remote user.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use super::{Event, Layer, Place, Value, is_present, name_bit};
@@ -22,9 +23,10 @@ impl Event {
         let is_program = |layer: &Layer| !layer.id.is_custom && !layer.is_generic;
         self.read_pairs(formats);
         self.fields.clear();
+        self.displaced.clear();
         self.field_names = 0;
 
-        self.add_layers(formats, 0, |layer| layer.id.is_custom);
+        self.add_custom_layers(formats);
         let custom = self.fields.len();
         let named = self.named;
         self.add_layers(formats, 0, |layer| Some(layer.id) == named);
@@ -35,8 +37,10 @@ impl Event {
         let own = self.fields.len();
         for text in self.texts.iter().filter(|text| !text.is_hidden && !text.is_wrapper) {
             for pair in &self.pairs[text.pairs.clone()] {
-                if self.field_names & pair.bit == 0 || !self.is_replaced(pair, own) {
+                if self.field_names & pair.bit == 0 {
                     self.fields.push(pair.clone());
+                } else {
+                    self.fields.extend(self.beside_fields(pair, own));
                 }
             }
         }
@@ -50,19 +54,80 @@ impl Event {
         if own == 0 {
             self.add_format_name(formats, |layer| formats.message(layer.id).changes_fields);
         }
+
+        let is_identity = |field: &Value| IDENTITY_FIELDS.contains(&&self.names[field.name.clone()]);
+        self.fields.extend(self.displaced.extract_if(.., |field| !is_identity(field)));
         self.fields.retain(|field| !field.text.is_empty() || field.syntax != Syntax::Bare);
     }
 
-    /// Whether one of the first fields has the name of a pair. A search ignores case, so `User=root` gives way to `user` too.
-    fn is_replaced(&self, pair: &Value, fields: usize) -> bool {
+    /// Adds the fields of the custom formats. Those that would replace a field of a document around them are displaced.
+    fn add_custom_layers(&mut self, formats: &Formats) {
+        let Some(innermost) = self.layers.iter().rfind(|layer| layer.id.is_custom) else { return };
+        let message = formats.message(innermost.id);
+        let starts = self.texts.iter().filter_map(|text| text.message_start);
+        let Some(start) = starts.filter(|start| *start <= innermost.text.start).max() else {
+            return self.add_layers(formats, 0, |layer| layer.id.is_custom);
+        };
+
+        let named = self.named;
+        self.add_layers(formats, 0, |layer| Some(layer.id) == named);
+        let derived = self.fields.len();
+        self.add_layers(formats, derived, |layer| layer.id.is_custom && layer.text.start >= start);
+
+        for field in self.fields.split_off(derived) {
+            let name = &self.names[field.name.clone()];
+            // With `values`, a format describes the document itself, and only its pattern reads the message.
+            let is_from_message = message.values.is_empty() || message.pattern.has_capture(name);
+
+            if is_from_message && self.document_has(formats, start, &self.fields[..derived], name) {
+                self.displaced.push(field);
+            } else {
+                self.fields.push(field);
+            }
+        }
+
+        self.fields.drain(..derived);
+        self.add_layers(formats, 0, |layer| layer.id.is_custom && layer.text.start < start);
+    }
+
+    /// Whether a document around the message at `start` has a field, or its built-in format has `derived` it.
+    fn document_has(&self, formats: &Formats, start: usize, derived: &[Value], name: &str) -> bool {
+        let documents = self.texts.iter().filter(|text| text.message_start.is_some_and(|own| own <= start));
+        let mut fields = documents.flat_map(|text| &self.pairs[text.pairs.clone()]).chain(derived);
+
+        // The `stream` of Docker belongs to an envelope, and not to the program.
+        let envelopes = self.layers.iter().filter(|layer| layer.is_generic);
+        let mut reserved = envelopes.flat_map(|layer| &formats.message(layer.id).values);
+
+        fields.any(|field| {
+            self.names[field.name.clone()] == *name && is_present(&self.text[field.text.clone()])
+        }) && !reserved.any(|value| value.name == name)
+    }
+
+    /// The values that a custom format has found in the message of a document, and that are not among [`Self::fields`]
+    /// because the document has its own.
+    pub fn displaced_fields(&self) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
+        let fields =
+            self.displaced.iter().filter(|field| !field.text.is_empty()).map(|field| self.resolve(field));
+
+        fields.map(|(name, value, _)| (name, String::from_utf8_lossy(value)))
+    }
+
+    /// A pair as a field, unless one of the first fields has its name. A search ignores case, so `user` shadows `User=root`.
+    fn beside_fields(&self, pair: &Value, fields: usize) -> Option<Value> {
         let name = &self.names[pair.name.clone()];
+        let mut syntax = pair.syntax;
 
-        self.fields[..fields].iter().filter(|field| field.bit == pair.bit).any(|field| {
+        for field in self.fields[..fields].iter().filter(|field| field.bit == pair.bit) {
             let own = &self.names[field.name.clone()];
-
-            own.eq_ignore_ascii_case(name)
-                && (own == name || pair.syntax != Syntax::Json && !field.text.is_empty())
-        })
+            if own == name {
+                return None;
+            }
+            if own.eq_ignore_ascii_case(name) && syntax != Syntax::Json && !field.text.is_empty() {
+                syntax = Syntax::Shadowed;
+            }
+        }
+        Some(Value { syntax, ..pair.clone() })
     }
 
     /// Inserts the fields of the documents around the message after those of the custom formats.
@@ -74,9 +139,11 @@ impl Event {
             self.texts.iter().filter(|text| text.is_wrapper).flat_map(|text| &self.pairs[text.pairs.clone()])
         {
             let name = &self.names[pair.name.clone()];
-            if self.is_replaced(pair, custom) || has_format && name == FORMAT_FIELD {
+            let Some(field) =
+                self.beside_fields(pair, custom).filter(|_| !has_format || name != FORMAT_FIELD)
+            else {
                 continue;
-            }
+            };
 
             if IDENTITY_FIELDS.contains(&name)
                 && is_present(&self.text[pair.text.clone()])
@@ -84,7 +151,7 @@ impl Event {
             {
                 identities.push(name);
             }
-            self.fields.push(pair.clone());
+            self.fields.push(field);
         }
 
         let is_free = |field: &Value| {
@@ -138,15 +205,20 @@ impl Event {
     #[inline]
     fn add(&mut self, value: Value, first: usize) {
         let name = &self.names[value.name.clone()];
+        let text = normalize(name, &self.text, value.text.clone()).unwrap_or_default();
+        // A Grok pattern can have a second, longer value.
+        let is_extended = |field: &Value| field.text.start == text.start && field.text.end < text.end;
         let is_same = |field: &Value| {
-            field.bit == value.bit && !field.text.is_empty() && self.names[field.name.clone()] == *name
+            field.bit == value.bit
+                && !field.text.is_empty()
+                && self.names[field.name.clone()] == *name
+                && !is_extended(field)
         };
 
         if is_visible(name)
             && (self.field_names & value.bit == 0 || !self.fields[first..].iter().any(is_same))
         {
             self.field_names |= value.bit;
-            let text = normalize(name, &self.text, value.text).unwrap_or_default();
             self.fields.push(Value { text, ..value });
         }
     }

@@ -58,7 +58,9 @@ struct Text {
     is_spaced: bool,
     /// Whether its pairs are no fields.
     is_hidden: bool,
-    /// Whether it is a document around a message.
+    /// Where its message starts, if it is a document that has one.
+    message_start: Option<usize>,
+    /// Whether it is a document around a message, and has no format of its own.
     is_wrapper: bool,
     /// Its part of [`Event::pairs`].
     pairs: Range<usize>,
@@ -101,6 +103,8 @@ pub struct Event {
     pairs: Vec<Value>,
     has_read_pairs: bool,
     fields: Vec<Value>,
+    /// The fields of custom formats that give way to those of a document.
+    displaced: Vec<Value>,
     /// The names of the fields that the formats have set.
     field_names: NameSet,
     formats: Vec<Arc<Format>>,
@@ -134,6 +138,7 @@ impl Formats {
         event.unwrap(Context { formats: self, metadata: &[], is_literal });
 
         event.fields.clear();
+        event.displaced.clear();
         event.level = None;
         event.formats.clear();
         event.formats.extend(event.layers.iter().map(|layer| self.format(layer.id).clone()));

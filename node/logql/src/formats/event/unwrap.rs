@@ -87,6 +87,7 @@ impl Event {
 
         if let Some(member) = &member {
             let decoded = decode_string(&mut self.text, member.value.clone(), &mut self.spare);
+            self.texts[outer].message_start = Some(decoded.start);
             self.enter(Text { is_hidden: true, ..Text::copy(decoded, member.value.clone()) });
         }
         let has_format = self.apply_values(context);
@@ -111,6 +112,11 @@ impl Event {
 
         if !context.is_literal
             && let Some(inner) = self.skip_prefixes(context, found)
+        {
+            return Some(inner);
+        }
+        if found.is_none()
+            && let Some(inner) = self.apply_custom_after_tag(context)
         {
             return Some(inner);
         }
@@ -200,6 +206,29 @@ impl Event {
         None
     }
 
+    /// Tries the custom formats after a tag that no built-in format follows. The tag gives only them its program.
+    fn apply_custom_after_tag(&mut self, context: Context<'_>) -> Option<Place> {
+        let (id, matched) = context.formats.find_tag_for_custom(self.message())?;
+        let whole = self.message.clone();
+        let rest = transport::trim_start(&self.text, whole.start + matched..whole.end);
+
+        let tag = self.layers.len();
+        self.layers.push(Layer {
+            id,
+            is_generic: true,
+            text: whole.clone(),
+            matched,
+            scope: None,
+            captures: None,
+        });
+        self.message = rest.clone();
+        let inner = self.apply_custom(context, rest);
+
+        self.layers.remove(tag);
+        self.message = whole;
+        inner
+    }
+
     /// Reads a request behind an unknown header, unless it is in quotes.
     fn apply_embedded(&mut self, formats: &Formats) -> Option<()> {
         let start = requests::starts(self.message()).next()?;
@@ -231,7 +260,7 @@ impl Event {
             scope,
             captures: None,
         });
-        if !id.is_custom {
+        if !id.is_custom && !message.is_reduced {
             self.show_texts();
         }
 

@@ -1,8 +1,15 @@
 //! What a pasted Grok pattern needs: its type names, its field names, and advice for syntax that needs backtracking.
+//!
+//! A pattern has two readings. The *exact* one gives Grok's values. The *lenient* one is that of release 0.5.0, whose stored
+//! formats must keep their fields. It decides which patterns are valid, and reads the lines that Grok would not match.
+
+mod exact;
 
 use regex_syntax::ast::{self, Ast, ErrorKind, RepetitionKind};
 
-/// The names of each type, and its pattern. Composites have the field names of Logstash without ECS compatibility.
+pub(super) use self::exact::{ExactPattern, guard_of};
+
+/// The names of each type, and its lenient pattern. Composites have the field names of Logstash without ECS compatibility.
 const TYPES: &[(&str, &str)] = &[
     // Text
     ("DATA", ".*?"),
@@ -122,8 +129,18 @@ const TYPES: &[(&str, &str)] = &[
 const CONVERSIONS: [&str; 7] = [":int", ":integer", ":long", ":float", ":double", ":boolean", ":string"];
 
 /// The pattern of a Grok type.
-pub(super) fn pattern_of(kind: &str) -> Option<&'static str> {
-    TYPES.iter().find(|(names, _)| names.split(' ').any(|name| name == kind)).map(|(_, source)| *source)
+pub(super) fn pattern_of(kind: &str, is_exact: bool) -> Option<&'static str> {
+    let mut types = exact::TYPES.iter().filter(|_| is_exact).chain(TYPES);
+
+    types.find(|(names, _)| names.split(' ').any(|name| name == kind)).map(|(_, source)| *source)
+}
+
+/// Translates the flags at the start of a pattern, and returns the rest too. Grok's `m` makes `.` match line breaks.
+pub(super) fn translate_flags(source: &str) -> Option<(String, &str)> {
+    let length = source.strip_prefix("(?")?.find(|c: char| !c.is_ascii_alphabetic() && c != '-')?;
+    let (flags, rest) = source.split_at(2 + length);
+
+    (rest.starts_with([')', ':']) && !flags.contains('s')).then(|| (flags.replace('m', "s"), rest))
 }
 
 /// The name that a search has for `[source][ip]` or `source.ip`, which is `source_ip`.

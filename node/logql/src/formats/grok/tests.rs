@@ -7,9 +7,11 @@ use std::sync::LazyLock;
 use proptest::prelude::{Just, Strategy, any, prop, prop_oneof, proptest};
 
 use super::TYPES;
+use crate::formats::Format;
 use crate::formats::backtrack::CaptureScratch;
 use crate::formats::matcher::Matcher;
 use crate::formats::pattern::{Pattern, PatternError, Role};
+use crate::formats::tests::{matches, with_pattern};
 
 fn parse_with(source: &str, defined: &[(&str, &str)]) -> Result<Pattern, PatternError> {
     let defined =
@@ -38,7 +40,10 @@ fn read(pattern: &Pattern, line: &str) -> Option<String> {
 #[test]
 fn each_type_is_valid() {
     for name in TYPES.iter().flat_map(|(names, _)| names.split(' ')) {
-        Matcher::within_limit([parse(&format!("%{{{name}:a}}"))].iter()).unwrap();
+        let pattern = parse(&format!("%{{{name}:a}}"));
+
+        assert!(pattern.exact.is_some(), "{name}");
+        Matcher::within_limit([pattern].iter()).unwrap();
     }
 }
 
@@ -96,6 +101,73 @@ fn pasted_patterns_give_their_fields() {
     ] {
         assert_eq!(read(&parse(source), line).as_deref(), Some(expected), "{source}");
     }
+}
+
+/// A later value of a name comes from the lenient reading.
+#[test]
+fn types_look_at_their_neighbors_and_at_line_breaks_as_in_grok() {
+    for (source, line, expected) in [
+        ("%{NOTSPACE}%{NUMBER:n}", "EUR1250", "n=1250"),
+        ("%{NOTSPACE}%{NUMBER:n} due", "EUR-12.50 due", "n=-12.50"),
+        (r"%{NUMBER:a}\.?%{INT:b}", "1.25.7", "a=1.25|b=7"),
+        (r"\S+%{BASE16NUM:n}", "x:ff0", "n=ff0"),
+        ("%{IP:a}_%{INT}", "192.0.2.7_443", "a=192.0.2.7"),
+        ("%{DATA}%{IP:a}_", "peer_2001:db8::7_443", "a=2001:db8::7"),
+        ("%{DATA}%{IPV4:a}", "300.1.1.1000 v192.0.2.7", "a=192.0.2.7"),
+        ("%{DATA}%{TIME:t}", "at 10:30 until 11:45:00", "t=11:45:00"),
+        ("%{GREEDYDATA}%{WORD:w}", "in Zürich", "w=Zürich"),
+        ("%{DATA}%{QS:q}", r#"a \"b "c""#, r#"q="c""#),
+        ("%{URIHOST}", "a.example:8080", "port=8080"),
+        ("%{URI} %{INT:port}", "http://a.example:8080/ 22", "port=22"),
+        ("took %{INT:n}$", "took 5\n\tat main", "n=5"),
+        ("%{WORD} %{GREEDYDATA:m}", "a b\nc", "m=b|m=b\nc"),
+        ("%{GREEDYDATA} %{INT:n}", "a 1\nb 2", "n=1"),
+        (r"%{WORD}\n^%{WORD:w}", "a\nb", "w=b"),
+        ("(?m)%{WORD} %{GREEDYDATA:m}", "a b\nc", "m=b\nc"),
+        ("%{WORD} %{text:m}", "a b\nc", "m=b\nc"),
+    ] {
+        // The second pattern is too unusual for `backtrack`.
+        for source in [source.to_owned(), format!(r"(?:\B|\b){source}")] {
+            assert_eq!(read(&parse(&source), line).as_deref(), Some(expected), "{source}");
+        }
+
+        let format = with_pattern(source);
+        assert!(matches("log_format=own", line, &[&format]), "{source}");
+    }
+}
+
+#[test]
+fn a_line_that_only_release_0_5_matches_keeps_its_fields() {
+    for (source, line, expected) in [
+        ("a %{DATA:b} c", "a 1\n2 c", "b=1\n2"),
+        ("%{NUMBER:a}-%{NUMBER:b}", "1-5", "a=1|b=5"),
+        ("%{TIME:t} up", "10:30 up", "t=10:30"),
+        ("%{WORD} %{TIME:t}?", "at 10:30", "t=10:30"),
+    ] {
+        assert_eq!(read(&parse(source), line).as_deref(), Some(expected), "{source}");
+    }
+
+    let format = with_pattern("%{WORD} %{GREEDYDATA:m}");
+    assert!(matches("m:cause", "a b\ncause", &[&format]));
+
+    let with_sample = format + "[[samples]]\nline = \"a b\\nc\"\nfields.m = \"b\\nc\"";
+    Format::parse(&with_sample).unwrap().check_samples().unwrap();
+}
+
+#[test]
+fn a_line_that_a_guard_rejects_goes_to_the_next_pattern() {
+    let format = with_pattern("%{IP:a}%{INT}") + "[[messages]]\npattern = '%{IP:b}|%{DATA:c}_%{IP}'";
+
+    assert!(matches("c=192 -a:*", "192_192.0.2.7", &[&format]));
+    assert!(matches("b=192.0.2.77 -a:*", "192.0.2.77", &[&format]));
+}
+
+#[test]
+fn a_pattern_that_backtracks_reads_a_long_line_exactly() {
+    let line = format!("{}EUR1250! end\nx y 7! end", "a b ".repeat(5000));
+    let pattern = parse("%{GREEDYDATA} %{GREEDYDATA} %{NOTSPACE}%{NUMBER:n}! %{GREEDYDATA}");
+
+    assert_eq!(read(&pattern, &line).as_deref(), Some("n=1250"));
 }
 
 #[test]
@@ -198,6 +270,7 @@ proptest! {
 
                 for line in lines {
                     let end = matcher.find(line.as_bytes()).map(|(_, end)| end);
+                    let end = end.or_else(|| pattern.is_exact_match(line.as_bytes()).then_some(line.len()));
                     assert_eq!(pattern.find(line.as_bytes()), end);
                     assert_eq!(read(&pattern, &line).is_some(), end.is_some());
                 }

@@ -6,6 +6,7 @@
 use std::ops::{ControlFlow, Range};
 
 use super::{escapes, pairs};
+use crate::search::applies;
 use crate::stage::extract::Flow;
 use crate::stage::json_scan::{DEPTH_MAX, is_document, skip_space, string_end};
 use crate::stage::text::push_name;
@@ -26,6 +27,15 @@ pub(crate) enum Syntax {
     Json,
     Quoted,
     Bare,
+    /// A pair whose name differs only in case from a field of the line's format, such as the `USER` of sudo.
+    Shadowed,
+}
+
+impl Syntax {
+    /// Whether a search term tests a field with this syntax and name. A shadowed pair needs its exact spelling.
+    pub(crate) fn is_tested_by(self, term: &str, name: &str) -> bool {
+        if self == Syntax::Shadowed { name == term } else { applies(term, name) }
+    }
 }
 
 /// One value of a field. Each element of an array is one.

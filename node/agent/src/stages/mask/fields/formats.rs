@@ -94,7 +94,8 @@ impl FormatFields {
 
         // If a name repeats, the earlier values are pairs, which the scan finds, or the captures of a custom format.
         let mut last = BTreeMap::new();
-        for ((name, value), place) in self.event.fields().zip(self.event.field_places()) {
+        let displaced = self.event.displaced_fields().map(|field| (field, None));
+        for ((name, value), place) in self.event.fields().zip(self.event.field_places()).chain(displaced) {
             let is_custom = is_in(custom, name);
             if !is_custom && !is_in(&self.built_in, name) {
                 continue;
