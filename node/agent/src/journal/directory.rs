@@ -5,7 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use super::file::{JournalEntry, JournalFile, Place, Record};
-use super::losses::{DAMAGED_FILE, NO_JOURNAL, TOO_OLD, UNREADABLE};
+use super::gaps::{Gap, Gaps};
+use super::losses::{DAMAGED_FILE, ERASED, GAP, NO_JOURNAL, TOO_OLD, UNREADABLE};
 use crate::files::disk::{Disk, FileId, Stat, is_unresponsive};
 use crate::files::losses::{BUFFER_FULL, of_error, report_lost};
 use crate::metrics::Metrics;
@@ -35,6 +36,8 @@ struct Reading {
     is_late: bool,
     /// Whether its name is gone. It is still read to its end.
     is_deleted: bool,
+    /// Whether no entry was read or skipped yet.
+    is_at_start: bool,
 }
 
 /// The entries that were read last.
@@ -58,6 +61,7 @@ pub struct Directory {
     since: u64,
     /// Whether a file was deleted since [`Self::take_deletion`].
     has_deletion: bool,
+    gaps: Gaps,
     metrics: Metrics,
 }
 
@@ -66,7 +70,17 @@ impl Directory {
     pub fn new(path: Option<&str>, after: Option<Place>, since: u64) -> Directory {
         let paths = path.map_or_else(|| SYSTEM.map(str::to_owned).to_vec(), |path| vec![path.to_owned()]);
         let (files, listed, recent, metrics) = Default::default();
-        Directory { paths, files, listed, after, recent, since, has_deletion: false, metrics }
+        Directory {
+            paths,
+            files,
+            listed,
+            after,
+            recent,
+            since,
+            has_deletion: false,
+            gaps: Gaps::new(after),
+            metrics,
+        }
     }
 
     /// Counts skipped entries in these metrics.
@@ -185,6 +199,68 @@ impl Directory {
         }
     }
 
+    /// Whether a reboot would erase some of the files.
+    pub(super) fn is_volatile(&self) -> bool {
+        self.files
+            .values()
+            .any(|state| matches!(state, State::Reading(reading) if reading.path.contains("/run/")))
+    }
+
+    /// The number of entries that are not read yet, without those of files that cannot be read.
+    pub(super) fn count_unread(&mut self) -> u64 {
+        let unread = |state: &mut State| match state {
+            State::Reading(reading) => {
+                reading.file.count_unread().unwrap_or(0).saturating_add(reading.ahead.len() as u64)
+            }
+            State::Done | State::Invalid(_) => 0,
+        };
+
+        self.files.values_mut().map(unread).fold(0, u64::saturating_add)
+    }
+
+    /// Counts the entries that an earlier process has left unread, if their journal is gone. Call it after the first
+    /// [`Self::look`].
+    pub(super) fn report_if_erased(&self, unread: u64) {
+        if self.gaps.is_cursor_gone() && !self.files.is_empty() {
+            report_lost(&self.metrics, &ERASED, "journal", &self.paths.join(", "), unread, &"");
+        }
+    }
+
+    /// Counts the deleted entries among those that reading has passed since the last call. `counted` identifies the last gap
+    /// that was counted, which a restart can find again. Returns its new value.
+    pub(super) fn report_gaps(&mut self, disk: &dyn Disk, mut counted: u64) -> u64 {
+        for gap in self.gaps.take() {
+            // A file that cannot be read may have the entries, and is reported itself.
+            let Ok(remaining) = self.count_within(disk, &gap) else { continue };
+            if std::mem::replace(&mut counted, gap.before.line_number()) != gap.before.line_number() {
+                let detail = format!("they followed the cursor {}", gap.after.to_text());
+                report_lost(&self.metrics, &GAP, "journal", &gap.directory, gap.lost(remaining), &detail);
+            }
+        }
+
+        counted
+    }
+
+    /// The number of entries in a gap that are on disk, such as those that are too old or in a file that is not found yet.
+    fn count_within(&self, disk: &dyn Disk, gap: &Gap) -> io::Result<u64> {
+        let count = |name: &str| {
+            let mut file = JournalFile::open(disk.open(&format!("{}/{name}", gap.directory))?)?;
+            file.count_skip(&|place| gap.after.covers(place))?;
+            file.count_skip(&|place| gap.before.covers(place) && *place != gap.before)
+        };
+
+        let mut total: u64 = 0;
+        for name in disk.list(&gap.directory)?.iter().filter(|name| is_journal(name)) {
+            match count(name) {
+                Ok(count) => total = total.saturating_add(count),
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(total)
+    }
+
     fn find(&mut self, disk: &dyn Disk) -> Vec<String> {
         self.listed.clear();
         let mut found = Vec::new();
@@ -215,17 +291,26 @@ impl Directory {
     }
 
     /// Opens a file at the first entry that is wanted.
-    fn open(&self, disk: &dyn Disk, path: &str) -> io::Result<State> {
+    fn open(&mut self, disk: &dyn Disk, path: &str) -> io::Result<State> {
         let mut file = JournalFile::open(disk.open(path)?)?;
         let (after, since) = (self.after, self.since);
-        file.count_skip(&|place| after.is_some_and(|after| after.covers(place)))?;
+        self.gaps.handle_file(path, file.numbered_by());
+        let sent = file.count_skip(&|place| after.is_some_and(|after| after.covers(place)))?;
         let too_old = file.count_skip(&|place| place.realtime < since)?;
         // On a first start `max_age` merely says where to begin.
         if too_old > 0 && after.is_some() {
             self.metrics.report(&TOO_OLD, path, too_old, &"");
         }
         let (path, is_late) = (path.to_owned(), !self.recent.order.is_empty());
-        let reading = Reading { path, file, ahead: VecDeque::new(), after, is_late, is_deleted: false };
+        let reading = Reading {
+            path,
+            file,
+            ahead: VecDeque::new(),
+            after,
+            is_late,
+            is_deleted: false,
+            is_at_start: sent == 0 && too_old == 0,
+        };
         Ok(State::Reading(Box::new(reading)))
     }
 
@@ -250,6 +335,7 @@ impl Directory {
             });
             let (place, first) = readings.reduce(|a, b| if b.0.covers(&a.0) { a } else { b })?;
             let record = first.ahead.pop_front()?;
+            self.gaps.handle_entry(&first.path, place, std::mem::take(&mut first.is_at_start));
             // journald copies the volatile journal to the persistent one, and rsync replaces files by copies.
             if !self.recent.known.insert((place.realtime, place.hash))
                 && first.is_late

@@ -239,6 +239,15 @@ impl JournalFile {
         self.count_skip(is_old).map(drop)
     }
 
+    /// The number of entries that are not read yet.
+    pub(super) fn count_unread(&mut self) -> io::Result<u64> {
+        let position = (self.array, self.read);
+        let count = self.count_skip(&|_| true);
+
+        (self.array, self.read) = position;
+        count
+    }
+
     /// Like [`Self::skip`], and returns the number of skipped entries. Damage may end the search early.
     pub(super) fn count_skip(&mut self, is_old: &dyn Fn(&Place) -> bool) -> io::Result<u64> {
         let mut skipped = 0;

@@ -17,6 +17,14 @@ pub(super) const DAMAGED_FILE: Loss =
 pub(super) const DAMAGED_ENTRY: Loss = dropped("journal_entry_damaged", "skipped a damaged journal entry");
 pub(super) const TOO_OLD: Loss =
     dropped("journal_max_age", "skipped journal entries that were not sent yet but are older than `max_age`");
+pub(super) const GAP: Loss = dropped(
+    "journal_gap",
+    "journald deleted entries before they were read; raise its `SystemMaxUse` or `RuntimeMaxUse`",
+);
+pub(super) const ERASED: Loss = dropped(
+    "journal_erased",
+    "the journal was erased, as by a reboot, while it had unsent entries; set `Storage=persistent` for journald",
+);
 pub(super) const NO_MESSAGE: Loss = dropped(
     "journal_no_message",
     "skipped a journal entry without a MESSAGE field; `json: true` sends all fields",

@@ -2,6 +2,7 @@
 
 mod directory;
 pub mod file;
+mod gaps;
 mod losses;
 pub(crate) mod matches;
 pub mod packing;
@@ -22,6 +23,7 @@ use self::losses::{NO_LABELS, NO_MESSAGE};
 use crate::config::Journal;
 use crate::entry::Entry;
 use crate::files::disk::Disk;
+use crate::host::health::BacklogGauge;
 use crate::host::lag::Backlog;
 use crate::labels::{Labels, visible};
 use crate::metrics::{JOURNAL_ERRORS, JOURNAL_LINES};
@@ -39,6 +41,19 @@ const ENTRIES_MAX: usize = 1000;
 
 /// Maximum number of deleted files that stay open while their entries cannot be saved. Each has up to 128 MiB by default.
 const DELETED_FILES_MAX: usize = 8;
+
+/// How often the entries that wait for the destination are counted, and saved if the journal is volatile. A longer interval
+/// loses more in a power failure, and a shorter one creates more small batches.
+const SECURE_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a volatile journal is saved at a time. It must be well below the timeout of a shutdown.
+const SAVE_TIME_MAX: Duration = Duration::from_millis(1500);
+
+/// The notes of a cursor: the last gap that was counted, the number of entries that were left unread, and the time of the first
+/// start while the entries from before it are being read.
+const GAP_NOTE: &str = "gap";
+const UNREAD_NOTE: &str = "unread";
+const FIRST_START_NOTE: &str = "first_start";
+pub(crate) const NOTES: [&str; 3] = [GAP_NOTE, UNREAD_NOTE, FIRST_START_NOTE];
 
 const PRIORITIES: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "notice", "info", "debug"];
 
@@ -77,7 +92,18 @@ impl JournalReader {
         let mut previous = self.cursor.reached().and_then(|place| Place::from_text(&place));
         let journal = Directory::new(self.config.path.as_deref(), previous, self.since());
         let mut journal = journal.reporting_to(self.worker.shared.metrics.clone());
-        let mut next_look = Instant::now();
+        journal.look(&*self.disk);
+        journal.report_if_erased(self.cursor.note(UNREAD_NOTE));
+        self.cursor.set_note(UNREAD_NOTE, 0);
+        if previous.is_none() {
+            self.cursor.set_note(
+                FIRST_START_NOTE,
+                u64::try_from(self.worker.shared.clock.now() / 1000).unwrap_or(0),
+            );
+        }
+
+        let mut next_look = Instant::now() + LOOK;
+        let mut next_securing = Instant::now();
         let mut pause = Pause::default();
         let mut is_saving = false;
         let backlog = self.worker.shared.metrics.health.gauge(self.worker.client());
@@ -94,43 +120,94 @@ impl JournalReader {
             }
 
             is_saving = (is_stopping || !has_room) && self.save_deleted(&mut journal, is_stopping).await;
-            if !is_saving && is_stopping {
-                return self.worker;
-            }
-            if !is_saving && !has_room {
+            if !is_saving && (is_stopping || !has_room) {
+                if is_stopping || Instant::now() >= next_securing && !pause.is_limited() {
+                    let has_more =
+                        self.save_volatile(&mut journal, &mut previous, &mut pause, &backlog).await;
+                    self.cursor.set_note(UNREAD_NOTE, journal.count_unread());
+                    next_securing = Instant::now() + if has_more { Duration::ZERO } else { SECURE_INTERVAL };
+                }
+                if is_stopping {
+                    return self.worker;
+                }
                 continue;
             }
 
-            let mut entries = Vec::new();
-            let mut last = None;
-            let mut count: usize = 0;
-            for record in std::iter::from_fn(|| journal.next_record()).take(ENTRIES_MAX) {
-                let place = record.entry.place;
-                let timestamp = place.timestamp(previous.replace(place));
-                last = Some(place);
-                count += 1;
-                entries.extend(self.line(record, timestamp).map(|line| (place.line_number(), line)));
-            }
-
-            let behind = last.filter(|_| count == ENTRIES_MAX);
-            backlog.set(
-                behind.map(|place| Backlog::since(place.timestamp(None), self.worker.shared.clock.now())),
-            );
-            let Some(last) = last else {
+            let Some(next_pause) = self.pass_on(&mut journal, &mut previous, &backlog) else {
                 self.worker.release_now(false);
                 self.save_deleted(&mut journal, false).await;
                 sleep(POLL).await;
                 continue;
             };
-            let stretch = self.cursor.open(last.to_text(), last.line_number());
-            let receive = |(number, entry)| Entry { receipts: stretch.line(number), ..entry };
-            let entries: Vec<Entry> = entries.into_iter().map(receive).collect();
-            stretch.settle();
-            self.worker.shared.metrics.add(&JOURNAL_LINES, &[], entries.len() as f64);
-            pause = self.worker.process(entries);
+            pause = next_pause;
             // A long run of entries that do not match must not delay shutdown.
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Gives the next entries to the worker. Returns `None` if there are none.
+    fn pass_on(
+        &mut self,
+        journal: &mut Directory,
+        previous: &mut Option<Place>,
+        backlog: &BacklogGauge,
+    ) -> Option<Pause> {
+        let first_start = self.cursor.note(FIRST_START_NOTE);
+        let mut entries = Vec::new();
+        let mut count: usize = 0;
+        for record in std::iter::from_fn(|| journal.next_record()).take(ENTRIES_MAX) {
+            let place = record.entry.place;
+            let timestamp = place.timestamp(previous.replace(place));
+            count += 1;
+            entries.extend(self.line(record, timestamp).map(|line| (place, line)));
+        }
+
+        let last = previous.filter(|_| count > 0);
+        let behind = last.filter(|_| count == ENTRIES_MAX);
+        backlog
+            .set(behind.map(|place| Backlog::since(place.timestamp(None), self.worker.shared.clock.now())));
+        if behind.is_none() {
+            self.cursor.set_note(UNREAD_NOTE, 0);
+            self.cursor.set_note(FIRST_START_NOTE, 0);
+        }
+
+        let last = last?;
+        self.cursor.set_note(GAP_NOTE, journal.report_gaps(&*self.disk, self.cursor.note(GAP_NOTE)));
+        let stretch = self.cursor.open(last.to_text(), last.line_number());
+        let receive = |(place, mut entry): (Place, Entry)| {
+            entry.extracted.is_history = place.realtime < first_start;
+            Entry { receipts: stretch.line(place.line_number()), ..entry }
+        };
+        let entries: Vec<Entry> = entries.into_iter().map(receive).collect();
+        stretch.settle();
+
+        self.worker.shared.metrics.add(&JOURNAL_LINES, &[], entries.len() as f64);
+        Some(self.worker.process(entries))
+    }
+
+    /// Saves the unsent entries if a reboot would erase them. Returns whether the time ran out before all were saved.
+    async fn save_volatile(
+        &mut self,
+        journal: &mut Directory,
+        previous: &mut Option<Place>,
+        pause: &mut Pause,
+        backlog: &BacklogGauge,
+    ) -> bool {
+        let Some(lane) = self.worker.lane().filter(|_| journal.is_volatile()).cloned() else { return false };
+        let is_stopping = self.worker.is_stopping();
+        let deadline = Instant::now() + SAVE_TIME_MAX;
+
+        while lane.detach_all(Duration::ZERO).await
+            && (is_stopping || lane.has_buffer_space() && !pause.is_limited())
+            && Instant::now() < deadline
+            && let Some(next_pause) = self.pass_on(journal, previous, backlog)
+        {
+            *pause = next_pause;
+        }
+
+        self.worker.release_now(is_stopping);
+        lane.detach_all(Duration::ZERO).await;
+        Instant::now() >= deadline
     }
 
     /// Saves the unsent entries if journald has deleted a file. Returns whether to read on even if the destination is full.

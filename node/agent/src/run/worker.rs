@@ -87,7 +87,7 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
-    pub(super) fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.until.is_some_and(|until| Instant::now() < until)
     }
 
