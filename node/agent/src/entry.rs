@@ -75,6 +75,8 @@ pub struct Extracted {
     pub(crate) modified: Option<NonZeroI64>,
     /// Whether the line's time is from [`Entry::stamp`].
     is_stamped: bool,
+    /// Whether the line was written before its source was collected. It is skipped if the server rejects it as too old.
+    pub(crate) is_history: bool,
 }
 
 impl Extracted {
@@ -155,6 +157,7 @@ impl Extracted {
             document,
             modified: None,
             is_stamped: false,
+            is_history: false,
         }
     }
 

@@ -145,7 +145,9 @@ impl Log {
             if line.text.len() >= LINE_BYTES_MAX {
                 shared.metrics.report(&SPLIT, &self.name, 1, &"");
             }
-            entries.push(Entry::new(labels, line.timestamp, line.text, stretch.line(number)));
+            let mut entry = Entry::new(labels, line.timestamp, line.text, stretch.line(number));
+            entry.extracted.is_history = line.timestamp < self.stopped_after;
+            entries.push(entry);
         }
         stretch.settle();
         shared.metrics.add(&DOCKER_ENTRIES, &[], entries.len() as f64);

@@ -74,6 +74,10 @@ pub(super) struct Known {
     pub(super) context: Vec<Bytes>,
     /// Whether binary data was skipped, or `None` if that has not been examined since the start.
     has_binary_data: Option<bool>,
+    /// The bytes up to this offset are history; see [`super::history`].
+    pub(super) history_end: u64,
+    /// How many of them were unread before the last read.
+    pub(super) history_left: u64,
     waiting: Waiting,
 }
 
@@ -148,6 +152,8 @@ impl Known {
             was_unreachable: false,
             context: Vec::new(),
             has_binary_data: None,
+            history_end: 0,
+            history_left: 0,
             waiting: Waiting::default(),
         }
     }
@@ -193,6 +199,10 @@ impl Known {
     /// Whether the open file is known to still have a name, even if no target matches it.
     pub(super) fn is_linked(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.tail.is_linked())
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.tail.is_compressed())
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -360,6 +370,7 @@ impl Known {
             match open.read(now) {
                 Ok(Read::Lines(mut lines)) => {
                     (open.idle, open.is_drained) = (None, false);
+                    self.history_left = self.history_end.saturating_sub(start);
                     if std::mem::take(&mut open.is_resumed) {
                         self.context = open.tail.lines_before(start).unwrap_or_default();
                     }

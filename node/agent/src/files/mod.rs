@@ -10,6 +10,7 @@ pub(crate) mod allowed;
 mod binary;
 mod copies;
 pub mod disk;
+pub(crate) mod history;
 pub mod inflate;
 mod known;
 pub(crate) mod links;
@@ -73,6 +74,8 @@ pub struct Tracker {
     copies: BTreeMap<FileId, Pending>,
     /// The number in the origin name of the most recently added file.
     newest: i64,
+    /// That number at the start, or `None` if the job had no files then.
+    newest_at_start: Option<i64>,
     /// Paths with this prefix are never read.
     own: Option<String>,
     /// Paths that were unreadable in the last scan, with their errors.
@@ -93,6 +96,7 @@ impl Tracker {
     ) -> Tracker {
         let number = |record: &Record| record.origin.rsplit_once('/')?.1.parse().ok();
         let newest = records.iter().filter_map(number).max().unwrap_or(0);
+        let newest_at_start = records.iter().any(|record| record.job == job).then_some(newest);
         leave_out_known(&mut of_promtail, &records);
         let mut files: Vec<_> = records.into_iter().map(Known::closed).collect();
         let mut paths = BTreeSet::new();
@@ -111,6 +115,7 @@ impl Tracker {
             of_promtail,
             copies,
             newest,
+            newest_at_start,
             own: None,
             unreadable: BTreeMap::new(),
             special: BTreeSet::new(),
@@ -392,6 +397,9 @@ impl Tracker {
         }
         let mut file = Known::closed(record);
         file.go_on_in(found, self.encoding, disk, now)?;
+        if sent.is_none() {
+            file.history_end = self.history_end(found, &file, now);
+        }
         self.of_promtail.remove(&found.path);
         if found.since.is_some() {
             let before = self.files.iter_mut().filter(|file| file.record.path == found.path);

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::Result;
 
-use crate::files::Tracker;
 use crate::files::disk::{Disk, SystemDisk};
 use crate::files::positions::{self, Positions, Progress};
+use crate::files::{Tracker, history};
 use crate::host::health::Health;
 use crate::receipt::{Ledger, Origin, Receipts};
 
@@ -37,6 +37,7 @@ impl Kept for SharedTracker {
     fn keep(&self, progress: &mut Progress, known: &mut BTreeMap<String, String>) {
         let mut tracker = lock(self);
         progress.files.extend(tracker.progress());
+        progress.numbers.extend(tracker.history());
         known.extend(tracker.offsets());
     }
 }
@@ -364,6 +365,8 @@ impl Contents {
             earlier.retain(|record| !jobs.contains(&record.job));
             files.append(&mut earlier);
         }
+
+        positions.clients.values_mut().for_each(history::forget_finished);
 
         for (name, place) in self.before.known {
             // Keep the positions of files that no job reads now, unless they were deleted, as Promtail does.

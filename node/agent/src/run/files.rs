@@ -151,6 +151,7 @@ impl FileReader {
         let Some(chunk) = read(self, &mut tracker, self.steady_time()) else { return false };
         let context = tracker.take_context();
         let modified = tracker.last_modified().and_then(NonZeroI64::new);
+        let history_bytes = tracker.last_history_bytes();
         drop(tracker);
 
         let earlier = |line| Entry { labels: chunk.labels.clone(), line, ..Entry::default() };
@@ -158,7 +159,7 @@ impl FileReader {
 
         self.read_bytes += chunk.lines.texts.iter().map(|text| text.len() as u64 + 1).sum::<u64>();
         let path = chunk.path.clone();
-        let pause = self.worker.process(self.entries(chunk, modified));
+        let pause = self.worker.process(self.entries(chunk, modified, history_bytes));
         if pause.is_active() {
             self.pauses.insert(path, pause);
         }
@@ -232,7 +233,7 @@ impl FileReader {
         }));
     }
 
-    fn entries(&self, chunk: Chunk, modified: Option<NonZeroI64>) -> Vec<Entry> {
+    fn entries(&self, chunk: Chunk, modified: Option<NonZeroI64>, mut history_bytes: u64) -> Vec<Entry> {
         let (shared, texts) = (&self.worker.shared, chunk.lines.texts);
         if self.counts {
             let path = [("path", chunk.path.as_str())];
@@ -244,6 +245,8 @@ impl FileReader {
         let mut entries = Vec::with_capacity(texts.len());
         let Limits { line_bytes, cuts, .. } = self.limits;
         for ((timestamp, number), line) in (first..).zip(chunk.lines.first..).zip(texts) {
+            let is_history = history_bytes > 0;
+            history_bytes = history_bytes.saturating_sub(line.len() as u64 + 1);
             let Some(line) = losses::limit_line(line, line_bytes, cuts, &shared.metrics, &chunk.path) else {
                 continue;
             };
@@ -251,6 +254,7 @@ impl FileReader {
             let mut entry = Entry::new(labels, timestamp, line, receipts);
             entry.stamp(timestamp);
             entry.extracted.modified = modified;
+            entry.extracted.is_history = is_history;
             entries.push(entry);
         }
         chunk.lines.receipts.settle();

@@ -25,9 +25,9 @@ use crate::entry::Entry;
 use crate::files::allowed::AllowingDisk;
 use crate::files::disk::Disk;
 use crate::files::pattern::Pattern;
-use crate::files::positions::Record;
+use crate::files::positions::{Progress, Record};
 use crate::files::{Target, Tracker};
-use crate::journal::JournalReader;
+use crate::journal::{self, JournalReader};
 use crate::stages::Pipeline;
 use crate::syslog::Receiver;
 use crate::syslog::port::Port;
@@ -165,10 +165,11 @@ impl RunningJob {
 
         for (at, worker) in workers.into_iter().enumerate() {
             // Pass the records of all jobs, because a file may have moved to another job. Each record names its last job.
-            let mut records = book.progress(worker.client()).files;
+            let Progress { files: mut records, numbers, .. } = book.progress(worker.client());
             adopt(&mut records, &self.job.name, &targets.borrow(), config, &directory);
             let mut tracker =
                 Tracker::new(self.job.name.clone(), encoding, directory.clone(), records, book.offsets());
+            tracker.restore_history(&numbers);
             tracker.leave_out(Path::new(&directory).join(book.path()).to_string_lossy().into_owned());
             let tracker = Arc::new(Mutex::new(tracker));
             book.add(worker.client(), tracker.clone());
@@ -201,13 +202,19 @@ impl RunningJob {
         around: &Surroundings<'_>,
     ) -> Result<()> {
         for worker in workers {
-            let place = around.book.cursor(worker.client(), &format!("cursor-{earlier_name}"));
+            let earlier = format!("cursor-{earlier_name}");
+            let place = around.book.cursor(worker.client(), &earlier);
             let extra_age = match place {
                 Some(_) if around.setup.resuming_journals.contains(&self.job.name) => Duration::MAX,
                 Some(_) => self.started.elapsed(),
                 None => Duration::ZERO,
             };
-            let cursor = Arc::new(Cursor::new(format!("cursor-{}", self.job.name), place, str::to_owned));
+            let cursor = Cursor::new(format!("cursor-{}", self.job.name), place, str::to_owned);
+            let cursor = Arc::new(cursor.with_notes(
+                &journal::NOTES,
+                &earlier,
+                &around.book.progress(worker.client()),
+            ));
             around.book.add(worker.client(), cursor.clone());
 
             let reader = JournalReader {

@@ -148,9 +148,10 @@ fn encode(out: &mut Vec<u8>, entry: &Entry) {
     let time = number(seconds) + number(nanos);
     let pair = |(name, value): &(String, String)| length_of(name.len()) + length_of(value.len());
     let metadata: usize = entry.metadata.iter().map(|each| length_of(pair(each))).sum();
+    let history: &[u8] = if entry.extracted.is_history { &body::HISTORY_FIELD } else { &[] };
 
     out.push(field(2));
-    encode_varint((length_of(time) + length_of(entry.line.len()) + metadata) as u64, out);
+    encode_varint((length_of(time) + length_of(entry.line.len()) + metadata + history.len()) as u64, out);
     out.push(field(1));
     encode_varint(time as u64, out);
     for (tag, value) in [(1 << 3, seconds), (2 << 3, nanos)] {
@@ -166,6 +167,7 @@ fn encode(out: &mut Vec<u8>, entry: &Entry) {
         put(out, 1, each.0.as_bytes());
         put(out, 2, each.1.as_bytes());
     }
+    out.extend_from_slice(history);
 }
 
 /// Splits a body into two with about the same number of lines. Returns `None` if it has only one line.

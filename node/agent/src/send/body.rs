@@ -30,7 +30,13 @@ pub(super) struct Content {
     pub(super) text: Bytes,
     #[prost(message, repeated, tag = "3")]
     pub(super) metadata: Vec<Pair>,
+    /// The agent's own field, which servers ignore. In the body, it survives restarts and every change to a batch.
+    #[prost(bool, tag = "15")]
+    pub(super) is_history: bool,
 }
+
+/// The encoding of [`Content::is_history`].
+pub(super) const HISTORY_FIELD: [u8; 2] = [15 << 3, 1];
 
 #[derive(Message)]
 struct Time {

@@ -59,6 +59,11 @@ async fn try_deliver(lane: &Arc<Lane>, parcel: &Arc<Parcel>) -> Result<BTreeSet<
     let destination = &lane.destination;
     let contents = lane.with_parcel(parcel, Parcel::load).await.map_err(|error| error.to_string())?;
     let Contents { manifest, packed, addressing } = contents;
+    // All of its lines were skipped.
+    if manifest.entries == 0 {
+        return Ok(BTreeSet::new());
+    }
+
     // The batch of a replaced client must not reach the new server under the old tenant.
     let is_inherited = addressing.as_ref().is_some_and(|old| {
         old.client != destination.name && old.tenant != destination.connection().client.tenant
@@ -364,13 +369,15 @@ impl Delivery<'_> {
         };
         let tenant = self.manifest.tenant.as_deref();
         self.lane.destination.handle_rejected_time(cause);
+        let lines_before = self.lines.len();
         let Some(changed) = self.lane.destination.restamp(tenant, &mut self.lines, Some(&learn)) else {
             return false;
         };
 
         // A server that rejects every correction has not reported its time. The lines then wait for a correct clock.
-        self.failures += 1;
-        if changed == 0 || self.failures > CORRECTIONS_MAX {
+        let has_skipped = self.lines.len() < lines_before;
+        self.failures += u32::from(!has_skipped);
+        if !has_skipped && (changed == 0 || self.failures > CORRECTIONS_MAX) {
             self.hold(Some(&stream), reason);
         }
         self.save().await;
@@ -443,7 +450,7 @@ impl Delivery<'_> {
 }
 
 /// The manifest of some lines of a batch. It keeps all line numbers, because none of those lines may be read again.
-fn describe(lines: &[Line], batch: &Manifest) -> Manifest {
+pub(super) fn describe(lines: &[Line], batch: &Manifest) -> Manifest {
     let mut manifest = Manifest { entries: lines.len(), bytes: 0, oldest: i64::MAX, ..batch.clone() };
     for content in lines.iter().map(Line::content) {
         manifest.bytes += content.text.len();

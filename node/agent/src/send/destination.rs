@@ -43,6 +43,11 @@ const RESTAMPED: Loss = Loss {
     reason: "timestamp_rejected",
     message: "the server rejects the timestamps of lines; sending them with another time and `original_timestamp`",
 };
+const BEFORE_RETENTION: Loss = Loss {
+    effect: Effect::Dropped,
+    reason: "before_retention",
+    message: "skipped lines that were written before their log was collected, and are older than the server accepts",
+};
 
 /// The settings of a destination and the connection that uses them. A reload replaces both.
 #[derive(Debug)]
@@ -341,12 +346,12 @@ impl Destination {
         !state.time_limits.is_empty()
     }
 
-    /// Lets `learn` add to the limits of a tenant, and changes the timestamps that are beyond them. Returns the number of
+    /// Lets `learn` add to the limits of a tenant, and skips or changes the lines that are beyond them. Returns the number of
     /// changed lines, or `None` if this destination does not change timestamps.
     pub(super) fn restamp(
         &self,
         tenant: Option<&str>,
-        lines: &mut [Line],
+        lines: &mut Vec<Line>,
         learn: Option<LimitUpdate<'_>>,
     ) -> Option<u64> {
         let clock = self.clock.as_ref().filter(|_| !planted::is_named("drops-rejected-timestamps"))?;
@@ -358,6 +363,10 @@ impl Destination {
         }
 
         let Some(limits) = state.time_limits.get(&tenant) else { return Some(0) };
+        for (stream, count) in limits.skip_history(lines, time) {
+            self.metrics.report(&BEFORE_RETENTION, &stream, count, &"");
+        }
+
         let counts = limits.apply(lines, time, &self.stamps);
         for (stream, count) in &counts {
             self.metrics.report(&RESTAMPED, stream, *count, &"");

@@ -14,13 +14,14 @@ use tokio::time::{Duration, Instant, sleep_until, timeout};
 use super::batch::Batch;
 use super::batcher::{Batcher, Settings};
 use super::body;
-use super::delivery::deliver;
+use super::delivery::{deliver, describe};
 use super::destination::{Connection, Destination};
 use super::encoding::Encoding;
 use super::holds::{HoldWatch, Scope};
 use super::outbox::{Addressing, Found, Outbox};
 use super::parcel::{Contents, Parcel, Storage};
 use super::queue::Queue;
+use super::restamp::is_history;
 use super::returning::Returning;
 use super::store::Store;
 use super::time_ranges::TimeRanges;
@@ -270,8 +271,11 @@ impl Lane {
     pub(crate) fn add_now(&self, mut entries: Vec<Entry>) -> HoldWatch {
         self.destination.label_if_cloned(&mut entries);
         let hold = self.hold_of(&entries).unwrap_or_default();
-        if let Some(time) = self.destination.time().filter(|time| time.offset != 0) {
-            entries.iter_mut().for_each(|entry| entry.correct_stamp(time.offset));
+        if let Some(time) = self.destination.time() {
+            for entry in &mut entries {
+                entry.correct_stamp(time.offset);
+                entry.extracted.is_history = is_history(entry, time.now);
+            }
         }
 
         let now = Instant::now();
@@ -408,7 +412,7 @@ impl Lane {
         if self.destination.has_time_limits() {
             let mut lines = body::decode(body.into()).expect("a batch gives a valid body");
             self.destination.restamp(manifest.tenant.as_deref(), &mut lines, None);
-            manifest.oldest = lines.iter().map(|line| line.content().timestamp()).min().unwrap_or(i64::MAX);
+            manifest = describe(&lines, &manifest);
             body = body::encode(&lines);
         }
 
@@ -419,7 +423,9 @@ impl Lane {
             0.9 * self.destination.request_bytes() as f64 * manifest.bytes as f64 / packed.len() as f64;
         let for_request = (for_link as usize).min(self.destination.budget_bytes());
         let batch_bytes = for_request.max(THIN_BATCH_BYTES).min(self.batch_bytes_max());
-        self.batcher().set_bytes(batch_bytes);
+        if manifest.entries > 0 {
+            self.batcher().set_bytes(batch_bytes);
+        }
 
         let contents =
             Contents { manifest: manifest.clone(), packed, addressing: Some(sealer.addressing.clone()) };

@@ -2,6 +2,8 @@
 //!
 //! If the offset of the host's clock explains a time, the line is moved by that offset. Any other line gets the current time,
 //! in a stream of its own. In its original stream, it would make Loki reject the rest of a backlog as too far behind.
+//!
+//! History is the exception: old lines that a source already had when it was first read are skipped, or they would become today's.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use tokio::time::Instant;
 
 use super::body::{Line, Pair};
 use crate::clock::{SECOND, Stamps, TOLERANCE};
+use crate::entry::Entry;
 use crate::limits::STREAMS_KEPT_MAX;
 use crate::syslog::record::ORIGINAL_TIMESTAMP;
 
@@ -21,6 +24,21 @@ const AHEAD_MAX: i64 = 600 * SECOND;
 /// How long a limit is applied to new lines. With a longer time, a change at the server is noticed later. With a shorter
 /// one, more batches are sent twice.
 const LIMITS_KEPT: Duration = Duration::from_secs(600);
+/// A line that is younger when it is read is never history. If it is rejected, the host's clock was wrong.
+const HISTORY_AGE_MIN: i64 = 3600 * SECOND;
+/// Clocks without a battery start at fixed dates. A line is from such a clock if it is so much older than its file, or from before
+/// 2002.
+const HISTORY_AGE_MAX: i64 = 10 * 365 * 86_400 * SECOND;
+const HISTORY_START: i64 = 1_009_843_200 * SECOND;
+
+/// Whether the source has marked a line as history, and its time is plausible for that.
+pub(super) fn is_history(entry: &Entry, now: i64) -> bool {
+    let written = entry.extracted.modified.map_or(now, |modified| modified.get().min(now));
+    let plausible =
+        written.saturating_sub(HISTORY_AGE_MAX).max(HISTORY_START)..now.saturating_sub(HISTORY_AGE_MIN);
+
+    entry.extracted.is_history && plausible.contains(&entry.timestamp)
+}
 
 /// The server's time, and by how much it is ahead of the host's, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +72,25 @@ impl TimeLimits {
 
     pub(super) fn handle_too_old(&mut self, stream: Arc<str>, oldest: i64) {
         self.oldest.insert(stream, oldest);
+    }
+
+    /// Removes the history that is too old even with the offset of the host's clock. Returns the number for each stream.
+    pub(super) fn skip_history(&self, lines: &mut Vec<Line>, time: ServerTime) -> BTreeMap<Arc<str>, u64> {
+        let is_expired = |line: &mut Line| {
+            // A limit in the future shows that the host's clock is wrong by an unknown offset.
+            let oldest = self.oldest.get(&line.stream).filter(|oldest| **oldest < time.now);
+
+            oldest.is_some_and(|oldest| {
+                let content = line.content();
+                content.is_history && content.timestamp().saturating_add(time.offset.max(0)) < *oldest
+            })
+        };
+
+        let mut counts = BTreeMap::new();
+        for line in lines.extract_if(.., is_expired) {
+            *counts.entry(line.stream).or_default() += 1;
+        }
+        counts
     }
 
     /// Changes the lines that are beyond the limits, and returns their number for each stream.
