@@ -26,6 +26,27 @@ pub(super) fn is_binary_file(disk: &dyn Disk, path: &str) -> io::Result<bool> {
     Ok(is_binary(&bytes[..length]))
 }
 
+/// Whether the end of an uncompressed file clearly has lines of text.
+pub(super) fn ends_with_text(disk: &dyn Disk, path: &str) -> io::Result<bool> {
+    let mut file = disk.open(path)?;
+    let mut bytes = [0; 4096];
+    // An even offset keeps the units of UTF-16 whole.
+    let start = file.stat()?.size.saturating_sub(bytes.len() as u64) & !1;
+    let length = read_full(&mut *file, &mut bytes, start)?;
+    let bytes = &bytes[..length];
+
+    Ok(count(b'\n', bytes) > paddings(bytes) && !is_binary(bytes))
+}
+
+fn count(byte: u8, bytes: &[u8]) -> usize {
+    memchr::memchr_iter(byte, bytes).count()
+}
+
+/// The number of runs of zeros after other bytes.
+fn paddings(bytes: &[u8]) -> usize {
+    bytes.windows(3).filter(|three| matches!(three, [1..=u8::MAX, 0, 0])).count()
+}
+
 pub(super) fn is_binary(bytes: &[u8]) -> bool {
     let mut kinds: u32 = 0;
     let mut controls: usize = 0;
@@ -34,11 +55,10 @@ pub(super) fn is_binary(bytes: &[u8]) -> bool {
         controls += 1;
     }
 
-    let characters = bytes.len() - memchr::memchr_iter(0, bytes).count();
+    let characters = bytes.len() - count(0, bytes);
     let has_controls =
         kinds.count_ones() >= CONTROL_KINDS_MIN && controls * CHARACTERS_PER_CONTROL > characters;
-    let paddings = bytes.windows(3).filter(|three| matches!(three, [1..=u8::MAX, 0, 0])).count();
-    let is_padded = paddings > 2 + 2 * memchr::memchr_iter(b'\n', bytes).count();
+    let is_padded = paddings(bytes) > 2 + 2 * count(b'\n', bytes);
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
 
     (has_controls || is_padded)

@@ -24,6 +24,7 @@ pub mod rotation;
 pub(crate) mod shares;
 mod survey;
 pub mod tail;
+pub(crate) mod uncollected;
 mod waiting;
 mod walk;
 

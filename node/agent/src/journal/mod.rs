@@ -1,5 +1,6 @@
 //! The systemd journal source: reads all journal files as one log, in write order.
 
+pub(crate) mod copies;
 mod directory;
 pub mod file;
 mod gaps;

@@ -17,11 +17,13 @@ use crate::clock::nanos;
 use crate::config::Limits;
 use crate::entry::Entry;
 use crate::files::disk::Disk;
+use crate::files::uncollected::Uncollected;
 use crate::files::{Chunk, Target, Tracker, losses, name};
 use crate::host::health::BacklogGauge;
 use crate::host::lag::{Backlog, age};
 use crate::host::protocol::PROBLEMS_MAX;
-use crate::metrics::{FILE_BYTES, FILES_ACTIVE, READ_BYTES, READ_LINES, TARGETS_ACTIVE};
+use crate::journal::copies::JournalCopies;
+use crate::metrics::{DROPPED_LINES, FILE_BYTES, FILES_ACTIVE, READ_BYTES, READ_LINES, TARGETS_ACTIVE};
 use crate::planted;
 
 /// How often open files are polled for new data.
@@ -61,6 +63,10 @@ pub(super) struct FileReader {
     pub backlog: BacklogGauge,
     /// The size of all lines that were read.
     pub read_bytes: u64,
+    /// Names the files that the job misses.
+    pub uncollected: Option<Uncollected>,
+    /// Finds the lines that the journal's job sends.
+    pub journal_copies: Option<JournalCopies>,
 }
 
 impl FileReader {
@@ -101,7 +107,7 @@ impl FileReader {
                 return true;
             }
 
-            let has_read = self.read_next();
+            let has_read = self.read_next().await;
             if !has_read || Instant::now() >= deadline.max(*caught_up) {
                 self.worker.release_now(false);
             }
@@ -127,7 +133,7 @@ impl FileReader {
     }
 
     /// Passes on some lines of a log that is not paused. Returns whether there were any.
-    fn read_next(&mut self) -> bool {
+    async fn read_next(&mut self) -> bool {
         self.pauses.retain(|_, pause| pause.is_active());
         if self.pauses.values().filter(|pause| pause.is_limited()).count() >= LIMITED_LOGS_MAX {
             return false;
@@ -143,23 +149,35 @@ impl FileReader {
                 }
             }
         })
+        .await
     }
 
     /// Gives the chunk that `read` returns to the worker. Returns whether there was one.
-    fn pass_on(&mut self, read: impl FnOnce(&Self, &mut Tracker, i64) -> Option<Chunk>) -> bool {
-        let mut tracker = lock(&self.tracker);
-        let Some(chunk) = read(self, &mut tracker, self.steady_time()) else { return false };
-        let context = tracker.take_context();
-        let modified = tracker.last_modified().and_then(NonZeroI64::new);
-        let history_bytes = tracker.last_history_bytes();
-        drop(tracker);
+    async fn pass_on(&mut self, read: impl FnOnce(&Self, &mut Tracker, i64) -> Option<Chunk>) -> bool {
+        let (chunk, context, modified, history_bytes) = {
+            let mut tracker = lock(&self.tracker);
+            let Some(chunk) = read(self, &mut tracker, self.steady_time()) else { return false };
+
+            (
+                chunk,
+                tracker.take_context(),
+                tracker.last_modified().and_then(NonZeroI64::new),
+                tracker.last_history_bytes(),
+            )
+        };
+        let copies = match &mut self.journal_copies {
+            Some(copies) => {
+                copies.find(&chunk.lines.texts, &*self.disk, self.worker.shared.clock.now()).await
+            }
+            None => Vec::new(),
+        };
 
         let earlier = |line| Entry { labels: chunk.labels.clone(), line, ..Entry::default() };
         self.worker.replay(context.into_iter().map(earlier).collect());
 
         self.read_bytes += chunk.lines.texts.iter().map(|text| text.len() as u64 + 1).sum::<u64>();
         let path = chunk.path.clone();
-        let pause = self.worker.process(self.entries(chunk, modified, history_bytes));
+        let pause = self.worker.process(self.entries(chunk, modified, history_bytes, &copies));
         if pause.is_active() {
             self.pauses.insert(path, pause);
         }
@@ -181,7 +199,7 @@ impl FileReader {
                 let kept_bytes = deadline.map(|_| lane.buffer_bytes_max());
                 return lock(&self.tracker).discard_deleted(self.steady_time(), &*self.disk, kept_bytes);
             }
-            if !self.pass_on(|_, tracker, now| tracker.read_missing(now, is_last)) {
+            if !self.pass_on(|_, tracker, now| tracker.read_missing(now, is_last)).await {
                 break;
             }
         }
@@ -193,7 +211,7 @@ impl FileReader {
     }
 
     /// Scans for files and returns the time of the next scan.
-    fn look(&self, is_behind: bool) -> Instant {
+    fn look(&mut self, is_behind: bool) -> Instant {
         let start = Instant::now();
         let mut tracker = lock(&self.tracker);
         if is_behind {
@@ -214,6 +232,15 @@ impl FileReader {
         let period = self.period.max(POLL);
         let wait = (start.elapsed() * LOOK_SHARE).clamp(LOOK_MIN.min(period), period);
         self.publish_health(&mut tracker, wait);
+        let mut sources = tracker.sources();
+        drop(tracker);
+
+        if let Some(uncollected) = &mut self.uncollected {
+            uncollected.scan(&*self.disk, &self.worker.shared.metrics.health, wait);
+            sources.extend(uncollected.sources());
+        }
+        self.backlog.set_sources(sources);
+        self.journal_copies.iter_mut().for_each(JournalCopies::close_if_idle);
         Instant::now() + wait
     }
 
@@ -221,8 +248,6 @@ impl FileReader {
         for (path, error) in tracker.unreadable.iter().take(PROBLEMS_MAX) {
             self.worker.shared.metrics.health.handle_unreadable(&name::display(path), error, next_scan);
         }
-
-        self.backlog.set_sources(tracker.sources());
 
         let now = self.steady_time();
         self.backlog.set(tracker.backlog(now).map(|(bytes, written)| Backlog {
@@ -233,7 +258,13 @@ impl FileReader {
         }));
     }
 
-    fn entries(&self, chunk: Chunk, modified: Option<NonZeroI64>, mut history_bytes: u64) -> Vec<Entry> {
+    fn entries(
+        &self,
+        chunk: Chunk,
+        modified: Option<NonZeroI64>,
+        mut history_bytes: u64,
+        copies: &[bool],
+    ) -> Vec<Entry> {
         let (shared, texts) = (&self.worker.shared, chunk.lines.texts);
         if self.counts {
             let path = [("path", chunk.path.as_str())];
@@ -241,12 +272,18 @@ impl FileReader {
             shared.metrics.set(&READ_BYTES, &path, chunk.offset as f64);
             shared.metrics.set(&FILE_BYTES, &path, chunk.size as f64);
         }
+        let mut copies = copies.iter();
         let first = shared.stamps.take(shared.clock.now(), texts.len());
         let mut entries = Vec::with_capacity(texts.len());
         let Limits { line_bytes, cuts, .. } = self.limits;
         for ((timestamp, number), line) in (first..).zip(chunk.lines.first..).zip(texts) {
             let is_history = history_bytes > 0;
             history_bytes = history_bytes.saturating_sub(line.len() as u64 + 1);
+            if copies.next() == Some(&true) {
+                shared.metrics.add(&DROPPED_LINES, &[("reason", "journal_copy")], 1.0);
+                continue;
+            }
+
             let Some(line) = losses::limit_line(line, line_bytes, cuts, &shared.metrics, &chunk.path) else {
                 continue;
             };

@@ -26,7 +26,9 @@ use crate::files::allowed::AllowingDisk;
 use crate::files::disk::Disk;
 use crate::files::pattern::Pattern;
 use crate::files::positions::{Progress, Record};
+use crate::files::uncollected::Uncollected;
 use crate::files::{Target, Tracker};
+use crate::journal::copies::JournalCopies;
 use crate::journal::{self, JournalReader};
 use crate::stages::Pipeline;
 use crate::syslog::Receiver;
@@ -162,6 +164,7 @@ impl RunningJob {
         let Surroundings { setup: Setup { config, .. }, env, book, .. } = around;
         let targets = discovery::start(&self.job, files, &env.disk, &mut self.tasks);
         let directory = std::env::current_dir().unwrap_or_default().to_string_lossy().into_owned();
+        let own = Path::new(&directory).join(book.path()).to_string_lossy().into_owned();
 
         for (at, worker) in workers.into_iter().enumerate() {
             // Pass the records of all jobs, because a file may have moved to another job. Each record names its last job.
@@ -170,7 +173,7 @@ impl RunningJob {
             let mut tracker =
                 Tracker::new(self.job.name.clone(), encoding, directory.clone(), records, book.offsets());
             tracker.restore_history(&numbers);
-            tracker.leave_out(Path::new(&directory).join(book.path()).to_string_lossy().into_owned());
+            tracker.leave_out(own.clone());
             let tracker = Arc::new(Mutex::new(tracker));
             book.add(worker.client(), tracker.clone());
             self.trackers.push(tracker.clone());
@@ -178,6 +181,14 @@ impl RunningJob {
             let reader = FileReader {
                 backlog: around.shared.metrics.health.gauge(worker.client()),
                 read_bytes: 0,
+                uncollected: Uncollected::of_job(&self.job.name, &targets.borrow(), own.clone())
+                    .filter(|_| at == 0),
+                journal_copies: JournalCopies::of_job(
+                    &self.job,
+                    &config.jobs,
+                    &discovery::host_name(),
+                    env.clock.now(),
+                ),
                 tracker,
                 worker,
                 disk: around.disk(&self.job),

@@ -44,7 +44,6 @@ pub(super) fn install(layout: &Layout, token: &Token, name: &str) -> Result<()> 
     layout::write(&layout.config, &text)?;
 
     eprintln!("Wrote `{}`, which collects {}.", layout.config.display(), jobs.sources.join(", "));
-    jobs.warning.iter().for_each(|warning| eprint_row(&format!("warning: {warning}")));
     Ok(())
 }
 

@@ -2,11 +2,13 @@
 
 use std::path::Path;
 
-use super::syslog_files::copies_of_journal;
+use super::syslog_files::redundant_files;
 use crate::cli::server::log_sources::{JOURNAL_RULES, journal_directory};
 
-/// The usual names of current text logs. They match no rotated files, which the agent follows by itself, and no login records.
-const FILES: &str = "/var/log/{**/{*.log,*_log,*.out,syslog,messages},cron,maillog,secure}";
+/// The usual names of current text logs. They match no login records, and only Samba's match rotated files, which the agent follows
+/// by itself. The agent names other text files that grow.
+const FILES: &str = "/var/log/{**/{*.log,*_log,*.out,*.err,syslog,messages},cron,maillog,secure,\
+    exim*/{main,panic,reject}log,samba/log.*}";
 
 /// Lines are joined before `level` is dropped, so that an event has one priority.
 const JOURNAL_END: &str =
@@ -29,18 +31,17 @@ const DOCKER: &str = "- job_name: docker
 const WITHOUT_JOURNALD: &str =
     "  - {source_labels: [__meta_docker_container_log_driver], regex: journald, action: drop}\n";
 
-/// The section `scrape_configs`, and what the user should know about it.
+/// The section `scrape_configs`, and what it collects.
 #[derive(Debug)]
 pub(super) struct DefaultJobs {
     pub(super) text: String,
     pub(super) sources: Vec<&'static str>,
-    pub(super) warning: Option<String>,
 }
 
 impl DefaultJobs {
     /// Examines the host whose file system is at `root`.
     pub(super) fn find(root: &Path) -> DefaultJobs {
-        let mut jobs = DefaultJobs { text: "scrape_configs:\n".into(), sources: Vec::new(), warning: None };
+        let mut jobs = DefaultJobs { text: "scrape_configs:\n".into(), sources: Vec::new() };
         let has_journal = journal_directory(root).is_some();
         if has_journal {
             jobs.sources.push("the journal");
@@ -67,17 +68,13 @@ impl DefaultJobs {
             "- job_name: varlogs\n  static_configs:\n  - labels:\n      job: varlogs\n      __path__: {FILES}\n"
         );
 
-        match has_journal.then(|| copies_of_journal(root)) {
-            Some(Ok(names)) => {
-                self.text += "      # These files repeat the journal.\n";
-                self.text += &format!("      __path_exclude__: /var/log/{{{}}}\n", names.join(","));
-            }
-            Some(Err(reason)) => {
-                self.warning = Some(format!(
-                    "{reason}, so the syslog files are collected too; exclude duplicates with `__path_exclude__`"
-                ));
-            }
-            None => {}
+        if has_journal {
+            self.text += "      __skip_journal_copies__: 'true'\n";
+        }
+        let copies = redundant_files(root, has_journal);
+        if !copies.is_empty() {
+            self.text += "      # These files repeat the journal, or another file.\n";
+            self.text += &format!("      __path_exclude__: /var/log/{{{}}}\n", copies.join(","));
         }
         self.text += "  pipeline_stages:\n  - log_format: {service_from_path: true}\n";
     }
@@ -110,39 +107,60 @@ mod tests {
                     .get(label)
                     .is_some_and(|glob| Pattern::new(glob, "/").unwrap().matches(&format!("/var/log/{name}")))
             };
-            let mut names =
-                vec!["a/auth.log", "a.log.1", "a.log.2.gz", "wtmp", "lastlog", "syslog", "mail.log"];
+            let mut names = vec!["a/auth.log", "a.log.1", "a.log.2.gz", "wtmp", "lastlog", "exim4/mainlog"];
+            names.extend(["syslog", "auth.log", "mail.log", "mail.err", "messages"]);
             names.retain(|name| matches("__path__", name) && !matches("__path_exclude__", name));
             names.join(" ")
         };
         config.jobs.iter().map(describe).collect::<Vec<_>>().join(" ")
     }
 
+    /// The inputs and the rules of Debian 12, with those that Debian 11 had for mail and `messages`.
+    const RSYSLOG: &str = r#"module(load="imuxsock") # provides support for local system logging
+#module(load="imudp")
+$IncludeConfig /etc/rsyslog.d/*.conf
+
+*.*;auth,authpriv.none    -/var/log/syslog
+
+auth,authpriv.*      /var/log/auth.log
+mail.*        -/var/log/mail.log
+mail.err      /var/log/mail.err
+*.=info;*.=notice;\
+  auth,authpriv.none;\
+  mail,news.none    -/var/log/messages
+*.emerg        :omusrmsg:*
+"#;
+
     #[test]
-    fn a_file_is_omitted_only_if_the_journal_has_its_lines() {
+    fn a_file_is_omitted_only_if_the_journal_or_another_file_has_its_lines() {
         let journal = ("var/log/journal/0123/system.journal", "");
         let journald = ("run/systemd/journal/socket", "");
-        let rsyslog = (
-            "etc/rsyslog.conf",
-            "module(load=\"imuxsock\")\n#module(load=\"imudp\")\nmail.* -/var/log/mail.log",
-        );
-        let everything = "journal a/auth.log syslog mail.log";
+        let rsyslog = ("etc/rsyslog.conf", RSYSLOG);
+        let everything = "a/auth.log exim4/mainlog syslog auth.log mail.log mail.err messages";
+        let mixed = "journal a/auth.log exim4/mainlog syslog auth.log";
 
-        assert_eq!(collected(&[]), "a/auth.log syslog mail.log");
-        assert_eq!(collected(&[journal, rsyslog]), everything);
-        assert_eq!(collected(&[journal, journald]), "journal a/auth.log mail.log");
+        assert_eq!(collected(&[]), everything);
+        assert_eq!(collected(&[journal, rsyslog]), mixed);
+        assert_eq!(collected(&[journal, journald]), "journal a/auth.log exim4/mainlog mail.log mail.err");
         for (file, expected) in [
-            (("var/run/docker.sock", ""), "journal a/auth.log docker"),
+            (("var/run/docker.sock", ""), "journal a/auth.log exim4/mainlog docker"),
             (
                 ("etc/rsyslog.d/a.conf", "$AddUnixListenSocket /var/spool/postfix/dev/log"),
-                "journal a/auth.log mail.log",
+                "journal a/auth.log exim4/mainlog mail.log",
             ),
-            (("etc/rsyslog.d/a.conf", "input(type=\"imuxsock\" Socket=\"/jail/dev/log\")"), everything),
-            (("etc/rsyslog.d/a.conf", "$ModLoad imudp"), everything),
-            (("etc/syslog-ng/syslog-ng.conf", "source net { udp (port(514)); };"), everything),
-            (("etc/systemd/journald.conf", "MaxLevelStore=warning"), everything),
+            (("etc/rsyslog.d/a.conf", "input(type=\"imuxsock\" Socket=\"/jail/dev/log\")"), mixed),
+            (("etc/rsyslog.d/a.conf", "$ModLoad imudp"), mixed),
+            (
+                ("etc/rsyslog.d/a.conf", "$ModLoad imudp\nlocal0.* /var/log/messages\n& stop"),
+                "journal a/auth.log exim4/mainlog syslog auth.log messages",
+            ),
+            (("etc/syslog-ng/syslog-ng.conf", "source net { udp (port(514)); };"), mixed),
+            (("etc/systemd/journald.conf", "MaxLevelStore=warning"), mixed),
         ] {
             assert_eq!(collected(&[journal, journald, rsyslog, file]), expected, "{file:?}");
         }
+
+        let diverted = "mail.* /var/log/mail.log\n& stop\n*.*;auth,authpriv.none /var/log/syslog\n*.info /var/log/messages";
+        assert_eq!(collected(&[("etc/rsyslog.conf", diverted)]), everything);
     }
 }

@@ -1,9 +1,9 @@
-//! Finds the files in `/var/log` that a syslog daemon fills with copies of the journal.
+//! Finds the files in `/var/log` that a syslog daemon fills with copies of the journal, or of another file.
 //!
-//! Where the configuration of the host leaves a doubt, a file is collected, because a duplicate is better than a loss.
+//! Where the configuration of the host leaves a doubt, a file is collected, and the agent compares its lines with the journal.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use regex::Regex;
 
@@ -11,7 +11,22 @@ use regex::Regex;
 const RESERVED: [&str; 7] =
     ["auth.log", "daemon.log", "kern.log", "messages", "secure", "syslog", "user.log"];
 /// Other programs use these names too, so they count only if the daemon's configuration has them.
-const SHARED: [&str; 6] = ["cron", "cron.log", "lpr.log", "mail.log", "maillog", "ufw.log"];
+const SHARED: [&str; 14] = [
+    "cron",
+    "cron.log",
+    "debug",
+    "localmessages",
+    "lpr.log",
+    "mail",
+    "mail.err",
+    "mail.info",
+    "mail.log",
+    "mail.warn",
+    "maillog",
+    "spooler",
+    "ufw.log",
+    "warn",
+];
 
 const JOURNALD: [&str; 3] =
     ["etc/systemd/journald.conf", "etc/systemd/journald.conf.d", "usr/lib/systemd/journald.conf.d"];
@@ -27,44 +42,82 @@ const OTHER_INPUT: &str = concat!(
 const HAPROXY_SOCKET: &str = "/var/lib/haproxy/dev/log";
 const POSTFIX_SOCKET: &str = "/var/spool/postfix/dev/log";
 
-/// The names of the copies, or the reason why the syslog files may have lines that the journal lacks.
-pub(super) fn copies_of_journal(root: &Path) -> Result<Vec<&'static str>, String> {
-    if !root.join("run/systemd/journal").exists() {
-        return Err("journald does not seem to run".into());
+/// The names of the files that need not be collected.
+pub(super) fn redundant_files(root: &Path, has_journal: bool) -> Vec<&'static str> {
+    let Ok(daemon) = settings(root, &DAEMONS) else { return Vec::new() };
+    let mentions = |path: &str| {
+        daemon
+            .iter()
+            .flat_map(|line| line.split([' ', '\t', '"', ';', '-']))
+            .filter(|word| *word == path)
+            .count()
+    };
+    let writers = |name: &str| mentions(&format!("/var/log/{name}"));
+
+    if has_journal && journal_has_all_input(root, &daemon) {
+        // Postfix can bypass the journal. The first of these files has all of its lines.
+        let mail_log = ["mail.log", "maillog", "mail"].into_iter().find(|name| writers(name) > 0);
+        let is_needed = |name: &str| {
+            mentions(POSTFIX_SOCKET) > 0 && mail_log.map_or(name.starts_with("mail"), |log| name == log)
+        };
+        let shared = SHARED.into_iter().filter(|name| writers(name) > 0 && !is_needed(name));
+
+        return RESERVED.into_iter().chain(shared).collect();
     }
 
+    let parts = parts_of_syslog(&daemon);
+    RESERVED.into_iter().chain(SHARED).filter(|name| parts.contains(name) && writers(name) == 1).collect()
+}
+
+fn journal_has_all_input(root: &Path, daemon: &[String]) -> bool {
     let discards = |line: &String| {
         let line = line.replace(' ', "");
         line == "storage=none"
             || line.strip_prefix("maxlevelstore=").is_some_and(|level| !["debug", "7"].contains(&level))
     };
-    if settings(root, &JOURNALD)?.iter().any(discards) {
-        return Err("journald does not store all messages".into());
-    }
-
-    let daemon = settings(root, &DAEMONS)?;
     let other_input = Regex::new(OTHER_INPUT).expect("the pattern is valid");
     let is_known = |line: &str| line.contains(HAPROXY_SOCKET) || line.contains(POSTFIX_SOCKET);
-    if let Some(line) = daemon.iter().find(|line| other_input.is_match(line) && !is_known(line)) {
-        return Err(format!("the syslog daemon may have other inputs than the journal (`{line}`)"));
-    }
 
-    let has_path = |path: &str| {
-        daemon.iter().flat_map(|line| line.split([' ', '\t', '"', ';', '-'])).any(|word| word == path)
-    };
-    let is_copy = |name: &&str| {
-        has_path(&format!("/var/log/{name}")) && !(name.starts_with("mail") && has_path(POSTFIX_SOCKET))
-    };
-    Ok(RESERVED.into_iter().chain(SHARED.into_iter().filter(is_copy)).collect())
+    root.join("run/systemd/journal").exists()
+        && settings(root, &JOURNALD).is_ok_and(|lines| !lines.iter().any(discards))
+        && !daemon.iter().any(|line| other_input.is_match(line) && !is_known(line))
 }
 
-/// The lines of these files and of the `.conf` files in these directories, in lower case and without comments.
-fn settings(root: &Path, paths: &[&str]) -> Result<Vec<String>, String> {
-    let failed = |path: &Path| format!("`{}` cannot be read", path.display());
+/// The files whose lines rsyslog also writes to `syslog`. Their rules must be next to its rule, with no filter between them.
+fn parts_of_syslog(daemon: &[String]) -> Vec<&str> {
+    let pattern =
+        Regex::new(r"^([a-z0-9*][a-z0-9*,;.=!]*)\s+-?/var/log/(\S+)$").expect("the pattern is valid");
+    let rules: Vec<Option<[&str; 2]>> =
+        daemon.iter().map(|line| Some(pattern.captures(line)?.extract::<2>().1)).collect();
+
+    let mut parts = Vec::new();
+    for run in rules.split(Option::is_none) {
+        let has_all = run.contains(&Some(["*.*", "syslog"]));
+        let has_all_but_logins = run.contains(&Some(["*.*;auth,authpriv.none", "syslog"]));
+        let is_part = |[selector, name]: &&[&str; 2]| {
+            *name != "syslog" && (has_all || has_all_but_logins && !selects_logins(selector))
+        };
+
+        parts.extend(run.iter().flatten().filter(is_part).map(|[_, name]| *name));
+    }
+    parts
+}
+
+/// Whether a selector may match the facility `auth` or `authpriv`.
+fn selects_logins(selector: &str) -> bool {
+    selector.split(';').fold(false, |selects, part| match part {
+        "auth,authpriv.none" => false,
+        _ if part.ends_with(".none") => selects,
+        _ => selects || ["*.", "*,", "auth", "security"].iter().any(|facility| part.contains(facility)),
+    })
+}
+
+/// The statements of these files and of the `.conf` files in these directories, in lower case. An empty one ends each file.
+fn settings(root: &Path, paths: &[&str]) -> io::Result<Vec<String>> {
     let mut files: Vec<PathBuf> = Vec::new();
     for path in paths.iter().map(|path| root.join(path)) {
         if path.is_dir() {
-            files.extend(fs::read_dir(&path).map_err(|_| failed(&path))?.flatten().map(|entry| entry.path()));
+            files.extend(fs::read_dir(&path)?.flatten().map(|entry| entry.path()));
         } else {
             files.push(path);
         }
@@ -74,10 +127,11 @@ fn settings(root: &Path, paths: &[&str]) -> Result<Vec<String>, String> {
     for file in
         files.iter().filter(|file| file.is_file() && file.extension().is_some_and(|end| end == "conf"))
     {
-        let text = String::from_utf8_lossy(&fs::read(file).map_err(|_| failed(file))?).to_lowercase();
-        lines.extend(
-            text.lines().filter_map(|line| line.split('#').next()).map(|line| line.trim().to_owned()),
-        );
+        let text = String::from_utf8_lossy(&fs::read(file)?).to_lowercase();
+        let statements = text.lines().filter_map(|line| line.split('#').next()).map(str::trim);
+        let text = statements.filter(|line| !line.is_empty()).collect::<Vec<&str>>().join("\n");
+
+        lines.extend(text.replace("\\\n", "").lines().chain([""]).map(str::to_owned));
     }
     Ok(lines)
 }
