@@ -13,6 +13,7 @@ use crate::clock::{Clock, Stamps};
 use crate::config::{Config, Setup, Source};
 use crate::discovery::host_name;
 use crate::entry::Entry;
+use crate::exec::Exec;
 use crate::files::losses;
 use crate::files::tail::incomplete_utf8;
 use crate::labels::{Labels, visible};
@@ -20,8 +21,8 @@ use crate::limits::LINE_BYTES_MAX;
 use crate::metrics::{DROPPED_ENTRIES, Metrics};
 use crate::relabel::relabel;
 use crate::run::worker::{Shared, Sink, Worker};
-use crate::send::push::Http;
-use crate::send::{Connection, Destination, Lane};
+use crate::send::push::Network;
+use crate::send::{Connection, Destination, Lane, Stores, failover};
 use crate::stages::Pipeline;
 
 /// Maximum number of lines in a batch, and of queued batches.
@@ -56,8 +57,9 @@ pub(crate) async fn run_setup(setup: &Setup, clock: Arc<dyn Clock>, prints: bool
     let labels = Arc::new(labels);
     let (end, ending) = watch::channel(false);
     let (mut sinks, mut sending) = (Vec::new(), tokio::task::JoinSet::new());
+    let stores: Arc<dyn Stores> = Arc::new(Network);
     for client in config.clients.iter().filter(|_| !prints) {
-        let store = Arc::new(Http::new(client, shared.metrics.clone())?);
+        let store = failover::open(client, setup, &stores, Exec::Threads, &shared.metrics)?;
         let connection = Connection::new(client, setup, store);
         let destination = Destination::new(connection, Some(shared.clock.clone()), shared.metrics.clone());
         let lane = Arc::new(Lane::to(Arc::new(destination)));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use rustls::client::Resumption;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore};
 
@@ -86,6 +86,46 @@ pub fn bundled_and(certificates: Vec<CertificateDer<'static>>) -> Result<ClientC
 /// Like [`config`], for certificates that the caller has read, possibly from `file`. Without any, no server is trusted.
 pub fn only(certificates: Vec<CertificateDer<'static>>, file: Option<&Path>) -> ClientConfig {
     without_resumption(Verifier::new(RootCertStore::empty(), certificates, file.map(Path::to_owned)))
+}
+
+/// Like [`only`], with the certificates that a joined host has `learned`, and optionally with the public CAs.
+pub fn of_host(
+    certificates: Vec<CertificateDer<'static>>,
+    file: Option<&Path>,
+    learned: Vec<CertificateDer<'static>>,
+    trusts_public_cas: bool,
+) -> ClientConfig {
+    without_resumption(
+        Verifier::new(public_roots(trusts_public_cas), certificates, file.map(Path::to_owned)).and(learned),
+    )
+}
+
+/// Whether a host that trusts `certificates`, and optionally the public CAs, accepts a server's chain for a name.
+pub fn accepts(
+    certificates: Vec<CertificateDer<'static>>,
+    trusts_public_cas: bool,
+    chain: &[CertificateDer<'_>],
+    name: &str,
+) -> bool {
+    let (Some((own, intermediates)), Ok(name)) = (chain.split_first(), ServerName::try_from(name)) else {
+        return false;
+    };
+    let verifier = Verifier::new(public_roots(trusts_public_cas), certificates, None);
+
+    verifier.verify_server_cert(own, intermediates, &name, &[], UnixTime::now()).is_ok()
+}
+
+/// The CAs of the operating system, or Mozilla's list on a host that has none.
+fn public_roots(are_trusted: bool) -> RootCertStore {
+    if !are_trusted {
+        return RootCertStore::empty();
+    }
+
+    let mut roots = system_roots();
+    if roots.is_empty() {
+        roots.roots.extend_from_slice(webpki_roots::TLS_SERVER_ROOTS);
+    }
+    roots
 }
 
 /// A TLS configuration that does not verify servers.

@@ -49,6 +49,8 @@ impl Anchors {
 pub(super) struct Verifier {
     /// The CAs that are trusted besides the pinned certificates.
     public: RootCertStore,
+    /// Pinned certificates that stay when the file changes.
+    fixed: Vec<CertificateDer<'static>>,
     /// The file from which the pinned certificates are reloaded.
     file: Option<PathBuf>,
     anchors: Mutex<Arc<Anchors>>,
@@ -63,7 +65,14 @@ impl Verifier {
     ) -> Self {
         let anchors = Mutex::new(Arc::new(Anchors::new(public.clone(), pinned)));
         let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
-        Verifier { public, file, anchors, algorithms }
+        Verifier { public, fixed: Vec::new(), file, anchors, algorithms }
+    }
+
+    /// Pins further certificates.
+    pub(super) fn and(self, fixed: Vec<CertificateDer<'static>>) -> Self {
+        let pinned = [self.anchors().pinned.clone(), fixed.clone()].concat();
+
+        Verifier { fixed, ..Verifier::new(self.public, pinned, self.file) }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -78,9 +87,10 @@ impl Verifier {
     fn reload(&self) -> Arc<Anchors> {
         // A pipe can be read only once.
         let file = self.file.as_deref().filter(|path| path.is_file());
-        let pinned = file.and_then(|path| pem::certificates(path).ok()).unwrap_or_default();
+        let read = file.and_then(|path| pem::certificates(path).ok()).unwrap_or_default();
+        let pinned = [&read[..], &self.fixed[..]].concat();
         let mut anchors = self.anchors.lock().unwrap_or_else(PoisonError::into_inner);
-        if !pinned.is_empty() && pinned != anchors.pinned {
+        if !read.is_empty() && pinned != anchors.pinned {
             *anchors = Arc::new(Anchors::new(self.public.clone(), pinned));
         }
         anchors.clone()

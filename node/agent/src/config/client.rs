@@ -12,6 +12,7 @@ use url::Url;
 
 use super::ignored::report_ignored;
 use crate::flags::Flags;
+use crate::host::protocol::CREDENTIAL_PREFIX;
 use crate::labels::Labels;
 use crate::limits::SPOOL_BYTES_MAX;
 use crate::yaml::{Node, Problem, Section, Unknown};
@@ -59,6 +60,13 @@ pub enum Login {
 }
 
 impl Login {
+    /// The credential of a host that has joined, if this is one.
+    pub(crate) fn host_credential(&self) -> Option<String> {
+        let Login::Token(_, token) = self else { return None };
+
+        token.read().ok().filter(|token| token.starts_with(CREDENTIAL_PREFIX))
+    }
+
     /// The value of `Authorization`. A file that holds it is read each time, since it may have changed.
     pub(crate) fn header(&self) -> io::Result<Option<String>> {
         Ok(match self {
@@ -133,11 +141,18 @@ pub(crate) struct ClientLimits {
     pub(crate) buffer_bytes: u64,
     /// Whether the times that the agent assigns follow the clock of a node.
     pub(crate) corrects_clock: bool,
+    /// Whether a joined host learns URLs and certificates from its server, and trusts public CAs.
+    pub(crate) follows_server: bool,
 }
 
 impl Default for ClientLimits {
     fn default() -> Self {
-        ClientLimits { bytes_per_second: None, buffer_bytes: SPOOL_BYTES_MAX, corrects_clock: true }
+        ClientLimits {
+            bytes_per_second: None,
+            buffer_bytes: SPOOL_BYTES_MAX,
+            corrects_clock: true,
+            follows_server: true,
+        }
     }
 }
 
@@ -149,6 +164,7 @@ impl ClientLimits {
             bytes_per_second: size("max_bytes_per_second")?,
             buffer_bytes: size("max_buffer_size")?.unwrap_or(SPOOL_BYTES_MAX),
             corrects_clock: section.truth("correct_clock")?.unwrap_or(true),
+            follows_server: section.truth("follow_server")?.unwrap_or(true),
         })
     }
 }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// The route that takes lines.
+pub const PUSH_PATH: &str = "/loki/api/v1/push";
 /// The route that takes a [`JoinRequest`].
 pub const JOIN_PATH: &str = "/host/join";
 /// The route that takes a [`Report`]. It needs the same credentials and tenant as a push.
@@ -118,6 +120,10 @@ pub struct ExtendedJoinRequest {
     /// The fields of 0.5.0.
     #[serde(flatten)]
     pub base: JoinRequest,
+    /// Shows that the host has a credential, without revealing it to a server that has not issued it. If the node accepts the
+    /// proof, the host keeps that credential, and the one in the response ends before its secret.
+    #[serde(skip_serializing_if = "is_default")]
+    pub proof: Option<String>,
 }
 
 /// A [`Report`] with the fields that were added after 0.5.0. All are in one JSON object.
@@ -128,6 +134,9 @@ pub struct ExtendedReport {
     /// The fields of 0.5.0.
     #[serde(flatten)]
     pub base: Report,
+    /// The version of the [`Announcement`] that the agent has saved, or 0. An agent that follows none omits it.
+    #[serde(rename = "known", skip_serializing_if = "is_default")]
+    pub announcement_version: Option<u32>,
 }
 
 /// A [`ReportResponse`] with the fields that were added after 0.5.0. All are in one JSON object.
@@ -138,9 +147,25 @@ pub struct ExtendedResponse {
     /// The fields of 0.5.0.
     #[serde(flatten)]
     pub base: ReportResponse,
+    /// The current announcement, if the agent has another.
+    #[serde(skip_serializing_if = "is_default")]
+    pub announcement: Option<Announcement>,
     /// Whether the node cannot reach most of its cluster, so that the agent should prefer another.
     #[serde(skip_serializing_if = "is_default")]
     pub is_isolated: bool,
+}
+
+/// How hosts reach and verify the nodes of a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Announcement {
+    /// A hash of the other fields, which is never 0.
+    pub version: u32,
+    /// Base URLs.
+    pub urls: Vec<String>,
+    /// Private CAs and self-signed certificates, as DER in Base64.
+    pub certificates: Vec<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -20,7 +20,7 @@ use crate::config::{Job, Setup, Source};
 use crate::files::pattern::Pattern;
 use crate::limits::END_WAIT;
 use crate::metrics::{BUFFER_BYTES, CLOCK_OFFSET, FILES_ACTIVE, OLDEST_UNSENT, TARGETS_ACTIVE};
-use crate::send::Connection;
+use crate::send::{Connection, failover};
 use crate::syslog::port::Port;
 use crate::{discovery, planted};
 
@@ -72,7 +72,7 @@ impl Agent {
     pub(super) async fn prepare(&mut self, setup: Setup) -> Result<Change> {
         let mut connections = Vec::new();
         for client in setup.config.clients.iter().filter(|_| !self.prints) {
-            let store = self.env.stores.open(client, &self.shared.metrics);
+            let store = failover::open(client, &setup, &self.env.stores, self.env.exec, &self.shared.metrics);
             let store = store.with_context(|| format!("client `{}`", client.name))?;
             connections.push(Connection::new(client, &setup, store));
         }

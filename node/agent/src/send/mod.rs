@@ -10,6 +10,7 @@ mod cause;
 mod delivery;
 mod destination;
 pub mod encoding;
+pub(crate) mod failover;
 mod holds;
 mod lane;
 #[doc(hidden)]
@@ -30,7 +31,7 @@ pub(crate) use self::destination::{Connection, Destination};
 pub(crate) use self::holds::HoldWatch;
 pub use self::lane::Lane;
 pub use self::retry::Retry;
-pub use self::store::{Store, Stores};
+pub use self::store::{Joined, Store, Stores};
 pub use self::verdict::Answer;
 #[doc(hidden)]
 pub use self::verdict::Response;

@@ -18,19 +18,20 @@ use reqwest::header::{
 };
 use reqwest::redirect::Policy;
 use reqwest::{ClientBuilder, Proxy, RequestBuilder, StatusCode};
+use rustls::pki_types::CertificateDer;
 use url::Url;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::encoding::{Encoding, unpack};
 use super::offset::ResponseTime;
-use super::store::{Store, Stores};
+use super::store::{Joined, Receipt, Store, Stores};
 use super::verdict::{Answer, Reply, Response};
 use crate::clock::SECOND;
 use crate::config::{Client, Login, Secret, Tls};
 use crate::exec::Exec;
 use crate::host::protocol::{
-    CREDENTIAL_PREFIX, ExtendedReport, ExtendedResponse, REPORT_PATH, Report, ReportResponse, SUPPORT_HEADER,
-    TIME_HEADER,
+    CREDENTIAL_PREFIX, ExtendedReport, ExtendedResponse, PUSH_PATH, RECEIPT_HEADER, REPORT_PATH, Report,
+    ReportResponse, SUPPORT_HEADER, TIME_HEADER,
 };
 use crate::identity::Identity;
 use crate::metrics::{Metrics, REQUEST_DURATION};
@@ -68,9 +69,22 @@ pub fn client_builder() -> ClientBuilder {
 /// # Errors
 /// A certificate or a key that cannot be read.
 pub fn with_tls(builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder> {
-    let mut config = match tls.authorities.as_ref().map(trust_only).transpose()? {
+    configure_tls(builder, tls, None)
+}
+
+fn configure_tls(builder: ClientBuilder, tls: &Tls, joined: Option<&Joined>) -> Result<ClientBuilder> {
+    let certificates = tls.authorities.as_ref().map(read_authorities).transpose()?;
+    let file = if let Some(Secret::File(path)) = &tls.authorities { Some(path.as_path()) } else { None };
+
+    let mut config = match (certificates, joined) {
         _ if tls.trusts_anyone => trust::any_server(),
-        config => config.unwrap_or_else(trust::system),
+        (certificates, Some(joined)) => {
+            let trusts_public_cas = joined.trusts_public_cas || certificates.is_none();
+            let learned = joined.certificates.iter().cloned().map(CertificateDer::from).collect();
+            trust::of_host(certificates.unwrap_or_default(), file, learned, trusts_public_cas)
+        }
+        (Some(certificates), None) => trust::only(certificates, file),
+        (None, None) => trust::system(),
     };
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
 
@@ -83,15 +97,10 @@ pub fn with_tls(builder: ClientBuilder, tls: &Tls) -> Result<ClientBuilder> {
     Ok(builder.tls_backend_preconfigured(config))
 }
 
-fn trust_only(authorities: &Secret) -> Result<rustls::ClientConfig> {
+fn read_authorities(authorities: &Secret) -> Result<Vec<CertificateDer<'static>>> {
     let text = authorities.read().context("failed to read the CA certificates in `tls_config`")?;
-    let certificates =
-        pem::parse_certificates(&text).context("failed to parse the CA certificates in `tls_config`")?;
 
-    Ok(match authorities {
-        Secret::File(path) => trust::only(certificates, Some(path)),
-        Secret::Text(_) => trust::only(certificates, None),
-    })
+    pem::parse_certificates(&text).context("failed to parse the CA certificates in `tls_config`")
 }
 
 /// A log server that is reached over HTTP.
@@ -110,6 +119,7 @@ pub struct Http {
     /// Health reports omit it to stay small, unless it is configured.
     user_agent: HeaderValue,
     login: Login,
+    receipt: Receipt,
     timeout: Duration,
     metrics: Metrics,
 }
@@ -120,6 +130,10 @@ impl Http {
     /// # Errors
     /// Headers, certificates or a proxy that cannot be used.
     pub fn new(client: &Client, metrics: Metrics) -> Result<Http> {
+        Http::open(client, None, metrics)
+    }
+
+    fn open(client: &Client, joined: Option<&Joined>, metrics: Metrics) -> Result<Http> {
         let mut headers = HeaderMap::new();
         for (name, value) in &client.headers {
             let wrong = || format!("invalid header `{name}` in `headers`");
@@ -143,7 +157,10 @@ impl Http {
             ClientBuilder::new().tcp_keepalive(KEEPALIVE).connect_timeout(client.timeout).redirect(redirects);
         // A relay before a thin link can stop reading for longer than the default of 30 seconds.
         let builder = builder.tcp_user_timeout(None);
-        let mut builder = with_tls(builder.default_headers(headers), &client.tls)?;
+        // This also applies to redirects, which must not let an unverified server announce URLs.
+        let builder =
+            builder.https_only(joined.is_some() && client.urls.iter().all(|url| url.scheme() == "https"));
+        let mut builder = configure_tls(builder.default_headers(headers), &client.tls, joined)?;
         if let Some(proxy) = &client.proxy {
             builder = builder.proxy(Proxy::all(proxy.clone()).context("invalid `proxy_url`")?);
         }
@@ -156,6 +173,7 @@ impl Http {
             takes_reports: Mutex::default(),
             user_agent,
             login: client.login.clone(),
+            receipt: joined.map(|joined| joined.receipt.clone()).unwrap_or_default(),
             timeout: client.timeout,
             metrics,
         })
@@ -207,8 +225,9 @@ impl Http {
         if is_gzip {
             request = request.header(CONTENT_ENCODING, "gzip");
         }
-        let request =
-            authorize(request, self.login()?.as_deref(), tenant).header(header::USER_AGENT, &self.user_agent);
+        let request = self
+            .authorize(request, self.login()?.as_deref(), tenant)
+            .header(header::USER_AGENT, &self.user_agent);
         let start = tokio::time::Instant::now();
         let nonce: u32 = rand::random();
         let sent = request.header(TIME_HEADER, nonce).send().await;
@@ -218,6 +237,10 @@ impl Http {
 
         let response = sent.map_err(|error| unreachable(url, &error))?;
         self.learn_support(url, &response);
+        if let Some(receipt) = response.headers().get(RECEIPT_HEADER) {
+            *self.receipt() = Some(receipt.clone());
+        }
+
         let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let status = response.status();
         let takes_gzip =
@@ -277,23 +300,35 @@ impl Http {
 
         self.support().get(url) == Some(&true)
     }
-}
 
-fn authorize(mut request: RequestBuilder, login: Option<&str>, tenant: Option<&str>) -> RequestBuilder {
-    if let Some(login) = login {
-        request = request.header(AUTHORIZATION, login);
-    }
-    if let Some(tenant) = tenant {
-        request = request.header("X-Scope-OrgID", tenant);
+    fn receipt(&self) -> MutexGuard<'_, Option<HeaderValue>> {
+        self.receipt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    request
+    fn authorize(
+        &self,
+        mut request: RequestBuilder,
+        login: Option<&str>,
+        tenant: Option<&str>,
+    ) -> RequestBuilder {
+        if let Some(login) = login {
+            request = request.header(AUTHORIZATION, login);
+        }
+        if let Some(tenant) = tenant {
+            request = request.header("X-Scope-OrgID", tenant);
+        }
+        if let Some(receipt) = self.receipt().clone() {
+            request = request.header(RECEIPT_HEADER, receipt);
+        }
+
+        request
+    }
 }
 
 /// The URL of another route of the server that has this push URL.
 fn route(push: &Url, path: &str) -> Url {
     let mut url = push.clone();
-    url.set_path(&format!("{}{path}", push.path().strip_suffix("/loki/api/v1/push").unwrap_or_default()));
+    url.set_path(&format!("{}{path}", push.path().strip_suffix(PUSH_PATH).unwrap_or_default()));
 
     url
 }
@@ -301,7 +336,11 @@ fn route(push: &Url, path: &str) -> Url {
 async fn send_report(request: RequestBuilder, url: &Url) -> Result<ExtendedResponse, String> {
     let response = request.timeout(REPORT_TIMEOUT).send().await.map_err(|error| unreachable(url, &error))?;
     let status = response.status();
-    let text = excerpt(response).await;
+    let text = if status == StatusCode::OK {
+        beginning(response, RESPONSE_BYTES_MAX).await
+    } else {
+        excerpt(response).await
+    };
 
     match status {
         StatusCode::NO_CONTENT => Ok(ExtendedResponse::default()),
@@ -353,6 +392,10 @@ pub struct Network;
 impl Stores for Network {
     fn open(&self, client: &Client, metrics: &Metrics) -> Result<Arc<dyn Store>> {
         Ok(Arc::new(Http::new(client, metrics.clone())?))
+    }
+
+    fn open_joined(&self, client: &Client, joined: &Joined, metrics: &Metrics) -> Result<Arc<dyn Store>> {
+        Ok(Arc::new(Http::open(client, Some(joined), metrics.clone())?))
     }
 }
 
@@ -409,7 +452,7 @@ impl Store for Http {
             }
 
             let url = route(&self.urls[at], REPORT_PATH);
-            let request = authorize(self.client.post(url.clone()), login.as_deref(), tenant);
+            let request = self.authorize(self.client.post(url.clone()), login.as_deref(), tenant);
             outcome = send_report(request.body(body.clone()), &url).await.map(Some);
             if outcome.is_ok() {
                 self.reporting.store(at, Ordering::Relaxed);

@@ -1,10 +1,11 @@
 //! The interface to a log server, which the simulator replaces.
 
 use std::fmt::Debug;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use reqwest::header::HeaderValue;
 
 use super::encoding::Encoding;
 use super::verdict::{Answer, Response};
@@ -67,4 +68,30 @@ pub trait Stores: Debug + Send + Sync {
     /// # Errors
     /// The client configuration is invalid.
     fn open(&self, client: &Client, metrics: &Metrics) -> anyhow::Result<Arc<dyn Store>>;
+
+    /// Creates the connection of a joined host to one URL of its server.
+    ///
+    /// # Errors
+    /// The client configuration is invalid.
+    fn open_joined(
+        &self,
+        client: &Client,
+        _joined: &Joined,
+        metrics: &Metrics,
+    ) -> anyhow::Result<Arc<dyn Store>> {
+        self.open(client, metrics)
+    }
 }
+
+/// What the connection of a joined host needs besides the settings of its client.
+#[derive(Clone, Debug)]
+pub struct Joined {
+    /// In DER. They are trusted in addition to those of the client.
+    pub(super) certificates: Vec<Vec<u8>>,
+    /// Whether public CAs are trusted even if the client has its own.
+    pub(super) trusts_public_cas: bool,
+    pub(super) receipt: Receipt,
+}
+
+/// The latest value of the header [`crate::host::protocol::RECEIPT_HEADER`] from any node.
+pub(super) type Receipt = Arc<Mutex<Option<HeaderValue>>>;

@@ -1,0 +1,270 @@
+//! The connection of a joined host, which learns the URLs and certificates of its server's nodes and moves between them.
+
+mod known;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::Result;
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use self::known::{Known, KnownFile, is_loopback};
+use super::encoding::Encoding;
+use super::store::{Joined, Receipt, Store, Stores};
+use super::verdict::{Answer, Response};
+use crate::config::{Client, Setup};
+use crate::exec::Exec;
+use crate::host::protocol::{ExtendedReport, ExtendedResponse, REPORT_INTERVAL};
+use crate::metrics::Metrics;
+
+type ReportOutcome = Result<Option<ExtendedResponse>, String>;
+
+/// Opens the connection of a client. Only one with a host credential and verified servers learns from them.
+pub(crate) fn open(
+    client: &Client,
+    setup: &Setup,
+    stores: &Arc<dyn Stores>,
+    exec: Exec,
+    metrics: &Metrics,
+) -> Result<Arc<dyn Store>> {
+    match Failover::new(client, setup, stores, exec, metrics) {
+        Some(failover) => {
+            // Mistakes in the configuration must show now.
+            failover.store(&failover.working())?;
+            Ok(Arc::new(failover))
+        }
+        None => stores.open(client, metrics),
+    }
+}
+
+#[derive(Debug)]
+struct Failover {
+    client: Client,
+    stores: Arc<dyn Stores>,
+    exec: Exec,
+    metrics: Metrics,
+    receipt: Receipt,
+    file: KnownFile,
+    /// The content of the file. It is locked during a write.
+    saved: tokio::sync::Mutex<Known>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    known: Known,
+    /// By URL, and by whether they trust public CAs.
+    connections: BTreeMap<(String, bool), Arc<dyn Store>>,
+    /// The number of pushes that have failed in a row.
+    failures: usize,
+    /// The number of alternatives that reports have tried since the last move.
+    reports_tried: usize,
+    has_failed_to_save: bool,
+}
+
+impl Failover {
+    fn new(
+        client: &Client,
+        setup: &Setup,
+        stores: &Arc<dyn Stores>,
+        exec: Exec,
+        metrics: &Metrics,
+    ) -> Option<Failover> {
+        let is_verified = !client.tls.trusts_anyone
+            && client.urls.iter().all(|url| url.scheme() == "https" || is_loopback(url));
+        let follows = is_verified && setup.sends_reports && setup.limits_of(&client.name).follows_server;
+        let credential = client.login.host_credential().filter(|_| follows)?;
+
+        let file = KnownFile::new(&setup.config.positions.path, client, &credential);
+        let mut known = file.read().unwrap_or_default();
+        if known.working.is_empty() {
+            known.working = client.urls.first()?.to_string();
+        }
+
+        Some(Failover {
+            client: client.clone(),
+            stores: stores.clone(),
+            exec,
+            metrics: metrics.clone(),
+            receipt: Receipt::default(),
+            file,
+            saved: tokio::sync::Mutex::new(known.clone()),
+            state: Mutex::new(State { known, ..State::default() }),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no one panics with the servers locked")
+    }
+
+    fn working(&self) -> String {
+        self.lock().known.working.clone()
+    }
+
+    fn store(&self, url: &str) -> Result<Arc<dyn Store>> {
+        let mut state = self.lock();
+        let trusts_public_cas = state.known.trusts_public_cas(url);
+        let key = (url.to_owned(), trusts_public_cas);
+        if let Some(store) = state.connections.get(&key) {
+            return Ok(store.clone());
+        }
+
+        let client = Client { urls: vec![url.parse()?], ..self.client.clone() };
+        let joined = Joined {
+            certificates: state.known.certificates(),
+            trusts_public_cas,
+            receipt: self.receipt.clone(),
+        };
+        let store = self.stores.open_joined(&client, &joined, &self.metrics)?;
+        state.connections.insert(key, store.clone());
+        Ok(store)
+    }
+
+    /// The URL for a push. Every other attempt goes to the one that worked last, so that outdated ones do not prolong an outage.
+    fn push_url(&self, state: &State) -> String {
+        let alternative = (state.failures % 2 == 1).then(|| self.alternative(state, state.failures / 2));
+
+        alternative.flatten().unwrap_or_else(|| state.known.working.clone())
+    }
+
+    fn alternative(&self, state: &State, number: usize) -> Option<String> {
+        let mut urls = state.known.alternatives(&self.client.urls);
+
+        number.checked_rem(urls.len()).map(|at| urls.swap_remove(at))
+    }
+
+    fn move_to(state: &mut State, url: String) {
+        if state.known.working != url {
+            tracing::info!(url, "moved to another URL of the server");
+            state.known.working = url;
+            state.failures = 0;
+            state.reports_tried = 0;
+        }
+    }
+
+    /// Writes the file if something has changed.
+    async fn save(&self) {
+        let mut saved = self.saved.lock().await;
+        let known = self.lock().known.clone();
+        if known == *saved {
+            return;
+        }
+
+        let file = self.file.clone();
+        let result = self.exec.run(move || file.write(&known).map(|()| known)).await;
+        let had_failed = std::mem::replace(&mut self.lock().has_failed_to_save, result.is_err());
+        match result {
+            Ok(known) => *saved = known,
+            Err(_) if had_failed => {}
+            Err(error) => {
+                tracing::warn!(error = format!("{error:#}"), "failed to save the server's URLs; retrying")
+            }
+        }
+    }
+
+    async fn report_to(&self, url: &str, tenant: Option<&str>, report: &ExtendedReport) -> ReportOutcome {
+        self.store(url).map_err(|error| format!("{error:#}"))?.report_extended(tenant, report).await
+    }
+
+    /// Returns the URL that has taken the report. A node that is cut off from its cluster is the last choice.
+    async fn report_to_any(&self, tenant: Option<&str>, report: &ExtendedReport) -> (String, ReportOutcome) {
+        let is_final = |outcome: &ReportOutcome| {
+            outcome
+                .as_ref()
+                .is_ok_and(|response| response.as_ref().is_none_or(|response| !response.is_isolated))
+        };
+        let start = Instant::now();
+        let mut url = self.working();
+        let mut outcome = self.report_to(&url, tenant, report).await;
+
+        let alternatives = self.lock().known.alternatives(&self.client.urls);
+        for _ in &alternatives {
+            // The next report continues the search, after it has tried the working URL again.
+            if is_final(&outcome) || start.elapsed() >= REPORT_INTERVAL {
+                break;
+            }
+
+            let other = {
+                let mut state = self.lock();
+                state.reports_tried += 1;
+                &alternatives[(state.reports_tried - 1) % alternatives.len()]
+            };
+            let other_outcome = self.report_to(other, tenant, report).await;
+            if is_final(&other_outcome) || outcome.is_err() && other_outcome.is_ok() {
+                url.clone_from(other);
+                outcome = other_outcome;
+            }
+        }
+        (url, outcome)
+    }
+}
+
+#[async_trait::async_trait]
+impl Store for Failover {
+    fn encoding(&self) -> Encoding {
+        self.store(&self.working()).map_or(Encoding::Snappy, |store| store.encoding())
+    }
+
+    async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer {
+        self.exchange(tenant, body, self.client.timeout).await.answer
+    }
+
+    async fn exchange(&self, tenant: Option<&str>, body: Bytes, timeout: Duration) -> Response {
+        let url = self.push_url(&self.lock());
+        let response = match self.store(&url) {
+            Ok(store) => store.exchange(tenant, body, timeout).await,
+            Err(error) => Response::new(Answer::Later(format!("{error:#}")), None),
+        };
+
+        // Another request may have moved on meanwhile. The next report saves the move.
+        let mut state = self.lock();
+        if self.push_url(&state) == url {
+            if matches!(response.answer, Answer::Later(_)) {
+                state.failures += 1;
+            } else {
+                state.failures = 0;
+                Failover::move_to(&mut state, url);
+            }
+        }
+        response
+    }
+
+    async fn report_extended(&self, tenant: Option<&str>, report: &ExtendedReport) -> ReportOutcome {
+        let mut report = report.clone();
+        report.announcement_version = Some(self.saved.lock().await.version);
+
+        let working = self.working();
+        let (url, mut outcome) = self.report_to_any(tenant, &report).await;
+        if let Ok(Some(response)) = &mut outcome {
+            let mut state = self.lock();
+            if let Some(announcement) =
+                response.announcement.take().filter(|new| new.version != state.known.version)
+            {
+                state.known.learn(announcement, &url);
+                state.connections.clear();
+            }
+            if url != working {
+                Failover::move_to(&mut state, url);
+            }
+        }
+
+        self.save().await;
+        outcome
+    }
+
+    async fn time(&self) -> Option<i64> {
+        let alternatives = self.lock().known.alternatives(&self.client.urls);
+
+        for url in [self.working()].into_iter().chain(alternatives) {
+            let store = self.store(&url).ok()?;
+            if let Some(time) = store.time().await {
+                return Some(time);
+            }
+        }
+        None
+    }
+}
