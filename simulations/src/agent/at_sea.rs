@@ -24,6 +24,9 @@ pub(super) struct State {
     random: Random,
     /// Decides which requests are lost, so that the other draws do not depend on the traffic.
     losses: Random,
+    /// Decides which health reports arrive. Most do not, so that losses are unconfirmed at many restarts.
+    reports: Random,
+    report_permille: u64,
     bytes_per_second: u64,
     round_trip: Duration,
     /// When the link has carried all earlier requests.
@@ -47,6 +50,8 @@ impl Conditions {
         Conditions(Arc::new(Mutex::new(State {
             random: Random::of_part(seed, "conditions"),
             losses: Random::of_part(seed, "losses"),
+            reports: Random::of_part(seed, "reports"),
+            report_permille: 200,
             bytes_per_second: u64::MAX,
             round_trip: Duration::ZERO,
             free: Duration::ZERO,
@@ -132,8 +137,13 @@ impl State {
     /// Ends loss and latency. A thin link stays thin, but can carry all lines within the time for the recovery.
     pub(super) fn heal(&mut self) {
         self.loss_permille = 0;
+        self.report_permille = 1000;
         self.round_trip = Duration::ZERO;
         self.bytes_per_second = self.bytes_per_second.max(1000);
+    }
+
+    pub(super) fn delivers_report(&mut self) -> bool {
+        self.reports.permille(self.report_permille)
     }
 
     /// Puts a request on the link. Returns its delay, and whether the request and its response arrive.

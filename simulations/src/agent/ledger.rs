@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use grapevine_agent::host::protocol::Report;
 use grapevine_base::runtime::exec::lock;
 
 /// The record of all written lines. It survives crashes and is cheap to clone.
@@ -16,6 +17,10 @@ struct State {
     may_double: bool,
     /// By the name of the log.
     losses: BTreeMap<&'static str, Losses>,
+    /// The number of losses of which the server must hear.
+    announced: u64,
+    /// The number of losses in the last report of each process that has arrived.
+    heard: BTreeMap<u32, u64>,
 }
 
 /// The lines of one log that the agent may have lost, and what it has reported.
@@ -68,6 +73,16 @@ impl Ledger {
         }
     }
 
+    /// Records that the agent has had the time to save these losses, so that no crash excuses forgetting them.
+    pub(super) fn expect_in_reports(&self, losses: u64) {
+        lock(&self.0).announced += losses;
+    }
+
+    /// Records that a health report has arrived.
+    pub(super) fn hear(&self, report: &Report) {
+        lock(&self.0).heard.insert(report.process, report.losses.values().sum());
+    }
+
     /// Compares all lines that a node returns with the written lines. A missing line goes before a surplus one.
     pub fn verify<'a>(&self, lines: impl Iterator<Item = &'a str>) -> Option<Wrong> {
         let state = lock(&self.0);
@@ -93,6 +108,9 @@ impl Ledger {
         }
 
         let missing = owed.into_iter().find(|(_, times)| *times > 0).map(|(line, _)| Wrong::Missing(line));
+        let unheard = state.announced.saturating_sub(state.heard.values().sum());
+        let missing =
+            missing.or((unheard > 0).then(|| Wrong::Missing(format!("the report of {unheard} losses"))));
         missing.or_else(|| surplus.map(|line| Wrong::Surplus(line.to_owned())))
     }
 }

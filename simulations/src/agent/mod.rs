@@ -6,6 +6,7 @@ pub mod ledger;
 mod program;
 mod writer;
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -22,7 +23,7 @@ use crate::timeline::{self, Mark};
 /// The interval between two steps of the writers.
 const STEP: Duration = Duration::from_millis(100);
 /// The delay before the first write. The agent guarantees delivery only once it has discovered the logs and saved their
-/// positions, which it does every 10 s.
+/// positions, which it does every 10 s. A loss is safe from a crash after the same time.
 const QUIET: Duration = Duration::from_secs(11);
 
 const LOGS: [&str; 2] = ["a.log", "b.log"];
@@ -51,6 +52,8 @@ pub struct Machine {
     interrupts: bool,
     /// For each log, the lost lines and files that the agent's process has reported so far.
     reported: [(usize, usize); 2],
+    /// Those that the agent may not have saved yet, with the time by which it has.
+    unsaved: VecDeque<(Duration, usize)>,
     next_report: Duration,
 }
 
@@ -76,6 +79,7 @@ impl Machine {
             deletes: false,
             interrupts: true,
             reported: [(0, 0); 2],
+            unsaved: VecDeque::new(),
             next_report: Duration::ZERO,
         }
     }
@@ -105,7 +109,7 @@ impl Machine {
 
     /// The host's program, which sends to this many nodes.
     pub fn program(&self, nodes: usize) -> Program {
-        program::program(self.folder.clone(), self.conditions.clone(), nodes)
+        program::program(self.folder.clone(), self.conditions.clone(), self.ledger.clone(), nodes)
     }
 
     /// Starts the host.
@@ -121,11 +125,17 @@ impl Machine {
         let now = cluster.now();
         if self.deletes && now >= self.next_report {
             self.next_report = now + STEP;
-            self.note_losses();
+            self.note_losses(now);
+
+            let can_save = cluster.is_up(self.host) && !self.was_full;
+            while let Some((_, losses)) = self.unsaved.pop_front_if(|(saved, _)| can_save && *saved <= now) {
+                self.ledger.expect_in_reports(losses as u64);
+            }
         }
         if now >= self.start_at && !cluster.is_up(self.host) {
             self.tell("starts");
-            self.note_losses();
+            self.note_losses(now);
+            self.unsaved.clear();
             self.conditions.state().metrics = Metrics::default();
             self.reported = [(0, 0); 2];
             cluster.start(self.host)?;
@@ -150,7 +160,7 @@ impl Machine {
     }
 
     /// Passes on to the ledger what the agent's metrics say about lost lines.
-    fn note_losses(&mut self) {
+    fn note_losses(&mut self, now: Duration) {
         let metrics = self.conditions.state().metrics.render(0);
         for (log, reported) in LOGS.into_iter().zip(&mut self.reported) {
             // A rotated file that was never seen under the log's name counts under its own.
@@ -164,6 +174,7 @@ impl Machine {
             let lines = count("buffer_full");
             let files = count("file_gone") + count("file_truncated");
             self.ledger.report(log, lines - reported.0, self.interrupts && files > reported.1);
+            self.unsaved.push_back((now + QUIET, lines - reported.0 + files - reported.1));
             *reported = (lines, files);
         }
     }

@@ -12,6 +12,7 @@ use grapevine_agent::clock::{Clock, SystemClock};
 use grapevine_agent::config::{Client, Setup};
 use grapevine_agent::exec::Exec;
 use grapevine_agent::flags::Flags;
+use grapevine_agent::host::protocol::{Report, ReportResponse};
 use grapevine_agent::metrics::Metrics;
 use grapevine_agent::run::reload::{Reloads, Trigger};
 use grapevine_agent::run::{Env, run_with_reloads};
@@ -20,6 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use super::at_sea::{Conditions, OnShare};
 use super::folder::{Folder, PATH};
+use super::ledger::Ledger;
 use crate::client::server;
 use crate::host::{Birth, Order, Program};
 use crate::wire;
@@ -29,8 +31,8 @@ const PATIENCE: Duration = Duration::from_secs(3600);
 const SECOND: i64 = 1_000_000_000;
 
 /// Reads `a.log` and `b.log`, the rotated files of `b.log` by name too, and everything in `old/`. Sends to any of the nodes.
-pub(super) fn program(folder: Folder, conditions: Conditions, nodes: usize) -> Program {
-    Box::new(move |birth| Box::pin(collect(birth, folder.clone(), conditions.clone(), nodes)))
+pub(super) fn program(folder: Folder, conditions: Conditions, ledger: Ledger, nodes: usize) -> Program {
+    Box::new(move |birth| Box::pin(collect(birth, folder.clone(), conditions.clone(), ledger.clone(), nodes)))
 }
 
 fn load(data_dir: &Path, conditions: &Conditions) -> Result<Setup> {
@@ -49,7 +51,13 @@ fn load(data_dir: &Path, conditions: &Conditions) -> Result<Setup> {
     Ok(Setup::parse(&text, &Flags::default())?.0)
 }
 
-async fn collect(mut birth: Birth, folder: Folder, conditions: Conditions, nodes: usize) -> Result<()> {
+async fn collect(
+    mut birth: Birth,
+    folder: Folder,
+    conditions: Conditions,
+    ledger: Ledger,
+    nodes: usize,
+) -> Result<()> {
     conditions.state().reload = None;
     let setup = load(&birth.data_dir, &conditions)?;
     let source = (birth.data_dir.clone(), conditions.clone());
@@ -61,7 +69,7 @@ async fn collect(mut birth: Birth, folder: Folder, conditions: Conditions, nodes
     let env = Env {
         clock: Arc::new(conditions.clone()),
         disk: Arc::new(OnShare(folder, conditions.clone())),
-        stores: Arc::new(Nodes { client, conditions, count: nodes, current: Arc::default() }),
+        stores: Arc::new(Nodes { client, conditions, ledger, count: nodes, current: Arc::default() }),
         exec: Exec::Inline,
     };
     let end = async { drop(birth.orders.wait_for(|order| *order != Order::Run).await) };
@@ -82,6 +90,7 @@ async fn reload_when_due(trigger: Trigger, conditions: Conditions) {
 struct Nodes {
     client: wire::Client,
     conditions: Conditions,
+    ledger: Ledger,
     count: usize,
     current: Arc<AtomicUsize>,
 }
@@ -110,6 +119,15 @@ impl Store for Nodes {
             Ok(answer) => Response::new(answer, Some(SystemClock.now() / SECOND * SECOND)),
             Err(_) => Response::new(Answer::Later("timed out".into()), None),
         }
+    }
+
+    async fn report(&self, _: Option<&str>, report: &Report) -> Result<Option<ReportResponse>, String> {
+        if !self.conditions.state().delivers_report() {
+            return Err("no answer".into());
+        }
+
+        self.ledger.hear(report);
+        Ok(Some(ReportResponse::default()))
     }
 
     async fn push(&self, _: Option<&str>, body: Bytes) -> Answer {
