@@ -64,7 +64,7 @@ pub fn assert_arrive(node: &Client, selector: &str, expected: &[&str]) {
 }
 
 #[test]
-fn the_journal_is_read_by_its_matches_across_new_files_rotations_and_restarts() {
+fn the_journal_is_read_by_its_matches_across_rotations_and_restarts_and_its_gaps_are_counted() {
     let bench = Bench::new();
     fs::set_permissions(bench.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let script = "mkdir -p run/systemd/journal run/systemd/journald.conf.d log/journal
@@ -94,9 +94,25 @@ fn the_journal_is_read_by_its_matches_across_new_files_rotations_and_restarts() 
     assert_arrive(&bench.node, r#"{app="b"}"#, &["first"]);
     agent.stop();
     run("echo before | systemd-cat -t a; journalctl --rotate; echo after | systemd-cat -t a");
-    let _agent = bench.agent(job);
+    let agent = bench.agent(job.clone());
     assert_arrive(&bench.node, r#"{app="a"}"#, &["same", "same", "same", "later", "before", "after"]);
     assert_eq!(lines(&bench.node, r#"{app="c"}"#), [""; 0]);
+
+    // The user's entries take numbers from those of the system, here just before a rotation.
+    run(
+        "seq 5 | setpriv --reuid=1000 systemd-cat -t c; journalctl --sync; journalctl --rotate; echo rotated | systemd-cat -t b",
+    );
+    assert_arrive(&bench.node, r#"{app="b"}"#, &["first", "rotated"]);
+    agent.stop();
+    let log = || fs::read_to_string(bench.path("agent.log")).unwrap();
+    assert!(!log().contains("journal_gap"), "{}", log());
+
+    run(
+        "seq 40 | systemd-cat -t a; journalctl --sync; journalctl --rotate; rm log/journal/*/system@*; echo last | systemd-cat -t b",
+    );
+    let _agent = bench.agent(job);
+    assert_arrive(&bench.node, r#"{app="b"}"#, &["first", "rotated", "last"]);
+    assert!(log().lines().any(|line| line.contains("journal_gap") && line.contains("count=40")), "{}", log());
 }
 
 #[test]

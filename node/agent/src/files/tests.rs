@@ -17,6 +17,7 @@ use crate::metrics::INPUT_LOSSES;
 mod copies;
 mod links;
 mod reading;
+mod skipped;
 
 struct Site {
     dir: TempDir,

@@ -171,6 +171,51 @@ fn what_is_not_read_is_reported() {
     assert_eq!((dropped(&metrics, "journal_max_age"), dropped(&metrics, "journal_file_damaged")), (2.0, 1.0));
 }
 
+/// The number of entries that count as deleted if these files remain. Each has its sequence and the numbers of its entries.
+fn gap(cursor: Option<Place>, since: u64, files: &[(&str, u8, &[u64])]) -> f64 {
+    let (dir, mut directory, metrics) = open(cursor, since);
+    for (name, numbered_by, numbers) in files {
+        let places: Vec<Place> = numbers.iter().map(|number| place(*numbered_by, *number, *number)).collect();
+        write(dir.path(), &format!("{name}.journal"), &places);
+    }
+
+    read(&mut directory);
+    directory.report_gaps(&SystemDisk, 0);
+    dropped(&metrics, "journal_gap")
+}
+
+#[test]
+fn deleted_entries_are_counted_without_those_that_remain() {
+    let cursor = Some(place(1, 2, 2));
+
+    assert_eq!(gap(cursor, 0, &[("system", 1, &[4])]), 1.0);
+    assert_eq!(gap(cursor, 0, &[("system", 1, &[10, 11]), ("user-7", 2, &[1, 5, 9])]), 5.0);
+    assert_eq!(gap(cursor, 0, &[("system@a", 1, &[2, 3]), ("system", 1, &[10])]), 6.0);
+    assert_eq!(gap(Some(place(2, 2, 2)), 0, &[("system", 1, &[10]), ("user-7", 2, &[2])]), 7.0);
+}
+
+#[test]
+fn numbers_that_jump_without_a_deletion_are_no_gap() {
+    let cursor = Some(place(1, 2, 2));
+    let other_boot = Some(Place { boot: [8; 16], ..place(1, 2, 2) });
+
+    for (case, lost) in [
+        ("first start", gap(None, 0, &[("system", 1, &[500])])),
+        ("rotation", gap(cursor, 0, &[("system@a", 1, &[2, 3]), ("system", 1, &[5])])),
+        ("user", gap(cursor, 0, &[("system", 1, &[6]), ("user-7", 2, &[3, 4, 5])])),
+        (
+            "user's own numbers",
+            gap(cursor, 0, &[("system@a", 1, &[3]), ("user-7", 2, &[90]), ("system", 1, &[91])]),
+        ),
+        ("within a file", gap(cursor, 0, &[("system", 1, &[2, 50])])),
+        ("max_age", gap(cursor, 1006, &[("system@a", 1, &[2, 3, 4, 5]), ("system", 1, &[6])])),
+        ("reboot", gap(other_boot, 0, &[("system@a", 1, &[2]), ("system", 2, &[500])])),
+        ("flush", gap(Some(place(1, 2, 900)), 0, &[("system", 1, &[500])])),
+    ] {
+        assert_eq!(lost, 0.0, "{case}");
+    }
+}
+
 #[test]
 fn cursors_are_those_of_systemd() {
     let text = "s=0639f0b04bcb4dd6abb5f6fd0bf0a2a2;i=1f;b=9c7d7a2a2a6d4c0c8f0e8d9b6d1a2b3c;m=5;t=60a;x=ff";

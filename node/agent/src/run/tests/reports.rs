@@ -7,7 +7,7 @@ use crate::clock::SECOND;
 use crate::host::protocol::Report;
 
 impl Host {
-    fn last_report(&self) -> Report {
+    pub(super) fn last_report(&self) -> Report {
         self.state().reports.last().unwrap().clone()
     }
 
