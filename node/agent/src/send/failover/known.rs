@@ -14,6 +14,7 @@ use crate::config::Client;
 use crate::files::positions;
 use crate::host::protocol::{Announcement, PUSH_PATH};
 use crate::planted;
+use crate::send::store::{Joined, Receipt};
 
 /// The number of announced URLs, of former URLs and of certificates that are kept.
 const ITEMS_MAX: usize = 16;
@@ -79,9 +80,10 @@ impl Known {
         url == self.working || !self.former.iter().any(|former| former == url)
     }
 
-    /// The certificates in DER.
-    pub(super) fn certificates(&self) -> Vec<Vec<u8>> {
-        self.certificates.iter().filter_map(|text| STANDARD.decode(text).ok()).collect()
+    pub(super) fn joined(&self, url: &str, receipt: Receipt) -> Joined {
+        let certificates = self.certificates.iter().filter_map(|text| STANDARD.decode(text).ok()).collect();
+
+        Joined { certificates, trusts_public_cas: self.trusts_public_cas(url), receipt }
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::Result;
 use bytes::Bytes;
 use tokio::time::Instant;
+use url::Url;
 
 use self::known::{Known, KnownFile, is_loopback};
 use super::encoding::Encoding;
@@ -23,7 +24,7 @@ use crate::metrics::Metrics;
 
 type ReportOutcome = Result<Option<ExtendedResponse>, String>;
 
-/// Opens the connection of a client. Only one with a host credential and verified servers learns from them.
+/// Opens the connection of a client.
 pub(crate) fn open(
     client: &Client,
     setup: &Setup,
@@ -31,14 +32,46 @@ pub(crate) fn open(
     exec: Exec,
     metrics: &Metrics,
 ) -> Result<Arc<dyn Store>> {
-    match Failover::new(client, setup, stores, exec, metrics) {
-        Some(failover) => {
-            // Mistakes in the configuration must show now.
-            failover.store(&failover.working())?;
-            Ok(Arc::new(failover))
-        }
-        None => stores.open(client, metrics),
+    let Some((file, known)) = load(client, setup) else { return stores.open(client, metrics) };
+    let failover = Failover {
+        client: client.clone(),
+        stores: stores.clone(),
+        exec,
+        metrics: metrics.clone(),
+        receipt: Receipt::default(),
+        file,
+        saved: tokio::sync::Mutex::new(known.clone()),
+        state: Mutex::new(State { known, ..State::default() }),
+    };
+
+    // Mistakes in the configuration must show now.
+    failover.store(&failover.working())?;
+    Ok(Arc::new(failover))
+}
+
+/// The URLs that a client would try, in that order, each with what a joined host needs for it.
+pub(super) fn all_urls(client: &Client, setup: &Setup) -> Vec<(Url, Option<Joined>)> {
+    let Some((_, known)) = load(client, setup) else {
+        return client.urls.iter().map(|url| (url.clone(), None)).collect();
+    };
+
+    let urls = [known.working.clone()].into_iter().chain(known.alternatives(&client.urls));
+    urls.filter_map(|url| Some((url.parse().ok()?, Some(known.joined(&url, Receipt::default()))))).collect()
+}
+
+/// Returns `None` for a client that does not learn. Learning needs a host credential and verified servers.
+fn load(client: &Client, setup: &Setup) -> Option<(KnownFile, Known)> {
+    let is_verified = !client.tls.trusts_anyone
+        && client.urls.iter().all(|url| url.scheme() == "https" || is_loopback(url));
+    let follows = is_verified && setup.sends_reports && setup.limits_of(&client.name).follows_server;
+    let credential = client.login.host_credential().filter(|_| follows)?;
+
+    let file = KnownFile::new(&setup.config.positions.path, client, &credential);
+    let mut known = file.read().unwrap_or_default();
+    if known.working.is_empty() {
+        known.working = client.urls.first()?.to_string();
     }
+    Some((file, known))
 }
 
 #[derive(Debug)]
@@ -67,36 +100,6 @@ struct State {
 }
 
 impl Failover {
-    fn new(
-        client: &Client,
-        setup: &Setup,
-        stores: &Arc<dyn Stores>,
-        exec: Exec,
-        metrics: &Metrics,
-    ) -> Option<Failover> {
-        let is_verified = !client.tls.trusts_anyone
-            && client.urls.iter().all(|url| url.scheme() == "https" || is_loopback(url));
-        let follows = is_verified && setup.sends_reports && setup.limits_of(&client.name).follows_server;
-        let credential = client.login.host_credential().filter(|_| follows)?;
-
-        let file = KnownFile::new(&setup.config.positions.path, client, &credential);
-        let mut known = file.read().unwrap_or_default();
-        if known.working.is_empty() {
-            known.working = client.urls.first()?.to_string();
-        }
-
-        Some(Failover {
-            client: client.clone(),
-            stores: stores.clone(),
-            exec,
-            metrics: metrics.clone(),
-            receipt: Receipt::default(),
-            file,
-            saved: tokio::sync::Mutex::new(known.clone()),
-            state: Mutex::new(State { known, ..State::default() }),
-        })
-    }
-
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no one panics with the servers locked")
     }
@@ -107,18 +110,13 @@ impl Failover {
 
     fn store(&self, url: &str) -> Result<Arc<dyn Store>> {
         let mut state = self.lock();
-        let trusts_public_cas = state.known.trusts_public_cas(url);
-        let key = (url.to_owned(), trusts_public_cas);
+        let key = (url.to_owned(), state.known.trusts_public_cas(url));
         if let Some(store) = state.connections.get(&key) {
             return Ok(store.clone());
         }
 
         let client = Client { urls: vec![url.parse()?], ..self.client.clone() };
-        let joined = Joined {
-            certificates: state.known.certificates(),
-            trusts_public_cas,
-            receipt: self.receipt.clone(),
-        };
+        let joined = state.known.joined(url, self.receipt.clone());
         let store = self.stores.open_joined(&client, &joined, &self.metrics)?;
         state.connections.insert(key, store.clone());
         Ok(store)

@@ -1,17 +1,15 @@
 //! The requests of `agent status` and `agent leave`, which connect as the agent does.
 
-use std::sync::Arc;
-
 use anyhow::Result;
 use reqwest::StatusCode;
 use url::Url;
 
-use super::{Http, REPORT_TIMEOUT, authorize, route, unreachable};
-use crate::config::Client;
+use super::{Http, REPORT_TIMEOUT, route, unreachable};
+use crate::config::{Client, Setup};
 use crate::host::protocol::LEAVE_PATH;
 use crate::metrics::Metrics;
 use crate::response::excerpt;
-use crate::send::Store;
+use crate::send::{Store, failover};
 
 /// The length of a response that an error quotes.
 const REASON_CHARS_MAX: usize = 300;
@@ -46,14 +44,24 @@ impl Contact {
     }
 }
 
+/// A connection to each URL that the agent knows.
+fn connect(client: &Client, setup: &Setup) -> Result<Vec<(Url, Http)>> {
+    let mut connections: Vec<(Url, Http)> = Vec::new();
+    for (url, joined) in failover::all_urls(client, setup) {
+        let client = Client { urls: vec![url.clone()], ..client.clone() };
+        connections.push((url, Http::open(&client, joined.as_ref(), Metrics::default())?));
+    }
+
+    Ok(connections)
+}
+
 /// Sends a push without lines to every URL of a client.
 ///
 /// # Errors
 /// The client's settings cannot be used.
-pub async fn probe(client: &Client) -> Result<Vec<Contact>> {
-    let http = Arc::new(Http::new(client, Metrics::default())?);
-    let start = |url: &Url| tokio::spawn(probe_url(http.clone(), url.clone(), client.tenant.clone()));
-    let probes: Vec<_> = http.urls.iter().map(start).collect();
+pub async fn probe(client: &Client, setup: &Setup) -> Result<Vec<Contact>> {
+    let start = |(url, http): (Url, Http)| tokio::spawn(probe_url(http, url, client.tenant.clone()));
+    let probes: Vec<_> = connect(client, setup)?.into_iter().map(start).collect();
 
     let mut contacts: Vec<Contact> = Vec::new();
     for probe in probes {
@@ -62,7 +70,7 @@ pub async fn probe(client: &Client) -> Result<Vec<Contact>> {
     Ok(contacts)
 }
 
-async fn probe_url(http: Arc<Http>, url: Url, tenant: Option<String>) -> Contact {
+async fn probe_url(http: Http, url: Url, tenant: Option<String>) -> Contact {
     let reply = http.post(&url, tenant.as_deref(), http.encoding().pack(&[]), http.timeout).await;
     let response = reply.map(|reply| {
         let (status, text) = (reply.status, reply.text.chars().take(REASON_CHARS_MAX).collect());
@@ -76,11 +84,10 @@ async fn probe_url(http: Arc<Http>, url: Url, tenant: Option<String>) -> Contact
 ///
 /// # Errors
 /// The client's settings cannot be used.
-pub async fn retire(client: &Client) -> Result<Vec<Contact>> {
-    let http = Http::new(client, Metrics::default())?;
-    let send = async |url: Url| {
+pub async fn retire(client: &Client, setup: &Setup) -> Result<Vec<Contact>> {
+    let send = async |http: Http, url: Url| {
         let request =
-            authorize(http.client.post(url.clone()), http.login()?.as_deref(), None).body(Vec::new());
+            http.authorize(http.client.post(url.clone()), http.login()?.as_deref(), None).body(Vec::new());
         let response =
             request.timeout(REPORT_TIMEOUT).send().await.map_err(|error| unreachable(&url, &error))?;
         let status = response.status();
@@ -91,8 +98,8 @@ pub async fn retire(client: &Client) -> Result<Vec<Contact>> {
     };
 
     let mut contacts: Vec<Contact> = Vec::new();
-    for url in &http.urls {
-        contacts.push(Contact::new(url, send(route(url, LEAVE_PATH)).await));
+    for (url, http) in connect(client, setup)? {
+        contacts.push(Contact::new(&url, send(http, route(&url, LEAVE_PATH)).await));
         if contacts.iter().any(|contact| contact.outcome.is_ok()) {
             break;
         }

@@ -132,7 +132,7 @@ impl Departure {
 
     async fn send_backlog(&self) -> Result<()> {
         let setup = self.setup()?;
-        let contacts = commands::probe(self.agent.joined_client(setup)?).await?;
+        let contacts = commands::probe(self.agent.joined_client(setup)?, setup).await?;
         let can_send = contacts.iter().any(|contact| contact.outcome.is_ok());
         if !can_send && !contacts.iter().any(Contact::is_rejection) {
             return Err(failure(&contacts).into());
@@ -203,7 +203,8 @@ impl Departure {
 
     async fn retire(&self) -> Result<()> {
         let name = &self.name;
-        let contacts = commands::retire(self.agent.joined_client(self.setup()?)?).await?;
+        let setup = self.setup()?;
+        let contacts = commands::retire(self.agent.joined_client(setup)?, setup).await?;
         let has_status = |statuses: &[u16]| {
             contacts.iter().any(|one| one.status.is_some_and(|own| statuses.contains(&own)))
         };

@@ -104,7 +104,7 @@ impl Overview {
     async fn test_connections(&mut self, setup: &Setup) {
         for client in &setup.config.clients {
             let contacts =
-                probe(client).await.map_err(|error| self.status.problems.push(format!("{error:#}")));
+                probe(client, setup).await.map_err(|error| self.status.problems.push(format!("{error:#}")));
             let Ok(contacts) = contacts else { continue };
 
             if contacts.iter().all(|contact| contact.outcome.is_err()) {
