@@ -11,6 +11,7 @@ use grapevine_base::policy::HostIdentity;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::SECOND;
 
+use super::joined::is_proven;
 use super::json::{InviteRequest, ProfileChange};
 use super::labels::invited_profile;
 use super::list::Hosts;
@@ -92,9 +93,17 @@ impl Hosts {
         let (invited_at, invitation) = self.find_invitation(request)?;
         let name = chosen_name(request, &invitation)?;
         let tenant = &invitation.tenant;
+
+        // A host that has its credential keeps it, unless the invitation is meant to replace it.
+        let proof = extended.proof.as_deref().filter(|_| invitation.host.is_none());
+        let current = Records(&self.registry.store.known()).credential(tenant, name).cloned();
+        let kept =
+            current.filter(|current| proof.is_some_and(|proof| is_proven(current, &request.secret, proof)));
         let credential = Credential {
             is_revoked: false,
-            secret_hash: token_text(&of_token(&request.secret)),
+            secret_hash: kept
+                .as_ref()
+                .map_or_else(|| token_text(&of_token(&request.secret)), |kept| kept.secret_hash.clone()),
             invitation: request.invitation.clone(),
             is_relay: invitation.is_relay,
         };
@@ -107,6 +116,7 @@ impl Hosts {
             let is_expired = Records(&self.registry.store.known()).is_expired(tenant, name);
             let issue = |current: Option<&HostRecord>| {
                 let current = current.filter(|record| record.credential().is_some() && !is_expired);
+                let current = current.filter(|record| record.credential() != kept.as_ref());
                 check_replaceable(name, current, invited_at, &invitation)
                     .map(|()| Value::Credential(credential.clone()))
             };
@@ -119,9 +129,10 @@ impl Hosts {
             table.entry(tenant, name, records).map(|row| row.record(Event::Joined, now))
         });
         tracing::info!(host = name, tenant, invitation = request.invitation, "a host joined");
+        let secret = if kept.is_some() { "" } else { &request.secret };
         Ok(JoinResponse {
             name: name.to_owned(),
-            credential: format!("{CREDENTIAL_PREFIX}{name}~{tenant}~{}", request.secret),
+            credential: format!("{CREDENTIAL_PREFIX}{name}~{tenant}~{secret}"),
             is_relay: invitation.is_relay,
             warnings,
         })

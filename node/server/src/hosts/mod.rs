@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! enrollment   invitations, credentials, revocations and settings, in the replicated registry
+//! joined       the proof of a credential at a later join, and the joined hosts of a stopped node
 //! labels       the labels and the lifetime of each host, in a second replicated store
 //! expiry       retires the hosts that have stayed away
 //! leaving      lets a host retire itself
@@ -23,6 +24,7 @@ mod diagnosis;
 pub(crate) mod enrollment;
 mod expiry;
 pub(crate) mod findings;
+pub mod joined;
 pub mod json;
 mod labels;
 mod leaving;

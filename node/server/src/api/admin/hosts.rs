@@ -36,6 +36,9 @@ use crate::sites::hosts::add_hosts_of_sites;
 use crate::sites::hub::json::{InviteResponse, RevokeResponse};
 use crate::sites::token::Token;
 
+/// Maximum size of a planned change, whose certificates take up to four characters for each byte.
+const CHANGE_BYTES_MAX: usize = 256 << 10;
+
 pub(crate) async fn list(State(node): State<Arc<Node>>, mut parts: Parts) -> Result<Response, ApiError> {
     let is_admin = parts.extensions.get::<Arc<Principal>>().is_none_or(|user| user.has(Privilege::Admin));
     let sees_all = is_admin && !parts.headers.contains_key(LABEL_POLICY);
@@ -128,16 +131,33 @@ pub(crate) async fn report(State(node): State<Arc<Node>>, request: Request) -> R
         return Err(ApiError::new(StatusCode::FORBIDDEN, format!("you may report only for {filter}\n")));
     }
 
-    let response = node.hosts.record_report(&tenant, policy.host.as_ref(), &report).map_err(api_error)?;
+    let mut response = node.hosts.record_report(&tenant, policy.host.as_ref(), &report).map_err(api_error)?;
     // The agent forgets the losses of a report that has succeeded.
     if !report.base.losses.is_empty() {
         Box::pin(node.hosts.save_losses()).await.map_err(api_error)?;
+    }
+
+    if let Some(host) = &policy.host {
+        node.hub.record_host_version(&tenant, &host.name, report.announcement_version);
+    }
+    if let Some(known) = report.announcement_version {
+        response.announcement =
+            Some(Box::pin(node.hub.announcement()).await).filter(|current| current.version != known);
     }
 
     match response == ExtendedResponse::default() {
         true => Ok(StatusCode::NO_CONTENT.into_response()),
         false => Ok(uncached(&node, &response).await),
     }
+}
+
+pub(crate) async fn announce(State(node): State<Arc<Node>>, request: Request) -> Result<Response, ApiError> {
+    let change = serde_json::from_slice(&read_body(request, CHANGE_BYTES_MAX).await?);
+    let change = change.map_err(|error| ApiError::bad(format!("invalid request: {error}\n")))?;
+
+    let hosts = node.hosts.list(None).hosts;
+    let uninformed = Box::pin(node.hub.announce_change(change, &hosts, node.env.clock.now())).await;
+    Ok(uncached(&node, &uninformed.map_err(|error| ApiError::bad(format!("{error:#}\n")))?).await)
 }
 
 pub(crate) async fn revoke(

@@ -79,6 +79,14 @@ pub(crate) static HOSTS: Section = Section {
         },
         Route {
             methods: "POST",
+            paths: "/host/announcement",
+            handler: |methods| on(methods, hosts::announce),
+            class: Class::ADMIN,
+            description: "Tells joined hosts further `urls` and `certificates` until the node restarts, and returns the \
+                `names` of those that have not confirmed them. `grapevine setup` calls it.",
+        },
+        Route {
+            methods: "POST",
             paths: JOIN_PATH,
             handler: |methods| on(methods, hosts::join),
             class: Class::new(Need::Nothing, Audit::Login),

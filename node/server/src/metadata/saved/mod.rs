@@ -105,12 +105,20 @@ struct FileContent<E> {
 }
 
 impl<E: Entry> Store<E> {
+    const FILE: StateFile<Entries<E>> =
+        StateFile { name: E::FILE_NAME, bytes_max: FILE_BYTES_MAX, decode: parse, encode };
+
+    /// Reads the entries without changing any file.
+    pub(crate) fn read_blocking(data_dir: &std::path::Path) -> anyhow::Result<Entries<E>> {
+        Ok(Self::FILE.read_blocking(data_dir)?.unwrap_or_default())
+    }
+
     /// Loads the entries from the data directory.
     ///
     /// # Errors
     /// The file cannot be read. Continuing without it would lose entries at the next write.
     pub async fn open(env: Env) -> anyhow::Result<Self> {
-        let file = StateFile { name: E::FILE_NAME, bytes_max: FILE_BYTES_MAX, decode: parse, encode };
+        let file = Self::FILE;
         let entries = match E::IS_CACHE {
             true => StateStore::open_best_effort(&env, file, E::PLURAL).await,
             false => StateStore::open(&env, file)

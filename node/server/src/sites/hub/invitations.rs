@@ -112,7 +112,7 @@ impl Hub {
         urls
     }
 
-    fn nodes(&self) -> usize {
+    pub(super) fn nodes(&self) -> usize {
         self.cluster.as_ref().map_or(1, |cluster| cluster.size())
     }
 

@@ -86,3 +86,24 @@ pub enum SiteState {
     Offline,
     Revoked,
 }
+
+/// The body of `POST /host/announcement`: what a node will use after its next restart.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PlannedChange {
+    /// Base URLs.
+    pub urls: Vec<String>,
+    /// Private CAs and self-signed certificates, in DER.
+    pub certificates: Vec<Vec<u8>>,
+}
+
+/// The joined hosts that depend on a node, and have not confirmed its announcement.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct UninformedHosts {
+    pub names: Vec<String>,
+    /// Whether some of them should confirm it within two reports.
+    pub are_learning: bool,
+}

@@ -1,8 +1,9 @@
 //! The hub: the registry of sites, the links that they open, and the relay through which every node reaches every site.
 //!
-//! A node whose registry is empty runs no timers and sends no messages for any of this.
+//! A node without sites and joined hosts runs no timers and sends no messages for any of this.
 
 pub(crate) mod admission;
+mod announcer;
 mod connections;
 mod fleet;
 mod invitations;
@@ -31,6 +32,7 @@ use grapevine_cluster::rpc::methods::{SITE_RELAY, SITE_RELAY_COMMANDS, SITE_REPO
 use grapevine_querier::sites::links::SiteLinks;
 use tokio::time::{Instant, sleep};
 
+use self::announcer::Announcer;
 use self::connections::Connections;
 use self::fleet::Fleet;
 use self::json::SiteStatus;
@@ -64,6 +66,7 @@ pub struct Hub {
     fleet: Fleet,
     cluster: Option<Arc<Cluster>>,
     urls: Arc<OwnUrls>,
+    announcer: Announcer,
     receiver: Receiver,
     metrics: Arc<Metrics>,
     tenancy: Tenancy,
@@ -98,6 +101,7 @@ impl Hub {
             fleet,
             cluster,
             urls,
+            announcer: Announcer::new(),
             receiver,
             metrics,
             tenancy,
@@ -141,13 +145,24 @@ impl Hub {
 
     /// Runs the background work from the first invitation until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        self.filled().await;
-        tokio::join!(
-            self.close_revoked_links(),
-            self.monitor(),
-            Box::pin(last_seen::keep_saving(&self.fleet)),
-            OptionFuture::from(self.fleet.peers.as_deref().map(PeerReports::follow_all)),
-        );
+        let serve_sites = async {
+            self.filled().await;
+            tokio::join!(
+                self.close_revoked_links(),
+                self.monitor(),
+                Box::pin(last_seen::keep_saving(&self.fleet))
+            );
+        };
+        let follow_peers = async {
+            tokio::select! {
+                biased;
+                () = self.filled() => {}
+                () = self.announcer.is_needed.notified() => {}
+            }
+            OptionFuture::from(self.fleet.peers.as_deref().map(PeerReports::follow_all)).await;
+        };
+
+        tokio::join!(serve_sites, follow_peers);
     }
 
     /// Closes the links at shutdown, so that the sites move to other nodes at once.

@@ -31,6 +31,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How long a node has to send its first report.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// The request for reports with the node's certificates. A node of 0.5.0 ignores it, and cannot decode such a report.
+const WITH_CERTIFICATES: &[u8] = &[1];
 
 /// The latest reports of the other nodes.
 #[derive(Debug)]
@@ -46,6 +48,7 @@ struct PeerReport {
     /// If the node is unreachable, its report still says when it last saw each site.
     is_reachable: bool,
     report: NodeReport,
+    certificates: Vec<Vec<u8>>,
 }
 
 impl PeerReports {
@@ -69,6 +72,11 @@ impl PeerReports {
     /// The URLs of the other nodes, including those that are down.
     pub(super) fn urls(&self) -> Vec<NodeUrl> {
         lock(&self.latest).values().flat_map(|peer| peer.report.urls.clone()).collect()
+    }
+
+    /// The certificates with which hosts verify the other nodes.
+    pub(super) fn certificates(&self) -> Vec<Vec<u8>> {
+        lock(&self.latest).values().flat_map(|peer| peer.certificates.clone()).collect()
     }
 
     /// Fetches a current report from each live node.
@@ -117,8 +125,11 @@ impl PeerReports {
     async fn subscribe(&self, peer: &Peer) -> Result<Call> {
         let first = Box::pin(async {
             let deadline = Instant::now() + CALL_TIMEOUT_MAX;
-            let mut call =
-                self.cluster.peers().stream(peer.address, SITE_REPORTS, Bytes::new(), deadline).await?;
+            let mut call = self
+                .cluster
+                .peers()
+                .stream(peer.address, SITE_REPORTS, Bytes::from_static(WITH_CERTIFICATES), deadline)
+                .await?;
             timeout(FIRST_TIMEOUT, self.receive(peer, &mut call)).await??;
             anyhow::Ok(call)
         });
@@ -129,8 +140,9 @@ impl PeerReports {
     }
 
     async fn receive(&self, peer: &Peer, call: &mut Call) -> Result<()> {
-        let (incarnation, report): (u64, NodeReport) =
-            decode(&call.next().await?.context("the reports ended")?)?;
+        let message = call.next().await?.context("the reports ended")?;
+        let ((incarnation, report), certificates): ((u64, NodeReport), Vec<Vec<u8>>) =
+            decode(&message).or_else(|_| decode(&message).map(|plain| (plain, Vec::new())))?;
         let mut latest = lock(&self.latest);
         // A refresh and the stream can overtake each other.
         let is_newer =
@@ -138,7 +150,7 @@ impl PeerReports {
         if latest.get(&peer.id).is_none_or(|old| !old.is_reachable || is_newer(old)) {
             latest.insert(
                 peer.id.clone(),
-                PeerReport { incarnation, address: peer.address, is_reachable: true, report },
+                PeerReport { incarnation, address: peer.address, is_reachable: true, report, certificates },
             );
         }
         Ok(())
@@ -162,12 +174,16 @@ impl ReportHandler {
 }
 
 impl Handler for ReportHandler {
-    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
+    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
             let mut changes = self.connections.subscribe();
             loop {
-                let report = self.report(self.urls.get().await);
-                reply.send(compressed(encode(&(self.incarnation, report))?)).await?;
+                let plain = (self.incarnation, self.report(self.urls.get().await));
+                let message = match request.body == WITH_CERTIFICATES {
+                    true => encode(&(plain, self.urls.certificates().await.to_vec()))?,
+                    false => encode(&plain)?,
+                };
+                reply.send(compressed(message)).await?;
                 sleep(INTERVAL_MIN).await;
                 let _ = timeout(INTERVAL_MAX, changes.changed()).await;
             }

@@ -1,6 +1,7 @@
-//! The URLs at which sites reach this node.
+//! The URLs at which sites and hosts reach this node, and the certificates with which hosts verify it.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
@@ -44,6 +45,7 @@ pub(super) struct OwnUrls {
     /// The address of the HTTP listener.
     pub(super) listener: OnceLock<SocketAddr>,
     derived: OnceCell<Option<NodeUrl>>,
+    certificates: OnceCell<Vec<Vec<u8>>>,
 }
 
 impl OwnUrls {
@@ -55,6 +57,7 @@ impl OwnUrls {
             member: cluster.map(|cluster| (cluster.me().to_string(), cluster.address().ip())),
             listener: OnceLock::new(),
             derived: OnceCell::new(),
+            certificates: OnceCell::new(),
         })
     }
 
@@ -67,6 +70,18 @@ impl OwnUrls {
                 self.configured.iter().map(|url| NodeUrl { url: url.clone(), is_loopback: false }).collect()
             }
         }
+    }
+
+    /// The private CA of this node's certificate in DER, if it can be found.
+    pub(super) async fn certificates(&self) -> &[Vec<u8>] {
+        if !self.http.has_tls() {
+            return &[];
+        }
+
+        let path = self.http.tls_cert.clone();
+        self.certificates
+            .get_or_init(|| self.exec.run(Lane::Disk, move || Vec::from_iter(private_ca(&path))))
+            .await
     }
 
     async fn derive(&self, listener: SocketAddr) -> Option<NodeUrl> {
@@ -83,6 +98,19 @@ impl OwnUrls {
         // This rejects plain HTTP to other hosts.
         Some(NodeUrl { url: parse_urls(&[url]).ok()?.pop()?, is_loopback: ip.is_loopback() })
     }
+}
+
+/// The self-signed issuer of a certificate, from the same file or from the `ca.pem` that `grapevine setup` puts beside it.
+fn private_ca(path: &Path) -> Option<Vec<u8>> {
+    let chain = trust::read(path).ok()?;
+    let issuer = Certificate::from_der(chain.first()?).ok()?.tbs_certificate.issuer;
+    let is_root = |der: &[u8]| {
+        Certificate::from_der(der)
+            .is_ok_and(|ca| ca.tbs_certificate.subject == issuer && ca.tbs_certificate.issuer == issuer)
+    };
+
+    let beside = trust::read(&path.with_file_name("ca.pem")).unwrap_or_default();
+    chain.iter().chain(&beside).find(|der| is_root(der)).map(|der| der.to_vec())
 }
 
 /// A host and port of this node for which its certificate is valid. Sites send their secret there, so a name is not guessed
@@ -113,7 +141,31 @@ fn certified_authority(certificate: &[u8], node: &str, address: SocketAddr) -> O
 
 #[cfg(test)]
 mod tests {
-    use super::certified_authority;
+    use rcgen::{CertificateParams, CertifiedIssuer, DnType, KeyPair};
+
+    use super::{certified_authority, private_ca};
+
+    #[test]
+    fn only_the_issuer_of_the_certificate_is_announced() {
+        let dir = tempfile::tempdir().unwrap();
+        let [issuer, other] = ["issuer", "other"].map(|name| {
+            let mut parameters = CertificateParams::default();
+            parameters.distinguished_name.push(DnType::CommonName, name);
+            CertifiedIssuer::self_signed(parameters, KeyPair::generate().unwrap()).unwrap()
+        });
+        let server = CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
+
+        for (own, beside, expected) in [
+            (server.pem(), issuer.pem(), Some(&issuer)),
+            (server.pem(), other.pem(), None),
+            (other.pem(), issuer.pem(), Some(&other)),
+        ] {
+            std::fs::write(dir.path().join("server.pem"), own).unwrap();
+            std::fs::write(dir.path().join("ca.pem"), beside).unwrap();
+
+            assert_eq!(private_ca(&dir.path().join("server.pem")), expected.map(|ca| ca.der().to_vec()));
+        }
+    }
 
     #[test]
     fn a_url_is_derived_only_from_a_certified_name_that_must_be_this_node() {

@@ -116,24 +116,36 @@ impl Proxy {
     }
 
     fn from_variables(hub: &HubUrl, variable: impl Fn(&str) -> Option<String>) -> Result<Option<Proxy>> {
+        let Some((name, value)) = hub.proxy_variable(variable)? else { return Ok(None) };
+
+        Proxy::from_str(&value)
+            .map(Some)
+            .with_context(|| format!("cannot use the environment variable `{name}`"))
+    }
+}
+
+impl HubUrl {
+    /// The name and the value of the environment variable that names the proxy for this URL.
+    pub fn proxy_variable(
+        &self,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Option<(String, String)>> {
         let find = |name: &str| {
             let mut names = [name.to_owned(), name.to_lowercase()].into_iter();
             names
                 .find_map(|name| variable(&name).filter(|value| !value.is_empty()).map(|value| (name, value)))
         };
-        let name = if hub.endpoint.is_tls { "HTTPS_PROXY" } else { "HTTP_PROXY" };
+        let name = if self.endpoint.is_tls { "HTTPS_PROXY" } else { "HTTP_PROXY" };
         let Some((name, value)) = find(name).or_else(|| find("ALL_PROXY")) else { return Ok(None) };
         if let Some((_, exceptions)) = find("NO_PROXY") {
             // The matcher only evaluates the exceptions, because it would ignore an invalid proxy without an error. Its
             // wildcard does not cover IP addresses.
             let matcher = Matcher::builder().all("proxy.invalid").no(&exceptions).build();
-            if exceptions.trim() == "*" || matcher.intercept(&hub.url.as_str().parse()?).is_none() {
+            if exceptions.trim() == "*" || matcher.intercept(&self.url.as_str().parse()?).is_none() {
                 return Ok(None);
             }
         }
-        Proxy::from_str(&value)
-            .map(Some)
-            .with_context(|| format!("cannot use the environment variable `{name}`"))
+        Ok(Some((name, value)))
     }
 }
 

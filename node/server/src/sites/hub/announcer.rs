@@ -1,0 +1,137 @@
+//! Tells joined hosts the URLs and certificates of all nodes, and finds the hosts that have not learned them.
+//!
+//! A host that reports to another node does not depend on this one, so each node tracks only the reports that it receives.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use grapevine_agent::host::protocol::{Announcement, REPORT_INTERVAL};
+use grapevine_base::runtime::exec::lock;
+use tokio::sync::{Notify, OnceCell};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Hub;
+use super::json::{PlannedChange, UninformedHosts};
+use super::urls::parse_urls;
+use crate::hosts::json::{HostState, HostStatus};
+
+/// Maximum size of the certificates in an announcement, in DER. An agent reads 64 KiB of a response.
+const CERTIFICATES_BYTES_MAX: usize = 32 << 10;
+/// The time within which a running agent has reported, even over a slow link.
+const RECENT: Duration = REPORT_INTERVAL.saturating_mul(2);
+/// Above this number of hosts, which is twice the size of the list, those without a recent report are forgotten.
+const HOSTS_MAX: usize = 40_000;
+
+/// When a host last reported to this node, and the version of the announcement that it had.
+type LastReport = (Instant, Option<u32>);
+
+#[derive(Debug)]
+pub(super) struct Announcer {
+    started: Instant,
+    /// What `grapevine setup` is about to change to. It lasts until the restart that makes the change.
+    planned: Mutex<PlannedChange>,
+    /// By tenant and name.
+    reports: Mutex<BTreeMap<(String, String), LastReport>>,
+    /// Notified when the first host asks, so that the node follows the reports of its peers.
+    pub(super) is_needed: Notify,
+    first_refresh: OnceCell<()>,
+}
+
+impl Announcer {
+    pub(super) fn new() -> Self {
+        Announcer {
+            started: Instant::now(),
+            planned: Mutex::default(),
+            reports: Mutex::default(),
+            is_needed: Notify::new(),
+            first_refresh: OnceCell::new(),
+        }
+    }
+}
+
+impl Hub {
+    /// Records the version of the announcement in a report of a joined host.
+    pub(crate) fn record_host_version(&self, tenant: &str, name: &str, version: Option<u32>) {
+        let mut reports = lock(&self.announcer.reports);
+        if reports.len() > HOSTS_MAX {
+            reports.retain(|_, (at, _)| at.elapsed() < RECENT);
+        }
+
+        reports.insert((tenant.to_owned(), name.to_owned()), (Instant::now(), version));
+    }
+
+    pub(crate) async fn announcement(&self) -> Announcement {
+        let refresh = async || {
+            self.announcer.is_needed.notify_one();
+            self.fleet.refresh().await;
+        };
+        self.announcer.first_refresh.get_or_init(refresh).await;
+
+        let mut of_nodes = self.urls.certificates().await.to_vec();
+        of_nodes.extend(self.fleet.peers.iter().flat_map(|peers| peers.certificates()));
+        of_nodes.sort();
+
+        let planned = lock(&self.announcer.planned).clone();
+        let mut announcement = Announcement::default();
+        announcement.urls = self.urls_for_site(planned.urls.clone(), true).await;
+
+        let mut bytes: usize = 0;
+        for certificate in planned.certificates.iter().chain(&of_nodes) {
+            let text = STANDARD.encode(certificate);
+            if bytes + certificate.len() <= CERTIFICATES_BYTES_MAX
+                && !announcement.certificates.contains(&text)
+            {
+                bytes += certificate.len();
+                announcement.certificates.push(text);
+            }
+        }
+
+        let content = [announcement.urls.join(" "), announcement.certificates.join(" ")].join("\n");
+        announcement.version = (xxh3_64(content.as_bytes()) as u32).max(1);
+        announcement
+    }
+
+    /// Adds a change to the announcement, and returns the joined hosts that it may still cut off. `now` is in Unix nanoseconds.
+    pub(crate) async fn announce_change(
+        &self,
+        change: PlannedChange,
+        hosts: &[HostStatus],
+        now: i64,
+    ) -> Result<UninformedHosts> {
+        let bytes: usize = change.certificates.iter().map(Vec::len).sum();
+        ensure!(
+            bytes <= CERTIFICATES_BYTES_MAX,
+            "the certificates are larger than {CERTIFICATES_BYTES_MAX} bytes"
+        );
+        let urls = parse_urls(&change.urls)?;
+        *lock(&self.announcer.planned) = PlannedChange { urls, ..change };
+
+        let version = self.announcement().await.version;
+        let may_use_others = self.nodes() > 1 && self.announcer.started.elapsed() >= RECENT;
+        let reports = lock(&self.announcer.reports);
+        let mut uninformed = UninformedHosts::default();
+
+        for host in hosts.iter().filter(|host| host.is_joined && host.state != HostState::Revoked) {
+            let last = reports.get(&(host.tenant.clone(), host.name.clone()));
+            let last_seen = host.last_seen.as_ref().and_then(|time| time.parse::<jiff::Timestamp>().ok());
+            let is_running = !host.is_stopped
+                && last_seen.is_some_and(|time| {
+                    i128::from(now) - time.as_nanosecond() < RECENT.as_nanos().cast_signed()
+                });
+            let uses_others =
+                may_use_others && is_running && last.is_none_or(|(at, _)| at.elapsed() >= RECENT);
+            if uses_others || last.is_some_and(|(_, known)| *known == Some(version)) {
+                continue;
+            }
+
+            uninformed.names.push(host.name.clone());
+            uninformed.are_learning |= is_running && last.is_none_or(|(_, known)| known.is_some());
+        }
+        Ok(uninformed)
+    }
+}
