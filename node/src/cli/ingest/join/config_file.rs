@@ -5,13 +5,15 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use grapevine_agent::host::protocol::PUSH_PATH;
 use grapevine_server::sites::token::Token;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::default_jobs::DefaultJobs;
+use super::identity::Host;
 use super::layout::{self, CREDENTIAL, Layout};
-use super::request::{PUSH_PATH, urls};
+use super::request::{proxy, urls};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::terminal::eprint_row;
 
@@ -21,17 +23,21 @@ const HEADER: &str = "\
 ";
 const CHECKSUM: &str = "# Checksum: ";
 
-pub(super) fn install(layout: &Layout, token: &Token, name: &str) -> Result<()> {
+pub(super) fn install(layout: &Layout, token: &Token, host: &Host) -> Result<()> {
     let existing = layout::read(&layout.config)?;
     if let Some(text) = existing.as_ref().filter(|text| !is_generated(text)) {
-        return check_own(text, layout, token, name);
+        return check_own(text, layout, token, host);
+    }
+    // Only a response shows which proxy is right.
+    if existing.is_some() && host.url.is_none() {
+        return Ok(());
     }
 
     let jobs = DefaultJobs::find(Path::new("/"));
     let text = with_checksum(&format!(
         "{HEADER}server: {{disable: true}}\npositions: {{filename: {}}}\n{}{}",
         json!(layout.positions()),
-        clients(layout, token, name),
+        clients(layout, token, host),
         jobs.text
     ));
     if existing.as_ref() == Some(&text) {
@@ -60,28 +66,32 @@ pub(super) fn uninstall(layout: &Layout) -> Result<bool> {
 }
 
 /// The client has a fixed name, so that its positions and unsent lines do not depend on the URLs.
-fn clients(layout: &Layout, token: &Token, name: &str) -> String {
+fn clients(layout: &Layout, token: &Token, host: &Host) -> String {
     let mut text = format!(
         "clients:\n- name: grapevine\n  urls: {}\n  bearer_token_file: {}\n  external_labels: {{host: {}}}\n  \
          backoff_config: {{max_period: 30s}}\n",
         json!(urls(token, PUSH_PATH)),
         json!(layout.credential()),
-        json!(name)
+        json!(host.name)
     );
     if !token.certificates.is_empty() {
         text += &format!("  tls_config: {{ca_file: {}}}\n", json!(layout.certificates()));
+    }
+    // A service does not have the environment of this command.
+    if let Some(proxy) = host.url.as_deref().and_then(proxy) {
+        text += &format!("  proxy_url: {}\n", json!(proxy));
     }
 
     text
 }
 
 /// Checks that the user's own configuration sends to the server that the host has joined.
-fn check_own(text: &str, layout: &Layout, token: &Token, name: &str) -> Result<()> {
+fn check_own(text: &str, layout: &Layout, token: &Token, host: &Host) -> Result<()> {
     let path = layout.config.display();
     let has =
         |part: &str| text.lines().any(|line| !line.trim_start().starts_with('#') && line.contains(part));
     if !has(CREDENTIAL) {
-        print!("{}", clients(layout, token, name));
+        print!("{}", clients(layout, token, host));
         let message = format!(
             "the host has joined, but `{path}` does not use its credential; add the client above to that file, or move the \
              file away to get the defaults, and repeat this command"
@@ -96,6 +106,11 @@ fn check_own(text: &str, layout: &Layout, token: &Token, name: &str) -> Result<(
             "warning: it has none of the token's URLs; if the server has moved, use {}",
             urls.join(" or ")
         ));
+    }
+    if host.url.as_deref().and_then(proxy).is_some() && !has("proxy_url") {
+        eprint_row(
+            "warning: this command used the proxy in its environment; for the service, set `proxy_url` on the client",
+        );
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Obtains the host's credential, or finds that an earlier run with the same token has.
+//! Obtains the host's credential, or has the server confirm the one that it has.
 //!
 //! The host's secret is saved before it is sent, so a request whose response is lost can be repeated with a single-use token.
 //! An existing credential is replaced only after the server has issued another.
@@ -6,20 +6,22 @@
 use anyhow::{Context, Result};
 use grapevine_agent::discovery::host_name;
 use grapevine_agent::host::protocol::{ExtendedJoinRequest, JoinRequest};
+use grapevine_server::hosts::joined::proof;
 use grapevine_server::sites::token::Token;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::layout::{self, Layout};
-use super::request;
+use super::request::{self, Verdict};
+use crate::cli::exit::{self, Exit};
 use crate::cli::output::terminal::eprint_row;
 
 /// A host that has a credential.
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) name: String,
-    /// Whether this run has obtained the credential.
-    pub(super) is_new: bool,
+    /// The URL that has responded, or `None` if the host had joined before and the server is unreachable.
+    pub(super) url: Option<String>,
 }
 
 /// The content of `agent-join.json`.
@@ -68,13 +70,23 @@ pub(super) async fn establish(layout: &Layout, token: &Token, name: Option<Strin
     let is_same =
         |join: &Join| join.invitation == invitation && name.as_ref().is_none_or(|name| *name == join.name);
     let same = record.joined.clone().filter(is_same);
-    let has_files =
-        layout.credential().exists() && (certificates.is_none() || layout.certificates().exists());
-    if let Some(join) = same.as_ref().filter(|_| has_files) {
-        eprint_row(&format!("This host has already joined as `{}`.", join.name));
-        return Ok(Host { name: join.name.clone(), is_new: false });
+    let credential = layout::read(&layout.credential())?.map(|text| text.trim().to_owned());
+    let has_certificates = certificates.is_none() || layout.certificates().exists();
+
+    // The server may have been restored from a backup that lacks the host.
+    let mut unconfirmed_name: Option<String> = None;
+    if let (Some(join), Some(credential), true) = (&same, &credential, has_certificates) {
+        match request::check_credential(token, credential).await? {
+            Verdict::Accepted(url) => {
+                eprint_row(&format!("This host has already joined as `{}`.", join.name));
+                return Ok(Host { name: join.name.clone(), url: Some(url) });
+            }
+            Verdict::Rejected => {}
+            Verdict::Unknown => unconfirmed_name = Some(join.name.clone()),
+        }
     }
 
+    let is_repeated = same.is_some();
     let earlier = same.or(record.pending.take().filter(|join| join.invitation == invitation));
     let secret = earlier.map_or_else(new_secret, |join| join.secret);
     let machine = host_name();
@@ -86,8 +98,10 @@ pub(super) async fn establish(layout: &Layout, token: &Token, name: Option<Strin
         .map_or(&machine, |join| &join.name)
         .clone();
     let join = Join { invitation, secret: secret.clone(), name: String::new(), machine };
-    record.pending = Some(join.clone());
-    record.save(layout)?;
+    if !is_repeated {
+        record.pending = Some(join.clone());
+        record.save(layout)?;
+    }
 
     let mut request = ExtendedJoinRequest::default();
     request.base = JoinRequest {
@@ -97,12 +111,30 @@ pub(super) async fn establish(layout: &Layout, token: &Token, name: Option<Strin
         default_name,
         secret,
     };
-    let response = request::join(token, &request).await?;
+    let current_secret = credential.as_deref().and_then(|credential| credential.rsplit('~').next());
+    request.proof = current_secret.map(|current| proof(current, &join.secret));
+
+    let (url, response) = match (request::join(token, &request).await, unconfirmed_name) {
+        (Err(error), Some(name)) if exit::of(&error) == Exit::Unreachable => {
+            eprint_row(&format!("This host has already joined as `{name}`."));
+            eprint_row(&format!("warning: the server has not confirmed that: {error:#}"));
+            return Ok(Host { name, url: None });
+        }
+        (joined, _) => joined?,
+    };
+
+    let kept_secret = current_secret.filter(|_| response.credential.ends_with('~'));
     if let Some(certificates) = certificates {
         layout::write(&layout.certificates(), &certificates)?;
     }
-    layout::write(&layout.credential(), &format!("{}\n", response.credential))?;
-    Record { joined: Some(Join { name: response.name.clone(), ..join }), pending: None }.save(layout)?;
+    layout::write(
+        &layout.credential(),
+        &format!("{}{}\n", response.credential, kept_secret.unwrap_or_default()),
+    )?;
+
+    let secret = kept_secret.map_or(join.secret, str::to_owned);
+    Record { joined: Some(Join { name: response.name.clone(), secret, ..join }), pending: None }
+        .save(layout)?;
 
     eprint_row(&format!(
         "Joined as the {} `{}`.",
@@ -110,7 +142,7 @@ pub(super) async fn establish(layout: &Layout, token: &Token, name: Option<Strin
         response.name
     ));
     response.warnings.iter().for_each(|warning| eprint_row(&format!("warning: {warning}")));
-    Ok(Host { name: response.name, is_new: true })
+    Ok(Host { name: response.name, url: Some(url) })
 }
 
 /// 128 random bits. The credential is part of every request, so it should be short.

@@ -89,7 +89,7 @@ async fn run(args: JoinArgs) -> Result<Exit> {
     let layout = Layout::within(directory).map_err(usage)?;
     let _lock = layout.lock()?;
     let host = identity::establish(&layout, &token, args.name).await?;
-    config_file::install(&layout, &token, &host.name)?;
+    config_file::install(&layout, &token, &host)?;
 
     agent::run(AgentArgs { words: vec![format!("-config.file={}", layout.config.display())] }).await
 }
@@ -100,10 +100,7 @@ async fn join_as_service(token: &Token, name: Option<String>) -> Result<Exit> {
     let _lock = layout.lock()?;
 
     let host = identity::establish(&layout, token, name).await?;
-    if !host.is_new {
-        request::check_credential(token, &layout.credential()).await?;
-    }
-    config_file::install(&layout, token, &host.name)?;
+    config_file::install(&layout, token, &host)?;
 
     service
         .start()

@@ -1,24 +1,23 @@
 //! The requests of a join. They verify the server as the agent will, so that a wrong certificate shows at once.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use grapevine_agent::config::{Secret, Tls};
 use grapevine_agent::host::protocol::{
-    CREDENTIAL_PREFIX, ExtendedJoinRequest, JOIN_PATH, JoinResponse, REQUEST_BYTES_MAX,
+    CREDENTIAL_PREFIX, ExtendedJoinRequest, JOIN_PATH, JoinResponse, PUSH_PATH, REQUEST_BYTES_MAX,
 };
-use grapevine_agent::send::push::{USER_AGENT, client_builder, with_tls};
+use grapevine_agent::send::push::{USER_AGENT, client_builder};
+use grapevine_base::tls::{advice, trust};
+use grapevine_server::sites::link::HubUrl;
 use grapevine_server::sites::token::Token;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, StatusCode};
+use rustls::pki_types::CertificateDer;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::exit::{Exit, ExitError};
-
-pub(super) const PUSH_PATH: &str = "/loki/api/v1/push";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,13 +46,15 @@ pub(super) fn certificates(token: &Token) -> Option<String> {
 
 fn client(token: &Token) -> Result<Client> {
     let builder = client_builder().user_agent(USER_AGENT).redirect(Policy::none());
-    let tls = Tls { authorities: certificates(token).map(Secret::Text), ..Tls::default() };
+    let certificates = token.certificates.iter().cloned().map(CertificateDer::from).collect();
+    let tls = trust::of_host(certificates, None, Vec::new(), true);
 
-    Ok(with_tls(builder, &tls)?.connect_timeout(CONNECT_TIMEOUT).timeout(TIMEOUT).build()?)
+    Ok(builder.tls_backend_preconfigured(tls).connect_timeout(CONNECT_TIMEOUT).timeout(TIMEOUT).build()?)
 }
 
-/// Asks each URL in turn. A rejection is final only if no other node accepts, because one may be of an older release.
-pub(super) async fn join(token: &Token, request: &ExtendedJoinRequest) -> Result<JoinResponse> {
+/// Asks each URL in turn, and returns the one that accepts.
+/// A rejection is final only if no other node accepts, because one may be of an older release.
+pub(super) async fn join(token: &Token, request: &ExtendedJoinRequest) -> Result<(String, JoinResponse)> {
     let client = client(token)?;
     let deadline = Instant::now() + RETRY_FOR;
     let mut attempts: u32 = 0;
@@ -67,7 +68,7 @@ pub(super) async fn join(token: &Token, request: &ExtendedJoinRequest) -> Result
                 Ok((status, text)) if status.is_success() => {
                     match serde_json::from_str::<JoinResponse>(&text) {
                         Ok(response) if response.credential.starts_with(CREDENTIAL_PREFIX) => {
-                            return Ok(response);
+                            return Ok((url, response));
                         }
                         _ => failures.push(format!("the response of {url} is not from a Grapevine node")),
                     }
@@ -81,7 +82,10 @@ pub(super) async fn join(token: &Token, request: &ExtendedJoinRequest) -> Result
                         &text[..text.floor_char_boundary(QUOTED_BYTES_MAX)]
                     ));
                 }
-                Err(error) => failures.push(format!("{url} is unreachable: {}", error.root_cause())),
+                Err(error) => failures.push(advice::append(
+                    &format!("{url} is unreachable: {}", error.root_cause()),
+                    "--trust of `grapevine host invite`",
+                )),
             }
         }
 
@@ -96,26 +100,37 @@ pub(super) async fn join(token: &Token, request: &ExtendedJoinRequest) -> Result
     }
 }
 
-/// Fails if all nodes that respond reject a push without lines. An agent can start while its server is unreachable.
-pub(super) async fn check_credential(token: &Token, file: &Path) -> Result<()> {
+/// What the server says about a credential.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// This URL has accepted it.
+    Accepted(String),
+    Rejected,
+    Unknown,
+}
+
+/// Sends a push without lines to each URL, until one accepts it.
+pub(super) async fn check_credential(token: &Token, credential: &str) -> Result<Verdict> {
     let client = client(token)?;
-    let credential = Secret::File(file.to_owned()).read()?;
-    let mut outcome = Ok(());
+    let mut verdict = Verdict::Unknown;
 
     for url in urls(token, PUSH_PATH) {
-        match send(client.post(&url).bearer_auth(&credential).json(&serde_json::json!({"streams": []}))).await
+        match send(client.post(&url).bearer_auth(credential).json(&serde_json::json!({"streams": []}))).await
         {
-            Ok((StatusCode::UNAUTHORIZED, _)) => {
-                let message = format!(
-                    "{url} rejected this host's credential; join with a new token from `grapevine host invite`"
-                );
-                outcome = Err(ExitError { exit: Exit::Refused, message }.into());
-            }
-            Ok(_) => return Ok(()),
-            Err(_) => {}
+            Ok((StatusCode::NO_CONTENT, _)) => return Ok(Verdict::Accepted(url)),
+            Ok((StatusCode::UNAUTHORIZED, _)) => verdict = Verdict::Rejected,
+            _ => {}
         }
     }
-    outcome
+    Ok(verdict)
+}
+
+/// The proxy that the environment names for a URL.
+pub(super) fn proxy(url: &str) -> Option<String> {
+    let (_, proxy) = url.parse::<HubUrl>().ok()?.proxy_variable(|name| std::env::var(name).ok()).ok()??;
+    let proxy = if proxy.contains("://") { proxy } else { format!("http://{proxy}") };
+
+    url::Url::parse(&proxy).is_ok().then_some(proxy)
 }
 
 /// Returns the status and the beginning of the body.
