@@ -23,6 +23,9 @@ pub(crate) struct SavedConnection {
     pub(crate) addr: String,
     pub(crate) ca_cert: Option<PathBuf>,
     pub(crate) bearer_token_file: PathBuf,
+    /// The addresses in the node's URLs that this host had, so that `grapevine setup` notices when one is gone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) own_addresses: Vec<String>,
 }
 
 impl SavedConnection {

@@ -12,8 +12,8 @@ table! {
         /// How long a site may be offline, and how far its forwarding may lag, before `grapevine doctor` and the bundled
         /// alerts report it.
         alert_after: Period = Period(std::time::Duration::from_secs(3600)),
-        /// Base URLs at which sites reach this node, such as `https://hub1.example.com`. Sites learn the URLs of all nodes,
-        /// and use another one if a node fails. If empty, a cluster node derives its URL from `http_listen` and
+        /// Base URLs at which sites and hosts reach this node, such as `https://hub1.example.com`. They learn the URLs of all
+        /// nodes, and use another one if a node fails. If empty, a cluster node derives its URL from `http_listen` and
         /// `http.tls_cert`. Set it if the node is behind its own reverse proxy or NAT.
         urls: Vec<String> = Vec::new(),
     }

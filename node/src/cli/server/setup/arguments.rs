@@ -24,6 +24,9 @@ pub(crate) struct SetupArgs {
     /// PEM file with the private CA that issued the certificate in `http.tls_cert`, if you use your own.
     #[arg(long, value_name = "FILE")]
     pub(super) ca_cert: Option<PathBuf>,
+    /// Only tell the joined hosts about the change, without making it. The exit code is 5 if it may still cut off a host.
+    #[arg(long)]
+    pub(super) announce_only: bool,
     /// Set up a node in this data directory instead of the systemd service. This does not need root.
     #[arg(long, value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,

@@ -125,7 +125,7 @@ impl TlsFiles {
     }
 
     /// Reads or creates the CA. It never replaces one, because that would disconnect the hosts that have joined.
-    fn open_ca(&self) -> Result<Issuer<'static, KeyPair>> {
+    pub(super) fn open_ca(&self) -> Result<Issuer<'static, KeyPair>> {
         ensure!(
             self.ca_key.exists() || !(self.ca.exists() || self.server.exists()),
             "cannot issue a certificate, because `{}` is missing; restore it, or move its directory away to create a new \

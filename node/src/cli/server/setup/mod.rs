@@ -3,9 +3,11 @@
 //! The configuration file is replaced in one step, after the files that it names have been written and checked. An interrupted
 //! command therefore never exposes a node without a login, and can be repeated.
 
+mod addresses;
 mod arguments;
 mod certificates;
 mod files;
+mod joined_hosts;
 mod logins;
 mod names;
 mod plan;
@@ -55,6 +57,15 @@ pub(crate) async fn run(args: SetupArgs) -> Result<Exit> {
     let _owner =
         args.data_dir.as_deref().map(Owner::making).transpose().context("create the data directory")?;
     let _lock = lock(dir)?;
+
+    let are_hosts_prepared = Box::pin(joined_hosts::prepare(&plan, dir, args.announce_only)).await?;
+    if args.announce_only {
+        return Ok(if are_hosts_prepared { Exit::Done } else { Exit::Incomplete });
+    }
+    if !are_hosts_prepared {
+        joined_hosts::confirm()?;
+    }
+
     let readers = if is_service { systemd::prepare(&config_file)? } else { Readers::Owner };
     if is_service {
         restored::repair_access()?;

@@ -11,6 +11,7 @@ use grapevine_server::sites::hub::urls::parse_urls;
 use toml_edit::Value;
 use url::Url;
 
+use super::addresses::{Earlier, Update, is_address};
 use super::arguments::SetupArgs;
 use super::certificates::{CertificateInfo, TlsFiles};
 use super::names::{self, Names};
@@ -23,6 +24,7 @@ pub(super) struct Plan {
     pub(super) before: Config,
     pub(super) after: Config,
     pub(super) settings: Settings,
+    pub(super) previous_listen: SocketAddr,
     pub(super) listen: SocketAddr,
     /// The URL for browsers.
     pub(super) url: String,
@@ -38,7 +40,8 @@ impl Plan {
         let tls = TlsFiles::below(dir);
         let endpoint = Endpoint::new(args, &before, &tls)?;
         let detected = Names::detect(endpoint.listen.ip());
-        let urls = endpoint.urls(&args.names, &before.hub.urls, &detected)?;
+        let current = endpoint.with_current_addresses(&before.hub.urls, &detected, dir);
+        let urls = endpoint.urls(&args.names, &current, &detected)?;
         let url = urls
             .first()
             .context("the certificate has no usable name; pass this server's name with --name")?
@@ -65,6 +68,9 @@ impl Plan {
             addr: if endpoint.covers(&local) { endpoint.url(&local) } else { url.clone() },
             ca_cert: endpoint.trusted_file(args, &before, dir)?,
             bearer_token_file: dir.join("client.token"),
+            own_addresses: (urls.iter().filter_map(|url| host_of(url)))
+                .filter(|host| is_address(host) && detected.all.contains(host))
+                .collect(),
         };
 
         let names = detected.all.into_iter().chain(urls.iter().filter_map(|url| host_of(url)));
@@ -73,6 +79,7 @@ impl Plan {
             before,
             after: settings.load()?,
             settings,
+            previous_listen: endpoint.previous,
             listen: endpoint.listen,
             url,
             names,
@@ -145,6 +152,35 @@ impl Endpoint {
         url_of(name, self.listen.port())
     }
 
+    /// Replaces the addresses that this host no longer has. The URLs keep the previous port.
+    fn with_current_addresses(&self, urls: &[String], detected: &Names, dir: &Path) -> Vec<String> {
+        let saved = SavedConnection::read(dir).ok().flatten();
+        let mut own = saved.map(|saved| saved.own_addresses).unwrap_or_default();
+        own.push(self.previous.ip().to_string());
+        let certified = CertificateInfo::read(&TlsFiles::below(dir).server)
+            .ok()
+            .filter(|_| self.own_certificate.is_none());
+        let earlier = Earlier { own, certified: certified.map(|certificate| certificate.names) };
+
+        let port = self.previous.port();
+        let Update { added, removed, doubtful } = Update::new(&hosts_at(urls, port), detected, &earlier);
+        for address in &doubtful {
+            eprintln!(
+                "warning: this host does not have the address {address}; unless it leads here, remove it from `hub.urls`"
+            );
+        }
+
+        let has_host = |url: &String, hosts: &[String]| hosts.iter().any(|host| *url == url_of(host, port));
+        let (last, mut first): (Vec<String>, Vec<String>) = urls
+            .iter()
+            .filter(|url| !has_host(url, &removed))
+            .cloned()
+            .partition(|url| has_host(url, &doubtful));
+        first
+            .extend(added.iter().filter(|address| self.covers(address)).map(|address| url_of(address, port)));
+        [first, last].concat()
+    }
+
     /// The new value of `hub.urls`: the names that were given and the current URLs, or else the detected names.
     fn urls(&self, given: &[String], current: &[String], detected: &Names) -> Result<Vec<String>> {
         if let Some(name) = given.iter().find(|name| !self.covers(name)) {
@@ -182,6 +218,8 @@ impl Endpoint {
     fn updated(&self, url: &str) -> Option<String> {
         match host_of(url) {
             Some(host) if names::is_loopback(&host) => {
+                let host =
+                    if host == self.previous.ip().to_string() { self.listen.ip().to_string() } else { host };
                 self.listen.ip().is_loopback().then(|| self.url(&host))
             }
             Some(host) if url == url_of(&host, self.previous.port()) => Some(self.url(&host)),
@@ -219,6 +257,14 @@ impl Endpoint {
 
 fn url_of(name: &str, port: u16) -> String {
     if name.contains(':') { format!("https://[{name}]:{port}") } else { format!("https://{name}:{port}") }
+}
+
+/// The hosts of the URLs that lead directly to a node with this port.
+pub(super) fn hosts_at(urls: &[String], port: u16) -> Vec<String> {
+    let is_direct =
+        |url: &&String| Url::parse(url).is_ok_and(|url| url.port_or_known_default() == Some(port));
+
+    urls.iter().filter(is_direct).filter_map(|url| host_of(url)).collect()
 }
 
 fn host_of(url: &str) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grapevine_base::config::sections::server::{Tenancy, listen_address};
+use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::shell::quote;
 
 use super::logins::ADMIN;
@@ -40,9 +40,11 @@ pub(super) fn warnings(plan: &Plan) -> Vec<String> {
              and `serve --agent` are not affected."
                 .to_owned(),
         );
-    } else if listen_address(&before.server.http_listen).is_some_and(|old| old.port() != plan.listen.port()) {
-        warnings
-            .push("The port has changed. Hosts that joined at the previous port must join again.".to_owned());
+    } else if plan.previous_listen.port() != plan.listen.port() {
+        warnings.push(
+            "The port has changed. Update the senders that have not joined with a token, and Grafana."
+                .to_owned(),
+        );
     }
 
     if !before.http.has_tls() && before.server.data_dir.join("cluster").exists() {
