@@ -258,6 +258,7 @@ impl Run {
         let agent =
             agent.map(|agent| if scenario.expect.agent_copies { agent.with_copies(seed) } else { agent });
         let agent = agent.map(|agent| if scenario.expect.agent_at_sea { agent.at_sea() } else { agent });
+        let agent = agent.map(|agent| if scenario.expect.agent_has_joined { agent.joined() } else { agent });
         if let Some(agent) = &agent {
             programs.push(agent.program(count));
         }

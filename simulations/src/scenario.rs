@@ -110,6 +110,7 @@ const ADDED: &[Shipped] = &shipped![
     "unequal-disks",
     "empty-disks",
     "moving-packs",
+    "agent-follows-nodes",
     "agent-at-sea"
 ];
 

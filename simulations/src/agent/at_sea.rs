@@ -10,6 +10,7 @@ use grapevine_agent::metrics::Metrics;
 use grapevine_base::runtime::exec::lock;
 
 use super::folder::Folder;
+use super::joined::Moves;
 use crate::det;
 use crate::random::Random;
 
@@ -42,6 +43,8 @@ pub(super) struct State {
     pub(super) reload: Option<bool>,
     /// The metrics of the agent's latest process.
     pub(super) metrics: Metrics,
+    /// Only an agent that has joined has them.
+    pub(super) moves: Option<Arc<Mutex<Moves>>>,
 }
 
 impl Conditions {
@@ -63,6 +66,7 @@ impl Conditions {
             job: "job_name: files".into(),
             reload: None,
             metrics: Metrics::default(),
+            moves: None,
         })))
     }
 

@@ -2,11 +2,14 @@
 
 mod at_sea;
 pub mod folder;
+mod joined;
 pub mod ledger;
 mod program;
+mod push;
 mod writer;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -99,6 +102,12 @@ impl Machine {
         self.deletes = self.random.permille(600);
         self.interrupts = self.random.permille(650);
         self.conditions.state().draw();
+        self
+    }
+
+    /// Lets the agent learn the URLs of the nodes.
+    pub(crate) fn joined(self) -> Self {
+        self.conditions.state().moves = Some(Arc::default());
         self
     }
 

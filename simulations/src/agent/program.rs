@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use axum::http::StatusCode;
 use bytes::Bytes;
 use grapevine_agent::clock::{Clock, SystemClock};
 use grapevine_agent::config::{Client, Setup};
@@ -21,8 +20,9 @@ use tokio::time::{sleep, timeout};
 
 use super::at_sea::{Conditions, OnShare};
 use super::folder::{Folder, PATH};
+use super::joined::{self, Connection};
 use super::ledger::Ledger;
-use crate::client::server;
+use super::push::push;
 use crate::host::{Birth, Order, Program};
 use crate::wire;
 
@@ -41,10 +41,11 @@ fn load(data_dir: &Path, conditions: &Conditions) -> Result<Setup> {
 
     let text = format!(
         "server: {{disable: true}}\npositions: {{filename: {}/agent/positions.yaml}}\nclients:\n\
-         - {{url: 'http://nodes/loki/api/v1/push', backoff_config: {{max_period: 2s}}, {}}}\n\
+         - {{{}, backoff_config: {{max_period: 2s}}, {}}}\n\
          scrape_configs:\n\
          - {{{}, static_configs: [{{labels: {{job: agent, __path__: '{PATH}{{a.log,b.log*,old/*}}'}}}}]}}\n",
         data_dir.display(),
+        if state.moves.is_some() { joined::CLIENT } else { "url: 'http://nodes/loki/api/v1/push'" },
         state.client,
         state.job,
     );
@@ -66,10 +67,21 @@ async fn collect(
 
     // Each incarnation uses a new port, so that a late response is not matched to a different push.
     let client = wire::Client::new(birth.network.bind(birth.host, 1 + birth.incarnation as u16)?);
+    let moves = conditions.state().moves.clone();
+    let stores: Arc<dyn Stores> = match moves {
+        Some(moves) => Arc::new(Connection { client, moves, node: 0 }),
+        None => Arc::new(Nodes {
+            client,
+            conditions: conditions.clone(),
+            ledger,
+            count: nodes,
+            current: Arc::default(),
+        }),
+    };
     let env = Env {
         clock: Arc::new(conditions.clone()),
         disk: Arc::new(OnShare(folder, conditions.clone())),
-        stores: Arc::new(Nodes { client, conditions, ledger, count: nodes, current: Arc::default() }),
+        stores,
         exec: Exec::Inline,
     };
     let end = async { drop(birth.orders.wait_for(|order| *order != Order::Run).await) };
@@ -131,15 +143,6 @@ impl Store for Nodes {
     }
 
     async fn push(&self, _: Option<&str>, body: Bytes) -> Answer {
-        // A host that loses power during a disk operation keeps running until the end of the tick. It must not send
-        // anything in that time.
-        sleep(Duration::from_millis(5)).await;
-        let node = server(self.current.fetch_add(1, Ordering::Relaxed) % self.count);
-        let answer = self.client.call(node, wire::POST_PROTOBUF, "/loki/api/v1/push", &body, PATIENCE).await;
-        let answer = answer.and_then(|(status, text)| Some((StatusCode::from_u16(status).ok()?, text)));
-        match answer {
-            Some((status, text)) => Answer::of(status, &String::from_utf8_lossy(&text)),
-            None => Answer::Later("no answer".into()),
-        }
+        push(&self.client, self.current.fetch_add(1, Ordering::Relaxed) % self.count, &body, PATIENCE).await
     }
 }

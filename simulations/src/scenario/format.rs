@@ -508,6 +508,8 @@ pub struct Expect {
     pub(crate) agent_copies: bool,
     /// Whether the agent also has thin links, wrong clocks, a share that hangs and reloads, and rotated files may be deleted.
     pub(crate) agent_at_sea: bool,
+    /// Whether the agent knows only the first node, and must learn the others.
+    pub(crate) agent_has_joined: bool,
     /// Whether clients save a rule group, a search and a delete request, which every node must return unchanged at the end.
     pub state: bool,
     /// Whether clients edit a dashboard through all nodes. No acknowledged edit may be lost.
@@ -541,6 +543,7 @@ impl Default for Expect {
             agent: false,
             agent_copies: false,
             agent_at_sea: false,
+            agent_has_joined: false,
             state: false,
             dashboards: false,
             equal_lines: false,

@@ -56,6 +56,7 @@ scenarios! {
     agent_through_rotations: 10..26,
     agent_through_copies: 10..26,
     agent_at_sea: 10..42,
+    agent_follows_nodes: 10..14,
     bit_rot: 10..14,
     bit_rot_on_one_node: 10..18,
     two_damaged_replicas: 10..11,

@@ -75,6 +75,8 @@ injected_bugs! {
         in "agent-at-sea";
     agent_forgets_losses_at_restarts: "forgets-losses-at-restarts" violates AgentCompleteness
         in "agent-at-sea";
+    agent_ignores_announced_urls: "ignores-announced-urls" violates AgentCompleteness
+        in "agent-follows-nodes";
     agent_reloads_without_saving: "reloads-without-saving" violates AgentNoDuplicates
         in "agent-at-sea";
     agent_sends_unsaved_changes: "sends-unsaved-changes" violates AgentNoDuplicates
