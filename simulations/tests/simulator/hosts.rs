@@ -7,6 +7,7 @@ const STEPS: &str = "steps = [
   { action = 'power-cut', length = '5m', wait = '6m' },
   { action = 'switched-off', length = '31d' },
 ]";
+const PARTITION: &str = "{ action = 'partition', length = '5m', nodes = [1], wait = '5m' }";
 
 #[test]
 fn faulty_hosts_among_200_are_named_and_outages_of_the_nodes_blame_no_others() {
@@ -15,8 +16,15 @@ fn faulty_hosts_among_200_are_named_and_outages_of_the_nodes_blame_no_others() {
     assert_holds(&search(site.path(), ""), 0..1);
 }
 
+#[test]
+fn a_partition_neither_blames_nor_retires_the_hosts_of_the_other_side() {
+    let site = file(&format!("steps = [{PARTITION}]\nlayout = {{ nodes = 3, agents = 14 }}"));
+
+    assert_holds(&search(site.path(), ""), 0..1);
+}
+
 mod long {
-    use super::{assert_detects, file, search};
+    use super::{PARTITION, assert_detects, file, search};
 
     #[test]
     fn bugs_in_the_list_of_hosts_are_found() {
@@ -24,6 +32,7 @@ mod long {
             ("ignores-hosts-of-peers", "", "HostMonitoring"),
             ("admits-revoked-hosts", "", "HostMonitoring"),
             ("counts-outages-as-silence", "{ action = 'pause', length = '5m' }", "NoFalseAlarm"),
+            ("ignores-absent-nodes", PARTITION, "HostMonitoring"),
         ] {
             let site = file(&format!("steps = [{steps}]\nlayout = {{ nodes = 2, agents = 30 }}"));
             assert_detects(&search(site.path(), ""), 0..3, bug, invariant);

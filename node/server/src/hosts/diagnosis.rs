@@ -153,6 +153,7 @@ impl<'a> Host<'a> {
         // Any sender can choose a name, and an operator may paste the command into a shell.
         let is_plain = !self.name.starts_with('-')
             && self.name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
+        let name = if is_plain { self.name } else { "NAME" };
 
         Finding {
             kind,
@@ -161,7 +162,7 @@ impl<'a> Host<'a> {
             name: self.name.to_owned(),
             labels: self.labels(),
             description: format!("host `{}` {predicate}", printable(self.name)),
-            fix: if is_plain { fix.replace("NAME", self.name) } else { fix.to_owned() },
+            fix: fix.replace("NAME", &[name, &findings::tenant_flag(self.tenant)].concat()),
         }
     }
 
@@ -283,7 +284,6 @@ impl<'a> Host<'a> {
     fn restore_finding(&self) -> Option<Finding> {
         let (restored, missing) = self.seen.open_restore()?;
         let backup = rfc3339(restored.order / SECOND * SECOND);
-        let fix = format!("grapevine host acknowledge NAME{}", findings::tenant_flag(self.tenant));
 
         let (kind, urgency, text) = match missing {
             Some(last) => {
@@ -302,7 +302,7 @@ impl<'a> Host<'a> {
                 (&findings::RESTORED, Urgency::Note, text)
             }
         };
-        Some(self.finding(kind, urgency, &text, &fix))
+        Some(self.finding(kind, urgency, &text, "grapevine host acknowledge NAME"))
     }
 
     fn setup_findings(&self) -> Vec<Finding> {

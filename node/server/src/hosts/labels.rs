@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use grapevine_agent::labels::is_name;
-use grapevine_base::planted;
 use grapevine_base::policy::HostIdentity;
 use grapevine_ingest::push::labeling::host::is_name_label;
 use grapevine_ruler::lww::write_time;
@@ -34,7 +33,7 @@ impl Hosts {
         let mut versions = profile.map(|profile| profile.versions.clone()).unwrap_or_default();
 
         let horizon = self.env.clock.now().saturating_add(FUTURE_MAX);
-        if versions.last().is_some_and(|(since, _)| *since > horizon || planted::is("relabels-retries")) {
+        if versions.last().is_some_and(|(since, _)| *since > horizon) {
             versions.drain(..versions.len() - 1);
         }
         versions

@@ -1,5 +1,8 @@
 //! Tests of the list of hosts through the API of a whole node.
 
+mod lifetimes;
+mod restores;
+
 use std::sync::Arc;
 use std::time::Duration;
 

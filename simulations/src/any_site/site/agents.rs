@@ -18,13 +18,13 @@ use grapevine_server::sites::token::Token;
 use super::Site;
 use super::hosts::{Call, Host, name};
 use crate::any_site::plan::{Action, Step};
-use crate::any_site::receiver::Receiver;
+use crate::any_site::receiver::{Notified, Receiver};
 use crate::invariant::Invariant::{
     AlertDelivery, AlertNoDuplicates, HostMonitoring, Maintenance, NoFalseAlarm,
 };
 
 /// The name of each faulty host after `agent-`, its problem, and its alert if it has one.
-const FAULTY: [(&str, &str, &str); 10] = [
+const FAULTY: [(&str, &str, &str); 12] = [
     ("killed", "silent", "HostSilent"),
     ("revoked", "rejected_credential", ""),
     ("lagging", "lagging", "HostLagging"),
@@ -35,7 +35,13 @@ const FAULTY: [(&str, &str, &str); 10] = [
     ("wrong-secret", "silent", "HostSilent"),
     ("cloned", "cloned", "HostCloned"),
     ("losing", "losing_lines", "HostLosingLines"),
+    // It reports one loss at its start, which the list forgets if the host is retired by mistake.
+    ("temporary", "losing_lines", "HostLosingLines"),
+    ("gone", UNLISTED, ""),
 ];
+const UNLISTED: &str = "no entry";
+/// For how long the nodes blame no host for a partition.
+const PARTITION_PATIENCE: Duration = Duration::from_secs(9 * 60);
 /// How soon every node must know a problem.
 const DETECTION: Duration = Duration::from_secs(120);
 /// How long an agent waits for one node.
@@ -73,6 +79,8 @@ impl Agent {
             "old" => report.version = "0.4.0".into(),
             "cloned" => report.process = self.reports % 2,
             "losing" => report.losses = [("rotated".into(), u64::from(self.reports) + 1)].into(),
+            "temporary" if self.reports == 0 => report.losses = [("rotated".into(), 1)].into(),
+            "gone" => report.is_stopping = true,
             _ => {}
         }
         report
@@ -87,23 +95,30 @@ impl Site {
         }
 
         let mut agents = self.join_agents()?;
-        if agents.iter().any(|agent| agent.role == "revoked") {
-            self.expect_success(self.send(
-                self.members()[0],
-                "POST /hosts/agent-revoked/revoke",
-                0,
-                String::new(),
-            ))?;
+        for (role, route, body) in [
+            ("revoked", "revoke", ""),
+            ("temporary", "profile", r#"{"retire_after_seconds": 100}"#),
+            ("gone", "profile", r#"{"retire_after_seconds": 40}"#),
+        ] {
+            if agents.iter().any(|agent| agent.role == role) {
+                let line = format!("POST /hosts/agent-{role}/{route}");
+                self.expect_success(self.send(self.members()[0], &line, 0, body.to_owned()))?;
+            }
         }
         for (number, agent) in agents.iter_mut().enumerate() {
             agent.due = self.now() + REPORT_INTERVAL * number as u32 / self.layout.agents as u32;
         }
         self.agents.all = agents;
         self.pass(DETECTION)?;
-        self.check_lists()?;
+        self.check_lists(false)?;
 
         // A node takes a few seconds to become the sender of notifications.
         self.pass(REPORT_INTERVAL)?;
+        let is_unlabeled =
+            |alert: &Notified| alert.labels.contains_key("host") && !alert.labels.contains_key("role");
+        if lock(&self.agents.receiver.0).iter().any(is_unlabeled) {
+            self.violate(AlertDelivery, "an alert lacks the label of its host");
+        }
         let notified = self.notified("firing");
         for (role, _, alert) in
             FAULTY.into_iter().take(self.layout.agents).filter(|(.., alert)| !alert.is_empty())
@@ -119,7 +134,9 @@ impl Site {
 
     fn join_agents(&mut self) -> Result<Vec<Agent>> {
         let members = self.members();
-        let invitation = r#"{"urls": ["https://logs.invalid"], "is_reusable": true}"#.to_owned();
+        let invitation =
+            r#"{"urls": ["https://logs.invalid"], "is_reusable": true, "labels": {"role": "web"}}"#
+                .to_owned();
         let response = self.expect_success(self.send(members[0], "POST /host/invitations", 0, invitation))?;
         let token = Token::parse_host(&serde_json::from_str::<InviteResponse>(&response)?.token)?;
 
@@ -191,7 +208,7 @@ impl Site {
                 agent.due = now + REPORT_INTERVAL;
             }
         }
-        if now < agent.due || agent.role == "killed" && agent.reports > 0 {
+        if now < agent.due || matches!(agent.role.as_str(), "killed" | "gone") && agent.reports > 0 {
             return;
         }
 
@@ -218,16 +235,20 @@ impl Site {
             return Ok(());
         }
 
+        // Nodes that seem reachable can lose sightings, and a dead node must not hide silent hosts forever.
+        let is_brief = |step: &Step| step.value.is_empty() && step.length.0 < PARTITION_PATIENCE;
+        let is_one_partition = matches!(steps, [step] if step.action == Action::Partition && is_brief(step));
+        let may_seem_silent = has(Action::BadNetwork) || has(Action::Partition) && !is_one_partition;
+
         self.pass(DETECTION)?;
-        self.check_lists()?;
+        self.check_lists(may_seem_silent)?;
         if self.notified("resolved").contains_key(&("agent-killed".to_owned(), "HostSilent".to_owned())) {
             self.violate(AlertDelivery, "the alert for a dead host was resolved");
         }
 
-        // A node cannot tell a host that reports to an unreachable node from one that is down.
         let is_explained = |alert: &str| match alert {
             "HostClockWrong" => has(Action::WrongClock),
-            _ => has(Action::Partition) || has(Action::BadNetwork),
+            _ => may_seem_silent,
         };
         for (host, alert) in self.notified("firing").into_keys() {
             if (host.is_empty() || host.contains("quiet")) && !is_explained(&alert) {
@@ -237,9 +258,14 @@ impl Site {
         Ok(())
     }
 
-    fn check_lists(&mut self) -> Result<()> {
-        let kinds =
-            |host: &HostStatus| Vec::from_iter(host.problems.iter().map(|one| one.kind.as_str())).join(",");
+    fn check_lists(&mut self, may_seem_silent: bool) -> Result<()> {
+        // These agents present no receipts, so a restore leaves a note.
+        let kinds = |host: &HostStatus| {
+            let kinds = host.problems.iter().map(|one| one.kind.as_str()).filter(|kind| *kind != "restored");
+            let is_labeled = host.labels.get("role").is_some_and(|role| role == "web");
+
+            Vec::from_iter(kinds.chain((!is_labeled).then_some("no label"))).join(",")
+        };
 
         for node in self.members() {
             let list: HostList = serde_json::from_str(&self.expect_success(self.send(
@@ -254,11 +280,12 @@ impl Site {
             for number in 0..self.agents.all.len() {
                 let host = format!("agent-{}", self.agents.all[number].role);
                 let expected = FAULTY.get(number).map_or("", |(_, kind, _)| kind);
-                let found = listed.get(host.as_str());
-                if found.is_none_or(|found| found != expected) {
+                let found = listed.get(host.as_str()).map_or(UNLISTED, String::as_str);
+                let has_returned = may_seem_silent && host == "agent-temporary" && found.is_empty();
+                if found != expected && !has_returned {
                     self.violate(
                         HostMonitoring,
-                        &format!("{} lists {host} with {found:?}, not `{expected}`", name(node)),
+                        &format!("{} lists {host} with `{found}`, not `{expected}`", name(node)),
                     );
                 }
             }
