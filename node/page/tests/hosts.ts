@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ActivityLoader } from "../src/hosts/activity";
 import { firstBatch, seriesByHost } from "../src/hosts/batches";
-import { filtersOf, lastLinesRange, type Host } from "../src/hosts/model";
+import { filtersOf, lastLinesRange, needsAttention, type Host } from "../src/hosts/model";
 import { filtered, sorted } from "../src/hosts/order";
 import { logql } from "../src/query";
 import { DAY } from "../src/when";
@@ -95,4 +95,13 @@ test("an offline site affects only the counts of its own hosts", async () => {
   const loader = await loadWith(hosts, (_, end) => matrix([{ site: "mill", host: "a" }], end, warnings));
 
   assert.deepEqual(hosts.map((one) => loader.get(one)?.bytes?.total), [undefined, 7, 0]);
+});
+
+test("labels and a shutdown can be searched, and a temporary host that was shut down needs no attention", () => {
+  const stopped = { state: "silent", is_stopped: true } as const;
+  const hosts = [host("a", { ...stopped, labels: { role: "web" }, retire_after_seconds: 3600 }), host("b", stopped), host("c")];
+
+  assert.equal(names(filtered(hosts, { find: "role=web" })), "a");
+  assert.equal(names(filtered(hosts, { find: "shut down" })), "a b");
+  assert.equal(names(hosts.filter(needsAttention)), "b");
 });

@@ -33,6 +33,11 @@ export interface Host {
   readonly last_line: string | null;
   readonly lag_seconds: number;
   readonly problems: readonly Problem[];
+  /** The labels that the node adds to its lines. */
+  readonly labels?: Readonly<Record<string, string>>;
+  readonly retire_after_seconds?: number | null;
+  /** Whether its agent has reported a clean shutdown. */
+  readonly is_stopped?: boolean;
 }
 
 export interface HostList extends WarningFields {
@@ -45,6 +50,17 @@ export const keyOf = ({ site, name }: Pick<Host, "site" | "name">): string => `$
 
 /** The label becomes part of queries, and a site could report any text. */
 export const labelOf = (host: Host): string => fieldName(host.label) || "host";
+
+/** What is shown beside a host's name, and found by the filter. */
+export const notesOf = ({ labels = {}, retire_after_seconds, is_stopped }: Host): string[] => [
+  ...Object.entries(labels).map(([name, value]) => `${name}=${value}`),
+  ...(is_stopped ? ["shut down"] : []),
+  ...(retire_after_seconds ? [`retired after ${lasted(retire_after_seconds * SECOND)} away`] : []),
+];
+
+/** A temporary host that was shut down is meant to be silent. */
+export const needsAttention = ({ state, is_stopped, retire_after_seconds }: Host): boolean =>
+  state === "degraded" || (state === "silent" && !(is_stopped && retire_after_seconds));
 
 export const lastSeen = (host: Host): number | undefined => Date.parse(host.last_seen ?? "") || undefined;
 

@@ -1,7 +1,7 @@
 // Filters and sorts the list of hosts.
 
 import type { Activity } from "./activity";
-import { lastSeen, type Host } from "./model";
+import { lastSeen, notesOf, type Host } from "./model";
 
 /** The choices of the user, which are kept in the URL. `sort` is a column, with `-` before it for descending order. */
 export interface Choices {
@@ -20,8 +20,11 @@ let collator: Intl.Collator | undefined;
 
 export function filtered(hosts: readonly Host[], { find = "", state }: Choices): Host[] {
   const words = find.toLowerCase().match(/\S+/g) ?? [];
-  const textOf = ({ name, site, version, problems }: Host): string =>
-    [name, site, version, ...problems.flatMap(({ kind, description }) => [kind, description])].join(" ").toLowerCase();
+  const textOf = (host: Host): string => {
+    const problems = host.problems.flatMap(({ kind, description }) => [kind, description]);
+
+    return [host.name, host.site, host.version, ...notesOf(host), ...problems].join(" ").toLowerCase();
+  };
 
   return hosts.filter((host) => (!state || host.state === state) && words.every((word) => textOf(host).includes(word)));
 }

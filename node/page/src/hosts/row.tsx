@@ -8,7 +8,7 @@ import { may } from "../session";
 import { withCode } from "../warning";
 import { brief, last, shown } from "../when";
 import { ERRORS, INTERVALS, type Activity, type Count, type Period } from "./activity";
-import { ago, filtersOf, lastLinesRange, lastSeen, newestLineTime, type Host } from "./model";
+import { ago, filtersOf, lastLinesRange, lastSeen, newestLineTime, notesOf, type Host } from "./model";
 
 const TONES: Readonly<Record<Host["state"], string>> = { healthy: "good", degraded: "warn", silent: "error", revoked: "" };
 /** The dimensions of a trend, in pixels. */
@@ -69,6 +69,7 @@ export function HostRow({ host, period, activity, isRequested, retire }: Props):
           <a class="do" href={searchLink({ kept, range: hasRecentLines ? recent : lastLinesRange(host) })}>{name}</a>
           {host.is_relay && <small> relay</small>}
           {host.site && <small> at {oneLine(host.site)}</small>}
+          {notesOf(host).length > 0 && <small> {oneLine(notesOf(host).join(", "))}</small>}
         </th>
         <td class={`status ${TONES[host.state] ?? ""}`}>{host.state}</td>
         <td data-label="seen" title={seen ? brief(seen) : undefined}>{ago(seen)}</td>
@@ -78,7 +79,7 @@ export function HostRow({ host, period, activity, isRequested, retire }: Props):
         <td data-label="errors" class="n">{amount(activity?.errors, grouped, ERRORS)}</td>
         <td class="trend">{activity?.bytes && <Trend bytes={activity.bytes} errors={activity.errors} />}</td>
         <td class="retire">
-          {may("admin") && !host.site && host.state !== "healthy"
+          {may("admin") && !host.site && host.state !== "healthy" && host.last_seen
             && <button type="button" aria-label={`Retire ${name}`} onClick={() => retire(host)}>Retire</button>}
         </td>
       </tr>

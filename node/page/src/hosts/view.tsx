@@ -11,7 +11,7 @@ import { oneLine } from "../line";
 import { grouped, many } from "../number";
 import { session } from "../session";
 import { TenantForm } from "../tenant-form";
-import type { Host, HostList } from "./model";
+import { needsAttention, type Host, type HostList } from "./model";
 import { HostTable } from "./table";
 
 /** The list of a large fleet has megabytes, and agents report only every 30 seconds. */
@@ -25,10 +25,11 @@ const JOIN = "sudo grapevine agent join";
 
 function headline({ hosts, warnings }: HostList): string {
   const active = hosts.filter(({ state }) => state !== "revoked");
-  const unhealthy = active.filter(({ state }) => state !== "healthy").length;
+  const unhealthy = active.filter(needsAttention).length;
+  const healthy = active.filter(({ state }) => state === "healthy").length;
 
   if (unhealthy) return `${grouped(unhealthy)} of ${many(active.length, "host")} ${unhealthy === 1 ? "needs" : "need"} attention`;
-  if (active.length) return `${many(active.length, "host is", "hosts are")} healthy`;
+  if (healthy) return `${many(healthy, "host is", "hosts are")} healthy`;
   if (hosts.length) return "No active hosts";
   return warnings?.length ? "No hosts are listed" : "No hosts yet";
 }
