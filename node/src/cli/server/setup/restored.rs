@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::Result;
+use grapevine_base::config::Config;
 
-use super::certificates::TlsFiles;
 use super::systemd;
 use crate::cli::client::saved::{self, SERVICE_DIR};
 use crate::cli::server::service::{self, systemctl};
@@ -18,13 +18,17 @@ pub(crate) fn repair_access() -> Result<()> {
     if !dir.join(saved::FILE_NAME).exists() || !Path::new("/run/systemd/system").exists() {
         return Ok(());
     }
-    let (Some(config_file), _) = service::own_sources()? else { return Ok(()) };
+    let (Some(config_file), sources) = service::own_sources()? else { return Ok(()) };
+    // Files that the unit passes as credentials need no access. The caller reports an invalid configuration.
+    let Ok(config) = Config::load(&sources.file, Vec::new(), sources.flags) else { return Ok(()) };
 
     let readers = systemd::prepare(&config_file)?;
-    let tls = TlsFiles::below(dir);
-    for path in [tls.server, tls.server_key, dir.join("users.toml"), dir.join("receivers.toml")] {
-        if path.is_file() && !is_readable(&path)? {
-            readers.apply(&path)?;
+    for path in [&config.http.tls_cert, &config.http.tls_key, &config.http.users, &config.rules.receivers] {
+        if path.starts_with(dir)
+            && path.symlink_metadata().is_ok_and(|found| found.is_file())
+            && !is_readable(path)?
+        {
+            readers.apply(path)?;
             eprintln!("Allowed the service to read `{}`.", path.display());
         }
     }
