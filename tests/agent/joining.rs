@@ -15,6 +15,7 @@ use crate::harness::client::Client;
 use crate::harness::cluster::printed;
 use crate::harness::containers::Running;
 use crate::harness::daemon::free_port;
+use crate::harness::http::Request;
 use crate::harness::node::{GRAPEVINE, Serve};
 use crate::harness::until;
 
@@ -69,6 +70,23 @@ impl Host {
             "{status}: {}",
             self.read("stderr")
         );
+    }
+
+    /// Runs `agent status` or `agent leave`, checks the exit code, and returns all output.
+    #[track_caller]
+    fn agent(&self, arguments: &str, code: i32) -> String {
+        let script =
+            r#"mount --bind log /var/log; mount -t tmpfs none /run; exec "$0" agent $1 --data-dir data 2>&1"#;
+        let mut command = Command::new("unshare");
+        let output = command
+            .args(["--mount", "sh", "-ec", script, GRAPEVINE, arguments])
+            .current_dir(&self.0)
+            .output();
+        let output = output.unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+
+        assert_eq!(output.status.code(), Some(code), "{arguments}: {text}");
+        text
     }
 
     fn logs(&self, text: &str) {
@@ -164,6 +182,59 @@ fn a_join_whose_response_was_lost_can_be_repeated_with_a_single_use_token() {
 
     let _agent = host.join(&token, "");
     assert_arrive(&node, r#"{host="machine"}"#, &["line"]);
+}
+
+#[test]
+fn a_host_shows_its_state_and_leaves_only_when_its_lines_are_stored() {
+    let dir = TempDir::new().unwrap();
+    let serve = serve(&dir).at(&format!("127.0.0.1:{}", free_port()));
+    let node = serve.start();
+    let token = invite(&node, &["--reusable"]);
+    let [running, stopped, revoked] = [(); 3].map(|()| Host::new());
+    running.append("log/binary.log", &String::from_iter('\0'..' ').repeat(100));
+    let [mut agent, second, third] =
+        [(&running, "a"), (&stopped, "b"), (&revoked, "c")].map(|(host, name)| {
+            host.append("log/a.log", "first\n");
+            let agent = host.join(&token, &format!("--name {name}"));
+            assert_arrive(&node, &format!(r#"{{host="{name}"}}"#), &["first"]);
+            agent
+        });
+    second.stop();
+    third.stop();
+
+    let status: Value = serde_json::from_str(&running.agent("status -o json", 0)).unwrap();
+    let sources = status["sources"].as_array().unwrap().iter();
+    let sources: Vec<_> =
+        sources.map(|one| (one["name"].as_str().unwrap(), one["skipped"].is_string())).collect();
+    assert_eq!(sources, [("/var/log/a.log", false), ("/var/log/binary.log", true)]);
+    assert!(status["host"] == "a" && status["connections"][0]["error"].is_null(), "{status}");
+
+    printed(&node.run(&["host", "revoke", "c"]));
+    node.stop();
+    [&running, &stopped, &revoked].iter().for_each(|host| host.append("log/a.log", "last\n"));
+    let text = stopped.agent("status", 1);
+    assert!(["not running", "failed to reach", "5 B"].iter().all(|part| text.contains(part)), "{text}");
+    assert!(running.agent("leave", 3).contains("--force"));
+    assert!(running.agent("status", 1).contains("running") && agent.0.try_wait().unwrap().is_none());
+
+    let node = serve.start();
+    let credential = stopped.read("data/agent.credential");
+    stopped.append("data/notes.txt", "kept");
+    for (host, name, left) in [(&running, "a", 0), (&stopped, "b", 1)] {
+        assert!(host.agent("leave", 0).contains("Retired"));
+        let query = format!(r#"{{host="{name}"}}"#);
+        assert_eq!(printed(&node.run(&["query", "--output=raw", &query])).lines().count(), 2);
+        assert_eq!(fs::read_dir(host.path("data")).unwrap().count(), left);
+        assert!(host.agent("leave", 0).contains("already left"));
+    }
+    assert!(agent.0.wait().unwrap().success());
+    assert_eq!(node.user(credential.trim()).send(Request::post("/host/leave", "")).unwrap().status, 401);
+    assert_eq!(node.get("/hosts").json()["hosts"].as_array().unwrap().len(), 1);
+
+    assert!(revoked.agent("leave", 5).contains("rejects"));
+    assert!(revoked.path("data/agent.credential").exists());
+    assert!(revoked.agent("leave --force", 0).contains("host retire c"));
+    assert_eq!(fs::read_dir(revoked.path("data")).unwrap().count(), 0);
 }
 
 /// One test has all cases that wait for the agents' next reports.

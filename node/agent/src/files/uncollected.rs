@@ -13,6 +13,9 @@ use super::rotation::{NameMatch, original_names, split, uncompressed};
 use super::{Target, binary, name};
 use crate::host::health::{Health, SourceState};
 
+/// The beginning of the problem that names the files.
+pub(crate) const ADVICE: &str =
+    "no job reads these growing files; add a job for them, or list them in `__path_exclude__`";
 /// The job that `agent join` writes for all logs of a directory. Its pattern has this text after that directory.
 const JOB: &str = "varlogs";
 const AFTER_DIRECTORY: &str = "/{**/";
@@ -76,9 +79,7 @@ impl Uncollected {
             .map(|(path, _)| name::display(path))
             .collect();
         if !paths.is_empty() {
-            let advice =
-                "no job reads these growing files; add a job for them, or list them in `__path_exclude__`";
-            health.handle_problem(JOB, format!("{advice}: {}", paths.join(", ")), retry);
+            health.handle_problem(JOB, format!("{ADVICE}: {}", paths.join(", ")), retry);
         }
     }
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 /// A backlog that will be gone within this time is only as bad as that wait. Nodes alert on a lag above it.
-const CATCH_UP_MAX: Duration = Duration::from_secs(300);
+pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(300);
 
 /// A sample of what waits in a source or a send queue.
 #[derive(Clone, Copy, Debug, Default)]

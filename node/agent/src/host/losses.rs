@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use tokio::time::Instant;
+
 use crate::files::positions::Progress;
 use crate::loss::{Effect, Loss};
 use crate::planted;
@@ -49,6 +51,8 @@ pub(crate) struct Losses {
     clients: BTreeMap<String, Client>,
     /// Whether lines of a batch were lost since the last checkpoint.
     has_unsaved_batch_loss: bool,
+    /// When this process last lost lines.
+    pub(crate) latest: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -101,6 +105,7 @@ impl Losses {
     pub(super) fn handle_loss(&mut self, loss: &Loss, source: &str, count: u64) {
         if loss.effect == Effect::Dropped && count > 0 && !HARMLESS.contains(&loss.reason) {
             let destination = OF_DESTINATION.contains(&loss.reason).then(|| source.to_owned());
+            self.latest = Some(Instant::now());
             self.has_unsaved_batch_loss |= destination.is_some();
 
             let total = self.counts.entry((loss.reason, destination)).or_default();

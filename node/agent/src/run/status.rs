@@ -13,7 +13,7 @@ use super::pages::Shown;
 use crate::config::Job;
 use crate::exec::Exec;
 use crate::files::disk::Disk;
-use crate::host::health::Health;
+use crate::metrics::Metrics;
 use crate::status::{SourceStatus, Status, socket, sources};
 
 /// How long the readers and the disk may delay the list of sources.
@@ -22,7 +22,7 @@ const SOURCES_WAIT: Duration = Duration::from_secs(8);
 #[derive(Clone)]
 struct Parts {
     shown: watch::Receiver<Shown>,
-    health: Health,
+    metrics: Metrics,
     book: Arc<Book>,
     disk: Arc<dyn Disk>,
     /// Keeps repeated requests from blocking more than one thread on a disk that hangs.
@@ -37,7 +37,7 @@ pub(super) fn start(agent: &Agent, tasks: &mut JoinSet<()>) {
 
     let parts = Parts {
         shown: agent.shown.subscribe(),
-        health: agent.shared.metrics.health.clone(),
+        metrics: agent.shared.metrics.clone(),
         book: agent.book.clone(),
         disk: agent.env.disk.clone(),
         listing: Arc::new(Semaphore::new(1)),
@@ -54,10 +54,10 @@ pub(super) fn start(agent: &Agent, tasks: &mut JoinSet<()>) {
 impl Parts {
     async fn status(self) -> Status {
         let lanes = self.shown.borrow().lanes.clone();
-        let mut status = Status::of_running(&lanes, &self.health);
+        let mut status = Status::of_running(&lanes, &self.metrics);
 
         match timeout(SOURCES_WAIT, self.sources()).await {
-            Ok(sources) => status.sources.splice(0..0, sources).for_each(drop),
+            Ok(sources) => status.add_sources(sources),
             Err(_) => {
                 status.problems.push("failed to list the sources, because a disk does not respond".to_owned())
             }

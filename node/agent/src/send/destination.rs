@@ -19,6 +19,7 @@ use super::verdict::{Answer, Response};
 use crate::clock::{Clock, SECOND, Stamps};
 use crate::config::{Client, ClientLimits, Setup};
 use crate::entry::Entry;
+use crate::host::lag::CATCH_UP_MAX;
 use crate::host::name::reported_name;
 use crate::host::protocol::ExtendedReport;
 use crate::loss::{Effect, Loss};
@@ -106,6 +107,8 @@ struct State {
     budget_warned: Option<Instant>,
     /// Whether the server has seen another agent with this identity.
     is_cloned: bool,
+    /// The lag in the last health report.
+    lag: Duration,
 }
 
 impl Destination {
@@ -144,6 +147,7 @@ impl Destination {
                 budget: 0,
                 budget_warned: None,
                 is_cloned: false,
+                lag: Duration::ZERO,
             }),
         }
     }
@@ -178,6 +182,7 @@ impl Destination {
 
     /// Completes and sends a health report, and learns from the response. Returns whether the server takes reports.
     pub(crate) async fn report(&self, mut report: ExtendedReport) -> Result<bool, String> {
+        self.lock().lag = Duration::from_secs(report.base.lag_seconds);
         let connection = self.connection();
         let Some((name, config)) = connection.reported.clone() else { return Ok(false) };
         report.base.name = name;
@@ -197,6 +202,20 @@ impl Destination {
             );
         }
         Ok(true)
+    }
+
+    /// What the server alerts on, although lines are delivered.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let state = self.lock();
+        let clone = "another agent has used this host's identity; on the clone, run `grapevine agent join --name NAME`";
+        let lag = format!("lines wait for {} minutes before they are delivered", state.lag.as_secs() / 60);
+
+        state
+            .is_cloned
+            .then(|| clone.to_owned())
+            .into_iter()
+            .chain((state.lag > CATCH_UP_MAX).then_some(lag))
+            .collect()
     }
 
     /// Gives a clone its own streams, because the server merges equal lines that have the same stream and time.

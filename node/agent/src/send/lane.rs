@@ -179,6 +179,11 @@ impl Lane {
         failure.into_iter().chain((!self.has_buffer_space()).then(|| full.to_owned())).collect()
     }
 
+    /// What is wrong with the destination, although lines are delivered.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.destination.warnings()
+    }
+
     fn batcher(&self) -> MutexGuard<'_, Batcher> {
         self.batcher.lock().expect("no one panics with the batches locked")
     }

@@ -5,10 +5,11 @@
 pub mod socket;
 pub(crate) mod sources;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
@@ -16,11 +17,16 @@ use serde::{Deserialize, Serialize};
 use crate::config::Setup;
 use crate::files::disk::SystemDisk;
 use crate::files::positions::Positions;
-use crate::files::shares;
-use crate::host::health::Health;
+use crate::files::{shares, uncollected};
+use crate::host::health::SourceState;
 use crate::host::lag::Backlog;
+use crate::host::losses;
+use crate::metrics::Metrics;
 use crate::send::Lane;
 use crate::send::outbox::WAITING;
+
+/// How long a loss is a warning. A node alerts on it for as long.
+const LOSS_WARNING: Duration = Duration::from_secs(24 * 3600);
 
 /// What an agent reads, and what it has not delivered.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -37,8 +43,12 @@ pub struct Status {
     pub delay_milliseconds: Option<u64>,
     /// The number of lost lines or files, by reason.
     pub losses: BTreeMap<String, u64>,
+    /// The number of lines that this process has skipped because they are older than the server accepts.
+    pub lines_before_retention: u64,
     /// What currently keeps lines from being read or delivered.
     pub problems: Vec<String>,
+    /// What else is wrong.
+    pub warnings: Vec<String>,
 }
 
 /// A file, a journal, a container daemon or a listener.
@@ -46,7 +56,7 @@ pub struct Status {
 #[serde(default)]
 #[non_exhaustive]
 pub struct SourceStatus {
-    /// The job, or an empty text if none reads the source.
+    /// The name of its job.
     pub job: String,
     /// The path or the address.
     pub name: String,
@@ -67,32 +77,64 @@ impl Status {
         let sources = sources::list(&setup.config.jobs, &positions, &SystemDisk);
         let unread: u64 = sources.iter().map(|source| source.unread_bytes).sum();
 
-        Ok(Status { sources, backlog_bytes: unread + unsent_bytes(&saved.path), ..Status::default() })
+        let losses = positions.clients.values().flat_map(losses::saved).collect();
+
+        Ok(Status { sources, backlog_bytes: unread + unsent_bytes(&saved.path), losses, ..Status::default() })
     }
 
-    /// Describes the queues and the readers. It never blocks.
-    pub(crate) fn of_running(lanes: &[Arc<Lane>], health: &Health) -> Status {
+    /// Describes the queues and the readers. Of the sources, it has only the skipped files. It never blocks.
+    pub(crate) fn of_running(lanes: &[Arc<Lane>], metrics: &Metrics) -> Status {
+        let health = &metrics.health;
         let mut status = Status::default();
         let mut delay = health.reading_delay();
+        let mut has_lost =
+            health.with_losses(|losses| losses.latest).is_some_and(|time| time.elapsed() < LOSS_WARNING);
 
         for lanes in lanes.chunk_by(|one, next| one.name() == next.name()) {
+            let client = lanes[0].name();
             let mut backlogs: Vec<Backlog> = lanes.iter().map(|lane| lane.backlog()).collect();
             delay = delay.map(|delay| backlogs.iter().fold(delay, |delay, queue| delay.max(queue.age)));
-            backlogs.extend(health.backlogs(lanes[0].name()).into_iter().map(|(_, backlog)| backlog));
+            backlogs.extend(health.backlogs(client).into_iter().map(|(_, backlog)| backlog));
 
             for backlog in backlogs {
                 status.backlog_bytes = status.backlog_bytes.saturating_add(backlog.bytes);
                 status.backlog_age_seconds = status.backlog_age_seconds.max(backlog.age.as_secs());
             }
-            status.losses.extend(health.with_losses(|losses| losses.totals(lanes[0].name())));
+            status.losses.extend(health.with_losses(|losses| losses.totals(client)));
+            has_lost |= !health.with_losses(|losses| losses.unconfirmed(client)).is_empty();
             status.problems.extend(lanes.iter().flat_map(|lane| lane.problems()));
+            status.warnings.extend(lanes[0].warnings());
         }
 
-        status.problems.extend(shares::unresponsive().iter().map(ToString::to_string));
-        status.problems.extend(health.problems());
+        let (uncollected, problems): (Vec<String>, Vec<String>) =
+            health.problems().into_iter().partition(|problem| problem.starts_with(uncollected::ADVICE));
+        status.problems.extend(shares::unresponsive().iter().map(ToString::to_string).chain(problems));
         status.problems.dedup();
+        status.warnings.extend(uncollected);
+        status.warnings.extend(
+            has_lost.then(|| "lines were lost recently; the agent's log explains each loss".to_owned()),
+        );
+
+        let skipped = |source: SourceState| {
+            let skipped = Some(source.skipped?.to_owned());
+            Some(SourceStatus { job: source.job, name: source.name, unread_bytes: 0, skipped })
+        };
+        let too_old = [("effect", "dropped"), ("reason", "before_retention")];
+        status.sources = health.sources().into_iter().filter_map(skipped).collect();
+        status.lines_before_retention =
+            metrics.value("grapevine_input_losses_total", &too_old).unwrap_or(0.0) as u64;
         status.delay_milliseconds = delay.and_then(|delay| delay.as_millis().try_into().ok());
         status
+    }
+
+    /// Adds the sources that are not listed as skipped.
+    pub(crate) fn add_sources(&mut self, mut sources: Vec<SourceStatus>) {
+        let skipped: BTreeSet<(&String, &String)> =
+            self.sources.iter().map(|source| (&source.job, &source.name)).collect();
+        sources.retain(|source| !skipped.contains(&(&source.job, &source.name)));
+
+        sources.append(&mut self.sources);
+        self.sources = sources;
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) fn list(jobs: &[Job], positions: &Positions, disk: &dyn Disk) -> Vec<
 
         match &job.source {
             Source::Files(_) => match files(&job.name, positions, disk) {
-                files if files.is_empty() => vec![skipped("no file was found")],
+                files if files.is_empty() => vec![skipped("it has no file to read")],
                 files => files,
             },
             Source::Journal(journal) => {

@@ -8,6 +8,8 @@ use grapevine_agent::status::{Status, socket};
 use grapevine_server::api::admin::ring::size;
 use tokio::time::{Instant, sleep};
 
+use crate::cli::membership::site::show::warn;
+
 const POLL: Duration = Duration::from_millis(500);
 /// The time within which the backlog must shrink. It exceeds a joined agent's longest pause between retries.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -30,6 +32,7 @@ pub(super) async fn wait(positions: &Path, can_send: bool) -> Result<()> {
         ensure!(can_send || status.backlog_bytes == 0, "the server rejects this host's credential");
         if watch.is_done(&status, asked)? {
             ensure!(status.problems.is_empty(), "{}", status.problems.join("; "));
+            warn(&status.warnings);
             return Ok(());
         }
     }

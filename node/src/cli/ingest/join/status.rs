@@ -14,9 +14,9 @@ use super::installation::Installation;
 use super::{identity, service, usage};
 use crate::cli::exit::Exit;
 use crate::cli::membership::site::show::{cell, duration};
-use crate::cli::output::print;
 use crate::cli::output::table::aligned;
 use crate::cli::output::terminal::Destination;
+use crate::cli::output::{counted, print};
 
 /// Show the connection, the sources that are read or skipped, the backlog and the losses of this host's agent.
 ///
@@ -76,7 +76,11 @@ pub(super) async fn run(args: StatusArgs) -> Result<Exit> {
             Destination::stdout().json(&(serde_json::to_string_pretty(&overview)? + "\n")).into_owned()
         }
     })?;
-    Ok(if overview.status.problems.is_empty() { Exit::Done } else { Exit::Failed })
+    Ok(if overview.status.problems.is_empty() && overview.status.warnings.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
 }
 
 /// Asks the running agent, or else reads its files.
@@ -119,7 +123,8 @@ impl Overview {
     }
 
     fn to_text(&self) -> String {
-        let Status { sources, backlog_bytes, backlog_age_seconds, losses, problems, .. } = &self.status;
+        let Status { sources, backlog_bytes, backlog_age_seconds, losses, problems, warnings, .. } =
+            &self.status;
         let backlog = match (*backlog_bytes, *backlog_age_seconds) {
             (0, 0) => "none".to_owned(),
             (0, age) => format!("the last {}", duration(age)),
@@ -135,6 +140,10 @@ impl Overview {
         }));
         facts.push(("Backlog:", backlog));
         facts.push(("Losses:", if losses.is_empty() { "none".to_owned() } else { losses.join(", ") }));
+        if self.status.lines_before_retention > 0 {
+            let lines = counted(self.status.lines_before_retention, "line");
+            facts.push(("Skipped:", format!("{lines} from before the server's retention period")));
+        }
 
         let mut rows = vec![["JOB", "SOURCE", "UNREAD", "STATE"].map(str::to_owned)];
         rows.extend(sources.iter().map(|source| {
@@ -148,7 +157,7 @@ impl Overview {
         let facts: Vec<[String; 2]> =
             facts.iter().map(|(name, value)| [(*name).to_owned(), cell(value)]).collect();
         let mut text = format!("{}\n{}", aligned(&facts), aligned(&rows));
-        text.extend(problems.iter().map(|problem| format!("\nproblem: {}\n", cell(problem))));
+        text.extend(problems.iter().chain(warnings).map(|problem| format!("\nproblem: {}\n", cell(problem))));
         text
     }
 }
