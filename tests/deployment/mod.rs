@@ -4,7 +4,7 @@
 mod agent_sandbox;
 /// The Compose file, with Docker Compose and Podman.
 mod compose;
-/// Booted machines, from the first package to a restore.
+/// Booted machines, from the first package to a restore, and the life of a site.
 mod fleet;
 /// The Kubernetes manifest and the Helm chart.
 mod kubernetes;

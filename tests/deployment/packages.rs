@@ -91,6 +91,7 @@ fn join(machine: &Machine) {
     );
     machine.says(&format!("rm /etc/grapevine/agent.yml.d/a.yml; {join}"));
     machine.says("systemctl is-active grapevine-agent && systemctl is-enabled grapevine-agent");
+    assert_eq!(machine.property("ActiveState"), "active", "a node that is in use keeps running");
 
     machine.says(r"printf 'zebra 1\n  at main\n' | tee /var/log/syslog | systemd-cat -t shop; echo zebra 2 > /var/log/shop.log");
     until("one event of the journal and one of a file", || {
@@ -190,7 +191,8 @@ fn a_debian_package_is_ready_keeps_changed_settings_and_deletes_only_when_purged
     assert!(machine.path("/var/lib/private/grapevine/wal").is_dir());
     let purged = machine.says("dpkg --purge grapevine");
     assert!(purged.contains("deleting /var/lib/private/grapevine\n"), "{purged}");
-    assert!(!machine.path("/var/lib/private/grapevine").exists() && !machine.path("/etc/grapevine").exists());
+    assert_eq!(machine.says("find /etc /var/lib /var/lib/private -maxdepth 1 -name 'grapevine*'"), "");
+    assert_eq!(machine.says("find /etc/systemd -name 'grapevine*'"), "");
 }
 
 #[test]
@@ -254,9 +256,15 @@ fn dnf_installs_and_upgrades_from_a_signed_repository_and_leaves_settings_and_li
     dnf("upgrade grapevine");
     holds(&machine, "retention_period = \"99d\"");
     assert_eq!(machine.says("grapevine query --output=raw '{app=\"package\"}'"), "one line\n");
+    machine.says(
+        "find /var/log -type f ! -name '*.journal' -delete; grapevine host invite | grapevine agent join",
+    );
     dnf("remove --noautoremove grapevine");
     assert_eq!(machine.property("ActiveState"), "inactive");
     assert!(machine.path("/var/lib/private/grapevine/wal").is_dir());
+
+    dnf("install grapevine");
+    machine.says("systemctl is-active grapevine-agent && systemctl is-enabled grapevine-agent");
 }
 
 #[test]

@@ -55,20 +55,31 @@ fn two_hosts_join_and_keep_sending_after_the_server_gains_a_name() {
 
     run(server, &commands("server", "sudo grapevine setup"));
     let token = run(server, &commands("server", "host invite"));
-    for host in [first, second] {
+    for host in [first, second, server] {
         run(host, &format!("echo {} | (\n{}\n)", token.trim(), commands("server", "agent join")));
     }
 
     wait_for(server, &commands("server", "host list"), "hello from the agent");
-    until("two healthy hosts", || {
+    until("three healthy hosts", || {
         let list: Value = serde_json::from_str(&run(server, "grapevine host list -o json")).unwrap();
         let hosts = list.as_array().unwrap();
-        (hosts.len() == 2 && hosts.iter().all(|host| host["state"] == "healthy")).then_some(())
+        (hosts.len() == 3 && hosts.iter().all(|host| host["state"] == "healthy")).then_some(())
     });
+
+    wait_for(server, "grapevine query host:logs listening", "grapevine is listening");
+    assert_eq!([first.property("ActiveState"), first.property("UnitFileState")], ["inactive", "disabled"]);
+    for command in ["grapevine doctor", "grapevine host list"] {
+        fails_with(first, command, "grapevine agent status");
+    }
+    assert!(run(first, &commands("agent", "agent status")).contains("the journal"));
 
     run(server, "grapevine setup --name new.example.net");
     run(first, "logger hello again");
     wait_for(server, "grapevine query host:web-1 again", "hello again");
+
+    run(second, &format!("logger goodbye\n{}", commands("hosts", "agent leave")));
+    assert!(run(server, "grapevine query host:web-2 goodbye").contains("goodbye"));
+    assert!(!run(server, "grapevine host list").contains("web-2"));
 }
 
 #[test]

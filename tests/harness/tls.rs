@@ -15,12 +15,17 @@ pub type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
 /// A CA's certificate, and the certificate and key that it issued for the loopback address and [`HUB`], as PEM.
 pub fn certificates() -> [String; 3] {
+    certificates_for(&["127.0.0.1", HUB])
+}
+
+/// Like [`certificates`], for other names.
+pub fn certificates_for(names: &[&str]) -> [String; 3] {
     let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca.distinguished_name.push(DnType::CommonName, "Test CA");
     let ca_pem = ca.self_signed(&ca_key).unwrap().pem();
-    let server = CertificateParams::new(["127.0.0.1", HUB].map(str::to_owned)).unwrap();
+    let server = CertificateParams::new(Vec::from_iter(names.iter().map(ToString::to_string))).unwrap();
     [ca_pem, server.signed_by(&key, &Issuer::new(ca, ca_key)).unwrap().pem(), key.serialize_pem()]
 }
 

@@ -2,6 +2,8 @@
 //! sets the number of machines and the release to downgrade to. By default there are three, and the old package is this
 //! build with an earlier version number.
 
+mod site;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -37,8 +39,8 @@ fn repository(dir: &Path, net: &Net) -> Daemon {
 }
 
 /// Boots a machine that uses only this repository, and installs and starts the service.
-fn installed(net: &Net, number: usize) -> Option<Machine> {
-    net.node(number).ip(&["route", "add", "default", "via", HUB]);
+fn installed(net: &Net, number: usize, version: &str) -> Option<Machine> {
+    net.node(number).ip(&["route", "replace", "default", "via", HUB]);
     let machine = Machine::boot_within(net.node(number))?;
     machine.says(&format!(
         "set -e; hostname machine-{number}
@@ -47,7 +49,7 @@ fn installed(net: &Net, number: usize) -> Option<Machine> {
         echo 'deb [signed-by=/etc/apt/site.asc] http://{HUB} ./' > /etc/apt/sources.list
         echo 'Acquire::http::Proxy DIRECT;' > /etc/apt/apt.conf; apt-get update"
     ));
-    install(&machine, NEW);
+    install(&machine, version);
     Some(machine)
 }
 
@@ -67,7 +69,8 @@ fn machines_are_installed_joined_upgraded_replaced_and_restored_without_losing_a
     let count = std::env::var("FLEET_MACHINES").map_or(3, |count| count.parse().unwrap());
     let (net, dir) = (Net::new(count + 1), TempDir::new().unwrap());
     let _repository = repository(dir.path(), &net);
-    let Some(mut machines) = (1..=count).map(|number| installed(&net, number)).collect::<Option<Vec<_>>>()
+    let Some(mut machines) =
+        (1..=count).map(|number| installed(&net, number, NEW)).collect::<Option<Vec<_>>>()
     else {
         return;
     };
@@ -95,7 +98,7 @@ fn machines_are_installed_joined_upgraded_replaced_and_restored_without_losing_a
     let name = ring(&clients.pop().unwrap())["node"].as_str().unwrap().to_owned();
     load.during(&clients, || {
         machines.pop();
-        machines.extend(installed(&net, count + 1));
+        machines.extend(installed(&net, count + 1, NEW));
         let invited = machines[0].output_of(&["grapevine", "cluster", "invite"]);
         let replace = ["grapevine", "replace", &name, invited.split_whitespace().last().unwrap()];
         // The command is rejected until the old node is considered dead.
