@@ -159,6 +159,52 @@ fn a_host_keeps_its_name_and_its_lines_through_an_outage_and_a_revocation() {
 }
 
 #[test]
+fn a_host_with_its_credential_can_use_any_token_and_a_repeated_join_asks_the_server() {
+    let dir = TempDir::new().unwrap();
+    let serve = serve(&dir).at(&format!("127.0.0.1:{}", free_port()));
+    let node = serve.start();
+    let [first, second, single] =
+        [&["--reusable"][..], &["--reusable"], &[]].map(|flags| invite(&node, flags));
+    node.stop();
+    let copy = |from: &str, to: &str| {
+        assert!(Command::new("cp").args(["-a", from, to]).current_dir(&dir).status().unwrap().success());
+    };
+    copy("node", "backup");
+
+    let node = serve.start();
+    let host = Host::new();
+    let mut lines: Vec<&str> = Vec::new();
+    let mut credentials: Vec<String> = Vec::new();
+    for (token, line) in [(&first, "first"), (&single, "single"), (&second, "second")] {
+        host.append("log/a.log", &format!("{line}\n"));
+        lines.push(line);
+        let agent = host.join(token, "");
+        assert_arrive(&node, r#"{host="machine"}"#, &lines);
+        agent.stop();
+        credentials.push(host.read("data/agent.credential"));
+    }
+    assert!(credentials.iter().all(|credential| *credential == credentials[0]));
+    Host::new().fails_to_join(&single, 4, "already used");
+
+    let stranger = Host::new();
+    stranger.append("data/agent.credential", "gvhost~machine~fake~guess");
+    stranger.fails_to_join(&second, 4, "has already joined");
+
+    node.stop();
+    fs::remove_dir_all(dir.path().join("node")).unwrap();
+    copy("backup", "node");
+    let node = serve.start();
+    host.append("log/a.log", "restored\n");
+    let agent = host.join(&second, "");
+    assert_arrive(&node, r#"{host="machine"}"#, &["restored"]);
+    agent.stop();
+
+    printed(&node.run(&["host", "revoke", "machine"]));
+    host.fails_to_join(&second, 4, "was revoked");
+    host.fails_to_join(&first, 4, "was revoked");
+}
+
+#[test]
 fn a_join_whose_response_was_lost_can_be_repeated_with_a_single_use_token() {
     let dir = TempDir::new().unwrap();
     let node = serve(&dir).start();

@@ -13,6 +13,7 @@ use rustls::server::ParsedCertificate;
 use tempfile::TempDir;
 
 use crate::harness::cluster::{grapevine, printed};
+use crate::harness::containers::Running;
 use crate::harness::daemon::{Daemon, free_port};
 use crate::harness::files::files;
 use crate::harness::node::GRAPEVINE;
@@ -164,6 +165,99 @@ fn existing_settings_comments_users_and_certificates_are_kept() {
 
     let _node = server.start(&printed(&server.repeat(&[])));
     printed(&server.labels("ca.pem", &["--bearer-token", &token]));
+}
+
+#[test]
+fn a_joined_host_is_named_until_it_has_learned_a_change_and_then_follows_it() {
+    let mut server = Server::new();
+    let node = server.start(&printed(&server.set_up(&[])));
+    let [host, private, public] = [(); 3].map(|()| TempDir::new().unwrap());
+    let path = |dir: &TempDir, name: &str| dir.path().join(name).display().to_string();
+    let run = |server: &Server, ca: &str, arguments: &[&str]| {
+        let login = server.path("client.token").display().to_string();
+        let url = format!("https://127.0.0.1:{}", server.port);
+        printed(&grapevine(
+            &[arguments, &["--addr", &url, "--ca-cert", ca, "--bearer-token-file", &login]].concat(),
+        ))
+    };
+    let delivers = |server: &Server, ca: &str, line: &str| {
+        std::fs::write(path(&host, &format!("{line}.log")), format!("{line}\n")).unwrap();
+        until(line, || {
+            run(server, ca, &["query", "--output", "raw", r#"{job="a"}"#]).contains(line).then_some(())
+        });
+    };
+    let use_certificate = |server: &Server, dir: &TempDir| {
+        write_certificates(dir.path());
+        let mut config: toml::Table = server.read("grapevine.toml").parse().unwrap();
+        config["http"]["tls_cert"] = path(dir, "cert.pem").into();
+        config["http"]["tls_key"] = path(dir, "key.pem").into();
+        std::fs::write(server.path("grapevine.toml"), config.to_string()).unwrap();
+    };
+
+    let first_ca = server.path("tls/ca.pem").display().to_string();
+    let token = run(&server, &first_ca, &["host", "invite"]);
+    let config = format!(
+        "server: {{disable: true}}\npositions: {{filename: positions.yaml}}\ntarget_config: {{sync_period: 1s}}\n\
+         clients: [{{url: 'https://127.0.0.1:{}/loki/api/v1/push', bearer_token_file: agent.credential, \
+         tls_config: {{ca_file: agent-ca.pem}}}}]\n\
+         scrape_configs: [{{job_name: a, static_configs: [{{labels: {{job: a, __path__: '{}'}}}}]}}]",
+        server.port,
+        path(&host, "*.log")
+    );
+    std::fs::write(path(&host, "agent.yml"), config).unwrap();
+    let join = || {
+        let mut command = Command::new(GRAPEVINE);
+        command.args(["agent", "join", &token, "--data-dir", ".", "--name", "web-1"]);
+        Running(command.env("SSL_CERT_FILE", path(&public, "ca.pem")).current_dir(&host).spawn().unwrap())
+    };
+    let agent = join();
+    delivers(&server, &first_ca, "first");
+    agent.stop();
+
+    use_certificate(&server, &private);
+    let private_ca = path(&private, "ca.pem");
+    let port = free_port();
+    let listen = format!("127.0.0.1:{port}");
+    let before = server.contents();
+    assert_fails(&server.repeat(&["--announce-only"]), "cannot be verified");
+    assert_fails(
+        &server.repeat(&["--listen", &listen, "--ca-cert", &private_ca, "--announce-only"]),
+        "web-1",
+    );
+    assert_eq!(server.contents(), before);
+
+    let agent = join();
+    let has_url = |file: &PathBuf| std::fs::read_to_string(file).is_ok_and(|text| text.contains(&listen));
+    until("the new URL", || files(host.path()).iter().any(has_url).then_some(()));
+    delivers(&server, &first_ca, "second");
+    agent.stop();
+
+    server.port = port;
+    let output = server.set_up(&["--ca-cert", &private_ca]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("All hosts"));
+    drop(node);
+    let node = server.start(&printed(&output));
+    let agent = join();
+    delivers(&server, &private_ca, "third");
+    agent.stop();
+    drop(node);
+
+    use_certificate(&server, &public);
+    let output = server.repeat(&["--ca-cert", &path(&public, "ca.pem")]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("web-1"));
+    let _node = server.start(&printed(&output));
+    let _agent = join();
+    delivers(&server, &path(&public, "ca.pem"), "fourth");
+}
+
+#[test]
+fn a_new_address_replaces_the_previous_one_in_the_urls() {
+    let server = Server::new();
+    printed(&server.repeat(&["--listen", "192.0.2.1:3100", "--name", "192.0.2.1,198.51.100.1"]));
+    printed(&server.repeat(&["--listen", "192.0.2.2:3101"]));
+
+    let config = server.read("grapevine.toml");
+    assert!(config.contains(r#"urls = ["https://192.0.2.2:3101", "https://198.51.100.1:3101"]"#), "{config}");
 }
 
 #[test]
