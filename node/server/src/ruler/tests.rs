@@ -21,7 +21,9 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::notifications::outbox::{Mail, Outbox, Post, SendError};
+use crate::hosts::findings::Finding;
 use crate::testbed::sites::{Behavior, TestLinks};
+use crate::testbed::tls::expired_certificate;
 use crate::testbed::{SECOND, Testbed};
 
 const NOW: i64 = 1_700_000_000 * SECOND;
@@ -145,6 +147,29 @@ impl Site {
         let answer = self.bed.get("/prometheus/api/v1/rules", &[("rule_name[]", name)]).await;
         answer["data"]["groups"][0]["rules"][0].clone()
     }
+}
+
+#[tokio::test]
+async fn a_second_built_in_alert_is_sent_at_once_and_that_of_a_rule_after_the_interval() {
+    let site = Site::new().await;
+    let ruler = &site.bed.node.ruler;
+    site.rules("- alert: Rule\n  expr: 'sum by (line) (count_over_time({app=\"a\"} | logfmt [1h])) > 0'\n")
+        .await;
+    let mut findings = Vec::new();
+
+    for (now, name) in [(NOW, "a"), (NOW + MINUTE, "b")] {
+        site.bed.set_clock(now);
+        site.line(now - SECOND, &format!("line={name}")).await;
+        ruler.check_certificates(&[expired_certificate()], &[]);
+        findings.push(Finding { name: name.to_owned(), ..ruler.certificate_findings().remove(0) });
+        ruler.update_built_in_alerts(&findings).await;
+        site.go_to(now).await;
+    }
+
+    let count = |name: &str| site.posts.notified().iter().filter(|(_, alert)| alert == name).count();
+    assert_eq!([count("CertificateExpiring"), count("Rule")], [2, 1]);
+    site.go_to(NOW + 5 * MINUTE).await;
+    assert_eq!([count("CertificateExpiring"), count("Rule")], [2, 2]);
 }
 
 const FAILED: &str = "- alert: Failed\n  expr: 'sum by (app) (count_over_time({app=\"a\"} |= \"failed\" [5m])) > 0'\n  \

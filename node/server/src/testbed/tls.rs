@@ -3,13 +3,20 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 use rustls::ServerConfig;
-use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::NamedTempFile;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
+
+pub(crate) fn expired_certificate() -> CertificateDer<'static> {
+    let mut params = CertificateParams::default();
+    params.not_after = date_time_ymd(2000, 1, 1);
+
+    params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+}
 
 pub(crate) struct SelfSigned {
     pub(crate) acceptor: TlsAcceptor,

@@ -80,3 +80,17 @@ fn first_line(input: impl BufRead) -> io::Result<String> {
     }
     Ok(text::decode(&bytes)?.lines().next().unwrap_or_default().to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::first_line;
+
+    #[test]
+    fn a_password_from_powershell_is_read_without_its_mark() {
+        let text = "\u{feff}a上b\r\nnext\r\n";
+
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            assert_eq!(first_line(&bytes[..]).unwrap(), "a上b");
+        }
+    }
+}

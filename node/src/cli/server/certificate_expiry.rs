@@ -19,8 +19,10 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Runs until the future is dropped.
 pub(super) async fn watch(node: Arc<Node>, certificate: Arc<Certificate>) {
     loop {
-        // A CA of another setup does no harm, because only the issuers of the certificate are checked.
-        let directories: [PathBuf; 2] = [node.env.data_dir.join("config"), SERVICE_DIR.into()];
+        // `grapevine setup` saves the connection beside the users file, unless that was configured before. A CA of another
+        // setup does no harm, because only the issuers of the certificate are checked.
+        let beside_users = node.config.http.users.with_file_name("");
+        let directories: [PathBuf; 3] = [beside_users, node.env.data_dir.join("config"), SERVICE_DIR.into()];
         let read = move || Vec::from_iter(directories.iter().filter_map(|dir| pinned(dir)).flatten());
         let pinned = node.env.exec.run(Lane::Disk, read).await;
 

@@ -19,3 +19,21 @@ pub(super) fn warning(config: &Config) -> Option<&'static str> {
          save it as UTF-8 without the mark",
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Config, warning};
+
+    #[test]
+    fn only_a_key_with_a_mark_gets_a_warning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut config = Config::default();
+        assert_eq!(warning(&config), None);
+
+        config.cluster.key_file = file.path().to_owned();
+        for (key, has_mark) in [("0123", false), ("\u{feff}0123", true)] {
+            std::fs::write(file.path(), key).unwrap();
+            assert_eq!(warning(&config).is_some(), has_mark);
+        }
+    }
+}

@@ -16,6 +16,9 @@ use crate::metadata::nodes::CLUSTER_RESTORE;
 use crate::metadata::nodes::gaps::tests::found;
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::restored::{RESTORED_DAYS, RestoredDays};
+use crate::node::Node;
+use crate::ruler::notifications::receivers::Receivers;
+use crate::testbed::tls::expired_certificate;
 use crate::testbed::{SECOND, Testbed};
 
 const LATER: i64 = NOW + 10 * 86_400 * SECOND;
@@ -84,6 +87,32 @@ async fn later_warnings(trio: &Trio, n: usize) -> String {
 
 fn storing(members: &Members) -> usize {
     members.records.values().filter(|record| !record.stored_days.is_empty()).count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_learn_of_missing_receivers_and_of_an_expiring_certificate() {
+    let trio = Trio::new(true).await;
+    let missing =
+        |node: &Node| node.metrics.problems.find("missing_receivers", "").map(|problem| problem.description);
+    let add_receiver = |n: usize| {
+        let receivers = Receivers::parse("[receivers.a]\nwebhook = 'http://a.invalid/'", "".as_ref());
+        trio.bed(n).node.ruler.tell_these(receivers.unwrap());
+    };
+    trio.until_members("the records", |members| members.records.len() == 3).await;
+    assert_eq!(missing(&trio.bed(0).node), None);
+
+    add_receiver(0);
+    trio.until("the report", |node| missing(node).is_some_and(|text| text.contains("on `n1`, `n2`,"))).await;
+    (1..3).for_each(add_receiver);
+    trio.until("its end", |node| missing(node).is_none()).await;
+
+    trio.bed(2).node.ruler.check_certificates(&[expired_certificate()], &[]);
+    trio.until("the alert", |node| {
+        node.ruler.certificate_findings().iter().any(|one| one.name == "https/n2")
+    })
+    .await;
+    trio.bed(2).node.ruler.check_certificates(&[], &[]);
+    trio.until("its end", |node| node.ruler.certificate_findings().is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -246,10 +275,7 @@ async fn the_only_node_with_receivers_notifies_for_all_tenants() {
     let trio = Trio::new(true).await;
     let file = trio.bed(1).dir.path().join("receivers.toml");
     std::fs::write(&file, "[receivers.pager]\nwebhook = 'http://127.0.0.1:1/'").unwrap();
-    trio.bed(1)
-        .node
-        .ruler
-        .tell_these(crate::ruler::notifications::receivers::Receivers::read(&file).unwrap());
+    trio.bed(1).node.ruler.tell_these(Receivers::read(&file).unwrap());
     trio.until("the choice", |node| {
         (0..20).all(|tenant| node.ruler.is_notifier(&format!("t{tenant}")) == node.ruler.has_listeners())
     })
