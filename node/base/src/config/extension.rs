@@ -100,7 +100,7 @@ table! {
 table! {
     /// The [list of hosts](hosts.md). `grapevine host set` overrides the thresholds and the budget for one host.
     "hosts": RawHosts => Hosts {
-        /// Whether the problems of hosts and sites raise alerts.
+        /// Whether the problems of hosts and sites raise alerts, and whether `grapevine doctor` reports those of hosts.
         alerts: bool = true,
         /// How long an agent may send neither lines nor reports. It reports every 30 seconds.
         agent_silent_after: Period = Period::seconds(90),
