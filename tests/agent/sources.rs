@@ -107,9 +107,8 @@ fn the_journal_is_read_by_its_matches_across_rotations_and_restarts_and_its_gaps
     let log = || fs::read_to_string(bench.path("agent.log")).unwrap();
     assert!(!log().contains("journal_gap"), "{}", log());
 
-    run(
-        "seq 40 | systemd-cat -t a; journalctl --sync; journalctl --rotate; rm log/journal/*/system@*; echo last | systemd-cat -t b",
-    );
+    run("seq 40 | systemd-cat -t a; journalctl --sync; journalctl --rotate; rm log/journal/*/system@*");
+    run("echo last | systemd-cat -t b");
     let _agent = bench.agent(job);
     assert_arrive(&bench.node, r#"{app="b"}"#, &["first", "rotated", "last"]);
     assert!(log().lines().any(|line| line.contains("journal_gap") && line.contains("count=40")), "{}", log());

@@ -163,13 +163,14 @@ fn short(host: &str) -> &str {
 
 /// Reads a time without a year as the latest one that is not far in the future.
 fn local_time(text: &str, now: i64) -> Option<Timestamp> {
-    let limit = Timestamp::from_second(now / SECOND + 86_400).ok()?.to_zoned(TimeZone::system());
+    let zone = TimeZone::system();
+    let limit = Timestamp::from_second(now / SECOND + 86_400).ok()?;
+    let year = zone.to_datetime(limit).year();
 
-    [limit.year(), limit.year() - 1].into_iter().find_map(|year| {
+    [year, year - 1].into_iter().find_map(|year| {
         let time = DateTime::strptime("%Y %b %e %H:%M:%S", format!("{year} {text}")).ok()?;
-        let time = time.to_zoned(limit.time_zone().clone()).ok()?.timestamp();
 
-        (time <= limit.timestamp()).then_some(time)
+        zone.to_timestamp(time).ok().filter(|time| *time <= limit)
     })
 }
 

@@ -3,7 +3,7 @@
 //! If the offset of the host's clock explains a time, the line is moved by that offset. Any other line gets the current time,
 //! in a stream of its own. In its original stream, it would make Loki reject the rest of a backlog as too far behind.
 //!
-//! History is the exception: old lines that a source already had when it was first read are skipped, or they would become today's.
+//! History is the exception: old lines that a source had before its first read are skipped, or they would become today's.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

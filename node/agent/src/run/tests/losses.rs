@@ -211,7 +211,8 @@ async fn only_growing_text_files_that_no_job_reads_are_a_problem() {
 #[tokio::test(start_paused = true)]
 async fn a_syslog_line_is_skipped_only_if_the_journal_sends_it() {
     let name = host_name();
-    let local = jiff::Timestamp::from_second(START / SECOND).unwrap().to_zoned(jiff::tz::TimeZone::system());
+    let local =
+        jiff::tz::TimeZone::system().to_datetime(jiff::Timestamp::from_second(START / SECOND).unwrap());
     let copies = format!(
         "2023-11-14T23:13:20.1+01:00 {name} app[7]: 1\n{} {name} kernel: [ 1.5] 2#012\n",
         local.strftime("%b %e %T")

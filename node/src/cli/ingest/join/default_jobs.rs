@@ -5,8 +5,8 @@ use std::path::Path;
 use super::syslog_files::redundant_files;
 use crate::cli::server::log_sources::{JOURNAL_RULES, journal_directory};
 
-/// The usual names of current text logs. They match no login records, and only Samba's match rotated files, which the agent follows
-/// by itself. The agent names other text files that grow.
+/// The usual names of current text logs. They match no login records, and only Samba's match rotated files, which the agent
+/// follows by itself. The agent names other text files that grow.
 const FILES: &str = "/var/log/{**/{*.log,*_log,*.out,*.err,syslog,messages},cron,maillog,secure,\
     exim*/{main,panic,reject}log,samba/log.*}";
 
