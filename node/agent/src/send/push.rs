@@ -120,6 +120,8 @@ pub struct Http {
     user_agent: HeaderValue,
     login: Login,
     receipt: Receipt,
+    /// Whether the URL has come from an announcement.
+    is_learned: bool,
     timeout: Duration,
     metrics: Metrics,
 }
@@ -174,6 +176,7 @@ impl Http {
             user_agent,
             login: client.login.clone(),
             receipt: joined.map(|joined| joined.receipt.clone()).unwrap_or_default(),
+            is_learned: joined.is_some_and(|joined| joined.is_learned),
             timeout: client.timeout,
             metrics,
         })
@@ -212,6 +215,8 @@ impl Http {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Reply, String> {
+        self.check_is_node(url).await?;
+
         let wanted = self.encoding();
         let body = match Encoding::of(&body) == wanted {
             true => body,
@@ -278,6 +283,22 @@ impl Http {
 
         self.learn_support(url, &response);
         Some(stated_time(response.headers(), nonce))
+    }
+
+    /// A wrong announcement may lead to another web service, which must get neither the credential nor lines.
+    async fn check_is_node(&self, url: &Url) -> Result<(), String> {
+        let is_node = || !self.is_learned || self.support().get(url) == Some(&true);
+
+        // A proxy may pass only the routes of hosts.
+        for request in [self.client.get(route(url, "/ready")), self.client.post(url.clone()).body(Vec::new())]
+        {
+            if !is_node() {
+                let response =
+                    request.timeout(self.timeout).send().await.map_err(|error| unreachable(url, &error))?;
+                self.learn_support(url, &response);
+            }
+        }
+        if is_node() { Ok(()) } else { Err(format!("`{url}` does not lead to a Grapevine node")) }
     }
 
     fn support(&self) -> MutexGuard<'_, BTreeMap<Url, bool>> {
@@ -451,6 +472,7 @@ impl Store for Http {
                 continue;
             }
 
+            self.check_is_node(&self.urls[at]).await?;
             let url = route(&self.urls[at], REPORT_PATH);
             let request = self.authorize(self.client.post(url.clone()), login.as_deref(), tenant);
             outcome = send_report(request.body(body.clone()), &url).await.map(Some);
@@ -480,7 +502,7 @@ mod tests {
     use axum::routing::any;
     use bytes::Bytes;
 
-    use super::{Http, ResponseTime, SECOND, TIME_HEADER, response_time};
+    use super::{Http, Joined, Receipt, ResponseTime, SECOND, TIME_HEADER, response_time};
     use crate::config::{Client, Login, Secret};
     use crate::host::protocol::{Report, SUPPORT_HEADER};
     use crate::metrics::Metrics;
@@ -563,6 +585,43 @@ mod tests {
                 expected,
                 "{servers} {token}"
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_learned_url_gets_lines_only_if_it_leads_to_a_node() {
+        let routes = Router::new()
+            .route("/node/ready", any(async || [(SUPPORT_HEADER, "1")]))
+            .route("/proxy/loki/api/v1/push", any(async || [(SUPPORT_HEADER, "1")]))
+            .fallback(async || StatusCode::NO_CONTENT);
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async { axum::serve(listener, routes).await });
+
+        for (server, is_learned, is_used) in
+            [("node", true, true), ("proxy", true, true), ("other", true, false), ("other", false, true)]
+        {
+            let url = format!("http://{address}/{server}/loki/api/v1/push").parse().unwrap();
+            let login = Login::Token("Bearer".into(), Secret::Text("gvhost~a".into()));
+            let joined = Joined {
+                certificates: Vec::new(),
+                trusts_public_cas: false,
+                is_learned,
+                receipt: Receipt::default(),
+            };
+            let http = Http::open(
+                &Client { urls: vec![url], login, ..Client::default() },
+                Some(&joined),
+                Metrics::default(),
+            )
+            .unwrap();
+
+            assert_eq!(
+                http.push(None, Encoding::Snappy.pack(b"lines")).await == Answer::Taken,
+                is_used,
+                "{server}"
+            );
+            assert_eq!(http.report(None, &Report::default()).await.is_ok(), is_used, "{server}");
         }
     }
 

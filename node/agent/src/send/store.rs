@@ -90,6 +90,8 @@ pub struct Joined {
     pub(super) certificates: Vec<Vec<u8>>,
     /// Whether public CAs are trusted even if the client has its own.
     pub(super) trusts_public_cas: bool,
+    /// Whether the URL is not in the configuration.
+    pub(super) is_learned: bool,
     pub(super) receipt: Receipt,
 }
 

@@ -80,10 +80,11 @@ impl Known {
         url == self.working || !self.former.iter().any(|former| former == url)
     }
 
-    pub(super) fn joined(&self, url: &str, receipt: Receipt) -> Joined {
+    pub(super) fn joined(&self, url: &str, configured: &[Url], receipt: Receipt) -> Joined {
         let certificates = self.certificates.iter().filter_map(|text| STANDARD.decode(text).ok()).collect();
+        let is_learned = configured.iter().all(|configured| configured.as_str() != url);
 
-        Joined { certificates, trusts_public_cas: self.trusts_public_cas(url), receipt }
+        Joined { certificates, trusts_public_cas: self.trusts_public_cas(url), is_learned, receipt }
     }
 }
 

@@ -56,7 +56,10 @@ pub(super) fn all_urls(client: &Client, setup: &Setup) -> Vec<(Url, Option<Joine
     };
 
     let urls = [known.working.clone()].into_iter().chain(known.alternatives(&client.urls));
-    urls.filter_map(|url| Some((url.parse().ok()?, Some(known.joined(&url, Receipt::default()))))).collect()
+    urls.filter_map(|url| {
+        Some((url.parse().ok()?, Some(known.joined(&url, &client.urls, Receipt::default()))))
+    })
+    .collect()
 }
 
 /// Returns `None` for a client that does not learn. Learning needs a host credential and verified servers.
@@ -116,7 +119,7 @@ impl Failover {
         }
 
         let client = Client { urls: vec![url.parse()?], ..self.client.clone() };
-        let joined = state.known.joined(url, self.receipt.clone());
+        let joined = state.known.joined(url, &self.client.urls, self.receipt.clone());
         let store = self.stores.open_joined(&client, &joined, &self.metrics)?;
         state.connections.insert(key, store.clone());
         Ok(store)

@@ -86,6 +86,7 @@ async fn probe_url(http: Http, url: Url, tenant: Option<String>) -> Contact {
 /// The client's settings cannot be used.
 pub async fn retire(client: &Client, setup: &Setup) -> Result<Vec<Contact>> {
     let send = async |http: Http, url: Url| {
+        http.check_is_node(&http.urls[0]).await?;
         let request =
             http.authorize(http.client.post(url.clone()), http.login()?.as_deref(), None).body(Vec::new());
         let response =
