@@ -29,6 +29,7 @@ const CASES_MAX: i64 = 10_000;
 const MASKED_AGE: i64 = 4 * DAY;
 const MASK: &str =
     r#"pipeline_stages: [match: {selector: '{job="masked"}', stages: [mask: {fields: [user, client_ip]}]}]"#;
+const USERS: &str = r#"groups.readers = { tenants = ["fake"], permissions = ["read"] }"#;
 const ALL: &str = r#"{service_name=~".+"}"#;
 
 /// What a binary has made of an input.
@@ -89,7 +90,7 @@ impl<'a> Subject<'a> {
         // The manual's configurations refer to all but the last of these.
         std::fs::create_dir(dir.path().join("rules")).unwrap();
         for (name, text) in
-            [("users.toml", ""), ("receivers.toml", ""), ("pipeline.yaml", MASK), ("stdin", &stdin)]
+            [("users.toml", USERS), ("receivers.toml", ""), ("pipeline.yaml", MASK), ("stdin", &stdin)]
         {
             std::fs::write(dir.path().join(name), text).unwrap();
         }
