@@ -155,7 +155,7 @@ pub(crate) async fn announce(State(node): State<Arc<Node>>, request: Request) ->
     let change = serde_json::from_slice(&read_body(request, CHANGE_BYTES_MAX).await?);
     let change = change.map_err(|error| ApiError::bad(format!("invalid request: {error}\n")))?;
 
-    let hosts = node.hosts.list(None).hosts;
+    let hosts = node.hosts.list(None)?.hosts;
     let uninformed = Box::pin(node.hub.announce_change(change, &hosts, node.env.clock.now())).await;
     Ok(uncached(&node, &uninformed.map_err(|error| ApiError::bad(format!("{error:#}\n")))?).await)
 }
