@@ -26,8 +26,8 @@ const AHEAD_MAX: i64 = 600 * SECOND;
 const LIMITS_KEPT: Duration = Duration::from_secs(600);
 /// A line that is younger when it is read is never history. If it is rejected, the host's clock was wrong.
 const HISTORY_AGE_MIN: i64 = 3600 * SECOND;
-/// Clocks without a battery start at fixed dates. A line is from such a clock if it is so much older than its file, or from before
-/// 2002.
+/// Clocks without a battery start at fixed dates. A line is from such a clock if it is so much older than its file, or from
+/// before 2002.
 const HISTORY_AGE_MAX: i64 = 10 * 365 * 86_400 * SECOND;
 const HISTORY_START: i64 = 1_009_843_200 * SECOND;
 
