@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::by_host::{ByHost, Host};
 use super::counts::Series;
-use super::findings::{Finding, Role};
+use super::difference::{Finding, Role};
 use super::numbers::shift;
 use super::ranking::{Judged, Verdict};
 use super::selection::{HOSTS_MAX, Scope, Subject};

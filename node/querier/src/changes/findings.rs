@@ -6,7 +6,8 @@ use grapevine_logql::message::ANY_WORD;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 
 use super::by_host::{ByHost, Host};
-use super::counts::{Period, Series, Timeline};
+use super::counts::{Series, Timeline};
+use super::difference::{Background, Finding};
 use super::fields::{NOMINATIONS_MAX, Nominations};
 use super::ranking::Judged;
 use super::selection::{HOSTS_MAX, Scope, Subject};
@@ -19,31 +20,6 @@ use super::vocabulary::Class;
 const SERVICE_FINDINGS_MAX: usize = 200;
 const FINDINGS_MAX: usize = 1500;
 
-/// A difference between the periods.
-#[derive(Clone, Debug)]
-pub(super) struct Finding {
-    pub(super) scope: Scope,
-    pub(super) subject: Subject,
-    /// It is empty until the subject is counted.
-    pub(super) series: Series,
-    pub(super) class: Class,
-    pub(super) pause: Option<Period>,
-    pub(super) background: Background,
-    /// For a subject that is not counted yet: the score of its estimate.
-    pub(super) estimate: f64,
-    pub(super) role: Role,
-}
-
-/// How a finding relates to the others of its service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Role {
-    Main,
-    /// A value that has changed along with a message or another value. It can be significant, but is listed after them.
-    Secondary,
-    /// It only describes other changes, as the address of a client does. It is never significant.
-    Detail,
-}
-
 /// The differences of all services.
 pub(super) struct Found {
     /// The sources and messages, whose counts are exact.
@@ -52,28 +28,6 @@ pub(super) struct Found {
     /// Whether something important may have been left out.
     pub(super) is_truncated: bool,
     pub(super) memory: Reservation,
-}
-
-/// What is usual on all hosts of the service.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Background {
-    /// The number of earlier periods with such lines.
-    pub(super) periods: usize,
-    /// Their highest count on one host in one of those.
-    pub(super) peak: u64,
-    /// The most lines of any kind that a host which logs in bursts had in one period.
-    pub(super) burst: u64,
-    /// The fraction of the earlier periods that have a message which no other period has.
-    pub(super) novelty: f64,
-    /// The selected lines whose messages no other period has.
-    pub(super) novel_lines: u64,
-}
-
-impl Finding {
-    pub(super) fn new(scope: Scope, subject: Subject, series: Series, class: Class) -> Self {
-        let background = Background::default();
-        Finding { scope, subject, series, class, pause: None, background, estimate: 0.0, role: Role::Main }
-    }
 }
 
 /// Returns the best differences, and reserves their memory.

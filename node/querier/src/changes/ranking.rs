@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::counts::{BUCKETS, Timeline};
-use super::findings::{Finding, Role};
+use super::difference::{Finding, Role};
 use super::selection::Subject;
 use super::significance::{RECORD_RATIO, SCORE_MIN, onset, score, similar_periods};
 use super::vocabulary::Class;

@@ -1,0 +1,52 @@
+//! One difference between the periods, before it is judged.
+
+use super::counts::{Period, Series};
+use super::selection::{Scope, Subject};
+use super::vocabulary::Class;
+
+/// A difference between the periods.
+#[derive(Clone, Debug)]
+pub(super) struct Finding {
+    pub(super) scope: Scope,
+    pub(super) subject: Subject,
+    /// It is empty until the subject is counted.
+    pub(super) series: Series,
+    pub(super) class: Class,
+    pub(super) pause: Option<Period>,
+    pub(super) background: Background,
+    /// For a subject that is not counted yet: the score of its estimate.
+    pub(super) estimate: f64,
+    pub(super) role: Role,
+}
+
+/// How a finding relates to the others of its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    Main,
+    /// A value that has changed along with a message or another value. It can be significant, but is listed after them.
+    Secondary,
+    /// It only describes other changes, as the address of a client does. It is never significant.
+    Detail,
+}
+
+/// What is usual on all hosts of the service.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Background {
+    /// The number of earlier periods with such lines.
+    pub(super) periods: usize,
+    /// Their highest count on one host in one of those.
+    pub(super) peak: u64,
+    /// The most lines of any kind that a host which logs in bursts had in one period.
+    pub(super) burst: u64,
+    /// The fraction of the earlier periods that have a message which no other period has.
+    pub(super) novelty: f64,
+    /// The selected lines whose messages no other period has.
+    pub(super) novel_lines: u64,
+}
+
+impl Finding {
+    pub(super) fn new(scope: Scope, subject: Subject, series: Series, class: Class) -> Self {
+        let background = Background::default();
+        Finding { scope, subject, series, class, pause: None, background, estimate: 0.0, role: Role::Main }
+    }
+}
