@@ -131,7 +131,16 @@ async fn start(
         pages::start(server, pages, tasks).await?;
     }
     agent.apply(change).await?;
-    status::start(&agent, tasks);
+    // A simulated agent opens no sockets.
+    if !prints && agent.env.exec == Exec::Threads {
+        status::start(
+            showing.clone(),
+            agent.shared.metrics.clone(),
+            &agent.book,
+            agent.env.disk.clone(),
+            tasks,
+        );
+    }
 
     let exec = agent.env.exec;
     let period = positions.period;

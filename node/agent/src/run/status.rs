@@ -7,7 +7,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::agent::Agent;
 use super::book::Book;
 use super::pages::Shown;
 use crate::config::Job;
@@ -29,20 +28,17 @@ struct Parts {
     listing: Arc<Semaphore>,
 }
 
-/// Opens the socket, unless the agent only prints its lines or is simulated.
-pub(super) fn start(agent: &Agent, tasks: &mut JoinSet<()>) {
-    if agent.prints || agent.env.exec == Exec::Inline {
-        return;
-    }
+/// Opens the socket. The agent runs without it if that fails.
+pub(super) fn start(
+    shown: watch::Receiver<Shown>,
+    metrics: Metrics,
+    book: &Arc<Book>,
+    disk: Arc<dyn Disk>,
+    tasks: &mut JoinSet<()>,
+) {
+    let parts = Parts { shown, metrics, book: book.clone(), disk, listing: Arc::new(Semaphore::new(1)) };
 
-    let parts = Parts {
-        shown: agent.shown.subscribe(),
-        metrics: agent.shared.metrics.clone(),
-        book: agent.book.clone(),
-        disk: agent.env.disk.clone(),
-        listing: Arc::new(Semaphore::new(1)),
-    };
-    match socket::listen(agent.book.path()) {
+    match socket::listen(book.path()) {
         Ok(listener) => drop(tasks.spawn(socket::serve(listener, move || parts.clone().status()))),
         Err(error) => tracing::warn!(
             %error,
