@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use crate::files::positions::Progress;
 use crate::loss::{Effect, Loss};
 use crate::planted;
 
-/// The prefix of the reasons in [`Progress::numbers`]. Earlier releases keep these entries without using them.
+/// The prefix of the reasons in the `numbers` of a client's checkpoint. Earlier releases keep these entries without using them.
 const PREFIX: &str = "lost:";
 
 /// The reasons for dropped input that are no loss of lines.
@@ -64,10 +63,10 @@ struct Client {
 }
 
 /// The losses in a checkpoint, which the client's server had not confirmed.
-pub(crate) fn saved(progress: &Progress) -> Counts {
+pub(crate) fn saved(numbers: &BTreeMap<String, u64>) -> Counts {
     let loss = |(name, count): (&String, &u64)| Some((name.strip_prefix(PREFIX)?.to_owned(), *count));
 
-    progress.numbers.iter().filter_map(loss).collect()
+    numbers.iter().filter_map(loss).collect()
 }
 
 impl Losses {
@@ -76,20 +75,18 @@ impl Losses {
     }
 
     /// Takes over the losses in the checkpoint of an earlier process.
-    pub(crate) fn restore(&mut self, clients: &BTreeMap<String, Progress>) {
-        for (name, progress) in clients.iter().filter(|_| !planted::is_named("forgets-losses-at-restarts")) {
-            self.client(name).restored = saved(progress);
+    pub(crate) fn restore(&mut self, name: &str, numbers: &BTreeMap<String, u64>) {
+        if !planted::is_named("forgets-losses-at-restarts") {
+            self.client(name).restored = saved(numbers);
         }
     }
 
-    /// Writes the unconfirmed losses into a checkpoint.
-    pub(crate) fn keep(&mut self, clients: &mut BTreeMap<String, Progress>) {
-        for (name, progress) in clients {
-            let unconfirmed = self.unconfirmed(name).into_iter();
+    /// Writes the unconfirmed losses into a client's checkpoint.
+    pub(crate) fn keep(&self, name: &str, numbers: &mut BTreeMap<String, u64>) {
+        let unconfirmed = self.unconfirmed(name).into_iter();
 
-            progress.numbers.retain(|name, _| !name.starts_with(PREFIX));
-            progress.numbers.extend(unconfirmed.map(|(reason, count)| (format!("{PREFIX}{reason}"), count)));
-        }
+        numbers.retain(|name, _| !name.starts_with(PREFIX));
+        numbers.extend(unconfirmed.map(|(reason, count)| (format!("{PREFIX}{reason}"), count)));
     }
 
     pub(crate) fn handle_client_started(&mut self, name: &str, address: &str) {

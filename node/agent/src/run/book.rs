@@ -195,7 +195,9 @@ impl Book {
 
     /// Gives the saved losses to `health`, and saves those that it has from now on.
     pub(super) fn with_health(self, health: Health) -> Book {
-        health.with_losses(|losses| losses.restore(&self.lock().before.clients));
+        for (client, progress) in &self.lock().before.clients {
+            health.with_losses(|losses| losses.restore(client, &progress.numbers));
+        }
 
         Book { health, ..self }
     }
@@ -327,7 +329,9 @@ impl Book {
         let mut written = self.written.lock().expect("no one panics with the positions locked");
         let mut positions = self.current();
         // The losses come last, so that no position passes a loss that is not saved with it.
-        self.health.with_losses(|losses| losses.keep(&mut positions.clients));
+        for (client, progress) in &mut positions.clients {
+            self.health.with_losses(|losses| losses.keep(client, &mut progress.numbers));
+        }
 
         if written.as_ref() != Some(&positions) || !positions::exist(&self.path) {
             *written = None;

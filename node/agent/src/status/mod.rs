@@ -77,7 +77,8 @@ impl Status {
         let sources = sources::list(&setup.config.jobs, &positions, &SystemDisk);
         let unread: u64 = sources.iter().map(|source| source.unread_bytes).sum();
 
-        let losses = positions.clients.values().flat_map(losses::saved).collect();
+        let losses =
+            positions.clients.values().flat_map(|progress| losses::saved(&progress.numbers)).collect();
 
         Ok(Status { sources, backlog_bytes: unread + unsent_bytes(&saved.path), losses, ..Status::default() })
     }
