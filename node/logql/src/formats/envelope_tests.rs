@@ -218,7 +218,10 @@ fn each_sample_has_its_fields_after_the_tag_of_any_program() {
     for line in samples() {
         let tagged = format!("any/program[411]: {line}");
 
-        assert_eq!(lost(line, &tagged), [""; 0], "{tagged}");
+        // The log prefix of a firewall can be any text, including a tag.
+        if !matches("prefix:411", &tagged, &[]) {
+            assert_eq!(lost(line, &tagged), [""; 0], "{tagged}");
+        }
     }
     assert!(matches(
         "program=sshd-session pid=411 user=deploy",
