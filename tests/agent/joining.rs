@@ -259,7 +259,10 @@ fn a_host_shows_its_state_and_leaves_only_when_its_lines_are_stored() {
     node.stop();
     [&running, &stopped, &revoked].iter().for_each(|host| host.append("log/a.log", "last\n"));
     let text = stopped.agent("status", 1);
-    assert!(["not running", "failed to reach", "5 B"].iter().all(|part| text.contains(part)), "{text}");
+    assert!(
+        ["not running", "failed to reach", "5 B", "binary file"].iter().all(|part| text.contains(part)),
+        "{text}"
+    );
     assert!(running.agent("leave", 3).contains("--force"));
     assert!(running.agent("status", 1).contains("running") && agent.0.try_wait().unwrap().is_none());
 

@@ -18,7 +18,7 @@ const LOG_LINES_MIN: usize = 3;
 const LOG_BYTES_MIN: usize = 24;
 
 /// Whether the beginning of a file is binary, after decompression.
-pub(super) fn is_binary_file(disk: &dyn Disk, path: &str) -> io::Result<bool> {
+pub(crate) fn is_binary_file(disk: &dyn Disk, path: &str) -> io::Result<bool> {
     let (mut file, _) = inflate::open(disk.open(path)?)?;
     let mut bytes = vec![0; READ_BYTES];
     let length = read_full(&mut *file, &mut bytes, 0)?;

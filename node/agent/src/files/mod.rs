@@ -7,7 +7,7 @@
 //! [`Tracker`] is given the current time and never sleeps.
 
 pub(crate) mod allowed;
-mod binary;
+pub(crate) mod binary;
 mod copies;
 pub mod disk;
 pub(crate) mod history;

@@ -15,6 +15,7 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Setup;
+use crate::files::binary::is_binary_file;
 use crate::files::disk::SystemDisk;
 use crate::files::positions::Positions;
 use crate::files::{shares, uncollected};
@@ -74,7 +75,15 @@ impl Status {
     pub fn of_stopped(setup: &Setup) -> Result<Status> {
         let saved = &setup.config.positions;
         let positions = Positions::load(&saved.path, saved.ignores_damage)?;
-        let sources = sources::list(&setup.config.jobs, &positions, &SystemDisk);
+        let mut sources = sources::list(&setup.config.jobs, &positions, &SystemDisk);
+        // The positions do not say which files are binary.
+        for file in sources.iter_mut().filter(|source| source.name.starts_with('/')) {
+            if is_binary_file(&SystemDisk, &file.name).unwrap_or(false) {
+                file.skipped = Some("it is a binary file".to_owned());
+                file.unread_bytes = 0;
+            }
+        }
+
         let unread: u64 = sources.iter().map(|source| source.unread_bytes).sum();
 
         let losses =
@@ -134,6 +143,8 @@ impl Status {
             self.sources.iter().map(|source| (&source.job, &source.name)).collect();
         sources.retain(|source| !skipped.contains(&(&source.job, &source.name)));
 
+        // The readers have not seen what was written since their last scan.
+        self.backlog_bytes = self.backlog_bytes.max(sources.iter().map(|source| source.unread_bytes).sum());
         sources.append(&mut self.sources);
         self.sources = sources;
     }

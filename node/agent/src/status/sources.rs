@@ -47,7 +47,7 @@ fn files(job: &str, positions: &Positions, disk: &dyn Disk) -> Vec<SourceStatus>
         job.clone_into(&mut file.job);
         file.name = name::display(&record.path);
         if record.origin == COPY_ORIGIN {
-            file.skipped = Some("it is a copy of a file whose lines were sent".to_owned());
+            file.skipped = Some("it is a copy of a file that was sent".to_owned());
         } else {
             file.unread_bytes = file.unread_bytes.max(unread_bytes(record, stat.size));
         }

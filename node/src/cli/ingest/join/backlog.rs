@@ -1,5 +1,6 @@
 //! Waits until a running agent has delivered the lines that were written before the wait.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -26,16 +27,38 @@ pub(super) async fn wait(positions: &Path, can_send: bool) -> Result<()> {
     loop {
         sleep(POLL).await;
         let asked = Instant::now();
-        let answer = socket::ask(positions).await?;
-        let (_, status) = answer.context("the agent has stopped, or is of an older release; restart it")?;
+        let status = ask(positions).await?;
 
         ensure!(can_send || status.backlog_bytes == 0, "the server rejects this host's credential");
         if watch.is_done(&status, asked)? {
             ensure!(status.problems.is_empty(), "{}", status.problems.join("; "));
             warn(&status.warnings);
-            return Ok(());
+            return wait_for_last_lines(positions, &status).await;
         }
     }
+}
+
+async fn ask(positions: &Path) -> Result<Status> {
+    let answer = socket::ask(positions).await?;
+
+    Ok(answer.context("the agent has stopped, or is of an older release; restart it")?.1)
+}
+
+/// A last line without a newline is sent only after a delay. A file that is still written to needs no wait.
+async fn wait_for_last_lines(positions: &Path, status: &Status) -> Result<()> {
+    let unread = |status: &Status| -> BTreeSet<(String, u64)> {
+        let files = status.sources.iter().filter(|source| source.unread_bytes > 0);
+        files.map(|file| (file.name.clone(), file.unread_bytes)).collect()
+    };
+
+    let mut unchanged = unread(status);
+    let deadline = Instant::now() + PATIENCE;
+    while let Some((name, _)) = unchanged.first() {
+        ensure!(Instant::now() < deadline, "the end of `{name}` was not sent");
+        sleep(POLL).await;
+        unchanged = &unchanged & &unread(&ask(positions).await?);
+    }
+    Ok(())
 }
 
 /// Decides from successive states of the agent when to stop waiting.
