@@ -17,7 +17,7 @@ fn faulty_hosts_among_200_are_named_and_outages_of_the_nodes_blame_no_others() {
 }
 
 #[test]
-fn a_partition_neither_blames_nor_retires_the_hosts_of_the_other_side() {
+fn a_partition_raises_no_alerts_for_the_hosts_of_the_other_side() {
     let site = file(&format!("steps = [{PARTITION}]\nlayout = {{ nodes = 3, agents = 14 }}"));
 
     assert_holds(&search(site.path(), ""), 0..1);
@@ -32,7 +32,7 @@ mod long {
             ("ignores-hosts-of-peers", "", "HostMonitoring"),
             ("admits-revoked-hosts", "", "HostMonitoring"),
             ("counts-outages-as-silence", "{ action = 'pause', length = '5m' }", "NoFalseAlarm"),
-            ("ignores-absent-nodes", PARTITION, "HostMonitoring"),
+            ("ignores-absent-nodes", PARTITION, "NoFalseAlarm"),
         ] {
             let site = file(&format!("steps = [{steps}]\nlayout = {{ nodes = 2, agents = 30 }}"));
             assert_detects(&search(site.path(), ""), 0..3, bug, invariant);
