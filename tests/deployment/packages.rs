@@ -99,7 +99,7 @@ fn join(machine: &Machine) {
         (found == "  at main\nzebra 1\nzebra 2\n").then_some(())
     });
 
-    fails("systemctl stop grapevine-agent; grapevine host revoke web-1", 4, "new token");
+    fails("systemctl stop grapevine-agent; grapevine host revoke web-1", 4, "`grapevine host invite`");
 }
 
 /// Waits until a node sees `count` active nodes.
