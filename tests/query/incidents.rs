@@ -112,7 +112,13 @@ fn assert_cause(client: &Client, logs: Logs, case: usize, cause: &str) {
     let response = compare(client, &query, start, "previous").expect(200).json();
     let describe =
         |row: &Value| format!("{}: {}", row["hosts"][0].as_str().unwrap(), row["title"].as_str().unwrap());
-    let rows = Vec::from_iter(listed(&response["data"]["changes"]).map(describe));
+
+    // These are the rows of the main table in the web UI: the groups that have a significant change.
+    let mut shown = Vec::from_iter(listed(&response["data"]["changes"]));
+    let last: Option<u64> = shown.last().and_then(|row| row["group"].as_u64());
+    shown.extend(listed(&response["data"]["ordinary"]).filter(|row| row["group"].as_u64() <= last));
+    shown.sort_by_key(|row| row["group"].as_u64());
+    let rows = Vec::from_iter(shown.into_iter().map(describe));
 
     assert!(rows.iter().take(3).any(|row| row.contains(cause)), "{cause}: {rows:#?}");
 }

@@ -214,7 +214,7 @@ impl Field<'_> {
         let is_flood = usual > 0.0 && now - before >= usual && self.probe_lines(&scope) * RATIO_MIN < now;
 
         let role: Role = match is_explained {
-            true if !is_varied && is_explained_by(Verdict::Significant) => Role::Secondary,
+            true if (!is_varied || is_flood) && is_explained_by(Verdict::Significant) => Role::Secondary,
             true => Role::Detail,
             false if class <= Class::Plain && is_varied && !is_flood => Role::Detail,
             false => Role::Main,
