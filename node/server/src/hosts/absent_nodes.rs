@@ -21,7 +21,7 @@ pub(super) struct AbsentNodes(BTreeMap<String, Absence>);
 struct Absence {
     /// The listening time at which it was noticed.
     since: i64,
-    /// Whether it began before this node started.
+    /// Whether it began before this node started, and still lasts.
     is_inherited: bool,
     /// This node's uptime when it last noticed it.
     last_noticed: u64,
@@ -43,6 +43,9 @@ impl AbsentNodes {
         listening: i64,
         is_starting: bool,
     ) {
+        for (node, absence) in &mut self.0 {
+            absence.is_inherited &= absent.contains(node);
+        }
         for node in absent {
             let new = Absence { since: listening, is_inherited: is_starting, last_noticed: uptime };
             self.0.entry(node).or_insert(new).last_noticed = uptime;
@@ -67,7 +70,9 @@ impl AbsentNodes {
             .iter()
             .filter(|(_, absence)| explains(absence))
             .max_by_key(|(_, absence)| absence.since)?;
-        Some(Doubt { node, is_recent: listening - absence.since < PATIENCE_SECONDS })
+        let is_recent = absence.since <= silent_from && listening - absence.since < PATIENCE_SECONDS;
+
+        Some(Doubt { node, is_recent })
     }
 }
 
@@ -108,6 +113,8 @@ mod tests {
         assert!(absent.is_empty());
 
         absent.update(["b".to_owned()].into(), 0, 0, true);
-        assert!(absent.doubt(-5000, 90, 100).is_some(), "the absence may have begun long before the start");
+        assert!(!absent.doubt(-5000, 90, 100).unwrap().is_recent, "a restart postpones no alert");
+        absent.update([].into(), 5, 0, true);
+        assert!(absent.doubt(-5000, 90, 100).is_none(), "the nodes have merely started together");
     }
 }
