@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::record::{HostError, Kind, Records};
 use crate::metadata::saved::{Entries, Entry};
 
-/// New labels apply this long after a change, in nanoseconds, so that all nodes know them by then.
-pub(crate) const LABEL_DELAY: i64 = SECOND;
+/// New labels apply at most this long after a change, in nanoseconds, so that all nodes know them by then.
+pub(crate) const LABEL_DELAY: i64 = 2 * SECOND;
 /// The number of label sets that are kept. A line that is sent again after more changes is stored twice.
 const VERSIONS_MAX: usize = 4;
 
@@ -39,12 +39,13 @@ impl Profile {
         self.versions.last().map(|(_, labels)| labels.clone()).unwrap_or_default()
     }
 
-    /// Replaces the labels of the lines from a time on.
+    /// Replaces the labels of the lines from a time on. It is rounded down, because many logs have only whole seconds.
     pub(crate) fn set_labels(&mut self, labels: Labels, since: i64) {
         if labels == self.labels() {
             return;
         }
 
+        let since = since / SECOND * SECOND;
         self.versions.retain(|(earlier, _)| *earlier < since);
         if self.versions.is_empty() {
             self.versions.push((i64::MIN, Labels::new()));

@@ -64,9 +64,10 @@ async fn labels_replace_those_of_the_host_and_a_retry_after_a_change_is_stored_o
     let forged = json!({"role": "db"});
     server.push_at(&web, &forged, &[(-30, "history"), (0, "role=db")]).await;
 
+    server.bed.set_clock(NOW + SECOND / 2);
     server.admin("POST /hosts/web/profile", json!({"labels": {"role": "cache"}})).await;
     server.bed.set_clock(NOW + 10 * SECOND);
-    server.push_at(&web, &forged, &[(-30, "history"), (5, "new"), (0, "role=db")]).await;
+    server.push_at(&web, &forged, &[(-30, "history"), (2, "new"), (0, "role=db")]).await;
     server.admin("POST /hosts/web/profile", json!({"labels": {"role": ""}})).await;
     server.push_at(&web, &json!({"app": "a"}), &[(20, "removed")]).await;
 
