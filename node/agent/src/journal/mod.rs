@@ -186,7 +186,8 @@ impl JournalReader {
         Some(self.worker.process(entries))
     }
 
-    /// Saves the unsent entries if a reboot would erase them. Returns whether the time ran out before all were saved.
+    /// Saves the unsent entries if a reboot would erase them. At shutdown, those that were read are saved for any journal,
+    /// because only the unread ones are counted if it vanishes. Returns whether the time ran out before all were saved.
     async fn save_volatile(
         &mut self,
         journal: &mut Directory,
@@ -194,11 +195,15 @@ impl JournalReader {
         pause: &mut Pause,
         backlog: &BacklogGauge,
     ) -> bool {
-        let Some(lane) = self.worker.lane().filter(|_| journal.is_volatile()).cloned() else { return false };
         let is_stopping = self.worker.is_stopping();
+        let is_volatile = journal.is_volatile();
+        let Some(lane) = self.worker.lane().filter(|_| is_volatile || is_stopping).cloned() else {
+            return false;
+        };
         let deadline = Instant::now() + SAVE_TIME_MAX;
 
-        while lane.detach_all(Duration::ZERO).await
+        while is_volatile
+            && lane.detach_all(Duration::ZERO).await
             && (is_stopping || lane.has_buffer_space() && !pause.is_limited())
             && Instant::now() < deadline
             && let Some(next_pause) = self.pass_on(journal, previous, backlog)
@@ -206,7 +211,7 @@ impl JournalReader {
             *pause = next_pause;
         }
 
-        self.worker.release_now(is_stopping);
+        self.worker.release_now(is_stopping && is_volatile);
         lane.detach_all(Duration::ZERO).await;
         Instant::now() >= deadline
     }

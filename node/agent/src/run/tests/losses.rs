@@ -142,7 +142,7 @@ async fn unsent_entries_that_a_reboot_erases_are_saved_or_counted() {
 async fn history_beyond_the_retention_is_skipped_but_a_wrong_clock_loses_nothing() {
     let old = (START - 90 * 24 * HOUR) / SECOND;
     for ahead in [0, -9600 * HOUR] {
-        let mut host = Host::new("batchsize: 1000", OWN_TIME);
+        let mut host = Host::new("batchsize: 60000", OWN_TIME);
         let history = format!("{} 0 {:200}\n", old + ahead / SECOND, "history");
         host.state().ahead = ahead;
         host.state().is_down = true;
