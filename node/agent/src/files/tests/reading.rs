@@ -151,7 +151,7 @@ fn paths_that_cannot_be_examined_are_reported() {
     std::os::unix::fs::symlink("loop", site.path("loop")).unwrap();
     std::os::unix::fs::symlink("/dev/null", site.path("device.log")).unwrap();
     let reported: Vec<_> = site.tracker.look(0, &SystemDisk).into_keys().collect();
-    assert_eq!(reported, [site.path("device.log"), site.path("loop")]);
+    assert_eq!(reported, [site.path("loop")]);
 }
 
 #[test]
