@@ -52,6 +52,11 @@ impl Block {
         self.changed = now;
     }
 
+    /// Prevents the block from being skipped if the server rejects it as too old.
+    pub(super) fn clear_history_mark(&mut self) {
+        self.first.extracted.is_history = false;
+    }
+
     pub(super) fn into_entry(self) -> Entry {
         let mut entry = self.first;
         entry.line = self.text.freeze();

@@ -9,6 +9,7 @@ use jiff::tz::TimeZone;
 
 use super::join::{Block, SPLIT};
 use super::stage::{Next, Now, Stage};
+use crate::clock::SECOND;
 use crate::entry::Entry;
 use crate::events::{Boundaries, Boundary, Recognizer, service_of_path};
 use crate::labels::{FILENAME, Labels};
@@ -28,6 +29,12 @@ const FUTURE: Loss = Loss {
 const SAME_WRITE_NS: u64 = 10_000_000_000;
 /// An event that keeps growing is sent after this multiple of `max_wait_time`.
 const WAITS_MAX: i64 = 10;
+/// If a file was written so long after a timestamp, the lines at its end may be newer than that timestamp.
+const LATER_WRITE_NS: i64 = 3600 * SECOND;
+/// The end of a file that was not written for so long is history like the rest.
+const RECENT_WRITE_NS: i64 = 7 * 86_400 * SECOND;
+/// Maximum memory for [`Undated`]. Any more lines are treated like the end of the file, so they are kept.
+const UNDATED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct LogFormat {
@@ -55,6 +62,22 @@ struct Stream {
     block: Option<Block>,
     /// When the first line of that event arrived.
     started: i64,
+    /// Whether the previous line was history.
+    is_history: bool,
+    undated: Option<Undated>,
+}
+
+/// Lines of history that follow an old timestamp in a recently written file. They are old if another timestamp follows, and
+/// may be as new as the file otherwise.
+#[derive(Debug, Default)]
+struct Undated {
+    /// The boundaries are missing if lines are not joined.
+    lines: Vec<(Entry, Option<Boundary>)>,
+    bytes: usize,
+    /// The file's modification time.
+    written: i64,
+    /// When the last line arrived.
+    changed: i64,
 }
 
 impl LogFormat {
@@ -103,6 +126,8 @@ impl LogFormat {
             prompt_write: None,
             block: None,
             started: 0,
+            is_history: false,
+            undated: None,
         };
         self.streams.insert(entry.labels.clone(), stream);
     }
@@ -124,13 +149,72 @@ impl Stream {
         }
     }
 
+    /// Whether a line of history without a timestamp may be much newer than the latest timestamp.
+    fn may_be_newer(&self, written: i64, now: i64) -> bool {
+        now.saturating_sub(written) < RECENT_WRITE_NS
+            && self.latest.is_some_and(|(time, _)| written.saturating_sub(time) > LATER_WRITE_NS)
+    }
+
+    fn hold_undated(
+        &mut self,
+        entry: Entry,
+        boundary: Option<Boundary>,
+        written: i64,
+        now: &Now<'_>,
+        next: Next<'_>,
+    ) {
+        let undated = self.undated.get_or_insert_with(Undated::default);
+        undated.bytes += size_of::<Entry>() + entry.line.len();
+        undated.lines.push((entry, boundary));
+        undated.written = written;
+        undated.changed = now.time;
+
+        if undated.bytes > UNDATED_BYTES_MAX {
+            self.release_undated(true, now, next);
+        }
+    }
+
+    /// At the end of a file, the lines get its modification time, and an event that they continue is no longer history.
+    fn release_undated(&mut self, is_end: bool, now: &Now<'_>, next: Next<'_>) {
+        let Some(undated) = self.undated.take() else { return };
+
+        for (mut entry, boundary) in undated.lines {
+            if is_end {
+                entry.stamp(undated.written);
+                if let (Some(Boundary::Continuation), Some(block)) = (boundary, &mut self.block) {
+                    block.clear_history_mark();
+                }
+            }
+            self.add(entry, boundary, now, next);
+        }
+    }
+
+    fn add(&mut self, entry: Entry, boundary: Option<Boundary>, now: &Now<'_>, next: Next<'_>) {
+        match (boundary, &mut self.block) {
+            (None, _) => return next(entry),
+            (Some(Boundary::Continuation), Some(block)) => return block.append(entry, now.time),
+            (Some(Boundary::Start), _) => {}
+            _ => now.report(&SPLIT, &entry, &"it reached max_wait_time or 128 KiB"),
+        }
+
+        self.flush(now, next);
+        self.block = Some(Block::new(entry, now.time));
+        self.started = now.time;
+    }
+
     fn due(&self, wait: i64) -> Option<i64> {
+        if let Some(undated) = &self.undated {
+            return Some(undated.changed.saturating_add(wait));
+        }
+
         let limit = self.started.saturating_add(wait.saturating_mul(WAITS_MAX));
 
         self.block.as_ref().map(|block| block.changed.saturating_add(wait).min(limit))
     }
 
-    fn flush(&mut self, next: Next<'_>) {
+    fn flush(&mut self, now: &Now<'_>, next: Next<'_>) {
+        self.release_undated(true, now, next);
+
         if let Some(block) = self.block.take() {
             next(block.into_entry());
         }
@@ -145,6 +229,14 @@ impl Stage for LogFormat {
         let stream = self.streams.get_mut(&entry.labels).expect("the stream was added");
         entry.labels = stream.labels.clone();
 
+        // A later line takes neither the time of history nor a place in its last event.
+        if self.sets_time && stream.is_history != entry.extracted.is_history {
+            stream.flush(now, next);
+            stream.is_history = entry.extracted.is_history;
+            stream.latest = None;
+            stream.boundaries = Boundaries::default();
+        }
+
         let written = entry.extracted.modified.map_or(now.time, |modified| modified.get().min(now.time));
         stream.clock.set_now(now.time);
         stream.clock.handle_written(written);
@@ -157,24 +249,21 @@ impl Stage for LogFormat {
             }
             stream.set_time(&mut entry, timestamp, written, now.time);
         }
-        if !self.joins {
-            return next(entry);
+
+        let boundary = self.joins.then(|| stream.boundaries.classify(&entry.line, event, timestamp));
+        let is_undated = timestamp == Timestamp::Missing;
+        if is_undated && stream.is_history && stream.may_be_newer(written, now.time) {
+            return stream.hold_undated(entry, boundary, written, now, next);
         }
 
-        match (stream.boundaries.classify(&entry.line, event, timestamp), &mut stream.block) {
-            (Boundary::Continuation, Some(block)) => return block.append(entry, now.time),
-            (Boundary::Start, _) => {}
-            _ => now.report(&SPLIT, &entry, &"it reached max_wait_time or 128 KiB"),
-        }
-        stream.flush(next);
-        stream.block = Some(Block::new(entry, now.time));
-        stream.started = now.time;
+        stream.release_undated(is_undated, now, next);
+        stream.add(entry, boundary, now, next);
     }
 
     fn release(&mut self, all: bool, now: &Now<'_>, next: Next<'_>) {
         for stream in self.streams.values_mut() {
             if stream.due(self.wait).is_some_and(|due| all || due <= now.time) {
-                stream.flush(next);
+                stream.flush(now, next);
             }
         }
     }

@@ -296,3 +296,57 @@ fn the_lines_of_a_burst_stay_in_order_if_the_later_ones_are_delayed() {
     }
     assert_eq!(seconds, [1, 60, 100]);
 }
+
+const DAY: i64 = 86_400 * 1_000_000_000;
+/// 60 days before [`TIME`].
+const OLD: &str = "2023-11-02T00:00:00Z failed";
+
+/// Reads a file that was last written `idle_days` ago. Returns the age in days of each event, and whether it is history.
+fn ages(stages: &str, idle_days: i64, history: &[&str], later: &[&str]) -> Vec<(i64, bool)> {
+    let mut run = Run::new(stages);
+    let mut events = Vec::new();
+
+    for (at, text) in history.iter().chain(later).enumerate() {
+        let mut line = Entry { timestamp: NANOS, ..entry(text) };
+        line.extracted.modified = (NANOS - idle_days * DAY).try_into().ok();
+        line.extracted.is_history = at < history.len();
+        run.pipeline.process(line, &Now::new(NANOS, &run.metrics), &mut |event| events.push(event));
+    }
+    events.extend(run.wait(PIECE_WAIT));
+
+    assert_eq!(texts(&events).join("\n"), [history, later].concat().join("\n"));
+    events
+        .iter()
+        .map(|event| ((NANOS + DAY / 2 - event.timestamp) / DAY, event.extracted.is_history))
+        .collect()
+}
+
+#[test]
+fn a_later_line_never_takes_the_time_of_history() {
+    for stages in ["[log_format: {}]", "[log_format: {multiline: false}]"] {
+        for line in ["no time", "\tat a"] {
+            assert_eq!(ages(stages, 0, &[OLD], &[line]), [(60, true), (0, false)]);
+        }
+        assert_eq!(ages(stages, 0, &[], &[OLD, "no time"]), [(60, false); 2]);
+    }
+
+    assert_eq!(ages(TIMESTAMP, 0, &[OLD], &["no time"]), [(60, true), (60, false)]);
+}
+
+#[test]
+fn undated_lines_at_the_end_of_a_recently_written_file_are_kept() {
+    let stages = "[log_format: {}]";
+
+    assert_eq!(ages(stages, 2, &[OLD, "one", "two"], &[]), [(60, true), (2, true), (2, true)]);
+    assert_eq!(ages(stages, 0, &[OLD, "one"], &[OLD]), [(60, true), (0, true), (60, false)]);
+    assert_eq!(ages(stages, 0, &[OLD, "\tat a"], &[]), [(60, false)]);
+    assert_eq!(ages("[log_format: {multiline: false}]", 0, &[OLD, "\tat a"], &[]), [(60, true), (0, true)]);
+}
+
+#[test]
+fn undated_lines_before_a_timestamp_or_in_an_idle_file_stay_history() {
+    let stages = "[log_format: {}]";
+
+    assert_eq!(ages(stages, 0, &[OLD, "\tat a", "no time", OLD], &[]), [(60, true); 3]);
+    assert_eq!(ages(stages, 60, &[OLD, "\tat a", "no time"], &[]), [(60, true); 2]);
+}
