@@ -112,6 +112,7 @@ impl Departure {
         }
         layout.remove_identity()?;
         eprintln!("Stopped the agent, and removed the host's credential and state.");
+        eprintln!("If this host joins again, it sends its log files again.");
         Ok(())
     }
 
