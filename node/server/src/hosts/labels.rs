@@ -67,8 +67,11 @@ impl Hosts {
         let is_joined = Records(&records).credential(tenant, name).is_some_and(|known| !known.is_revoked);
 
         if Records(&records).is_expired(tenant, name) {
-            self.clear_settings(tenant, name).await?;
-        } else if is_joined && Profiles(&profiles).stored("", invitation).is_some() {
+            return self.clear_settings(tenant, name).await;
+        }
+
+        check_merged_labels(Profiles(&profiles), Records(&records), (tenant, name), invitation)?;
+        if is_joined && Profiles(&profiles).stored("", invitation).is_some() {
             self.apply_invitations().await?;
             self.change_profile(tenant, name, &|_| Ok(())).await?;
         }
@@ -174,6 +177,24 @@ pub(super) fn invited_profile(request: &InviteRequest) -> Result<Option<Profile>
     };
 
     Ok(Some(profile).filter(|profile| *profile != Profile::default()))
+}
+
+/// Checks that a host's labels stay within the limits when those of an invitation are added.
+fn check_merged_labels(
+    profiles: Profiles<'_>,
+    records: Records<'_>,
+    (tenant, name): (&str, &str),
+    invitation: &str,
+) -> Result<(), HostError> {
+    let own = profiles.of(tenant, name, records).filter(|own| own.invitation != invitation);
+    let Some((own, invited)) = own.zip(profiles.stored("", invitation)) else { return Ok(()) };
+
+    changed_labels(own.labels(), &invited.labels()).map(drop).map_err(|error| {
+        HostError::Invalid(format!(
+            "failed to add the token's labels to those of `{name}`: {error}; \
+             run `grapevine host set {name} --remove-label NAME` on the server"
+        ))
+    })
 }
 
 /// Checks and applies a change, in which an empty value removes a label.

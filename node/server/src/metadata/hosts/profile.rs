@@ -107,12 +107,11 @@ impl<'a> Profiles<'a> {
 
         let mut profile = self.stored("", &credential.invitation)?.clone();
         if let Some(own) = own {
-            let invited = profile.labels();
+            let mut labels = own.labels();
+            labels.extend(profile.labels());
             profile.versions.clone_from(&own.versions);
             profile.retire_after_seconds = profile.retire_after_seconds.or(own.retire_after_seconds);
-            if !invited.is_empty() {
-                profile.set_labels(invited, record.at.saturating_add(LABEL_DELAY));
-            }
+            profile.set_labels(labels, record.at.saturating_add(LABEL_DELAY));
         }
         Some(Profile { invitation: credential.invitation.clone(), joined_at: record.at, ..profile })
     }

@@ -236,3 +236,22 @@ async fn the_list_is_charged_to_the_memory_of_queries() {
         assert_eq!(server.call("", "GET /hosts", Value::Null).await.0, status);
     }
 }
+
+#[tokio::test]
+async fn a_join_adds_the_labels_of_its_token_within_the_limits() {
+    let server = Server::new().await;
+    server.join_as("web", json!({"labels": {"role": "web", "team": "a"}})).await;
+
+    server.bed.set_clock(NOW + 10 * SECOND);
+    let token = server.invite(json!({"name": "web", "labels": {"role": "db"}})).await;
+    let credential = server.join_with(&token, "web", 1).await.unwrap();
+
+    server.bed.set_clock(NOW + 20 * SECOND);
+    let many = Value::from_iter((0..7).map(|n| (format!("l{n}"), "a")));
+    let token = server.invite(json!({"name": "web", "labels": many})).await;
+    assert_eq!(server.join_with(&token, "web", 2).await, Err(400));
+
+    assert_eq!(server.push(&credential, json!({"app": "a"}), "still joined").await, 204);
+    let host = server.admin("GET /hosts", Value::Null).await["hosts"][0].take();
+    assert_eq!(host["labels"], json!({"role": "db", "team": "a"}));
+}
