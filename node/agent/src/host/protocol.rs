@@ -23,6 +23,8 @@ pub const TIME_HEADER: &str = "x-grapevine-time";
 /// A node sets this header when it has stored a push of a joined host. The agent repeats the latest value in its pushes and
 /// reports, so that a restored node notices which lines it has lost.
 pub const RECEIPT_HEADER: &str = "x-grapevine-receipt";
+/// Follows a receipt that the agent has saved before a restart. It may have delivered more lines after it saved that receipt.
+pub const SAVED_RECEIPT_SUFFIX: &str = "+";
 /// The beginning of every host credential. A credential is sent as a bearer token.
 pub const CREDENTIAL_PREFIX: &str = "gvhost~";
 /// In a response with status 429, this text is followed by the host's budget in bytes of lines per second.

@@ -291,7 +291,7 @@ impl<'a> Host<'a> {
                     "has delivered lines from {backup} to {} that the restored backup lacks",
                     time(last)
                 );
-                (&findings::MISSING_LINES, Urgency::Warning, text)
+                (&findings::MISSING_LINES, Urgency::Alert, text)
             }
             None if self.age(restored) > LOSS_SECONDS => return None,
             None => {

@@ -3,6 +3,7 @@
 //! The restore marks each host with the time of the backup. The receipt that an agent has from its last push then shows whether
 //! it has delivered anything after that time.
 
+use grapevine_agent::host::protocol::SAVED_RECEIPT_SUFFIX;
 use grapevine_base::policy::HostIdentity;
 use grapevine_ruler::SECOND;
 
@@ -14,17 +15,27 @@ use crate::metadata::hosts::sighting::{Event, Now};
 
 impl Hosts {
     /// Checks the receipt that a host presents, which is the time at which a node has last taken a push from it.
-    pub(crate) fn check_receipt(&self, host: &HostIdentity, receipt: i64) {
+    ///
+    /// Later pushes may have followed a saved receipt. It can prove a loss, but not when it ended or that there was none.
+    pub(crate) fn check_receipt(&self, host: &HostIdentity, text: &str) {
+        let saved = text.strip_suffix(SAVED_RECEIPT_SUFFIX);
+        let Ok(receipt) = saved.unwrap_or(text).parse::<i64>() else { return };
+
         self.with_table(|table, _, now| {
             let Some(row) = table.get(&host.tenant, &host.name) else { return };
             let Some((restored, None)) = row.seen.open_restore() else { return };
 
             if receipt <= restored.order {
+                if saved.is_some() {
+                    return;
+                }
                 row.record(Event::Settled, now);
             } else if receipt / SECOND <= restored.time {
-                row.record(Event::Missing, Now { wall: receipt, ..now });
+                let wall =
+                    if saved.is_some() { restored.time.saturating_mul(SECOND).max(receipt) } else { receipt };
+                row.record(Event::Missing, Now { wall, ..now });
             } else {
-                // The agent has restarted, and its receipt is from the restored node.
+                // The receipt is from the restored node.
                 return;
             }
             table.has_unsaved_changes = true;

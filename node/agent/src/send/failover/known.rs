@@ -32,6 +32,8 @@ pub(super) struct Known {
     former: Vec<String>,
     /// In Base64, the latest first. A node may not know all that are in use, so an announcement only adds to them.
     certificates: Vec<String>,
+    /// The receipt of the last push before the last report.
+    pub(super) receipt: Option<i64>,
 }
 
 impl Known {

@@ -5,11 +5,12 @@ mod known;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use reqwest::header::HeaderValue;
 use tokio::time::Instant;
 use url::Url;
 
@@ -19,7 +20,7 @@ use super::store::{Joined, Receipt, Store, Stores};
 use super::verdict::{Answer, Response};
 use crate::config::{Client, Setup};
 use crate::exec::Exec;
-use crate::host::protocol::{ExtendedReport, ExtendedResponse, REPORT_INTERVAL};
+use crate::host::protocol::{ExtendedReport, ExtendedResponse, REPORT_INTERVAL, SAVED_RECEIPT_SUFFIX};
 use crate::metrics::Metrics;
 
 type ReportOutcome = Result<Option<ExtendedResponse>, String>;
@@ -33,12 +34,14 @@ pub(crate) fn open(
     metrics: &Metrics,
 ) -> Result<Arc<dyn Store>> {
     let Some((file, known)) = load(client, setup) else { return stores.open(client, metrics) };
+    let receipt =
+        known.receipt.and_then(|time| HeaderValue::from_str(&format!("{time}{SAVED_RECEIPT_SUFFIX}")).ok());
     let failover = Failover {
         client: client.clone(),
         stores: stores.clone(),
         exec,
         metrics: metrics.clone(),
-        receipt: Receipt::default(),
+        receipt: Arc::new(Mutex::new(receipt)),
         file,
         saved: tokio::sync::Mutex::new(known.clone()),
         state: Mutex::new(State { known, ..State::default() }),
@@ -147,6 +150,13 @@ impl Failover {
         }
     }
 
+    /// The latest receipt, if this process has received one.
+    fn new_receipt(&self) -> Option<i64> {
+        let receipt = self.receipt.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+
+        receipt.to_str().ok()?.parse().ok()
+    }
+
     /// Writes the file if something has changed.
     async fn save(&self) {
         let mut saved = self.saved.lock().await;
@@ -237,6 +247,12 @@ impl Store for Failover {
     async fn report_extended(&self, tenant: Option<&str>, report: &ExtendedReport) -> ReportOutcome {
         let mut report = report.clone();
         report.announcement_version = Some(self.saved.lock().await.version);
+
+        // This comes first, because a shutdown does not wait long for its report.
+        if let Some(receipt) = self.new_receipt() {
+            self.lock().known.receipt = Some(receipt);
+            self.save().await;
+        }
 
         let working = self.working();
         let (url, mut outcome) = self.report_to_any(tenant, &report).await;

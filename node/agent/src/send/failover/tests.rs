@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use reqwest::header::HeaderValue;
 use tempfile::TempDir;
 
 use crate::config::{Client, Setup};
@@ -159,6 +160,27 @@ async fn a_host_follows_while_all_nodes_are_replaced_and_writes_only_changes() {
     fs::remove_file(host.file()).unwrap();
     report(&store).await;
     assert_eq!(host.cluster().held, Some(3));
+    assert_eq!(fs::read_dir(host.state()).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn a_receipt_is_saved_with_the_next_report_and_is_marked_after_a_restart() {
+    let host = Host::new();
+    let receipt = || host.cluster().opened["https://a"].receipt.clone();
+    let store = host.start("https://a", JOINED);
+    *receipt().lock().unwrap() = Some(HeaderValue::from_static("17"));
+    assert_eq!(host.attempts(&store, "https://a").await, Some(1));
+    assert_eq!(fs::read_dir(host.state()).unwrap().count(), 0);
+
+    host.cluster().up.clear();
+    assert!(store.report_extended(None, &ExtendedReport::default()).await.is_err());
+    let restarted = host.start("https://a", JOINED);
+    assert_eq!(receipt().lock().unwrap().clone(), Some(HeaderValue::from_static("17+")));
+
+    fs::remove_file(host.file()).unwrap();
+    host.cluster().up.insert("https://a".to_owned());
+    report(&store).await;
+    report(&restarted).await;
     assert_eq!(fs::read_dir(host.state()).unwrap().count(), 0);
 }
 

@@ -34,7 +34,7 @@ pub(crate) async fn guard(State(node): State<Arc<Node>>, mut request: Request, n
         Err(error) => return denied(error.to_string()),
     };
 
-    if let Some(receipt) = text(request.headers(), RECEIPT_HEADER).and_then(|receipt| receipt.parse().ok()) {
+    if let Some(receipt) = text(request.headers(), RECEIPT_HEADER) {
         node.hosts.check_receipt(&host, receipt);
     }
     let receipt = (request.uri().path() != REPORT_PATH).then(|| node.env.clock.now());

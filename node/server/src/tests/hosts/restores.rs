@@ -32,7 +32,7 @@ impl Server {
         Self::of(Box::pin(Testbed::open(dir, now, flags)).await, self.files)
     }
 
-    async fn report_with_receipt(&self, credential: &str, receipt: i64) {
+    async fn report_with_receipt(&self, credential: &str, receipt: impl ToString) {
         let headers =
             [("Authorization", &*format!("Bearer {credential}")), (RECEIPT_HEADER, &*receipt.to_string())];
 
@@ -100,6 +100,29 @@ async fn a_restore_names_the_rejected_hosts_and_the_periods_that_others_have_los
         server.list("admin").await,
         ["busy healthy", "late healthy", "quiet healthy", "restarted healthy"]
     );
+}
+
+#[tokio::test]
+async fn a_saved_receipt_can_raise_an_alert_but_cannot_rule_out_a_loss() {
+    let mut server = Server::new().await;
+    let [busy, stale] = [server.join("busy").await, server.join("stale").await];
+    server.pass(10).await;
+    let place = tempfile::tempdir().unwrap();
+    let backup =
+        ChunkStore::open(&StoreLocation::Directory(place.path().to_owned()), StoreOptions::default())
+            .unwrap();
+    Box::pin(server.bed.node.back_up(&backup, &BackupOptions::new("n1", Duration::from_secs(3600))))
+        .await
+        .unwrap();
+
+    let mut server = Server::new().await.restore_from(&backup, NOW + 60 * SECOND).await;
+    server.report_with_receipt(&busy, format!("{}+", NOW + 20 * SECOND)).await;
+    server.report_with_receipt(&stale, format!("{NOW}+")).await;
+    server.pass(35).await;
+
+    assert_eq!(server.list("admin").await, ["busy degraded missing_lines", "stale healthy restored"]);
+    let alerts = server.alerts("admin").await;
+    assert!(alerts.len() == 1 && alerts[0].contains("HostMissingLines"), "{alerts:?}");
 }
 
 #[test]
