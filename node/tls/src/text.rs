@@ -25,6 +25,22 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
+/// Like [`decode`], but keeps the mark of UTF-8, because the stored hash of a password may include it.
+pub fn decode_password(bytes: &[u8]) -> io::Result<String> {
+    if is_utf16(bytes) {
+        return decode(bytes);
+    }
+    String::from_utf8(bytes.to_vec()).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+}
+
+/// The warning about a password that has kept its mark. `source` says where it is.
+pub fn password_warning(password: &str, source: &str) -> Option<String> {
+    let effect =
+        "starts with a byte order mark, which counts as a part of it; remove it unless you mean that";
+
+    password.starts_with('\u{feff}').then(|| format!("the password {source} {effect}"))
+}
+
 /// Removes the white space and the byte order marks around a token, which a shell may have copied from a file.
 pub fn trim(token: &str) -> &str {
     token.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')

@@ -46,6 +46,12 @@ impl Secret {
             Secret::File(path) => Ok(grapevine_tls::text::read(path)?.trim().to_owned()),
         }
     }
+
+    fn read_password(&self) -> io::Result<String> {
+        let Secret::File(path) = self else { return self.read() };
+
+        Ok(grapevine_tls::text::decode_password(&std::fs::read(path)?)?.trim().to_owned())
+    }
 }
 
 /// The credentials for a server.
@@ -72,7 +78,7 @@ impl Login {
         Ok(match self {
             Login::None => None,
             Login::Basic(name, password) => {
-                Some(format!("Basic {}", STANDARD.encode(format!("{name}:{}", password.read()?))))
+                Some(format!("Basic {}", STANDARD.encode(format!("{name}:{}", password.read_password()?))))
             }
             Login::Token(kind, token) => Some(format!("{kind} {}", token.read()?)),
         })
@@ -349,6 +355,13 @@ pub(super) fn login(section: &Section<'_>) -> Result<Login, Problem> {
         None => String::new(),
     };
     let password = secret(&basic, "password", "password_file")?;
+    if let Some(file @ Secret::File(path)) = &password
+        && let Ok(text) = file.read_password()
+        && let Some(warning) =
+            grapevine_tls::text::password_warning(&text, &format!("in `{}`", path.display()))
+    {
+        basic.remarks().add(basic.line, warning);
+    }
     basic.end(Unknown::Matters)?;
     if !name.is_empty() || password.is_some() {
         return Ok(Login::Basic(name, password.unwrap_or_else(|| Secret::Text(String::new()))));
@@ -401,5 +414,20 @@ mod tests {
             let problem = read(&format!("clients: [{{url: {url}}}]"), &Flags::default()).unwrap_err();
             assert!(problem.message.contains("http"), "{problem}");
         }
+    }
+
+    #[test]
+    fn a_byte_order_mark_stays_in_a_password_with_a_warning_and_not_in_a_token() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "\u{feff}secret\r\n").unwrap();
+        let path = file.path().display().to_string();
+        let text =
+            format!("clients: [{{url: 'http://a', basic_auth: {{username: u, password_file: '{path}'}}}}]");
+        let (_, warnings) = crate::config::Setup::parse(&text, &Flags::default()).unwrap();
+        let secret = Secret::File(file.path().to_owned());
+
+        assert!(warnings.iter().any(|warning| warning.message.contains(&path)));
+        assert_eq!(secret.read_password().unwrap(), "\u{feff}secret");
+        assert_eq!(secret.read().unwrap(), "secret");
     }
 }

@@ -66,6 +66,9 @@ pub(crate) fn read_password() -> Result<String> {
         password.len() <= PASSWORD_BYTES_MAX,
         usage(&format!("the password is longer than {PASSWORD_BYTES_MAX} bytes"))
     );
+    if let Some(warning) = text::password_warning(password, "on standard input") {
+        eprintln!("warning: {warning}");
+    }
     Ok(password.to_owned())
 }
 
@@ -78,7 +81,7 @@ fn first_line(input: impl BufRead) -> io::Result<String> {
     if text::is_utf16(&bytes) {
         input.read_to_end(&mut bytes)?;
     }
-    Ok(text::decode(&bytes)?.lines().next().unwrap_or_default().to_owned())
+    Ok(text::decode_password(&bytes)?.lines().next().unwrap_or_default().to_owned())
 }
 
 #[cfg(test)]
@@ -86,11 +89,11 @@ mod tests {
     use super::first_line;
 
     #[test]
-    fn a_password_from_powershell_is_read_without_its_mark() {
+    fn a_password_keeps_its_mark_only_in_utf8() {
         let text = "\u{feff}a上b\r\nnext\r\n";
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
 
-        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
-            assert_eq!(first_line(&bytes[..]).unwrap(), "a上b");
-        }
+        assert_eq!(first_line(text.as_bytes()).unwrap(), "\u{feff}a上b");
+        assert_eq!(first_line(&utf16[..]).unwrap(), "a上b");
     }
 }

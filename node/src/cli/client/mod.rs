@@ -200,7 +200,10 @@ pub(crate) fn unreachable(base: &str, cause: impl std::fmt::Display) -> ExitErro
 /// Builds the value of `Authorization` from the arguments.
 fn login(args: &ClientArgs) -> Result<Option<String>> {
     if let Some(name) = &args.username {
-        let password = args.password.as_deref().unwrap_or_default().trim_start_matches('\u{feff}');
+        let password = args.password.as_deref().unwrap_or_default();
+        if let Some(warning) = text::password_warning(password, "in --password or GRAPEVINE_PASSWORD") {
+            eprintln!("warning: {warning}");
+        }
         return Ok(Some(format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))));
     }
     let token = match (&args.bearer_token, &args.bearer_token_file) {
