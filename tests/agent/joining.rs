@@ -237,7 +237,9 @@ fn a_host_shows_its_state_and_leaves_only_when_its_lines_are_stored() {
     let node = serve.start();
     let token = invite(&node, &["--reusable"]);
     let [running, stopped, revoked] = [(); 3].map(|()| Host::new());
-    running.append("log/binary.log", &String::from_iter('\0'..' ').repeat(100));
+    for host in [&running, &stopped] {
+        host.append("log/binary.log", &String::from_iter('\0'..' ').repeat(100));
+    }
     let [mut agent, second, third] =
         [(&running, "a"), (&stopped, "b"), (&revoked, "c")].map(|(host, name)| {
             host.append("log/a.log", "first\n");
