@@ -1,6 +1,6 @@
 //! The commands that configure and run a node, and their integration with systemd.
 
-mod certificate_expiry;
+mod certificates;
 mod cluster_key;
 pub mod config;
 pub(super) mod config_sources;

@@ -30,7 +30,7 @@ pub use super::config_sources::ConfigArgs;
 use super::log_sources::Sources;
 use super::reload::{self, Hangups, KeptFiles};
 use super::shutdown::{self, Ending};
-use super::{certificate_expiry, cluster_key, notify};
+use super::{certificates, cluster_key, notify};
 use crate::cli::client::saved::{self, SERVICE_DIR};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::membership::cluster::MemberArgs;
@@ -179,7 +179,7 @@ async fn serve_with(
     let _ = opened.send(node.clone()); // The receiver is gone if shutdown has begun.
     let files = kept_files(&node, certificate.clone());
     let mut watching: Vec<_> = files.iter().map(|kept| kept.watch(&node.env.exec)).collect();
-    watching.extend(certificate.map(|served| tokio::spawn(certificate_expiry::watch(node.clone(), served))));
+    watching.extend(certificate.map(|served| tokio::spawn(certificates::watch(node.clone(), served))));
     watching.extend(hangups.map(|hangups| tokio::spawn(hangups.heed(node.clone(), files))));
     let served = async {
         door.open(crate::assets::router(node.clone()));

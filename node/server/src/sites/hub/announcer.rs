@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grapevine_agent::host::protocol::{Announcement, REPORT_INTERVAL};
 use grapevine_base::runtime::exec::lock;
+use rustls::pki_types::CertificateDer;
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
@@ -55,6 +56,11 @@ impl Announcer {
 }
 
 impl Hub {
+    /// Announces the private CA of the chain that this node serves, if the chain or `pinned` has it.
+    pub fn announce_certificates(&self, chain: &[CertificateDer<'_>], pinned: &[CertificateDer<'_>]) {
+        self.urls.set_certificates(chain, pinned);
+    }
+
     /// Records the version of the announcement in a report of a joined host.
     pub(crate) fn record_host_version(&self, tenant: &str, name: &str, version: Option<u32>) {
         let mut reports = lock(&self.announcer.reports);
@@ -72,7 +78,7 @@ impl Hub {
         };
         self.announcer.first_refresh.get_or_init(refresh).await;
 
-        let mut of_nodes = self.urls.certificates().await.to_vec();
+        let mut of_nodes = self.urls.certificates();
         of_nodes.extend(self.fleet.peers.iter().flat_map(|peers| peers.certificates()));
         of_nodes.sort();
 

@@ -180,7 +180,7 @@ impl Handler for ReportHandler {
             loop {
                 let plain = (self.incarnation, self.report(self.urls.get().await));
                 let message = match request.body == WITH_CERTIFICATES {
-                    true => encode(&(plain, self.urls.certificates().await.to_vec()))?,
+                    true => encode(&(plain, self.urls.certificates()))?,
                     false => encode(&plain)?,
                 };
                 reply.send(compressed(message)).await?;

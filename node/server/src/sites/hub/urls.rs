@@ -1,15 +1,15 @@
 //! The URLs at which sites and hosts reach this node, and the certificates with which hosts verify it.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 
 use anyhow::{Context, Result, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::config::sections::http::Http;
-use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_base::tls::trust;
 use grapevine_cluster::Cluster;
+use rustls::pki_types::CertificateDer;
 use tokio::sync::OnceCell;
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
@@ -45,7 +45,7 @@ pub(super) struct OwnUrls {
     /// The address of the HTTP listener.
     pub(super) listener: OnceLock<SocketAddr>,
     derived: OnceCell<Option<NodeUrl>>,
-    certificates: OnceCell<Vec<Vec<u8>>>,
+    private_ca: Mutex<Option<Vec<u8>>>,
 }
 
 impl OwnUrls {
@@ -57,7 +57,7 @@ impl OwnUrls {
             member: cluster.map(|cluster| (cluster.me().to_string(), cluster.address().ip())),
             listener: OnceLock::new(),
             derived: OnceCell::new(),
-            certificates: OnceCell::new(),
+            private_ca: Mutex::default(),
         })
     }
 
@@ -73,15 +73,12 @@ impl OwnUrls {
     }
 
     /// The private CA of this node's certificate in DER, if it can be found.
-    pub(super) async fn certificates(&self) -> &[Vec<u8>] {
-        if !self.http.has_tls() {
-            return &[];
-        }
+    pub(super) fn certificates(&self) -> Vec<Vec<u8>> {
+        Vec::from_iter(lock(&self.private_ca).clone())
+    }
 
-        let path = self.http.tls_cert.clone();
-        self.certificates
-            .get_or_init(|| self.exec.run(Lane::Disk, move || Vec::from_iter(private_ca(&path))))
-            .await
+    pub(super) fn set_certificates(&self, chain: &[CertificateDer<'_>], pinned: &[CertificateDer<'_>]) {
+        *lock(&self.private_ca) = private_ca(chain, pinned);
     }
 
     async fn derive(&self, listener: SocketAddr) -> Option<NodeUrl> {
@@ -100,17 +97,16 @@ impl OwnUrls {
     }
 }
 
-/// The self-signed issuer of a certificate, from the same file or from the `ca.pem` that `grapevine setup` puts beside it.
-fn private_ca(path: &Path) -> Option<Vec<u8>> {
-    let chain = trust::read(path).ok()?;
-    let issuer = Certificate::from_der(chain.first()?).ok()?.tbs_certificate.issuer;
+/// The self-signed CA at the end of a chain, from the chain itself or from `pinned`.
+fn private_ca(chain: &[CertificateDer<'_>], pinned: &[CertificateDer<'_>]) -> Option<Vec<u8>> {
+    let issuer = Certificate::from_der(chain.last()?).ok()?.tbs_certificate.issuer;
     let is_root = |der: &[u8]| {
         Certificate::from_der(der)
             .is_ok_and(|ca| ca.tbs_certificate.subject == issuer && ca.tbs_certificate.issuer == issuer)
     };
 
-    let beside = trust::read(&path.with_file_name("ca.pem")).unwrap_or_default();
-    chain.iter().chain(&beside).find(|der| is_root(der)).map(|der| der.to_vec())
+    let mut candidates = chain.iter().map(|der| &der[..]).chain(pinned.iter().map(|der| &der[..]));
+    candidates.find(|der| is_root(der)).map(<[u8]>::to_vec)
 }
 
 /// A host and port of this node for which its certificate is valid. Sites send their secret there, so a name is not guessed
@@ -147,7 +143,6 @@ mod tests {
 
     #[test]
     fn only_the_issuer_of_the_certificate_is_announced() {
-        let dir = tempfile::tempdir().unwrap();
         let [issuer, other] = ["issuer", "other"].map(|name| {
             let mut parameters = CertificateParams::default();
             parameters.distinguished_name.push(DnType::CommonName, name);
@@ -155,15 +150,14 @@ mod tests {
         });
         let server = CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
 
-        for (own, beside, expected) in [
-            (server.pem(), issuer.pem(), Some(&issuer)),
-            (server.pem(), other.pem(), None),
-            (other.pem(), issuer.pem(), Some(&other)),
+        for (own, pinned, expected) in [
+            (server.der(), issuer.der(), Some(&issuer)),
+            (server.der(), other.der(), None),
+            (other.der(), issuer.der(), Some(&other)),
         ] {
-            std::fs::write(dir.path().join("server.pem"), own).unwrap();
-            std::fs::write(dir.path().join("ca.pem"), beside).unwrap();
+            let found = private_ca(std::slice::from_ref(own), std::slice::from_ref(pinned));
 
-            assert_eq!(private_ca(&dir.path().join("server.pem")), expected.map(|ca| ca.der().to_vec()));
+            assert_eq!(found, expected.map(|ca| ca.der().to_vec()));
         }
     }
 

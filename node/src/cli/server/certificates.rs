@@ -1,4 +1,4 @@
-//! Checks the certificate that a node serves, and the CA that its hosts pin, for their expiry.
+//! Tells a node the certificate that it serves and the CA that its hosts pin, which it announces and checks for their expiry.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,10 +23,16 @@ pub(super) async fn watch(node: Arc<Node>, certificate: Arc<Certificate>) {
         // setup does no harm, because only the issuers of the certificate are checked.
         let beside_users = node.config.http.users.with_file_name("");
         let directories: [PathBuf; 3] = [beside_users, node.env.data_dir.join("config"), SERVICE_DIR.into()];
-        let read = move || Vec::from_iter(directories.iter().filter_map(|dir| pinned(dir)).flatten());
+        let beside_certificate = node.config.http.tls_cert.with_file_name("ca.pem");
+        let read = move || {
+            let saved = directories.iter().filter_map(|dir| pinned(dir));
+            Vec::from_iter(saved.chain(pem::certificates(&beside_certificate).ok()).flatten())
+        };
         let pinned = node.env.exec.run(Lane::Disk, read).await;
 
-        node.ruler.check_certificates(&certificate.chain(), &pinned);
+        let chain = certificate.chain();
+        node.hub.announce_certificates(&chain, &pinned);
+        node.ruler.check_certificates(&chain, &pinned);
         sleep(INTERVAL).await;
     }
 }
