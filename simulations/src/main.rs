@@ -448,7 +448,7 @@ fn hunt(options: SeedSearch) -> Result<ExitCode> {
         println!("minimizing: removing those of the {events} faults that the failure does not need");
         println!("{}", headline(what, *seed, &hunt.shrink(*seed, events)?));
     }
-    Ok(rates.exit_code(options.graded).into())
+    Ok(if options.graded { rates.exit_code() } else { rates.ungraded_exit_code() }.into())
 }
 
 fn search_sites(source: Source, hunt: Hunt, options: SeedSearch) -> Result<ExitCode> {
@@ -473,5 +473,5 @@ fn search_sites(source: Source, hunt: Hunt, options: SeedSearch) -> Result<ExitC
             std::fs::write(&path, file).with_context(|| format!("failed to write `{}`", path.display()))?;
         }
     }
-    Ok(rates.exit_code(options.graded).into())
+    Ok(if options.graded { rates.exit_code() } else { rates.ungraded_exit_code() }.into())
 }

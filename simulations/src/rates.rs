@@ -46,8 +46,16 @@ impl Rates {
         }
     }
 
-    /// The exit code for the worst result of any seed. Unless it is graded, all violations have the same one.
-    pub fn exit_code(&self, is_graded: bool) -> u8 {
+    /// Like [`Rates::exit_code`], with the same code for all violations.
+    pub fn ungraded_exit_code(&self) -> u8 {
+        match self.exit_code() {
+            EXIT_DATA_INTACT => EXIT_BROKEN,
+            code => code,
+        }
+    }
+
+    /// The exit code for the worst result of any seed.
+    pub fn exit_code(&self) -> u8 {
         let is_unexpected = |invariant: &&Invariant| !self.expected.contains(&format!("{invariant:?}"));
         let violated: Vec<&Invariant> = self.violations.keys().filter(is_unexpected).collect();
 
@@ -56,7 +64,7 @@ impl Rates {
         } else if !self.failures.is_empty() {
             EXIT_FAILED
         } else if !violated.is_empty() {
-            if is_graded { EXIT_DATA_INTACT } else { EXIT_BROKEN }
+            EXIT_DATA_INTACT
         } else {
             0
         }
@@ -115,8 +123,8 @@ mod tests {
             (Verdict::Failed(String::new()), 1),
         ] {
             rates.add(0, &verdict);
-            assert_eq!(rates.exit_code(true), code, "{verdict}");
-            assert_eq!(rates.exit_code(false), if code == 4 { 1 } else { code }, "{verdict}");
+            assert_eq!(rates.exit_code(), code, "{verdict}");
+            assert_eq!(rates.ungraded_exit_code(), if code == 4 { 1 } else { code }, "{verdict}");
         }
     }
 
