@@ -19,31 +19,31 @@ pub struct Case {
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Input {
-    /// The answer has the fields of the newest line, and its text after `user` and `client_ip` are masked.
+    /// The result has the fields of the newest line, and its text after `user` and `client_ip` are masked.
     Lines(Lines),
     /// The definition of a custom format, which applies to all lines.
     Format(String),
-    /// Search terms. The answer names the cases whose lines they find.
+    /// Search terms. The result is a list of the cases with matching lines.
     Search(String),
-    /// LogQL. The answer has the lines or the series.
+    /// LogQL. The result has the lines or the series.
     Query(String),
-    /// A rule file. The answer has the alerts of a backtest.
+    /// A rule file. The result has the alerts of a backtest.
     Rules(String),
     /// A node's configuration, which must pass its check.
     Config(String),
-    /// An agent's configuration, which must pass its check. The answer has the output of the first job's stages.
+    /// An agent's configuration, which must pass its check. The result has the output of the first job's stages.
     Agent(String),
-    /// An ingest pipeline. The answer has its output.
+    /// An ingest pipeline. The result has its output.
     Pipeline(String),
-    /// A log query for `/changes`. The answer has the rows.
+    /// A log query for `/changes`. The result has the rows.
     Changes(String),
-    /// A command that prints CSV. The answer has these columns of its rows.
+    /// A command that prints CSV. The result has these columns of its rows.
     Csv { arguments: Vec<String>, columns: Vec<String> },
-    /// The answer has the type and the labels of each metric, on which rules and dashboards for Prometheus rely.
+    /// The result has the type and the labels of each metric, on which rules and dashboards for Prometheus rely.
     Metrics,
-    /// The URL fragment of a saved search. The answer names the cases whose lines the web UI's query finds.
+    /// The URL fragment of a saved search. The result is a list of the cases with lines that match the web UI's query.
     SavedSearch(String),
-    /// The JSON of a dashboard. The answer has what each panel shows in a browser.
+    /// The JSON of a dashboard. The result has what each panel shows in a browser.
     Dashboard(String),
 }
 
