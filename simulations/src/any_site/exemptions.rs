@@ -29,7 +29,7 @@ exemptions! {
     AcceptedLoss: "durability.md", "They also do not warn about a loss that you accepted";
     /// No node remembers the lost lines or the delete requests.
     AllDisksLost: "durability.md", "If all nodes lose their disks at once, no record of the logs is left.";
-    /// Faults have destroyed as many copies of a recent line as its push was promised.
+    /// Faults have destroyed as many copies of a recent line as its push was promised, and no pack or intact WAL has it.
     AllWalsLost: "durability.md", "If all nodes that had a push lose it from their write-ahead logs at once, the warning ends";
     /// A clone may have accepted the line while its original was down.
     AcceptedByClone: "durability.md", "The cluster misses the pushes that an isolated copy of a node accepted.";
@@ -42,7 +42,7 @@ exemptions! {
 
     // `Deletion`: a deleted line may be returned or stored.
 
-    /// The queried node may have had no contact with a node that has the request.
+    /// Another node has accepted the request, and the queried node may have had no contact with one that has it.
     RequestNotReceived: "durability.md", "A change reaches live nodes at once, and the others when they return.";
     /// Only forgotten nodes have the request, and the queried node is not in a minority.
     RequestOnForgottenNode: "durability.md", "They miss the entries and delete requests that only it has.";
@@ -64,7 +64,7 @@ exemptions! {
 
     // `Replication`, `NoSurplusCopies`, `Quiet`, `NoFalseAlarm` and `Backups`.
 
-    /// After a loss or an eviction, warnings and findings may stay, and the number of copies is not checked.
+    /// After a loss or an eviction, findings may stay. So may warnings about the affected days, whose copies are not counted.
     AfterLoss: "storage.md", "Damage that remains appears in `grapevine doctor`, and queries warn about it.";
     /// Near a disk limit, findings may stay, and the number of copies is not checked.
     NoRoomForCopies: "storage.md", "Near a disk limit, compaction and copies from other nodes wait for room.";

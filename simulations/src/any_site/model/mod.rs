@@ -10,6 +10,7 @@ use std::time::Duration;
 pub(super) use self::results::ResultCheck;
 use super::census::{Copies, LineId, Place};
 use super::exemptions::{Exemption, Exemptions};
+use super::query::Warning;
 use crate::invariant::Invariant;
 
 /// A part of the warning and of the finding about a delete request that waits for the operator.
@@ -64,9 +65,18 @@ pub(super) struct Line {
     pub(super) deleted_by: usize,
 }
 
+impl Line {
+    /// A line that a gzip file has was not lost with the WALs after all.
+    fn current_loss(&self, is_stored: bool) -> Loss {
+        if is_stored && self.loss == Loss::Silent(Exemption::AllWalsLost) { Loss::None } else { self.loss }
+    }
+}
+
 /// The state of the site during a query.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Situation {
+    /// The queried node.
+    pub(super) host: usize,
     /// Whether the nodes have had the stated time to adapt to the current faults.
     pub(super) is_steady: bool,
     /// Whether a node has been away for longer than `cluster.forget_after`.
@@ -94,6 +104,38 @@ impl Situation {
     }
 }
 
+/// What a fault has done to the write-ahead logs.
+#[derive(Debug, Default)]
+pub(super) struct Wals {
+    /// The number of nodes whose WAL it has destroyed or damaged.
+    pub(super) destroyed: usize,
+    /// The lines in the intact WALs.
+    pub(super) surviving_lines: BTreeSet<LineId>,
+}
+
+/// The days of which data may be lost, so that warnings about them need not end.
+#[derive(Debug, Default)]
+pub(super) struct Damage {
+    /// Whether the nodes cannot know which days are affected.
+    pub(super) has_all_days: bool,
+    days: BTreeSet<i64>,
+}
+
+impl Damage {
+    pub(super) fn add_day_of(&mut self, time: i64) {
+        self.days.insert(time / DAY);
+    }
+
+    pub(super) fn has_day_of(&self, time: i64) -> bool {
+        self.has_all_days || self.days.contains(&(time / DAY))
+    }
+
+    /// Whether a warning in a result of this tenant is about an affected day.
+    pub(super) fn explains(&self, warning: &Warning, tenant: &str) -> bool {
+        self.has_all_days || self.days.iter().any(|day| warning.overlaps(tenant, day * DAY..=day * DAY))
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Model {
     pub(super) lines: Vec<Line>,
@@ -103,12 +145,16 @@ pub(super) struct Model {
     pub(super) expired_before: i64,
     /// New logs have made it necessary to evict days before this time.
     pub(super) evictable_before: i64,
-    /// Whether data may be lost, so that warnings need not end.
-    pub(super) may_warn: bool,
+    pub(super) damage: Damage,
     pub(super) exemptions: Exemptions,
 }
 
 impl Model {
+    /// Whether data of any day may be lost.
+    pub(super) fn may_warn(&self) -> bool {
+        self.damage.has_all_days || !self.damage.days.is_empty()
+    }
+
     /// Whether a line was acknowledged, and neither retention nor a delete request applies to it.
     fn is_wanted(&self, line: &Line) -> bool {
         line.acknowledged.is_some() && line.deleted == Deleted::No && line.time >= self.expired_before
@@ -132,12 +178,12 @@ impl Model {
         (line.time / DAY < retention_limit / DAY).then_some(Invariant::Retention)
     }
 
-    /// Records a fault that changed the copies from `before` to `after`, and destroyed the WALs of `wals` nodes.
+    /// Records a fault that changed the copies from `before` to `after`.
     pub(super) fn destroy(
         &mut self,
         before: &Copies,
         after: &Copies,
-        wals: usize,
+        wals: &Wals,
         replicas: usize,
         loss: Loss,
     ) {
@@ -148,21 +194,38 @@ impl Model {
             let left = places(after, id);
             let destroyed = places(before, id).saturating_sub(left);
             line.destroyed_copies += destroyed;
-            line.promised_copies = line.promised_copies.saturating_sub(wals.max(destroyed));
-            line.quorum = line.quorum.saturating_sub(wals.max(destroyed));
+            line.promised_copies = line.promised_copies.saturating_sub(wals.destroyed.max(destroyed));
+            line.quorum = line.quorum.saturating_sub(wals.destroyed.max(destroyed));
 
             // A copy beyond those of the replicas may already wait for its deletion.
             if destroyed > 0 && (left == 0 || line.destroyed_copies >= replicas) {
                 line.loss = line.loss.max(loss);
-                self.may_warn |= loss == Loss::Known;
+                if loss == Loss::Known {
+                    self.damage.add_day_of(line.time);
+                }
             }
-            if !line.is_settled && line.promised_copies == 0 {
+
+            let has_survived = left > 0 || wals.surviving_lines.contains(&id);
+            let may_be_gone = wals.destroyed > 0 && line.promised_copies == 0 && !has_survived;
+            if may_be_gone && !line.is_settled && line.loss <= Loss::Known {
                 line.loss = Loss::Silent(Exemption::AllWalsLost);
             }
-            if matches!(line.deleted, Deleted::Accepted | Deleted::Cancelled) && wals > 0 {
+
+            if matches!(line.deleted, Deleted::Accepted | Deleted::Cancelled) && wals.destroyed > 0 {
                 line.deleted = Deleted::Maybe;
             }
-            self.may_warn |= line.loss == Loss::Known || (line.is_settled && line.loss > Loss::Known);
+            if line.loss == Loss::Known || (line.is_settled && line.loss > Loss::Known) {
+                self.damage.add_day_of(line.time);
+            }
+        }
+    }
+
+    /// Records that a WAL was damaged at the time `now`. It can have only the lines that have not settled.
+    pub(super) fn damage_wal(&mut self, now: i64) {
+        self.damage.add_day_of(now);
+
+        for line in self.lines.iter().filter(|line| !line.is_settled) {
+            self.damage.add_day_of(line.time);
         }
     }
 
@@ -195,7 +258,10 @@ impl Model {
     /// Records that the site is healthy, and has flushed.
     pub(super) fn settle(&mut self, copies: &Copies) {
         for (id, line) in self.lines.iter_mut().enumerate() {
-            line.is_settled |= copies.contains_key(&id);
+            let is_stored = copies.contains_key(&id);
+
+            line.loss = line.current_loss(is_stored);
+            line.is_settled |= is_stored;
             line.destroyed_copies = 0;
         }
     }

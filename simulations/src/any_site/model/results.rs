@@ -112,6 +112,7 @@ impl ResultCheck<'_> {
         }
 
         let may_have_missed = match line.deleted {
+            Deleted::Accepted if situation.host == line.deleted_by => false,
             Deleted::Accepted if self.allow(Exemption::RequestNotReceived, !situation.is_steady) => {
                 return false;
             }
@@ -150,7 +151,7 @@ impl ResultCheck<'_> {
             return None;
         }
 
-        match line.loss {
+        match line.current_loss(self.copies.contains_key(&id)) {
             Loss::Silent(exemption) => {
                 if !self.is_reported(line) {
                     self.model.exemptions.record(exemption);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Copies, DAY, Deleted, Exemption, HELD, Line, Loss, Model, Place, ResultCheck, Situation};
+use super::{Copies, DAY, Deleted, Exemption, HELD, Line, Loss, Model, Place, ResultCheck, Situation, Wals};
 use crate::any_site::query::{Form, Observation};
 use crate::invariant::Invariant::{
     self, Availability, Completeness, Deletion, Durability, LossReporting, NoDuplicates, NoInventedLines,
@@ -21,6 +21,15 @@ struct Case {
 /// The first line is on these disks, and the second one on the first disk.
 fn on(disks: &[usize]) -> Copies {
     [(0, disks.iter().copied().map(Place::Disk).collect()), (1, vec![Place::Disk(0)])].into()
+}
+
+fn wals(destroyed: usize, surviving_lines: &[usize]) -> Wals {
+    Wals { destroyed, surviving_lines: surviving_lines.iter().copied().collect() }
+}
+
+/// The first line is in no file.
+fn unflushed() -> Copies {
+    [(1, vec![Place::Disk(0)])].into()
 }
 
 fn warning(kind: &str) -> Value {
@@ -54,6 +63,15 @@ impl Case {
             },
             copies: on(disks),
         }
+    }
+
+    /// The first line has not settled, and was promised one copy.
+    fn recent(copies: Copies) -> Self {
+        let mut case = Case { copies, ..Case::new(&[]) };
+
+        case.model.lines[0].is_settled = false;
+        case.model.lines[0].promised_copies = 1;
+        case
     }
 
     fn observe(&self, lines: &[usize], warnings: &[Value]) -> Observation {
@@ -157,22 +175,103 @@ fn a_query_of_one_day_has_no_line_of_the_next() {
 #[test]
 fn a_fault_that_leaves_a_replica_excuses_nothing() {
     let mut case = Case::new(&[]);
-    case.model.destroy(&on(&[0, 1, 2]), &on(&[0]), 2, 3, Loss::Known);
+    case.model.destroy(&on(&[0, 1, 2]), &on(&[0]), &wals(2, &[]), 3, Loss::Known);
 
     assert_eq!(case.judge(&[1], &[warning("incomplete")]), [Durability]);
-    assert!(!case.model.may_warn);
+    assert!(!case.model.may_warn());
 }
 
 #[test]
 fn a_loss_must_be_reported_until_it_is_accepted() {
     let mut case = Case::new(&[]);
-    case.model.destroy(&on(&[0, 1, 2]), &on(&[]), 3, 3, Loss::Known);
+    case.model.destroy(&on(&[0, 1, 2]), &on(&[]), &wals(3, &[]), 3, Loss::Known);
     assert_eq!(case.judge(&[1], &[warning("incomplete")]), []);
     assert_eq!(case.judge(&[1], &[warning("node_unreachable")]), [LossReporting]);
     assert_eq!(case.judge(&[1], &[]), [LossReporting]);
 
     case.model.accept_losses(Exemption::AcceptedLoss);
     assert_eq!(case.judge(&[1], &[]), []);
+}
+
+#[test]
+fn lost_wals_excuse_a_recent_line_that_no_file_has() {
+    let mut case = Case::recent(unflushed());
+    case.model.destroy(&unflushed(), &unflushed(), &wals(1, &[]), 3, Loss::Known);
+
+    assert_eq!(case.judge(&[1], &[]), []);
+    assert_eq!(case.model.exemptions.used(), [Exemption::AllWalsLost]);
+}
+
+#[test]
+fn lost_wals_do_not_excuse_a_line_that_a_pack_or_another_wal_has() {
+    for (copies, in_wals) in [(on(&[1]), &[][..]), (unflushed(), &[0][..])] {
+        let mut case = Case::recent(copies.clone());
+        case.model.destroy(&copies, &copies, &wals(1, in_wals), 3, Loss::Known);
+        assert_eq!(case.judge(&[1], &[]), [Completeness]);
+
+        case.copies = unflushed();
+        case.situation.is_flushed = true;
+        assert_eq!(case.judge(&[1], &[]), [Durability]);
+    }
+}
+
+#[test]
+fn a_line_that_is_flushed_from_a_damaged_wal_must_stay() {
+    let mut case = Case::recent(on(&[1]));
+    case.model.destroy(&unflushed(), &unflushed(), &wals(1, &[]), 3, Loss::Known);
+    assert_eq!(case.judge(&[1], &[]), [Completeness]);
+
+    case.model.settle(&on(&[1]));
+    case.copies = unflushed();
+    assert_eq!(case.judge(&[1], &[]), [Durability]);
+}
+
+#[test]
+fn the_loss_of_a_pack_with_a_recent_line_must_be_reported() {
+    let mut case = Case::recent(unflushed());
+    case.model.destroy(&on(&[0]), &unflushed(), &wals(0, &[]), 3, Loss::Known);
+
+    assert_eq!(case.judge(&[1], &[]), [LossReporting]);
+    assert_eq!(case.judge(&[1], &[warning("incomplete")]), []);
+}
+
+#[test]
+fn a_lost_pack_affects_only_its_day() {
+    let mut case = Case::new(&[]);
+    case.model.lines[1].time = 2 * DAY;
+    case.model.destroy(&on(&[0]), &unflushed(), &wals(0, &[]), 3, Loss::Known);
+
+    let damage = &case.model.damage;
+    assert!(damage.has_day_of(2 * DAY - 1));
+    assert!(!damage.has_day_of(2 * DAY));
+
+    for (first_day, is_explained) in [("1970-01-02", true), ("1970-01-03", false)] {
+        let seen = case.observe(&[], &[with(warning("incomplete"), "firstDay", json!(first_day))]);
+
+        assert_eq!(damage.explains(&seen.warnings[0], "team0"), is_explained, "{first_day}");
+    }
+}
+
+#[test]
+fn a_damaged_wal_affects_only_today_and_the_days_of_recent_lines() {
+    let mut model = Case::recent(unflushed()).model;
+    model.lines[1].time = 2 * DAY;
+    model.damage_wal(3 * DAY);
+
+    assert_eq!([1, 2, 3].map(|day| model.damage.has_day_of(day * DAY)), [true, false, true]);
+}
+
+#[test]
+fn the_node_that_has_accepted_a_delete_request_hides_its_lines_during_any_fault() {
+    let mut case = Case::new(&[0]);
+    case.model.lines[0].deleted = Deleted::Accepted;
+    case.situation.is_steady = false;
+    case.situation.reachable.clear();
+    assert_eq!(case.judge(&[0, 1], &[warning("node_unreachable")]), [Deletion]);
+
+    case.situation.host = 1;
+    assert_eq!(case.judge(&[0, 1], &[]), []);
+    assert_eq!(case.model.exemptions.used(), [Exemption::RequestNotReceived]);
 }
 
 #[test]
@@ -229,7 +328,7 @@ fn a_request_is_held_only_with_a_reason_and_a_warning() {
 #[test]
 fn a_loss_does_not_allow_deleted_or_expired_lines_to_stay_stored() {
     let mut model = Case::new(&[]).model;
-    model.destroy(&on(&[0, 1, 2]), &on(&[]), 3, 3, Loss::Known);
+    model.destroy(&on(&[0, 1, 2]), &on(&[]), &wals(3, &[]), 3, Loss::Known);
     model.lines[0].deleted = Deleted::Accepted;
 
     assert_eq!(model.forbids_storing(0, 0), Some(Deletion));

@@ -230,7 +230,7 @@ impl Site {
         let has = |action: Action| steps.iter().any(|step| step.action == action);
         let has_lost_disks = has(Action::ReplaceDisk) || steps.iter().any(|step| step.downtime().is_none());
         let may_be_lost =
-            has_lost_disks && self.agents.has_lost_all_nodes || has(Action::Migrate) && self.model.may_warn;
+            has_lost_disks && self.agents.has_lost_all_nodes || has(Action::Migrate) && self.model.may_warn();
         if self.layout.agents == 0 || may_be_lost {
             return Ok(());
         }

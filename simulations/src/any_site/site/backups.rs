@@ -11,7 +11,7 @@ use super::hosts::{Host, SPARE, TIMEOUT, name};
 use super::{Site, note};
 use crate::any_site::census::LineId;
 use crate::any_site::exemptions::Exemption;
-use crate::any_site::model::{Deleted, Loss};
+use crate::any_site::model::{Damage, Deleted, Loss};
 use crate::any_site::plan::NODES_MAX;
 use crate::any_site::process::Command;
 use crate::disk::DISK_BYTES;
@@ -84,7 +84,7 @@ impl Site {
             backup.deleted.iter().for_each(|id| self.model.lines[*id].deleted = Deleted::Confirmed);
         } else {
             self.command_failed(!backup.lines.is_empty(), "the restore failed");
-            self.model.may_warn = true;
+            self.model.damage.has_all_days = true;
         }
 
         self.storage.has_moved = true;
@@ -113,7 +113,7 @@ impl Site {
             Ok(())
         })?;
         self.model.forget_everything();
-        self.model.may_warn = false;
+        self.model.damage = Damage::default();
 
         for host in &mut self.hosts {
             *host = Host::new(host.process.clone());

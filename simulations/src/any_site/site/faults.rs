@@ -170,7 +170,8 @@ impl Site {
             note(Some(host), &done);
         }
         if target == Target::Wal {
-            self.model.may_warn = true;
+            self.model.damage_wal(self.wall_time());
+            self.storage.damaged_wals.insert(host);
             self.destroy(1, Loss::Known, &mut |_| Ok(()))?;
         }
         Ok(())
@@ -257,7 +258,7 @@ impl Site {
             {
                 line.loss = line.loss.max(Loss::Known);
             }
-            self.model.may_warn = true;
+            self.model.damage.has_all_days = true;
         }
     }
 
@@ -363,7 +364,7 @@ impl Site {
         let is_alone = fault.began_calm
             && fault.since == self.changed_at
             && !self.storage.has_moved
-            && !self.model.may_warn;
+            && !self.model.may_warn();
 
         // A node can go down at the same instant, which leaves `changed_at` as it is.
         let has_same_nodes = fault.started.is_empty() && self.running() == self.members();
@@ -396,6 +397,7 @@ impl Site {
 
         let is_serving = nodes.contains(&host) && self.hosts[host].has_joined;
         Situation {
+            host,
             is_steady: is_serving
                 && self.has_adapted(sent)
                 && self.faults.iter().all(|fault| !fault.is_erratic),
@@ -410,7 +412,7 @@ impl Site {
                 || self.storage.has_moved
                 || self.storage.has_waiting_copies
                 || self.storage.was_full_since(sent)
-                || self.model.may_warn,
+                || self.model.may_warn(),
         }
     }
 }

@@ -45,7 +45,7 @@ impl Site {
     /// Reports the failure of a command. It is a violation if the site gave no reason for it.
     pub(super) fn command_failed(&mut self, was_calm: bool, description: &str) {
         note(None, description);
-        if was_calm && !self.model.may_warn && !self.storage.has_moved && self.storage.limits.is_empty() {
+        if was_calm && !self.model.may_warn() && !self.storage.has_moved && self.storage.limits.is_empty() {
             self.violate(Maintenance, description);
         }
     }
@@ -119,11 +119,13 @@ impl Site {
         }
 
         // The others cannot know that a node was restored before it has run.
-        self.model.may_warn |= self.restored_at.is_some_and(|at| self.now() < at + RESTORE_PUBLISHED);
+        self.model.damage.has_all_days |=
+            self.restored_at.is_some_and(|at| self.now() < at + RESTORE_PUBLISHED);
 
         // The nodes cannot know whether a lost token range had a stream.
         let members = || self.hosts.iter().filter(|host| host.is_member);
-        self.model.may_warn |= members().filter(|host| host.has_lost_state).count() >= self.replicas();
+        self.model.damage.has_all_days |=
+            members().filter(|host| host.has_lost_state).count() >= self.replicas();
         if members().all(|host| host.has_lost_state || host.is_dead || !host.has_joined) {
             self.model.forget_everything();
             self.forget_previous_stores();
@@ -139,7 +141,7 @@ impl Site {
         let is_previous = |place: &Place| matches!(place, Place::Share(share) if !configured.contains(share));
 
         for (id, places) in self.take_census().copies() {
-            self.model.may_warn |= places.iter().any(is_previous);
+            self.model.damage.has_all_days |= places.iter().any(is_previous);
             self.storage.unknown_shares.extend(places.iter().copied().filter(is_previous));
             if places.iter().all(is_previous) {
                 self.model.lines[id].loss = Loss::Silent(Exemption::UnknownPreviousStore);

@@ -203,7 +203,7 @@ impl Site {
         let is_covered = (down.len() < self.replicas() || is_one_zone) && !self.storage.has_moved;
 
         let takeover = self.config().cluster.forget_after.0 + ADAPTATION + self.transfer_time();
-        is_covered && self.faults.is_empty() && !self.model.may_warn && self.changed_at + takeover <= at
+        is_covered && self.faults.is_empty() && !self.model.may_warn() && self.changed_at + takeover <= at
     }
 
     /// Checks that a comparison of the last hours with the preceding ones has the right count, unless it says otherwise.

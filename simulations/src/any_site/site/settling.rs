@@ -168,8 +168,14 @@ impl Site {
                         || (self.storage.was_full_since(seen.sent)
                             && warning.contains("is still catching up"))
                 };
-                let is_unfounded = !seen.warnings.iter().all(|warning| is_true(&warning.text));
-                if is_unfounded && !self.allow(Exemption::AfterLoss, self.model.may_warn) {
+                let is_founded = |warning: &Warning| {
+                    is_true(&warning.text)
+                        || self.allow(
+                            Exemption::AfterLoss,
+                            self.model.damage.explains(warning, &seen.tenant_name),
+                        )
+                };
+                if !seen.warnings.iter().all(is_founded) {
                     warning = Some((NoFalseAlarm, format!("{} warns: {:?}", name(host), seen.warnings)));
                 }
             }
@@ -264,11 +270,11 @@ impl Site {
             .then_some(host)
     }
 
-    /// Whether the site has a reason to keep findings, and too few or too many copies.
+    /// Whether the site has a reason to keep findings, and to write files.
     fn may_stay_degraded(&mut self) -> bool {
         let lacks_room = self.lacks_room();
 
-        self.allow(Exemption::AfterLoss, self.model.may_warn)
+        self.allow(Exemption::AfterLoss, self.model.may_warn())
             || self.allow(Exemption::NoRoomForCopies, lacks_room)
     }
 
@@ -313,7 +319,9 @@ impl Site {
         if self.may_hold_requests() && self.has_held_request()? {
             self.give_up_held_requests()?;
         }
-        let checks_copies = !self.may_stay_degraded();
+        let lacks_room = self.lacks_room();
+        let checks_copies = !self.allow(Exemption::AfterLoss, self.model.damage.has_all_days)
+            && !self.allow(Exemption::NoRoomForCopies, lacks_room);
         if checks_copies && self.has_damaged_file() {
             self.request_all("POST /workers/scrub/run")?;
         }
@@ -334,7 +342,10 @@ impl Site {
                 Some(_) if self.allow(Exemption::UnknownPreviousStore, is_unknown) => return None,
                 Some(invariant) => invariant,
                 None if checks_copies && intact.contains(id) => {
-                    self.misplacement(self.model.lines[*id].time, places)?
+                    let time = self.model.lines[*id].time;
+
+                    self.misplacement(time, places)
+                        .filter(|_| !self.allow(Exemption::AfterLoss, self.model.damage.has_day_of(time)))?
                 }
                 None => return None,
             };

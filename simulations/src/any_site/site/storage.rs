@@ -12,8 +12,8 @@ use grapevine_storage::index::Day;
 
 use super::faults::ADAPTATION;
 use super::{Site, note};
-use crate::any_site::census::{Census, Copies, LineId, Place, Uploads, hash_of};
-use crate::any_site::model::{DAY, Loss};
+use crate::any_site::census::{Census, Copies, LineId, Place, Uploads, hash_of, lines_in_wal};
+use crate::any_site::model::{DAY, Loss, Wals};
 use crate::any_site::plan::{DiskLimit, NODES_MAX};
 use crate::any_site::process::{share_of, share_url};
 use crate::disk::DISK_BYTES;
@@ -51,6 +51,8 @@ pub(super) struct Storage {
     first_new_line: LineId,
     /// Where the lines were stored at that time.
     settled_copies: Copies,
+    /// The hosts whose WALs have been damaged since then.
+    pub(super) damaged_wals: BTreeSet<usize>,
     /// Whether the operator has made data move since then.
     pub(super) has_moved: bool,
     /// Whether the operator has ever changed which lines belong on which disk.
@@ -149,7 +151,11 @@ impl Site {
         self.changed_at = self.now();
 
         let after = self.take_census().copies();
-        self.model.destroy(&before, &after, wals, replicas, loss);
+        let intact = self.members().into_iter().filter(|host| !self.storage.damaged_wals.contains(host));
+        let surviving_lines =
+            intact.flat_map(|host| lines_in_wal(&self.cluster.disk(host).data_dir())).collect();
+
+        self.model.destroy(&before, &after, &Wals { destroyed: wals, surviving_lines }, replicas, loss);
         Ok(())
     }
 
@@ -247,6 +253,7 @@ impl Site {
             members.into_iter().map(|host| (host, storage.census.bytes_since(host, 0))).collect();
         storage.first_new_line = self.model.lines.len();
         storage.has_moved = false;
+        storage.damaged_wals.clear();
 
         if self.model.lines.len() == self.model.old_lines {
             let only_cold =
@@ -310,7 +317,7 @@ impl Site {
         let used = self.take_census().bytes_since(host, 0);
         let is_overfull = self.storage.limits.get(&host).is_some_and(|limit| used > *limit);
 
-        if is_overfull && self.storage.has_new_shares && self.model.may_warn {
+        if is_overfull && self.storage.has_new_shares && self.model.may_warn() {
             note(Some(host), "the operator makes room for the restored days");
             self.enlarge_disk(host);
         }
@@ -413,7 +420,7 @@ impl Site {
             && self.cold_share().is_none()
         {
             self.model.evictable_before = self.wall_time() / DAY * DAY;
-            self.model.may_warn = true;
+            self.model.damage.has_all_days = true;
         }
     }
 
