@@ -1,9 +1,11 @@
 //! Decides which lines of a stream continue the event before them.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use grapevine_logql::formats::{Event, Format};
+use regex::bytes::Regex;
 
+use super::evidence::{Evidence, compile};
 use crate::timestamp::{Timestamp, is_indented};
 
 /// Maximum size of a joined event. It holds a stack trace of a thousand frames, and is half of what servers accept by default.
@@ -23,9 +25,9 @@ pub enum Boundary {
 pub struct Boundaries {
     /// The formats of its first line.
     formats: Vec<Arc<Format>>,
-    /// Whether its first line is plain text, which only a stack trace or indented lines continue.
-    is_plain: bool,
-    expects_exception: bool,
+    /// Whether its first line could be from any program, so that a line continues it only on evidence.
+    is_general: bool,
+    evidence: Evidence,
     follows_prelude: bool,
     bytes: usize,
 }
@@ -34,21 +36,16 @@ impl Boundaries {
     /// Classifies the next line, given its formats and its timestamp.
     pub fn classify(&mut self, line: &[u8], event: &Event, timestamp: Timestamp) -> Boundary {
         let text = line.trim_ascii_end();
-        let has_time = timestamp != Timestamp::Missing;
-        let is_start = has_time || !event.formats().is_empty();
+        let has_header = timestamp != Timestamp::Missing || !event.formats().is_empty();
         let continues = self.follows_prelude
             || self.formats.iter().any(|format| format.is_continuation(text))
-            || !is_start && self.accepts(text);
+            || !has_header && self.accepts(text) && !is_record(text);
 
-        if !continues {
-            event.formats().clone_into(&mut self.formats);
-            // A JSON document is complete, whatever its message is.
-            self.formats.retain(|_| !(text.starts_with(b"{") && text.ends_with(b"}")));
-            self.is_plain = self.formats.is_empty()
-                && !matches!(text.first(), None | Some(b'{'))
-                && (has_time || !is_indented(text));
+        if continues {
+            self.evidence.add(text);
+        } else {
+            self.start(text, event, has_header);
         }
-        self.expects_exception = has_time || is_indented(text);
         self.follows_prelude = self.formats.iter().any(|format| format.is_prelude(text));
 
         self.bytes += 1 + line.len();
@@ -59,18 +56,41 @@ impl Boundaries {
         if continues { Boundary::Overflow } else { Boundary::Start }
     }
 
-    /// Whether the event takes a line that starts no event.
-    fn accepts(&self, line: &[u8]) -> bool {
-        if !self.is_plain {
-            return self.formats.iter().any(|format| format.is_multiline());
+    fn start(&mut self, line: &[u8], event: &Event, has_header: bool) {
+        event.formats().clone_into(&mut self.formats);
+        // A JSON document is complete, whatever its message is.
+        self.formats.retain(|_| !is_json_object(line));
+
+        let is_plain = self.formats.is_empty()
+            && !matches!(line.first(), None | Some(b'{'))
+            && (has_header || !is_indented(line));
+        self.is_general = is_plain || self.formats.iter().any(|format| format.takes_stack_traces());
+        if self.is_general {
+            self.evidence.start(line, has_header);
         }
-        is_indented(line) || line.starts_with(b"Caused by: ") || self.expects_exception && is_exception(line)
+    }
+
+    /// Whether the event takes a line without a header.
+    fn accepts(&self, line: &[u8]) -> bool {
+        self.formats.iter().any(|format| format.is_multiline() && !format.takes_stack_traces())
+            || self.is_general && self.evidence.accepts(line)
     }
 }
 
-fn is_exception(line: &[u8]) -> bool {
-    let name = line.split(|byte| *byte == b':').next().unwrap_or(line);
-    let is_class = !name.contains(&b' ') && (name.ends_with(b"Exception") || name.ends_with(b"Error"));
-
-    is_class || line.starts_with(b"Traceback (")
+fn is_json_object(line: &[u8]) -> bool {
+    line.starts_with(b"{") && line.ends_with(b"}")
 }
+
+/// Whether a line is an event in JSON or logfmt that states its level.
+fn is_record(line: &[u8]) -> bool {
+    static JSON: LazyLock<Regex> =
+        LazyLock::new(|| compile(r#"(?i)"(?:[\w.]*level(?:name)?|lvl|severity\w*|@l)" *:"#));
+    static LOGFMT: LazyLock<Regex> = LazyLock::new(|| {
+        compile(r#"(?i)^(?:[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*) +)*(?:level|lvl|severity)=\S"#)
+    });
+
+    if is_json_object(line) { JSON.is_match(line) } else { LOGFMT.is_match(line) }
+}
+
+#[cfg(test)]
+mod tests;

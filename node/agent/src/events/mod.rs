@@ -4,6 +4,7 @@
 
 mod boundaries;
 pub mod definitions;
+mod evidence;
 mod service;
 
 use std::path::Path;

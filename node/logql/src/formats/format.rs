@@ -226,6 +226,14 @@ impl Format {
         self.definition.multiline
     }
 
+    /// Whether this built-in format fits many programs. Their other output has no header either, so only lines such as those
+    /// of a stack trace continue its events.
+    pub fn takes_stack_traces(&self) -> bool {
+        self.definition.fallback
+            && self.continuation.is_some()
+            && super::built_in().iter().any(|format| std::ptr::eq(&**format, self))
+    }
+
     /// Whether a line belongs to a preceding event of this format, even if it looks like a start.
     pub fn is_continuation(&self, line: &[u8]) -> bool {
         self.continuation.as_ref().is_some_and(|pattern| pattern.is_match(line))

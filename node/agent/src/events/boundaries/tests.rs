@@ -1,0 +1,113 @@
+//! Tests which lines are joined.
+
+use jiff::tz::TimeZone;
+
+use super::{Boundaries, Boundary};
+use crate::events::Recognizer;
+use crate::timestamp::LineClock;
+
+const INFO: &str = "2025-09-22 04:51:01,120 INFO [main] launcher: starting the shop";
+const ERROR: &str = "2025-09-22 04:51:01,120 ERROR [main] shop.Orders: request failed";
+const TRACEBACK: &str =
+    "Traceback (most recent call last):\n  File \"a.py\", line 1, in <module>\n    load()";
+
+/// Asserts that the lines of these events are joined to the same events.
+#[track_caller]
+fn assert_events(events: &[&str]) {
+    let mut recognizer = Recognizer::default();
+    let mut clock = LineClock::new(1_790_000_000_000_000_000, TimeZone::UTC);
+    let mut boundaries = Boundaries::default();
+    let mut joined: Vec<String> = Vec::new();
+
+    for line in events.join("\n").split('\n') {
+        let event = recognizer.read(line.as_bytes());
+        let timestamp = clock.timestamp(line.as_bytes(), event);
+
+        match boundaries.classify(line.as_bytes(), event, timestamp) {
+            Boundary::Continuation => *joined.last_mut().unwrap() += &format!("\n{line}"),
+            _ => joined.push(line.to_owned()),
+        }
+    }
+    assert_eq!(joined, events);
+}
+
+#[test]
+fn a_record_with_a_level_is_an_event_after_any_line() {
+    for first in [
+        INFO,
+        "2025-09-22 04:51:01,120 INFO [main] launcher: the output follows:",
+        "2025-09-22 04:51:01.120 UTC [81] LOG:  database system is ready",
+        "java.net.SocketException: reset",
+        "error: no such target",
+        "starting the shop",
+    ] {
+        for record in [
+            r#"{"level":"error","msg":"card declined"}"#,
+            r#"{"msg": "card declined", "severity": 50}"#,
+            r#"{"log.level":"error"}"#,
+            "level=error msg=declined",
+            r#"app=shop msg="card \"7\" declined" lvl=error"#,
+        ] {
+            assert_events(&[first, record, record]);
+        }
+    }
+}
+
+#[test]
+fn other_output_is_not_joined_without_evidence() {
+    for first in [INFO, ERROR, "starting the shop", &format!("{ERROR}\n{TRACEBACK}\nKeyError: 7")] {
+        for other in
+            ["card declined", r#"{"order":7}"#, "order=7 state=paid", "README.md", "#1 of 3", "GET /a 200"]
+        {
+            assert_events(&[first, other, other]);
+        }
+    }
+    assert_events(&["a,b,", "c,d:", "e,f"]);
+}
+
+#[test]
+fn a_crash_is_not_part_of_the_routine_line_before_it() {
+    let crash = format!("{TRACEBACK}\nKeyError: 7");
+
+    assert_events(&[INFO, &crash, &crash, "restarting"]);
+}
+
+#[test]
+fn stack_traces_and_indented_blocks_stay_whole() {
+    for rest in [
+        "java.io.IOException: reset\n\tat a.B.c(B.java:4)\nCaused by: a.b.Timeout: 5 s\n\t... 3 more",
+        "org.shop.QueryException: bad query\n### SQL: SELECT 1\n  Position: 8\n### Cause: unknown\n\tat a.B.c(B.java:4)",
+        "System.IO.IOException: reset\n   at A.B()\n--- End of stack trace from previous location ---\n   at A.C()",
+        &format!("{TRACEBACK}\nKeyboardInterrupt"),
+        &format!("{TRACEBACK}\nshop.errors.UniqueViolation: duplicate key\nDETAIL:  Key (id)=(7) exists."),
+        &format!(
+            "{TRACEBACK}\nsocket.timeout: timed out\n\nDuring handling of the above exception, another exception occurred:\n\n\
+             {TRACEBACK}\nshop.DoesNotExist"
+        ),
+        "TypeError: a is undefined\n    at load (/app/a.js:1:2) {\n  code: 7\n}",
+        "NoMethodError (undefined method):\n\napp/models/order.rb:12:in `load'\napp/main.rb:3:in `run'",
+        "Stack trace:\n#0 /app/a.php(12): load()\n#1 {main}\n  thrown in /app/a.php on line 3",
+        "goroutine 7 [running]:\nmain.(*Shop).load(0x1, {0x2})\n\t/app/a.go:12 +0x1d\ncreated by main.run\n\t/app/a.go:3",
+    ] {
+        assert_events(&[&format!("{ERROR}\n{rest}"), "card declined", INFO]);
+    }
+
+    let zap = "2025-09-22T04:51:01.120Z\terror\ta.go:12\tfailed\nmain.load\n\t/app/a.go:12\nruntime.main\n\t/go/proc.go:250";
+    assert_events(&[zap, "card declined"]);
+    assert_events(&[&format!("{INFO} with:\n{{\n  \"level\": 7\n}}"), "card declined"]);
+}
+
+#[test]
+fn an_exception_without_frames_takes_only_a_few_lines() {
+    let message = format!("{ERROR}\njava.lang.NullPointerException: null{}", "\nmore".repeat(10));
+
+    assert_events(&[&message, "more", "more"]);
+}
+
+#[test]
+fn a_statement_of_a_database_keeps_its_unindented_lines() {
+    let statement = "# User@Host: a[a] @ localhost []  Id: 8\n# Query_time: 2.5  Lock_time: 0.0 Rows_sent: 1  Rows_examined: 9\n\
+                     UPDATE orders SET details = '\n{\"order\":7}\n'\nWHERE level=3;";
+
+    assert_events(&[statement, INFO]);
+}
