@@ -246,6 +246,8 @@ mod tests {
             (["a [09/Dec/2026:14:00:00] up"; 2], "a [<_>] up"),
             (["took   5  1 ms", "took 100 20 ms"], "took <_> ms"),
             (["disk sda   [is full]", "disk data [is full]"], "disk <_> [is full]"),
+            (["done at Fri Jan  1 07:01:00 2027 ", "done at Sun Jan 10 07:02:00 2027 "], "done at <_>"),
+            (["2026-12-09T10:00:00 at 10:00:00:"; 2], "<_> at <_>"),
             (["disk:   full", "disk: full"], "disk:<_>full"),
         ] {
             assert_eq!(mine(&lines.repeat(10)), [(expected.to_owned(), 20)]);
@@ -330,6 +332,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn the_template_of_a_line_matches_it(
+            parts in prop::collection::vec("Jan  1 07:01:00|10:00:00|9/9/2026|a|b7|[ :/,.]", 1..9),
+        ) {
+            let line = parts.concat();
+            let found = mine(&[&line]);
+            assert!(Filter::filter(&found[0].0).unwrap().is_match(line.as_bytes()), "{found:?}");
+        }
+
         #[test]
         fn no_line_is_lost_and_every_template_can_be_a_filter(
             lines in prop::collection::vec("[ab<>_ .=:1-9\"é]{0,20}", 1..60),

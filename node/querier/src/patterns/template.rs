@@ -1,5 +1,9 @@
 //! Formats a cluster of similar lines as a template that is readable and valid in the pattern filter `|>`.
 
+use std::ops::Range;
+
+use grapevine_logql::pattern::Pattern;
+
 use super::miner::Cluster;
 
 const WILDCARD: &str = "<_>";
@@ -48,7 +52,34 @@ pub fn render(cluster: &Cluster) -> String {
         word = last + 1;
     }
     out.extend_from_slice(&cluster.example[at..]);
-    String::from_utf8_lossy(&out).into_owned()
+    widen(&String::from_utf8_lossy(&out), &String::from_utf8_lossy(&cluster.example))
+}
+
+/// Drops constant parts until the template matches its example. The filter takes the first occurrence of each part and does
+/// not backtrack, so it fails if a wildcard has the text that follows it, as a date has a space.
+fn widen(template: &str, example: &str) -> String {
+    let is_match = |text: &str| Pattern::filter(text).is_ok_and(|filter| filter.is_match(example.as_bytes()));
+    if is_match(template) {
+        return template.to_owned();
+    }
+
+    let parts: Vec<&str> = template.split(WILDCARD).collect();
+    let without = |dropped: Range<usize>| {
+        let mut text = parts[0].to_owned();
+        for (index, part) in parts.iter().enumerate().skip(1) {
+            if !text.ends_with(WILDCARD) {
+                text.push_str(WILDCARD);
+            }
+            if !dropped.contains(&index) {
+                text.push_str(part);
+            }
+        }
+        text
+    };
+
+    let single = (1..parts.len()).rev().map(|index| index..index + 1);
+    let ends = (1..parts.len()).rev().map(|index| index..parts.len());
+    single.chain(ends).map(without).find(|text| is_match(text)).unwrap_or_else(|| template.to_owned())
 }
 
 fn ends_with_wildcard(out: &[u8]) -> bool {
