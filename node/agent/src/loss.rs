@@ -43,6 +43,14 @@ pub struct Loss {
     pub message: &'static str,
 }
 
+pub(crate) const fn dropped(reason: &'static str, message: &'static str) -> Loss {
+    Loss { effect: Effect::Dropped, reason, message }
+}
+
+pub(crate) const fn altered(reason: &'static str, message: &'static str) -> Loss {
+    Loss { effect: Effect::Altered, reason, message }
+}
+
 /// Logs at most one warning a minute for each reason and source. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {

@@ -6,16 +6,8 @@ use std::io;
 use bytes::Bytes;
 
 use super::links::is_refusal;
-use crate::loss::{Effect, Loss};
+use crate::loss::{Loss, altered, dropped};
 use crate::metrics::{DROPPED_LINES, FILE_LOSSES, Metrics};
-
-const fn dropped(reason: &'static str, message: &'static str) -> Loss {
-    Loss { effect: Effect::Dropped, reason, message }
-}
-
-const fn altered(reason: &'static str, message: &'static str) -> Loss {
-    Loss { effect: Effect::Altered, reason, message }
-}
 
 pub(crate) const UNREADABLE: Loss =
     dropped("file_unreadable", "failed to read a file or directory; retrying");

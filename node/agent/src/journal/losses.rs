@@ -1,14 +1,6 @@
 //! The ways in which journal entries are dropped or altered.
 
-use crate::loss::{Effect, Loss};
-
-const fn dropped(reason: &'static str, message: &'static str) -> Loss {
-    Loss { effect: Effect::Dropped, reason, message }
-}
-
-const fn altered(reason: &'static str, message: &'static str) -> Loss {
-    Loss { effect: Effect::Altered, reason, message }
-}
+use crate::loss::{Loss, altered, dropped};
 
 pub(super) const NO_JOURNAL: Loss = dropped("journal_not_found", "found no journal files to read");
 pub(super) const UNREADABLE: Loss = dropped("journal_unreadable", "failed to read the journal; retrying");
