@@ -378,7 +378,7 @@ async fn index_packs(
         if !tombstones.is_empty() && !planted::is("evicts-for-copies") {
             Box::pin(replace_again(env, store, index.clone(), day, tombstones.clone())).await?;
         }
-        if keeps_tombstones {
+        if keeps_tombstones && !planted::is("restore-drops-tombstones") {
             let rebuilt = index.clone();
             let planned = planned.clone();
             let now = env.clock.now();

@@ -120,7 +120,10 @@ impl<'a> Trimmer<'a> {
     }
 
     async fn stored_lines(&mut self, folder: &str) -> Arc<StoredLines> {
-        if self.current.0 != folder && !planted::is("evicts-for-copies") {
+        if self.current.0 != folder
+            && !planted::is("evicts-for-copies")
+            && !planted::is("restores-stored-lines")
+        {
             let keys: Vec<String> = self
                 .existing
                 .range(folder.to_owned()..)

@@ -81,7 +81,7 @@ impl ColdDays {
     pub(super) fn may_be_mount_point(&self, transfers: &Transfers) -> bool {
         let is_own = *lock(&self.id) == Some(generated_id(transfers));
 
-        is_own && self.differs_from_others(transfers)
+        is_own && self.differs_from_others(transfers) && !planted::is("trusts-cold-mount-point")
     }
 
     /// Checks that the store is reachable, and is the one that it was.

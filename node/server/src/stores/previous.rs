@@ -70,6 +70,7 @@ impl Drain<'_> {
         let name = self.tier.name();
         if storage.ownership.is_marked_for_others(name) != Some(true)
             || storage.marked_stores().contains(name)
+            || planted::is("drops-unseen-stores")
         {
             return Ok(());
         }
@@ -255,8 +256,10 @@ impl Drain<'_> {
             let (all, own) =
                 (self.transfers.packs_of(index).await?, self.rebuilder.uploaded_keys(day).await?);
             // An expired pack has no indexed streams. If it stayed behind, retention would never delete it.
-            let is_expired =
-                |tenant: &str| self.rebuilder.retention.is_day_expired(tenant, day, storage.env.clock.now());
+            let is_expired = |tenant: &str| {
+                self.rebuilder.retention.is_day_expired(tenant, day, storage.env.clock.now())
+                    && !planted::is("leaves-expired-packs")
+            };
             packs.extend(all.into_iter().filter(|IndexedPack { record, .. }| {
                 with_foreign || own.contains(&record.object_key) || is_expired(&record.tenant)
             }));
@@ -309,7 +312,8 @@ impl Drain<'_> {
                     // A file system may count the last copies late. A move within one disk frees as much as it takes.
                     let measured = self.transfers.room(self.config).await?;
                     let left = if deletes { measured } else { room.min(measured) };
-                    room = left.checked_sub(pack.record.bytes).context(
+                    let needed = if planted::is("moves-packs-without-room") { 1 } else { pack.record.bytes };
+                    room = left.checked_sub(needed).context(
                         "the remaining packs wait for room, because the disk of the chunk store is too full",
                     )?;
                 }

@@ -736,7 +736,8 @@ impl Rebuilder {
     /// In other stores, it is indexed only so that retention deletes what an outage, a crash or a restore has left of a day.
     fn indexes_foreign(&self, tenant: &str, day: Day) -> bool {
         (self.storage.ownership.has_own_store() && !self.storage.store.may_be_in_tier(day))
-            || self.retention.is_day_expired(tenant, day, self.storage.env.clock.now())
+            || (self.retention.is_day_expired(tenant, day, self.storage.env.clock.now())
+                && !planted::is("ignores-expired-packs"))
     }
 
     /// The keys of the packs in the spool.
