@@ -1,6 +1,11 @@
 //! Runs the sites in `fixed_faults/`, each of which reproduces a former fault.
 
-use crate::harness::{search, simulate, violates};
+use std::io::{Write as _, stderr};
+
+use crate::harness::{assert_detects, search, simulate};
+
+/// How many seeds are tried until an injected bug shows, beginning with the one in the site file.
+const ATTEMPTS: u64 = 32;
 
 /// Defines the tests of each site file. CI runs those that have lost lines, and leaves the injected bugs to the long tests.
 macro_rules! sites {
@@ -35,7 +40,13 @@ macro_rules! sites {
             $(
                 #[test]
                 fn $loss() {
-                    Claim::of(stringify!($loss)).assert_detects();
+                    let claim = Claim::of(stringify!($loss));
+
+                    // The test outside this module runs the seed of the file.
+                    let seed = claim.find_seed();
+                    if seed != claim.seed {
+                        claim.assert_holds_with(seed);
+                    }
                 }
             )+
             $(
@@ -43,8 +54,7 @@ macro_rules! sites {
                 fn $other() {
                     let claim = Claim::of(stringify!($other));
 
-                    claim.assert_detects();
-                    claim.assert_holds();
+                    claim.assert_holds_with(claim.find_seed());
                 }
             )+
         }
@@ -175,7 +185,7 @@ sites! {
 struct Claim {
     path: String,
     seed: u64,
-    /// The option that injects the bug, and the invariant that it violates.
+    /// The injected bug, and the invariant that it violates.
     bug: Option<(String, String)>,
 }
 
@@ -192,18 +202,30 @@ impl Claim {
 
         let claim = claim.strip_prefix("# This site violates ").unwrap();
         let (invariant, options) = claim.split_once(" with --seed ").unwrap();
-        let (seed, bug) = options.split_once(' ').unwrap();
+        let (seed, bug) = options.split_once(" --canary ").unwrap();
         Claim { path, seed: seed.parse().unwrap(), bug: Some((bug.to_owned(), invariant.to_owned())) }
     }
 
-    fn assert_detects(&self) {
+    /// The first seed with which the site reaches its fault. Any change of timing can move it.
+    fn find_seed(&self) -> u64 {
         let (bug, invariant) = self.bug.as_ref().unwrap();
-        let verdict = search(&self.path, bug).judge(self.seed, &[]).unwrap();
-        assert!(violates(&verdict, invariant), "{verdict}");
+        let seed = assert_detects(&search(&self.path, ""), self.seed..self.seed + ATTEMPTS, bug, invariant);
+
+        if seed != self.seed {
+            let note = format!("note: write --seed {seed} into the first line of `{}`\n", self.path);
+
+            // Unlike `eprintln!`, this is also shown if the test passes.
+            stderr().write_all(note.as_bytes()).unwrap();
+        }
+        seed
     }
 
     fn assert_holds(&self) {
-        let seeds = format!("--seeds={}..{}", self.seed, self.seed + 1);
+        self.assert_holds_with(self.seed);
+    }
+
+    fn assert_holds_with(&self, seed: u64) {
+        let seeds = format!("--seeds={seed}..{}", seed + 1);
         let (code, output) = simulate(&["hunt", &self.path, &seeds, "--all"]);
         assert_eq!(code, 0, "{output}");
     }

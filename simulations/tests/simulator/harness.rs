@@ -37,8 +37,8 @@ pub(crate) fn violates(verdict: &Verdict, invariant: &str) -> bool {
     matches!(verdict, Verdict::Broken(output) if output.contains(&format!("[{invariant}]")))
 }
 
-/// Asserts that an injected bug violates an invariant, and stops at the first seed in which it does.
-pub(crate) fn assert_detects(search: &Hunt, seeds: Range<u64>, bug: &str, invariant: &str) {
+/// Asserts that an injected bug violates an invariant, and returns the first seed in which it does.
+pub(crate) fn assert_detects(search: &Hunt, seeds: Range<u64>, bug: &str, invariant: &str) -> u64 {
     let mut search = search.clone();
     search.arguments.extend(["--canary".into(), bug.into()]);
     for seed in seeds {
@@ -46,7 +46,7 @@ pub(crate) fn assert_detects(search: &Hunt, seeds: Range<u64>, bug: &str, invari
         println!("seed {seed}: {verdict}");
         assert!(matches!(verdict, Verdict::Held(_) | Verdict::Broken(_)), "the simulator failed");
         if violates(&verdict, invariant) {
-            return;
+            return seed;
         }
     }
     panic!("`{bug}` did not violate {invariant} in any seed");
