@@ -17,6 +17,7 @@ const ROUNDS: NonZeroU32 = NonZeroU32::new(600_000).expect("it is not 0");
 const ROUNDS_MAX: u32 = 10_000_000;
 const SALT_BYTES: usize = 16;
 const TOKEN_BYTES: usize = 32;
+const TOKEN_PREFIX: &str = "gv_";
 const PASSWORD: &str = "pbkdf2-sha256";
 const TOKEN: &str = "sha256";
 
@@ -80,7 +81,13 @@ impl PasswordHash {
 /// # Errors
 /// The system's random number generator failed.
 pub fn new_token() -> anyhow::Result<String> {
-    Ok(format!("gv_{}", URL_SAFE_NO_PAD.encode(random::<TOKEN_BYTES>()?)))
+    Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(random::<TOKEN_BYTES>()?)))
+}
+
+/// Whether [`new_token`] can generate a text.
+pub(super) fn has_token_form(text: &str) -> bool {
+    let bytes = text.strip_prefix(TOKEN_PREFIX).and_then(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok());
+    bytes.is_some_and(|bytes| bytes.len() == TOKEN_BYTES)
 }
 
 /// The hash of a token.

@@ -13,10 +13,11 @@ pub mod principal;
 mod proxy;
 pub mod sessions;
 mod throttle;
+mod token_password;
 pub mod users;
 pub mod watch;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
@@ -58,6 +59,14 @@ pub enum Refusal {
     Busy,
 }
 
+/// Which results of a password verification are cached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Caching {
+    /// Guesses stay slow, and cannot displace the right passwords.
+    RightPasswords,
+    AllResults,
+}
+
 /// Authenticates users against the users file, which is reloaded when it changes.
 #[derive(Debug)]
 pub struct Access {
@@ -66,8 +75,8 @@ pub struct Access {
     users: RwLock<Arc<Users>>,
     /// The key that derives cache entries from credentials. It is random for each process.
     key: hmac::Key,
-    /// The HMACs of credentials that were verified successfully.
-    known: Mutex<BTreeSet<Vec<u8>>>,
+    /// The HMACs of credentials that were verified, and whether they are right.
+    known: Mutex<BTreeMap<Vec<u8>, bool>>,
     verifying: AtomicUsize,
     /// A dummy hash that is checked for unknown users, so that timing does not reveal which users exist.
     dummy_hash: PasswordHash,
@@ -156,7 +165,7 @@ impl Access {
             return users.with_token(&of_token(&token)).cloned().ok_or(Refusal::Unknown);
         }
         let (name, password) = basic_credentials(authorization).ok_or(Refusal::Unknown)?;
-        self.with_password(exec, &users, &name, &password).await
+        self.with_password(exec, &users, &name, &password, Caching::RightPasswords).await
     }
 
     async fn with_password(
@@ -165,13 +174,14 @@ impl Access {
         users: &Arc<Users>,
         name: &str,
         password: &str,
+        caching: Caching,
     ) -> Result<Arc<User>, Refusal> {
         let found = users.named(name);
         let credentials = hmac::sign(&self.key, format!("{name}:{password}").as_bytes()).as_ref().to_vec();
         if let Some((user, _)) = found
-            && self.known.lock().expect(POISON).contains(&credentials)
+            && let Some(is_right) = self.known.lock().expect(POISON).get(&credentials)
         {
-            return Ok(user.clone());
+            return is_right.then(|| user.clone()).ok_or(Refusal::Unknown);
         }
         let hash = found.map_or(&self.dummy_hash, |(_, hash)| hash).clone();
         let password = password.to_owned();
@@ -179,16 +189,17 @@ impl Access {
             let _place = VerificationSlot::take(&self.verifying).ok_or(Refusal::Busy)?;
             exec.run(Lane::Decode, move || hash.is_of(&password)).await
         };
-        let (user, _) = found.filter(|_| is_right).ok_or(Refusal::Unknown)?;
+        let (user, _) =
+            found.filter(|_| is_right || caching == Caching::AllResults).ok_or(Refusal::Unknown)?;
         let is_current = Arc::ptr_eq(&*self.users.read().expect(POISON), users);
         let mut known = self.known.lock().expect(POISON);
         if known.len() >= CACHED_CREDENTIALS_MAX {
             known.clear();
         }
         if is_current {
-            known.insert(credentials);
+            known.insert(credentials, is_right);
         }
-        Ok(user.clone())
+        is_right.then(|| user.clone()).ok_or(Refusal::Unknown)
     }
 }
 
@@ -213,12 +224,15 @@ fn user_token(authorization: &str) -> Option<String> {
 
 /// The user name and the password in an `Authorization` header with the `Basic` scheme.
 pub fn basic_credentials(authorization: &str) -> Option<(String, String)> {
-    let (scheme, encoded) = authorization.split_once(' ')?;
-    let encoded = encoded.trim();
-    if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_BYTES_MAX {
-        return None;
-    }
-    let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+    let (_, encoded) = authorization.split_once(' ')?;
+    (encoded.trim().len() <= CREDENTIALS_BYTES_MAX).then(|| decode_basic(authorization))?
+}
+
+/// Like [`basic_credentials`], for any size that a header can have.
+fn decode_basic(authorization: &str) -> Option<(String, String)> {
+    let (_, encoded) =
+        authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     let (name, password) = decoded.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
 }

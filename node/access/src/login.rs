@@ -82,13 +82,14 @@ impl Access {
         if let Some(directory) = &self.directory
             && let Some((name, password)) = basic_credentials(authorization)
             && !self.current_users().reserves(&name)
+            && !self.is_token(&password)
         {
             return self.directory_user(directory, &name, &password).await;
         }
         self.local_user(exec, authorization).await
     }
 
-    fn current_users(&self) -> Arc<Users> {
+    pub(super) fn current_users(&self) -> Arc<Users> {
         self.users.read().expect(POISON).clone()
     }
 

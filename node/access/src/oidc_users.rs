@@ -100,6 +100,6 @@ impl Access {
     }
 }
 
-fn is_jwt(token: &str) -> bool {
+pub(super) fn is_jwt(token: &str) -> bool {
     token.split('.').count() == 3
 }

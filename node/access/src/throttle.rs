@@ -269,6 +269,10 @@ impl Access {
         exec: &Exec,
         attempt: Attempt<'_>,
     ) -> Result<Arc<Principal>, Denial> {
+        if let Some(result) = Box::pin(self.token_as_password(exec, attempt)).await {
+            return result;
+        }
+
         let authorization = attempt.headers.get(header::AUTHORIZATION);
         let Some((authorization, address)) = authorization.zip(self.client_address(attempt)) else {
             return self.authenticate(exec, attempt).await;
@@ -352,14 +356,14 @@ mod tests {
 
     const HERE: &str = "192.0.2.1";
 
-    /// The users `ada` and `bob` with the password `right`, and one with the token `right`.
+    /// The users `ada` and `bob` with the password `right`, and one with the token `valid`.
     fn access() -> (Access, TempDir) {
         let dir = tempfile::tempdir().unwrap();
         let hash = PasswordHash::with_rounds("right", NonZeroU32::MIN).unwrap().to_text();
         let user = |name: &str, key: &str, hash: &str| {
             format!("[users.{name}]\n{key} = '{hash}'\ntenants = ['*']\npermissions = ['read']\n")
         };
-        let token = token_text(&of_token("right"));
+        let token = token_text(&of_token("valid"));
         let users =
             [user("ada", "password", &hash), user("bob", "password", &hash), user("agent", "token", &token)];
         std::fs::write(dir.path().join("users.toml"), users.concat()).unwrap();
@@ -420,7 +424,7 @@ mod tests {
             ("2001:db8::a", "bob:right", 429),
             ("2001:db8:0:1::a", "bob:right", 200),
             ("2001:db8::a", "ada:right", 200),
-            ("2001:db8::a", "right", 200),
+            ("2001:db8::a", "valid", 200),
         ] {
             assert_eq!(status(&access, address, credentials).await, expected, "{address} {credentials}");
         }
@@ -433,7 +437,7 @@ mod tests {
         checked(&access, |n| (HERE.into(), format!("agent{}:old", n % 20))).await;
         assert_eq!(checked(&access, |_| (HERE.into(), "old".into())).await, TOKENS.burst);
         assert_eq!(checked(&access, |_| (HERE.into(), String::new())).await, 100);
-        for credentials in ["ada:right", "bob:right", "right"] {
+        for credentials in ["ada:right", "bob:right", "valid"] {
             for _ in 0..100 {
                 assert_eq!(status(&access, HERE, credentials).await, 200, "{credentials}");
             }

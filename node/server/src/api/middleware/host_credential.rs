@@ -6,6 +6,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use grapevine_access::basic_credentials;
 use grapevine_access::login::Denial;
 use grapevine_access::principal::Principal;
 use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, RECEIPT_HEADER, REPORT_PATH, SUPPORT_HEADER};
@@ -20,9 +21,10 @@ use crate::node::Node;
 /// Adds the [`HostIdentity`] and its user to a request that has a host credential.
 pub(crate) async fn guard(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
     let need = Class::of(request.extensions()).need;
-    let token =
-        text(request.headers(), header::AUTHORIZATION.as_str()).and_then(|value| value.split_once(' '));
-    let credential = token.and_then(|(_, token)| token.trim().strip_prefix(CREDENTIAL_PREFIX));
+    let authorization = text(request.headers(), header::AUTHORIZATION.as_str()).unwrap_or_default();
+    let password = basic_credentials(authorization).map(|(_, password)| password);
+    let token = password.as_deref().or_else(|| Some(authorization.split_once(' ')?.1));
+    let credential = token.and_then(|token| token.trim().strip_prefix(CREDENTIAL_PREFIX));
 
     let Some(credential) = credential.filter(|_| need != Need::Nothing) else {
         let is_for_agents = matches!(request.uri().path(), "/ready" | "/loki/api/v1/push");
