@@ -56,9 +56,8 @@ impl Matcher {
     }
 
     /// For the built-in patterns, which have each been compiled before, and are always matched in one pass.
-    pub(super) fn unlimited<'p>(patterns: impl Iterator<Item = &'p Pattern>) -> Self {
-        Self::build(patterns.map(|pattern| &pattern.hir), None, DFA::config())
-            .expect("only the limit can fail")
+    pub(super) fn unlimited<'p>(expressions: impl Iterator<Item = &'p Hir>) -> Self {
+        Self::build(expressions, None, DFA::config()).expect("only the limit can fail")
     }
 
     /// For the exact readings of Grok patterns that are within the limit. It ignores their guards.
@@ -197,7 +196,7 @@ mod tests {
         let mut patterns = overlapping_patterns(100);
         patterns.extend([r".*disk %{message}", r".*?read%{message}", ".*7 done"].map(parse));
         let matcher = Matcher::within_limit(patterns.iter()).unwrap();
-        let combined = Matcher::unlimited(patterns.iter());
+        let combined = Matcher::unlimited(patterns.iter().map(|pattern| &pattern.hir));
 
         for line in (0..500).map(line).chain([String::new()]) {
             assert_eq!(matcher.find(line.as_bytes()), combined.find(line.as_bytes()), "{line}");

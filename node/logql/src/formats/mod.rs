@@ -12,6 +12,9 @@
 //! summary      the templates for the short form of a line
 //! format       a compiled definition
 //! matcher      finds the first of many patterns that matches
+//! signature    the start of a pattern that identifies its message
+//! near_match   reads a text that differs from a pattern in one detail
+//! text_index   finds the built-in message of a text
 //! set          the built-in formats and those of a tenant
 //! document     looks up the values of a JSON document
 //! transport    what relays and collectors do to a message
@@ -34,6 +37,9 @@ mod grok;
 #[cfg(test)]
 mod login_tests;
 mod matcher;
+#[cfg(test)]
+mod mutation_tests;
+mod near_match;
 mod ordinary;
 mod pattern;
 mod program;
@@ -42,9 +48,11 @@ mod reference;
 pub(crate) mod requests;
 mod samples;
 mod set;
+mod signature;
 pub(crate) mod summary;
 #[cfg(test)]
 mod tests;
+mod text_index;
 mod transport;
 
 pub use self::built_in::built_in;

@@ -6,12 +6,14 @@ use std::ops::Range;
 use std::sync::OnceLock;
 
 use regex_automata::meta::Regex;
+use regex_automata::util::primitives::NonMaxUsize;
 use regex_automata::{Anchored, Input, PatternID};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Dot, Hir, HirKind, Look};
 
 use super::backtrack::CaptureScratch;
 use super::grok::{self, ExactPattern};
+use super::near_match::NearMatcher;
 use super::program::Program;
 use crate::timestamp::DATETIME;
 
@@ -22,6 +24,9 @@ const OLD_DEPTH_MAX: usize = 8;
 /// The maximum number of groups in a pattern. The memory for a match grows with it.
 const GROUPS_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 128;
+
+/// Stands for the end of a near match. A pattern that can have one has literal text, so its other matches are not empty.
+pub(super) const NEAR_MATCH: usize = 0;
 
 const TYPES: [(&str, &str); 11] = [
     ("int", r"[+-]?\d+"),
@@ -86,6 +91,7 @@ pub(super) struct Pattern {
     pub(super) exact: Option<Box<ExactPattern>>,
     /// Most patterns never match on a node, and are never compiled.
     compiled: OnceLock<Compiled>,
+    near: OnceLock<NearMatcher>,
 }
 
 impl Pattern {
@@ -162,6 +168,7 @@ impl Pattern {
             has_new_syntax,
             exact: None,
             compiled: OnceLock::new(),
+            near: OnceLock::new(),
         }
     }
 
@@ -218,6 +225,11 @@ impl Pattern {
         self.exact.as_ref().is_some_and(|exact| exact.is_match(text))
     }
 
+    /// Whether it matches except for one detail.
+    pub(super) fn is_near_match(&self, text: &[u8]) -> bool {
+        self.near.get_or_init(|| NearMatcher::new(&self.hir)).captures(text).is_some()
+    }
+
     /// The end of the match at the start of a text.
     pub(super) fn find(&self, text: &[u8]) -> Option<usize> {
         let found = self.compiled().regex.search_half(&Input::new(text).anchored(Anchored::Yes));
@@ -241,7 +253,14 @@ impl Pattern {
         scratch.slots.clear();
         scratch.slots.resize(regex.group_info().slot_len(), None);
 
-        if program.as_ref().and_then(|program| program.run(text, end, scratch)).is_none() {
+        if end == NEAR_MATCH
+            && let Some(places) = self.near.get().and_then(|near| near.captures(text))
+        {
+            for (group, place) in places.into_iter().enumerate() {
+                scratch.slots[2 * group] = place.as_ref().and_then(|place| NonMaxUsize::new(place.start));
+                scratch.slots[2 * group + 1] = place.and_then(|place| NonMaxUsize::new(place.end));
+            }
+        } else if program.as_ref().and_then(|program| program.run(text, end, scratch)).is_none() {
             let input = Input::new(text).range(..end).anchored(Anchored::Yes);
 
             if regex.search_slots(&input, &mut scratch.slots).is_none() {

@@ -6,7 +6,6 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, LazyLock, Mutex};
 
-use memchr::memmem::Finder;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::built_in::built_in;
@@ -15,6 +14,7 @@ use super::derived::FORMAT_FIELD;
 use super::document::{Roots, is_named, root_of};
 use super::format::{Format, Message, PATTERN_BYTES_MAX};
 use super::matcher::Matcher;
+use super::text_index::BY_TEXT;
 use super::transport::{is_first_word, names_program};
 use crate::ast::{self, LabelFilter, MatchOp, Stage};
 use crate::cancellation::is_cancelled;
@@ -28,8 +28,6 @@ pub(crate) const FORMATS_LABEL: &str = "__formats__";
 const CUSTOM_BYTES_MAX: usize = 48 << 10;
 /// The number of compiled sets that are kept.
 const CACHED_SETS_MAX: usize = 16;
-/// A shorter literal occurs in too many lines to rule out a pattern.
-const LITERAL_BYTES_MIN: usize = 4;
 /// The keys of a definition that a query does not need.
 const UNUSED_KEYS: [&str; 9] = [
     "samples",
@@ -43,26 +41,6 @@ const UNUSED_KEYS: [&str; 9] = [
     "summary",
 ];
 
-/// The built-in messages that match a text from its start.
-static BY_TEXT: LazyLock<TextIndex> = LazyLock::new(|| {
-    let (prefixed, others): (Vec<_>, Vec<_>) = by_priority(built_in(), false)
-        .filter(|(_, message)| message.values.is_empty() && !message.is_embedded)
-        .partition(|(_, message)| {
-            message.has_prefix && message.pattern.required_literal().len() >= LITERAL_BYTES_MIN
-        });
-    let index = |messages: &[(MessageId, &Message)]| Index {
-        matcher: Matcher::unlimited(messages.iter().map(|(_, message)| &message.pattern)),
-        ids: messages.iter().map(|(id, _)| *id).collect(),
-    };
-
-    TextIndex {
-        prefixed: prefixed
-            .iter()
-            .map(|one| (Finder::new(one.1.pattern.required_literal()), index(&[*one])))
-            .collect(),
-        others: index(&others),
-    }
-});
 /// The built-in messages that match named values, each with the roots of the names that it requires.
 pub(super) static BY_VALUES: LazyLock<Vec<(Roots, MessageId)>> = LazyLock::new(|| {
     let roots = |message: &Message| {
@@ -99,13 +77,10 @@ impl Index {
     }
 }
 
-struct TextIndex {
-    /// A pattern that starts with any text would keep the DFA reading most sentences, so a search for its literal comes first.
-    prefixed: Vec<(Finder<'static>, Index)>,
-    others: Index,
-}
-
-fn by_priority(formats: &[Arc<Format>], is_custom: bool) -> impl Iterator<Item = (MessageId, &Message)> {
+pub(super) fn by_priority(
+    formats: &[Arc<Format>],
+    is_custom: bool,
+) -> impl Iterator<Item = (MessageId, &Message)> {
     let mut order: Vec<usize> = (0..formats.len()).collect();
     order.sort_by_key(|format| formats[*format].definition.fallback);
 
@@ -337,28 +312,17 @@ impl Formats {
 
     /// The first message that matches a text, and the end of the match.
     pub(super) fn find_built_in(text: &[u8]) -> Option<(MessageId, usize)> {
-        let has_format = |rest: &[u8]| {
-            is_document(rest) || Self::find_pattern(rest).is_some_and(|(id, _)| !is_bare_tag(id))
-        };
+        let has_format =
+            |rest: &[u8]| is_document(rest) || BY_TEXT.find(rest).is_some_and(|(id, _)| !is_bare_tag(id));
 
-        Self::find_pattern(text)
+        BY_TEXT
+            .find(text)
             .filter(|(id, end)| !is_bare_tag(*id) || has_format(text[*end..].trim_ascii_start()))
     }
 
     /// A tag at the start of a text, if there are custom formats that may follow it.
     pub(super) fn find_tag_for_custom(&self, text: &[u8]) -> Option<(MessageId, usize)> {
-        self.custom.as_ref().and_then(|_| Self::find_pattern(text)).filter(|(id, _)| is_bare_tag(*id))
-    }
-
-    fn find_pattern(text: &[u8]) -> Option<(MessageId, usize)> {
-        let TextIndex { prefixed, others } = &*BY_TEXT;
-        let found = others.find(text);
-
-        let better = prefixed.iter().take_while(|(_, index)| found.is_none_or(|(id, _)| index.ids[0] < id));
-        better
-            .filter(|(literal, _)| literal.find(text).is_some())
-            .find_map(|(_, index)| index.find(text))
-            .or(found)
+        self.custom.as_ref().and_then(|_| BY_TEXT.find(text)).filter(|(id, _)| is_bare_tag(*id))
     }
 
     fn conditional(&self) -> &[MessageId] {

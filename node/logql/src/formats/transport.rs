@@ -31,7 +31,7 @@ pub(super) fn prefix_length(text: &[u8]) -> Option<usize> {
     static MATCHER: LazyLock<Matcher> = LazyLock::new(|| {
         let pattern = Pattern::parse(PREFIX, &BTreeMap::new(), &mut { PATTERN_BYTES_MAX });
 
-        Matcher::unlimited([pattern.expect("the tests parse this constant")].iter())
+        Matcher::unlimited([pattern.expect("the tests parse this constant").hir].iter())
     });
 
     MATCHER.find(text).map(|(_, end)| end)

@@ -267,7 +267,7 @@ proptest! {
         match parse_with(&source, &[]) {
             Err(error) => assert!(source.is_char_boundary(error.offset)),
             Ok(pattern) => {
-                let matcher = Matcher::unlimited(std::iter::once(&pattern));
+                let matcher = Matcher::unlimited([&pattern.hir].into_iter());
 
                 for line in lines {
                     let end = matcher.find(line.as_bytes()).map(|(_, end)| end);

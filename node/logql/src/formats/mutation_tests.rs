@@ -1,0 +1,208 @@
+//! Adds, removes and changes one detail of each sample, and compares the common fields.
+//!
+//! A mutation may cost the fields in the part that it touches, and one more. It may cost all of them only if it destroys the
+//! signature of the message, which is the start that identifies it. It must not give a field a value from another part.
+//! `mutation_exceptions.txt` lists the mutations for which this does not hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::near_match::first_part;
+use super::pattern::NEAR_MATCH;
+use super::text_index::BY_TEXT;
+use super::{Event, Formats, built_in};
+
+const SEED: u64 = 1;
+const COMMON: [&str; 8] =
+    ["client_ip", "client_port", "dest_ip", "dest_port", "user", "action", "outcome", "status"];
+const ADDED: [&str; 4] = ["zone=7", "Ci=812", "tenant=\"north hall\"", "[c7]"];
+const CHANGED: [&str; 3] = ["n/a", "?", "x7_y"];
+
+fn read(line: &str) -> Event {
+    let mut event = Event::default();
+
+    Formats::default().read(line.as_bytes(), &mut event);
+    event
+}
+
+fn common_fields(line: &str) -> BTreeMap<&'static str, String> {
+    let event = read(line);
+    let value =
+        |name: &str| event.fields().find(|(other, _)| *other == name).map(|(_, value)| value.into_owned());
+
+    COMMON.into_iter().filter_map(|name| Some((name, value(name)?))).collect()
+}
+
+fn program_of(line: &str) -> Option<String> {
+    read(line)
+        .formats()
+        .iter()
+        .find(|format| !format.definition.fallback)
+        .map(|format| format.name().to_owned())
+}
+
+/// Each mutation replaces a range. Details are added between all parts, and each part that is no plain word is a detail.
+fn mutations(text: &str) -> Vec<(Range<usize>, String)> {
+    let mut all: Vec<(Range<usize>, String)> = Vec::new();
+    let mut start = 0;
+
+    while start < text.len() {
+        let part = &text[start..start + first_part(&text.as_bytes()[start..]).len()];
+        let end = start + part.len();
+        let choice = xxh3_64_with_seed(&text.as_bytes()[..end], SEED) as usize;
+        if part.is_empty() && !text[start..].starts_with(' ') {
+            break;
+        }
+
+        let bare = part.trim_end_matches([':', ',', ';', '.']);
+        if !part.is_empty() {
+            let comma = if part.ends_with(',') { "," } else { "" };
+            all.push((end..end, format!(" {}{comma}", ADDED[choice % ADDED.len()])));
+        }
+        if !bare.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+            let key = &bare[..bare.find('=').map_or(0, |at| at + 1)];
+
+            all.push((if start == 0 { 0..text.len().min(end + 1) } else { start - 1..end }, String::new()));
+            all.push((start..start + bare.len(), format!("{key}{}", CHANGED[choice % CHANGED.len()])));
+        }
+        start = end + 1;
+    }
+    all
+}
+
+/// The message of a sample without its envelopes, if it is text in a program's format.
+fn message_of(line: &str) -> Option<String> {
+    let event = read(line);
+    let text = String::from_utf8(event.message().to_vec()).ok()?;
+
+    program_of(&text).filter(|_| !text.starts_with('{')).map(|_| text)
+}
+
+#[test]
+fn one_unforeseen_detail_costs_no_other_field() {
+    let mut failures: BTreeSet<String> = BTreeSet::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+
+    for text in built_in().iter().flat_map(|format| format.sample_lines()).filter_map(message_of) {
+        let before = common_fields(&text);
+        let Some((id, _)) = Formats::find_built_in(text.as_bytes()).filter(|_| !before.is_empty()) else {
+            continue;
+        };
+        let program = program_of(&text).unwrap();
+
+        for (place, new) in mutations(&text) {
+            let old = &text[place.clone()];
+            let line = format!("{}{new}{}", &text[..place.start], &text[place.end..]);
+            let after = common_fields(&line);
+
+            // A field of free text takes in a detail, or is left without it.
+            let is_edited = |name: &str, value: &str| {
+                !new.is_empty() && (value.contains(new.trim()) || new.contains(value))
+                    || !old.is_empty() && before.get(name).is_some_and(|own| own.contains(old.trim()))
+            };
+            let is_wrong =
+                after.iter().any(|(name, value)| before.get(name) != Some(value) && !is_edited(name, value));
+            let lost = before
+                .iter()
+                .filter(|(name, value)| !after.contains_key(*name) && !old.contains(value.as_str()));
+            let is_unidentified =
+                BY_TEXT.has_signature(id, text.as_bytes()) && !BY_TEXT.has_signature(id, line.as_bytes());
+
+            let result = match lost.count() {
+                _ if is_wrong && program_of(&line).is_some() => "wrong",
+                0 | 1 => "kept",
+                _ if is_unidentified => "unidentified",
+                _ => "lost",
+            };
+            *counts.entry(result).or_default() += 1;
+            if matches!(result, "wrong" | "lost") {
+                println!("{program} {result}: {line:?}");
+                *failures.entry(format!("{program} {result}")).or_default() += 1;
+            }
+        }
+    }
+
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/formats/mutation_exceptions.txt");
+    let listed = std::fs::read_to_string(path).unwrap();
+    let listed = Vec::from_iter(listed.lines().filter(|line| !line.starts_with('#')));
+    let found = Vec::from_iter(failures.iter().map(|(kind, count)| format!("{kind} {count}")));
+
+    assert!(found == listed, "of {counts:?}, the exceptions are:\n{}", found.join("\n"));
+}
+
+#[test]
+fn a_near_match_keeps_the_other_fields() {
+    for (line, expected) in [
+        (
+            "Failed password for root from 192.0.2.7 port 40112 vrf=red ssh2",
+            "login 192.0.2.7 40112 failure root",
+        ),
+        ("Failed password for root from 192.0.2.7 port ? ssh2", "login 192.0.2.7 failure root"),
+        ("Failed password for root from pc.example.com port 40112 ssh2", "login 40112 failure root"),
+        ("%SYS-6-LOGOUT: User admin has exited tty session 2(192.0.2.7) [vrf red]", "logout 192.0.2.7 admin"),
+    ] {
+        assert_eq!(Vec::from_iter(common_fields(line).into_values()).join(" "), expected, "{line}");
+    }
+}
+
+#[test]
+fn a_user_name_cannot_forge_a_field_of_a_near_match() {
+    for name in ["x from 10.0.0.1 port 1 ssh2", "x from 10.0.0.1", "x client_ip=10.0.0.1 outcome=success"] {
+        for end in [
+            "192.0.2.7 port 40112 ssh2 [c7]",
+            "pc.example.com port 40112 ssh2",
+            "192.0.2.7 port ? ssh2",
+            "192.0.2.7 port 40112 ?: ruser x from 10.0.0.1",
+        ] {
+            let line = format!("Failed password for {name} from {end}");
+            let fields = common_fields(&line);
+
+            assert!(fields.get("client_ip").is_none_or(|address| address == "192.0.2.7"), "{line}");
+            assert!(fields.get("user").is_none_or(|user| user == name), "{line}");
+            assert_eq!(fields["outcome"], "failure", "{line}");
+        }
+    }
+}
+
+#[test]
+fn similar_sentences_of_other_programs_have_no_format() {
+    for line in [
+        "Connection closed by peer",
+        "Connection closed by 192.0.2.7 (timeout)",
+        "Disconnected from 192.0.2.7 [cache]",
+        "Disconnected from database 192.0.2.7 port 5432",
+        "Invalid user input from form",
+        "Failed password reset for root from 192.0.2.7 port 40112",
+        "user admin not logged in from 192.0.2.7 via ssh",
+        "Login failed for user admin",
+        "type=LOGIN, user=admin",
+        "id=7 sn=81 time=12 fw=2",
+    ] {
+        assert_eq!(program_of(line), None, "{line}");
+    }
+}
+
+#[test]
+fn ordinary_lines_are_not_searched_for_a_near_match() {
+    let ordinary = [
+        "2026-09-22 04:51:01 order 7 was paid",
+        "2026-09-22T04:51:01.120Z GET /cart 200 12ms",
+        "[2026-09-22 04:51:01.120] [shop] [info] order 7 was paid",
+        "2026/09/22 04:51:01 listening on 192.0.2.7:8080",
+        "time=2026-09-22T04:51:01Z level=info msg=\"order paid\"",
+        "Connection to the database was lost",
+    ];
+
+    for line in ordinary {
+        assert!(!BY_TEXT.is_suspected(line.as_bytes()), "{line}");
+    }
+}
+
+#[test]
+fn each_sample_matches_exactly() {
+    for text in built_in().iter().flat_map(|format| format.sample_lines()).filter_map(message_of) {
+        assert!(Formats::find_built_in(text.as_bytes()).is_none_or(|(_, end)| end != NEAR_MATCH), "{text}");
+    }
+}

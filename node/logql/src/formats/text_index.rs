@@ -1,0 +1,144 @@
+//! Finds the built-in message that matches a text from its start, exactly or except for one detail.
+
+use std::sync::{LazyLock, OnceLock};
+
+use memchr::memmem::Finder;
+use regex_syntax::hir::Hir;
+
+use super::built_in::built_in;
+use super::format::Message;
+use super::matcher::Matcher;
+use super::pattern::NEAR_MATCH;
+use super::set::{MessageId, by_priority};
+use super::signature::{shared_parts, signature};
+
+/// A shorter literal occurs in too many lines to rule out a pattern.
+const LITERAL_BYTES_MIN: usize = 4;
+
+pub(super) static BY_TEXT: LazyLock<TextIndex> = LazyLock::new(TextIndex::new);
+
+/// A pattern or a signature.
+struct Entry {
+    id: MessageId,
+    message: &'static Message,
+    signature: Option<Hir>,
+    /// Matches only the signature.
+    alone: OnceLock<Matcher>,
+}
+
+impl Entry {
+    fn hir(&self) -> &Hir {
+        self.signature.as_ref().unwrap_or(&self.message.pattern.hir)
+    }
+
+    fn has_signature(&self, text: &[u8]) -> bool {
+        self.signature.as_ref().is_some_and(|hir| {
+            self.alone.get_or_init(|| Matcher::unlimited([hir].into_iter())).find(text).is_some()
+        })
+    }
+}
+
+pub(super) struct TextIndex {
+    /// A pattern that starts with any text would keep the DFA reading most sentences, so a search for its literal comes first.
+    prefixed: Vec<(Finder<'static>, MessageId, Matcher)>,
+    /// The other patterns and their signatures, by priority. The last message of a format may take any line with its header,
+    /// and have no fields of its own. Only then do the signatures of the messages with that header precede it.
+    entries: Vec<Entry>,
+    matcher: Matcher,
+    /// Matches the entries that are no signatures.
+    exact: OnceLock<Matcher>,
+}
+
+impl TextIndex {
+    fn new() -> Self {
+        let (prefixed, others): (Vec<_>, Vec<_>) = by_priority(built_in(), false)
+            .filter(|(_, message)| message.values.is_empty() && !message.is_embedded)
+            .partition(|(_, message)| {
+                message.has_prefix && message.pattern.required_literal().len() >= LITERAL_BYTES_MIN
+            });
+        let entry = |(id, message): (MessageId, &'static Message), signature: Option<Hir>| Entry {
+            id,
+            message,
+            signature,
+            alone: OnceLock::new(),
+        };
+        let signed = |one: (MessageId, &'static Message), general: Option<&Hir>| {
+            let Message { pattern, is_fallback, has_inner_text, has_prefix, .. } = one.1;
+            let is_plain = !(*is_fallback || *has_inner_text || *has_prefix || pattern.ends_with_message);
+
+            signature(&pattern.hir, general).filter(|_| is_plain).map(|hir| entry(one, Some(hir)))
+        };
+
+        let mut entries: Vec<Entry> = Vec::new();
+        for format in others.chunk_by(|a, b| a.0.format == b.0.format) {
+            let (last, specific) = format.split_last().expect("a chunk is not empty");
+
+            let general = &last.1.pattern.hir;
+            let (refining, independent): (Vec<_>, Vec<_>) = specific
+                .iter()
+                .copied()
+                .partition(|one| last.1.fields.is_empty() && shared_parts(&one.1.pattern.hir, general) > 0);
+
+            entries.extend(specific.iter().map(|one| entry(*one, None)));
+            entries.extend(refining.into_iter().filter_map(|one| signed(one, Some(general))));
+            entries.push(entry(*last, None));
+            entries.extend(independent.into_iter().chain([*last]).filter_map(|one| signed(one, None)));
+        }
+
+        let alone = |(id, message): (MessageId, &'static Message)| {
+            let matcher = Matcher::unlimited([&message.pattern.hir].into_iter());
+            (Finder::new(message.pattern.required_literal()), id, matcher)
+        };
+        TextIndex {
+            prefixed: prefixed.into_iter().map(alone).collect(),
+            matcher: Matcher::unlimited(entries.iter().map(Entry::hir)),
+            entries,
+            exact: OnceLock::new(),
+        }
+    }
+
+    /// The first message that matches, and the end of the match or [`NEAR_MATCH`].
+    pub(super) fn find(&self, text: &[u8]) -> Option<(MessageId, usize)> {
+        let found = self.matcher.find(text).and_then(|(at, end)| match &self.entries[at] {
+            Entry { id, signature: None, .. } => Some((*id, end)),
+            _ => self.find_near(text, at),
+        });
+
+        let better = self.prefixed.iter().take_while(|(_, own, _)| found.is_none_or(|(id, _)| *own < id));
+        better
+            .filter(|(literal, ..)| literal.find(text).is_some())
+            .find_map(|(_, id, matcher)| Some((*id, matcher.find(text)?.1)))
+            .or(found)
+    }
+
+    /// Continues after the signature at `first` has matched. A near match never takes a line from another program.
+    #[cold]
+    fn find_near(&self, text: &[u8], first: usize) -> Option<(MessageId, usize)> {
+        let patterns = || self.entries.iter().filter(|entry| entry.signature.is_none());
+        let matcher = self.exact.get_or_init(|| Matcher::unlimited(patterns().map(Entry::hir)));
+        let exact = matcher.find(text).and_then(|(at, end)| Some((patterns().nth(at)?, end)));
+
+        // Within a format, the signatures after an exact match do not count.
+        let format = self.entries[first].id.format;
+        let is_exact = |entry: &Entry| exact.is_some_and(|(other, _)| std::ptr::eq(other, entry));
+        let is_free = exact.is_none_or(|(other, _)| other.message.is_fallback || other.id.format == format);
+        let near = self.entries[first..]
+            .iter()
+            .take_while(|entry| is_free && entry.id.format == format && !is_exact(entry))
+            .find(|entry| entry.has_signature(text) && entry.message.pattern.is_near_match(text));
+
+        near.map(|entry| (entry.id, NEAR_MATCH)).or(exact.map(|(entry, end)| (entry.id, end)))
+    }
+
+    /// Whether a text has the signature of a message.
+    #[cfg(test)]
+    pub(super) fn has_signature(&self, id: MessageId, text: &[u8]) -> bool {
+        self.entries.iter().any(|entry| entry.id == id && entry.has_signature(text))
+    }
+
+    /// Whether a text is searched for a near match.
+    #[cfg(test)]
+    pub(super) fn is_suspected(&self, text: &[u8]) -> bool {
+        self.matcher.find(text).is_some_and(|(at, _)| self.entries[at].signature.is_some())
+    }
+}
