@@ -12,6 +12,8 @@ pub mod columns;
 pub mod compat;
 pub mod durable;
 pub mod entry;
+#[doc(hidden)]
+pub mod error_text;
 pub mod head;
 pub mod index;
 pub mod pack;

@@ -19,6 +19,13 @@ pub(crate) use client::open;
 pub(crate) use server::{Caller, Serving, answer};
 pub use server::{Reply, Unsent};
 
+/// A part of the message of [`CallError::BackingOff`], which identifies that error after it has been sent as text.
+#[doc(hidden)]
+pub const BACKING_OFF: &str = "is unreachable; retrying in";
+/// Likewise for [`CallError::DeadlinePassed`].
+#[doc(hidden)]
+pub const DEADLINE_PASSED: &str = "did not respond in time";
+
 /// An RPC method: a number that is never reused, and the version of its messages. A node serves versions N
 /// and N − 1 of each method, so that nodes understand each other during a rolling upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -157,7 +164,7 @@ pub enum CallError {
         reason: String,
     },
     /// A recent connection attempt failed, and it is too early to retry. Nothing was sent.
-    #[error("`{peer}` is unreachable; retrying in {wait:?}")]
+    #[error("`{peer}` {BACKING_OFF} {wait:?}")]
     BackingOff {
         /// The peer that was called.
         peer: SocketAddr,
@@ -173,7 +180,7 @@ pub enum CallError {
         reason: String,
     },
     /// The deadline passed.
-    #[error("`{peer}` did not respond in time")]
+    #[error("`{peer}` {DEADLINE_PASSED}")]
     DeadlinePassed {
         /// The peer that was called.
         peer: SocketAddr,

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use crate::error_text::{IN_CHUNK_STORE, STORE_UNAVAILABLE};
+
 /// What the caller can do about a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
@@ -36,7 +38,7 @@ impl ErrorKind {
             }
             ErrorKind::Invalid => "the request is invalid",
             ErrorKind::DiskFull => "its disk is full; free up space there",
-            ErrorKind::Unavailable => "the store is unavailable",
+            ErrorKind::Unavailable => STORE_UNAVAILABLE,
         }
     }
 }
@@ -93,7 +95,7 @@ fn detail(kind: ErrorKind, source: &(dyn std::error::Error + 'static)) -> String
     if source.is::<TierUnavailable>() {
         String::new()
     } else {
-        format!(" in the chunk store: {}", hint(kind, source))
+        format!(" {IN_CHUNK_STORE} {}", hint(kind, source))
     }
 }
 

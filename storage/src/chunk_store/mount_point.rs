@@ -8,9 +8,10 @@ use grapevine_macros::compile_once;
 
 use super::ChunkStore;
 use super::error::{ErrorKind, Failure, StoreError};
+use crate::error_text::STORE_EMPTY;
 
 #[derive(Debug, thiserror::Error)]
-#[error("it is empty, so it seems not to be mounted; if its data is lost, run `grapevine store claim`")]
+#[error("{STORE_EMPTY}; if its data is lost, run `grapevine store claim`")]
 pub(super) struct EmptyStore;
 
 impl StoreError {

@@ -66,6 +66,8 @@ mod walk;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::error_text::NO_DISK_SPACE;
+
 pub use self::calendar::{Day, NotADay};
 pub use self::candidates::CandidateChunks;
 pub use self::catalog::moved_packs::Whereabouts;
@@ -132,7 +134,7 @@ pub enum IndexError {
         name: &'static str,
     },
     /// The disk is full, or the quota is exceeded.
-    #[error("no disk space left for the index; free disk space or enlarge the disk")]
+    #[error("{NO_DISK_SPACE} the index; free disk space or enlarge the disk")]
     DiskFull,
     /// The environment has grown to the largest size allowed.
     #[error("this day's index reached its size limit of {limit} bytes")]

@@ -32,6 +32,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::durable;
+use crate::error_text::NO_DISK_SPACE;
 
 pub use self::contents::Contents;
 pub use self::loss::Loss;
@@ -85,7 +86,7 @@ pub enum WalError {
         bytes: u64,
     },
     /// The disk is full, or the quota is exceeded.
-    #[error("no disk space left for the write-ahead log at `{}`; free disk space or enlarge the disk", path.display())]
+    #[error("{NO_DISK_SPACE} the write-ahead log at `{}`; free disk space or enlarge the disk", path.display())]
     DiskFull {
         /// The segment or directory.
         path: PathBuf,

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use grapevine_base::planted;
+use grapevine_base::telemetry::error_text::CUT_OFF;
 use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::NodeId;
 
@@ -49,7 +50,7 @@ impl Cluster {
             names.push_str(" and others (see `grapevine doctor`)");
         }
         Some(format!(
-            "this node has been cut off from {} of the cluster's {} nodes for longer than `cluster.forget_after`; if they are \
+            "this node has been {CUT_OFF} {} of the cluster's {} nodes for longer than `cluster.forget_after`; if they are \
              running, results may be missing entries or include deleted ones. Reconnect them, or run \
              `grapevine cluster forget NAME` for each that is permanently lost: {names}",
             dropped.len(),

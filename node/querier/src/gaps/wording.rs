@@ -2,6 +2,10 @@
 
 use std::fmt;
 
+use grapevine_base::telemetry::error_text::{
+    ABSENT_NODES, DROPPED_OUT, LOST_TOGETHER, NOT_SYNCED, RESTORED_WITHOUT,
+};
+
 use super::{Cause, Gap};
 
 impl fmt::Display for Gap {
@@ -31,7 +35,7 @@ impl fmt::Display for Gap {
             }
             Cause::UnfinishedRestore => format!("a restore of this node did not finish: lines of {days} may be missing"),
             Cause::Unsynced | Cause::NewRanges => {
-                format!("node `{node}` has not finished pack sync; results may be missing entries")
+                format!("node `{node}` {NOT_SYNCED}; results may be missing entries")
             }
             Cause::NotAReplica => format!(
                 "node `{node}` was queried for streams of which it is not a replica; results may be missing older entries"
@@ -44,19 +48,19 @@ impl fmt::Display for Gap {
                 format!("some nodes have evicted {days} to free disk space; results may be missing entries of that time")
             }
             Cause::LostDisks => format!(
-                "entries of {days} may be missing, because `{names}` lost their data at the same time, or are \
+                "entries of {days} may be missing, because `{names}` {LOST_TOGETHER}, or are \
                  down; start those that are down, or restore those days from a backup"
             ),
             Cause::ForgottenNodes => format!(
-                "the nodes `{names}` dropped out of the ring; results may be missing entries of {days} that only they \
+                "the nodes `{names}` {DROPPED_OUT}; results may be missing entries of {days} that only they \
                  stored (see `grapevine doctor`)"
             ),
             Cause::AbsentNodes => {
-                format!("the absent nodes may have all copies of some streams; results may be missing entries of {days}")
+                format!("{ABSENT_NODES} of some streams; results may be missing entries of {days}")
             }
             Cause::UnknownMembers => "this node does not know all members yet; results may be missing entries".to_owned(),
             Cause::UnrestoredNodes => {
-                format!("restored entries of {days} may be missing, because the cluster was restored without `{names}`")
+                format!("restored entries of {days} may be missing, because {RESTORED_WITHOUT} `{names}`")
             }
             Cause::DamagedWal | Cause::Other => names,
         })

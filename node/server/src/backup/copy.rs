@@ -14,6 +14,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::error_text::PACK_MISSING;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError};
 use grapevine_storage::pack::verify::verify;
@@ -38,7 +39,7 @@ pub(super) enum Origin<'a> {
 /// Why a pack cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Fault {
-    #[error("is missing")]
+    #[error("{PACK_MISSING}")]
     Missing,
     #[error("is damaged")]
     Damaged,

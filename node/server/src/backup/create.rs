@@ -9,6 +9,7 @@ use bytes::Bytes;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::error_text::{COPIES_MISSING, NO_GOOD_COPY};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::chunk_store::ChunkStore;
 use xxhash_rust::xxh3::xxh3_64;
@@ -233,9 +234,9 @@ pub async fn back_up(
     if snapshot.cluster.as_ref().is_some_and(may_lag) && report.is_complete() {
         let problem = "this node may not have the latest packs of the other nodes";
         match node {
-            Some(_) => report.missing.push(format!(
-                "{problem}; run the backup again once `grapevine ring` shows no missing copies"
-            )),
+            Some(_) => report
+                .missing
+                .push(format!("{problem}; run the backup again once `grapevine ring` {COPIES_MISSING}")),
             None => report.warnings.push(format!("{problem}; back up every node to the same location")),
         }
     }
@@ -484,7 +485,7 @@ impl Run<'_> {
             }
             for key in &absent {
                 let fault = self.faults.get(key).unwrap_or(&Fault::Missing);
-                let text = format!("pack `{key}` {fault} on the node, and the backup has no good copy");
+                let text = format!("pack `{key}` {fault} {NO_GOOD_COPY}");
                 let is_lost = lost.contains(key) && matches!(fault, Fault::Missing | Fault::Damaged);
                 if is_lost { &mut self.report.warnings } else { &mut self.report.missing }.push(text);
             }

@@ -15,6 +15,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file;
 use grapevine_base::state_file::StateFile;
+use grapevine_base::telemetry::error_text::WAL_LOSS_LISTED;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::node_state::stored_ranges;
 use grapevine_cluster::rpc::methods;
@@ -330,7 +331,7 @@ pub(super) async fn has_unflushed_lines(env: &Env) -> Result<bool> {
 pub(super) async fn wal_losses(env: &Env) -> Vec<String> {
     let dir = env.data_dir.clone();
     let losses = env.exec.run(Lane::Disk, move || recorded_wal_losses(&dir)).await;
-    losses.into_iter().map(|loss| format!("{loss}; see `grapevine damage`")).collect()
+    losses.into_iter().map(|loss| format!("{loss}; {WAL_LOSS_LISTED}")).collect()
 }
 
 /// Whether the index has a folder for any day. The index of a node that may be running cannot be opened.

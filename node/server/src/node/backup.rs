@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::future::BoxFuture;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::error_text::{ALL_REPLICAS_DOWN, CUT_OFF};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::chunk_store::ChunkStore;
 use tokio::time::{Instant, sleep};
@@ -95,14 +96,14 @@ impl RunningNode for Node {
             let placement = replication.placement();
             let is_alone =
                 placement.is_cut_off() || !unheard.is_empty() && placement.live_peers().next().is_none();
-            anyhow::ensure!(!is_alone, "the node is cut off from its cluster");
+            anyhow::ensure!(!is_alone, "the node is {CUT_OFF} its cluster");
             if let Some(warning) = cluster.minority_warning(placement.view(), &unheard) {
                 anyhow::bail!(warning);
             }
             if is_store_shared
                 && self.records.iter().any(|records| records.placements().has_unavailable_ranges())
             {
-                anyhow::bail!("all replicas of some streams are down");
+                anyhow::bail!(ALL_REPLICAS_DOWN);
             }
 
             if is_store_shared || !is_active() {

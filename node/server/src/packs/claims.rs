@@ -14,6 +14,7 @@ use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::state_file::StateFile;
+use grapevine_base::telemetry::error_text::OWNER_UNKNOWN;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_macros::compile_once;
 use grapevine_storage::chunk_store::ChunkStore;
@@ -76,8 +77,8 @@ pub(crate) struct NotOwned {
 
 /// A node lacks the records that say whether the marker of a store is its cluster's.
 #[derive(Debug, thiserror::Error)]
-#[error("the other nodes have not said yet whether they own the store `{0}`")]
-pub(crate) struct OwnerUnknown(String);
+#[error("{OWNER_UNKNOWN} whether they own the store `{0}`")]
+pub(crate) struct OwnerUnknown(pub(crate) String);
 
 /// A node's rights in its stores.
 #[derive(Debug)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use grapevine_base::telemetry::error_text::REPLICAS_NOT_REPAIRED;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::methods::{FLUSH, SETTLE};
 use grapevine_gossip::ring::NodeId;
@@ -54,7 +55,7 @@ impl Flusher {
             self.anti_entropy.repair_all(REPAIR_TIMEOUT),
             self.call_all(SETTLE, REPAIR_RESPONSE_TIMEOUT, REPAIR_ACTION)
         );
-        own.and(others).context("failed to repair the replicas, so nothing was flushed")?;
+        own.and(others).with_context(|| format!("{REPLICAS_NOT_REPAIRED}, so nothing was flushed"))?;
         let full = self.owners.placements.members().relieved_of_flushing();
         let (own, others) =
             tokio::join!(self.ingester.flush_all(), self.call_all(FLUSH, FLUSH_TIMEOUT, FLUSH_ACTION));

@@ -12,6 +12,7 @@ use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::error_text::{ANOTHER_COLD_STORE, DAMAGE_LISTED};
 use grapevine_storage::chunk_store::{ChunkStore, Tier};
 use grapevine_storage::index::Day;
 use xxhash_rust::xxh3::xxh3_64;
@@ -150,7 +151,7 @@ impl ColdDays {
         let objection = |stores: &StoreUse, is_up: bool| match &stores.cold {
             None => Some("has no `cold.store`, or has not reached it".to_owned()),
             Some((other, _)) if Some(other) != id.as_ref() => {
-                Some("has another cold store, but all nodes must share one".to_owned())
+                Some(format!("{ANOTHER_COLD_STORE}, but all nodes must share one"))
             }
             Some((_, last)) => {
                 (is_up && *last < day.0).then(|| format!("does not know yet that {day} is cold"))
@@ -227,10 +228,7 @@ impl ColdDays {
             worker
                 .progress(done as u64 + 1, days.partition_point(|(other, _)| *other <= last.max(day)) as u64);
         }
-        ensure!(
-            damaged == 0,
-            "{damaged} damaged packs stay in the chunk store; `grapevine damage` lists them"
-        );
+        ensure!(damaged == 0, "{damaged} damaged packs stay in the chunk store; {DAMAGE_LISTED}");
         Ok(())
     }
 }

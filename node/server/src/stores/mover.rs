@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use grapevine_base::config::Config;
 use grapevine_base::runtime::exec::lock;
+use grapevine_base::telemetry::error_text::NOT_SYNCED;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::worker::Rhythm;
@@ -207,7 +208,7 @@ impl Mover {
         }
         // Until then, the index may have packs that other nodes have deleted.
         if !transfers.storage.ownership.is_informed() {
-            anyhow::ensure!(!is_requested, "this node has not finished pack sync with the other nodes");
+            anyhow::ensure!(!is_requested, "this node {NOT_SYNCED} with the other nodes");
             return Ok(());
         }
         for tier in transfers.storage.store.tiers() {

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
+use grapevine_base::telemetry::error_text::{DAMAGE_LISTED, TOO_FULL};
 use grapevine_storage::chunk_store::{ChunkStore, Tier, TierRole};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -313,9 +314,9 @@ impl Drain<'_> {
                     let measured = self.transfers.room(self.config).await?;
                     let left = if deletes { measured } else { room.min(measured) };
                     let needed = if planted::is("moves-packs-without-room") { 1 } else { pack.record.bytes };
-                    room = left.checked_sub(needed).context(
-                        "the remaining packs wait for room, because the disk of the chunk store is too full",
-                    )?;
+                    room = left.checked_sub(needed).with_context(|| {
+                        format!("the remaining packs wait for room, because the disk of the chunk store {TOO_FULL}")
+                    })?;
                 }
 
                 let is_intact = match deletes {
@@ -326,7 +327,7 @@ impl Drain<'_> {
             }
         }
         worker.progress(done, done);
-        ensure!(damaged == 0, "{damaged} damaged packs stay there; `grapevine damage` lists them");
+        ensure!(damaged == 0, "{damaged} damaged packs stay there; {DAMAGE_LISTED}");
         Ok(())
     }
 

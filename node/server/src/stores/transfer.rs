@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use grapevine_base::config::Config;
 use grapevine_base::disk::Usage;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::error_text::STORE_NOT_MEASURED;
 use grapevine_base::workers::worker::Worker;
 use grapevine_querier::scan::packs::Packs;
 use grapevine_storage::index::{DayIndex, PackState};
@@ -83,13 +84,7 @@ impl Transfers {
         let Some(object) = self.storage.store.primary().local_path("object") else { return Ok(u64::MAX) };
         let exec = self.storage.env.exec.clone();
         let measure = move || Usage::of(&exec, object.parent().unwrap_or(&object), 0);
-        let usage = self
-            .storage
-            .env
-            .exec
-            .run(Lane::Disk, measure)
-            .await
-            .context("failed to measure the disk of the chunk store")?;
+        let usage = self.storage.env.exec.run(Lane::Disk, measure).await.context(STORE_NOT_MEASURED)?;
 
         // Some network file systems report no size.
         if usage.total == 0 {

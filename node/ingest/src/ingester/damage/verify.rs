@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 
 use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::telemetry::error_text::PACK_MISSING;
 use grapevine_base::workers::worker::Worker;
 use grapevine_storage::chunk_store::{ChunkStore, ErrorKind, StoreError};
 use xxhash_rust::xxh3::Xxh3;
@@ -38,7 +39,7 @@ impl Condition {
     pub fn reason(&self) -> String {
         match self {
             Condition::Intact => "it is intact".to_owned(),
-            Condition::Missing => "it is missing".to_owned(),
+            Condition::Missing => format!("it {PACK_MISSING}"),
             Condition::Corrupted => "its checksum does not match".to_owned(),
             Condition::Archived => "it is archived".to_owned(),
             Condition::Unreadable(error) => format!("it cannot be read: {error}"),

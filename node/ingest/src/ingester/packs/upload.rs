@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use grapevine_base::disk::{DiskGate, Gate, Watermark};
 use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::telemetry::error_text::DAMAGE_LISTED;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::{Rhythm, Worker};
 use grapevine_macros::compile_once;
@@ -114,10 +115,7 @@ impl Uploader {
         );
         let upload_pack = async {
             let damaged = self.upload_in_order().await?;
-            ensure!(
-                damaged == 0,
-                "damaged packs that were not uploaded: {damaged}; `grapevine damage` lists them"
-            );
+            ensure!(damaged == 0, "damaged packs that were not uploaded: {damaged}; {DAMAGE_LISTED}");
             Ok(())
         };
         self.worker.round(upload_pack).await.map_err(anyhow::Error::msg)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::error_text::NOT_SYNCED;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 
@@ -127,8 +128,7 @@ impl Reconciler {
     /// # Errors
     /// The wait exceeds [`READY_TIMEOUT`].
     pub(crate) async fn wait_for_pack_sync(&self) -> anyhow::Result<()> {
-        until(|| self.storage.ownership.is_informed(), "has not finished pack sync with the other nodes")
-            .await
+        until(|| self.storage.ownership.is_informed(), &format!("{NOT_SYNCED} with the other nodes")).await
     }
 }
 

@@ -18,6 +18,7 @@ use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{DiskGate, Usage, Watermark, watermark};
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::error_text::PUSHES_REJECTED;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::{DATA_DIR_LOST, Problem};
 use grapevine_base::workers::worker::Worker;
@@ -171,13 +172,13 @@ fn told(watermark: Watermark, usage: Usage, disk: &Disk) -> String {
             )
         }
         Watermark::Refuse if percent < u64::from(disk.refuse_percent) => format!(
-            "{} MB of packs are waiting for upload to the chunk store: pushes are rejected until they are \
+            "{} MB of packs are waiting for upload to the chunk store: {PUSHES_REJECTED} until they are \
              uploaded",
             usage.spool / 1_000_000
         ),
-        Watermark::Refuse => format!("{full}: pushes are rejected {}", until(disk.refuse_percent)),
+        Watermark::Refuse => format!("{full}: {PUSHES_REJECTED} {}", until(disk.refuse_percent)),
         Watermark::ReadOnly => {
-            format!("{full}: pushes are rejected and compaction is paused {}", until(disk.read_only_percent))
+            format!("{full}: {PUSHES_REJECTED} and compaction is paused {}", until(disk.read_only_percent))
         }
     }
 }

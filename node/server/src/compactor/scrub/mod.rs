@@ -14,6 +14,7 @@ use grapevine_base::config::sections::server::Housekeeping;
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::state_file::StateFile;
+use grapevine_base::telemetry::error_text::DAMAGE_LISTED;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_file, verify_object};
@@ -107,7 +108,7 @@ impl Scrubber {
             left +=
                 usize::from(!is_repaired && !damage.damaged_pack(key).is_some_and(|pack| pack.acknowledged));
         }
-        ensure!(left == 0, "damaged packs that are not repaired: {left}; `grapevine damage` lists them");
+        ensure!(left == 0, "damaged packs that are not repaired: {left}; {DAMAGE_LISTED}");
         Ok(())
     }
 

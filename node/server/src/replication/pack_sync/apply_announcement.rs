@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::error_text::PACK_NOT_FOUND;
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::ANNOUNCE_BATCH;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
@@ -269,9 +270,7 @@ impl AnnouncementApplier {
     /// Returns the reason for each pack that the announcing node must retry.
     async fn on_announced(&self, batch: Vec<Announce>, from: SocketAddr) -> BTreeMap<String, String> {
         let Unapplied { nowhere, failed } = self.apply(batch, from, Source::Announcement).await;
-        let nowhere = nowhere
-            .into_iter()
-            .map(|key| (key, anyhow!("the pack is neither in the chunk store nor on any node")));
+        let nowhere = nowhere.into_iter().map(|key| (key, anyhow!(PACK_NOT_FOUND)));
 
         let reasons: BTreeMap<_, _> =
             nowhere.chain(failed).map(|(key, error)| (key, format!("{error:#}"))).collect();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::error_text::{MEMBERSHIP_DIFFERS, UNKNOWN_ADDRESS};
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::PACK_LIST;
 use grapevine_gossip::limits::REPLICAS_MAX;
@@ -159,15 +160,14 @@ impl Handler for PackListHandler {
             let placement = self.0.owners.placement();
             let Some(name) = placement.peer_at(request.peer).map(|peer| peer.id.clone()) else {
                 let address = request.peer;
-                let text = format!(
-                    "no known node advertises {address}; if this lasts, correct `--advertise` on that host"
-                );
+                let text =
+                    format!("{UNKNOWN_ADDRESS} {address}; if this lasts, correct `--advertise` on that host");
                 return Err(Refusal::new(RefusalCode::Unavailable, text));
             };
 
             // The placements must agree, so that the caller also receives the announcements of all later packs.
             if placement.hash().0 != theirs {
-                let text = "the two nodes do not agree on the cluster's membership yet; retry";
+                let text = format!("the two nodes {MEMBERSHIP_DIFFERS} yet; retry");
                 return Err(Refusal::new(RefusalCode::Unavailable, text));
             }
 

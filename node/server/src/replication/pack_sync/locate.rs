@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::error_text::COLD_STORE_NOT_REACHED;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
@@ -41,8 +42,10 @@ const TOMBSTONE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the lookup of a pack may take before the spool of its node is tried. A query waits one second for new packs.
 const LOOKUP_WAIT: Duration = Duration::from_millis(500);
 
-const OTHER_COLD_STORE: &str =
-    "this node cannot reach the cold store of the other nodes; mount it, or check `cold.store`";
+/// This node's cold store is not that of the other nodes, or does not respond.
+#[derive(Debug, thiserror::Error)]
+#[error("this node {COLD_STORE_NOT_REACHED}; mount it, or check `cold.store`")]
+struct OtherColdStore;
 
 /// A pack cannot be indexed until this node reaches the cold store again.
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +95,7 @@ impl PackLocator {
             Err(error) if is_archived(&error) => return Err(error),
             stored => stored.is_ok(),
         };
-        ensure!(old_day.is_none() || !self.awaits_cold_store(object_key, has_responded), OTHER_COLD_STORE);
+        ensure!(old_day.is_none() || !self.awaits_cold_store(object_key, has_responded), OtherColdStore);
 
         if !has_responded
             && may_be_in_tier
@@ -108,7 +111,7 @@ impl PackLocator {
             && self.has_other_cold_store(from, day)
             && !self.is_spooled(object_key).await
         {
-            ensure!(!self.is_only_cold(object_key, from).await?, OTHER_COLD_STORE);
+            ensure!(!self.is_only_cold(object_key, from).await?, OtherColdStore);
         }
 
         if self.fetch_from_any(object_key, from).await? {

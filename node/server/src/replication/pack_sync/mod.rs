@@ -32,6 +32,7 @@ use grapevine_base::planted;
 use grapevine_base::planted::Bug;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::error_text::DAY_NOT_SYNCED;
 use grapevine_base::workers::worker::{Rhythm, Worker};
 use grapevine_cluster::node_state::stored_ranges;
 use grapevine_cluster::rpc::message::{decode, encode};
@@ -305,7 +306,7 @@ impl PackSync {
         steps.add_steps(wanted.len());
         for day in wanted {
             let synced = self.sync_packs(peer, day).await;
-            synced.with_context(|| format!("failed to sync the packs of {day} from node `{}`", peer.id))?;
+            synced.with_context(|| format!("{DAY_NOT_SYNCED} {day} from node `{}`", peer.id))?;
             steps.is_done();
         }
         Ok(())

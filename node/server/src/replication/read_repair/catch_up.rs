@@ -17,6 +17,7 @@ use grapevine_base::disk::Gate;
 use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::error_text::DAY_NOT_SYNCED;
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::CATCH_UP;
 use grapevine_gossip::membership::Peer;
@@ -207,9 +208,7 @@ impl CatchUp {
         for day in days.into_iter().map(Day) {
             for source in &sources {
                 let synced = with_deadline(deadline, self.sync_packs(source, day)).await;
-                synced.with_context(|| {
-                    format!("failed to sync the packs of {day} from node `{}`", source.id)
-                })?;
+                synced.with_context(|| format!("{DAY_NOT_SYNCED} {day} from node `{}`", source.id))?;
             }
         }
         ensure!(!is_cut, "the node has too much data to send, or its write-ahead log is damaged");

@@ -5,6 +5,7 @@ use grapevine_base::config::Config;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{Usage, Watermark, watermark};
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::telemetry::error_text::TOO_FULL;
 use grapevine_storage::index::{Index, IndexError};
 
 use crate::compactor::retention::Expiry;
@@ -37,7 +38,7 @@ fn room(disk: &Disk, usage: Usage, baseline: Watermark, bytes: u64) -> Room {
 
 /// The disk has no room for the parts of a pack of this size.
 #[derive(Debug, thiserror::Error)]
-#[error("the disk is too full to split a pack of {0} bytes")]
+#[error("the disk {TOO_FULL} to split a pack of {0} bytes")]
 pub(super) struct NoRoom(u64);
 
 /// Whether packs of this total size can be split without reaching any limit of the disk.

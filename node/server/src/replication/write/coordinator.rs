@@ -16,6 +16,7 @@ use futures_util::{FutureExt, StreamExt};
 use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
+use grapevine_base::telemetry::error_text::NO_QUORUM;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_cluster::rpc::methods::REPLICATE;
 use grapevine_gossip::ring::{NodeId, RingHash};
@@ -375,7 +376,7 @@ impl Delivery {
 /// The error for a push that a strict quorum rejects because only `live` nodes can store it.
 pub(crate) fn no_quorum(live: usize, required: usize) -> PushError {
     let text = format!(
-        "not enough nodes for a write quorum: {live} available, but cluster.write_acks is {required} and \
+        "{NO_QUORUM}: {live} available, but cluster.write_acks is {required} and \
          cluster.strict_quorum is set; retry later"
     );
     PushError::new(ErrorCode::Unavailable, text)
