@@ -429,7 +429,7 @@ impl Env {
         }
         tracing::debug!(path = %self.path.display(), from = full_at, "doubled the size of the index memory map");
         // SAFETY: every transaction holds the gate shared, and this thread holds it exclusively.
-        Ok(unsafe { open.env.resize(full_at * 2) }?)
+        Ok(unsafe { open.env.resize(whole_pages(full_at * 2)) }?)
     }
 
     fn touch(&self) {
@@ -478,7 +478,7 @@ impl Open {
         let place = lock_file::prepare(path, lock_in_memory);
         let place = place.map_err(|error| IndexError::io("prepare", path, error))?;
         let mut options = EnvOpenOptions::new().read_txn_without_tls();
-        options.map_size(map_bytes.next_multiple_of(rustix::param::page_size()));
+        options.map_size(whole_pages(map_bytes));
         options.max_dbs(TABLES.len() as u32).max_readers(MAX_READERS);
         // SAFETY: the file is on a local file system, its lock file is left to LMDB once it is open, no unsafe flags
         // are set, and nothing but this process writes to the directory.
@@ -486,6 +486,12 @@ impl Open {
         let tables = Tables::open(&env)?;
         Ok(Open { env, tables })
     }
+}
+
+/// Rounds the size of a map up to this host's pages. A file keeps the page size of the host that created it, and LMDB
+/// enlarges a map that is too small to exactly the size of the file.
+fn whole_pages(bytes: usize) -> usize {
+    bytes.next_multiple_of(rustix::param::page_size())
 }
 
 /// Whether LMDB refuses to begin a transaction until the environment is reopened.
@@ -496,9 +502,12 @@ fn is_stuck<T>(begun: &heed::Result<T>) -> bool {
 #[cfg(test)]
 mod tests {
     use std::os::fd::{FromRawFd, IntoRawFd, OwnedFd, RawFd};
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
+    use std::sync::Arc;
 
-    use super::Env;
+    use tempfile::TempDir;
+
+    use super::{DATA_FILE, Env};
     use crate::index::IndexError;
 
     const PAGE: usize = 4096;
@@ -525,6 +534,47 @@ mod tests {
         }
         assert_eq!(count(&env), 2000);
         assert!(runs > 20, "the map was never full");
+    }
+
+    /// Creates an empty environment as a host with pages of this size does.
+    fn create_with_pages(dir: &Path, page_bytes: usize) {
+        const META_BYTES: usize = 152;
+        const PAGE_SIZE_AT: usize = 40;
+
+        // SAFETY: nothing else uses the directory.
+        drop(unsafe { heed::EnvOpenOptions::new().open(dir) }.unwrap());
+        let path: PathBuf = dir.join(DATA_FILE);
+        let native: Vec<u8> = std::fs::read(&path).unwrap();
+
+        let mut foreign: Vec<u8> = Vec::new();
+        for meta_page in native.chunks(native.len() / 2) {
+            let mut page: Vec<u8> = meta_page[..META_BYTES].to_vec();
+            page[PAGE_SIZE_AT..][..4].copy_from_slice(&(page_bytes as u32).to_le_bytes());
+            page.resize(page_bytes, 0);
+            foreign.extend(page);
+        }
+        std::fs::write(path, foreign).unwrap();
+        Env::create(dir, 1 << 20).unwrap();
+    }
+
+    #[test]
+    fn file_from_a_host_with_another_page_size_is_verified_and_grows() {
+        // A quarter stands for a file with 4 KB pages on a host with 16 KB. LMDB's pages have at most 32 KB.
+        for page_bytes in [rustix::param::page_size() / 4, 16 << 10, 32 << 10] {
+            let dir: TempDir = tempfile::tempdir().unwrap();
+            create_with_pages(dir.path(), page_bytes);
+
+            for round in 0..12u32 {
+                // The map is as small as the file, as for a large day after a restart.
+                let env: Arc<Env> = Env::open(dir.path(), 1).unwrap();
+                let value: Vec<u8> = vec![7; page_bytes * (round as usize + 1)];
+                env.write(|tables, txn| Ok(tables.streams.put(txn, &round.to_be_bytes(), &value)?)).unwrap();
+
+                assert_eq!(count(&env), u64::from(round) + 1);
+                assert_eq!(env.verify().unwrap() % page_bytes as u64, 0);
+                env.close();
+            }
+        }
     }
 
     #[test]
