@@ -48,6 +48,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("findings", include_str!("../manual/findings.md")),
     ("warnings", include_str!("../manual/warnings.md")),
     ("sources", include_str!("../manual/sources.md")),
+    ("shippers", include_str!("../manual/shippers.md")),
     ("stages", include_str!("../manual/stages.md")),
     ("alert-delivery", include_str!("../manual/alert-delivery.md")),
     ("durability", include_str!("../manual/durability.md")),

@@ -82,11 +82,12 @@ fn a_service_is_installed_fed_secured_and_removed_as_the_manual_says() {
 
     root.runs(
         "install -m 644 cert.pem /etc/ssl/grapevine-ca.pem; cd /etc/grapevine
-        echo PASSWORD | grapevine user add journal --permission push --file users.toml
+        grapevine user token senders --permission push --file users.toml > /root/senders.token
         echo secret-word | grapevine user add reader --file users.toml
         echo GRAPEVINE_HTTP_USERS=$PWD/users.toml >> environment; systemctl restart grapevine",
     );
-    root.runs(&commands("collecting", "[Upload]"));
+    let token: String = root.runs("cat /root/senders.token");
+    root.runs(&commands("collecting", "[Upload]").replace("TOKEN", token.trim()));
     let login =
         "--addr https://logs.example.net:3100 --ca-cert cert.pem --username reader --password secret-word";
     root.sees(&format!("grapevine labels job {login}"), "journal");

@@ -6,3 +6,5 @@ pub mod examples;
 mod host_commands;
 /// The server tutorial on booted machines.
 mod server_tutorial;
+/// The configurations for other log shippers.
+mod shippers;
