@@ -5,8 +5,8 @@ use grapevine_base::config::limits::Limits;
 use grapevine_storage::stream::Labels;
 
 use super::batch::{ClientBody, PushBatch};
-use super::body::charset;
 use super::body::content::{self, Encoding, Format};
+use super::body::{binary, charset};
 use super::checks::validate::{self, Outcome};
 use super::error::PushError;
 use super::formats::lines::{self, StreamLines};
@@ -122,10 +122,11 @@ fn loki(
     let encoding = Encoding::of(headers.content_encoding)?;
     let format = Format::of(headers.content_type)?;
     let naming = context.naming();
-    let unpacked = content::unpack(body, encoding, format)?;
+    let unpacked = content::unpack(body, encoding, format).map_err(|error| binary::explain(error, body))?;
     if format == Format::Json {
         let text = charset::utf8(unpacked, headers.content_type)?;
-        return json::decode(text, shape, naming, context.cache);
+        return json::decode(text.clone(), shape, naming, context.cache)
+            .map_err(|error| binary::explain(error, &text));
     }
     let mut batch = protobuf::decode(unpacked, naming, context.cache)?;
     if encoding == Encoding::Plain {

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use encoding_rs::WINDOWS_1252;
 
 use crate::push::body::content::{self, Encoding, Format, UNPACKED_BYTES_MAX};
-use crate::push::body::{charset, size_limit};
+use crate::push::body::{binary, charset, size_limit};
 use crate::push::error::{ErrorCode, PushError};
 
 /// Returns the text of a body as valid UTF-8. Invalid bytes are read as windows-1252, as in syslog messages.
 ///
 /// # Errors
-/// The body exceeds a size limit, or its compression is damaged or not supported.
+/// The body exceeds a size limit, its compression is damaged or not supported, or it is not text.
 pub fn text(
     body: &Bytes,
     content_encoding: Option<&str>,
@@ -24,6 +24,8 @@ pub fn text(
         _ => content::unpack(body, encoding, Format::Json)?,
     };
     let text = charset::utf8(unpacked, content_type)?;
+    binary::check_text(&text, content_type)?;
+
     match std::str::from_utf8(&text) {
         Ok(_) => Ok(text),
         Err(_) => repair(&text),

@@ -11,6 +11,7 @@ use grapevine_agent::loss::{Effect, Loss};
 use grapevine_agent::syslog::listen::Splitter;
 use grapevine_base::policy;
 use grapevine_ingest::push::batch::origin::Origin;
+use grapevine_ingest::push::body::binary::check_text;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
@@ -70,6 +71,8 @@ async fn store(
     let intake = node.intake(tenant.clone());
     let decode = move |context: &Context<'_>| {
         let body = unpack(&body, encoding.as_deref())?;
+        check_text(&body, None)?;
+
         let mut origin = Origin::of_messages(rand::random(), true);
         origin.protocol = Some("gelf");
         origin.set_key(key.as_deref(), &body);
