@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::loss::{Effect, Loss};
 
@@ -50,13 +50,26 @@ impl Names {
     /// Whether `host` may be a label of this sender's lines.
     pub fn admit_host(&mut self, sender: IpAddr, host: &str, now: i64) -> bool {
         let is_id = digits(host) >= 5 && host.parse::<IpAddr>().is_err();
-        self.admit((sender, None, is_id), self.hosts_max, host, now)
+        host.len() <= NAME_BYTES_MAX && self.admit((sender, None, is_id), self.hosts_max, host, now)
     }
 
     /// Whether `app` may be a label of this host's lines. A number never may: it is a counter or a process ID.
     pub fn admit_app(&mut self, sender: IpAddr, host: &str, app: &str, now: i64) -> bool {
         let scope = (sender, Some(xxh3_64(host.as_bytes())), digits(app) >= 3);
-        digits(app) < app.len() && self.admit(scope, self.apps_max, app, now)
+        digits(app) < app.len() && app.len() <= NAME_BYTES_MAX && self.admit(scope, self.apps_max, app, now)
+    }
+
+    /// Whether a sender has room for a name in a group with its own limit, which also applies to IDs.
+    pub fn admit_in_group(
+        &mut self,
+        sender: IpAddr,
+        group: (&str, u8),
+        limit: usize,
+        name: &str,
+        now: i64,
+    ) -> bool {
+        let group = xxh3_64_with_seed(group.0.as_bytes(), group.1.into());
+        self.admit((sender, Some(group), false), limit, name, now)
     }
 
     fn admit(&mut self, scope: Scope, limit: usize, name: &str, now: i64) -> bool {
@@ -69,7 +82,7 @@ impl Names {
         }
         let (_, _, is_id) = scope;
         let limit = if is_id { limit.div_ceil(ID_SHARE) } else { limit };
-        let has_room = in_scope < limit && self.count < NAMES_MAX && name.len() <= NAME_BYTES_MAX;
+        let has_room = in_scope < limit && self.count < NAMES_MAX;
         if has_room {
             self.scopes.entry(scope).or_default().insert(hash, now);
             self.count += 1;

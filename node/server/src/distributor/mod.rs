@@ -220,6 +220,10 @@ impl Distributor {
         Distributor { hosts: Some(hosts), ..self }
     }
 
+    pub(crate) fn hosts(&self) -> Option<&Hosts> {
+        self.hosts.as_deref()
+    }
+
     /// The ingest pipeline, if one is configured.
     #[doc(hidden)]
     pub fn pipeline(&self) -> Option<&PipelineFile> {

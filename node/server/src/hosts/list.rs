@@ -12,7 +12,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
-use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of};
+use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of, is_placeholder};
 use grapevine_logql::reservation::MemoryExhausted;
 use grapevine_ruler::recorded;
 use tokio::sync::Notify;
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::diagnosis::{Context, Host};
 use super::findings::Finding;
 use super::json::{HostList, HostState, HostStatus};
+use super::name_limit::NameLimit;
 use super::table::{CLONE_SECONDS, Table};
 use super::unknown::UnknownHosts;
 use crate::metadata::hosts::profile::{ProfileRecord, Profiles};
@@ -41,6 +42,7 @@ pub(crate) struct Hosts {
     pub(super) profiles: Registry<ProfileRecord>,
     pub(super) unknown: Arc<UnknownHosts>,
     pub(super) replication: Option<Arc<Replication>>,
+    pub(crate) names: NameLimit,
     pub(super) table: Mutex<Table>,
     pub(super) defaults: Mutex<Defaults>,
     /// Whether the node has just restarted, so that its sightings may be outdated.
@@ -84,6 +86,7 @@ impl Hosts {
             profiles,
             unknown,
             replication,
+            names: NameLimit::new(config),
             is_starting: AtomicBool::new(table.len > 0),
             table: Mutex::new(table),
             defaults: Mutex::new(Extension::of(config).hosts.clone()),
@@ -202,6 +205,9 @@ impl Hosts {
 
         self.with_table(|table, records, now| {
             for (name, field) in hosts {
+                if is_placeholder(name) && records.credential(tenant, name).is_none() {
+                    continue;
+                }
                 let Some(row) = table.entry(tenant, name, records) else { continue };
 
                 field.label.clone_into(&mut row.seen.label);

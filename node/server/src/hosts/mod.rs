@@ -11,6 +11,7 @@
 //! absent_nodes finds the hosts that may be sending to an unreachable node
 //! restored     finds the hosts whose lines a restore has lost
 //! unknown      remembers the names in rejected credentials
+//! name_limit   limits the host names that are taken from one sender's fields
 //! monitor      advances the listening time, publishes the findings, and saves the table
 //! sharing      replicates the table
 //! visibility   applies access by label
@@ -30,6 +31,7 @@ mod labels;
 mod leaving;
 pub(crate) mod list;
 pub(crate) mod monitor;
+pub(crate) mod name_limit;
 mod restored;
 mod sharing;
 mod table;

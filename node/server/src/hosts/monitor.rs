@@ -83,6 +83,7 @@ impl Monitor {
             &findings::OF_HOSTS,
             if has_alerts { found.as_slice() } else { &[] },
         );
+        self.hosts.names.publish(&self.metrics.problems);
         self.publish_problem_metrics(&found);
         self.remove_abandoned();
         self.update_registry();

@@ -28,7 +28,8 @@ table! {
         idle_timeout: Period = Period::seconds(120),
         /// Maximum number of open connections. Further connections are not read until another one closes, with a warning.
         max_connections: usize = 4000,
-        /// Maximum number of `host` label values from one sender address. Raise it for a relay that serves more hosts.
+        /// Maximum number of `host` label values from one sender address. Raise it for a relay that serves more hosts. A value
+        /// above the default also raises the limits for GELF, JSON lines, Elasticsearch and Splunk HEC.
         max_hosts_per_sender: usize = 1000,
         /// Maximum number of `app` label values for one host. Further names are stored as metadata.
         max_apps_per_host: usize = 250,

@@ -1,6 +1,7 @@
 //! Finds and sets the names of the hosts in a push.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use grapevine_base::policy::HostIdentity;
@@ -17,6 +18,32 @@ const LABELS: [&str; 7] =
 const OWN_LABELS: [&str; 3] = ["host", "hostname", "host_name"];
 /// The structured metadata in which OpenTelemetry's `host.name` is stored.
 const METADATA: &str = "host_name";
+
+/// What programs write if they do not know a host's name.
+const PLACEHOLDERS: [&str; 6] = ["unknown", "undefined", "none", "null", "nil", "n/a"];
+
+/// Whether a value stands for a missing host name, as `-` and `(none)` do.
+pub fn is_placeholder(name: &str) -> bool {
+    let word = name.trim_matches(|c: char| c.is_ascii() && !c.is_ascii_alphanumeric());
+
+    word.is_empty() || PLACEHOLDERS.iter().any(|placeholder| word.eq_ignore_ascii_case(placeholder))
+}
+
+/// How likely the value of a field is to name the machine that wrote the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Confidence {
+    /// It is the visitor in a parsed log of Apache, which calls that field `host`.
+    Visitor,
+    /// It is a public address, or its record describes an HTTP request.
+    Low,
+    High,
+}
+
+/// Limits the number of host names of the sender of a request.
+pub trait HostLimit: Debug + Send + Sync {
+    /// Whether the sender has room for the value of this field.
+    fn admit(&self, field: &str, host: &str, confidence: Confidence) -> bool;
+}
 
 /// Where the lines of a host have its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

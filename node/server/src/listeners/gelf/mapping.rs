@@ -2,33 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use grapevine_agent::clock::Stamps;
 use grapevine_agent::syslog::names::{Names, TOO_MANY_NAMES};
 use grapevine_agent::syslog::record::{IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP};
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::push::formats::lines::StreamLines;
+use grapevine_ingest::push::labeling::host::is_placeholder;
 
 use super::message::Message;
 use crate::listeners::syslog::intake::{Input, Intake};
 
-/// Maximum number of `host` label values from one sender address, and of `app` label values for one host.
-const HOSTS_MAX: usize = 1000;
+/// Maximum number of `app` label values for one host.
 const APPS_MAX: usize = 250;
 
 /// What a receiver remembers of earlier messages.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Mapping {
     stamps: Stamps,
-    names: Mutex<Names>,
-}
-
-impl Default for Mapping {
-    fn default() -> Self {
-        let names = Mutex::new(Names::new(HOSTS_MAX, APPS_MAX));
-        Mapping { stamps: Stamps::default(), names }
-    }
+    names: OnceLock<Mutex<Names>>,
 }
 
 /// A sender, and the host and app that it names.
@@ -54,13 +47,20 @@ impl Mapping {
         intake: &Intake,
     ) -> Input {
         let (source, count) = (sender.to_string(), messages.len() as u64);
-        let mut names = lock(&self.names);
-        let excess_host = host.as_ref().filter(|host| !names.admit_host(sender, host, now)).cloned();
-        let host = host.filter(|_| excess_host.is_none()).unwrap_or_else(|| source.clone());
+        let mut names = lock(self.names.get_or_init(|| Mutex::new(Names::new(intake.hosts_max(), APPS_MAX))));
+        let named = host.as_deref().filter(|host| !is_placeholder(host));
+        let is_excess = named.is_some_and(|host| !names.admit_host(sender, host, now));
+        let (host, original_host) = match named.filter(|_| !is_excess) {
+            Some(host) => (host.to_owned(), None),
+            None => (source.clone(), host),
+        };
         let has_app = app.is_some();
         let app = app.filter(|app| names.admit_app(sender, &host, app, now));
         drop(names);
-        if excess_host.is_some() || has_app && app.is_none() {
+        if is_excess {
+            intake.report_excess_host(sender, "host");
+        }
+        if is_excess || has_app && app.is_none() {
             intake.report(&TOO_MANY_NAMES, &source, count, &"");
         }
         let mut labels = vec![("job".to_owned(), "gelf".to_owned()), ("host".to_owned(), host)];
@@ -69,7 +69,7 @@ impl Mapping {
             if app.is_some() && message.metadata.get("app") == app.as_ref() {
                 message.metadata.remove("app");
             }
-            if let Some(host) = &excess_host {
+            if let Some(host) = &original_host {
                 message.add("original_host", host.clone());
             }
             match message.time.take() {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -29,6 +30,8 @@ use grapevine_ingest::tenant::check_name;
 use tokio::time::{Instant, sleep};
 
 use crate::distributor::Distributor;
+use crate::hosts::list::Hosts;
+use crate::hosts::name_limit::{SENDER_HOSTS_MIN, Source};
 
 /// Shared by all uploads, so that a sender that reconnects is not logged each time.
 static WARNINGS: LazyLock<Warnings> = LazyLock::new(Warnings::default);
@@ -114,6 +117,22 @@ impl Intake {
         match &self.node {
             Some(node) => report_loss(&node.metrics, loss, source, count, detail),
             None => WARNINGS.warn(loss, source, count, detail),
+        }
+    }
+
+    fn hosts(&self) -> Option<&Hosts> {
+        self.distributor.as_ref()?.hosts()
+    }
+
+    /// Maximum number of host names of one sender of GELF.
+    pub(crate) fn hosts_max(&self) -> usize {
+        self.hosts().map_or(SENDER_HOSTS_MIN, |hosts| hosts.names.hosts_max)
+    }
+
+    /// Makes `doctor` name a sender that has too many host names in a field.
+    pub(crate) fn report_excess_host(&self, address: IpAddr, field: &str) {
+        if let Some((hosts, node)) = self.hosts().zip(self.node.as_ref()) {
+            hosts.report_excess_name(Source { tenant: &self.tenant, address, field }, &node.metrics.problems);
         }
     }
 

@@ -75,7 +75,13 @@ impl Receiver {
             metadata.push((format!("original_{label}"), name.clone()));
             None
         };
-        let host = admitted("hostname", "host", &mut |host| names.admit_host(sender, host, now));
+        let host = admitted("hostname", "host", &mut |host| {
+            let has_room = names.admit_host(sender, host, now);
+            if !has_room {
+                self.intake.report_excess_host(sender, "hostname");
+            }
+            has_room
+        });
         let host = host.unwrap_or_else(|| sender.to_string());
         let app = admitted("app_name", "app", &mut |app| names.admit_app(sender, &host, app, now));
         let mut labels = vec![("job".to_owned(), "syslog".to_owned()), ("host".to_owned(), host)];

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use grapevine_agent::syslog::names::TOO_MANY_NAMES;
 use grapevine_agent::syslog::record::IMPOSSIBLE_TIMESTAMP;
 use grapevine_logql::severity::Severity;
 use jiff::tz::TimeZone;
@@ -10,15 +11,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Order;
 use super::document::{Document, Field, Scanner};
+use super::host::confidence;
 use super::layout::{Layout, SUFFIX_BYTES_MAX};
 use super::names::{NameId, Names};
-use super::options::{INDEX, Options, SERVICE_NAME, SOURCETYPE};
+use super::options::{HOST, INDEX, Options, SERVICE_NAME, SOURCETYPE};
 use super::roles::Role;
 use super::streams::Streams;
 use crate::push::batch::origin::{CHOSEN_LABELS, Fitting, Identity, Origin};
 use crate::push::batch::{BatchBuilder, PushBatch, Span};
 use crate::push::error::PushError;
 use crate::push::formats::json::reader::Reader;
+use crate::push::labeling::host::Confidence;
 use crate::push::request::Context;
 use crate::timestamp;
 
@@ -206,6 +209,7 @@ impl<'a> Collector<'a> {
 
     fn add(&mut self, whole: Span, document: Span) -> Result<(), PushError> {
         self.builder.check_entries(self.pending.len() + 1)?;
+        self.check_host();
         let (record, stream) = (self.pending.len() as u32, self.stream()? as u32);
         let is_event = |event: Span| !matches!(self.builder.text(event), b"\"\"" | b"null");
         self.events += usize::from(self.document.event.is_some_and(is_event));
@@ -226,6 +230,28 @@ impl<'a> Collector<'a> {
             timestamp::of_text(text, self.context.now, &TimeZone::UTC)
                 .filter(|time| *time <= self.context.newest_time())
         })
+    }
+
+    /// Keeps the guessed host as an ordinary field if it is a visitor, or if the sender has too many.
+    fn check_host(&mut self) {
+        let Some(chosen) = self.document.chosen(Role::Label(HOST)).filter(|_| self.options.guesses_host)
+        else {
+            return;
+        };
+        let field = self.names.get(chosen.name);
+        let host = String::from_utf8_lossy(self.builder.text(chosen.value));
+
+        let confidence = confidence(field, &host, &self.document, &self.names);
+        let limit = self.options.host_limit.as_ref();
+        let has_room =
+            limit.is_none_or(|limit| limit.admit(&String::from_utf8_lossy(field.sent()), &host, confidence));
+
+        if !has_room {
+            self.origin.count(TOO_MANY_NAMES, 1);
+        }
+        if !has_room || confidence == Confidence::Visitor {
+            self.document.release(Role::Label(HOST));
+        }
     }
 
     fn stream(&mut self) -> Result<usize, PushError> {

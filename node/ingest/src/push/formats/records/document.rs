@@ -4,11 +4,12 @@ use grapevine_logql::severity::Severity;
 use jiff::tz::TimeZone;
 
 use super::names::{NameId, Names};
-use super::options::{Options, Protocol};
+use super::options::{HOST, Options, Protocol};
 use super::roles::Role;
 use crate::push::batch::{BatchBuilder, Span};
 use crate::push::error::PushError;
 use crate::push::formats::json::reader::{Reader, Str};
+use crate::push::labeling::host::is_placeholder;
 use crate::push::request::Context;
 use crate::timestamp;
 
@@ -31,6 +32,7 @@ pub(super) struct Chosen {
     rank: usize,
     /// Its position in [`Document::fields`].
     pub(super) at: usize,
+    pub(super) name: NameId,
     pub(super) value: Span,
     /// The timestamp, or the position in [`Severity::ALL`].
     pub(super) parsed: i64,
@@ -63,6 +65,11 @@ impl Document {
 
     pub(super) fn chosen(&self, role: Role) -> Option<Chosen> {
         self.chosen[role.index()]
+    }
+
+    /// Makes the field that fills a role an ordinary field.
+    pub(super) fn release(&mut self, role: Role) {
+        self.chosen[role.index()] = None;
     }
 }
 
@@ -148,7 +155,7 @@ impl Scanner<'_> {
                     if self.document.chosen(role).is_none_or(|chosen| rank + penalty < chosen.rank) =>
                 {
                     self.document.chosen[role.index()] =
-                        Some(Chosen { rank: rank + penalty, at, value, parsed });
+                        Some(Chosen { rank: rank + penalty, at, name: id, value, parsed });
                 }
                 Some(_) => {}
                 None => self.document.has_unusable_time |= role == Role::Time && !value.is_empty(),
@@ -181,6 +188,11 @@ impl Scanner<'_> {
                 Some((Severity::of_number(self.names.get(name).sent(), text)? as i64, LAST_RESORT))
             }),
             Role::EventId => Some((0, 0)),
+            Role::Label(HOST)
+                if self.options.guesses_host && std::str::from_utf8(text).is_ok_and(is_placeholder) =>
+            {
+                None
+            }
             Role::Label(_) => (text.len() <= limits.max_label_value_length).then_some((0, 0)),
         }
     }

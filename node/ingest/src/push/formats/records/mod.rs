@@ -8,6 +8,7 @@ pub mod body;
 mod collector;
 mod document;
 mod framing;
+mod host;
 mod layout;
 mod names;
 pub mod options;

@@ -6,6 +6,7 @@ use grapevine_agent::clock::Stamps;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::push::error::PushError;
+use crate::push::labeling::host::HostLimit;
 use crate::push::labeling::metadata::normal_name;
 
 /// Maximum number of `labels` and `label` parameters. It is well above the number of labels that a stream may have by
@@ -71,6 +72,10 @@ pub struct Options {
     pub(super) hash: u64,
     /// Keeps the arrival times of concurrent requests apart.
     pub(super) arrivals: Arc<Stamps>,
+    /// Whether the label `host` is a guess. Otherwise the sender needs it, and any value is used.
+    pub guesses_host: bool,
+    /// Limits the values of a guessed label `host`.
+    pub host_limit: Option<Box<dyn HostLimit>>,
 }
 
 impl Options {
@@ -98,6 +103,8 @@ impl Options {
                 .filter(|(name, _)| name == "source")
                 .fold(0, |hash, (_, value)| xxh3_64_with_seed(value.as_bytes(), hash)),
             arrivals,
+            guesses_host: true,
+            host_limit: None,
         };
         let (job, is_splunk) = match protocol {
             Protocol::JsonLines => ("jsonl", false),
@@ -136,6 +143,7 @@ impl Options {
             fields.push((field.to_owned(), self.position(field)?));
         }
         self.label_fields = Some(fields);
+        self.guesses_host = false;
         Ok(())
     }
 

@@ -28,6 +28,17 @@ use crate::node::Node;
 /// Maximum length of an index in the URL, as in Elasticsearch. It is repeated in every item of the response.
 const INDEX_BYTES_MAX: usize = 255;
 
+/// Fluent Bit sends a request again if the response, with its headers, exceeds 512,000 bytes.
+const FLUENT_BIT_BYTES_MAX: usize = 500_000;
+
+/// How much a bulk response says about each action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Detail {
+    Full,
+    /// The status, and the reason for the first failure.
+    Status,
+}
+
 /// What a request asks for.
 #[derive(Debug)]
 enum Operation {
@@ -104,23 +115,33 @@ async fn ingest(
 ) -> Result<Response, PushError> {
     let is_bulk = matches!(operation, Operation::Bulk { .. });
     let is_rsyslog = Client::of(request.uri().path(), request.headers()) == Client::Rsyslog;
-    let decode = move |body: &Bytes, options: &Options, context: &Context<'_>| match &operation {
-        Operation::Bulk { index } => elasticsearch::bulk(body, index, options, context),
-        Operation::Single { index, id } => {
-            elasticsearch::single(body, index, id.as_deref(), options, context)
-        }
+    let user_agent = text(request.headers(), header::USER_AGENT.as_str()).unwrap_or_default();
+    let is_fluent_bit = user_agent.to_ascii_lowercase().contains("fluent-bit");
+    let decode = move |body: &Bytes, options: &Options, context: &Context<'_>| {
+        let (mut batch, actions) = match &operation {
+            Operation::Bulk { index } => elasticsearch::bulk(body, index, options, context),
+            Operation::Single { index, id } => {
+                elasticsearch::single(body, index, id.as_deref(), options, context)
+            }
+        }?;
+        batch.origin.retries_entries &= !is_fluent_bit;
+        Ok((batch, actions))
     };
-    let receipt = receive(service, counters, Protocol::Elasticsearch, request, decode).await?;
-    // rsyslog and Vector retry only whole requests by default.
+    let receipt = receive(node, service, counters, Protocol::Elasticsearch, request, decode).await?;
+    // rsyslog, Vector and most releases of Fluent Bit retry only whole requests by default.
     let is_all_limited = receipt
         .verdicts
         .iter()
         .all(|verdict| matches!(verdict, Verdict::RateLimited | Verdict::TooManyStreams));
-    if let Some(error) = retry_error(&receipt).filter(|_| is_all_limited || is_rsyslog) {
+    if let Some(error) = retry_error(&receipt).filter(|_| is_all_limited || is_rsyslog || is_fluent_bit) {
         return Err(error);
     }
     if is_bulk {
-        let body = node.env.exec.run(Lane::Decode, move || bulk_response(&receipt)).await;
+        let respond = move || match is_fluent_bit {
+            true => fluent_bit_response(&receipt),
+            false => Ok(bulk_response(&receipt, Detail::Full)),
+        };
+        let body = node.env.exec.run(Lane::Decode, respond).await?;
         return Ok(json_response(StatusCode::OK, body));
     }
     let Receipt { decoded, error, .. } = receipt;
@@ -145,8 +166,8 @@ async fn ingest(
 /// The result of one action.
 #[derive(Serialize)]
 struct Item<'a> {
-    #[serde(rename = "_index")]
-    index: &'a str,
+    #[serde(rename = "_index", skip_serializing_if = "Option::is_none")]
+    index: Option<&'a str>,
     #[serde(rename = "_id", skip_serializing_if = "Option::is_none")]
     id: Option<&'a str>,
     status: u16,
@@ -163,8 +184,36 @@ struct ItemError<'a> {
     reason: &'a str,
 }
 
+/// A response that fits into Fluent Bit's buffer. Unlike other clients, it reads the items only if `errors` is true.
+fn fluent_bit_response(receipt: &Receipt<Actions>) -> Result<String, PushError> {
+    const SUCCESS: &str = r#"{"took":0,"errors":false,"items":[]"#;
+
+    let actions: &[Action] = &receipt.decoded.actions;
+    let problems = || actions.iter().filter_map(|action| action.problem);
+    let rejected: usize =
+        problems().count() + receipt.verdicts.iter().filter(|verdict| **verdict != Verdict::Accepted).count();
+    if rejected == 0 {
+        return Ok(format!("{SUCCESS}}}"));
+    }
+
+    let items: String = bulk_response(receipt, Detail::Status);
+    if items.len() <= FLUENT_BIT_BYTES_MAX {
+        return Ok(items);
+    }
+
+    let reason = receipt.error.as_ref().map(|error| error.message.as_str()).or_else(|| problems().next());
+    let reason: String = format!("{:.2000}", reason.unwrap_or_default());
+    if rejected >= actions.len() {
+        return Err(PushError::invalid(reason));
+    }
+
+    // Any error without all items would make it send the stored documents again.
+    Ok(format!(r#"{SUCCESS},"rejected":{rejected},"reason":{}}}"#, json!(reason)))
+}
+
 /// One item for each action, in order. Clients retry the items that have the status 429.
-fn bulk_response(receipt: &Receipt<Actions>) -> String {
+fn bulk_response(receipt: &Receipt<Actions>, detail: Detail) -> String {
+    let is_full = detail == Detail::Full;
     let mut verdicts = receipt.decoded.order.verdicts(&receipt.verdicts).into_iter();
     // The distributor's text describes all rejected documents and can be long, so it is sent only once.
     let mut details = receipt.error.as_ref().map(|error| error.message.as_str());
@@ -185,13 +234,14 @@ fn bulk_response(receipt: &Receipt<Actions>) -> String {
                 )),
             },
         };
+        let explained = failure.filter(|_| is_full || !has_errors);
         has_errors |= failure.is_some();
         let item = Item {
-            index: &action.index,
-            id: action.id.as_deref(),
+            index: is_full.then_some(&*action.index),
+            id: action.id.as_deref().filter(|_| is_full),
             status: failure.map_or(StatusCode::CREATED, |(status, _)| status).as_u16(),
-            result: failure.is_none().then_some("created"),
-            error: failure.map(|(status, reason)| ItemError { kind: error_type(status), reason }),
+            result: (is_full && failure.is_none()).then_some("created"),
+            error: explained.map(|(status, reason)| ItemError { kind: error_type(status), reason }),
         };
         for part in [if at == 0 { "{\"" } else { ",{\"" }, action.verb, "\":"] {
             body.extend_from_slice(part.as_bytes());
@@ -199,6 +249,6 @@ fn bulk_response(receipt: &Receipt<Actions>) -> String {
         serde_json::to_writer(&mut body, &item).expect("an item has only strings and numbers");
         body.push(b'}');
     }
-    // Fluent Bit reads only the start of a long response, and expects this order of fields.
+    // Old releases of Fluent Bit expect this order of fields.
     format!(r#"{{"took":0,"errors":{has_errors},"items":[{}]}}"#, String::from_utf8_lossy(&body))
 }

@@ -4,7 +4,10 @@
 
 pub(crate) mod elasticsearch;
 mod handshake;
+mod host_limit;
 pub(crate) mod json_lines;
+#[cfg(test)]
+mod limit_tests;
 pub(crate) mod paths;
 pub(crate) mod receive;
 pub(crate) mod splunk;

@@ -16,9 +16,11 @@ use grapevine_ingest::push::receipt::Receipt;
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
 
+use super::host_limit::limit_hosts;
 use crate::api::codec::header::{org_id, text};
 use crate::api::transport::long_query::query_string;
 use crate::api::write::ingest::{Service, admit_body, idempotency_key};
+use crate::node::Node;
 
 /// The counters that all requests to these routes share.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +33,7 @@ pub(crate) struct Counters {
 
 /// Reads the body of a request, and ingests the batch that `decode` builds from its text.
 pub(super) async fn receive<T: Send + 'static>(
+    node: &Node,
     service: &Service,
     counters: &Counters,
     protocol: Protocol,
@@ -40,7 +43,8 @@ pub(super) async fn receive<T: Send + 'static>(
     let owner = tenant(service.tenancy, org_id(request.headers()))?;
     let query = query_string(request.uri(), request.headers()).as_bytes();
     let parameters: Vec<(String, String)> = url::form_urlencoded::parse(query).into_owned().collect();
-    let options = Options::new(protocol, &parameters, counters.arrivals.clone())?;
+    let mut options = Options::new(protocol, &parameters, counters.arrivals.clone())?;
+    limit_hosts(&mut options, node, &owner, &request);
     let [encoding, content_type] = [header::CONTENT_ENCODING, header::CONTENT_TYPE]
         .map(|name| text(request.headers(), name.as_str()).map(str::to_owned));
     let key = idempotency_key(request.headers());

@@ -82,7 +82,7 @@ async fn collect(
             _ => Ok((batch, order)),
         }
     };
-    let receipt = receive(service, counters, protocol, request, decode).await;
+    let receipt = receive(node, service, counters, protocol, request, decode).await;
     let mut body = json!({"text": "Success", "code": 0});
     let invalid = receipt.as_ref().map_or(0, |receipt| receipt.decoded.without_event);
     if has_envelopes && invalid > 0 {

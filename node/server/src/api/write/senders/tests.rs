@@ -14,12 +14,12 @@ use crate::api::middleware::starting::Door;
 use crate::api::server::router;
 use crate::testbed::{SECOND, Testbed};
 
-const NOW: i64 = 1_700_000_000 * SECOND;
-const BULK: &str = "/elasticsearch/_bulk";
-const HEC: &str = "/services/collector/event";
+pub(super) const NOW: i64 = 1_700_000_000 * SECOND;
+pub(super) const BULK: &str = "/elasticsearch/_bulk";
+pub(super) const HEC: &str = "/services/collector/event";
 const RSYSLOG: (&str, &str) = ("Content-Type", "application/json; charset=utf-8");
 /// Limits under which a stream can send a short line, but not a long one.
-const SLOW: [(&str, &str); 3] = [
+pub(super) const SLOW: [(&str, &str); 3] = [
     ("limits.per_stream_rate_limit", "100B"),
     ("limits.per_stream_rate_limit_burst", "100B"),
     ("limits.max_line_size", "500B"),
@@ -32,7 +32,7 @@ async fn send(routes: axum::Router, request: &str, headers: &[(&str, &str)], bod
     routes.oneshot(request.body(Body::from(body.to_owned())).unwrap()).await.unwrap()
 }
 
-async fn call(bed: &Testbed, request: &str, headers: &[(&str, &str)], body: &str) -> (u16, Value) {
+pub(super) async fn call(bed: &Testbed, request: &str, headers: &[(&str, &str)], body: &str) -> (u16, Value) {
     let response = send(router(bed.node.clone()), request, headers, body).await;
     let is_elasticsearch = request.contains("/elasticsearch");
     assert_eq!(response.headers().contains_key("X-Elastic-Product"), is_elasticsearch, "{request}");
@@ -45,18 +45,18 @@ async fn parse(response: Response) -> (u16, Value) {
     (status, serde_json::from_slice(&body).unwrap_or_default())
 }
 
-async fn lines(bed: &Testbed, query: &str) -> Vec<String> {
+pub(super) async fn lines(bed: &Testbed, query: &str) -> Vec<String> {
     bed.lines(query, NOW - 60 * SECOND, NOW + SECOND).await
 }
 
-fn bulk(documents: &[Value]) -> String {
+pub(super) fn bulk(documents: &[Value]) -> String {
     documents
         .iter()
         .map(|document| format!("{{\"create\":{{\"_index\":\"winlogbeat-9.1.2\"}}}}\n{document}\n"))
         .collect()
 }
 
-fn statuses(response: &Value) -> Vec<Value> {
+pub(super) fn statuses(response: &Value) -> Vec<Value> {
     response["items"].as_array().unwrap().iter().map(|item| item["create"]["status"].clone()).collect()
 }
 
@@ -259,6 +259,11 @@ async fn each_protocol_carries_a_token_and_reports_a_wrong_one_in_its_own_format
     assert_eq!(with(doc, "ApiKey gv_w").await.0, 201);
     assert_eq!(with(doc, &format!("ApiKey {}", STANDARD.encode("any:gv_w"))).await.0, 201);
     assert_eq!(with("POST /ingest/jsonl", "Bearer gv_w").await.0, 204);
+    for (credentials, expected) in
+        [("any:gv_w", 201), (":gv_w", 201), ("gv_w:gv_r", 403), ("gv_w:wrong", 401)]
+    {
+        assert_eq!(with(doc, &format!("Basic {}", STANDARD.encode(credentials))).await.0, expected);
+    }
     for (token, expected) in [("wrong", 401), ("gv_r", 403)] {
         let (status, response) = with(&hec, &format!("Splunk {token}")).await;
         assert_eq!((status, &response["code"]), (expected, &json!(4)));
