@@ -7,13 +7,17 @@ use jiff::Timestamp;
 use crate::limits::LINE_BYTES_MAX;
 
 /// The size at which Docker cuts a line into pieces, each of which it sends with the line's timestamp.
-const PIECE_BYTES: usize = 16 << 10;
+pub(super) const PIECE_BYTES: usize = 16 << 10;
+/// The driver `json-file` replaces each byte that is not UTF-8, such as those of a character that it has cut, with three.
+const PIECE_BYTES_MAX: usize = 3 * PIECE_BYTES;
 /// Podman cuts the output of a terminal wherever a read ends. A timestamp this far into a piece is taken to be Podman's,
 /// if it is at most [`PODMAN_PIECE_NANOS`] later; one closer to the start is more likely the program's own.
 const PODMAN_PIECE_BYTES_MIN: usize = 1024;
 const PODMAN_PIECE_NANOS: i64 = 2_000_000_000;
 /// The stream on which the daemon reports its own errors.
 const DAEMON_ERRORS: u8 = 3;
+/// How such an error begins. With a terminal, only this and the missing timestamp identify it.
+const DAEMON_ERROR_START: &[u8] = b"Error grabbing logs: ";
 
 /// A line of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +74,11 @@ impl Frames {
         self.error.take()
     }
 
+    /// Whether a line that is not complete began at or before a time.
+    pub(super) fn has_piece_until(&self, time: i64) -> bool {
+        self.pieces.iter().flatten().any(|(begun, _)| *begun <= time)
+    }
+
     /// Appends received bytes.
     pub fn add(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
@@ -105,7 +114,8 @@ impl Frames {
     /// Returns the next frame's stream and text. With a TTY, the text is a line or a piece of one.
     fn next_frame(&mut self) -> Option<(bool, Bytes)> {
         if self.has_terminal {
-            return Some((false, self.next_of_terminal()?));
+            let text = self.next_of_terminal()?;
+            return Some(if text.starts_with(DAEMON_ERROR_START) { self.fail(&text) } else { (false, text) });
         }
         let header = self.buffer.get(..8)?;
         let (stream, length) =
@@ -120,11 +130,13 @@ impl Frames {
         }
         self.buffer.advance(8);
         let frame = self.buffer.split_to(length).freeze();
-        if stream == DAEMON_ERRORS {
-            self.error = Some(String::from_utf8_lossy(&frame).trim().to_owned());
-            return Some((false, Bytes::new()));
-        }
-        Some((stream == 2, frame))
+        Some(if stream == DAEMON_ERRORS { self.fail(&frame) } else { (stream == 2, frame) })
+    }
+
+    /// Keeps an error of the daemon, and returns an empty frame.
+    fn fail(&mut self, error: &[u8]) -> (bool, Bytes) {
+        self.error = Some(String::from_utf8_lossy(error).trim().to_owned());
+        (false, Bytes::new())
     }
 
     /// With a terminal there are no frames: a piece ends at a line break, or where the line's timestamp is repeated.
@@ -134,8 +146,13 @@ impl Frames {
         let piece_end = split_time(line).and_then(|(time, length)| {
             let next_at = |end: usize| split_time(line.get(end..)?).filter(|next| next.1 == length);
             if !self.is_podman {
-                return Some(length + PIECE_BYTES)
-                    .filter(|end| next_at(*end).is_some_and(|next| next.0 == time));
+                return docker_piece_end(line, length).or_else(|| {
+                    // The driver `local` omits the line feed after the last piece, but the carriage return remains.
+                    let (_, before) = self.pieces[0].as_ref()?;
+                    let returns = memchr::memchr_iter(b'\r', line).map(|at| at + 1);
+                    let mut ends = before.ends_with(b"\r").then_some(length).into_iter().chain(returns);
+                    ends.find(|end| next_at(*end).is_some_and(|next| next.0 >= time))
+                });
             }
             let from = length + PODMAN_PIECE_BYTES_MIN;
             // Timestamps begin with the year and a hyphen.
@@ -161,21 +178,32 @@ impl Frames {
             *piece = Some((timestamp, BytesMut::from(&text[..])));
             return None;
         };
-        let is_continued = self.is_podman || !before.is_empty() && before.len() % PIECE_BYTES == 0;
+        let is_cut = !before.is_empty() && before.len() % PIECE_BYTES == 0;
+        let is_continued = self.is_podman || is_cut && time > Some(begun);
         if !is_continued && time.is_some_and(|time| time != begun) {
             // The previous line was never terminated.
             self.frame.1 = Bytes::from([&part[..], &self.frame.1].concat());
             return Some(Line { is_error, timestamp: begun, text: before.freeze() });
         }
+        // The driver `local` omits the line end after the last piece.
+        let is_last_piece = !self.is_podman && before.len() >= PIECE_BYTES && text.len() < PIECE_BYTES;
         before.extend_from_slice(&text);
         // The position must pass the last piece, or that piece would be read again as a line of its own.
         let timestamp = time.unwrap_or(begun);
-        if has_end || before.len() >= LINE_BYTES_MAX {
+        if has_end || is_last_piece || before.len() >= LINE_BYTES_MAX {
             return Some(Line { is_error, timestamp, text: without_line_end(before.freeze()) });
         }
         *piece = Some((timestamp, before));
         None
     }
+}
+
+/// Where Docker repeats the timestamp that takes up the first `length` bytes of a line.
+fn docker_piece_end(line: &[u8], length: usize) -> Option<usize> {
+    let from = length + PIECE_BYTES;
+    let range = line.get(from..line.len().min(2 * length + PIECE_BYTES_MAX))?;
+
+    memchr::memmem::find(range, &line[..length]).map(|at| from + at)
 }
 
 /// The timestamp at the start of a piece, and its length with the space after it.
@@ -262,11 +290,41 @@ mod tests {
     }
 
     #[test]
+    fn a_piece_of_a_terminal_can_have_grown_by_replacement_characters() {
+        for replaced in [1, 3, 16 << 10] {
+            let piece = "x".repeat((16 << 10) - replaced) + &"\u{fffd}".repeat(replaced);
+            let mut frames = Frames::new(true);
+
+            frames.add(format!("{TIME} {piece}{TIME} {piece}{TIME} end\r\n").as_bytes());
+            assert!(frames.next_line().unwrap().text == format!("{piece}{piece}end"), "{replaced}");
+        }
+    }
+
+    #[test]
+    fn a_long_line_of_the_local_driver_ends_without_a_line_feed() {
+        let later = TIME.replace("5Z", "6Z");
+        let piece = "x".repeat(16 << 10);
+
+        for end in ["", "end"] {
+            let long = format!("{piece}{end}");
+            let expected = [(false, 5, long.as_str()), (false, 6, "next")];
+            let parts = [format!("{TIME} {piece}"), format!("{TIME} {end}"), format!("{later} next\n")];
+
+            check(false, &parts.map(|part| frame(1, &part)).concat(), &expected);
+            check(true, format!("{TIME} {piece}{TIME} {end}\r{later} next\r\n").as_bytes(), &expected);
+        }
+
+        let log = format!("{TIME} {}\r{TIME} {later} next\r\n", &piece[1..]);
+        check(true, log.as_bytes(), &[(false, 5, &piece[1..]), (false, 6, "next")]);
+    }
+
+    #[test]
     fn an_error_of_the_daemon_is_not_a_line() {
         let log =
             [frame(1, &format!("{TIME} one\n")), frame(3, "Error grabbing logs: invalid character\n\n")]
                 .concat();
         check(false, &log, &[(false, 5, "one")]);
+        check(true, format!("{TIME} one\r\nError grabbing logs: EOF\n").as_bytes(), &[(false, 5, "one")]);
         let mut frames = Frames::new(false);
         frames.add(&log);
         frames.rest();

@@ -1,14 +1,17 @@
 //! Reads the log of one container.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use serde_json::Value;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
 
-use super::api::Api;
-use super::frame::{self, Frames, Line};
+use super::api::{Api, TIMEOUT};
+use super::frame::{self, Line};
 use super::resume::{NewLine, Resume};
+use super::stream::LineStream;
 use crate::entry::Entry;
 use crate::host::health::BacklogGauge;
 use crate::host::lag::Backlog;
@@ -18,6 +21,9 @@ use crate::loss::{Effect, Loss};
 use crate::metrics::{DOCKER_ENTRIES, DOCKER_ERRORS};
 use crate::run::book::Cursor;
 use crate::run::worker::Shared;
+
+/// After the pipeline has held up a log for this long in total, the log is requested again if it can rotate.
+const BLOCKED_MAX: Duration = Duration::from_secs(2);
 
 const NO_TIMESTAMP: Loss = Loss {
     effect: Effect::Altered,
@@ -96,26 +102,56 @@ impl Log {
             return Ok(Outcome::Stopped);
         }
         let before = self.resume.number();
-        self.resume.restart();
-        let mut log = api.log(&self.id, &frame::nanos_to_place(self.resume.latest())).await?;
-        let mut frames = Frames::new(about["Config"]["Tty"] == true);
-        if log.headers().contains_key("Libpod-Api-Version") {
-            frames.expect_podman();
-        }
-        while let Some(bytes) = log.chunk().await.context("failed to read the log")? {
-            frames.add(&bytes);
-            let lines = std::iter::from_fn(|| frames.next_line()).collect();
-            self.give(lines, shared, out).await?;
-        }
-        self.give(frames.rest(), shared, out).await?;
-        if let Some(error) = frames.take_error() {
-            bail!("the daemon reported: {error}");
-        }
+        self.follow(api, &about, shared, out).await?;
         self.read_until = finished;
         Ok(match self.read_until {
             Some(_) => Outcome::Stopped,
             None => Outcome::Running(self.resume.number() != before),
         })
+    }
+
+    /// Passes on lines until the daemon ends the log.
+    ///
+    /// The daemon sends what was written before a request from all files. After that, Docker 20.10 continues with the
+    /// newest file whenever it has finished one, and skips those that were filled while it waited for the agent.
+    async fn follow(
+        &mut self,
+        api: &Api,
+        about: &Value,
+        shared: &Shared,
+        out: &mpsc::Sender<Vec<Entry>>,
+    ) -> Result<()> {
+        let has_terminal = about["Config"]["Tty"] == true;
+        let config = &about["HostConfig"]["LogConfig"];
+        // Other drivers are read from a cache that rotates.
+        let can_rotate = config["Type"] != "json-file" || config["Config"]["max-size"].is_string();
+
+        let mut requested = shared.clock.now();
+        let mut blocked = Duration::ZERO;
+        let mut stream = LineStream::open(api, &self.id, self.resume.latest(), has_terminal).await?;
+        self.resume.restart();
+
+        while let Some(mut lines) = stream.next().await? {
+            let since = self.resume.latest();
+            let may_have_gap =
+                can_rotate && blocked >= BLOCKED_MAX && lines.iter().any(|line| line.timestamp > requested);
+
+            if may_have_gap && stream.can_be_replaced(&lines, since) {
+                requested = shared.clock.now();
+                blocked = Duration::ZERO;
+                // If the container was removed in the meantime, only the old stream has its last lines.
+                let renewed = timeout(TIMEOUT, LineStream::start(api, &self.id, since, has_terminal)).await;
+                if let Ok(Some(renewed)) = renewed {
+                    (stream, lines) = renewed;
+                    self.resume.restart();
+                }
+            }
+
+            let began = Instant::now();
+            self.give(lines, shared, out).await?;
+            blocked += began.elapsed();
+        }
+        Ok(())
     }
 
     async fn give(

@@ -4,7 +4,9 @@ mod api;
 pub mod frame;
 mod labels;
 mod log;
+mod replay;
 mod resume;
+mod stream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
