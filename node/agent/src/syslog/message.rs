@@ -57,8 +57,10 @@ const SENTENCE_STARTS: [&str; 12] = [
     "started",
     "starting",
 ];
-/// Maximum length of a tag, and of the process ID in it.
+/// Maximum length of a tag without a numeric process ID, and of a process ID.
 const TAG_BYTES_MAX: usize = 64;
+/// Maximum length of a tag with one. It can name an image with its registry and digest.
+const PROCESS_TAG_BYTES_MAX: usize = 512;
 const HOST_BYTES_MAX: usize = 255;
 
 /// A parsed message.
@@ -75,6 +77,29 @@ pub struct Message {
 }
 
 impl Message {
+    /// The tag, if the header shows that Docker's `syslog` driver has sent the message.
+    ///
+    /// The driver always sends its process ID and one of two severities. Its tag is a container's ID unless the user
+    /// has chosen another, and in RFC 5424 it repeats the tag as the message ID.
+    pub fn container_tag(&self) -> Option<&str> {
+        let field = |name: &str| self.header.get(name).map(String::as_str);
+        let tag = field("app_name")?;
+        if !matches!(field("severity")?, "error" | "informational") || !is_number(field("proc_id")?) {
+            return None;
+        }
+
+        let is_version =
+            |text: &str| text == "latest" || text.trim_start_matches('v').starts_with(char::is_numeric);
+        let is_image = |part: &str| part.split_once(':').is_some_and(|(_, version)| is_version(version));
+        let names_container =
+            tag.starts_with("docker/") || tag.split('/').any(|part| is_container_id(part) || is_image(part));
+        // The driver truncates the first of the two to 48 bytes.
+        let is_repeated =
+            field("msg_id").is_some_and(|id| id == tag || tag.len() == 48 && id.starts_with(tag));
+
+        (names_container || is_repeated && field("facility") == Some("daemon")).then_some(tag)
+    }
+
     fn put(&mut self, name: &str, value: &str) {
         if !value.is_empty() && value != "-" {
             self.header.insert(name.to_owned(), value.to_owned());
@@ -260,6 +285,22 @@ struct Tag<'t> {
 
 /// `name: ` or `name[pid]:`. The space distinguishes a tag from a URL, a MAC address or `CEF:0`.
 fn tag(text: &str) -> Option<Tag<'_>> {
+    tag_of_process(text).or_else(|| plain_tag(text))
+}
+
+/// A word that ends in `[1234]:` can have almost any name, such as `registry:5000/shop:1.4/web`. Quotes, brackets and
+/// the separators of fields show that the word is part of a structured text instead.
+fn tag_of_process(text: &str) -> Option<Tag<'_>> {
+    let (name, rest) = text.split_at(text.find(|c: char| c.is_whitespace() || "[]{}<>\"'=|,;".contains(c))?);
+    let (process, text) = rest.strip_prefix('[')?.split_once("]:")?;
+    let is_name = name.contains(char::is_alphabetic) && !name.ends_with(':') || is_container_id(name);
+    let is_process = process.len() <= TAG_BYTES_MAX && is_number(process);
+    let tag = Tag { name, process: Some(process), text: text.strip_prefix(' ').unwrap_or(text) };
+
+    (is_name && name.len() <= PROCESS_TAG_BYTES_MAX && is_process).then_some(tag)
+}
+
+fn plain_tag(text: &str) -> Option<Tag<'_>> {
     let is_name = |c: char| c.is_ascii_alphanumeric() || "_-./()@+".contains(c);
     let (name, rest) = text.split_at(text.find(|c| !is_name(c))?);
     if name.len() > TAG_BYTES_MAX || !name.contains(|c: char| c.is_ascii_alphabetic()) {
@@ -269,7 +310,7 @@ fn tag(text: &str) -> Option<Tag<'_>> {
         let (process, text) = rest.split_once("]:")?;
         let is_process = (1..=TAG_BYTES_MAX).contains(&process.len()) && process.chars().all(is_name);
         let tag = Tag { name, process: Some(process), text: text.strip_prefix(' ').unwrap_or(text) };
-        return (is_process && (is_number(process) || !is_one_of(name, &KEYWORDS))).then_some(tag);
+        return (is_process && !is_one_of(name, &KEYWORDS)).then_some(tag);
     }
     let text = if rest == ":" { "" } else { rest.strip_prefix(": ")? };
     (!is_one_of(name, &KEYWORDS)).then_some(Tag { name, process: None, text })
@@ -283,6 +324,10 @@ fn is_host(word: &str) -> bool {
         && word.contains(char::is_alphabetic)
         && !is_one_of(word, &KEYWORDS);
     is_name || word.parse::<IpAddr>().is_ok()
+}
+
+fn is_container_id(word: &str) -> bool {
+    matches!(word.len(), 12 | 64) && word.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 fn is_one_of(word: &str, words: &[&str]) -> bool {

@@ -162,6 +162,46 @@ fn all_fields_of_rfc_5424_are_read() {
 }
 
 #[test]
+fn a_word_that_ends_in_a_process_id_is_a_tag() {
+    let with_digest = format!("registry.example.net:5000/shop@sha256:{}/web", "0a".repeat(32));
+
+    for tag in ["shop:1.4/web", "shop:latest", &with_digest, "123456789012", "büro#2"] {
+        for header in ["", "Nov 14 22:13:20 ", "Nov 14 22:13:20 web-1 "] {
+            let message = read(&format!("<30>{header}{tag}[812]: paid"), NOW).unwrap();
+
+            assert_eq!((message.header["app_name"].as_str(), message.text.as_deref()), (tag, Some("paid")));
+        }
+    }
+    for text in
+        ["shop:1.4: paid", r#"{"at":"list[3]: empty"}"#, "at=list[3]: empty", "12:00[3]: a", "a:b[c]: d"]
+    {
+        let message = read(&format!("<30>Nov 14 22:13:20 web-1 {text}"), NOW).unwrap();
+
+        assert_eq!((message.header.get("app_name"), message.text.as_deref()), (None, Some(text)));
+    }
+}
+
+#[test]
+fn messages_of_docker_are_recognized_by_their_header() {
+    for (header, is_docker) in [
+        ("<27>Nov 14 22:13:20 7a4b58022835[6]:", true),
+        ("<134>Nov 14 22:13:20 web-1 docker/shop[6]:", true),
+        ("<27>Nov 14 22:13:20 web-1 shop:1.4/web[6]:", true),
+        ("<27>1 - web-1 shop 6 shop -", true),
+        ("<28>Nov 14 22:13:20 7a4b58022835[6]:", false),
+        ("<27>Nov 14 22:13:20 7a4b58022835:", false),
+        ("<27>Nov 14 22:13:20 web-1 dockerd[6]:", false),
+        ("<27>Nov 14 22:13:20 web-1 postfix/smtpd[6]:", false),
+        ("<27>Nov 14 22:13:20 web-1 sshd:session[6]:", false),
+        ("<27>1 - web-1 shop 6 - -", false),
+    ] {
+        let message = read(&format!("{header} INFO paid"), NOW).unwrap();
+
+        assert_eq!(message.container_tag().is_some(), is_docker, "{header}");
+    }
+}
+
+#[test]
 fn the_time_of_a_cisco_message_is_read() {
     assert_eq!(read("<189>7: sw: *Nov 14 22:13:20 UTC: %A-5-B: c", NOW).unwrap().time, Some(NOW));
 }
