@@ -2,7 +2,7 @@
 //!
 //! Loki detects it at ingestion and stores it. Grapevine detects it at query time from the same sources in the same
 //! order: a stream label, structured metadata, the OpenTelemetry severity number, and then the line itself, as JSON, as
-//! logfmt, or by its first level keyword.
+//! logfmt, or by its first level keyword. The exception is a container runtime's priority, which comes last.
 
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
@@ -13,6 +13,8 @@ use crate::stage::{JSON_DEPTH_MAX, json_strings, logfmt_value};
 pub const LEVEL_LABEL: &str = "detected_level";
 /// The level of a line for which none is detected.
 pub const UNKNOWN: &str = "unknown";
+/// The metadata that marks a line from the `syslog` or `journald` driver of a container runtime.
+pub const CONTAINER_TAG: &str = "container_tag";
 /// Where OpenTelemetry's senders put the severity.
 const SEVERITY_NUMBER: &str = "severity_number";
 /// The default depth to which nested JSON objects are searched for a level.
@@ -113,7 +115,10 @@ impl LevelSources {
         line: &[u8],
         buffer: &mut Vec<u8>,
     ) -> &'a str {
-        self.of_metadata(labels, metadata).unwrap_or_else(|| self.of_line(line, buffer))
+        self.of_metadata(labels, metadata).unwrap_or_else(|| match self.of_line(line, buffer) {
+            UNKNOWN => self.of_labels(metadata.iter().copied()).unwrap_or(UNKNOWN),
+            level => level,
+        })
     }
 
     /// The level of a line, if it does not depend on the text.
@@ -127,10 +132,11 @@ impl LevelSources {
         if let Some(level) = find(metadata, LEVEL_LABEL) {
             return Some(plain(level));
         }
-        for of in [labels, metadata] {
-            if let Some(level) = self.of_labels(of.iter().copied()) {
-                return Some(level);
-            }
+        if let Some(level) = self.of_labels(labels.iter().copied()) {
+            return Some(level);
+        }
+        if let Some(level) = self.of_labels(metadata.iter().copied()) {
+            return (!is_level_of_output(level, metadata)).then_some(level);
         }
         find(metadata, SEVERITY_NUMBER).filter(|number| !number.is_empty()).map(of_severity)
     }
@@ -164,6 +170,17 @@ impl LevelSources {
         }
         level.unwrap_or_else(|| first_word(line))
     }
+}
+
+/// Whether the level in the metadata only says which output of a container the line came from. Container runtimes send
+/// `error` for standard error and `info` for standard output, so a level in the line takes precedence.
+pub(crate) fn is_level_of_output(level: &str, metadata: &[(&str, &str)]) -> bool {
+    let has = |wanted: &str| metadata.iter().any(|(name, _)| name.eq_ignore_ascii_case(wanted));
+
+    // These are the fields of the drivers `journald` and `gelf`. Shippers add others, such as `container_id` alone, to
+    // lines whose level is the program's own.
+    matches!(level, "error" | "info")
+        && (has(CONTAINER_TAG) || has("container_id_full") || has("image_name") && has("container_id"))
 }
 
 /// Normalizes a known level name, and returns any other unchanged.

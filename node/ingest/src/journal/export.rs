@@ -16,7 +16,10 @@ const OTHER_BYTES_MAX: usize = 1 << 10;
 /// A key that an [`Entry`] has if one of its values was truncated.
 pub(super) const TRUNCATED: &str = "truncated";
 
-/// The fields that are kept in an entry. All others are skipped.
+/// The field with which Docker and Podman mark the output of a container. It is kept like those in [`FIELDS`].
+pub(super) const CONTAINER_ID: &str = "CONTAINER_ID_FULL";
+
+/// The fields that are kept in an entry, besides `CONTAINER_ID_FULL`. All others are skipped.
 pub const FIELDS: [&str; 9] = [
     "__REALTIME_TIMESTAMP",
     "MESSAGE",
@@ -137,7 +140,7 @@ impl Reader {
             return Ok(());
         }
         self.has_begun = true;
-        let field = FIELDS.into_iter().find(|field| field.as_bytes() == name);
+        let field = FIELDS.into_iter().chain([CONTAINER_ID]).find(|field| field.as_bytes() == name);
         if field == Some("MESSAGE") && self.entry.contains_key("MESSAGE") {
             self.keep(field, b"\n");
         } else if let Some(field) = field {

@@ -184,7 +184,8 @@ fn to_line(entry: &Entry) -> Option<(Vec<(String, String)>, Line)> {
 
     let level = text(entry, "PRIORITY").and_then(|priority| priority.parse::<usize>().ok());
     let level = level.and_then(|level| LEVELS.get(level)).map(|level| pair("level", (*level).to_owned()));
-    let others = [("identifier", "SYSLOG_IDENTIFIER"), ("pid", "_PID")];
+    let others =
+        [("identifier", "SYSLOG_IDENTIFIER"), ("pid", "_PID"), ("container_id_full", export::CONTAINER_ID)];
     let others = others.into_iter().filter_map(|(name, field)| Some(pair(name, text(entry, field)?)));
     let original = written.filter(|_| timestamp.is_none()).map(|written| pair(ORIGINAL_TIMESTAMP, written));
     let metadata = level.into_iter().chain(others).chain(original).collect();

@@ -2,9 +2,10 @@
 //!
 //! It is the most severe of the levels that the stream's labels, the metadata and the line state. In the line, the
 //! header of its format goes before its fields. If none states a level, the first level word in the text decides.
+//! The priority from a container runtime counts only if the line has no level at all.
 
 use crate::ast::CompareOp;
-use crate::level::{LEVEL_LABEL, LevelSources, UNKNOWN};
+use crate::level::{LEVEL_LABEL, LevelSources, UNKNOWN, is_level_of_output};
 use crate::severity::{FIELDS, Severity};
 use crate::stage::entry::EntryScratch;
 use crate::stage::entry::general::{self, GeneralScratch, Syntax};
@@ -137,7 +138,10 @@ impl LevelReader {
         line: &[u8],
         metadata: &[(&str, &str)],
     ) -> EntryLevel {
-        let level = self.without_priority(entry, line, metadata);
+        let of_metadata = self.of_pairs(metadata);
+        let of_output = of_metadata.filter(|level| is_level_of_output(level.word(), metadata));
+        let level = self.without_priority(entry, line, of_metadata.filter(|_| of_output.is_none()));
+        let level = of_output.filter(|_| !level.in_stream(None).is_known()).map_or(level, EntryLevel::Stated);
 
         priority(line).map_or(level, |priority| EntryLevel::Stated(priority.max(level.in_stream(None))))
     }
@@ -146,9 +150,8 @@ impl LevelReader {
         &mut self,
         entry: &mut EntryScratch,
         line: &[u8],
-        metadata: &[(&str, &str)],
+        of_metadata: Option<Level>,
     ) -> EntryLevel {
-        let of_metadata = self.of_pairs(metadata);
         let LevelReader { own_names, scratch } = self;
         let EntryScratch { formats, event, plain, is_recognized, .. } = entry;
         let line = plain.of(line);
@@ -347,7 +350,39 @@ fn is_error(value: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::guess;
+    use super::{EntryScratch, LevelReader, LevelSources, guess};
+
+    #[test]
+    fn a_level_in_the_line_wins_only_over_the_priority_of_a_container_runtime() {
+        let gelf = [("container_id", "c0ffee"), ("image_name", "shop:1"), ("tag", "c0ffee")];
+        let journald = [("CONTAINER_ID_FULL", "c0ffee")];
+        let syslog = [("container_tag", "c0ffee")];
+
+        for (sender, priority, line, expected) in [
+            (&gelf[..], "error", "2026-01-31 12:00:00,120 INFO shop: started", "info"),
+            (&gelf, "error", r#"{"level":"warn","msg":"an error"}"#, "warn"),
+            (&gelf, "error", "no database", "error"),
+            (&gelf, "info", "level=debug msg=polled", "debug"),
+            (&gelf, "info", "ERROR no database", "error"),
+            (&gelf, "info", "started", "info"),
+            (&journald, "err", "INFO started", "info"),
+            (&syslog, "error", "INFO started", "info"),
+            (&syslog, "critical", "INFO started", "critical"),
+            (&gelf[..1], "error", "INFO started", "error"),
+            (&[], "error", "level=info msg=started", "error"),
+        ] {
+            let metadata = [sender, &[("level", priority)]].concat();
+            let searched =
+                LevelReader::new(None).of_entry(&mut EntryScratch::default(), line.as_bytes(), &metadata);
+            let detected = LevelSources::usual().detect(&[], &metadata, line.as_bytes(), &mut Vec::new());
+
+            assert_eq!(
+                (searched.in_stream(None).name(), detected),
+                (expected, expected),
+                "{metadata:?} {line}"
+            );
+        }
+    }
 
     #[test]
     fn debug_and_trace_are_levels_only_outside_a_sentence() {

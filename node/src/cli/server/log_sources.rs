@@ -47,12 +47,13 @@ const DRAIN_MAX: Duration = Duration::from_secs(10);
 const LINKS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The rules that give journal entries `unit` and `level`. A unit is a better name than the program, except for scopes, which
-/// differ for each login session.
+/// differ for each login session. `container_id_full` tells queries that the level is that of a container's output.
 pub(crate) const JOURNAL_RULES: &str = r"  - {source_labels: [__journal__comm], target_label: unit}
   - {source_labels: [__journal_syslog_identifier], regex: (.+), target_label: unit}
   - {source_labels: [__journal__systemd_unit], regex: '(.+\.(?:service|socket|timer|mount|slice))', target_label: unit}
   - {source_labels: [__journal__systemd_user_unit], regex: '(.+\.(?:service|socket|timer|mount|slice))', target_label: unit}
   - {source_labels: [__journal_priority_keyword], target_label: level}
+  - {source_labels: [__journal_container_id_full], target_label: container_id_full}
 ";
 
 /// The sources that start once the node accepts pushes.
@@ -217,8 +218,8 @@ fn journal_job(path_setting: &str) -> String {
   relabel_configs:
   - {{source_labels: [__journal__hostname], target_label: host}}
 {JOURNAL_RULES}  pipeline_stages:
-  - structured_metadata: {{level: }}
-  - labeldrop: [level]
+  - structured_metadata: {{level: , container_id_full: }}
+  - labeldrop: [level, container_id_full]
 "
     )
 }

@@ -16,6 +16,7 @@ use grapevine_agent::syslog::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIME
 use grapevine_base::config::sections::collecting::Syslog;
 use grapevine_ingest::push::formats::lines::{Line, StreamLines};
 use grapevine_ingest::push::labeling::metadata::normal_name;
+use grapevine_logql::level::CONTAINER_TAG;
 use grapevine_logql::severity::Severity;
 
 use super::intake::{Input, Intake, Sender};
@@ -124,6 +125,7 @@ fn metadata(message: &Message) -> Pairs {
     let field = |name: &str| message.header.get(name).map(String::as_str);
     let mut metadata = BTreeMap::<String, String>::new();
     metadata.extend(field("severity").map(|severity| ("level".to_owned(), level(severity).to_owned())));
+    metadata.extend(message.container_tag().map(|tag| (CONTAINER_TAG.to_owned(), tag.to_owned())));
     for name in ["facility", "proc_id", "msg_id"] {
         metadata.extend(field(name).map(|value| (name.to_owned(), value.to_owned())));
     }

@@ -15,8 +15,8 @@ const JOURNAL_END: &str =
     "  - {source_labels: [__journal_container_name], regex: (.+), target_label: container}
   pipeline_stages:
   - log_format: {timestamp: false}
-  - structured_metadata: {level: }
-  - labeldrop: [level]
+  - structured_metadata: {level: , container_id_full: }
+  - labeldrop: [level, container_id_full]
 ";
 
 const DOCKER: &str = "- job_name: docker
