@@ -87,8 +87,8 @@ impl Reconciler {
     /// missing.
     pub(crate) async fn scan_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         let mut found = unless_archived(self.rebuilder.index_stored_packs(day).await)?.unwrap_or_default();
-        let left =
-            self.storage.alone(self.restorer.recover_missing(day, found.missing, &found.replaced)).await?;
+        let left = self.storage.alone(Box::pin(self.forget_compacted(day, found.missing))).await?;
+        let left = self.storage.alone(self.restorer.recover_missing(day, left, &found.replaced)).await?;
         found.missing = self.handle_missing(day, left).await?.into_iter().collect();
         Ok(found)
     }

@@ -1,5 +1,6 @@
 //! The workers that scan the chunk store, and that recover the packs which it lacks.
 
+mod compacted;
 mod missing;
 pub(super) mod reconcile;
 pub mod recover;

@@ -11,11 +11,17 @@ pub(crate) struct RescanSchedule {
     pub(crate) days: BTreeMap<Day, usize>,
     /// The day that was scanned last.
     pub(crate) last: Option<Day>,
+    /// A hash of the packs of each day that were last searched for the missing lines, so that they are not read every minute.
+    pub(super) compared: BTreeMap<Day, u64>,
 }
 
 impl RescanSchedule {
     /// Sets the number of missing packs of a day. Returns the previous number.
     pub(crate) fn set(&mut self, day: Day, packs: usize) -> usize {
+        if packs == 0 {
+            self.compared.remove(&day);
+        }
+
         match packs {
             0 => self.days.remove(&day),
             _ => self.days.insert(day, packs),
