@@ -3,13 +3,14 @@
 //! Only the primary flushes, and it may not have been part of a push's write quorum. All nodes therefore
 //! repair the other replicas first, and then flush.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::join_all;
+use grapevine_base::planted;
 use grapevine_base::telemetry::error_text::REPLICAS_NOT_REPAIRED;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::methods::{FLUSH, SETTLE};
@@ -21,6 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::anti_entropy::AntiEntropy;
 use super::replicas::ReplicaState;
+use crate::backup::source::await_announcements;
 
 /// How long a node may take to flush and upload all its data.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -36,6 +38,10 @@ const STOP_NOTICED_MAX: Duration = Duration::from_secs(20);
 /// Descriptions of the requests, for error messages.
 const REPAIR_ACTION: &str = "repair the other replicas";
 const FLUSH_ACTION: &str = "flush its heads";
+const OWN_FLUSH_FAILED: &str = "failed to flush this node's heads";
+
+/// The errors of the nodes that failed to do something.
+type Failures = BTreeMap<NodeId, anyhow::Error>;
 
 /// Flushes all nodes.
 #[derive(Debug)]
@@ -49,39 +55,82 @@ pub(crate) struct Flusher {
 impl Flusher {
     /// See [`super::Replication::flush_everywhere`].
     pub(crate) async fn flush_everywhere(&self) -> Result<()> {
+        first_error(self.flush_nodes().await?)
+    }
+
+    /// See [`super::Replication::flush_for_backup`].
+    pub(crate) async fn flush_for_backup(&self) -> Result<()> {
+        let failed = self.flush_nodes().await?;
+        if failed.is_empty() {
+            return Ok(());
+        }
+
+        let cluster = &self.owners.cluster;
+        let placement = self.owners.placement();
+        let full = self.owners.placements.members().relieved_of_flushing();
+        let is_repaired = placement.is_active(cluster.me()) && !full.contains(cluster.me());
+        // The backup of a shared store also covers the streams of which this node is no replica.
+        let are_streams_covered = cluster.has_own_store()
+            || placement.kept().is_all()
+            || failed.keys().all(|node| full.contains(node));
+        if !is_repaired || !are_streams_covered || !await_announcements(cluster).await {
+            return first_error(failed);
+        }
+        if planted::is("ignores-failed-flushes") {
+            return Ok(());
+        }
+
+        // After the repair, every line of this node's streams is in a pack that it knows, or in its heads.
+        let tenants = BTreeSet::from_iter(self.ingester.heads().all().into_iter().map(|(key, _)| key.tenant));
+        for tenant in tenants {
+            self.ingester.flush_heads(&tenant, &|_| true).await.context(OWN_FLUSH_FAILED)?;
+        }
+        Ok(())
+    }
+
+    /// Repairs the replicas and flushes all nodes. Returns the errors of the other nodes' flushes.
+    async fn flush_nodes(&self) -> Result<Failures> {
         await_stopped_nodes(&self.owners).await;
 
         let (own, others) = tokio::join!(
             self.anti_entropy.repair_all(REPAIR_TIMEOUT),
             self.call_all(SETTLE, REPAIR_RESPONSE_TIMEOUT, REPAIR_ACTION)
         );
-        own.and(others).with_context(|| format!("{REPLICAS_NOT_REPAIRED}, so nothing was flushed"))?;
+        own.and(first_error(others))
+            .with_context(|| format!("{REPLICAS_NOT_REPAIRED}, so nothing was flushed"))?;
         let full = self.owners.placements.members().relieved_of_flushing();
         let (own, others) =
             tokio::join!(self.ingester.flush_all(), self.call_all(FLUSH, FLUSH_TIMEOUT, FLUSH_ACTION));
-        own.context("failed to flush this node's heads").and(others)?;
+        own.context(OWN_FLUSH_FAILED)?;
         ensure!(
             full.is_subset(&self.owners.placements.members().relieved_of_flushing()),
             "a node with a full disk took its streams back during the flush; retry"
         );
-        Ok(())
+        Ok(others)
     }
 
     /// Sends a request without a response body to all live nodes. `what` describes it in the error of a node
     /// that fails.
-    async fn call_all(&self, method: Method, within: Duration, what: &str) -> Result<()> {
+    async fn call_all(&self, method: Method, within: Duration, what: &str) -> Failures {
         let placement = self.owners.placement();
         let asked = placement.live_peers().map(|peer| async {
             let deadline = Instant::now() + within;
             let done = self.owners.cluster.peers().call(peer.address, method, Bytes::new(), deadline).await;
             match done.map_err(anyhow::Error::from) {
                 // An older release skips this step.
-                Err(error) if method == SETTLE && is_unsupported(&error) => Ok(()),
-                done => done.map(drop).with_context(|| format!("node `{}` failed to {what}", peer.id)),
+                Err(error) if method == SETTLE && is_unsupported(&error) => None,
+                Err(error) => {
+                    Some((peer.id.clone(), error.context(format!("node `{}` failed to {what}", peer.id))))
+                }
+                Ok(_) => None,
             }
         });
-        join_all(asked).await.into_iter().fold(Ok(()), Result::and)
+        join_all(asked).await.into_iter().flatten().collect()
     }
+}
+
+fn first_error(failures: Failures) -> Result<()> {
+    failures.into_values().next().map_or(Ok(()), Err)
 }
 
 impl AntiEntropy {

@@ -216,6 +216,11 @@ impl Replication {
         self.flusher.flush_everywhere().await
     }
 
+    /// The same, but if another node cannot flush, for example on a full disk, this one flushes its own replicas instead.
+    pub(crate) async fn flush_for_backup(&self) -> Result<()> {
+        Box::pin(self.flusher.flush_for_backup()).await
+    }
+
     /// Asks every live node for its packs of all days, and fetches those that this node should have.
     pub(crate) async fn fetch_all_packs(&self) -> Result<()> {
         self.pack_sync.sync_with_all(&self.placement(), usize::MAX).await
