@@ -181,7 +181,7 @@ pub static KINDS: &[Kind] = &[
     kind("audit_trail", Per::Subject, Risk::NewLines, "the audit trail",
         "Audit records wait in memory, or were dropped."),
     kind("failed_backup", Per::Node, Risk::Redundancy, "restores",
-        "The last backup failed, or found much less data than the one before."),
+        "The last backup failed, or found that the node has lost lines of an earlier snapshot."),
     kind("stale_backup", Per::Node, Risk::Redundancy, "restores",
         "The last complete backup is older than `housekeeping.backup_age_max`."),
     kind("certificate_expiry", Per::Node, Risk::NewLines, "all HTTPS clients",

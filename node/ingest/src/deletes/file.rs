@@ -59,7 +59,11 @@ pub fn read(path: &Path, me: &str) -> anyhow::Result<Requests> {
     Ok(requests.into_iter().flatten().map(|request| (request.name(), request)).collect())
 }
 
-pub(super) fn parse_file(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
+/// Parses the content of such a file.
+///
+/// # Errors
+/// It is damaged, or has a newer version.
+pub fn parse_file(text: &[u8], me: &str) -> anyhow::Result<Vec<DeleteRequest>> {
     let Version { version } = serde_json::from_slice(text)?;
     match version {
         1 => {

@@ -10,7 +10,7 @@ use grapevine_storage::index::Day;
 use serde::Serialize;
 
 use super::copy::read_small;
-use super::history::before_loss;
+use super::history::with_lost_lines;
 use super::legacy::{self, LISTS};
 use super::manifest::{Manifest, ManifestError, ManifestName, Pack, SNAPSHOTS, Snapshot};
 use super::manifest_cache::{Cursor, ManifestCache};
@@ -234,7 +234,7 @@ pub struct ListedSnapshot {
     pub missing: Vec<String>,
     /// Whether it was converted from a backup without snapshots.
     pub imported: bool,
-    /// Whether it does not expire because the node's latest snapshot is much smaller.
+    /// Whether it does not expire because the node has lost some of its lines.
     pub held: bool,
     /// Why it cannot be used, if so.
     pub error: Option<String>,
@@ -249,7 +249,7 @@ pub async fn list(place: &ChunkStore) -> Result<Vec<ListedSnapshot>> {
     let catalog = Catalog::read(place).await?;
     let mut listed = Vec::new();
     for entries in catalog.nodes.values() {
-        let held = before_loss(&snapshots(entries));
+        let held = with_lost_lines(&snapshots(entries));
         for (position, Entry { snapshot, packs, bytes, .. }) in entries.iter().enumerate() {
             let row = ListedSnapshot {
                 id: snapshot.id(),

@@ -6,19 +6,23 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use grapevine_base::config::limits::retention::{self, RetentionSettings};
 use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::error_text::{COPIES_MISSING, NO_GOOD_COPY};
 use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::chunk_store::ChunkStore;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::catalog::{Catalog, Entry, snapshots};
+use super::comparison::Comparison;
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
-use super::destinations::LastSnapshot;
-use super::history::before_loss;
+use super::destinations::{LastSnapshot, SnapshotsGone};
+use super::history::{before_loss, named_holds};
 use super::legacy::{self, List};
+use super::losses::Losses;
 use super::manifest::{
     DAMAGED, Manifest, PACKS, Pack, STATE, Snapshot, is_content, pack_object, state_object,
 };
@@ -30,9 +34,10 @@ use super::source::{
     recorded_ranges, spooled_packs, wal_losses,
 };
 use super::state::{self, FILE_NAMES};
-use super::status::{SECOND, Status};
+use super::status::{Remedy, SECOND, Status};
 use crate::metadata::nodes::KNOWN_LOSSES;
 use crate::packs::listing;
+use crate::packs::removal::removed_days;
 
 /// How often the chunk store is listed at most. Packs are compacted while they are copied.
 const PASSES_MAX: usize = 10;
@@ -49,7 +54,7 @@ pub struct BackupOptions {
     pub data_dir: String,
     /// How long a snapshot is kept after the next one was taken.
     pub keep: Duration,
-    /// Confirms that the node is meant to have much less data than before, so that the earlier snapshots may expire.
+    /// Confirms that the node is meant to have less data than before, so that the earlier snapshots may expire.
     pub allow_smaller: bool,
     /// The node's cluster.
     pub cluster: Option<ClusterInfo>,
@@ -103,12 +108,35 @@ pub struct BackupReport {
     /// Set if the destination does not confirm the requested server-side encryption.
     #[doc(hidden)]
     pub encryption_error: Option<String>,
+    /// What ends the first entry of `missing`.
+    pub(super) remedy: Remedy,
+    /// The number of an earlier snapshot with lines that the node has lost, and the warning about it.
+    pub(super) loss: Option<(u64, String)>,
 }
 
 impl BackupReport {
     /// Whether the snapshot holds everything that the node had when the run began.
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()
+    }
+
+    fn add_missing(&mut self, text: String, remedy: Remedy) {
+        if self.missing.is_empty() {
+            self.remedy = remedy;
+        }
+        self.missing.push(text);
+    }
+
+    /// The most urgent thing that needs attention.
+    fn failure(&self) -> Option<(&String, Remedy)> {
+        let failures = [
+            self.missing.first().map(|text| (text, self.remedy)),
+            self.loss.as_ref().map(|(number, text)| (text, Remedy::Restore(*number))),
+            self.encryption_error.as_ref().map(|text| (text, Remedy::Encrypt)),
+            self.prune_error.as_ref().map(|text| (text, Remedy::AllowDeletion)),
+        ];
+
+        failures.into_iter().flatten().next()
     }
 }
 
@@ -118,19 +146,17 @@ impl Status {
     pub fn of_run(outcome: &Result<BackupReport>, place: &str) -> Self {
         let place = place.to_owned();
         match outcome {
-            Err(error) => Status { failure: Some(format!("{error:#}")), place, ..Status::default() },
+            Err(error) => {
+                let remedy = if error.is::<SnapshotsGone>() { Remedy::Mount } else { Remedy::Repeat };
+                Status { failure: Some(format!("{error:#}")), remedy, place, ..Status::default() }
+            }
             Ok(report) => Status {
                 snapshot: Some((report.node.clone(), report.time)),
                 last_success: report.is_complete().then_some(report.time),
-                failure: report
-                    .missing
-                    .iter()
-                    .chain(&report.encryption_error)
-                    .chain(&report.prune_error)
-                    .chain(&report.shrinkage)
-                    .next()
-                    .cloned(),
+                failure: report.failure().map(|(text, _)| text.clone()),
+                remedy: report.failure().map(|(_, remedy)| remedy).unwrap_or_default(),
                 place,
+                keep: None,
             },
         }
     }
@@ -151,7 +177,7 @@ pub async fn back_up(
     let time = env.clock.now() / SECOND;
     let mut report = BackupReport { time, ..BackupReport::default() };
     let is_in_sync = flush(env, node, options, &mut report).await?;
-    report.missing.extend(wal_losses(env).await);
+    wal_losses(env).await.into_iter().for_each(|text| report.add_missing(text, Remedy::ResolveDamage));
     let mut cache = ManifestCache::default();
     let catalog = Catalog::read_with(place, Some(&mut cache)).await?;
     if let Some(last) = &options.last_snapshot {
@@ -175,6 +201,8 @@ pub async fn back_up(
         ranges: None,
         moved: BTreeSet::new(),
         is_syncing: false,
+        retention: RetentionSettings::default(),
+        evicted_days: BTreeSet::new(),
     };
     let host = key_part(&options.host);
     run.import_lists(&name, &host).await?;
@@ -187,13 +215,23 @@ pub async fn back_up(
         data_dir: options.data_dir.clone(),
         cluster: options.cluster.clone().map(|cluster| ClusterInfo { is_in_sync, ..cluster }),
         may_be_smaller: options.allow_smaller,
+        holds: Some(BTreeSet::new()),
+        removed_days: removed_days::read(env).await,
         ..Snapshot::default()
     };
     let state = run.copy_state(&mut snapshot).await?;
     let manifest = Box::pin(run.copy_packs(node)).await?;
     snapshot.ranges = run.ranges.as_ref().map(TokenRangeSet::arcs);
     snapshot.moved_lines = Box::pin(run.moved_lines(&snapshot.node)).await?;
-    let manifest = Box::pin(run.commit(Manifest { snapshot, ..manifest }, &state)).await?;
+    snapshot.lines = manifest.lines();
+    let days = BTreeSet::from_iter(manifest.packs.keys().filter_map(|key| Some(PackName::parse(key)?.day.0)));
+    snapshot.removed_days.retain(|day, _| days.contains(day));
+
+    let mut manifest = Manifest { snapshot, ..manifest };
+    if !options.allow_smaller {
+        Box::pin(run.hold_lost_lines(&mut manifest, options)).await;
+    }
+    let manifest = Box::pin(run.commit(manifest, &state)).await?;
     run.write_legacy_files(&manifest, state).await?;
 
     let Run { writer, catalog, mut report, is_syncing, .. } = run;
@@ -205,15 +243,7 @@ pub async fn back_up(
 
     let mut history = snapshots(catalog.of(&snapshot.node));
     history.push(&snapshot);
-    report.shrinkage = before_loss(&history).first().map(|position| {
-        format!(
-            "the node has {} lines, but snapshot {} has {}; that snapshot is kept until the lines are restored, or until a \
-             backup is run with --allow-smaller",
-            snapshot.lines,
-            history[*position].id(),
-            history[*position].lines
-        )
-    });
+    report_loss(&history, is_syncing, &mut report);
     drop(catalog);
     match Box::pin(prune(place, &writer, &snapshot.node, options.keep, &mut cache)).await {
         Ok(expired) => report.expired = expired,
@@ -244,6 +274,37 @@ pub async fn back_up(
     Ok(BackupReport { snapshot: id, node: snapshot.node, number, lines, packs: packs.len(), ..report })
 }
 
+/// Warns about the latest snapshot with lines that the node has lost. The new snapshot is the last of `history`.
+fn report_loss(history: &[&Snapshot], is_syncing: bool, report: &mut BackupReport) {
+    let Some(new) = history.last() else { return };
+    let describe = |held: &Snapshot, problem: String| {
+        let text = format!(
+            "{problem}; that snapshot is kept until the lines are restored with `grapevine restore --at {}`, or until a \
+             backup is run with --allow-smaller",
+            held.id()
+        );
+        (held.number, text)
+    };
+
+    if let Some(larger) = before_loss(history).first().map(|position| history[*position]) {
+        let problem =
+            format!("the node has {} lines, but snapshot {} has {}", new.lines, larger.id(), larger.lines);
+        report.loss = Some(describe(larger, problem));
+        report.shrinkage = report.loss.clone().map(|(_, text)| text);
+        return;
+    }
+
+    // The replicas may be about to send the lines.
+    if let Some(held) = named_holds(history).pop().map(|position| history[position]).filter(|_| !is_syncing) {
+        let problem = format!(
+            "the node seems to have been reverted or emptied, because it lacks lines of snapshot {}",
+            held.id()
+        );
+        report.loss = Some(describe(held, problem));
+        report.warnings.extend(report.loss.clone().map(|(_, text)| text));
+    }
+}
+
 /// Flushes the node, and records the lines that remain outside packs. Returns whether it has the packs of its peers.
 async fn flush(
     env: &Env,
@@ -265,9 +326,8 @@ async fn flush(
     };
     // In a cluster the unflushed lines may be on another node.
     if node.is_some() && options.cluster.is_some() || has_unflushed_lines(env).await.unwrap_or(true) {
-        report
-            .missing
-            .push(format!("lines that are only in the write-ahead log were not backed up, because {cause}"));
+        let text = format!("lines that are only in the write-ahead log were not backed up, because {cause}");
+        report.add_missing(text, if node.is_some() { Remedy::Repeat } else { Remedy::ReachNode });
     } else if node.is_some() {
         report.warnings.push(cause);
     }
@@ -337,9 +397,38 @@ struct Run<'a> {
     moved: BTreeSet<String>,
     /// Whether the node was fetching the packs of new ranges in any pass.
     is_syncing: bool,
+    /// The last [`Inventory::retention`].
+    retention: RetentionSettings,
+    /// The last [`Inventory::evicted_days`].
+    evicted_days: BTreeSet<i32>,
 }
 
 impl Run<'_> {
+    /// Records in the new snapshot which earlier ones must stay.
+    async fn hold_lost_lines(&mut self, manifest: &mut Manifest, options: &BackupOptions) {
+        let snapshot = &manifest.snapshot;
+        let has_own_store = snapshot.cluster.as_ref().is_some_and(|cluster| !cluster.is_store_shared);
+        let share = self.ranges.clone().filter(|_| has_own_store && !self.is_syncing);
+        let now = self.env.clock.now();
+
+        let comparison = Comparison {
+            env: self.env,
+            place: self.place,
+            current: manifest,
+            share: share.unwrap_or_else(TokenRangeSet::all),
+            removed_days: removed_days::read(self.env).await,
+            evicted_days: &self.evicted_days,
+            retention: retention::from_settings(&self.retention).unwrap_or_default(),
+            now: snapshot.confirmed_time.map_or(now, |confirmed| confirmed.min(now)),
+        };
+        let losses =
+            Losses::find(&comparison, self.catalog.of(&snapshot.node), options.last_snapshot.as_ref()).await;
+
+        manifest.snapshot.holds = Some(losses.holds);
+        manifest.snapshot.may_be_smaller = losses.is_smaller_on_purpose;
+        self.report.warnings.extend(losses.errors);
+    }
+
     /// Converts the lists that an older release wrote for this node into snapshots, before they are overwritten.
     async fn import_lists(&mut self, name: &str, host: &str) -> Result<()> {
         let owners = BTreeSet::from([name, host]);
@@ -414,7 +503,17 @@ impl Run<'_> {
                 None => None,
             };
             let (
-                Inventory { packs: indexed, lost, replaced, moved, ranges, is_syncing, losses },
+                Inventory {
+                    packs: indexed,
+                    lost,
+                    replaced,
+                    moved,
+                    ranges,
+                    is_syncing,
+                    losses,
+                    retention,
+                    evicted_days,
+                },
                 inventory_error,
             ) = match inventory {
                 Some(Ok(inventory)) => (inventory, None),
@@ -429,6 +528,8 @@ impl Run<'_> {
             };
             self.ranges = self.ranges.take().into_iter().chain(ranges).reduce(|before, now| before.and(&now));
             self.is_syncing |= is_syncing;
+            self.retention = retention;
+            self.evicted_days = evicted_days;
             // The file of a split or released pack only waits for its deletion.
             let all: BTreeSet<&String> = listed
                 .keys()
@@ -487,7 +588,10 @@ impl Run<'_> {
                 let fault = self.faults.get(key).unwrap_or(&Fault::Missing);
                 let text = format!("pack `{key}` {fault} {NO_GOOD_COPY}");
                 let is_lost = lost.contains(key) && matches!(fault, Fault::Missing | Fault::Damaged);
-                if is_lost { &mut self.report.warnings } else { &mut self.report.missing }.push(text);
+                match is_lost {
+                    true => self.report.warnings.push(text),
+                    false => self.report.add_missing(text, Remedy::ResolveDamage),
+                }
             }
             for (key, pack) in packs.iter().filter(|(key, _)| !spooled.contains_key(*key)) {
                 if listed.get(key).is_none_or(|bytes| *bytes != pack.bytes) {
@@ -589,8 +693,8 @@ impl Run<'_> {
     }
 
     async fn finish(&self, manifest: &mut Manifest) -> Result<()> {
+        manifest.snapshot.lines = manifest.lines();
         let (missing, snapshot) = (&self.report.missing, &mut manifest.snapshot);
-        snapshot.lines = manifest.packs.values().fold(0, |sum: u64, pack| sum.saturating_add(pack.lines));
         snapshot.missing = missing.iter().take(RECORDED_MAX).cloned().collect();
         if let Some(more @ 1..) = missing.len().checked_sub(RECORDED_MAX) {
             snapshot.missing.push(format!("{more} more packs were not backed up"));

@@ -1,4 +1,5 @@
-//! Remembers the last snapshot at each backup destination, so that an empty mount point is not taken for a new backup.
+//! Remembers the last snapshot at each backup destination, so that neither an empty mount point nor a reverted node goes
+//! unnoticed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,6 +10,7 @@ use grapevine_base::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
 use super::create::BackupReport;
+use super::manifest::Snapshot;
 use super::status::Status;
 
 const FILE: StateFile<Snapshots> = StateFile::json("backup.destinations", 4 << 20);
@@ -24,19 +26,27 @@ pub struct LastSnapshot {
     pub(super) node: String,
     number: u64,
     /// In seconds since 1970.
-    time: i64,
+    pub(super) time: i64,
 }
 
+/// The destination has no snapshots of a node that has written some there.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the earlier snapshots of `{0}` are gone from the destination, so it seems not to be mounted; mount it, or run the backup \
+     once with --start-over if it was emptied or replaced on purpose"
+)]
+pub(super) struct SnapshotsGone(String);
+
 impl LastSnapshot {
+    pub(super) fn of(snapshot: &Snapshot) -> Self {
+        LastSnapshot { node: snapshot.node.clone(), number: snapshot.number, time: snapshot.time }
+    }
+
     /// `latest` is the node's highest snapshot number at the destination, or 0. A lower number only gives a warning,
     /// because several disks may take turns at one mount point.
     pub(super) fn check(&self, latest: u64) -> Result<Option<String>> {
         let LastSnapshot { node, number, .. } = self;
-        ensure!(
-            latest > 0,
-            "the earlier snapshots of `{node}` are gone from the destination, so it seems not to be mounted; mount it, or \
-             run the backup once with --start-over if it was emptied or replaced on purpose"
-        );
+        ensure!(latest > 0, SnapshotsGone(node.clone()));
 
         Ok((latest < *number).then(|| {
             format!(
@@ -103,7 +113,7 @@ impl Destination {
 
 /// Release 0.4.0 recorded only the destination of the latest run, and no snapshot number.
 fn from_status(data_dir: &Path) -> Snapshots {
-    let Status { snapshot: Some((node, time)), last_success: Some(_), failure: None, place } =
+    let Status { snapshot: Some((node, time)), last_success: Some(_), failure: None, place, .. } =
         Status::read(data_dir)
     else {
         return Snapshots::new();

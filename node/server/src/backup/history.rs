@@ -17,19 +17,33 @@ const TRUSTED_SECONDS: i64 = 60;
 /// The number of lines must have fallen by more than half in a single step and not have recovered since, so a gradual
 /// decline does not count, and further runs after a loss do not hide it. Lines that rebalancing moved are not lost.
 pub(super) fn before_loss(snapshots: &[&Snapshot]) -> Vec<usize> {
-    let Some(last) = snapshots.last() else { return Vec::new() };
     let is_much_smaller = |later: &Snapshot, step: &[&Snapshot]| {
         later.number > step[0].number
             && later.lines.saturating_mul(2) < step[0].lines.saturating_sub(step[1].moved_lines)
     };
     let steps = snapshots.windows(2).enumerate().rev().take_while(|(_, pair)| !pair[1].may_be_smaller);
-    let losses = steps.filter(|(_, pair)| is_much_smaller(pair[1], pair) && is_much_smaller(last, pair));
+    let losses =
+        steps.filter(|(at, pair)| snapshots[at + 1..].iter().all(|later| is_much_smaller(later, pair)));
     losses.map(|(position, _)| position).collect()
 }
 
-/// The positions of the latest complete snapshot, and of those before a suspected loss.
-pub(super) fn held(snapshots: &[&Snapshot]) -> Vec<usize> {
-    let mut held = before_loss(snapshots);
+/// The positions of the snapshots in the latest [`Snapshot::holds`].
+pub(super) fn named_holds(snapshots: &[&Snapshot]) -> Vec<usize> {
+    let Some(numbers) = snapshots.iter().rev().find_map(|snapshot| snapshot.holds.as_ref()) else {
+        return Vec::new();
+    };
+
+    (0..snapshots.len()).filter(|position| numbers.contains(&snapshots[*position].number)).collect()
+}
+
+/// The positions of all snapshots with lines that the node has lost.
+pub(super) fn with_lost_lines(snapshots: &[&Snapshot]) -> BTreeSet<usize> {
+    before_loss(snapshots).into_iter().chain(named_holds(snapshots)).collect()
+}
+
+/// The positions of those, and of the latest complete snapshot.
+pub(super) fn held(snapshots: &[&Snapshot]) -> BTreeSet<usize> {
+    let mut held = with_lost_lines(snapshots);
     held.extend(snapshots.iter().rposition(|snapshot| snapshot.missing.is_empty()));
     held
 }
@@ -130,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_gradual_decline_or_a_recovery_is_not_a_loss() {
-        for lines in [[1000, 700, 400, 250], [1000, 0, 0, 1000], [0, 0, 0, 0]] {
+        for lines in [[1000, 700, 400, 250], [1000, 0, 0, 1000], [1000, 0, 700, 400], [0, 0, 0, 0]] {
             assert_eq!(before_loss(&Vec::from_iter(&series((0..).zip(lines)))), [0; 0], "{lines:?}");
         }
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::source::ClusterInfo;
+use crate::packs::removal::removed_days::RemovedDays;
 
 pub(super) const PACKS: &str = "packs";
 pub(super) const STATE: &str = "state";
@@ -53,8 +54,15 @@ pub(super) struct Snapshot {
     pub(super) lines: u64,
     /// Whether it was converted from a backup without snapshots.
     pub(super) is_imported: bool,
-    /// Whether the operator confirmed that it may be much smaller than the snapshots before it.
+    /// Whether it may be much smaller than the snapshots before it: the operator has confirmed that, or no line is lost.
     pub(super) may_be_smaller: bool,
+    /// The numbers of the earlier snapshots that the node did not remember, and whose lines it has lost. Releases up to 0.5.0
+    /// write `None`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) holds: Option<BTreeSet<u64>>,
+    /// How often the node had removed those days of which this snapshot has packs all the same.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) removed_days: RemovedDays,
     /// What could not be backed up. It is empty for a complete snapshot.
     pub(super) missing: Vec<String>,
     /// The key of each state file's object, by file name.
@@ -107,6 +115,10 @@ impl Manifest {
         };
         (manifest.snapshot.node, manifest.snapshot.number) = (name.node.clone(), name.number);
         Ok(manifest)
+    }
+
+    pub(super) fn lines(&self) -> u64 {
+        self.packs.values().fold(0, |sum: u64, pack| sum.saturating_add(pack.lines))
     }
 
     /// The keys of all objects that must stay as long as this snapshot does.

@@ -27,6 +27,9 @@ struct Change {
     /// It has only the packs that are new or different.
     manifest: Manifest,
     removed: BTreeSet<String>,
+    /// False if release 0.5.0 or an earlier one wrote the cache, and dropped the fields that it does not know.
+    #[serde(default)]
+    has_holds: bool,
     /// Whether the original must be read. Older snapshots may expire only if the ones that are held are still intact.
     #[serde(skip)]
     needs_check: bool,
@@ -71,7 +74,7 @@ impl Cursor {
             self.read_packs.retain(|key, _| !change.removed.contains(key));
             self.read_packs.append(&mut change.manifest.packs);
 
-            if change.name == *name && !change.needs_check {
+            if change.name == *name && change.has_holds && !change.needs_check {
                 return Some(Manifest { packs: self.read_packs.clone(), ..change.manifest });
             }
         }
@@ -84,7 +87,13 @@ impl Cursor {
         added.packs.retain(|key, pack| previous.get(key) != Some(pack));
 
         let removed = previous.into_keys().filter(|key| !manifest.packs.contains_key(key)).collect();
-        self.kept.push_back(Change { name: name.clone(), manifest: added, removed, needs_check: false });
+        self.kept.push_back(Change {
+            name: name.clone(),
+            manifest: added,
+            removed,
+            has_holds: true,
+            needs_check: false,
+        });
     }
 }
 

@@ -14,6 +14,8 @@
 //! after the objects that it names, so an interrupted run leaves no partial snapshot.
 
 mod catalog;
+mod chunks;
+mod comparison;
 mod copy;
 mod create;
 #[doc(hidden)]
@@ -21,6 +23,7 @@ pub mod destinations;
 mod erase;
 mod history;
 mod legacy;
+mod losses;
 mod manifest;
 mod manifest_cache;
 mod marker;

@@ -15,7 +15,8 @@ use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::Day;
 
 use super::catalog::{Catalog, Entry, snapshots};
-use super::history::before_loss;
+use super::destinations::LastSnapshot;
+use super::history::{before_loss, named_holds, with_lost_lines};
 use super::manifest::{Manifest, PACKS, Snapshot, pack_key};
 use super::source::recorded_ranges;
 use crate::metadata::nodes::restored::RestoredDays;
@@ -72,6 +73,8 @@ pub struct RestorePlan {
     pub(super) earlier_days: BTreeSet<(String, Day)>,
     /// The name and the latest time of the snapshots that the restored node continues.
     pub(super) continues: Option<(String, i64)>,
+    /// The latest snapshot of every node, unless the restore is limited to a tenant or some days.
+    pub(super) latest: Vec<LastSnapshot>,
     /// The token ranges of the restored node, if it stores only part of its cluster's streams.
     pub(super) share: Option<TokenRangeSet>,
     /// What the snapshots of cluster nodes hold of each day.
@@ -144,6 +147,8 @@ pub async fn plan_restore(env: &Env, place: &ChunkStore, options: &RestoreOption
         bail!("--node {name} matches none of the snapshots {}", plan.snapshots.join(", "));
     }
     plan.snapshots = plan.chosen.iter().map(Snapshot::id).collect();
+    let latest = catalog.nodes.values().filter_map(|entries| entries.last());
+    plan.latest = latest.map(|entry| LastSnapshot::of(&entry.snapshot)).collect();
     if let [first, ..] = &plan.chosen[..]
         && plan.chosen.iter().all(|snapshot| snapshot.node == first.node && snapshot.cluster.is_none())
     {
@@ -200,6 +205,7 @@ impl RestorePlan {
         }
         self.earlier_days.retain(|(tenant, day)| is_wanted(tenant, *day));
         (self.state_of, self.continues) = (BTreeSet::new(), None);
+        self.latest.clear();
         self.scope = format!("{} {} {}\n", days.start().0, days.end().0, tenant.unwrap_or_default());
 
         ensure!(
@@ -234,11 +240,18 @@ impl RestorePlan {
         let Some(last) = history.last() else { return Ok(()) };
         let mut entries: Vec<&Entry> =
             history.iter().filter(|entry| entry.snapshot.number == last.snapshot.number).collect();
-        let larger = before_loss(&snapshots(history));
+        let all = snapshots(history);
         if *at == At::All {
-            entries.extend(larger.iter().map(|position| &history[*position]));
+            entries.extend(with_lost_lines(&all).into_iter().map(|position| &history[position]));
         } else {
-            self.shrinkage.extend(larger.first().map(|position| {
+            self.warnings.extend(named_holds(&all).into_iter().map(|position| {
+                let id = all[position].id();
+                format!(
+                    "snapshot {id} has lines that {} lacks; restore it too, with --at {id}",
+                    last.snapshot.id()
+                )
+            }));
+            self.shrinkage.extend(before_loss(&all).first().map(|position| {
                 let (small, large) = (&last.snapshot, &history[*position].snapshot);
                 format!(
                     "snapshot {} has {} lines, but the earlier snapshot {} has {}; restore that one with --at {}, or \

@@ -26,6 +26,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
 use super::erase::{Erasure, Remainder};
+use super::losses::SEEN_BY_RESTORE;
 use super::manifest::pack_object;
 use super::marker::{self, RESTORE_MARKER};
 use super::merge::{MergeReport, merge_state};
@@ -162,10 +163,22 @@ pub async fn restore(
         return Ok(report);
     }
 
+    let is_complete = report.is_complete() && plan.scope.is_empty();
     let finish = move || {
-        if let Some(snapshot) = plan.continues {
-            Status { snapshot: Some(snapshot), ..Status::read(&dir) }.write(&dir)?;
+        if !plan.latest.is_empty() {
+            SEEN_BY_RESTORE.write_blocking(&dir, &plan.latest)?;
         }
+
+        let before = Status::read(&dir);
+        let mut status = before.clone();
+        if is_complete {
+            status.on_restored(&plan.chosen);
+        }
+        status.snapshot = plan.continues.or(status.snapshot);
+        if status != before {
+            status.write(&dir)?;
+        }
+
         std::fs::remove_file(marker)?;
         durable::sync_dir(&dir)
     };

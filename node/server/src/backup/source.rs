@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
+use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file;
@@ -72,6 +73,12 @@ pub struct Inventory {
     /// Describes the data of which the cluster may have no copy. Release 0.3.0 does not report it.
     #[serde(default)]
     pub(crate) losses: Option<Vec<String>>,
+    /// The retention settings in effect.
+    #[serde(default)]
+    pub(crate) retention: RetentionSettings,
+    /// The days that nodes of the cluster have evicted.
+    #[serde(default)]
+    pub(crate) evicted_days: BTreeSet<i32>,
 }
 
 /// Whether a pack is in [`Inventory::moved`].

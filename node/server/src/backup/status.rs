@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use grapevine_base::config::units::Period;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::shell::quote;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::manifest::Snapshot;
 use super::marker::{self, RESTORE_MARKER};
 
 /// Nanoseconds in a second. Times in a backup are whole seconds since 1970.
@@ -34,6 +36,8 @@ const TEXT_BYTES_MAX: usize = 640;
 pub(crate) const RESTORE_ID_FILE: &str = "restore.id";
 const STALE_BACKUP: &str = "stale_backup";
 const FAILED_BACKUP: &str = "failed_backup";
+/// The default of `--keep`.
+const DEFAULT_KEEP: Duration = Duration::from_secs(30 * 86_400);
 /// How often a node rereads the status file.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -49,9 +53,76 @@ pub struct Status {
     pub(crate) failure: Option<String>,
     /// Where the latest run wrote to.
     pub place: String,
+    /// What ends the failure.
+    pub(super) remedy: Remedy,
+    /// The `--keep` of the latest run in seconds, unless it was the default.
+    pub(super) keep: Option<u64>,
+}
+
+/// What an operator must do about a failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Remedy {
+    /// Remove the cause that the failure names, and run the backup again.
+    #[default]
+    Repeat,
+    Mount,
+    ReachNode,
+    ResolveDamage,
+    Encrypt,
+    AllowDeletion,
+    /// Restore the node's snapshot with this number.
+    Restore(u64),
 }
 
 impl Status {
+    /// Records the `--keep` of a run. Advice without it would expire the snapshots that the operator wants to keep.
+    pub fn keeping(self, keep: Duration) -> Self {
+        Status { keep: (keep != DEFAULT_KEEP).then_some(keep.as_secs()), ..self }
+    }
+
+    /// Ends the failure if it asks for one of the restored snapshots.
+    pub(super) fn on_restored(&mut self, restored: &[Snapshot]) {
+        let is_wanted = |snapshot: &Snapshot| {
+            self.remedy == Remedy::Restore(snapshot.number)
+                && self.snapshot.as_ref().is_some_and(|(node, _)| *node == snapshot.node)
+        };
+
+        if restored.iter().any(is_wanted) {
+            self.failure = None;
+            self.remedy = Remedy::Repeat;
+        }
+    }
+
+    /// The command that repeats the latest run, and the advice for its failure.
+    fn advice(&self, data_dir: &str) -> (String, String) {
+        let place = if self.place.is_empty() { "DESTINATION" } else { &self.place };
+        let target = format!("--data-dir {} {}", quote(data_dir), quote(place));
+        let keep = self.keep.map(|seconds| format!(" --keep {}", Period(Duration::from_secs(seconds))));
+        let backup = format!("grapevine backup {target}{}", keep.unwrap_or_default());
+
+        let comment = match self.remedy {
+            Remedy::Repeat => "once the cause is removed",
+            Remedy::Mount => "after mounting it; if it was emptied on purpose, add --start-over",
+            Remedy::ReachNode => "while the node runs, with an administrator's credentials if it needs them",
+            Remedy::ResolveDamage => {
+                "first run `grapevine workers run scrub`, and restore or acknowledge what `grapevine damage` lists"
+            }
+            Remedy::Encrypt => "after correcting `s3.sse` or the bucket's encryption",
+            Remedy::AllowDeletion => "after allowing deletions there; otherwise always use --keep 36500d",
+            Remedy::Restore(number) => {
+                let node = self.snapshot.as_ref().map_or("", |(node, _)| node.as_str());
+                let advice = format!(
+                    "grapevine restore {target} --at {} # with the node stopped; to give up the lines instead: {backup} \
+                     --allow-smaller",
+                    quote(&format!("{node}/{number}"))
+                );
+                return (backup, advice);
+            }
+        };
+        let advice = format!("{backup} # {comment}");
+        (backup, advice)
+    }
+
     /// Returns an empty status if there is no file, and a failure if it is damaged.
     pub fn read(data_dir: &Path) -> Self {
         match durable::read(&data_dir.join(STATUS_FILE), STATUS_BYTES as u64) {
@@ -88,6 +159,8 @@ impl Status {
             last_success: run.last_success.or(self.last_success),
             failure: run.failure.map(shorten),
             place: shorten(run.place),
+            remedy: run.remedy,
+            keep: run.keep,
         }
     }
 
@@ -169,9 +242,8 @@ impl BackupMonitor {
         };
         self.metrics.backup_last_success.set(status.last_success.unwrap_or(0));
 
-        let place = if status.place.is_empty() { "DESTINATION" } else { &status.place };
         let dir = std::path::absolute(&self.env.data_dir).unwrap_or_default().display().to_string();
-        let fix = format!("grapevine backup --data-dir {} {}", quote(&dir), quote(place));
+        let (repeat, fix) = status.advice(&dir);
         let age = status.last_success.map(|time| {
             let seconds = (self.env.clock.now() / SECOND).saturating_sub(time);
             Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).max(known_for)
@@ -182,7 +254,7 @@ impl BackupMonitor {
                 "the last complete backup is {hours} hours old, which exceeds `housekeeping.backup_age_max`"
             )
         });
-        self.show(STALE_BACKUP, stale.filter(|_| !age_max.is_zero()), &fix);
+        self.show(STALE_BACKUP, stale.filter(|_| !age_max.is_zero()), &repeat);
         let failed =
             status.failure.as_ref().map(|failure| format!("the last backup needs attention: {failure}"));
         self.show(FAILED_BACKUP, failed.filter(|_| !age_max.is_zero()), &fix);
@@ -206,7 +278,7 @@ impl BackupMonitor {
 mod tests {
     use proptest::prelude::{prop_assert_eq, proptest};
 
-    use super::{STATUS_BYTES, Status};
+    use super::{Remedy, STATUS_BYTES, Status};
 
     proptest! {
         #[test]
@@ -216,7 +288,14 @@ mod tests {
             bit in 0..8 * STATUS_BYTES,
         ) {
             let snapshot = Some((text.clone(), time));
-            let run = Status { snapshot, last_success: Some(time), failure: Some(text.clone()), place: text };
+            let run = Status {
+                snapshot,
+                last_success: Some(time),
+                failure: Some(text.clone()),
+                place: text,
+                remedy: Remedy::Restore(u64::MAX),
+                keep: Some(u64::MAX),
+            };
             let status = Status::default().after(run);
             let mut bytes = status.encode();
             prop_assert_eq!((bytes.len(), Status::decode(&bytes)), (STATUS_BYTES, Some(status)));

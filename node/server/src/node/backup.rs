@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::BoxFuture;
+use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::error_text::{ALL_REPLICAS_DOWN, CUT_OFF};
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -29,7 +30,7 @@ impl Node {
         let mut options = options.clone();
         options.cluster = self.cluster_info();
         let outcome = Box::pin(back_up(&self.env, &self.store, place, &options, Some(self))).await;
-        self.record_backup(Status::of_run(&outcome, "")).await;
+        self.record_backup(Status::of_run(&outcome, "").keeping(options.keep)).await;
         outcome
     }
 
@@ -89,7 +90,7 @@ impl RunningNode for Node {
             while !is_store_shared && !is_active() && Instant::now() < deadline {
                 sleep(Duration::from_millis(100)).await;
             }
-            replication.flush_everywhere().await?;
+            replication.flush_for_backup().await?;
 
             // The absent nodes may have accepted lines that the flush has not reached.
             let unheard = cluster.unheard();
@@ -138,6 +139,14 @@ impl RunningNode for Node {
             inventory.packs.append(&mut inventory.lost);
             inventory.lost = inventory.packs.extract_if(.., is_accepted).collect();
             inventory.losses = self.records.as_ref().map(|records| records.known_losses());
+
+            inventory.retention = RetentionSettings::new(&self.in_effect().tenant_limits());
+            if let Some(records) = &self.records {
+                for record in records.placements().members().records.values() {
+                    let days = record.evicted_days.iter().chain(&record.gone_days);
+                    inventory.evicted_days.extend(days.chain(record.shared_evictions.keys()));
+                }
+            }
             Ok(inventory)
         })
     }

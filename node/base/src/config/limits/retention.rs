@@ -70,6 +70,14 @@ impl RetentionSettings {
     }
 }
 
+/// The rules of a node that has these settings.
+///
+/// # Errors
+/// A selector is invalid.
+pub fn from_settings(settings: &RetentionSettings) -> Result<Retention, BadSelector> {
+    Ok(Retention { by_tenant: settings.compile()?.into(), ..Retention::default() })
+}
+
 /// Which rules are whose.
 #[derive(Clone, Debug, Default)]
 struct RulesByTenant {
@@ -102,7 +110,7 @@ impl Retention {
     /// # Errors
     /// A selector is invalid.
     pub fn new(limits: &TenantLimits) -> Result<Self, BadSelector> {
-        Ok(Retention { by_tenant: RetentionSettings::new(limits).compile()?.into(), ..Retention::default() })
+        from_settings(&RetentionSettings::new(limits))
     }
 
     /// Also keeps whatever these other nodes keep. Settings that this release cannot compile keep everything.

@@ -8,6 +8,7 @@
 
 pub(crate) mod decision;
 mod marked;
+pub(crate) mod removed_days;
 mod stale_packs;
 
 use anyhow::Result;
@@ -119,6 +120,8 @@ impl<'a> Remover<'a> {
         for place in storage.places() {
             bytes += unless_away(place, self.delete_listed(place, day, of, reason).await)?.unwrap_or(0);
         }
+
+        removed_days::record(&storage.env, day).await;
         Ok(bytes)
     }
 

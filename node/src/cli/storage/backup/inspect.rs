@@ -123,6 +123,6 @@ fn status(ListedSnapshot { missing, imported, held, error, .. }: &ListedSnapshot
         (None, None) if *imported => "from an older release".to_owned(),
         (None, None) => "complete".to_owned(),
     };
-    let held = if *held { "; held, because later snapshots are much smaller" } else { "" };
+    let held = if *held { "; held, because later snapshots lack some of its lines" } else { "" };
     status + held
 }

@@ -43,8 +43,8 @@ pub struct BackupArgs {
     /// How long to keep a snapshot after the next one is taken.
     #[arg(long, value_name = "DURATION", default_value = "30d")]
     keep: Period,
-    /// Confirm that the node is expected to have much less data than before, so that the larger snapshots can
-    /// expire.
+    /// Confirm that the node is expected to have less data than before, so that the snapshots with the missing
+    /// lines can expire.
     #[arg(long)]
     allow_smaller: bool,
     /// Confirm that the destination was emptied or replaced on purpose, so that the backup runs although this node's
@@ -88,7 +88,8 @@ pub async fn run(mut args: BackupArgs) -> Result<Exit> {
     let running = remote.as_ref().ok();
     let outcome = Box::pin(take_snapshot(&args, &place, &mut node, running)).await;
     if !outcome.as_ref().is_err_and(|error| of(error) == Exit::Usage) {
-        record(Status::of_run(&outcome, &stores::absolute(&place)?), &dir, running).await;
+        record(Status::of_run(&outcome, &stores::absolute(&place)?).keeping(args.keep.0), &dir, running)
+            .await;
     }
 
     let report = outcome?;

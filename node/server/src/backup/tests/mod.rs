@@ -12,12 +12,16 @@ use grapevine_storage::index::Day;
 use serde_json::json;
 use tempfile::TempDir;
 
+use super::status::Status;
 use super::{
     At, BackupOptions, BackupReport, RestoreOptions, RestoreReport, back_up, list, plan_restore, restore,
     verify,
 };
 use crate::node::open_store;
 use crate::testbed::{SECOND, Testbed};
+
+mod advice;
+mod reverts;
 
 const NOW: i64 = 1_700_000_000 * SECOND;
 const DAY: i64 = 86_400 * SECOND;
@@ -199,7 +203,9 @@ async fn expiry_keeps_the_packs_of_other_nodes_and_removes_those_of_interrupted_
     for day in 1..=5 {
         assert!(orphan.exists());
         replaced.set_clock(NOW + day * DAY);
-        assert_eq!(place.take(&replaced).await.expired, usize::from(day == 5));
+        let options = BackupOptions { allow_smaller: day == 1, ..BackupOptions::new("n1", KEEP) };
+        let report = Box::pin(replaced.node.back_up(&place.store, &options)).await.unwrap();
+        assert_eq!(report.expired, usize::from(day == 5));
     }
     assert_eq!((place.files("packs").len(), place.files("pruning").len()), (3, 0));
     assert_eq!(lines(&place.restore_new(At::Latest).await.0).await, ["shared", "stays", "stays too"]);
