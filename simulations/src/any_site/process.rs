@@ -192,13 +192,13 @@ impl Process {
         serving.and_then(|(node, routes)| Some((node, routes?))).context("the node does not serve requests")
     }
 
-    /// Takes a snapshot, and fails where the command would not exit with 0.
+    /// Takes a snapshot, and fails where the command would not exit with 0. Returns its warnings.
     pub(super) async fn back_up(self: Arc<Self>, name: String) -> Result<String> {
         let report =
             self.running()?.0.back_up(&self.backup_location(), &BackupOptions::new(&name, KEEP)).await?;
 
         ensure!(report.is_complete(), "the backup is incomplete: {:?}", report.missing);
-        Ok(report.snapshot)
+        Ok(report.warnings.into_iter().chain(report.shrinkage).collect::<Vec<_>>().join("; "))
     }
 
     /// Applies a configuration, as on SIGHUP.

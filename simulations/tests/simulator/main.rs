@@ -9,6 +9,7 @@ mod browser;
 mod tools;
 
 mod any_site_search;
+mod backups;
 mod bug_names;
 mod doctor;
 mod fixed_faults;

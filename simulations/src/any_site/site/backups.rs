@@ -22,6 +22,9 @@ const RANGES_RECORDED: Duration = Duration::from_secs(60);
 /// How long the spare host of a drill runs with each configuration.
 const DRILL: Duration = Duration::from_secs(20);
 
+/// A part of every warning about a snapshot whose lines the node has lost.
+const LOSS_WARNING: &str = "that snapshot is kept until";
+
 /// What the latest snapshots must hold. Nothing is promised if one of them is incomplete.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LastBackup {
@@ -40,7 +43,17 @@ impl Site {
 
         let back_up =
             |host: usize| self.call(host, self.hosts[host].process.clone().back_up(name(host)).boxed_local());
-        if let Some(failure) = self.first_failure(self.members().into_iter().map(back_up).collect())? {
+        let calls = Vec::from_iter(self.members().into_iter().map(|host| (host, back_up(host))));
+        let mut warnings = String::new();
+        let mut failure = None;
+        for (host, call) in calls {
+            match self.response(call)? {
+                Ok(text) => warnings.push_str(&text),
+                Err(error) => failure = failure.or(Some(format!("{}: {error:#}", name(host)))),
+            }
+        }
+
+        if let Some(failure) = failure {
             self.command_failed(was_calm, &format!("the backup failed on {failure}"));
             self.last_backup.iter_mut().for_each(|backup| *backup = LastBackup::default());
             return Ok(());
@@ -52,6 +65,25 @@ impl Site {
         let lost = self.model.lines_with(Loss::Known).find(|id| !copies.contains_key(id));
         if let Some(line) = lost.filter(|_| !has_damage) {
             self.violate(Backups, &format!("every backup is called complete, but line {line} is lost"));
+        }
+
+        let reverted = self.model.lines_with(Loss::Silent(Exemption::RevertedDisk)).find(|id| {
+            !copies.contains_key(id)
+                && self.last_backup.as_ref().is_some_and(|backup| backup.lines.contains(id))
+        });
+        let reports_loss = warnings.contains(LOSS_WARNING);
+        if let Some(line) = reverted.filter(|_| !reports_loss && !self.is_cluster()) {
+            self.violate(
+                Backups,
+                &format!("only an earlier snapshot has line {line}, and the backup does not warn"),
+            );
+        }
+        if reports_loss
+            && was_calm
+            && !has_damage
+            && self.model.lines.iter().all(|line| line.loss == Loss::None)
+        {
+            self.violate(Backups, &format!("no line is lost, but the backup warns: {warnings}"));
         }
 
         let is_exempt = self.allow(Exemption::BackupDuringMove, self.storage.has_moved);
