@@ -9,6 +9,7 @@ use serde::Serialize;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
+use super::failure::Failure;
 use super::pace::Pace;
 use crate::telemetry::metrics::{HousekeepingLabel, Metrics};
 
@@ -97,6 +98,7 @@ pub struct Worker {
     forgiving: bool,
     metrics: Arc<Metrics>,
     report: Mutex<Report>,
+    pub(super) failure: watch::Sender<Failure>,
     pace: Mutex<Pace>,
     paused: watch::Sender<bool>,
     woken: Notify,
@@ -121,6 +123,7 @@ impl Worker {
             forgiving,
             metrics,
             report: Mutex::default(),
+            failure: watch::Sender::default(),
             pace: Mutex::default(),
             paused: watch::Sender::new(false),
             woken: Notify::new(),
@@ -148,6 +151,7 @@ impl Worker {
     pub fn progress(&self, done: u64, total: u64) {
         let label = HousekeepingLabel { worker: self.name };
         self.metrics.worker_steps_left.get_or_create(&label).set(total.saturating_sub(done) as i64);
+        self.failure.send_modify(Failure::on_step);
         let mut report = lock(&self.report);
         (report.done, report.total) = (done, total);
     }
@@ -165,6 +169,11 @@ impl Worker {
     /// Whether the worker is paused, and so must stop at its next step.
     pub fn is_paused(&self) -> bool {
         *self.paused.borrow()
+    }
+
+    /// Whether the worker starts rounds by itself.
+    pub(super) fn is_scheduled(&self) -> bool {
+        !self.is_paused() && lock(&self.run_receiver).is_none()
     }
 
     /// Whether an operator requested the current round.
@@ -191,6 +200,7 @@ impl Worker {
             report.bytes = report.bytes.saturating_add(bytes);
         }
         self.metrics.worker_bytes.get_or_create(&HousekeepingLabel { worker: self.name }).inc_by(bytes);
+        self.failure.send_modify(Failure::on_step);
         let wait = lock(&self.pace).spend(self.started.elapsed(), bytes);
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
@@ -262,7 +272,11 @@ impl Worker {
     /// The round's error message.
     pub async fn round(&self, work: impl Future<Output = anyhow::Result<()>>) -> Result<(), String> {
         lock(&self.report).state = State::Working;
-        self.record_round(work.await)
+        self.failure.send_modify(Failure::on_start);
+
+        let done = self.record_round(work.await);
+        self.failure.send_modify(|failure| failure.on_end(done.clone().err()));
+        done
     }
 
     fn record_round(&self, outcome: anyhow::Result<()>) -> Result<(), String> {

@@ -7,7 +7,7 @@ use grapevine_base::disk::Watermark;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::{ACCEPTED_LOSS, Problem};
 use grapevine_base::workers::Workers;
-use grapevine_base::workers::worker::State as WorkerState;
+use grapevine_base::workers::failure::{current_error, recheck};
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
@@ -88,16 +88,23 @@ impl std::fmt::Debug for Checkup {
 impl Checkup {
     /// The problems of all nodes and of the cluster as a whole.
     pub async fn findings(&self) -> Vec<Observation> {
-        let Some(cluster) = &self.cluster.upgrade() else { return of_node(&host_name(), self.problems()) };
+        let Some(cluster) = &self.cluster.upgrade() else {
+            recheck(&self.workers).await;
+            return of_node(&host_name(), self.problems());
+        };
         self.report_membership(cluster);
-        let mut found = of_node(cluster.me().as_str(), self.problems());
         let view = cluster.view();
         // Nodes that are down are reported when they are asked for their facts.
         let others = view.peers().values().filter(|peer| peer.live && peer.id != *cluster.me());
         let others = others.filter(|peer| peer.profile.state != State::Left);
-        for (peer, response) in
-            TYPED_PROBLEMS.call_each(cluster.peers(), others.collect(), &(), CALL_TIMEOUT).await
-        {
+        let ((), responses) = tokio::join!(
+            recheck(&self.workers),
+            TYPED_PROBLEMS.call_each(cluster.peers(), others.collect(), &(), CALL_TIMEOUT)
+        );
+
+        // The other nodes can take seconds to respond, and this node's list must not be older than theirs.
+        let mut found = of_node(cluster.me().as_str(), self.problems());
+        for (peer, response) in responses {
             let problems = response.unwrap_or_else(|error| {
                 let description = format!("failed to get its list of problems: {error}");
                 vec![TypedProblem::new("unreachable", "", description, "journalctl -n 20 -u grapevine")]
@@ -150,6 +157,7 @@ impl Checkup {
         self.metrics.problems.replace(FORGOTTEN_NODE, problems);
     }
 
+    /// Call [`recheck`] first. A round that succeeds also closes the problems that its worker has reported.
     fn problems(&self) -> Vec<TypedProblem> {
         let mut all = Vec::new();
         let mut observe = |kind: &str, subject: &str, description: String, fix: &str| {
@@ -174,12 +182,11 @@ impl Checkup {
 
         for worker in self.workers.list() {
             let name = worker.name;
-            let report = worker.report();
 
-            if report.paused {
+            if worker.is_paused() {
                 let fix = format!("grapevine workers resume {name}");
                 observe("worker_paused", name, format!("the worker `{name}` is paused"), &fix);
-            } else if let (WorkerState::Failed, Some(error)) = (report.state, report.last_error)
+            } else if let Some(error) = current_error(&worker)
                 && !worker.tolerates_failures()
             {
                 let fix = format!("grapevine workers run {name}");
@@ -201,14 +208,18 @@ impl Checkup {
 /// Handles the methods `PROBLEMS` and `TYPED_PROBLEMS`.
 impl Handler for Checkup {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        let view = self.cluster.upgrade().map(|cluster| cluster.view());
-        let problems = understood_by(view.iter().flat_map(|view| view.peers().values()), self.problems());
+        let problems = async move {
+            recheck(&self.workers).await;
+            let view = self.cluster.upgrade().map(|cluster| cluster.view());
+
+            understood_by(view.iter().flat_map(|view| view.peers().values()), self.problems())
+        };
 
         if request.method == methods::TYPED_PROBLEMS {
-            return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(problems) });
+            return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(problems.await) });
         }
         PROBLEMS.serve(request, reply, move |()| async move {
-            Ok(problems.into_iter().map(|typed| typed.problem).collect())
+            Ok(problems.await.into_iter().map(|typed| typed.problem).collect())
         })
     }
 }

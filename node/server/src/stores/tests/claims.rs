@@ -1,11 +1,75 @@
 //! Tests that a node deletes only in the stores that it owns, and notices those that are not mounted.
 
+use std::time::Duration;
+
+use grapevine_cluster::doctor::causes::Observation;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
 use super::{DAY, NOW, Share, assert_complete, filled, packs, problems, query, restart_with, run_move};
 use crate::testbed::Testbed;
 
 async fn claim(bed: &Testbed) {
     let (status, body) = bed.call("POST", "/stores/claim", None).await;
     assert!(status.is_success(), "{body}");
+}
+
+/// The kind of each finding of `doctor`, with the number of its consequences.
+async fn findings(bed: &Testbed) -> Vec<(String, usize)> {
+    let found: Vec<Observation> = serde_json::from_str(&bed.call("POST", "/doctor", None).await.1).unwrap();
+    let consequences = |position: usize| found.iter().filter(|one| one.cause == Some(position)).count();
+    let is_listed = |one: &Observation| {
+        one.cause.is_none() && !["unsuitable_disk", "few_open_files"].contains(&one.kind.as_str())
+    };
+
+    let causes = found.iter().enumerate().filter(|(_, one)| is_listed(one));
+    causes.map(|(position, one)| (one.kind.clone(), consequences(position))).collect()
+}
+
+/// Starts the workers, and waits until those that delete have failed.
+async fn run_until_workers_fail(bed: &Testbed) -> JoinSet<()> {
+    let node = bed.node.clone();
+    let mut running = JoinSet::new();
+    running.spawn(async move { Box::pin(node.housekeeper.run(&node.ingester)).await });
+
+    for name in ["retention", "delete", "merge"] {
+        let worker = bed.node.workers.get(name).unwrap();
+        while worker.report().rounds == 0 {
+            sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(worker.report().errors, 1, "{name}");
+    }
+    running
+}
+
+#[tokio::test]
+async fn the_errors_of_workers_end_with_a_claim() {
+    let share = Share::new();
+    let first = filled(&[("chunk_store", share.name())]).await;
+    first.node.housekeeper.expire().await.unwrap();
+
+    let second = Testbed::new(NOW, &[("chunk_store", share.name())]).await;
+    let _running = run_until_workers_fail(&second).await;
+    assert_eq!(findings(&second).await, [("store_not_owned".to_owned(), 3)]);
+
+    claim(&second).await;
+    assert_eq!(findings(&second).await, []);
+}
+
+#[tokio::test]
+async fn the_errors_of_workers_end_when_the_store_is_mounted() {
+    let share = Share::new();
+    let bed = filled(&[("chunk_store", share.name())]).await;
+    bed.node.housekeeper.expire().await.unwrap();
+    share.unmount();
+
+    let bed = Box::pin(bed.restart()).await;
+    let _running = run_until_workers_fail(&bed).await;
+    let found = findings(&bed).await;
+    assert!(matches!(&found[..], [(kind, 3..)] if kind == "store_empty"), "{found:?}");
+
+    share.mount();
+    assert_eq!(findings(&bed).await, []);
 }
 
 #[tokio::test]
