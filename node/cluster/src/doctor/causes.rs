@@ -1,7 +1,14 @@
 //! Groups the problems of all nodes, so that one cause is one finding and its consequences are listed under it.
 
+#[cfg(test)]
+mod tests;
+
 use grapevine_base::planted;
+use grapevine_base::telemetry::error_text as text;
 use grapevine_base::telemetry::problem_kinds::{KINDS, Kind, Per, Risk, is_information};
+use grapevine_gossip::rpc::{BACKING_OFF, DEADLINE_PASSED};
+use grapevine_storage::error_text::{IN_CHUNK_STORE, NO_DISK_SPACE, STORE_EMPTY, STORE_UNAVAILABLE};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::Finding;
@@ -53,10 +60,23 @@ impl Observation {
             Evidence::SameSubject => {
                 self.subject.trim_end_matches('/') == cause.subject.trim_end_matches('/')
             }
-            Evidence::NamesSubject => self.finding.problem.contains(&format!("`{}`", cause.subject)),
+            Evidence::NamesSubject => !cause.subject.is_empty() && self.says(&format!("`{}`", cause.subject)),
+            Evidence::NamesNode => self.says(&format!("node `{}`", cause.subject)),
             Evidence::Quotes => self.finding.problem.contains(&cause.finding.problem),
-            Evidence::Says(texts) => texts.iter().any(|text| self.finding.problem.contains(text)),
+            Evidence::Says(texts) => texts.iter().any(|text| self.says(text)),
+            Evidence::OsError(numbers) => {
+                numbers.iter().any(|number| self.says(&std::io::Error::from(*number).to_string()))
+            }
         })
+    }
+
+    /// Whether the description has this text outside of backticks, which enclose paths, tenants and other text of users.
+    fn says(&self, text: &str) -> bool {
+        let description = &self.finding.problem;
+
+        description
+            .match_indices(text)
+            .any(|(at, _)| description[..at].matches('`').count().is_multiple_of(2))
     }
 }
 
@@ -65,16 +85,20 @@ pub(super) enum Evidence {
     SameNode,
     SameSubject,
     NamesSubject,
+    /// The subject is named as a node, since a tenant or a worker can have the same name.
+    NamesNode,
     /// The description of the consequence includes that of the cause.
     Quotes,
-    /// The description of the consequence has one of these texts. Nodes exchange the errors of workers only as text.
+    /// The description of the consequence has one of these constants, with which the error was written.
     Says(&'static [&'static str]),
+    /// It quotes one of these errors of the operating system.
+    OsError(&'static [Errno]),
 }
 
 /// Kinds of causes, the kinds of their consequences, and the evidence, all of which is needed.
 type Rule = (&'static [&'static str], &'static [&'static str], &'static [Evidence]);
 
-const NO_SPACE: &[&str] = &["No space left", "uota exceeded", "full", "no room"];
+const NO_SPACE: &[Errno] = &[Errno::NOSPC, Errno::DQUOT];
 const ABSENT: &[&str] = &["node_down", "forgotten_node"];
 const NO_ROOM: &[&str] = &["few_inodes", "disk_full", "wal_failing", "eviction_stopped"];
 const BAD_STORE: &[&str] =
@@ -91,7 +115,7 @@ const ERRORS: &[&str] = &[
 
 #[rustfmt::skip]
 pub(super) static RULES: &[Rule] = {
-    use Evidence::{NamesSubject, Quotes, SameNode, SameSubject, Says};
+    use Evidence::{NamesNode, NamesSubject, OsError, Quotes, SameNode, SameSubject, Says};
 
     &[
         (&["invalid_config"], &["no_response"], &[]),
@@ -103,37 +127,42 @@ pub(super) static RULES: &[Rule] = {
         (&["node_down"], &["forgotten_node"], &[SameSubject]),
         (&["node_down", "old_version"], &["unreachable"], &[SameNode]),
         (ABSENT, &["all_replicas_down", "waiting_to_rejoin", "not_in_ring", "too_few_nodes"], &[]),
-        (ABSENT, &["lost_days", "worker_failed", "failed_backup"], &[NamesSubject]),
-        (ABSENT, ERRORS, &[Says(&["replicas", "quorum", "cut off", "absent nodes"])]),
-        (&["not_in_ring", "node_down"], ERRORS, &[Says(&["have not said yet"])]),
+        (ABSENT, &["lost_days"], &[NamesSubject]),
+        (ABSENT, &["worker_failed", "failed_backup"], &[NamesNode]),
+        (ABSENT, &["failed_backup"], &[NamesSubject, Says(&[text::DROPPED_OUT, text::LOST_TOGETHER, text::RESTORED_WITHOUT])]),
+        (ABSENT, ERRORS, &[Says(&[text::ALL_REPLICAS_DOWN, text::REPLICAS_NOT_REPAIRED, text::NO_QUORUM])]),
+        (ABSENT, ERRORS, &[Says(&[text::CUT_OFF, text::ABSENT_NODES])]),
+        (&["not_in_ring", "node_down"], ERRORS, &[Says(&[text::OWNER_UNKNOWN])]),
         (&["forgotten_node"], &["missing_copies"], &[]),
         (&["clock_skew"], &["retention_paused"], &[SameNode]),
-        (&["few_inodes", "disk_full"], &["wal_failing"], &[SameNode, Says(NO_SPACE)]),
+        (&["few_inodes", "disk_full"], &["wal_failing"], &[SameNode, Says(&[NO_DISK_SPACE])]),
         (&["disk_full"], &["eviction_stopped"], &[SameNode]),
         (NO_ROOM, &["missing_copies", "search_index_skipped"], &[SameNode]),
-        (NO_ROOM, ERRORS, &[SameNode, Says(NO_SPACE)]),
-        (&["wal_failing"], ERRORS, &[SameNode, Says(&["Read-only file system", "Input/output error"])]),
+        (NO_ROOM, ERRORS, &[SameNode, OsError(NO_SPACE)]),
+        (NO_ROOM, ERRORS, &[SameNode, Says(&[NO_DISK_SPACE, text::PUSHES_REJECTED, text::TOO_FULL])]),
+        (&["wal_failing"], ERRORS, &[SameNode, OsError(&[Errno::ROFS, Errno::IO])]),
         (&["unequal_zones"], &["missing_copies"], &[SameNode]),
         (&["store_empty"], &["chunk_store_unavailable", "store_unavailable", "store_differs"], &[SameSubject]),
         (&["chunk_store_unavailable"], &["store_differs"], &[SameSubject, SameNode]),
         (BAD_STORE, ERRORS, &[NamesSubject]),
-        (&["store_empty"], ERRORS, &[SameNode, Says(&["not to be mounted"])]),
-        (&["chunk_store_unavailable"], ERRORS, &[Says(&["chunk store"])]),
-        (&["store_unavailable"], ERRORS, &[SameNode, Says(&["the store is unavailable"])]),
-        (&["missing_packs"], &["damaged_pack"], &[SameNode, Says(&["missing"])]),
+        (&["store_empty"], ERRORS, &[SameNode, Says(&[STORE_EMPTY])]),
+        (&["chunk_store_unavailable"], ERRORS, &[Says(&[IN_CHUNK_STORE, text::STORE_NOT_MEASURED])]),
+        (&["store_unavailable"], ERRORS, &[SameNode, Says(&[STORE_UNAVAILABLE])]),
+        (&["missing_packs"], &["damaged_pack"], &[SameNode, Says(&[text::PACK_MISSING])]),
         (&["damaged_pack", "archived_pack"], ERRORS, &[NamesSubject]),
-        (&["damaged_pack", "archived_pack"], ERRORS, &[SameNode, Says(&["damaged packs"])]),
-        (ABSENT, &["pack_sync_failing"], &[NamesSubject]),
-        (ABSENT, &["pack_sync_failing"], &[Says(&["unreachable", "did not respond", "membership"])]),
-        (&["cloned_node", "loopback_address"], &["pack_sync_failing"], &[Says(&["membership", "advertise"])]),
-        (BAD_STORE, &["pack_sync_failing"], &[Says(&["store"])]),
-        (&["store_empty", "store_differs", "missing_packs"], &["pack_sync_failing"], &[Says(&["sync the packs"])]),
-        (&["pack_sync_failing"], &["worker_failed", "failed_backup"], &[SameNode, Says(&["pack sync"])]),
-        (&["pack_sync_failing"], &["move_blocked"], &[Says(&["has another cold store"])]),
+        (&["damaged_pack", "archived_pack"], ERRORS, &[SameNode, Says(&[text::DAMAGE_LISTED])]),
+        (ABSENT, &["pack_sync_failing"], &[NamesNode]),
+        (ABSENT, &["pack_sync_failing"], &[Says(&[BACKING_OFF, DEADLINE_PASSED, text::MEMBERSHIP_DIFFERS])]),
+        (&["cloned_node", "loopback_address"], &["pack_sync_failing"],
+            &[Says(&[text::MEMBERSHIP_DIFFERS, text::UNKNOWN_ADDRESS])]),
+        (BAD_STORE, &["pack_sync_failing"], &[Says(&[IN_CHUNK_STORE, text::COLD_STORE_NOT_REACHED, text::PACK_NOT_FOUND])]),
+        (&["store_empty", "store_differs", "missing_packs"], &["pack_sync_failing"], &[Says(&[text::DAY_NOT_SYNCED])]),
+        (&["pack_sync_failing"], &["worker_failed", "failed_backup"], &[SameNode, Says(&[text::NOT_SYNCED])]),
+        (&["pack_sync_failing"], &["move_blocked"], &[Says(&[text::ANOTHER_COLD_STORE])]),
         (&["damaged_pack"], &["unindexed_pack"], &[NamesSubject]),
-        (&["damaged_wal"], &["failed_backup"], &[SameNode, Says(&["grapevine damage"])]),
-        (&["missing_packs"], &["failed_backup"], &[SameNode, Says(&["is missing on the node"])]),
-        (&["missing_copies"], &["failed_backup"], &[SameNode, Says(&["missing copies"])]),
+        (&["damaged_wal"], &["failed_backup"], &[SameNode, Says(&[text::WAL_LOSS_LISTED])]),
+        (&["missing_packs"], &["failed_backup"], &[SameNode, Says(&[text::PACK_MISSING]), Says(&[text::NO_GOOD_COPY])]),
+        (&["missing_copies"], &["failed_backup"], &[SameNode, Says(&[text::COPIES_MISSING])]),
         (&["lost_days", "incomplete_restore"], &["failed_backup"], &[Quotes]),
         (&["failed_backup"], &["stale_backup"], &[SameNode]),
         (&["differing_setting"], &["missing_receivers"], &[NamesSubject]),
@@ -188,140 +217,4 @@ fn explaining_group(groups: &[Vec<Observation>], one: &Observation) -> Option<us
 
         groups.iter().position(|group| group.iter().any(explains))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-    use proptest::prelude::proptest;
-
-    use super::{Finding, KINDS, Observation, Per, RULES, Risk, group};
-
-    /// Parses `NODE|KIND|SUBJECT|DESCRIPTION`.
-    fn observation(row: &str) -> Observation {
-        let parts: Vec<&str> = row.split('|').collect();
-        let finding = Finding { node: parts[0].into(), problem: parts[3].into(), mend: "true".into() };
-
-        Observation::new(parts[1], parts[2], finding)
-    }
-
-    fn outline(rows: &[&str]) -> String {
-        let word = |one: Observation| {
-            format!("{}{}@{}", if one.cause.is_some() { " +" } else { "; " }, one.kind, one.finding.node)
-        };
-
-        String::from_iter(group(rows.iter().copied().map(observation).collect()).into_iter().map(word))
-            .split_off(2)
-    }
-
-    #[test]
-    fn failing_pack_sync_is_the_cause_only_if_nothing_explains_it() {
-        let rows = [
-            "a|move_blocked|/cold|node `b` has another cold store",
-            "b|worker_failed|missing|this node has not finished pack sync",
-            "b|pack_sync_failing||this node cannot reach the cold store",
-            "b|store_unavailable|/cold|",
-        ];
-
-        let sync = "pack_sync_failing@b +move_blocked@a +worker_failed@b";
-        assert_eq!(outline(&rows[..3]), sync);
-        assert_eq!(outline(&rows), format!("store_unavailable@b +{sync}"));
-    }
-
-    #[test]
-    fn a_store_that_fails_everywhere_is_one_finding_and_other_failures_stay_separate() {
-        let rows = [
-            "a|worker_failed|merge|cannot list `/cold`",
-            "b|worker_failed|merge|the index is damaged",
-            "a|store_unavailable|/cold|",
-            "b|store_unavailable|/cold|",
-            "b|store_unavailable|/old|",
-        ];
-
-        assert_eq!(
-            outline(&rows),
-            "store_unavailable@a +store_unavailable@b +worker_failed@a; store_unavailable@b; worker_failed@b"
-        );
-    }
-
-    #[test]
-    fn packs_that_several_nodes_miss_are_one_finding() {
-        let rows = ["a|damaged_pack|1|", "a|damaged_pack|2|", "b|damaged_pack|1|", "b|damaged_pack|2|"];
-
-        assert_eq!(outline(&rows), "damaged_pack@a +damaged_pack@a +damaged_pack@b +damaged_pack@b");
-    }
-
-    #[test]
-    fn a_failed_backup_is_listed_only_under_the_gap_that_it_reports() {
-        for (cause, failure) in [
-            ("a|damaged_wal|1|lost", "the directory `wal` has disappeared; see `grapevine damage`"),
-            ("b|lost_days||entries of 2026-12-01", "it needs attention: entries of 2026-12-01"),
-            ("a|incomplete_restore||did not finish", "a restore did not finish"),
-            ("b|node_down|b|", "the node is cut off from its cluster"),
-            ("a|missing_packs||", "pack `1` is missing on the node"),
-            ("a|missing_copies||", "run the backup again once `grapevine ring` shows no missing copies"),
-        ] {
-            assert!(outline(&[cause, &format!("a|failed_backup||{failure}")]).ends_with(" +failed_backup@a"));
-            assert!(outline(&[cause, "a|failed_backup||access denied"]).ends_with("; failed_backup@a"));
-        }
-    }
-
-    #[test]
-    fn a_pack_that_is_too_damaged_to_be_indexed_is_one_finding() {
-        assert_eq!(
-            outline(&["a|unindexed_pack|day|`1`", "a|damaged_pack|1|"]),
-            "damaged_pack@a +unindexed_pack@a"
-        );
-    }
-
-    #[test]
-    fn a_full_disk_explains_only_the_problems_of_its_node() {
-        let rows = ["a|search_index_skipped||", "b|search_index_skipped||", "a|disk_full||", "c|disk_full||"];
-
-        assert_eq!(
-            outline(&rows),
-            "disk_full@a +search_index_skipped@a; disk_full@c; search_index_skipped@b"
-        );
-    }
-
-    #[test]
-    fn a_dead_node_is_listed_once_with_the_risk_of_its_consequences() {
-        let rows = ["a|lost_days||`c` lost them", "a|forgotten_node|c|", "b|forgotten_node|c|"];
-
-        assert_eq!(outline(&rows), "forgotten_node@a +lost_days@a");
-        assert_eq!(group(rows.map(observation).into())[0].risk, Risk::Loss);
-    }
-
-    #[test]
-    fn a_kind_of_a_later_release_is_a_problem_and_precedes_information() {
-        assert_eq!(outline(&["a|evicted_days||", "b|new||"]), "new@b; evicted_days@a");
-    }
-
-    #[test]
-    fn each_cause_precedes_its_consequences_in_the_table() {
-        let position = |name: &&str| KINDS.iter().position(|kind| kind.name == *name).expect(name);
-
-        for (causes, effects, _) in RULES {
-            assert!(causes.iter().map(position).max() < effects.iter().map(position).min(), "{causes:?}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn grouping_hides_nothing(drawn in vec((0..3, 0..KINDS.len(), 0..3), 0..40)) {
-            let given = Vec::from_iter(drawn.iter().enumerate().map(|(number, (node, kind, subject))| {
-                observation(&format!("{node}|{}|{subject}|{number}: `0` is full", KINDS[*kind].name))
-            }));
-            let grouped = group(given.clone());
-
-            for (one, (_, kind, _)) in given.iter().zip(drawn) {
-                let is_same = |other: &&Observation| match KINDS[kind].per {
-                    Per::Cluster => (&other.kind, &other.subject) == (&one.kind, &one.subject),
-                    _ => other.finding == one.finding,
-                };
-                assert_eq!(grouped.iter().filter(is_same).count(), 1);
-            }
-            assert!(grouped.iter().filter_map(|one| one.cause).all(|cause| grouped[cause].cause.is_none()));
-        }
-    }
 }
