@@ -23,7 +23,6 @@ use crate::compactor::disk_eviction::{ClusterEviction, days_with_logs};
 use crate::metadata::nodes::holding::Holding;
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::{EVICTED_DAYS, KNOWN_LOSSES, LOST_DAYS, NodeRecord, NodeSettings};
-use crate::packs::storage::Place;
 use crate::replication::rebalance::Rebalancer;
 use crate::replication::records::NodeRecords;
 
@@ -185,7 +184,7 @@ impl Node {
                 self.housekeeper.wake_eviction();
             }
             self.apply_site_access(&members, cluster);
-            self.housekeeper.expiry().storage.guard(Place::Primary, &self.store);
+            self.mover.guard_chunk_store(&members);
             self.report_differences(&members);
             self.report_missing_receivers(&members);
             self.report_gaps(&records.placements().gaps(&Scope::of(TimeRange::ALL)), &members, cluster);

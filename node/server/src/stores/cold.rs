@@ -6,21 +6,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Mutex;
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::{ANOTHER_COLD_STORE, DAMAGE_LISTED};
-use grapevine_storage::chunk_store::{ChunkStore, Tier};
+use grapevine_gossip::ring::NodeId;
+use grapevine_storage::chunk_store::{ChunkStore, StoreError, Tier};
 use grapevine_storage::index::Day;
+use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::known::KnownStores;
 use super::transfer::Transfers;
 use crate::compactor::disk_eviction::sizes;
 use crate::metadata::nodes::StoreUse;
+use crate::packs::claims::OwnerUnknown;
 use crate::packs::handoff::IndexedPack;
 use crate::packs::storage::Place;
 use crate::packs::{listing, marker};
@@ -32,6 +36,10 @@ const MARKER_GONE: &str = "its object `@cold` is gone, so it seems not to be mou
 
 const MARKER_REPLACED: &str = "it has no packs and a new object `@cold`, so it seems not to be mounted; if its data is lost, \
                                write any other text to that object";
+
+/// How long a new node waits to hear whether its cluster has a cold store. It delays the start.
+const RECORDS_WAIT: Duration = Duration::from_secs(5);
+const RECORDS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a node has written a marker, and not an operator.
 pub(super) fn is_generated(id: &str) -> bool {
@@ -46,6 +54,59 @@ fn generated_id(transfers: &Transfers) -> String {
 /// Returns why a directory is not the cold store that it was.
 pub(super) fn lacks_marker(directory: &Path) -> Option<String> {
     matches!(directory.join(MARKER).try_exists(), Ok(false)).then(|| MARKER_GONE.to_owned())
+}
+
+/// The ID in the marker of a cold store.
+async fn read_marker(store: &ChunkStore) -> Result<Option<String>> {
+    match marker::read(store, MARKER).await {
+        // That error advises `store claim`, which does not write this marker.
+        Err(error) if error.downcast_ref().is_some_and(StoreError::is_empty_store) => bail!(MARKER_GONE),
+        read => read,
+    }
+}
+
+/// Writes the marker of a cold store, unless this node or its cluster knows that it should have one. Returns its ID.
+async fn mark_if_new(tier: &Tier, store: &ChunkStore, transfers: &Transfers) -> Result<String> {
+    let storage = &transfers.storage;
+    let known = transfers.record(|_| {}).await?;
+    ensure!(known.marked != tier.name(), MARKER_GONE);
+
+    if !planted::is("marks-store-before-joining") {
+        let witness = node_with_marker(tier, &known, transfers).await?;
+        storage.guard(Place::Behind(tier), store);
+
+        // Another node may have written the marker in the meantime.
+        if let Some(id) = read_marker(store).await? {
+            return Ok(id);
+        }
+        if let Some(node) = witness {
+            bail!(
+                "it lacks the object `{MARKER}` that the cold store of `{node}` has, so it is not mounted or is another store; \
+                 all nodes must share one"
+            );
+        }
+    }
+
+    marker::write(store, MARKER, generated_id(transfers), &storage.spool, &storage.env.exec).await?;
+    read_marker(store).await?.context("it does not keep what is written to it")
+}
+
+/// A running node that has seen a marker in what should be this store. It waits briefly for the records of the cluster.
+async fn node_with_marker(tier: &Tier, known: &KnownStores, transfers: &Transfers) -> Result<Option<NodeId>> {
+    let Some(placements) = &transfers.placements else { return Ok(None) };
+    let deadline = Instant::now() + RECORDS_WAIT;
+    while transfers.storage.ownership.is_marked_for_others(tier.name()).is_none() {
+        ensure!(Instant::now() < deadline, OwnerUnknown(tier.name().to_owned()));
+        sleep(RECORDS_POLL_INTERVAL).await;
+    }
+
+    // Nodes can mount one store at different paths, but the first node that changes `cold.store` really has another one.
+    let is_change = !known.marked.is_empty();
+    let has_marker =
+        |stores: &StoreUse| stores.cold.is_some() && (!is_change || stores.needed.contains(tier.name()));
+
+    let members = placements.members();
+    Ok(members.running().find(|(_, record)| has_marker(&record.stores)).map(|(node, _)| node.clone()))
 }
 
 /// The state of the cold tier.
@@ -88,21 +149,17 @@ impl ColdDays {
     /// Checks that the store is reachable, and is the one that it was.
     pub(super) async fn probe(&self, tier: &Tier, transfers: &Transfers) -> Result<()> {
         let (store, storage) = (tier.open().await?, &transfers.storage);
-        let mut id = marker::read(&store, MARKER).await?;
-        if id.is_none() {
-            let known = transfers.record(|_| {}).await?;
-            ensure!(known.marked != tier.name(), MARKER_GONE);
-            marker::write(&store, MARKER, generated_id(transfers), &storage.spool, &storage.env.exec).await?;
-            id = marker::read(&store, MARKER).await?;
-        }
-        let id = id.context("it does not keep what is written to it")?;
+        let id = match read_marker(&store).await? {
+            Some(id) => id,
+            None => Box::pin(mark_if_new(tier, &store, transfers)).await?,
+        };
         let mark = |known: &mut KnownStores| {
             known.used_id.take_if(|_| known.marked != tier.name());
             tier.name().clone_into(&mut known.marked);
         };
         let used_id = transfers.record(mark).await?.used_id;
 
-        // A node with a new disk writes a marker to an empty mount point, which other nodes may see too.
+        // A node of an earlier release may have written a marker to a mount point that other nodes see too.
         if used_id.is_some_and(|used| used != id) && is_generated(&id) {
             ensure!(!listing::days(&store).await?.is_empty(), MARKER_REPLACED);
         }

@@ -1,6 +1,7 @@
 //! The worker `move`, which empties previous stores and fills the cold store, and the check that those are reachable.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,7 +22,9 @@ use super::known::{Address, KNOWN};
 use super::previous::{Drain, Progress};
 use super::transfer::Transfers;
 use crate::compactor::retention::Expiry;
-use crate::metadata::nodes::StoreUse;
+use crate::metadata::nodes::members::Members;
+use crate::metadata::nodes::{NodeRecord, StoreUse};
+use crate::packs::claims::OwnerUnknown;
 use crate::packs::marker;
 use crate::packs::storage::Place;
 use crate::replication::Placements;
@@ -44,6 +47,8 @@ pub(crate) struct Mover {
     /// The names of the configured stores.
     current: BTreeSet<String>,
     cold: ColdDays,
+    /// Whether the cold store is suspended only until the cluster has said whether it is new.
+    awaits_cluster: AtomicBool,
     progress: BTreeMap<String, Mutex<Progress>>,
 }
 
@@ -74,6 +79,7 @@ impl Mover {
             current: shared.map(|address| address.name(&storage.env.data_dir)).collect(),
             progress: tiers.iter().map(|tier| (tier.name().to_owned(), Mutex::default())).collect(),
             cold: ColdDays::default(),
+            awaits_cluster: AtomicBool::new(false),
             transfers,
             expiry: expiry.clone(),
         })
@@ -94,6 +100,23 @@ impl Mover {
             needed: previous.chain(self.current.clone()).collect(),
             cold: store.cold().and_then(|tier| self.cold.describe(tier)),
         }
+    }
+
+    /// Keeps this node from using the mount point of the chunk store that the other nodes share, whatever their paths are.
+    pub(crate) fn guard_chunk_store(&self, members: &Members) {
+        let storage = &self.expiry.storage;
+        let has_marked_stores = |record: &NodeRecord| {
+            let StoreUse { needed, marked, .. } = &record.stores;
+
+            record.has_shared_store && !needed.is_empty() && needed.is_subset(marked)
+        };
+
+        // The first node that changes `chunk_store` really has an empty one.
+        let is_change = self.progress.keys().any(|name| !self.current.contains(name));
+        if !is_change && members.running().any(|(_, record)| has_marked_stores(record)) {
+            storage.expect_marker();
+        }
+        storage.guard(Place::Primary, &storage.store);
     }
 
     /// The last day whose packs this node has moved to the cold store.
@@ -120,15 +143,25 @@ impl Mover {
         let watch = async {
             let mut due = Instant::now();
             let mut doubts: u32 = 0;
+            let mut claims = self.published_claims();
             while !storage.store.tiers().is_empty() {
                 sleep(INTERVAL).await;
-                let is_due = Instant::now() >= due || self.cold.differs_from_others(&self.transfers);
+                let has_new_claims = std::mem::replace(&mut claims, self.published_claims()) != claims;
+                let is_due =
+                    Instant::now() >= due || has_new_claims || self.cold.differs_from_others(&self.transfers);
                 due = if is_due { Instant::now() + PROBE_INTERVAL } else { due };
                 Box::pin(self.check(&config(), is_due)).await;
                 doubts = self.follow_doubts(doubts).await;
             }
         };
         tokio::join!(watch, worker.keep(rhythm, || Box::pin(self.round(config(), worker.is_requested()))));
+    }
+
+    /// The stores and stamps that the nodes have published. They change when an operator claims the stores on any node.
+    fn published_claims(&self) -> BTreeSet<String> {
+        let Some(placements) = &self.transfers.placements else { return BTreeSet::new() };
+
+        placements.members().records.values().flat_map(|record| record.stores.marked.clone()).collect()
     }
 
     /// Makes queries warn while the cold store may be a mount point, and until the share has been scanned. Pack sync does not
@@ -164,12 +197,19 @@ impl Mover {
             let probed = Box::pin(self.probe(tier)).await;
             tier.suspend(probed.as_ref().err().map(reason));
             if probed.is_ok() && tier.role() == TierRole::Cold {
+                if self.awaits_cluster.swap(false, Ordering::Relaxed) {
+                    self.expiry.rebuilder.reconciling.retry();
+                }
+
                 // A store of another owner is reported as a problem, and can still be read.
                 let _ = transfers.storage.owned(Place::Behind(tier)).await;
             }
             match probed {
                 // The store was retired during the probe, so nothing would clear its problem.
                 Err(_) if transfers.storage.store.tiers().iter().all(|other| other.name() != tier.name()) => {
+                }
+                Err(error) if error.is::<OwnerUnknown>() => {
+                    self.awaits_cluster.store(true, Ordering::Relaxed)
                 }
                 Err(error) => self.report(UNAVAILABLE, tier, &error),
                 // Retention may have skipped the store.

@@ -51,15 +51,17 @@ impl Members {
         self.records.iter().filter(|(node, record)| !record.has_left && !self.forgotten.contains(*node))
     }
 
+    /// Those of them that are up, so that their records are current.
+    pub(crate) fn running(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
+        self.current().filter(|(node, _)| !self.unconfirmed.contains(*node))
+    }
+
     /// The running nodes that could take over the notifications but have no receivers, if another node has some.
     pub(crate) fn without_receivers(&self) -> Vec<&str> {
         let is_wanted = self.records.values().any(|record| record.has_receivers && !record.has_left);
-        let lacking = self.current().filter(|(node, record)| {
-            is_wanted
-                && record.settings.evaluates_rules
-                && !record.has_receivers
-                && !self.unconfirmed.contains(*node)
-        });
+        let lacking = self
+            .running()
+            .filter(|(_, record)| is_wanted && record.settings.evaluates_rules && !record.has_receivers);
 
         lacking.map(|(node, _)| node.as_str()).collect()
     }

@@ -89,6 +89,13 @@ impl Storage {
         }
     }
 
+    /// Makes the chunk store unavailable while it is empty, unless it is in the data directory.
+    pub(crate) fn expect_marker(&self) {
+        if let Some((claims, name)) = self.claims.as_ref().zip(self.shared_name.as_deref()) {
+            claims.guard(name, &self.store, true);
+        }
+    }
+
     /// Makes this node or its cluster the owner of all its stores, and returns their names.
     pub(crate) async fn claim_stores(&self) -> Result<Vec<&str>> {
         let Some(claims) = &self.claims else { return Ok(Vec::new()) };

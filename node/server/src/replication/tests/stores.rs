@@ -96,3 +96,71 @@ async fn cold_days_are_complete_while_one_node_reaches_the_cold_store() {
     }
     assert_eq!(query(trio.bed(0), NOW).await, (STREAMS, String::new()));
 }
+
+/// Makes the next node that joins see a store at this path.
+fn mount_for_next_node(trio: &mut Trio, setting: &str, share: &Share) {
+    trio.joining.retain(|(key, _)| key != setting);
+    trio.joining.push((setting.to_owned(), share.name().to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_writes_nothing_to_the_mount_point_of_the_cold_store_at_any_path() {
+    for is_same_path in [true, false] {
+        let cold = Share::new();
+        let elsewhere = Share::new();
+        let mut trio = Trio::with(false, &[("cold.store", cold.name())]).await;
+        move_everywhere(&trio).await;
+        trio.until("the records of the cold store", |node| {
+            let members = node.records.as_ref().unwrap().placements().members();
+            members
+                .running()
+                .filter(|(_, record)| record.stores.cold.is_some() && !record.stores.marked.is_empty())
+                .count()
+                == 3
+        })
+        .await;
+
+        let seen = if is_same_path { &cold } else { &elsewhere };
+        if is_same_path {
+            cold.unmount();
+        }
+        mount_for_next_node(&mut trio, "cold.store", seen);
+        let new = trio.begin_join(NOW).await;
+        let node = &trio.bed(new).node;
+        node.mover.prepare(&node.config).await;
+
+        trio.until_active(4).await;
+        trio.push(new, 0).await;
+        let error = run_move(trio.bed(new)).await.unwrap_err().to_string();
+        assert!(node.metrics.problems.find("store_unavailable", seen.name()).is_some(), "{error}");
+        assert_eq!(std::fs::read_dir(&seen.path).unwrap().count(), 0);
+
+        if is_same_path {
+            cold.mount();
+            move_everywhere(&trio).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_writes_nothing_to_the_mount_point_of_the_chunk_store_at_another_path() {
+    let mut trio = Trio::new(true).await;
+    let storage = trio.bed(0).node.housekeeper.expiry().storage.clone();
+    storage.claim_stores().await.unwrap();
+    trio.until("the claim", |node| {
+        let members = node.records.as_ref().unwrap().placements().members();
+        members.running().any(|(_, record)| !record.stores.marked.is_empty())
+    })
+    .await;
+
+    let mount_point = Share::new();
+    mount_for_next_node(&mut trio, "chunk_store", &mount_point);
+    let new = trio.join().await;
+    trio.push(new, 0).await;
+
+    let node = &trio.bed(new).node;
+    node.housekeeper.expire().await.unwrap_err();
+    node.ingester.flush_all().await.unwrap_err();
+    assert!(node.metrics.problems.find("store_empty", mount_point.name()).is_some());
+    assert_eq!(std::fs::read_dir(&mount_point.path).unwrap().count(), 0);
+}
