@@ -84,7 +84,7 @@ const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.19.0");
 const NEXTEST: (&str, &str) = ("cargo-nextest", "0.9.143");
 
 /// Debian packages whose programs the tests start, each with a file that it provides. They are only unpacked, because
-/// installing them would start services that are open to the network.
+/// installing them would start services that are open to the network, or disturb those that the system runs.
 const UNPACKED: &[(&str, &str)] = &[
     ("prometheus", "usr/bin/prometheus"),
     ("prometheus-alertmanager", "usr/bin/prometheus-alertmanager"),
@@ -105,6 +105,10 @@ const UNPACKED: &[(&str, &str)] = &[
     ("nginx", "usr/sbin/nginx"),
     ("tinyproxy-bin", "usr/bin/tinyproxy"),
     ("systemd-journal-remote", "lib/systemd/systemd-journal-upload"),
+    // The package podman has installed the libraries that these need.
+    ("docker.io", "usr/sbin/dockerd"),
+    ("containerd", "usr/bin/containerd"),
+    ("runc", "usr/sbin/runc"),
 ];
 
 /// Fetches everything.

@@ -1,5 +1,7 @@
 //! The agent with real files and other log sources.
 
+/// The agent and the log drivers with a real Docker daemon.
+mod docker;
 /// The agent beside a node.
 mod files;
 /// Joining a node, health reports and the budget.

@@ -18,29 +18,29 @@ use crate::harness::until;
 const HOUR: i64 = 3_600_000_000_000;
 
 /// A node, and a directory for an agent and its source.
-struct Bench {
-    node: Node,
-    dir: TempDir,
+pub(super) struct Bench {
+    pub(super) node: Node,
+    pub(super) dir: TempDir,
 }
 
 impl Bench {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let dir = TempDir::new().unwrap();
         Bench { node: Serve::on(&dir.path().join("node")).start(), dir }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
     /// Starts an agent with one job, which is written as JSON.
-    fn agent(&self, mut job: Value) -> Running {
+    pub(super) fn agent(&self, mut job: Value) -> Running {
         job["job_name"] = "test".into();
         let config = json!({
             "server": {"disable": true},
             "positions": {"filename": self.path("positions.yaml")},
             "target_config": {"sync_period": "200ms"},
-            "clients": [{"url": format!("{}/loki/api/v1/push", self.node.url()), "batchwait": "50ms"}],
+            "clients": [{"url": format!("{}/loki/api/v1/push", self.node.url()), "batchwait": "50ms", "batchsize": 65_536}],
             "scrape_configs": [job],
         });
         fs::write(self.path("agent.yml"), config.to_string()).unwrap();

@@ -9,6 +9,7 @@ pub mod containers;
 pub mod daemon;
 pub mod disk;
 pub mod dns;
+pub mod docker;
 pub mod files;
 pub mod fleet;
 pub mod http;
