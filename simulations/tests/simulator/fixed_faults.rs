@@ -118,6 +118,7 @@ sites! {
     others {
         a_change_of_the_ring_rewrites_no_cold_day,
         a_compaction_is_retried_after_a_read_error,
+        a_majority_stops_warning_about_forgotten_nodes,
         blocked_leave,
         cold_copies,
         cold_days_downloaded,

@@ -15,9 +15,11 @@ use crate::Cluster;
 /// The maximum number of nodes that the warning names.
 const NAMED_MAX: usize = 5;
 
-/// Exactly half is no minority, so that the loss of one of two zones causes no warning. A node that is alone always is one.
+/// Exactly half counts too, so that at most one side of a partition returns results without a warning.
 fn is_minority(remaining: usize, dropped: usize) -> bool {
-    dropped > remaining || (remaining == 1 && dropped == 1)
+    let is_hidden = dropped == remaining && planted::is("hides-half");
+
+    (dropped >= remaining && !is_hidden) || planted::is("warns-in-majority")
 }
 
 impl Cluster {
@@ -30,7 +32,8 @@ impl Cluster {
         names
     }
 
-    /// The warning for a query that uses `view`, if this node is in a minority. `unheard` must have been read before the view.
+    /// The warning for a query that uses `view`, if at least half of the nodes have dropped out.
+    /// `unheard` must have been read before the view.
     #[doc(hidden)]
     pub fn minority_warning(&self, view: &View, unheard: &[NodeId]) -> Option<String> {
         let dropped = self.dropped(view, unheard);
@@ -78,11 +81,11 @@ mod tests {
     use super::is_minority;
 
     #[test]
-    fn fewer_than_half_of_the_nodes_or_a_node_on_its_own_are_a_minority() {
-        for (remaining, dropped) in [(1, 1), (1, 2), (2, 3)] {
+    fn at_most_half_of_the_nodes_are_a_minority() {
+        for (remaining, dropped) in [(1, 1), (1, 2), (2, 2), (2, 3), (4, 4)] {
             assert!(is_minority(remaining, dropped));
         }
-        for (remaining, dropped) in [(1, 0), (2, 1), (2, 2), (3, 2)] {
+        for (remaining, dropped) in [(1, 0), (2, 1), (3, 2), (5, 4)] {
             assert!(!is_minority(remaining, dropped));
         }
     }

@@ -45,8 +45,9 @@ fn the_warning_reference_is_current() {
         NodeUnreachable => "A node is unreachable, but its streams were read from other replicas. Recent pushes that only \
             unreachable nodes acknowledged can be missing.",
         RangesUnavailable => "So many nodes are unreachable that some streams had no replica to read from. Start them.",
-        Minority => "Most nodes have dropped out of this node's ring. If they are running, the result can lack their entries \
-            and include deleted ones. Reconnect them, or run `grapevine cluster forget NAME` for each lost one.",
+        Minority => "At least half of the nodes have dropped out of this node's ring. If they are running, the result can \
+            lack their entries and include deleted ones. Reconnect them, or run `grapevine cluster forget NAME` for each \
+            lost one.",
         Incomplete => "Stored logs have a [gap](#causes), a read has failed, a delete request is held, a node must be \
             upgraded, the baseline of a comparison is not stored, or the result was truncated.",
         ReplicationLag => "Recent pushes may not have reached the replica that was read. Repeat the query.",

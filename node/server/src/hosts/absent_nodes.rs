@@ -76,7 +76,7 @@ impl AbsentNodes {
     }
 }
 
-/// The members that are unreachable. Those that have dropped out of the ring count only if they are the majority.
+/// The members that are unreachable. Those that have dropped out of the ring count only if they are at least half of all.
 pub(super) fn unreachable(replication: &Replication) -> BTreeSet<String> {
     let cluster = replication.cluster();
     let mut nodes = cluster.unheard();

@@ -96,11 +96,11 @@ pub(super) struct Situation {
 }
 
 impl Situation {
-    /// Whether the queried node reaches fewer than half of the nodes, or none of the others.
+    /// Whether the queried node reaches at most half of the nodes.
     pub(super) fn is_minority(&self) -> bool {
         let reachable = self.reachable.iter().filter(|place| matches!(place, Place::Disk(_))).count();
 
-        reachable < self.unreachable_nodes || (reachable == 1 && self.unreachable_nodes == 1)
+        reachable <= self.unreachable_nodes
     }
 }
 

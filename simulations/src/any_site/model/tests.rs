@@ -310,7 +310,10 @@ fn a_node_that_has_missed_a_delete_request_must_say_that_it_is_cut_off() {
     assert_eq!(case.judge(&[0, 1], &[]), [Deletion]);
 
     case.situation.reachable.insert(Place::Disk(1));
-    assert_eq!(case.judge(&[0, 1], &[]), [], "half of the nodes are no minority");
+    assert_eq!(case.judge(&[0, 1], &[]), [Deletion], "half of the nodes must warn too");
+
+    case.situation.reachable.insert(Place::Disk(3));
+    assert_eq!(case.judge(&[0, 1], &[]), [], "a majority need not");
 }
 
 #[test]

@@ -532,11 +532,11 @@ async fn a_backup_is_incomplete_without_all_replicas_of_a_range_and_after_a_star
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_backup_of_a_minority_is_incomplete_until_the_lost_nodes_are_dismissed() {
+async fn the_backup_of_half_of_a_cluster_is_incomplete_until_the_lost_nodes_are_dismissed() {
     let trio = Trio::new(true).await;
     trio.store_lines().await;
     let cluster = trio.bed(0).node.cluster.as_ref().unwrap();
-    let lost = ["a", "b", "c", "d"].map(|name| name.parse().unwrap());
+    let lost = ["a", "b", "c"].map(|name| name.parse().unwrap());
 
     cluster.adopt_forgotten(lost.to_vec()).await.unwrap();
     assert!(trio.missing_in_backup(0).await.contains("grapevine cluster forget"));

@@ -119,5 +119,9 @@ async fn a_minority_warns_without_failing_strict_mode_or_grafanas_alerts_also_at
     }
 
     cluster.dismiss(&lost[0]).await.unwrap();
+    let (status, body) = trio.bed(0).call_with("GET", &uri, &[("FromAlert", "true")], None).await;
+    assert!(status.is_success() && body.contains("3 of the cluster's 6 nodes"), "{status}: {body}");
+
+    cluster.dismiss(&lost[1]).await.unwrap();
     assert!(details(&trio).await.iter().all(Vec::is_empty));
 }
