@@ -249,6 +249,7 @@ impl Cluster {
 
     /// Starts gossip in the background.
     pub fn start(self: &Arc<Self>) {
+        self.pulse.transitions.on_start();
         let membership_handle = tokio::spawn(membership_task::run(
             Arc::downgrade(self),
             self.peers.clone(),

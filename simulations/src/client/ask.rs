@@ -289,6 +289,17 @@ impl State {
         clients: &Clients,
     ) -> Option<Answer<T>> {
         trace::event("answered", usize::MAX, response.map_or(&[][..], |(_, body)| body));
+        if clients.scenario.expect.no_warnings && self.phase < Phase::LastLook {
+            // A node that is down does not respond at all.
+            let complaint = match &answer {
+                Some(answer) => answer.warnings.first().cloned(),
+                None => response.map(|_| told(response)),
+            };
+            if let Some(complaint) = complaint {
+                self.tell(&format!("{JustifiedWarnings} planned work has affected {what}: {complaint}"));
+            }
+        }
+
         let Some(answer) = answer else {
             self.counts.unanswered += 1;
             self.waits_for = format!("{what}: {}", told(response));

@@ -482,6 +482,8 @@ pub struct Expect {
     pub recovery: Period,
     /// The time limit for a query on a healthy node, regardless of faults on other nodes.
     pub answers_within: Option<Period>,
+    /// Whether the faults are only planned work, so that no query may warn or fail before the final power loss.
+    pub(crate) no_warnings: bool,
     /// The time limit for a push on any node.
     pub pushes_within: Option<Period>,
     /// Whether each node has a live tail. Tails on healthy nodes must send each line exactly once. Other tails that
@@ -539,6 +541,7 @@ impl Default for Expect {
         Expect {
             recovery: Period::seconds(120),
             answers_within: None,
+            no_warnings: false,
             pushes_within: None,
             agent: false,
             agent_copies: false,

@@ -41,11 +41,14 @@ regressions! {
     equal_lines { claims_locally violates Completeness, keeps_one_history violates NoDuplicates }
     failed_writes { answers_unheld violates Completeness }
     fallback_write { trusts_fallback_writes violates Completeness }
+    half_of_the_nodes { hides_half violates Completeness }
     last_node { silences_minority violates AlertLatency }
     many_small_packs { caches_across_packs violates Completeness }
     missed_announcements { ignores_unannounced_packs violates Completeness }
     partial_index { assumes_full_index violates Completeness, assumes_full_index_at_start violates Completeness }
     pause_before_shutdown { closes_without_timeout violates AlertNoDuplicates }
+    planned_joins_and_leaves { warns_during_transitions violates JustifiedWarnings }
+    planned_restarts { warns_during_transitions violates JustifiedWarnings }
     push_split_across_nodes { asks_one_holder violates Completeness }
     rejoin_behind_partition { keeps_tokens_after_leaving violates Completeness }
     restart_after_streams_moved { expects_moved_packs violates LogMessages }
@@ -71,6 +74,7 @@ lost_lines! {
     equal_lines,
     failed_writes,
     fallback_write,
+    half_of_the_nodes,
     many_small_packs,
     missed_announcements,
     partial_index,

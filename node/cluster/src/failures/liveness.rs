@@ -23,6 +23,7 @@ use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{CallError, Handler, RefusalCode, Reply, Request, Served};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::transitions::Transitions;
 use crate::rpc::methods::ALIVE;
 
 /// How long a call waits before it sends a liveness probe, and how long a successful probe stays valid.
@@ -45,6 +46,7 @@ const STOP_NOTICE: &[u8] = b"stopping";
 pub struct Liveness {
     peers: Peers,
     peer_states: Mutex<BTreeMap<SocketAddr, Arc<PeerLiveness>>>,
+    pub(crate) transitions: Transitions,
 }
 
 #[derive(Debug, Default)]
@@ -73,7 +75,7 @@ struct ProbeResult {
 impl Liveness {
     /// Creates a tracker that sends its probes through `peers`.
     pub fn new(peers: Peers) -> Self {
-        Liveness { peers, peer_states: Mutex::default() }
+        Liveness { peers, peer_states: Mutex::default(), transitions: Transitions::default() }
     }
 
     fn peer_state(&self, peer: SocketAddr) -> Arc<PeerLiveness> {

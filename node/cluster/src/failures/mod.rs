@@ -7,5 +7,6 @@ pub(crate) mod forgotten;
 pub mod liveness;
 mod minority;
 pub mod stopped;
+pub mod transitions;
 pub mod unheard;
 pub(crate) mod uptime;

@@ -23,7 +23,7 @@ pub(crate) enum Kind {
     ReplicationLag,
     /// A node runs at two addresses.
     DuplicateNode,
-    /// Most other nodes have dropped out of the ring, and may be running behind a partition.
+    /// At least half of the nodes have dropped out of the ring, and may be running behind a partition.
     Minority,
     /// A live tail has lost or regained a node.
     TailGap,
@@ -34,13 +34,13 @@ pub(crate) enum Kind {
 /// An element of `warningDetails` in a response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Warning {
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     /// The node or the site. `None` stands for the whole cluster, or a standalone node.
-    subject: Option<String>,
+    pub(crate) subject: Option<String>,
     #[serde(rename = "warning")]
     pub(crate) text: String,
     #[serde(flatten, serialize_with = "serialize_gap")]
-    pub(super) gap: Option<Gap>,
+    pub(crate) gap: Option<Gap>,
 }
 
 fn serialize_gap<S: Serializer>(gap: &Option<Gap>, serializer: S) -> Result<S::Ok, S::Error> {

@@ -53,6 +53,8 @@ injected_bugs! {
         in "three-nodes --minutes 0.2 --events 0";
     wait_for_a_stopped_node: "waits-for-the-dead" violates QueryLatency
         in "one-of-three-goes-and-comes";
+    retries_for_a_failed_node: "awaits-failed-nodes" violates QueryLatency
+        in "one-of-three-goes-and-comes";
     no_tail_deduplication: "tells-what-was-told" violates TailNoDuplicates
         in "one-of-three-goes-and-comes --minutes 0.2 --events 0";
     wait_for_partitioned_nodes: "waits-for-the-dead" violates PushLatency

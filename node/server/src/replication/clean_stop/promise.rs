@@ -20,6 +20,7 @@ use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::failures::stopped::Promised;
+use grapevine_cluster::failures::transitions::Transitions;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::methods::STOP_PROMISE;
 use grapevine_cluster::rpc::typed::Rpc;
@@ -124,10 +125,20 @@ impl Promises {
         }
         let others = placement.live_peers().filter(|peer| !held.contains_key(&peer.id));
         for response in join_all(others.map(|peer| self.call(peer, &Message::List, deadline))).await {
-            let theirs = response.map(|response| from_wire(response.held)).unwrap_or_default();
-            held.retain(|node, incarnation| theirs.get(node) == Some(incarnation));
+            let Ok(response) = response else { return Vec::new() };
+            let theirs = from_wire(response.held);
+
+            // The node may be back, and have withdrawn its promise there.
+            for (node, _) in held.extract_if(.., |node, incarnation| theirs.get(node) != Some(&*incarnation))
+            {
+                self.transitions().on_disagreement(Some(&node));
+            }
         }
         held.into_keys().collect()
+    }
+
+    fn transitions(&self) -> &Transitions {
+        Transitions::of(self.owners.cluster.pulse())
     }
 
     /// Stops accepting writes, and waits for those in progress. Fails unless this node and all `peers` accepted them so far.
@@ -248,11 +259,19 @@ impl Handler for Promises {
             match message {
                 Message::List => {}
                 Message::Make { node, incarnation, period_seconds, held } => {
+                    let node = id(&node)?;
+                    self.transitions().on_promise(&node);
+
                     stopped.keep_only(&from_wire(held));
-                    stopped.record(id(&node)?, incarnation, Duration::from_secs(period_seconds));
+                    stopped.record(node, incarnation, Duration::from_secs(period_seconds));
                 }
                 Message::Withdraw { node, incarnation } => {
-                    stopped.record(id(&node)?, incarnation, Duration::ZERO)
+                    let node = id(&node)?;
+                    if self.held().contains_key(&node) {
+                        self.transitions().on_withdrawal(&node);
+                    }
+
+                    stopped.record(node, incarnation, Duration::ZERO);
                 }
             }
             let accepts_pushes = *self.state.borrow() == State::Free;

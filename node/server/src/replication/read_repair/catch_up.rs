@@ -26,6 +26,7 @@ use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Serve
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
+use grapevine_querier::frontend::retry::{SYNC_TIMED_OUT, UNFETCHED_PUSHES, UNSYNCED_NODE, UNSYNCED_PACKS};
 use grapevine_querier::read_repair::{FETCHED_MAX, Moment, Unconfirmed, UnconfirmedItem};
 use grapevine_storage::index::{Day, TimeRange};
 use grapevine_storage::push_id::PushId;
@@ -41,7 +42,7 @@ use crate::replication::pack_sync::{NO_DAY, PackSync};
 use crate::replication::replicas::ReplicaState;
 use crate::replication::write::replica::ReplicaWriter;
 
-/// How long a query waits for pack sync. A result with a warning is better than no result.
+/// How long a subquery waits for pack sync. It then warns, and the querying node decides whether to repeat it.
 const PACK_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many fetched pushes are written concurrently, so that they share a WAL sync.
 const CONCURRENT_WRITES: usize = 16;
@@ -105,7 +106,7 @@ impl CatchUp {
         )
         .await
         {
-            warnings.push(format!("results may be missing entries from a node that rejoined: {error:#}"));
+            warnings.push(format!("{UNSYNCED_NODE}: {error:#}"));
         }
         let others = unconfirmed.iter().filter(|one| one.holder != *self.owners.cluster.me());
         let mut from: BTreeMap<&NodeId, Vec<PushId>> = BTreeMap::new();
@@ -126,9 +127,8 @@ impl CatchUp {
                 UnconfirmedItem::Packs(day) => {
                     if let Err(error) = with_deadline(synced_by, self.sync_day_with(&one.holder, day)).await {
                         let holder = &one.holder;
-                        warnings.push(format!(
-                            "results may be missing packs of {day} that node `{holder}` wrote: {error:#}"
-                        ));
+                        warnings
+                            .push(format!("{UNSYNCED_PACKS} {day} that node `{holder}` wrote: {error:#}"));
                     }
                 }
             }
@@ -138,7 +138,7 @@ impl CatchUp {
             if let Err(error) = self.catch_up_from((holder, moment), pushes, deadline).await {
                 let error = format!("{error:#}");
                 tracing::info!(%holder, error, "read repair failed to fetch pushes from a node");
-                warnings.push(format!("results may be missing recent entries that node `{holder}` holds"));
+                warnings.push(format!("{UNFETCHED_PUSHES} `{holder}` holds"));
             }
         }
         warnings
@@ -248,7 +248,7 @@ impl CatchUp {
 
 async fn with_deadline(deadline: Instant, learning: impl Future<Output = Result<()>>) -> Result<()> {
     let until = deadline.min(Instant::now() + PACK_SYNC_TIMEOUT);
-    timeout_at(until, learning).await.context("pack sync timed out")?
+    timeout_at(until, learning).await.context(SYNC_TIMED_OUT)?
 }
 
 /// Sends a replica the pushes that it requests for read repair.
