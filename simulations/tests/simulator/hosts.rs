@@ -7,6 +7,7 @@ const STEPS: &str = "steps = [
   { action = 'power-cut', length = '5m', wait = '6m' },
   { action = 'switched-off', length = '31d' },
 ]";
+const PAUSE: &str = "{ action = 'pause', length = '5m' }";
 const PARTITION: &str = "{ action = 'partition', length = '5m', nodes = [1], wait = '5m' }";
 
 #[test]
@@ -24,14 +25,22 @@ fn a_partition_raises_no_alerts_for_the_hosts_of_the_other_side() {
 }
 
 mod long {
-    use super::{PARTITION, assert_detects, file, search};
+    use super::{PARTITION, PAUSE, assert_detects, assert_holds, file, search};
+
+    #[test]
+    fn a_pause_of_all_nodes_raises_no_alerts() {
+        let site = file(&format!("steps = [{PAUSE}]\nlayout = {{ nodes = 2, agents = 30 }}"));
+
+        assert_holds(&search(site.path(), ""), 0..3);
+    }
 
     #[test]
     fn bugs_in_the_list_of_hosts_are_found() {
         for (bug, steps, invariant) in [
             ("ignores-hosts-of-peers", "", "HostMonitoring"),
             ("admits-revoked-hosts", "", "HostMonitoring"),
-            ("counts-outages-as-silence", "{ action = 'pause', length = '5m' }", "NoFalseAlarm"),
+            ("counts-outages-as-silence", PAUSE, "NoFalseAlarm"),
+            ("counts-delay-as-skew", PAUSE, "NoFalseAlarm"),
             ("ignores-absent-nodes", PARTITION, "NoFalseAlarm"),
         ] {
             let site = file(&format!("steps = [{steps}]\nlayout = {{ nodes = 2, agents = 30 }}"));

@@ -21,6 +21,7 @@
 
 mod absent_nodes;
 mod budget;
+mod clock_skew;
 mod diagnosis;
 pub(crate) mod enrollment;
 mod expiry;

@@ -7,6 +7,7 @@ use grapevine_ruler::SECOND;
 
 use super::absent_nodes::AbsentNodes;
 use super::budget::Budget;
+use super::clock_skew::SkewFilter;
 use crate::metadata::hosts::record::{Records, Value};
 use crate::metadata::hosts::sighting::{Event, Health, Now, Sighting};
 use crate::metadata::saved::Name;
@@ -42,6 +43,7 @@ pub(super) struct Row {
     floor: i64,
     /// The processes that another one has replaced, with the listening time of that.
     replaced: Vec<(u32, i64)>,
+    skew: SkewFilter,
 }
 
 /// All hosts by tenant and name.
@@ -210,11 +212,13 @@ impl Row {
             self.record(Event::Loss, now);
         }
 
+        let measured = report.time.map_or(0, |own| own.saturating_sub(time));
+        let known = is_same.then_some(self.seen.health.clock_skew_seconds);
         self.seen.health = Health {
             version: printable(&report.version),
             process: report.process,
             config: report.config,
-            clock_skew_seconds: report.time.map_or(0, |own| own.saturating_sub(time)),
+            clock_skew_seconds: self.skew.on_report(measured, known, time),
             unread_bytes: report.unread_bytes,
             lag_seconds: report.lag_seconds,
             problems: report.problems.iter().take(PROBLEMS_MAX).map(|text| printable(text)).collect(),
