@@ -84,6 +84,8 @@ struct State {
     /// The key whose puts succeed without effect.
     lost_key: Option<Path>,
     mount: Mount,
+    /// The key of the last put that has reached the mount point.
+    stray_put: Option<String>,
     hung_requests: usize,
 }
 
@@ -126,6 +128,7 @@ impl FaultyStore {
             last_put: None,
             lost_key: None,
             mount: Mount::Working,
+            stray_put: None,
             hung_requests: 0,
         };
         FaultyStore { objects, mount_point: Arc::default(), state: Arc::new(Mutex::new(state)) }
@@ -173,6 +176,11 @@ impl FaultyStore {
     /// Makes the puts of one key succeed without effect, including one that has begun.
     pub(crate) fn lose_puts_of(&self, key: Option<&str>) {
         self.state().lost_key = key.map(Path::from);
+    }
+
+    /// The key of the last put to the mount point since the previous call.
+    pub(crate) fn take_stray_put(&self) -> Option<String> {
+        self.state().stray_put.take()
     }
 
     pub(crate) fn set_mount(&self, mount: Mount) {
@@ -298,6 +306,9 @@ impl ObjectStore for FaultyStore {
         let is_marker = location.filename().is_some_and(|name| name.starts_with('@'));
         if is_lost || (self.state().faults.puts_lie && !is_marker) {
             return fate.end(PutResult { e_tag: None, version: None, extensions: Default::default() });
+        }
+        if self.state().mount == Mount::Absent {
+            self.state().stray_put = Some(location.to_string());
         }
         let put = self.mounted().put_opts(location, payload, options).await?;
         self.objects.changes.fetch_add(1, Ordering::Relaxed);

@@ -19,6 +19,7 @@ mod hosts;
 mod index;
 mod lone_node;
 mod long;
+mod mount_points;
 mod page;
 mod readme;
 mod regressions;

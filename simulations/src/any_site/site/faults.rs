@@ -15,6 +15,7 @@ use crate::any_site::process::{Command, share_of};
 use crate::canary::Canary;
 use crate::det;
 use crate::effects::Effect;
+use crate::invariant::Invariant::ForeignFiles;
 use crate::net::Weather;
 use crate::scenario::format::Target;
 use crate::store::{Mount, StoreFaults};
@@ -38,6 +39,8 @@ pub(super) struct Fault {
     is_erratic: bool,
     /// Whether the site had recovered from all earlier faults when it began.
     began_calm: bool,
+    /// Whether it had also settled since its last change, so that all nodes knew their stores.
+    began_settled: bool,
     since: Duration,
     pub(super) until: Duration,
 }
@@ -138,6 +141,7 @@ impl Site {
             started: BTreeSet::new(),
             is_erratic,
             began_calm: self.is_calm(),
+            began_settled: self.is_calm() && !self.storage.has_moved,
             since: self.now(),
             until,
         });
@@ -192,6 +196,7 @@ impl Site {
             match fault.action {
                 Action::WrongClock => self.correct_clocks(),
                 Action::Clone => self.kill(SPARE, None),
+                Action::StoreUnmounted => self.check_mount_points(&fault),
                 Action::DiskError => fault.hosts.iter().for_each(|host| self.set_disk_errors(*host, 0)),
                 _ => {}
             }
@@ -216,6 +221,23 @@ impl Site {
                 if blocked >= BLOCKING_THREADS {
                     self.cluster.pause(host, fault.until - self.cluster.now());
                 }
+            }
+        }
+    }
+
+    /// Nothing may be written to the mount point of a share that a running node knows.
+    fn check_mount_points(&mut self, fault: &Fault) {
+        let Some(share) = fault.share else { return };
+        let has_kept_running = |host: &usize| self.hosts[*host].has_settled && !fault.started.contains(host);
+        let is_known = fault.began_settled && self.running().iter().any(has_kept_running);
+
+        for &host in &fault.hosts {
+            let stray_put = lock(&self.hosts[host].process.mounts)[share].take_stray_put();
+            if let Some(key) = stray_put.filter(|_| is_known) {
+                self.violate(
+                    ForeignFiles,
+                    &format!("host {host} has written `{key}` to the mount point of a share"),
+                );
             }
         }
     }
