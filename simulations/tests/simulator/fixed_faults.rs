@@ -118,6 +118,7 @@ sites! {
     others {
         a_change_of_the_ring_rewrites_no_cold_day,
         a_compaction_is_retried_after_a_read_error,
+        a_fallback_replica_does_not_fetch_the_pack_that_its_late_line_is_compacted_into,
         a_majority_stops_warning_about_forgotten_nodes,
         blocked_leave,
         cold_copies,

@@ -125,14 +125,27 @@ impl AnnouncementApplier {
 
         let is_left_out = action == Action::Index
             && (matches!(source, Source::List(known) if known.contains(&pack.id.0))
-                || (self.is_copy(&pack).await? && !self.wants_copy(&pack, from).await?));
+                || !self.wants(&pack, from).await?);
         Ok((!is_left_out).then_some((pack, action)))
     }
 
-    async fn wants_copy(&self, pack: &AnnouncedPack, from: SocketAddr) -> Result<bool> {
-        // A fallback replica stands in for new lines. The absent node still has those of a rewritten pack.
-        if !pack.replaces.is_empty() && self.admission.is_for_absent_node(pack.day, pack.id, from).await {
+    async fn wants(&self, pack: &AnnouncedPack, from: SocketAddr) -> Result<bool> {
+        if !self.owners.cluster.has_own_store() || self.locator.store.is_cold(pack.day) {
+            return Ok(true);
+        }
+
+        // A fallback replica stands in for new lines, which may be a small part of a rewritten pack. The absent node still has
+        // the others.
+        let is_rewritten = !pack.replaces.is_empty();
+        if is_rewritten && self.admission.is_for_absent_node(pack.day, pack.id, from).await {
             return Ok(false);
+        }
+
+        // New logs are always stored, and a rewritten pack takes the room of its sources. A node that lacks a part of the day
+        // may have only the smallest source.
+        let may_replace = is_rewritten && !self.admission.holding().lacks(pack.day);
+        if self.is_in_heads(pack) || (may_replace && self.has_source(pack).await?) {
+            return Ok(true);
         }
 
         self.admission.admits(pack.day, pack.id, from).await
@@ -220,32 +233,27 @@ impl AnnouncementApplier {
         self.index_batch(batch, unapplied).await;
     }
 
-    /// Whether a pack needs more room without bringing new logs. That is not so if the node has its lines in heads or in the
-    /// packs that it replaces, or finds it in the cold store.
-    async fn is_copy(&self, pack: &AnnouncedPack) -> Result<bool> {
-        let AnnouncedPack { day, ref covers, ref replaces, .. } = *pack;
-        let is_in_head = |cover: &Cover| {
+    /// Whether the heads have any push of a pack.
+    fn is_in_heads(&self, pack: &AnnouncedPack) -> bool {
+        pack.covers.iter().any(|cover| {
             let head = self.ingester.heads().get(&pack.head_key(cover));
             head.is_some_and(|head| head.pushes().into_iter().any(|push| cover.pushes.contains(push)))
-        };
-        let is_cold = self.locator.store.is_cold(day);
-        if !self.owners.cluster.has_own_store() || is_cold || covers.iter().any(is_in_head) {
-            return Ok(false);
-        }
-        // A node that lacks a part of the day may have only the smallest source.
-        if replaces.is_empty() || self.admission.holding().lacks(day) {
-            return Ok(true);
-        }
+        })
+    }
 
+    /// Whether the node has any of the packs that this one replaces.
+    async fn has_source(&self, pack: &AnnouncedPack) -> Result<bool> {
         let index = self.index.clone();
-        let replaces = replaces.to_vec();
-        let has_no_source = move || {
-            let Some(day) = index.day(day)? else { return Ok(true) };
+        let day = pack.day;
+        let replaces = pack.replaces.clone();
+        let look = move || {
+            let Some(day) = index.day(day)? else { return Ok(false) };
             day.read(|snapshot| {
-                replaces.iter().try_fold(true, |has_none, id| Ok(has_none && snapshot.pack(*id)?.is_none()))
+                replaces.iter().try_fold(false, |has_any, id| Ok(has_any || snapshot.pack(*id)?.is_some()))
             })
         };
-        Ok(self.env.exec.run(Lane::Disk, has_no_source).await?)
+
+        Ok(self.env.exec.run(Lane::Disk, look).await?)
     }
 
     async fn index_batch(&self, batch: Vec<(AnnouncedPack, Content)>, unapplied: &mut Unapplied) {
