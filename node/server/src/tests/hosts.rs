@@ -1,6 +1,7 @@
 //! Tests of the list of hosts through the API of a whole node.
 
 mod lifetimes;
+mod passwords;
 mod restores;
 
 use std::sync::Arc;

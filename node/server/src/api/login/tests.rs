@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::http::header;
 use axum::response::Response;
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures_util::future::join_all;
 use grapevine_access::login::Denial;
 use grapevine_access::principal::Principal;
@@ -219,6 +219,18 @@ async fn another_site_cannot_use_or_end_a_session() {
             let response = browse(&bed, method, path, &[("Cookie", &session), origin, more]).await;
             assert_eq!(response.status(), expected, "{method} {path} {origin:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_token_of_the_provider_works_as_the_password() {
+    let (provider, bed) = start(&[]).await;
+
+    for (changes, expected) in
+        [(json!({"padding": "x".repeat(5000)}), 200), (json!({"exp": NOW_SECONDS - 60}), 401)]
+    {
+        let basic = format!("Basic {}", STANDARD.encode(format!("any:{}", provider.token(&changes))));
+        assert_eq!(browse(&bed, "GET", LABELS, &[("Authorization", &basic)]).await.status(), expected);
     }
 }
 
