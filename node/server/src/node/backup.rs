@@ -90,7 +90,7 @@ impl RunningNode for Node {
             while !is_store_shared && !is_active() && Instant::now() < deadline {
                 sleep(Duration::from_millis(100)).await;
             }
-            replication.flush_for_backup().await?;
+            replication.flush_for_backup(await_announcements(cluster)).await?;
 
             // The absent nodes may have accepted lines that the flush has not reached.
             let unheard = cluster.unheard();

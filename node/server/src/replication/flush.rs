@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use grapevine_base::planted;
 use grapevine_base::telemetry::error_text::REPLICAS_NOT_REPAIRED;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
@@ -22,7 +22,6 @@ use tokio::time::{Instant, sleep};
 
 use super::anti_entropy::AntiEntropy;
 use super::replicas::ReplicaState;
-use crate::backup::source::await_announcements;
 
 /// How long a node may take to flush and upload all its data.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -59,7 +58,7 @@ impl Flusher {
     }
 
     /// See [`super::Replication::flush_for_backup`].
-    pub(crate) async fn flush_for_backup(&self) -> Result<()> {
+    pub(crate) async fn flush_for_backup(&self, announced: BoxFuture<'_, bool>) -> Result<()> {
         let failed = self.flush_nodes().await?;
         if failed.is_empty() {
             return Ok(());
@@ -73,7 +72,7 @@ impl Flusher {
         let are_streams_covered = cluster.has_own_store()
             || placement.kept().is_all()
             || failed.keys().all(|node| full.contains(node));
-        if !is_repaired || !are_streams_covered || !await_announcements(cluster).await {
+        if !is_repaired || !are_streams_covered || !announced.await {
             return first_error(failed);
         }
         if planted::is("ignores-failed-flushes") {

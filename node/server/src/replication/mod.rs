@@ -217,8 +217,9 @@ impl Replication {
     }
 
     /// The same, but if another node cannot flush, for example on a full disk, this one flushes its own replicas instead.
-    pub(crate) async fn flush_for_backup(&self) -> Result<()> {
-        Box::pin(self.flusher.flush_for_backup()).await
+    /// `announced` is awaited only then, and says whether this node has heard of all packs of the others.
+    pub(crate) async fn flush_for_backup(&self, announced: impl Future<Output = bool> + Send) -> Result<()> {
+        Box::pin(self.flusher.flush_for_backup(Box::pin(announced))).await
     }
 
     /// Asks every live node for its packs of all days, and fetches those that this node should have.
