@@ -201,7 +201,7 @@ async fn the_web_ui_is_public_and_prompts_for_the_login_itself() {
 #[tokio::test]
 async fn an_unknown_user_is_rejected_with_401() {
     let (bed, _dir) = bed().await;
-    let (status, _) = bed.call_with("GET", &lines(), &[("Authorization", "Basic YTph")], None).await;
+    let (status, _) = bed.call_with("GET", &lines(), &[("Authorization", "Basic YTpub2JvZHk=")], None).await;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
 }
 
