@@ -2,9 +2,9 @@
 //!
 //! A mutation may cost the fields in the part that it touches, and one more. It may cost all of them only if it destroys the
 //! signature of the message, which is the start that identifies it. It must not give a field a value from another part.
-//! `mutation_exceptions.txt` lists the mutations for which this does not hold.
+//! `mutation_exceptions.txt` counts the mutations of each format for which this does not hold.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -82,7 +82,7 @@ fn message_of(line: &str) -> Option<String> {
 
 #[test]
 fn one_unforeseen_detail_costs_no_other_field() {
-    let mut failures: BTreeSet<String> = BTreeSet::new();
+    let mut failures: BTreeMap<String, usize> = BTreeMap::new();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
 
     for text in built_in().iter().flat_map(|format| format.sample_lines()).filter_map(message_of) {

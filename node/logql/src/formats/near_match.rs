@@ -4,6 +4,7 @@
 //! word may be added, because they decide the action and the outcome. If the difference can be explained in several ways,
 //! only the captures on which all of them agree count, so that text from a remote user cannot choose among them.
 
+use std::net::IpAddr;
 use std::ops::Range;
 
 use regex_automata::nfa::thompson::{Compiler, Config, NFA, State, Transition};
@@ -55,10 +56,25 @@ impl NearMatcher {
 
         let agreed = |group: usize| {
             let first = readings[0].place(group);
-            if readings.iter().all(|reading| reading.place(group) == first) { first } else { Some(0..0) }
+            let is_certain = readings.iter().all(|reading| reading.place(group) == first)
+                && !first.clone().is_some_and(|place| is_ambiguous_address(text, place));
+
+            if is_certain { first } else { Some(0..0) }
         };
         Some((0..search.slots.len() / 2).map(agreed).collect())
     }
+}
+
+/// Whether a place has an address, and the word before it, such as `from`, occurs again. A remote user may have written either.
+fn is_ambiguous_address(text: &[u8], place: Range<usize>) -> bool {
+    let is_address = str::from_utf8(&text[place.clone()]).is_ok_and(|value| value.parse::<IpAddr>().is_ok());
+    let before = &text[..place.start];
+    let Some(last) = before.iter().rposition(u8::is_ascii_alphabetic).filter(|_| is_address) else {
+        return false;
+    };
+    let start = before[..last].iter().rposition(|byte| !byte.is_ascii_alphabetic()).map_or(0, |at| at + 1);
+
+    memchr::memmem::find_iter(text, &before[start..]).nth(1).is_some()
 }
 
 /// A difference between a text and a pattern.

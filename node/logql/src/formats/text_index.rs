@@ -64,7 +64,13 @@ impl TextIndex {
         };
         let signed = |one: (MessageId, &'static Message), general: Option<&Hir>| {
             let Message { pattern, is_fallback, has_inner_text, has_prefix, .. } = one.1;
-            let is_plain = !(*is_fallback || *has_inner_text || *has_prefix || pattern.ends_with_message);
+            // The embedded message of a format already reads its variants.
+            let has_embedded = built_in()[one.0.format].messages.iter().any(|message| message.is_embedded);
+            let is_plain = !(*is_fallback
+                || *has_inner_text
+                || *has_prefix
+                || pattern.ends_with_message
+                || has_embedded);
 
             signature(&pattern.hir, general).filter(|_| is_plain).map(|hir| entry(one, Some(hir)))
         };
