@@ -16,10 +16,10 @@ use super::liveness::Liveness;
 
 /// How long all nodes take to see a change and to sync with each other.
 const SETTLING: Duration = Duration::from_secs(10);
-/// How long gossip takes to report a change, or to find a new incarnation alive.
+/// How long gossip takes to report a change.
 const GOSSIP: Duration = Duration::from_secs(5);
-/// How long calls to a node may still fail or be in flight after its state is known.
-const LINGER: Duration = Duration::from_secs(2);
+/// How long a promise takes to reach all nodes.
+const PROMISING: Duration = Duration::from_secs(2);
 /// How often queries wait for a change that gossip never confirms. Nodes with different settings disagree for good.
 const SUSPICION_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -61,24 +61,22 @@ impl Transitions {
         recent.awaited.retain(|node, end| *end > now || view.peer(node).is_some());
         for peer in view.peers().values() {
             let known = before.peer(&peer.id).filter(|known| known.incarnation == peer.incarnation);
-            if known.is_none_or(|known| known.profile != peer.profile) {
-                recent.suspected = None;
-                recent.extend(SETTLING);
-
-                if known.is_none() || peer.profile.state == State::Left {
-                    recent.awaited.insert(peer.id.clone(), now + GOSSIP);
-                }
+            if known.is_some_and(|known| known.profile == peer.profile) {
+                continue;
             }
 
-            if let Some(end) = recent.awaited.get_mut(&peer.id).filter(|_| peer.live) {
-                *end = (*end).min(now + LINGER);
+            recent.suspected = None;
+            recent.extend(SETTLING);
+            // In its first seconds, a node can be briefly unreachable even after it has been seen alive.
+            if known.is_none() || peer.profile.state == State::Left {
+                recent.expect(&peer.id, SETTLING);
             }
         }
     }
 
     /// A node has promised to stop cleanly.
     pub fn on_promise(&self, node: &NodeId) {
-        lock(&self.0).expect(node, LINGER);
+        lock(&self.0).expect(node, PROMISING);
     }
 
     /// A node that had stopped cleanly is back, which gossip may not have reported yet.
@@ -123,7 +121,9 @@ impl Recent {
     }
 
     fn expect(&mut self, node: &NodeId, period: Duration) {
-        self.awaited.insert(node.clone(), Instant::now() + period);
+        let end = self.awaited.entry(node.clone()).or_insert_with(Instant::now);
+
+        *end = (*end).max(Instant::now() + period);
         self.extend(period);
     }
 }
@@ -133,7 +133,7 @@ mod tests {
     use grapevine_gossip::membership::{Peer, Profile};
     use tokio::time::advance;
 
-    use super::{Arc, GOSSIP, Instant, LINGER, NodeId, SETTLING, SUSPICION_INTERVAL, Transitions, View};
+    use super::{Arc, GOSSIP, Instant, NodeId, SETTLING, SUSPICION_INTERVAL, Transitions, View};
 
     fn name() -> NodeId {
         "a".parse().unwrap()
@@ -166,10 +166,11 @@ mod tests {
         assert_eq!(state(&transitions), [true, true]);
 
         transitions.on_view(&view(2, true));
-        advance(LINGER).await;
-        assert_eq!(state(&transitions), [true, false], "a node that hangs after its start is not awaited");
+        transitions.on_withdrawal(&name());
+        advance(GOSSIP).await;
+        assert_eq!(state(&transitions), [true, true]);
 
-        advance(SETTLING).await;
+        advance(SETTLING - GOSSIP).await;
         assert_eq!(state(&transitions), [false, false]);
         assert!(transitions.any_since(before) && transitions.explains_absence(&name(), before));
     }
