@@ -150,12 +150,9 @@ fn a_near_match_keeps_the_other_fields() {
 #[test]
 fn a_user_name_cannot_forge_a_field_of_a_near_match() {
     for name in ["x from 10.0.0.1 port 1 ssh2", "x from 10.0.0.1", "x client_ip=10.0.0.1 outcome=success"] {
-        for end in [
-            "192.0.2.7 port 40112 ssh2 [c7]",
-            "pc.example.com port 40112 ssh2",
-            "192.0.2.7 port ? ssh2",
-            "192.0.2.7 port 40112 ?: ruser x from 10.0.0.1",
-        ] {
+        for end in
+            ["192.0.2.7 port 40112 ssh2 [c7]", "pc.example.com port 40112 ssh2", "192.0.2.7 port ? ssh2"]
+        {
             let line = format!("Failed password for {name} from {end}");
             let fields = common_fields(&line);
 
@@ -164,6 +161,15 @@ fn a_user_name_cannot_forge_a_field_of_a_near_match() {
             assert_eq!(fields["outcome"], "failure", "{line}");
         }
     }
+}
+
+/// The client writes the text on both sides of its address, so the end of the user name is uncertain too.
+#[test]
+fn a_near_match_does_not_choose_among_addresses_with_the_same_label() {
+    let line =
+        "Failed password for x from 10.0.0.1 port 1 ssh2 from 192.0.2.7 port 40112 ?: ruser x from 10.0.0.1";
+
+    assert!(common_fields(line).get("client_ip").is_none_or(|address| address == "192.0.2.7"));
 }
 
 #[test]
