@@ -70,6 +70,7 @@ sites! {
         a_node_keeps_a_previous_store_that_it_has_never_seen_mounted,
         a_node_without_room_evicts_nothing_while_replaced_nodes_rejoin,
         a_replica_keeps_an_unreadable_pack_that_a_former_replica_has_released,
+        a_restore_after_a_join_evicts_nothing,
         a_restore_evicts_nothing_for_copies_that_wait_for_room,
         a_restore_keeps_the_tombstones_that_a_reverted_node_needs,
         a_reverted_node_reads_the_packs_that_have_replaced_those_in_its_index,
@@ -97,6 +98,7 @@ sites! {
         missed_cancellation,
         new_disks_without_share,
         packs_stay_in_a_previous_store_if_they_would_cause_an_eviction,
+        queries_find_the_shared_packs_whose_replicas_all_have_new_disks,
         queries_warn_if_a_reverted_node_brings_back_a_part_of_an_evicted_day,
         reimport_then_revert,
         reinstalled_without_share,
@@ -105,15 +107,13 @@ sites! {
         restore_hides_loss,
         rewrite_equals_source,
         test_cluster_empties_store,
+        the_only_survivor_of_a_power_cut_warns_until_it_has_scanned_the_store,
         unmounted_chunk_store,
         wrong_columns,
     }
     lost_lines_without_bug {
-        a_restore_after_a_join_evicts_nothing,
         deletion_on_full_disk,
         new_disks_warn_until_they_have_scanned_a_cold_store_that_was_mounted_late,
-        queries_find_the_shared_packs_whose_replicas_all_have_new_disks,
-        the_only_survivor_of_a_power_cut_warns_until_it_has_scanned_the_store,
     }
     others {
         a_change_of_the_ring_rewrites_no_cold_day,
