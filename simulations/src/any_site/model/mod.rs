@@ -59,6 +59,8 @@ pub(super) struct Line {
     pub(super) is_settled: bool,
     /// How many of its copies faults have destroyed since the site was last healthy.
     pub(super) destroyed_copies: usize,
+    /// On how many nodes faults have destroyed it, in a WAL or in a pack.
+    pub(super) destroyed_holders: usize,
     pub(super) loss: Loss,
     pub(super) deleted: Deleted,
     /// The host that has accepted its delete request.
@@ -109,8 +111,9 @@ impl Situation {
 pub(super) struct Wals {
     /// The number of nodes whose WAL it has destroyed or damaged.
     pub(super) destroyed: usize,
-    /// The lines in the intact WALs.
-    pub(super) surviving_lines: BTreeSet<LineId>,
+    /// The lines in the intact WALs before and after it.
+    pub(super) before: Copies,
+    pub(super) after: Copies,
 }
 
 /// The days of which data may be lost, so that warnings about them need not end.
@@ -205,7 +208,11 @@ impl Model {
                 }
             }
 
-            let has_survived = left > 0 || wals.surviving_lines.contains(&id);
+            // Once all replicas have a line, other nodes release it. Its record stays in their WALs, but is never replayed.
+            let in_wals = places(&wals.after, id);
+            line.destroyed_holders += destroyed.max(places(&wals.before, id).saturating_sub(in_wals));
+
+            let has_survived = left > 0 || (in_wals > 0 && line.destroyed_holders < replicas);
             let may_be_gone = wals.destroyed > 0 && line.promised_copies == 0 && !has_survived;
             if may_be_gone && !line.is_settled && line.loss <= Loss::Known {
                 line.loss = Loss::Silent(Exemption::AllWalsLost);

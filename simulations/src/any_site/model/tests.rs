@@ -23,8 +23,11 @@ fn on(disks: &[usize]) -> Copies {
     [(0, disks.iter().copied().map(Place::Disk).collect()), (1, vec![Place::Disk(0)])].into()
 }
 
-fn wals(destroyed: usize, surviving_lines: &[usize]) -> Wals {
-    Wals { destroyed, surviving_lines: surviving_lines.iter().copied().collect() }
+/// The first line was in all destroyed WALs, and is still in those of these disks.
+fn wals(destroyed: usize, surviving: &[usize]) -> Wals {
+    let holders = Vec::from_iter(surviving.iter().copied().chain((10..).take(destroyed)));
+
+    Wals { destroyed, before: on(&holders), after: on(surviving) }
 }
 
 /// The first line is in no file.
@@ -212,6 +215,16 @@ fn lost_wals_do_not_excuse_a_line_that_a_pack_or_another_wal_has() {
         case.copies = unflushed();
         case.situation.is_flushed = true;
         assert_eq!(case.judge(&[1], &[]), [Durability]);
+    }
+}
+
+#[test]
+fn a_record_in_another_wal_may_be_released_if_all_replicas_had_the_line() {
+    for (destroyed, expected) in [(2, &[Completeness][..]), (3, &[][..])] {
+        let mut case = Case::recent(unflushed());
+        case.model.destroy(&unflushed(), &unflushed(), &wals(destroyed, &[0]), 3, Loss::Known);
+
+        assert_eq!(case.judge(&[1], &[]), expected);
     }
 }
 

@@ -175,8 +175,10 @@ impl Site {
         }
         if target == Target::Wal {
             self.model.damage_wal(self.wall_time());
-            self.storage.damaged_wals.insert(host);
-            self.destroy(1, Loss::Known, &mut |_| Ok(()))?;
+            self.destroy(1, Loss::Known, &mut |site| {
+                site.storage.damaged_wals.insert(host);
+                Ok(())
+            })?;
         }
         Ok(())
     }

@@ -139,6 +139,7 @@ impl Site {
     ) -> Result<()> {
         self.check_foreign_files();
         let before = self.take_census().copies();
+        let in_wals = self.copies_in_wals();
         let replicas = self.replicas();
 
         fault(self)?;
@@ -151,12 +152,21 @@ impl Site {
         self.changed_at = self.now();
 
         let after = self.take_census().copies();
-        let intact = self.members().into_iter().filter(|host| !self.storage.damaged_wals.contains(host));
-        let surviving_lines =
-            intact.flat_map(|host| lines_in_wal(&self.cluster.disk(host).data_dir())).collect();
-
-        self.model.destroy(&before, &after, &Wals { destroyed: wals, surviving_lines }, replicas, loss);
+        let wals = Wals { destroyed: wals, before: in_wals, after: self.copies_in_wals() };
+        self.model.destroy(&before, &after, &wals, replicas, loss);
         Ok(())
+    }
+
+    /// The intact WALs that have each line.
+    fn copies_in_wals(&self) -> Copies {
+        let mut copies = Copies::new();
+
+        for host in self.members().into_iter().filter(|host| !self.storage.damaged_wals.contains(host)) {
+            for line in lines_in_wal(&self.cluster.disk(host).data_dir()) {
+                copies.entry(line).or_default().push(Place::Disk(host));
+            }
+        }
+        copies
     }
 
     /// Damages a gzip file on a host's disk or on a share.
