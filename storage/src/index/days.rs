@@ -3,6 +3,7 @@
 //! The index keeps a small handle for each day that was used. `pool` limits how many of them have open files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -74,6 +75,8 @@ pub struct Verification {
 #[derive(Debug)]
 pub struct Index {
     root: PathBuf,
+    /// The device of the directory around `root` when the index was opened.
+    device: Option<u64>,
     options: IndexOptions,
     open: Mutex<BTreeMap<Day, Arc<DayIndex>>>,
     set_aside: Mutex<Vec<SetAside>>,
@@ -94,6 +97,7 @@ impl Index {
         durable::create_dir_all(root).map_err(|error| IndexError::io("create", root, error))?;
         let index = Index {
             root: root.to_owned(),
+            device: device_around(root).ok(),
             options,
             open: Mutex::default(),
             set_aside: Mutex::default(),
@@ -420,6 +424,8 @@ impl Index {
     /// Creates a day under a temporary name, so that one left unfinished by a full disk or a crash is never used. If it
     /// replaces a day, it gets that day's tombstones and is marked as incomplete.
     fn make(&self, day: Day, tombstones: Option<&tombstone_file::Entries>) -> Result<PathBuf, IndexError> {
+        self.ensure_mounted()?;
+
         let new = self.root.join(format!("{day}{NEW_SUFFIX}"));
         if new.is_dir() {
             self.remove(&new)?; // An earlier attempt did not finish.
@@ -435,6 +441,18 @@ impl Index {
         index.close();
         self.sync(&new)?;
         Ok(new)
+    }
+
+    /// Fails while the data directory is unmounted or moved. Its days seem lost then, and new ones would be in the mount point.
+    fn ensure_mounted(&self) -> Result<(), IndexError> {
+        let Some(expected) = self.device else { return Ok(()) };
+        let error = match device_around(&self.root) {
+            Ok(device) if device == expected => return Ok(()),
+            Ok(_) => io::Error::other("the disk of the data directory was unmounted"),
+            Err(error) => error,
+        };
+
+        Err(IndexError::io("create a day in", &self.root, error))
     }
 
     /// Replaces a closed day with an empty, incomplete one that has the same tombstones. The old day is set aside if
@@ -554,6 +572,10 @@ impl Drop for Index {
     }
 }
 
+fn device_around(root: &Path) -> io::Result<u64> {
+    Ok(fs::metadata(root.parent().unwrap_or(root))?.dev())
+}
+
 fn close(open: &mut BTreeMap<Day, Arc<DayIndex>>, day: Day) {
     if let Some(index) = open.remove(&day) {
         index.close();
@@ -574,6 +596,24 @@ mod tests {
         assert!(matches!(refused, IndexError::NetworkFileSystem { name: "sshfs", .. }));
         std::fs::create_dir(dir.path().join(Day(20_780).to_string())).unwrap();
         index.judge(Some("sshfs")).unwrap();
+    }
+
+    #[test]
+    fn nothing_is_created_while_the_data_directory_is_away_and_no_tombstones_are_lost() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
+        let away = dir.path().join("away");
+        let index = Index::open(&data.join("index"), IndexOptions::default()).unwrap();
+        index.day_or_create(Day(20_780)).unwrap();
+
+        std::fs::rename(&data, &away).unwrap();
+        assert!(index.day_or_create(Day(20_781)).is_err());
+        assert!(index.set_aside(Day(20_780), "it is missing".to_owned()).is_err());
+        assert!(!data.exists());
+        assert!(index.days_without_tombstones().is_empty());
+
+        std::fs::rename(&away, &data).unwrap();
+        index.day_or_create(Day(20_781)).unwrap();
     }
 
     #[test]
