@@ -350,9 +350,11 @@ proptest! {
         })),
         protocol in prop::sample::select(vec![Protocol::JsonLines, Protocol::SplunkEvents]),
     ) {
-        // Only bytes that look like compressed data can be rejected.
+        // Only bytes that look like compressed or binary data can be rejected.
         let result = run(protocol, "", &Limits::default(), &body, decode);
-        prop_assert!(result.is_ok() || grapevine_agent::compression::Codec::of(&body).is_some(), "{result:?}");
+        let is_text = str::from_utf8(&body).is_ok_and(|text| !text.contains(|c: char| c.is_control() && !c.is_whitespace()));
+        let is_binary = !is_text && format!("{result:?}").contains("not text");
+        prop_assert!(result.is_ok() || is_binary || grapevine_agent::compression::Codec::of(&body).is_some(), "{result:?}");
     }
 }
 
