@@ -271,8 +271,8 @@ fn doctor_names_a_wrong_advertised_address_on_both_sides() {
     let two = site.joining(2).with(format!("--advertise={unused}")).start_listening();
 
     for (node, kind) in [(&two, "pack_sync_failing"), (&one, "node_down")] {
-        let finding = until(kind, || cause(node, kind)).to_string();
-        assert!(finding.contains("`--advertise`"), "{finding}");
+        // Pack sync fails on both nodes, and either can report that first.
+        until(kind, || cause(node, kind).filter(|finding| finding.to_string().contains("`--advertise`")));
     }
     assert_eq!(cause(&one, "pack_sync_failing"), None);
 
