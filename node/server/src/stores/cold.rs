@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
@@ -17,7 +16,6 @@ use grapevine_base::telemetry::error_text::{ANOTHER_COLD_STORE, DAMAGE_LISTED};
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::chunk_store::{ChunkStore, StoreError, Tier};
 use grapevine_storage::index::Day;
-use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::known::KnownStores;
@@ -36,10 +34,6 @@ const MARKER_GONE: &str = "its object `@cold` is gone, so it seems not to be mou
 
 const MARKER_REPLACED: &str = "it has no packs and a new object `@cold`, so it seems not to be mounted; if its data is lost, \
                                write any other text to that object";
-
-/// How long a new node waits to hear whether its cluster has a cold store. It delays the start.
-const RECORDS_WAIT: Duration = Duration::from_secs(5);
-const RECORDS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether a node has written a marker, and not an operator.
 pub(super) fn is_generated(id: &str) -> bool {
@@ -72,8 +66,9 @@ async fn mark_if_new(tier: &Tier, store: &ChunkStore, transfers: &Transfers) -> 
     ensure!(known.marked != tier.name(), MARKER_GONE);
 
     if !planted::is("marks-store-before-joining") {
-        let witness = node_with_marker(tier, &known, transfers).await?;
-        storage.guard(Place::Behind(tier), store);
+        let is_known = storage.guard_when_known(Place::Behind(tier), store).await;
+        ensure!(is_known, OwnerUnknown(tier.name().to_owned()));
+        let witness = node_with_marker(tier, &known, transfers);
 
         // Another node may have written the marker in the meantime.
         if let Some(id) = read_marker(store).await? {
@@ -91,22 +86,16 @@ async fn mark_if_new(tier: &Tier, store: &ChunkStore, transfers: &Transfers) -> 
     read_marker(store).await?.context("it does not keep what is written to it")
 }
 
-/// A running node that has seen a marker in what should be this store. It waits briefly for the records of the cluster.
-async fn node_with_marker(tier: &Tier, known: &KnownStores, transfers: &Transfers) -> Result<Option<NodeId>> {
-    let Some(placements) = &transfers.placements else { return Ok(None) };
-    let deadline = Instant::now() + RECORDS_WAIT;
-    while transfers.storage.ownership.is_marked_for_others(tier.name()).is_none() {
-        ensure!(Instant::now() < deadline, OwnerUnknown(tier.name().to_owned()));
-        sleep(RECORDS_POLL_INTERVAL).await;
-    }
+/// A running node that has seen a marker in what should be this store.
+fn node_with_marker(tier: &Tier, known: &KnownStores, transfers: &Transfers) -> Option<NodeId> {
+    let members = transfers.placements.as_ref()?.members();
 
     // Nodes can mount one store at different paths, but the first node that changes `cold.store` really has another one.
     let is_change = !known.marked.is_empty();
     let has_marker =
         |stores: &StoreUse| stores.cold.is_some() && (!is_change || stores.needed.contains(tier.name()));
 
-    let members = placements.members();
-    Ok(members.running().find(|(_, record)| has_marker(&record.stores)).map(|(node, _)| node.clone()))
+    members.running().find(|(_, record)| has_marker(&record.stores)).map(|(node, _)| node.clone())
 }
 
 /// The state of the cold tier.

@@ -292,7 +292,12 @@ impl Rebuilder {
             && self.is_store_shared()
             && !planted::is("trusts-empty-mount-point");
 
-        if is_due && !listing::days(&self.storage.store.primary()).await.is_ok_and(|days| days.is_empty()) {
+        if !is_due {
+            return Ok(());
+        }
+
+        self.storage.guard_when_known(Place::Primary, &self.storage.store).await;
+        if !listing::days(&self.storage.store.primary()).await.is_ok_and(|days| days.is_empty()) {
             self.require_scan().await?;
         }
         Ok(())

@@ -1,10 +1,12 @@
 //! The stores of a node, and whether it may delete in them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::Result;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_storage::chunk_store::{ChunkStore, StoreError, Tier, TierRole};
+use tokio::time::{Instant, sleep};
 
 use super::Storage;
 use crate::packs::claims::{Claims, NotOwned};
@@ -12,6 +14,9 @@ use crate::packs::claims::{Claims, NotOwned};
 /// The kinds of problem.
 const NOT_OWNED: &str = "store_not_owned";
 const EMPTY: &str = "store_empty";
+/// How long a new node waits to hear which stores its cluster has marked. It can delay the start.
+const RECORDS_WAIT: Duration = Duration::from_secs(5);
+const RECORDS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One of a node's stores.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +92,20 @@ impl Storage {
         if let Some((claims, name)) = self.claims.as_ref().zip(self.shared_name(place)) {
             claims.guard(name, store, self.ownership.is_marked_for_others(name) == Some(true));
         }
+    }
+
+    /// Like [`Self::guard`], after a short wait for the records of the other nodes, which can arrive later than the ring.
+    /// Returns whether they have arrived.
+    pub(crate) async fn guard_when_known(&self, place: Place<'_>, store: &ChunkStore) -> bool {
+        let deadline = Instant::now() + RECORDS_WAIT;
+        let is_known =
+            || self.shared_name(place).is_none_or(|name| self.ownership.is_marked_for_others(name).is_some());
+        while !is_known() && Instant::now() < deadline {
+            sleep(RECORDS_POLL_INTERVAL).await;
+        }
+
+        self.guard(place, store);
+        is_known()
     }
 
     /// Makes the chunk store unavailable while it is empty, unless it is in the data directory.
