@@ -212,14 +212,14 @@ impl<'q> FanOut<'q> {
                 ShardError::Query(error) => return Err(error),
             };
             // The unconfirmed pushes of the replacement replicas have not been collected yet.
-            let anew = (&*spread, self.deadline);
-            let mut doubting =
-                pin!(collect_unconfirmed(self.querier, &self.asker, self.range, anew, warnings));
+            let readers = (&*spread, self.deadline);
+            let mut collecting =
+                pin!(collect_unconfirmed(self.querier, &self.asker, self.range, readers, warnings));
             // Keep polling the other shards, because they may hold a permit that this call waits for.
             *unconfirmed = loop {
                 tokio::select! {
                     biased;
-                    collected = &mut doubting => break collected,
+                    collected = &mut collecting => break collected,
                     Some(one) = reading.next() => read.push_back(one),
                 }
             };
