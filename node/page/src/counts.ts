@@ -3,7 +3,7 @@
 import { ask, bounds, hub, instantBefore, isAborted, Refused, type NumbersAnswer, type Series } from "./api";
 import { findMixedLabels } from "./extraction";
 import { overRange, perInterval, type Span } from "./intervals";
-import { tone, type Tone } from "./line";
+import { HOSTS, tone, type Tone } from "./line";
 import { fetcherOf, messageOf, type Fetcher } from "./loader";
 import { LEVEL, SERVICE, SITE, type Source } from "./query";
 import { warningsOf, type Warning } from "./warnings";
@@ -194,7 +194,7 @@ export class Counts {
     const params = { query: selector, ...bounds(Math.max(this.from, end - AT_ONCE_MAX), end) };
     const found = await ask<Detected>("loki/api/v1/detected_labels", params, this.stopping.signal).catch(() => ask<Detected>("loki/api/v1/detected_labels", {}, this.stopping.signal));
     const useful = (found.detectedLabels ?? []).filter(({ label, cardinality }) => label !== SERVICE && label !== LEVEL && cardinality <= CARDINALITY_MAX);
-    const rank = (label: string): number => (/^(host|hostname|instance|node|machine)$/.test(label) ? 0 : 1);
+    const rank = (label: string): number => (HOSTS.includes(label) ? 0 : 1);
     useful.sort((one, other) => rank(one.label) - rank(other.label) || one.cardinality - other.cardinality);
 
     // The order must not depend on the filters, or a list would move when one of its values is selected.

@@ -70,15 +70,28 @@ export const levelOf = (one: Labelled): string => one.more?.[LEVEL] ?? one.strea
 /** Only warnings and errors are shown, so that they stand out. */
 export const levelShown = (one: Line): string => (tone(levelOf(one)) ? levelOf(one) : "");
 
-/** Labels that can name the host, in order of preference. */
-export const HOSTS = ["host", "hostname", "instance", "node", "node_name", "nodename", "machine", "pod", "server"];
+/** Labels that can name the host, in order of preference. A Rust test compares this list with the node's. */
+export const HOSTS = ["host", "hostname", "host_name", "node_name", "nodename", "k8s_node_name", "instance", "node", "machine", "pod", "server"];
+
+/** The host labels that rank after OpenTelemetry's metadata. */
+export const FALLBACK_HOSTS: readonly string[] = HOSTS.slice(HOSTS.indexOf("node"));
 
 /** OpenTelemetry's `host.name`, which is structured metadata by default. */
 export const OTLP_HOST = "host_name";
 
-/** The host label of a stream. */
-export const hostLabel = (stream: Labels): string | undefined => HOSTS.find((name) => stream[name]);
-export const hostOf = (one: Labelled): string => one.stream[hostLabel(one.stream) ?? OTLP_HOST] ?? one.more?.[OTLP_HOST] ?? "";
+/** The label that names the host of a line. It is undefined if the metadata names the host, or if nothing does. */
+export function hostLabel({ stream, more }: Labelled): string | undefined {
+  const label: string | undefined = HOSTS.find((name) => stream[name]);
+
+  return label && more?.[OTLP_HOST] && FALLBACK_HOSTS.includes(label) ? undefined : label;
+}
+
+export function hostOf(one: Labelled): string {
+  const label: string | undefined = hostLabel(one);
+
+  return (label ? one.stream[label] : one.more?.[OTLP_HOST]) ?? "";
+}
+
 /** The site of a line. It is empty for a hub's own lines, and undefined on a node without sites. */
 export const siteOf = (one: Line): string | undefined => (hub.hasSites ? (one.stream[SITE] ?? "") : undefined);
 export const serviceOf = (one: Labelled): string => {

@@ -83,9 +83,9 @@ export class Live {
   constructor(private readonly query: string, private since: number, known: readonly Line[], private readonly heard: Heard) {
     this.knownFrom = since;
     known.slice(0, REMEMBERED / 2).forEach((one) => this.seen.set(key(one), one.ms));
-    for (const { stream, parsed = {} } of known) {
+    for (const { stream, more = {} } of known) {
       const names = this.hostFields.get(stream[SERVICE]) ?? [];
-      this.hostFields.set(stream[SERVICE], HOSTS.filter((name) => name in parsed || names.includes(name)));
+      this.hostFields.set(stream[SERVICE], HOSTS.filter((name) => name in more || names.includes(name)));
     }
     this.connect();
   }

@@ -519,7 +519,7 @@ class Page {
 
   /** The filters that select a line's stream, host or site. */
   scoped(line: Line, scope: Around["scope"]): Kept[] {
-    const host = hostLabel(line.stream);
+    const host = hostLabel(line);
     const names = scope === "stream" ? Object.keys(line.stream) : scope === "host" && host ? [host] : [];
     // Hosts at different sites often have the same name.
     if (scope !== "all" && hub.hasSites && !names.includes(SITE)) names.push(SITE);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { BREAK, breaks, clean, coloured, cut, folded, inked, pieces, rowsOf, type Piece } from "../src/line";
+import { BREAK, breaks, clean, coloured, cut, folded, hostLabel, hostOf, inked, pieces, rowsOf, type Piece } from "../src/line";
 import { marker } from "../src/query";
 import { texts } from "./seeded";
 
@@ -51,5 +51,19 @@ test("a text takes as many rows as are counted, none of them too long, and loses
     assert.ok(rows.every((row) => row.length <= 12), JSON.stringify([text, shown]));
     assert.equal(rows.length, rowsOf(text, 12), JSON.stringify([text, shown]));
     assert.equal(shown.replaceAll(BREAK, ""), whole);
+  }
+});
+
+test("OpenTelemetry's host ranks after the host labels and before the fallbacks", () => {
+  const more = { host_name: "metadata" };
+
+  for (const name of ["host", "hostname", "host_name", "node_name", "nodename", "k8s_node_name", "instance"]) {
+    assert.equal(hostOf({ stream: { node: "fallback", [name]: "label" }, more }), "label", name);
+  }
+
+  for (const name of ["node", "machine", "pod", "server"]) {
+    const stream = { [name]: "fallback" };
+    assert.deepEqual([hostOf({ stream, more }), hostLabel({ stream, more })], ["metadata", undefined]);
+    assert.deepEqual([hostOf({ stream, more: undefined }), hostLabel({ stream, more: undefined })], ["fallback", name]);
   }
 });

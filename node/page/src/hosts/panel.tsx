@@ -8,7 +8,7 @@ import type { CsvRow } from "../csv";
 import { searchLink } from "../dashboards/links";
 import { spoken } from "../field-names";
 import { overRange, windowOf } from "../intervals";
-import { HOSTS, oneLine, OTLP_HOST } from "../line";
+import { FALLBACK_HOSTS, HOSTS, oneLine, OTLP_HOST } from "../line";
 import type { Fetcher } from "../loader";
 import { many } from "../number";
 import { logql, type Kept } from "../query";
@@ -65,8 +65,15 @@ function hostFilters(labels: readonly string[], by: string): (readonly [...Kept[
   const has = (name: string): Kept => ({ name, value: "", not: true, source: labels.includes(name) ? "label" : "line" });
   if (by) return [[has(by)]];
 
-  const label = HOSTS.find((name) => labels.includes(name));
-  return label ? [[has(label)], [{ ...has(label), not: false }, has(OTLP_HOST)]] : [[has(OTLP_HOST)]];
+  const present: string[] = HOSTS.filter((name) => labels.includes(name));
+  const ranked: Kept[] = [
+    ...present.filter((name) => !FALLBACK_HOSTS.includes(name)).map(has),
+    { ...has(OTLP_HOST), source: "line" },
+    ...present.filter((name) => FALLBACK_HOSTS.includes(name)).map(has),
+  ];
+
+  // A name applies only to the lines that lack all better ones.
+  return ranked.map((filter, at) => [...ranked.slice(0, at).map((better) => ({ ...better, not: false })), filter]);
 }
 
 /** The hosts that have matching lines in the time range or in its last day, but none at its end. The busiest comes first. */
