@@ -99,6 +99,10 @@ export const serviceOf = (one: Labelled): string => {
   return name === "unknown_service" ? "" : name;
 };
 
+/** Fields that can hold the message, in order of preference and as `labelName()` spells them. A Rust test compares this list with
+ * the node's. */
+export const MESSAGE_FIELDS = ["msg", "message", "Message", "MESSAGE", "_message", "_mt", "_m", "short_message", "fields_message", "event", "error", "err", "body", "log"];
+
 /** Maximum number of characters that a row renders. More would slow down the list. */
 export const SHOWN_MAX = 20_000;
 

@@ -1,16 +1,15 @@
 // The short form of a line: its summary or message first, the other fields dimmed, and a mark in place of a stack trace.
 
 import { findJson } from "./details/json";
+import { labelName } from "./field-names";
 import { layoutPrefix } from "./layout";
-import { clean, coloured, FAILED, folded, hostOf, inked, IS_ID, levelOf, oneLine, serviceOf, SHOWN_MAX, tone, type Ink, type Line, type Piece } from "./line";
+import { clean, coloured, FAILED, folded, hostOf, inked, IS_ID, levelOf, MESSAGE_FIELDS, oneLine, serviceOf, SHOWN_MAX, tone, type Ink, type Line, type Piece } from "./line";
 import { hiddenMatches, soughtIn, wholeValue } from "./matches";
 import { pairsOf, type Pair } from "./pairs";
 
-/** The names of the message, in order of preference. */
-const MESSAGES = ["msg", "message", "@message", "@m", "@mt", "fields.message", "short_message", "log", "event", "body"];
 /** Fields that repeat a column or say little about the event. They come last. */
 const ROUTINE = /^(@?(t|ts|time|timestamp)|(log\.)?level|lvl|severity|.*(trace|span)[\W_]?(id|parent))$/i;
-const LOGFMT = /^(?:[a-zA-Z_@][\w.@/-]*=(?:"(?:[^"\\]|\\.)*"|[^\s"]*)(?:\s+|$))+$/;
+export const LOGFMT = /^(?:[a-zA-Z_@][\w.@/-]*=(?:"(?:[^"\\]|\\.)*"|[^\s"]*)(?:\s+|$))+$/;
 
 /** Longer lines are shown as they are. */
 const JSON_MAX = 100_000;
@@ -23,7 +22,7 @@ interface Summary {
 }
 
 export function messageField<F extends Pick<Pair, "title" | "value">>(fields: readonly F[]): F | undefined {
-  const rank = ({ title }: F): number => MESSAGES.indexOf(title.toLowerCase());
+  const rank = ({ title }: F): number => MESSAGE_FIELDS.indexOf(labelName(title));
   return fields.filter((field) => field.value.trim() && rank(field) >= 0).sort((one, other) => rank(one) - rank(other))[0];
 }
 

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nameProblem, patternOf } from "../src/formats/definition";
+import { messageField } from "../src/formats/mined";
 import { isPlaceholder, templateOf } from "../src/formats/template";
 import { texts } from "./seeded";
 
@@ -53,4 +54,13 @@ test("names that would not become fields are rejected", () => {
   assert.equal(nameProblem("till", ["item", "client_ip"], ["app"]), undefined);
   assert.ok(nameProblem("..", ["item"], []));
   for (const fields of [[], ["_a"], ["a>b"], ["level"], ["app"], ["a", "a"]]) assert.ok(nameProblem("till", fields, ["app"]), fields.join());
+});
+
+test("a format describes the quoted message field, or else the whole line", () => {
+  assert.equal(messageField(`{"log":"a","@m":"b"}`), "_m");
+  assert.equal(messageField(`{"fields":{"message":"a"}}`), "fields_message");
+  assert.equal(messageField(`n=1 error="no route"`), "error");
+  assert.equal(messageField(`Dec  9 14:00:00 gate app: msg="no route"`), "msg");
+  assert.equal(messageField(`failed to connect error="no route"`), undefined);
+  assert.equal(messageField(`{"event":7,"Msg":"a"}`), undefined);
 });

@@ -112,3 +112,9 @@ test("moving a prefix loses no text", () => {
     assert.equal(characters(row(text)), characters(text), text);
   }
 });
+
+test("the message field is chosen by its normalized, case-sensitive name", () => {
+  assert.equal(row(`{"log":"a","fields":{"message":"b"}}`), "b«log=a»");
+  assert.equal(row(`{"@m":"paid 5","@mt":"paid {n}"}`), `paid {n}«@m="paid 5"»`);
+  assert.equal(row(`{"Body":"a","err":"b"}`), "b«Body=a»");
+});

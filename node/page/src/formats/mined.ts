@@ -1,18 +1,25 @@
 // Finds the text that the lines of a pattern share. A format must match their header too, which the pattern leaves out.
 
 import { bounds } from "../api";
+import { findJson } from "../details/json";
 import { labelName } from "../field-names";
-import type { Line } from "../line";
+import { MESSAGE_FIELDS, type Line } from "../line";
 import type { Fetcher } from "../loader";
+import { pairsOf } from "../pairs";
 import { FIELDS_STAGE, quoted } from "../query";
+import { LOGFMT } from "../summary";
 import { DAY, SECOND } from "../when";
 
-/** In order of preference. */
-const KEYS = ["msg", "message", "Message", "MESSAGE", "@message", "@mt", "@m", "short_message"];
-
 /** The field with the quoted message of a JSON or logfmt line. */
-export const messageField = (line: string): string | undefined =>
-  KEYS.filter((key) => line.includes(`"${key}":`) || ` ${line}`.includes(` ${key}="`)).map(labelName)[0];
+export function messageField(line: string): string | undefined {
+  const names: string[] = [...pairsOf(line)].filter(({ value, written }) => value && written.endsWith('"')).map(({ title }) => labelName(title));
+
+  // In a line of plain text, a field such as `error` is only a detail of the message.
+  const isStructured: boolean = findJson(line) !== undefined || LOGFMT.test(line);
+  const candidates: string[] = isStructured ? MESSAGE_FIELDS : MESSAGE_FIELDS.slice(0, MESSAGE_FIELDS.indexOf("event"));
+
+  return candidates.find((name) => names.includes(name));
+}
 
 /** The most frequent pattern of whole lines, or of a field, in the time of the examples. They start with the newest. */
 export async function minePattern(fetcher: Fetcher, query: string, examples: readonly Line[], field: string | undefined): Promise<string> {
