@@ -140,14 +140,14 @@ const LEVELS: readonly string[] = ["error", "warn", "info", "debug", "trace", "c
 
 /** The values for a search term such as `host:we`, if its name is that of a label. */
 async function ofField(text: string): Promise<Offers | undefined> {
-  const [, name, begun = ""] = /(?:^|[\s(])-?([a-zA-Z_]\w*)(?::|!?=)([^\s"]*)$/.exec(text) ?? [];
+  const [, name, begun = ""] = /(?:^|[\s(])-?([a-zA-Z_]\w*)(?::|[!>]?=)([^\s"]*)$/.exec(text) ?? [];
   if (!name) return undefined;
   const label = [LEVEL, ...(await labelNames())].find((known) => known === name || spoken(known) === name);
   if (!label) return undefined;
   const found = fitting((label === LEVEL ? LEVELS : await valuesOf(label)).map((one) => [one, ""] as const), begun);
   const before = text.slice(0, -`${SITE}:${begun}`.length);
   // Unlike a search term, a filter keeps a hub from querying its other sites. It cannot replace an operand.
-  if (hub.hasSites && label === SITE && !/\S$|[("]|\b(OR|AND|NOT)\b/.test(before)) {
+  if (hub.hasSites && label === SITE && !text.endsWith(`>=${begun}`) && !/\S$|[("]|\b(OR|AND|NOT)\b/.test(before)) {
     return { from: before.length, items: found.map(([site]) => ({ text: site, says: "query only this site", keep: ofSite(site) })) };
   }
   const items = found.map(([one]): Offer => ({ text: one, says: "", insert: `${/^[\w.-]+$/.test(one) ? one : phrase(one)} ` }));
@@ -165,7 +165,8 @@ async function ofTerm(text: string, scope: Scope): Promise<Offers> {
   const names = new Map((await allNames(scope)).map(([name, kind]) => [spoken(name), kind]));
   const start = `_${labelName(begun).toLowerCase()}`;
   const candidates = [...names].filter(([name]) => !name.endsWith("_extracted") && `_${name.toLowerCase()}`.includes(start));
-  const items = fitting(candidates.map(([name, kind]) => [`${name}:`, kind]), labelName(begun))
+  // `level:error` would leave out the more severe lines.
+  const items = fitting(candidates.map(([name, kind]) => [name === spoken(LEVEL) ? `${name}>=` : `${name}:`, kind]), labelName(begun))
     .map(([name, says]): Offer => ({ text: name, says, insert: signs + name }));
 
   return { from: text.length - signs.length - begun.length, items: [...values.items, ...items].slice(0, OFFERS_MAX) };

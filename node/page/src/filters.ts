@@ -2,7 +2,7 @@
 
 import { shownName } from "./field-names";
 import { oneLine } from "./line";
-import { isLogQL, LEVEL, logql, phrase, termOf, valuesOf, withTerms, type Kept } from "./query";
+import { isLogQL, LEVEL, logql, phrase, termOf, unescapePhrase, valuesOf, withTerms, type Kept } from "./query";
 
 /** The field that has the message of a line, with `<_>` for its variable parts. */
 export const PATTERN = "log_pattern";
@@ -74,7 +74,7 @@ export function filterWords(filter: Kept): [string, string] {
   const [, name, value = ""] = EQUALITY.exec(filter.value) ?? [];
   if (!name) return [not, oneLine(filter.value)];
 
-  const text = value.replace(/^"|"$/g, "").replaceAll('\\"', '"');
+  const text = unescapePhrase(value.replace(/^"|"$/g, ""));
   return [`${name === PATTERN ? "pattern" : shownName(name)} is ${not}`, oneLine(text)];
 }
 

@@ -16,8 +16,8 @@ const KEYS: readonly (readonly [string, string])[] = [
 const SYNTAX: readonly (readonly [string, string])[] = [
   ["timeout db", "both words, in the text or metadata"], ["\"timed out\"", "a phrase"], ["conn*", "a wildcard"], ["-healthz", "lines without the word"],
   ["word:test", "a whole word, so not “latest”"], ["client_ip:10.1.2.3", "a client, in any known log format"],
-  ["get OR post", "either word; || and && also work"], ["level:error", "a label, metadata, or a field of the line"], ["status=502", "an exact value"],
-  ["status>=500", "a numeric comparison"], ["status:[500 TO 599]", "a range"], ["level>=warn", "this level or a higher one"],
+  ["get OR post", "either word; || and && also work"], ["service:shop", "a label, metadata, or a field of the line"], ["status=502", "an exact value"],
+  ["status>=500", "a numeric comparison"], ["status:[500 TO 599]", "a range"], ["level>=error", "this level or a more severe one"],
   ["path=~\"/api/.*\"", "a regular expression; !~ negates it"], ["ip:10.0.0.0/8", "an address in a network"], ["roles:admin", "any element of an array"],
   ["user:*", "lines that have the field; also _exists_:user"], ["{app=\"shop\"}", "a LogQL query"],
 ];

@@ -43,16 +43,26 @@ export function isLogQL(text: string): boolean {
 /** Quotes any text as one literal search term. Backslashes are escapes only directly before a quote. */
 export const phrase = (text: string): string => `"${text.replace(/\\+/g, (run: string, at: number) => (/^"?$/.test(text.charAt(at + run.length)) ? run + run : run)).replaceAll("\"", "\\\"")}"`;
 
-/** A negation, a field name with its operator, and a phrase or a word. A negated group is one match. */
-const TERM = /(?:-|NOT\s+)\([^)]*\)?|\(*(-(?!-)|NOT\s+)?([a-zA-Z_@][\w.@/-]*(?::?[<>]=?|[=!]~|:\[[^\s\]]+ TO |[!=:]?=|:(?!\/\/))\(?)?(?:"((?:\\"|[^"])+)"\)*(?=\s|$)|(\S+))/g;
+/** The text between the quotes of a phrase, without its escapes. */
+export const unescapePhrase = (text: string): string =>
+  text.replace(/\\+/g, (run: string, at: number) => (/^"?$/.test(text.charAt(at + run.length)) ? run.slice(0, run.length / 2) : run));
 
-/** The prefixes that search for a whole word in the line. */
-const WHOLE_WORD = /^(word|message):\(?$/i;
+const HEX_GROUP: string = /[\da-fA-F]{1,4}/.source;
+/** An IPv6 address or network whose first group looks like the name of a field. */
+const IPV6: string = String.raw`[\da-fA-F]{4}(?:(?::${HEX_GROUP}){7}|(?::${HEX_GROUP}){0,6}:(?::|(?::${HEX_GROUP}){1,6}))(?:\.\d+){0,3}(?:/\d+)?\)*(?!\S)`;
+const FIELD_NAME: string = /[\p{Alphabetic}_@][\p{Alphabetic}\p{N}_.@/-]*/u.source;
+const OPERATOR: string = /:?[<>]=?|[=!]~|:\[[^\s\]]+ TO |[!=:]?=|:(?!\/\/)/.source;
+
+/** A negation, a field name with its operator, and a phrase or a word. A negated group is one match. */
+const TERM: RegExp = new RegExp(
+  String.raw`(?:-|NOT\s+)\([^)]*\)?|\(*(-(?!-)|NOT\s+)?((?!${IPV6})${FIELD_NAME}(?:${OPERATOR})\(?)?(?:"((?:\\[^]|[^"\\])+)"\)*(?=\s|$)|(\S+))`,
+  "gu",
+);
 
 /** The texts that a term looks for. The node decides which lines match. */
 function soughtTexts([, negation, field = "", inQuotes, word = ""]: RegExpExecArray): string[] {
   if (negation || /[!<>~[]|^_exists_:|^(detected_)?level[:=]/.test(field) || /^(OR|AND|&&|\|\|)$/.test(word)) return [];
-  if (inQuotes) return [inQuotes.replaceAll("\\\"", "\"")];
+  if (inQuotes) return [unescapePhrase(inQuotes)];
   return (word.includes("(") ? word : word.replace(/\)+$/, "")).split("*").filter(Boolean);
 }
 
@@ -67,7 +77,7 @@ export function words(search: string): { text: string; isWhole: boolean }[] {
 const wholeWord = (text: string): string => escaped(text).replace(/^(?=\w)|(?<=\w)$/g, "\\b");
 
 /** The terms and operators of a search. Phrases, ranges and groups stay whole. */
-export const termsOf = (text: string): string[] => text.match(/(?:NOT\s+)?(?:"[^"]*"|\([^()]*\)|\[[^\s\]]+ TO |\S)+/g) ?? [];
+export const termsOf = (text: string): string[] => text.match(/(?:NOT\s+)?(?:"(?:\\[^]|[^"\\])*"|\([^()]*\)|\[[^\s\]]+ TO |\S)+/g) ?? [];
 
 /** The labels and fields that a search asks for. Negated terms need no field, and every line has a level. */
 export function testedNames(text: string): string[] {

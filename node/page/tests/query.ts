@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { readFilters } from "../src/address";
-import { isLogQL, logql, marker, phrase, quoted, testedNames, words, type Kept } from "../src/query";
+import { isLogQL, logql, marker, phrase, quoted, termsOf, words, type Kept } from "../src/query";
 import { texts } from "./seeded";
 
 const kept = (name: string, value: string, not = false, source: Kept["source"] = "label"): Kept => ({ name, value, not, source });
@@ -61,7 +61,25 @@ test("a search for a whole word highlights only whole words", () => {
   assert.equal("tests".replace(marker("word:test*") ?? "", "#"), "#s");
 });
 
-test("the fields of a search exclude levels, whole words, phrases and negations", () => {
-  assert.deepEqual(testedNames(`level>=warn word:a message:b "c:d" -e:f NOT g=1 h!=2 -(i:1) http://x 12:30`), []);
-  assert.deepEqual(testedNames(`(http.status>=500 OR a:[1 TO 2]) _exists_:b c=~"x" d:(1 OR 2) a=3`), ["http.status", "a", "b", "c", "d"]);
+test("the name of a field can have letters of any alphabet", () => {
+  assert.deepEqual(words("größe>4 状態:closed -город:Омск"), [{ text: "closed", isWhole: true }]);
+});
+
+test("an IPv6 address or network is not a field", () => {
+  for (const text of ["fd12:db8::5", "fe80::/10", "FE80::1", "fd12:1:2:3:4:5:6:7", "fd12::10.0.0.1"]) {
+    for (const search of [text, `(${text})`]) assert.deepEqual(words(search), [{ text, isWhole: false }], search);
+    assert.deepEqual(words(`ip:${text}`), [{ text, isWhole: true }]);
+  }
+
+  assert.deepEqual(words("face:12 cafe:12:30 dead:beef").map(({ text }) => text), ["12", "12:30", "beef"]);
+});
+
+test("a phrase is one term, and highlights the text that it was made from", () => {
+  for (const text of texts(["\"", "\\", "a", " ", ")"], 5000, 8)) {
+    if (!text) continue;
+
+    const search = `user=${phrase(text)} "b"`;
+    assert.deepEqual(termsOf(search), [`user=${phrase(text)}`, `"b"`]);
+    assert.deepEqual(words(search).map((word) => word.text), [text, "b"], search);
+  }
 });
