@@ -112,11 +112,16 @@ async function columns(page, site) {
   }
 }
 
+async function missingNames(page) {
+  const notes = await trimmed(page, ".search-notes p");
+  return notes.flatMap((note) => /^No selected line has the field (\w+)/.exec(note)?.[1] ?? []);
+}
+
 async function missingFields(page, site) {
   step("a search without results names only the fields that no selected line has");
   for (const hash of ["is=app:ssh&q=", "q=app:ssh "]) {
     await open(page, site, `${hash}level:fatal word:x message:y user:nobody -nope:1 dsn>2`);
-    await shows(page, "No selected line has the field dsn.");
+    await becomes(() => missingNames(page), ["dsn"]);
   }
   await accessible(page, "a missing field");
 }
@@ -179,7 +184,7 @@ async function customFormats(page, site) {
   await button(page, "Delete").click();
   await becomes(() => trimmed(page, ".custom-formats summary"), ["json item"]);
   await open(page, site, "is=app:other&q=item=rye");
-  await shows(page, "No selected line has the field item.");
+  await becomes(() => missingNames(page), ["item"]);
 }
 
 run({}, async ({ page, site, newPage }) => {

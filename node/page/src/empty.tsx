@@ -7,8 +7,6 @@ import { labelNames, near } from "./complete";
 import { countOf } from "./counts";
 import { describeFilter } from "./filters";
 import { clean, hostOf, linesOf, serviceOf, type Line } from "./line";
-import { fetcherOf } from "./loader";
-import { findMissingFields } from "./missing-fields";
 import { grouped } from "./number";
 import { page } from "./page";
 import type { Search } from "./address";
@@ -25,7 +23,6 @@ interface Way {
 interface State {
   ways: readonly Way[];
   reason: string;
-  missingFields: readonly string[];
   isDone: boolean;
 }
 
@@ -46,7 +43,7 @@ function changes(search: Search): [string, Partial<Search>][] {
 }
 
 export class Nothing extends Component<{ readonly search: Search }, State> {
-  override state: State = { ways: [], reason: "", missingFields: [], isDone: false };
+  override state: State = { ways: [], reason: "", isDone: false };
   private readonly leaving = new AbortController();
 
   private get isGone(): boolean {
@@ -64,7 +61,6 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
   private async look(): Promise<void> {
     const { search } = this.props;
     void this.explain(search);
-    void this.checkFields(search);
     for (const [says, change] of changes(search)) {
       const { text, kept, range } = { ...search, ...change };
       const query = logql(text, kept);
@@ -79,12 +75,6 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
       if (change.range) break;
     }
     this.setState({ isDone: true });
-  }
-
-  private async checkFields({ text, kept, range }: Search): Promise<void> {
-    const fetcher = fetcherOf(this.leaving.signal, (warning) => { throw new Error(warning.text); });
-    const missingFields = await findMissingFields(fetcher, text, kept, { ...range, ...page.span }, await labelNames()).catch(() => []);
-    if (!this.isGone) this.setState({ missingFields });
   }
 
   /** Checks for the most common cause: labels that no stream has. */
@@ -112,14 +102,13 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
 
   override render(): JSX.Element {
     const { search } = this.props;
-    const { ways, reason, missingFields, isDone } = this.state;
+    const { ways, reason, isDone } = this.state;
     const has = search.text !== "" || search.kept.length > 0;
     const when = /^Last/.test(shown(search.range)) ? `the ${shown(search.range).toLowerCase()}` : "this time range";
     return (
       <div class="page">
         <h1><span role="status">No lines in {when}{has && <> match {search.text && !search.kept.length && !isLogQL(search.text) ? `“${search.text}”` : "this search"}</>}</span></h1>
         {reason && <p>{reason}</p>}
-        {missingFields.length > 0 && <p role="status">No selected line has the field {missingFields.map((name, at) => <>{at > 0 && " or "}<b>{name}</b></>)}.</p>}
         <h2>{ways.length ? "Similar searches with results" : isDone ? "Similar searches have no results either. Try other terms or a longer time range." : "Trying similar searches…"}</h2>
         {ways.length > 0 && <table>
           <thead><tr><th scope="col">change</th><th scope="col" class="n">lines</th><th scope="col">newest line</th></tr></thead>

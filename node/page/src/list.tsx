@@ -274,6 +274,11 @@ export class List extends Component<Shown, Place> {
     if (rows.length && !performance.getEntriesByName("first lines").length) performance.mark("first lines");
   }
 
+  /** Compensates for content that has moved the list down. An unscrolled list moves, so that its first row stays visible. */
+  keepRowsInPlace(pixels: number): void {
+    if (this.box?.scrollTop) this.scrollTo(this.box.scrollTop + pixels);
+  }
+
   private scrollTo(top: number): void {
     const { box } = this;
     const wanted = Math.max(0, Math.round(top));

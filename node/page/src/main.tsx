@@ -27,6 +27,7 @@ import { List, type Bookmark } from "./list";
 import { Login } from "./login";
 import { Manual } from "./manual/view";
 import { NavBar } from "./nav";
+import { SearchNotes } from "./notes/view";
 import { page } from "./page";
 import { Patterns } from "./patterns/view";
 import { marker, type Kept } from "./query";
@@ -243,6 +244,7 @@ function Main(): JSX.Element {
       <Head search={search} find={find} narrow={() => { isNarrowing = true; draw(); }} />
       <SitesNotice />
       {!search.around && <Timeline />}
+      {feed && !error && <SearchNotes key={`notes ${feed.id}`} notes={page.notes} appeared={(height) => list?.keepRowsInPlace(height)} />}
       {error && !(error.status === 400 && mistake(search.text, error.message)) && <div class="page"><p class="error" role="alert">{error.message.slice(0, 1000)}</p>
         {/org id/.test(error.message) && <TenantForm />}
         {error.status !== 400 && <button type="button" class="do" onClick={() => page.start()}>Retry</button>}</div>}

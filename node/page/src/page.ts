@@ -8,6 +8,7 @@ import { fromTerms, PATTERN, withAlternative, withFilter } from "./filters";
 import { hostLabel, hostOf, identity, levelOf, linesOf, OTLP_HOST, tone, type Line } from "./line";
 import { ColumnLoader, fetchLineFields, type Fetched } from "./line-fields";
 import { categorized, Live, type State } from "./live";
+import { fetchNotes, hasSearchTerms, type SearchNote } from "./notes/model";
 import { findOldest, hasLinesInMonth } from "./oldest";
 import { FIELDS_STAGE, isLogQL, isMetric, logql, ofSite, SITE, withTerms, type Kept } from "./query";
 import { RecentResults, resultsKey, type Results } from "./recent-results";
@@ -81,11 +82,15 @@ class Page {
   private wasLive = false;
   private live: Live | undefined;
   private detailsRequest: AbortController | undefined;
+  private notesRequest: AbortController | undefined;
+  private readonly notesByFeed = new WeakMap<Feed, readonly SearchNote[]>();
   private columnLoader: ColumnLoader | undefined;
   private timer = 0;
   private typing = 0;
   /** Whether the last search ran while typing. Such searches share one entry in the browser's history. */
   private wasTyped = false;
+  /** The turn of the last search that ran while typing. */
+  private typedTurn = -1;
 
   constructor() {
     const [entry] = performance.getEntriesByType("navigation") as PerformanceNavigationTiming[];
@@ -141,6 +146,11 @@ class Page {
     return distinct([...(this.feed?.warnings ?? []), ...(this.counts?.warnings.values() ?? [])]);
   }
 
+  /** The node's notes on the search whose results are visible. */
+  get notes(): readonly SearchNote[] {
+    return (this.feed && this.notesByFeed.get(this.feed)) ?? [];
+  }
+
   /** Whether the first request of the search is different on a hub. That of the default search is not. */
   get dependsOnSites(): boolean {
     const { view, live, around, range } = this.search;
@@ -188,6 +198,7 @@ class Page {
     const { view } = this.search;
     this.go({ text, view: isSearchView(view) ? view : "lines" });
     this.wasTyped = true;
+    this.typedTurn = this.turn;
   }
 
   private isRecent(to: number): boolean {
@@ -286,6 +297,7 @@ class Page {
     this.upcoming?.stop();
     this.counts?.stop();
     this.live?.stop();
+    this.notesRequest?.abort();
     if (!this.isSearch || this.feed !== this.found) this.feed = this.counts = undefined;
     this.live = this.liveGaps = this.around = this.selected = this.error = this.span = undefined;
     [this.waiting, this.came, this.isPaused, this.liveState] = [[], 0, false, ""];
@@ -336,6 +348,7 @@ class Page {
 
     this.select(selected, hasDetails);
     void this.loadForSort(feed);
+    void this.loadNotes(feed);
   }
 
   /** Whether the view shows the results of a log query or a live tail. */
@@ -397,7 +410,20 @@ class Page {
     else this.isEmpty = false;
     // The lines are drawn first.
     await new Promise((done) => setTimeout(done, COUNT_AFTER_MS));
-    if (turn === this.turn) await Promise.all([counts.count(feed.sampleEnd, this.unfilteredQueries), this.loadForSort(feed)]);
+    if (turn === this.turn) await Promise.all([counts.count(feed.sampleEnd, this.unfilteredQueries), this.loadForSort(feed), this.loadNotes(feed)]);
+  }
+
+  /** Fetches the notes on a submitted search, unless they are known. */
+  private async loadNotes(feed: Feed): Promise<void> {
+    const { span, search } = this;
+    if (!span || search.live || this.typedTurn === this.turn || !hasSearchTerms(search.text) || this.notesByFeed.has(feed)) return;
+
+    this.notesRequest = new AbortController();
+    const notes: SearchNote[] | undefined = await fetchNotes(feed.query, span.from, span.to, this.notesRequest.signal);
+    if (!notes) return;
+
+    this.notesByFeed.set(feed, notes);
+    if (notes.length) this.draw();
   }
 
   private async loadForSort(feed: Feed): Promise<void> {

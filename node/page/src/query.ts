@@ -79,15 +79,6 @@ const wholeWord = (text: string): string => escaped(text).replace(/^(?=\w)|(?<=\
 /** The terms and operators of a search. Phrases, ranges and groups stay whole. */
 export const termsOf = (text: string): string[] => text.match(/(?:NOT\s+)?(?:"(?:\\[^]|[^"\\])*"|\([^()]*\)|\[[^\s\]]+ TO |\S)+/g) ?? [];
 
-/** The labels and fields that a search asks for. Negated terms need no field, and every line has a level. */
-export function testedNames(text: string): string[] {
-  const names = [...text.matchAll(TERM)].flatMap(([, negation, field, , word = ""]) => {
-    if (negation || !field || field.includes("!") || WHOLE_WORD.test(field)) return [];
-    return /^[\w.@/-]+/.exec(field === "_exists_:" ? word : field) ?? [];
-  });
-  return [...new Set(names)].filter((name) => !/^(detected_)?level$/i.test(name));
-}
-
 export const escaped = (word: string): string => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
 export const valuesOf = ({ value, others = [] }: Kept): string[] => [value, ...others];

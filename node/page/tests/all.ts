@@ -24,3 +24,4 @@ import "./calendar";
 import "./ticks";
 import "./formats";
 import "./hosts";
+import "./notes";
