@@ -17,6 +17,7 @@
 //! full set, so either reader can use either generation.
 
 use super::bitset::BitSet;
+use super::hidden_words::revealed;
 
 /// The number of bits in an n-gram's hash.
 pub(crate) const GRAM_BITS: u32 = 18;
@@ -66,12 +67,16 @@ impl GramSet {
 
     /// Adds both hashes of each n-gram of a text.
     pub(crate) fn add(&mut self, text: &[u8]) {
-        for_each::<false>(text, |number| self.0.insert(number));
+        for text in [text].into_iter().chain(revealed(text).as_deref()) {
+            for_each::<false>(text, |number| self.0.insert(number));
+        }
     }
 
     /// Adds the hashes of the sampled n-grams of a text.
     pub(crate) fn add_sampled(&mut self, text: &[u8]) {
-        for_each::<true>(text, |number| self.0.insert(number));
+        for text in [text].into_iter().chain(revealed(text).as_deref()) {
+            for_each::<true>(text, |number| self.0.insert(number));
+        }
     }
 }
 

@@ -93,7 +93,7 @@ impl ParsedLabel {
             }
             (None, Some(TextScope::Metadata)) => false,
             (None, Some(TextScope::MetadataAndLabels)) => {
-                stream.iter().any(|(_, value)| self.text.is_match(value.as_bytes()))
+                stream.iter().any(|(_, value)| self.is_in_value(value))
             }
             (None, None) => stream.get(&self.name).is_some(),
         }

@@ -26,6 +26,8 @@ pub mod bloom;
 pub mod escapes;
 pub(crate) mod grams;
 pub mod group_bloom;
+#[doc(hidden)]
+pub mod hidden_words;
 mod label_lookup;
 pub mod metadata_names;
 pub mod metadata_values;

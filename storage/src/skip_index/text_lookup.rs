@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::hidden_words::revealed;
 use super::prune::apply;
 use super::runs::ChunkRuns;
 use super::{Condition, RemainingChunks, SkipIndex};
@@ -58,13 +59,19 @@ impl ParsedLabel {
         text.can_rule_out().then(|| ParsedLabel { name: String::new(), text })
     }
 
+    /// Whether the value of a label or of metadata has the text.
+    pub(super) fn is_in_value(&self, value: &str) -> bool {
+        self.text.is_match(value.as_bytes())
+            || !value.is_ascii() && revealed(value.as_bytes()).is_some_and(|plain| self.text.is_match(&plain))
+    }
+
     /// Whether the structured metadata of a block may meet the requirement. A damaged column may.
     pub fn may_be_in_metadata(&self, column: &Column<'_>) -> bool {
         if self.text.scope.is_none() || !column.has_metadata() {
             return column.has_metadata();
         }
         let mut is_found = false;
-        let visit = |value: &str| is_found = is_found || self.text.is_match(value.as_bytes());
+        let visit = |value: &str| is_found = is_found || self.is_in_value(value);
         BlockReader::new().for_each_metadata_value(column, visit).is_err() || is_found
     }
 }

@@ -5,10 +5,9 @@ use std::ops::Range;
 use grapevine_logql::ast::Stage;
 use grapevine_logql::search::{self, Required};
 use grapevine_storage::pack::Metadata;
+use grapevine_storage::skip_index::hidden_words;
 use memchr::memmem::Finder;
 
-/// The spellings of the Kelvin sign, the only other character whose lower case is an ASCII letter.
-const KELVIN: [&str; 2] = ["\u{212a}", r"\u212a"];
 /// A shorter word is in most lines.
 const WORD_BYTES_MIN: usize = 3;
 
@@ -23,12 +22,9 @@ impl WordFilter {
             !words.may_be_in_label
                 && words.any_of.iter().all(|word| word.is_ascii() && word.len() >= WORD_BYTES_MIN)
         };
-        let mut words =
+        let words =
             stages.iter().filter_map(search::text_of).flat_map(search::required).find(is_usable)?.any_of;
 
-        if words.iter().any(|word| word.contains('k')) {
-            words.extend(KELVIN.map(str::to_owned));
-        }
         Some(WordFilter(words.iter().map(|word| Finder::new(word).into_owned()).collect()))
     }
 
@@ -46,6 +42,10 @@ impl WordFilter {
                 from = at + 1;
             }
         }
+
+        for (place, _) in hidden_words::places(text) {
+            starts[place.start / 64] |= 1 << (place.start % 64);
+        }
         Hits(starts)
     }
 
@@ -61,7 +61,7 @@ impl WordFilter {
     }
 }
 
-/// A bit for each byte of a text at which a word starts.
+/// A bit for each byte of a text at which a word starts, or may be hidden.
 #[derive(Debug)]
 pub(crate) struct Hits(Vec<u64>);
 

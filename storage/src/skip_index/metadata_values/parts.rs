@@ -16,8 +16,8 @@ const TRIGRAMS_MIN: usize = 1024;
 /// The maximum number of lookups for one literal.
 const LOOKUPS_MAX: usize = 8;
 const UNLISTED: &[u8] = b"\xff*";
-/// The only character outside ASCII whose lower case is a letter of ASCII.
-const KELVIN_SIGN: char = '\u{212a}';
+/// The characters outside ASCII that a search reads as letters of ASCII.
+const HIDDEN_LETTERS: [char; 2] = ['İ', '\u{212a}'];
 
 fn trigrams(text: &[u8]) -> impl Iterator<Item = u16> {
     let is_word =
@@ -50,19 +50,19 @@ pub(super) struct ChunkParts {
     /// One bit for each trigram.
     seen: [u64; 512],
     trigrams: Vec<u16>,
-    has_kelvin_sign: bool,
+    has_hidden_letter: bool,
     /// The longest ID without and with hyphens.
     longest: [usize; 2],
 }
 
 impl ChunkParts {
     pub(super) fn new() -> Self {
-        ChunkParts { seen: [0; 512], trigrams: Vec::new(), has_kelvin_sign: false, longest: [0; 2] }
+        ChunkParts { seen: [0; 512], trigrams: Vec::new(), has_hidden_letter: false, longest: [0; 2] }
     }
 
     /// Adds a value, whose own hash the caller adds.
     pub(super) fn add(&mut self, value: &str, hashes: &mut Vec<u64>) {
-        self.has_kelvin_sign |= !value.is_ascii() && value.contains(KELVIN_SIGN);
+        self.has_hidden_letter |= !value.is_ascii() && value.contains(HIDDEN_LETTERS);
         for (id, has_hyphens) in ids(value.as_bytes()) {
             let longest = &mut self.longest[usize::from(has_hyphens)];
             *longest = id.len().max(*longest);
@@ -79,7 +79,7 @@ impl ChunkParts {
     }
 
     pub(super) fn finish(self, hashes: &mut Vec<u64>) {
-        match self.has_kelvin_sign || self.trigrams.len() > TRIGRAMS_MIN + hashes.len() / 8 {
+        match self.has_hidden_letter || self.trigrams.len() > TRIGRAMS_MIN + hashes.len() / 8 {
             true => hashes.push(hash_bytes(UNLISTED)),
             false => hashes.extend(self.trigrams.into_iter().map(trigram_token)),
         }

@@ -13,6 +13,7 @@
 use std::ops::{Range, RangeInclusive};
 
 use crate::skip_index::bitset::BitSet;
+use crate::skip_index::hidden_words::revealed;
 
 const SYMBOL_BITS: u32 = 5;
 const DIGIT: u8 = 27;
@@ -87,6 +88,13 @@ impl KeySet {
     }
 
     pub(super) fn add(&mut self, text: &[u8]) {
+        self.add_as_written(text);
+        if let Some(plain) = revealed(text) {
+            self.add_as_written(&plain);
+        }
+    }
+
+    fn add_as_written(&mut self, text: &[u8]) {
         let mut last = 0_u32;
         for (at, byte) in text.iter().enumerate() {
             last = last << SYMBOL_BITS | u32::from(SYMBOLS[usize::from(*byte)]);
