@@ -142,6 +142,19 @@ fn a_near_match_keeps_the_other_fields() {
         ("Failed password for root from 192.0.2.7 port ? ssh2", "login 192.0.2.7 failure root"),
         ("Failed password for root from pc.example.com port 40112 ssh2", "login 40112 failure root"),
         ("%SYS-6-LOGOUT: User admin has exited tty session 2(192.0.2.7) [vrf red]", "logout 192.0.2.7 admin"),
+        ("Invalid user test from 192.0.2.7 vrf=red", "login 192.0.2.7 failure test"),
+        (
+            "Failed vrf=red password for root from 192.0.2.7 port 40112 ssh2",
+            "login 192.0.2.7 40112 failure root",
+        ),
+        (
+            "pam_unix(sshd:auth): authentication failure; logname= uid=? euid=0 tty=ssh ruser= rhost=192.0.2.7",
+            "192.0.2.7 failure",
+        ),
+        (
+            "2026-09-22 04:51:01 198.51.100.1 GET [c7] /app - 443 - 192.0.2.7 curl/8.5 - 500 0 0 31",
+            "request 192.0.2.7 198.51.100.1 443 500",
+        ),
     ] {
         assert_eq!(Vec::from_iter(common_fields(line).into_values()).join(" "), expected, "{line}");
     }

@@ -11,12 +11,16 @@ use regex_automata::nfa::thompson::{Compiler, Config, NFA, State, Transition};
 use regex_automata::util::primitives::StateID;
 use regex_syntax::hir::Hir;
 
+use crate::stage::entry::pairs::{bare_value, starts_with_pair};
+
 /// A longer text has no near match. The time and the memory of a search grow with it.
 const TEXT_BYTES_MAX: usize = 2048;
 /// A text with more explanations has no near match. Each of them can cost one pass.
 const READINGS_MAX: usize = 16;
 /// The number of literal bytes besides spaces that must match. With fewer, the sentences of other programs would.
 const EVIDENCE_MIN: usize = 22;
+/// The number of spaces that must match otherwise. A format of columns has few literals.
+const COLUMNS_MIN: usize = 8;
 /// The position of a capture's end that is in a missing or changed detail.
 const UNKNOWN: usize = usize::MAX;
 
@@ -47,11 +51,25 @@ impl NearMatcher {
             stack: Vec::new(),
             readings: Vec::new(),
         };
-        search.run(Thread { state: self.0.start_anchored(), at: 0, evidence: 0, phase: Phase::Before });
+        search.run(Thread {
+            state: self.0.start_anchored(),
+            at: 0,
+            evidence: Evidence::default(),
+            phase: Phase::Before,
+        });
 
-        let readings = search.readings;
-        if readings.len() > READINGS_MAX || readings.iter().all(|reading| reading.evidence < EVIDENCE_MIN) {
+        let mut readings = search.readings;
+        // Without an added pair, the text is an exact match, which needs no other evidence.
+        let is_convincing = |reading: &Reading| {
+            reading.evidence.is_enough() || reading.edit.added(text).is_some_and(starts_with_pair)
+        };
+        if readings.len() > READINGS_MAX || !readings.iter().any(is_convincing) {
             return None;
+        }
+
+        // A pair or a group that was added explains itself. Other readings would take it for a value of the pattern.
+        if readings.iter().any(|reading| reading.edit.adds_named_detail(text)) {
+            readings.retain(|reading| reading.edit.adds_named_detail(text));
         }
 
         let agreed = |group: usize| {
@@ -86,11 +104,41 @@ struct Edit {
     is_missing: bool,
 }
 
+impl Edit {
+    fn added<'t>(&self, text: &'t [u8]) -> Option<&'t [u8]> {
+        (!self.is_missing).then(|| text[self.skipped.clone()].trim_ascii_start())
+    }
+
+    fn adds_named_detail(&self, text: &[u8]) -> bool {
+        self.added(text).is_some_and(|detail| starts_with_pair(detail) || detail.starts_with(b"["))
+    }
+}
+
+/// The literal bytes that have matched.
+#[derive(Clone, Copy, Default)]
+struct Evidence {
+    spaces: usize,
+    others: usize,
+}
+
+impl Evidence {
+    fn with(self, Transition { start, end, .. }: Transition) -> Self {
+        Evidence {
+            spaces: self.spaces + usize::from(start == end && start == b' '),
+            others: self.others + usize::from(start == end && start != b' '),
+        }
+    }
+
+    fn is_enough(self) -> bool {
+        self.others >= EVIDENCE_MIN || self.spaces >= COLUMNS_MIN
+    }
+}
+
 /// A match with an edit.
 struct Reading {
     edit: Edit,
     slots: Vec<Option<usize>>,
-    evidence: usize,
+    evidence: Evidence,
 }
 
 impl Reading {
@@ -118,8 +166,7 @@ enum Phase {
 struct Thread {
     state: StateID,
     at: usize,
-    /// The number of literal bytes that have matched.
-    evidence: usize,
+    evidence: Evidence,
     phase: Phase,
 }
 
@@ -142,7 +189,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// Backtracks from a thread. Returns the slots and the evidence of the first match after an edit.
-    fn run(&mut self, start: Thread) -> Option<(Vec<Option<usize>>, usize)> {
+    fn run(&mut self, start: Thread) -> Option<(Vec<Option<usize>>, Evidence)> {
         let nfa = self.nfa;
         let bottom = self.stack.len();
         let mut found = None;
@@ -211,7 +258,7 @@ impl Search<'_> {
 
             match thread.phase {
                 Phase::Before | Phase::After if transition.matches(self.text, thread.at) => {
-                    let evidence = thread.evidence + usize::from(start == end && start != b' ');
+                    let evidence = thread.evidence.with(*transition);
                     self.stack.push(Step::Resume(Thread {
                         state: next,
                         at: thread.at + 1,
@@ -234,17 +281,23 @@ impl Search<'_> {
 
     /// Tries each edit that can start at a thread, unless a thread with a higher priority has succeeded with it.
     fn try_edits(&mut self, thread: Thread) {
-        if thread.phase != Phase::Before || self.text.get(thread.at).is_some_and(|byte| *byte != b' ') {
+        let is_at_space = self.text.get(thread.at).is_none_or(|byte| *byte == b' ');
+        if thread.phase != Phase::Before || !is_at_space && !self.text[..thread.at].ends_with(b"=") {
             return;
         }
 
-        for edit in edits(self.text, thread.at) {
+        let all = if is_at_space { edits(self.text, thread.at) } else { value_edits(self.text, thread.at) };
+        for edit in all.into_iter().flatten() {
             if self.readings.len() > READINGS_MAX || self.readings.iter().any(|reading| reading.edit == edit)
             {
                 continue;
             }
 
-            let phase = if edit.is_missing { Phase::Space } else { Phase::After };
+            let phase = match edit.is_missing {
+                true if is_at_space => Phase::Space,
+                true => Phase::Value,
+                false => Phase::After,
+            };
             if let Some((slots, evidence)) = self.run(Thread { at: edit.skipped.end, phase, ..thread }) {
                 self.readings.push(Reading { edit, slots, evidence });
                 // Only the states that have failed can be skipped from now on.
@@ -255,7 +308,7 @@ impl Search<'_> {
 }
 
 /// The edits at a space, or at the end of a text.
-fn edits(text: &[u8], at: usize) -> impl Iterator<Item = Edit> {
+fn edits(text: &[u8], at: usize) -> [Option<Edit>; 4] {
     let part = text.get(at + 1..).map(first_part).unwrap_or_default();
     let bare = match part {
         [bare @ .., b':' | b',' | b';' | b'.'] => bare,
@@ -265,14 +318,20 @@ fn edits(text: &[u8], at: usize) -> impl Iterator<Item = Edit> {
     let is_pair = bare.contains(&b'=');
     let edit = |part: &[u8], is_missing: bool| Edit { skipped: at..at + 1 + part.len(), is_missing };
 
-    let all = [
+    [
         (!is_word).then(|| edit(part, false)),
         (!is_word && bare != part).then(|| edit(bare, false)),
         // A pair does not stand for a value without a key.
         (!part.is_empty() && !is_pair).then(|| edit(part, true)),
         Some(Edit { skipped: at..at, is_missing: true }),
-    ];
-    all.into_iter().flatten()
+    ]
+}
+
+/// The edits at the value of a pair.
+fn value_edits(text: &[u8], at: usize) -> [Option<Edit>; 4] {
+    let changed = |value: &[u8]| Some(Edit { skipped: at..at + value.len(), is_missing: true });
+
+    [changed(first_part(&text[at..])), changed(bare_value(&text[at..])), None, None]
 }
 
 /// The start of a text up to a space that is outside quotes and brackets. It is empty if it would span lines.

@@ -12,6 +12,7 @@ use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Dot, Hir, HirKind, Look};
 
 use super::backtrack::CaptureScratch;
+use super::derived::{LEVEL, TIME};
 use super::grok::{self, ExactPattern};
 use super::near_match::NearMatcher;
 use super::program::Program;
@@ -230,6 +231,15 @@ impl Pattern {
         self.near.get_or_init(|| NearMatcher::new(&self.hir)).captures(text).is_some()
     }
 
+    /// The number of values that a match captures, apart from those of a header.
+    pub(super) fn count_values(&self, text: &[u8], end: usize) -> usize {
+        let is_value = |role: &Role| !matches!(role, Role::Field(name) if name == TIME || name == LEVEL);
+
+        self.captures(text, end, &mut CaptureScratch::default())
+            .filter(|(role, place)| is_value(role) && !place.is_empty())
+            .count()
+    }
+
     /// The end of the match at the start of a text.
     pub(super) fn find(&self, text: &[u8]) -> Option<usize> {
         let found = self.compiled().regex.search_half(&Input::new(text).anchored(Anchored::Yes));
@@ -290,7 +300,7 @@ pub(super) fn group_name(role: usize) -> String {
     format!("g{role}")
 }
 
-fn is_anything(hir: &Hir) -> bool {
+pub(super) fn is_anything(hir: &Hir) -> bool {
     matches!(hir.kind(), HirKind::Repetition(all) if all.min == 0 && all.max.is_none() && *all.sub == Hir::dot(Dot::AnyByte))
 }
 

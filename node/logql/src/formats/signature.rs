@@ -2,24 +2,77 @@
 //!
 //! Signatures are part of the DFA of the built-in formats, so that only the lines that have one pay for `near_match`.
 
-use regex_syntax::hir::{Hir, HirKind};
+use std::sync::LazyLock;
+
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Hir, HirKind, Look, Repetition};
+
+use super::pattern::is_anything;
 
 /// The weight of the literal text in a signature. With less, more foreign lines are searched for a near match. With more,
 /// a larger part of each line must be as its pattern expects.
 const WEIGHT_MIN: usize = 21;
+/// The same for the text after a header that other messages have too.
+const OWN_WEIGHT_MIN: usize = 8;
 
-/// The signature of a pattern, unless it has too little literal text. The header that it shares with the `general` pattern of
-/// its format does not count.
-pub(super) fn signature(pattern: &Hir, general: Option<&Hir>) -> Option<Hir> {
-    let shared = general.map_or(0, |general| shared_parts(pattern, general));
-    let (header, rest) = parts(pattern).split_at(shared);
+/// A space and a pair or a group in brackets, or nothing.
+static ADDED_DETAIL: LazyLock<Hir> = LazyLock::new(|| {
+    let mut parser = ParserBuilder::new().unicode(false).utf8(false).build();
 
-    Some(Hir::concat([header, &[start(rest, WEIGHT_MIN)?]].concat()))
+    parser.parse(r#"(?: (?:\w+=(?:"[^"]*"|[^ "]*)|\[[^\] ]*\],?))?"#).expect("the expression is valid")
+});
+
+/// The signature of a pattern, which allows for added details. It is the whole pattern if that has little literal text.
+///
+/// It reaches beyond the header of each `general` pattern, so that the other lines with that header are not suspected.
+pub(super) fn signature<'h>(pattern: &Hir, general: impl Iterator<Item = &'h Hir>) -> Hir {
+    let shared = |other: &Hir| parts(pattern).iter().zip(parts(other)).take_while(|(a, b)| a == b).count();
+    let (header, rest) = parts(pattern).split_at(general.map(shared).max().unwrap_or_default());
+    let needed = WEIGHT_MIN.saturating_sub(header.iter().map(weight).sum()).max(OWN_WEIGHT_MIN);
+
+    let start = start(rest, needed).map(|own| Hir::concat([header, &[own]].concat()));
+    with_added_details(start.as_ref().unwrap_or(pattern))
 }
 
-/// The number of equal parts at the start of two patterns.
-pub(super) fn shared_parts(one: &Hir, other: &Hir) -> usize {
-    parts(one).iter().zip(parts(other)).take_while(|(a, b)| a == b).count()
+/// Whether a pattern takes any text at its end, or captures it.
+pub(super) fn is_open(pattern: &Hir) -> bool {
+    fn ends_with_anything(hir: &Hir) -> bool {
+        match hir.kind() {
+            HirKind::Capture(group) => ends_with_anything(&group.sub),
+            HirKind::Concat(parts) => parts.last().is_some_and(ends_with_anything),
+            HirKind::Alternation(branches) => branches.iter().any(ends_with_anything),
+            HirKind::Repetition(repeated) if repeated.max == Some(1) => ends_with_anything(&repeated.sub),
+            _ => is_anything(hir),
+        }
+    }
+
+    match parts(pattern) {
+        [.., last, end] if *end == Hir::look(Look::End) => ends_with_anything(last),
+        _ => true,
+    }
+}
+
+fn with_added_details(hir: &Hir) -> Hir {
+    match hir.kind() {
+        HirKind::Literal(text) => {
+            let words = text.0.chunk_by(|_, next| *next != b' ');
+            let with_detail =
+                |word: &[u8]| [(word[0] == b' ').then(|| ADDED_DETAIL.clone()), Some(Hir::literal(word))];
+
+            Hir::concat(words.flat_map(with_detail).flatten().collect())
+        }
+        HirKind::Look(Look::End) => Hir::concat(vec![ADDED_DETAIL.clone(), hir.clone()]),
+        HirKind::Capture(group) => with_added_details(&group.sub),
+        HirKind::Concat(parts) => Hir::concat(parts.iter().map(with_added_details).collect()),
+        HirKind::Alternation(branches) => Hir::alternation(branches.iter().map(with_added_details).collect()),
+        HirKind::Repetition(repeated) if repeated.max == Some(1) => {
+            Hir::repetition(Repetition { sub: Box::new(with_added_details(&repeated.sub)), ..*repeated })
+        }
+        HirKind::Repetition(repeated) if *repeated.sub == Hir::literal(*b" ") => {
+            Hir::concat(vec![ADDED_DETAIL.clone(), hir.clone()])
+        }
+        _ => hir.clone(),
+    }
 }
 
 fn parts(hir: &Hir) -> &[Hir] {

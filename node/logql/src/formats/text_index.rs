@@ -9,8 +9,8 @@ use super::built_in::built_in;
 use super::format::Message;
 use super::matcher::Matcher;
 use super::pattern::NEAR_MATCH;
-use super::set::{MessageId, by_priority};
-use super::signature::{shared_parts, signature};
+use super::set::{Formats, MessageId, by_priority};
+use super::signature::{is_open, signature};
 
 /// A shorter literal occurs in too many lines to rule out a pattern.
 const LITERAL_BYTES_MIN: usize = 4;
@@ -41,8 +41,8 @@ impl Entry {
 pub(super) struct TextIndex {
     /// A pattern that starts with any text would keep the DFA reading most sentences, so a search for its literal comes first.
     prefixed: Vec<(Finder<'static>, MessageId, Matcher)>,
-    /// The other patterns and their signatures, by priority. The last message of a format may take any line with its header,
-    /// and have no fields of its own. Only then do the signatures of the messages with that header precede it.
+    /// The other patterns and their signatures, by priority. A signature follows the messages of its format, but precedes
+    /// those that take any text after their start.
     entries: Vec<Entry>,
     matcher: Matcher,
     /// Matches the entries that are no signatures.
@@ -62,33 +62,25 @@ impl TextIndex {
             signature,
             alone: OnceLock::new(),
         };
-        let signed = |one: (MessageId, &'static Message), general: Option<&Hir>| {
-            let Message { pattern, is_fallback, has_inner_text, has_prefix, .. } = one.1;
-            // The embedded message of a format already reads its variants.
-            let has_embedded = built_in()[one.0.format].messages.iter().any(|message| message.is_embedded);
-            let is_plain = !(*is_fallback
-                || *has_inner_text
-                || *has_prefix
-                || pattern.ends_with_message
-                || has_embedded);
-
-            signature(&pattern.hir, general).filter(|_| is_plain).map(|hir| entry(one, Some(hir)))
-        };
 
         let mut entries: Vec<Entry> = Vec::new();
         for format in others.chunk_by(|a, b| a.0.format == b.0.format) {
-            let (last, specific) = format.split_last().expect("a chunk is not empty");
+            let is_general = |(_, message): &&(MessageId, &Message)| is_open(&message.pattern.hir);
+            let mut waiting: Vec<Entry> = Vec::new();
 
-            let general = &last.1.pattern.hir;
-            let (refining, independent): (Vec<_>, Vec<_>) = specific
-                .iter()
-                .copied()
-                .partition(|one| last.1.fields.is_empty() && shared_parts(&one.1.pattern.hir, general) > 0);
+            for (at, one) in format.iter().enumerate() {
+                if is_general(&one) {
+                    entries.append(&mut waiting);
+                }
+                entries.push(entry(*one, None));
 
-            entries.extend(specific.iter().map(|one| entry(*one, None)));
-            entries.extend(refining.into_iter().filter_map(|one| signed(one, Some(general))));
-            entries.push(entry(*last, None));
-            entries.extend(independent.into_iter().chain([*last]).filter_map(|one| signed(one, None)));
+                let general =
+                    format[at + 1..].iter().filter(is_general).map(|(_, message)| &message.pattern.hir);
+                waiting.extend(
+                    can_match_nearly(*one).then(|| entry(*one, Some(signature(&one.1.pattern.hir, general)))),
+                );
+            }
+            entries.append(&mut waiting);
         }
 
         let alone = |(id, message): (MessageId, &'static Message)| {
@@ -111,9 +103,14 @@ impl TextIndex {
         });
 
         let better = self.prefixed.iter().take_while(|(_, own, _)| found.is_none_or(|(id, _)| *own < id));
-        better
-            .filter(|(literal, ..)| literal.find(text).is_some())
-            .find_map(|(_, id, matcher)| Some((*id, matcher.find(text)?.1)))
+        let mut candidates = better.filter(|(literal, ..)| literal.find(text).is_some());
+
+        candidates
+            .find_map(|(_, id, matcher)| match matcher.find(text) {
+                Some((_, end)) => Some((*id, end)),
+                None => (found.is_none() && Formats::default().message(*id).pattern.is_near_match(text))
+                    .then_some((*id, NEAR_MATCH)),
+            })
             .or(found)
     }
 
@@ -128,10 +125,23 @@ impl TextIndex {
         let format = self.entries[first].id.format;
         let is_exact = |entry: &Entry| exact.is_some_and(|(other, _)| std::ptr::eq(other, entry));
         let is_free = exact.is_none_or(|(other, _)| other.message.is_fallback || other.id.format == format);
+        let tells_more = |near: &Message| {
+            let told = |message: &Message, end: usize| {
+                (message.pattern.count_values(text, end), !message.fields.is_empty())
+            };
+
+            exact.is_none_or(|(other, end)| {
+                other.message.is_fallback || told(near, NEAR_MATCH) > told(other.message, end)
+            })
+        };
         let near = self.entries[first..]
             .iter()
             .take_while(|entry| is_free && entry.id.format == format && !is_exact(entry))
-            .find(|entry| entry.has_signature(text) && entry.message.pattern.is_near_match(text));
+            .find(|entry| {
+                entry.has_signature(text)
+                    && entry.message.pattern.is_near_match(text)
+                    && tells_more(entry.message)
+            });
 
         near.map(|entry| (entry.id, NEAR_MATCH)).or(exact.map(|(entry, end)| (entry.id, end)))
     }
@@ -147,4 +157,16 @@ impl TextIndex {
     pub(super) fn is_suspected(&self, text: &[u8]) -> bool {
         self.matcher.find(text).is_some_and(|(at, _)| self.entries[at].signature.is_some())
     }
+}
+
+/// A near match has no end, so no message can follow it.
+fn can_match_nearly((id, message): (MessageId, &Message)) -> bool {
+    // The embedded message of a format reads its variants, and is much faster.
+    let has_embedded = built_in()[id.format].messages.iter().any(|message| message.is_embedded);
+
+    !(has_embedded
+        || message.is_fallback
+        || message.has_inner_text
+        || message.has_prefix
+        || message.pattern.ends_with_message)
 }

@@ -8,6 +8,7 @@
 
 use super::{Event, Layer, Place, Text, decode_string};
 use crate::formats::ordinary::is_ordinary;
+use crate::formats::pattern::NEAR_MATCH;
 use crate::formats::set::{EMBEDDED, Formats, MessageId};
 use crate::formats::{requests, transport};
 use crate::stage::entry::pairs::starts_with_pair;
@@ -167,7 +168,11 @@ impl Event {
     fn skip_prefixes(&mut self, context: Context<'_>, found: Option<(MessageId, usize)>) -> Option<Place> {
         // A header without a program may have taken the first word of the message for a host or a level.
         let is_certain = |(id, _): (MessageId, usize)| context.formats.message(id).is_certain;
-        if found.is_some_and(|found| is_certain(found) && !context.formats.message(found.0).has_prefix) {
+        let is_near =
+            |(id, end): (MessageId, usize)| end == NEAR_MATCH && !context.formats.message(id).is_fallback;
+        if found.is_some_and(|found| {
+            is_certain(found) && !is_near(found) && !context.formats.message(found.0).has_prefix
+        }) {
             return None;
         }
 
@@ -177,6 +182,8 @@ impl Event {
 
             let is_better = match found {
                 None => is_document(&self.text[rest.clone()]) || self.find_built_in(rest.clone()).is_some(),
+                // The prefix may be the detail that a near match has skipped.
+                Some(found) if is_near(found) => self.find_built_in(rest.clone()).is_some_and(is_certain),
                 // The name of a container is no log prefix. A timestamp stays, because the format reads it.
                 Some(found) if is_certain(found) => {
                     !self.message()[..rest.start - self.message.start].contains(&b':')
