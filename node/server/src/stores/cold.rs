@@ -132,7 +132,7 @@ impl ColdDays {
     pub(super) fn may_be_mount_point(&self, transfers: &Transfers) -> bool {
         let is_own = *lock(&self.id) == Some(generated_id(transfers));
 
-        is_own && self.differs_from_others(transfers) && !planted::is("trusts-cold-mount-point")
+        is_own && self.differs_from_others(transfers)
     }
 
     /// Checks that the store is reachable, and is the one that it was.
