@@ -30,6 +30,10 @@ impl IpMatcher {
         Ok(IpMatcher { range })
     }
 
+    pub(crate) fn of_address(address: IpAddr) -> IpMatcher {
+        IpMatcher { range: Some((address, address)) }
+    }
+
     fn parse_range(pattern: &str) -> Option<Option<(IpAddr, IpAddr)>> {
         if let Ok(address) = pattern.parse::<IpAddr>() {
             return Some(Some((address, address)));

@@ -39,6 +39,13 @@ pub struct LineSummary {
 }
 
 impl LineSummary {
+    /// What a row shows instead of the line, if anything.
+    pub(crate) fn row(&self) -> String {
+        let shown = if self.text.is_empty() { &self.message } else { &self.text };
+
+        format!("{shown} {}", self.detail).trim_end().to_owned()
+    }
+
     fn add_match(&mut self, name: &str, value: &str) {
         let value = shortened(value.as_bytes());
 

@@ -194,7 +194,7 @@ impl<'b, B: LazyBlock> BlockSearch<'_, 'b, '_, B> {
                     Some(template.matches(message))
                 })
             }
-            Term::Field(term) if term.is_word_search() => Matches::All(Truth::Unknown),
+            Term::Field(term) if term.needs_line() => Matches::All(Truth::Unknown),
             Term::Field(term) => self.of_field(term),
         }
     }

@@ -11,7 +11,7 @@ use crate::labels::DUPLICATE_SUFFIX;
 use crate::severity::Severity;
 
 /// The field with the name of a line's format.
-pub(super) const FORMAT_FIELD: &str = "log_format";
+pub(crate) const FORMAT_FIELD: &str = "log_format";
 /// The captures that are not fields.
 pub(super) const LEVEL: &str = "level";
 pub(super) const TIME: &str = "time";

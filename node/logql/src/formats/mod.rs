@@ -53,13 +53,14 @@ pub(crate) mod summary;
 #[cfg(test)]
 mod tests;
 mod text_index;
-mod transport;
+pub(crate) mod transport;
 
 pub use self::built_in::built_in;
 pub use self::definition::FormatError;
+#[doc(hidden)]
+pub(crate) use self::derived::FORMAT_FIELD;
 pub use self::derived::is_generated;
 pub(crate) use self::derived::may_be_generated;
-#[doc(hidden)]
 pub use self::document::MESSAGE_FIELDS;
 pub use self::event::Event;
 pub use self::format::Format;

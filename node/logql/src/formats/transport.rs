@@ -55,7 +55,7 @@ pub(super) fn is_first_word(program: &[u8]) -> bool {
 }
 
 /// Replaces the contents of `out` with a text whose tabs and line breaks rsyslog has escaped. Returns whether it had any.
-pub(super) fn unescape(text: &[u8], out: &mut Vec<u8>) -> bool {
+pub(crate) fn unescape(text: &[u8], out: &mut Vec<u8>) -> bool {
     let mut copied: usize = 0;
     out.clear();
 

@@ -1,6 +1,11 @@
 //! Keeps a complete IP address in a search from matching a part of a longer one.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
+
+/// The address that a text is, if it is a complete IPv6 address.
+pub(super) fn ipv6_address(text: &str) -> Option<Ipv6Addr> {
+    Family::of(text).and_then(|_| text.parse().ok())
+}
 
 /// The kind of a complete address.
 #[derive(Clone, Copy, Debug)]

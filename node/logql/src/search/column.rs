@@ -50,10 +50,12 @@ pub(crate) fn push_operators(cell: &mut String, name: &Finder<'_>, text: &[u8]) 
     }
 }
 
-/// Whether a term accepts a value in a cell, or `None` if the values could not be stored.
+/// Whether a term accepts a value in a cell, or `None` if only the line can tell.
 pub(crate) fn has_match(term: &FieldTerm, cell: &str, folded: &mut Vec<u8>) -> Option<bool> {
     match cell.strip_prefix(MARKER) {
-        None => Some(cell.split(SEPARATOR).any(|value| term.accepts(value, folded))),
+        None if cell.split(SEPARATOR).any(|value| term.accepts(value, folded)) => Some(true),
+        None if cell.split(SEPARATOR).any(|value| term.may_accept_as_written(value, folded)) => None,
+        None => Some(false),
         Some(operators) => (!operators.is_empty()).then_some(false),
     }
 }

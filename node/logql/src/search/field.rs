@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use memchr::memmem::Finder;
 
 use super::address::Family;
+use super::letters::{ends_in_word, in_name, starts_in_word};
 use super::lex::{Operator, Prefix, Value};
 use super::text::{TextPattern, fold};
 use crate::ast::CompareOp;
@@ -23,7 +24,7 @@ pub(crate) const OPERATOR_BYTES: &[u8] = b":=<>";
 
 /// In an entry without such a field, `word:test` and Graylog's `message:test` look for the whole word in the text.
 pub(super) const WORD: &str = "word";
-const MESSAGE: &str = "message";
+pub(super) const MESSAGE: &str = "message";
 
 /// Reads a value as one kind of quantity.
 type Scale = fn(&str) -> Option<f64>;
@@ -123,7 +124,7 @@ pub(crate) struct FieldTerm {
 impl FieldTerm {
     /// The caller negates a term with `!=` or `!~`.
     pub(super) fn new(prefix: Prefix<'_>, value: &Value<'_>, test: Test) -> Self {
-        let spelling = prefix.name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let spelling: String = prefix.name.chars().map(in_name).collect();
         let name = spelling.to_ascii_lowercase();
         let is_verbatim = matches!(test, Test::Equals(_) | Test::HasWord(..));
         let literal =
@@ -183,9 +184,7 @@ impl FieldTerm {
     /// Whether a value of the field matches. `folded` is scratch space.
     pub(super) fn accepts(&self, value: &str, folded: &mut Vec<u8>) -> bool {
         match &self.test {
-            _ if self.address.is_some_and(|address| !value.contains('.') && value.parse() == Ok(address)) => {
-                true
-            }
+            _ if self.address.is_some_and(|address| self.has_address(value, address, folded)) => true,
             Test::Equals(pattern) => equals(pattern, fold(value.as_bytes(), folded)),
             Test::HasWord(pattern, is_number) => {
                 let value = fold(value.as_bytes(), folded);
@@ -197,6 +196,28 @@ impl FieldTerm {
             Test::Network(network) => network.is_match_in_any_form(value.as_bytes()),
             Test::Regex(regex) => regex.is_match(value.as_bytes()),
         }
+    }
+
+    fn has_address(&self, value: &str, address: Ipv6Addr, folded: &mut Vec<u8>) -> bool {
+        let has_it = match self.test {
+            Test::HasWord(..) => IpMatcher::of_address(address.into()).is_match(value.as_bytes()),
+            _ => value.parse() == Ok(address),
+        };
+
+        has_it && self.literal.find(fold(value.as_bytes(), folded)).is_some()
+    }
+
+    /// Whether a decoded value that does not match may do so as it is written. In `user="PLANT\test"`, `\t` is no escape.
+    pub(super) fn may_accept_as_written(&self, value: &str, folded: &mut Vec<u8>) -> bool {
+        if !matches!(self.test, Test::Equals(_) | Test::HasWord(..))
+            || !value.contains(['\t', '\n', '\r', '\\'])
+        {
+            return false;
+        }
+
+        let escaped = value.replace('\t', r"\t").replace('\n', r"\n").replace('\r', r"\r");
+        self.value.contains('\\') && self.literal.find(fold(escaped.as_bytes(), folded)).is_some()
+            || self.accepts(&escaped, folded)
     }
 
     /// The IPv4 addresses that the term accepts, if it names one or a network.
@@ -226,9 +247,9 @@ impl FieldTerm {
             && matches!(&self.test, Test::HasWord(pattern, _) if pattern.literals().any(|text| !text.is_empty()))
     }
 
-    /// Whether few entries have the field, so that its column would decide nothing.
-    pub(crate) fn is_word_search(&self) -> bool {
-        self.name == WORD && self.searches_text()
+    /// Whether only the line can decide the term. Few entries have the field `word`, and columns have names in ASCII.
+    pub(crate) fn needs_line(&self) -> bool {
+        self.name == WORD && self.searches_text() || !self.name.is_ascii()
     }
 
     /// Whether a folded text contains the term as it was typed. `id=42` is found in neither `uid=42` nor `id=421`.
@@ -239,10 +260,9 @@ impl FieldTerm {
             return has_word(pattern, *is_number, text);
         }
 
-        let joins =
-            |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
         self.source.is_between(text, |before, after| {
-            let is_cut = joins(before.last()) || joins(self.value.as_bytes().last()) && joins(after.first());
+            let is_cut = ends_in_word(before, b"_")
+                || ends_in_word(self.value.as_bytes(), b"_") && starts_in_word(after, b"_");
 
             !(matches!(self.test, Test::Equals(_)) && is_cut)
                 && Family::of(&self.value).is_none_or(|family| family.is_whole(b"", after))
@@ -273,12 +293,13 @@ fn equals(pattern: &TextPattern, value: &[u8]) -> bool {
 
 /// `shop` is not a word of `shop-db`, and `5` is not one of `0.5`.
 fn has_word(pattern: &TextPattern, is_number: bool, text: &[u8]) -> bool {
-    let joins = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte);
+    const JOINERS: &[u8] = b"_-";
 
     pattern.is_between(text, |before, after| {
-        let is_in_number = before.ends_with(b".") || matches!(after, [b'.', next, ..] if joins(next));
+        let is_in_number =
+            before.ends_with(b".") || matches!(after, [b'.', rest @ ..] if starts_in_word(rest, JOINERS));
 
-        !(before.last().is_some_and(joins) || after.first().is_some_and(joins) || is_number && is_in_number)
+        !(ends_in_word(before, JOINERS) || starts_in_word(after, JOINERS) || is_number && is_in_number)
     })
 }
 

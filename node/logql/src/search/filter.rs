@@ -10,6 +10,7 @@ use super::text_of;
 use crate::ast::Stage;
 use crate::formats::Formats;
 use crate::level::LevelSources;
+use crate::stage::entry::general::Reading;
 use crate::stage::entry::{self, EntryScratch};
 use crate::stage::extract::Flow;
 
@@ -40,7 +41,7 @@ impl SearchFilter {
         let mut has_text = false;
         condition.visit(&mut |term| match term {
             Term::Text(_) => has_text = true,
-            Term::Field(term) if term.is_word_search() => has_text = true,
+            Term::Field(term) if term.needs_line() => has_text = true,
             Term::Level(_) => has_level = true,
             Term::Message(_) => has_message = true,
             Term::Field(term) => fields.extend([term.spelling().to_owned()]),
@@ -185,18 +186,54 @@ impl<'p> StreamSearch<'p> {
         {
             return false;
         }
-        entry::scan(line, metadata, &mut self.parser, &mut |mut field| {
-            if field.syntax.is_tested_by(term.spelling(), field.name) {
-                self.value.clear();
-                field.write(&mut self.value);
-                found = Some(term.accepts(&self.value, &mut self.folded));
-            }
-            if found == Some(true) { Flow::Done } else { Flow::Continue }
+
+        let reading = Reading { keeps_letters: !term.name().is_ascii(), keeps_escapes: false };
+        let mut may_be_literal = false;
+        let decoded = self.test_fields(term, line, metadata, reading, |value, folded| {
+            may_be_literal |= term.may_accept_as_written(value, folded);
         });
+        found = found.max(decoded);
+
+        if found == Some(false) && may_be_literal {
+            let as_written = Reading { keeps_escapes: true, ..reading };
+            return self.test_fields(term, line, metadata, as_written, |_, _| {}) == Some(true);
+        }
+
         found.unwrap_or_else(|| {
             term.is_spelled_in(self.line.of(line))
                 || self.any_value(metadata, |value| term.is_spelled_in(value))
         })
+    }
+
+    /// Whether a field of the line matches, or `None` if none has the term's name. `rejected` gets the values that do not.
+    fn test_fields(
+        &mut self,
+        term: &FieldTerm,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+        reading: Reading,
+        mut rejected: impl FnMut(&str, &mut Vec<u8>),
+    ) -> Option<bool> {
+        let mut found = None;
+
+        self.parser.set_reading(reading);
+        entry::scan(line, metadata, &mut self.parser, &mut |mut field| {
+            if !field.syntax.is_tested_by(term.spelling(), field.name) {
+                return Flow::Continue;
+            }
+
+            self.value.clear();
+            field.write(&mut self.value);
+            found = Some(term.accepts(&self.value, &mut self.folded));
+            if found == Some(true) {
+                return Flow::Done;
+            }
+
+            rejected(&self.value, &mut self.folded);
+            Flow::Continue
+        });
+        self.parser.set_reading(Reading::default());
+        found
     }
 }
 

@@ -1,6 +1,10 @@
 //! Splits a search into tokens. Users paste log text into a search, so whatever is not clearly syntax is a word.
 
+use std::ops::Range;
+
+use super::letters::is_name_letter;
 use crate::ast::CompareOp;
+use crate::ip::IpMatcher;
 
 /// How a field is compared with a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +46,12 @@ pub(super) struct Prefix<'s> {
     pub(super) source: &'s str,
 }
 
+impl Prefix<'_> {
+    pub(super) fn is_negated(&self) -> bool {
+        matches!(self.operator, Operator::Compare(CompareOp::NotEqual) | Operator::Regex { is_negated: true })
+    }
+}
+
 /// A word or a phrase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Value<'s> {
@@ -80,6 +90,18 @@ impl<'s> Lexer<'s> {
         Lexer { rest: search, open_groups: 0 }
     }
 
+    /// The tokens with their places in the search.
+    pub(super) fn with_places(search: &'s str) -> impl Iterator<Item = (Token<'s>, Range<usize>)> {
+        let mut lexer = Lexer::new(search);
+
+        std::iter::from_fn(move || {
+            let start = search.len() - lexer.rest.trim_start().len();
+            let token = lexer.next()?;
+
+            Some((token, start..search.len() - lexer.rest.len()))
+        })
+    }
+
     fn advance(&mut self, bytes: usize) -> &'s str {
         let (taken, rest) = self.rest.split_at(bytes);
         self.rest = rest;
@@ -116,7 +138,7 @@ impl<'s> Iterator for Lexer<'s> {
             self.advance(1);
             return Some(Token::Minus);
         }
-        let prefix = prefix(self.rest);
+        let prefix = prefix(self.rest).filter(|_| !is_ipv6(self.word()));
         self.advance(prefix.map_or(0, |prefix| prefix.source.len()));
         if let Some(prefix) = prefix
             && let Some((bounds, bytes)) = range(self.rest)
@@ -141,6 +163,11 @@ fn is_negated(word: &str) -> bool {
     })
 }
 
+/// Whether a word is an IPv6 address or network, although it may start like a name. In `dc:2001:db8::7`, `dc` is a name.
+fn is_ipv6(word: &str) -> bool {
+    word.find(':') == Some("fe80".len()) && IpMatcher::parse(word).is_ok()
+}
+
 /// Whether a text starts with a backslash and a character that Lucene's syntax reserves.
 pub(super) fn is_lucene_escape(text: &str) -> bool {
     text.strip_prefix('\\').is_some_and(|rest| rest.starts_with(|c| "+-=&|><!(){}[]^~?:/.".contains(c)))
@@ -154,7 +181,7 @@ fn opens_group(word: &str) -> bool {
 
 /// The name and the operator at the start of a text, if a value follows them.
 fn prefix(text: &str) -> Option<Prefix<'_>> {
-    let is_name = |c: char| c.is_ascii_alphanumeric() || "_.-@/".contains(c);
+    let is_name = |c: char| c.is_ascii_alphanumeric() || "_.-@/".contains(c) || is_name_letter(c);
     let (name, after_name) = text.split_at(text.find(|c| !is_name(c))?);
     let at_operator = after_name.trim_ascii_start();
     // `dir=~/logs` has no regular expression.
@@ -167,7 +194,7 @@ fn prefix(text: &str) -> Option<Prefix<'_>> {
         // `status >= 500` needs a space on both sides.
         value = value.strip_prefix(' ').filter(|_| *operator != Operator::Has)?.trim_start();
     }
-    let has_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || "_@".contains(c));
+    let has_name = name.starts_with(|c: char| c.is_alphabetic() || "_@".contains(c));
     let has_value = value.starts_with(|c: char| !c.is_whitespace() && c != ')');
     let is_url_or_path = *operator == Operator::Has
         && (value.starts_with("//") || value.starts_with('\\') && !is_lucene_escape(value));
@@ -201,4 +228,11 @@ fn phrase(source: &str) -> Option<(String, usize)> {
         }
         text.push('"');
     }
+}
+
+/// The phrase that has a text.
+pub(super) fn quoted(text: &str) -> String {
+    let escaped = |part: &str| format!("{part}{}", &part[part.trim_end_matches('\\').len()..]);
+
+    format!("\"{}\"", Vec::from_iter(text.split('"').map(escaped)).join("\\\""))
 }

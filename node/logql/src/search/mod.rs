@@ -1,4 +1,4 @@
-//! `| __search__="level:error -healthz"`: the search syntax of the web UI and the command line, as an extension of LogQL.
+//! `| __search__="level>=error -healthz"`: the search syntax of the web UI and the command line, as an extension of LogQL.
 //!
 //! Standard stages cannot express it, because they can neither search all metadata values nor join a line filter and a
 //! label filter with `or`. Like `__any__`, the filter tests the entry as it is stored. It adds no labels, but
@@ -9,9 +9,16 @@ pub(crate) mod column;
 mod field;
 mod filter;
 pub(crate) mod highlight;
+pub(crate) mod letters;
 pub(crate) mod level;
 mod lex;
+#[cfg(test)]
+mod meaning_tests;
+#[doc(hidden)]
+pub mod notes;
 mod parse;
+#[cfg(test)]
+mod paste_tests;
 mod required;
 pub(crate) mod shape;
 mod strict;

@@ -11,7 +11,9 @@
 
 use std::iter::Peekable;
 
+use super::address::ipv6_address;
 use super::field::{FieldTerm, Test, is_level, network};
+use super::letters::is_name_letter;
 use super::level::Level;
 use super::lex::{Lexer, Operator, Prefix, Token, Value, is_lucene_escape};
 use super::text::TextPattern;
@@ -29,9 +31,11 @@ pub(super) const DEPTH_MAX: usize = 32;
 /// The maximum estimated memory of the regular expressions of a search, which is enough for about fifty.
 const REGEX_BYTES_MAX: usize = 2 << 20;
 /// `_exists_:user` means `user:*`.
-const EXISTS: &str = "_exists_:";
+pub(super) const EXISTS: &str = "_exists_:";
 /// `log_pattern="Started <_>"` selects the lines with a message.
-const PATTERN: &str = "log_pattern";
+pub(super) const PATTERN: &str = "log_pattern";
+/// How the web UI shows a tab.
+const SHOWN_TAB: &str = "    ";
 
 /// An invalid search.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -176,7 +180,7 @@ impl<'s> Parser<'s> {
             Some(Token::Term(None, value)) if value.source == "NOT" && self.has_operand() => {
                 return self.operand(inner).map(negated);
             }
-            Some(Token::Term(own, value)) => (own, self.escapable_term(own.or(scope.prefix), &value)?),
+            Some(Token::Term(own, value)) => (own, self.in_any_spelling(own.or(scope.prefix), &value)?),
             Some(Token::Range(own, bounds)) => (Some(own), range(own, bounds)?),
             Some(Token::Open(own)) => {
                 let group = self.search(Scope { prefix: own.or(scope.prefix), ..inner })?;
@@ -185,26 +189,36 @@ impl<'s> Parser<'s> {
             }
             Some(Token::Close) | None => (None, Condition::All(Vec::new())),
         };
-        let is_negated = own.is_some_and(|prefix| {
-            matches!(
-                prefix.operator,
-                Operator::Compare(CompareOp::NotEqual) | Operator::Regex { is_negated: true }
-            )
-        });
+        let is_negated = own.is_some_and(|prefix| prefix.is_negated());
         Ok(if is_negated { negated(condition) } else { condition })
     }
 
-    /// Lucene's syntax needs escapes such as `web\-1`, but the backslash may also be part of the text.
-    fn escapable_term(
+    /// A term, or the same with another spelling of its value.
+    fn in_any_spelling(
         &mut self,
         prefix: Option<Prefix<'_>>,
         value: &Value<'_>,
     ) -> Result<Condition, SearchError> {
         let mut any = vec![self.term(prefix, value)?];
-        if value.text.contains('\\')
-            && !value.is_quoted
-            && !prefix.is_some_and(|prefix| matches!(prefix.operator, Operator::Regex { .. }))
-        {
+        if prefix.is_some_and(|prefix| matches!(prefix.operator, Operator::Regex { .. })) {
+            return Ok(any.remove(0));
+        }
+
+        match ipv6_address(&value.text).map(|address| (address, address.to_ipv4_mapped())) {
+            _ if prefix.is_none() && value.is_quoted => {}
+            Some((_, Some(mapped))) => any.push(self.term(prefix, &Value::word(&mapped.to_string()))?),
+            Some((address, None)) if prefix.is_none() => {
+                any.push(Condition::Term(Term::Text(TextPattern::of_ipv6(address))));
+            }
+            _ => {}
+        }
+
+        if value.text.contains(SHOWN_TAB) {
+            any.push(self.term(prefix, &Value { text: value.text.replace(SHOWN_TAB, "\t"), ..*value })?);
+        }
+
+        // Lucene's syntax needs escapes such as `web\-1`, but the backslash may also be part of the text.
+        if value.text.contains('\\') && !value.is_quoted {
             let text: String = value
                 .text
                 .char_indices()
@@ -289,8 +303,13 @@ fn joined(mut parts: Vec<Condition>, join: fn(Vec<Condition>) -> Condition) -> C
     if parts.len() == 1 { parts.remove(0) } else { join(parts) }
 }
 
+/// No column has a name outside ASCII. A line with such a field contains the name, so a word rules out the others.
 fn field(term: FieldTerm) -> Condition {
-    Condition::Term(Term::Field(Box::new(term)))
+    let words = term.name().split('_').filter(|word| word.contains(is_name_letter));
+    let mut all = Vec::from_iter(words.map(|word| Condition::Term(Term::Text(TextPattern::literal(word)))));
+
+    all.push(Condition::Term(Term::Field(Box::new(term))));
+    joined(all, Condition::All)
 }
 
 /// The condition for a term on `level` whose values are all levels.

@@ -14,7 +14,7 @@ const LITERAL_CHARACTERS_MAX: usize = 48;
 /// The maximum number of alternatives. With more, few chunks are pruned.
 const ALTERNATIVES_MAX: usize = 16;
 
-/// Literals of which a matching entry contains at least one, ignoring case, in its line or in a metadata value.
+/// Literals of which a matching entry contains at least one, ignoring case and color codes, in its line or in a metadata value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Required {
     /// The literals, none of which is empty.
@@ -42,9 +42,11 @@ fn selectivity(required: &Required) -> Option<usize> {
 fn of(condition: &Condition, formats: &Formats) -> Vec<Required> {
     match condition {
         Condition::Term(Term::Text(pattern)) => {
-            let runs = pattern
-                .literals()
-                .flat_map(|text| text.split(|c: char| c.is_ascii() && !is_word_byte(c as u8)));
+            // Up to release 0.5.0, indexes had the Turkish capital only as it is written.
+            let is_uncertain =
+                |c: char| c.is_ascii() && !is_word_byte(c as u8) || c == 'i' && pattern.has_dotted_capital;
+            let runs = pattern.literals().flat_map(|text| text.split(is_uncertain));
+
             runs.filter_map(|text| literal(text, false)).collect()
         }
         Condition::Term(Term::Field(term)) if formats.has_constant(term.name()) => Vec::new(),

@@ -19,14 +19,14 @@ fn query(search: &str) -> String {
     format!(r#"{{host="web-1"}} | __search__={}"#, quote(search))
 }
 
-fn matches(search: &str, line: &str, metadata: &[(&str, &str)]) -> bool {
+pub(super) fn matches(search: &str, line: &str, metadata: &[(&str, &str)]) -> bool {
     let pipeline = Pipeline::compile(&parse_log(&query(search)).unwrap().stages, &Wanted::All).unwrap();
     let options = Options { levels: Some(LevelSources::usual()), now: 0 };
     pipeline.stream(&LABELS, &options).process(1, line.as_bytes(), metadata).is_some()
 }
 
 #[track_caller]
-fn check(search: &str, found: &[&str], others: &[&str]) {
+pub(super) fn check(search: &str, found: &[&str], others: &[&str]) {
     let matching = found.iter().chain(others).copied().filter(|line| matches(search, line, &[]));
     assert_eq!(Vec::from_iter(matching), found, "{search}");
 }

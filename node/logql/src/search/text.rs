@@ -1,17 +1,26 @@
 //! Case-insensitive text patterns with the wildcard `*`. They are matched in linear time against [folded](fold) text.
 
+use std::net::Ipv6Addr;
 use std::sync::OnceLock;
 
 use memchr::memmem::Finder;
 
 use super::address::Family;
+use super::letters::{ends_in_word, starts_in_word};
 use super::lex::Value;
 use super::shape::KeptParts;
+use crate::formats::transport;
 use crate::ip::IpMatcher;
 use crate::stage::entry::{colors, escapes};
 
 /// A hexadecimal word that is shorter than this occurs in many IDs and timestamps by chance.
 const DISTINCT_DIGITS_MIN: usize = 8;
+/// The length from which a word can be the start of an ID, as in a short commit hash.
+const ID_START_MIN: usize = 4;
+/// How often the escapes of a line are decoded. Each JSON envelope escapes them once more.
+const ESCAPE_LEVELS_MAX: usize = 4;
+/// The Turkish capital of `i`.
+const DOTTED_CAPITAL_I: char = 'İ';
 
 /// Replaces the contents of `out` with the text in lower case, and returns them.
 pub(crate) fn fold<'o>(text: &[u8], out: &'o mut Vec<u8>) -> &'o [u8] {
@@ -29,23 +38,25 @@ pub(crate) fn fold<'o>(text: &[u8], out: &'o mut Vec<u8>) -> &'o [u8] {
     out
 }
 
-/// Characters that fold to the same one must also be equal under `(?i)`, which is how skip indexes are consulted.
-fn fold_char(c: char) -> char {
+/// Skip indexes are consulted with `(?i)`. They must know each character that folds to one that it does not equal there.
+pub(super) fn fold_char(c: char) -> char {
     let mut lower = c.to_lowercase();
     match (lower.next(), lower.next()) {
         (Some('ς'), None) => 'σ',
         (Some(lower), None) => lower,
+        _ if c == DOTTED_CAPITAL_I => 'i',
         _ => c,
     }
 }
 
-/// The text in which words are searched: the folded line without colors, followed by its decoded form if it has escapes.
+/// The text in which words are searched: the folded line without colors, followed by its decoded forms if it has escapes.
 #[derive(Debug, Default)]
 pub(crate) struct FoldedLine {
     text: Vec<u8>,
     is_current: bool,
     plain: Vec<u8>,
     decoded: Vec<u8>,
+    spare: Vec<u8>,
 }
 
 impl FoldedLine {
@@ -57,21 +68,40 @@ impl FoldedLine {
     /// The text for the current line, which is computed once.
     pub(crate) fn of(&mut self, line: &[u8]) -> &[u8] {
         if !std::mem::replace(&mut self.is_current, true) {
-            let line = colors::strip(line, &mut self.plain);
-            fold(line, &mut self.text);
-            if escapes::decode(line, &mut self.decoded) {
-                // No term can span this separator, which is not UTF-8.
-                self.text.extend_from_slice(b"\n\xff\n");
-                self.text.extend_from_slice(fold(&self.decoded, &mut self.plain));
-            }
+            self.read(line);
         }
         &self.text
     }
+
+    fn read(&mut self, line: &[u8]) {
+        let FoldedLine { text, plain, decoded, spare, .. } = self;
+        if memchr::memchr3(0x1b, b'\\', b'#', line).is_none() {
+            fold(line, text);
+            return;
+        }
+
+        let line = colors::strip(line, plain);
+        fold(line, text);
+
+        let mut has_more = decode(line, decoded);
+        for _ in 0..ESCAPE_LEVELS_MAX {
+            if !has_more {
+                break;
+            }
+
+            // No term can span this separator, which is not UTF-8.
+            text.extend_from_slice(b"\n\xff\n");
+            text.extend_from_slice(fold(decoded, spare));
+
+            has_more = decode(decoded, spare);
+            std::mem::swap(decoded, spare);
+        }
+    }
 }
 
-/// Whether a text ends with a letter or a digit.
-fn ends_in_word(text: &[u8]) -> bool {
-    text.last().is_some_and(u8::is_ascii_alphanumeric)
+/// Replaces the contents of `out` with a text without its outermost escapes. Returns whether it had any.
+fn decode(text: &[u8], out: &mut Vec<u8>) -> bool {
+    escapes::decode(text, out) && out.len() < text.len() || transport::unescape(text, out)
 }
 
 /// A word or a phrase.
@@ -81,15 +111,20 @@ pub(crate) struct TextPattern {
     pieces: Vec<Finder<'static>>,
     /// Set if the only piece is a complete address.
     address: Option<Family>,
-    /// Set if the pattern stands for the addresses of a network. The only piece is then their common start.
+    /// Set if the pattern stands for the addresses of a network. The only piece is then a part of each of them.
     network: Option<IpMatcher>,
+    /// Whether it was typed with the Turkish capital of `i`.
+    pub(super) has_dotted_capital: bool,
     kept_parts: OnceLock<KeptParts>,
 }
 
 impl TextPattern {
     fn new<'p>(pieces: impl IntoIterator<Item = &'p str>) -> Self {
         let finder = |piece: &str| Finder::new(fold(piece.as_bytes(), &mut Vec::new())).into_owned();
+        let pieces = Vec::from_iter(pieces);
+
         TextPattern {
+            has_dotted_capital: pieces.iter().any(|piece| piece.contains(DOTTED_CAPITAL_I)),
             pieces: pieces.into_iter().map(finder).collect(),
             address: None,
             network: None,
@@ -101,6 +136,15 @@ impl TextPattern {
         let start = Self::literal(&network.beginning().unwrap_or_default());
 
         TextPattern { network: Some(network), ..start }
+    }
+
+    /// Matches all spellings of an address. Each of them has its groups without their leading zeros.
+    pub(super) fn of_ipv6(address: Ipv6Addr) -> Self {
+        let groups =
+            address.segments().into_iter().filter(|group| *group > 0).map(|group| format!("{group:x}"));
+        let longest = groups.max_by_key(String::len).unwrap_or_default();
+
+        TextPattern { network: Some(IpMatcher::of_address(address.into())), ..Self::literal(&longest) }
     }
 
     pub(super) fn network(&self) -> Option<&IpMatcher> {
@@ -137,9 +181,9 @@ impl TextPattern {
         if rest.is_empty() {
             return self.is_between(text, |_, _| true);
         }
-        let starts_word = first.needle().first().is_some_and(u8::is_ascii_alphanumeric);
+        let starts_word = starts_in_word(first.needle(), b"");
         let is_in_run = |run: &[u8]| {
-            let start = first.find_iter(run).find(|at| !starts_word || !ends_in_word(&run[..*at]));
+            let start = first.find_iter(run).find(|at| !starts_word || !ends_in_word(&run[..*at], b""));
             start.is_some_and(|at| occur_in_order(rest, &run[at + first.needle().len()..]))
         };
         occur_in_order(&self.pieces, text) && text.split(u8::is_ascii_whitespace).any(is_in_run)
@@ -161,14 +205,26 @@ impl TextPattern {
         })
     }
 
-    /// Like [`Self::is_in`], but `502` does not match inside an ID.
+    /// Like [`Self::is_in`], but `502` does not match inside an ID or a number.
     pub(super) fn is_in_metadata(&self, value: &[u8]) -> bool {
         let word = self.pieces[0].needle();
         if word.len() >= DISTINCT_DIGITS_MIN || !word.iter().all(u8::is_ascii_hexdigit) {
             return self.is_in(value);
         }
+
         self.is_between(value, |before, after| {
-            !ends_in_word(before) && !after.first().is_some_and(u8::is_ascii_alphanumeric)
+            // This many characters tell an ID from a word, and keep the time linear.
+            let is_part = |byte: &&u8| byte.is_ascii_alphanumeric();
+            let start = before.iter().rev().take(DISTINCT_DIGITS_MIN).take_while(is_part);
+            let end = after.iter().take(DISTINCT_DIGITS_MIN).take_while(is_part);
+            let mut around = start.clone().chain(word).chain(end.clone());
+
+            let is_id = around.clone().all(u8::is_ascii_hexdigit) && around.any(u8::is_ascii_digit);
+            match (start.count(), end.count()) {
+                (0, 0) => true,
+                (0, rest) if word.len() >= ID_START_MIN && word.len() + rest >= DISTINCT_DIGITS_MIN => true,
+                _ => !is_id,
+            }
         })
     }
 

@@ -3,7 +3,7 @@
 //! They get the query without the custom formats that they would reject. The result has a warning if the current formats could
 //! have selected other lines or added fields. The level that a search for words shows is not worth one.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use grapevine_cluster::rpc::capabilities::{is_before_release_0_5, lacks_current_formats, lacks_log_formats};
 use grapevine_gossip::membership::View;
@@ -78,6 +78,7 @@ impl OlderRelease {
     /// Whether this release may select other lines for a query, or give them other fields.
     pub(crate) fn affects(self, log: &LogExpr) -> bool {
         let affects_search = |text: &str| match self {
+            _ if has_new_meaning(text) => true,
             Self::WithSameSyntax => has_field_of_format(text, &Formats::of_stages(&log.stages)),
             _ => !search::field_names(text).is_empty() || has_address(text),
         };
@@ -113,6 +114,14 @@ fn has_address(text: &str) -> bool {
     let mut words = text.split(|c: char| !c.is_alphanumeric() && !matches!(c, '.' | ':'));
 
     words.any(|word| word.parse::<IpAddr>().is_ok())
+}
+
+/// Up to release 0.5.0, an IPv6 address was text, and only ASCII had letters in the names and the words of fields.
+fn has_new_meaning(text: &str) -> bool {
+    let mut words = text.split(|c: char| !c.is_alphanumeric() && !matches!(c, '.' | ':'));
+
+    words.any(|word| word.parse::<Ipv6Addr>().is_ok())
+        || !text.is_ascii() && !search::field_names(text).is_empty()
 }
 
 pub(crate) fn node_warning(node: &NodeId) -> Warning {
@@ -200,6 +209,9 @@ mod tests {
             (r#"__search__="water order_id=7 10.0.0.0/8""#, false),
             (r#"__search__="USER=root""#, true),
             (r#"__search__="till=7""#, true),
+            (r#"__search__="größe std::vector""#, false),
+            (r#"__search__="größe>4""#, true),
+            (r#"__search__="-fd00::/8""#, true),
             (r#"__search__="log_format=windows""#, true),
             (r#"__search__="level:error""#, true),
             (r#"__fields__="*""#, true),

@@ -24,7 +24,7 @@ use super::format::{Format, HeaderValue, Message};
 use super::pattern::Role;
 use super::set::{Formats, MessageId};
 use crate::search::level::Level;
-use crate::stage::entry::general::{self, GeneralScratch, Syntax};
+use crate::stage::entry::general::{self, GeneralScratch, Reading, Syntax};
 use crate::stage::entry::{colors, escapes};
 use crate::stage::extract::Flow;
 
@@ -200,6 +200,10 @@ impl Event {
         self.unwrap(Context { formats, metadata, is_literal: false });
 
         !self.layers.is_empty() || self.has_inner_pairs()
+    }
+
+    pub(crate) fn set_reading(&mut self, reading: Reading) {
+        self.general.reading = reading;
     }
 
     fn start(&mut self, line: &[u8]) {

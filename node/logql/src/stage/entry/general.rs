@@ -7,6 +7,7 @@ use std::ops::{ControlFlow, Range};
 
 use super::{escapes, pairs};
 use crate::search::applies;
+use crate::search::letters::in_name;
 use crate::stage::extract::Flow;
 use crate::stage::json_scan::{DEPTH_MAX, is_document, skip_space, string_end};
 use crate::stage::text::push_name;
@@ -19,6 +20,16 @@ const NAME_BYTES_MAX: usize = 1024;
 pub(crate) struct GeneralScratch {
     name: String,
     decoded: Vec<u8>,
+    pub(crate) reading: Reading,
+}
+
+/// How a scan differs from the default, whose fields can become labels and columns.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Reading {
+    /// Names keep their letters outside ASCII, in lower case, instead of getting `_` for each.
+    pub(crate) keeps_letters: bool,
+    /// Values are not decoded.
+    pub(crate) keeps_escapes: bool,
 }
 
 /// The syntax of a value.
@@ -75,8 +86,9 @@ pub(crate) fn scan(
     scratch: &mut GeneralScratch,
     visit: &mut dyn FnMut(Field<'_>) -> Flow,
 ) -> Flow {
-    let GeneralScratch { name, decoded } = scratch;
+    let GeneralScratch { name, decoded, reading } = scratch;
     let mut scanner = Scanner {
+        reading: *reading,
         line: &line[at..],
         at: 0,
         offset: at,
@@ -96,7 +108,7 @@ pub(crate) fn scan_spaced(
     scratch: &mut GeneralScratch,
     visit: &mut dyn FnMut(Field<'_>) -> Flow,
 ) {
-    let GeneralScratch { name, decoded } = scratch;
+    let GeneralScratch { name, decoded, .. } = scratch;
 
     for (key, value) in pairs::spaced(text) {
         name.clear();
@@ -109,7 +121,13 @@ pub(crate) fn scan_spaced(
     }
 }
 
+/// Appends a name for [`Reading::keeps_letters`].
+fn push_letters(name: &mut String, key: &[u8]) {
+    name.extend(String::from_utf8_lossy(key).trim().chars().map(in_name));
+}
+
 struct Scanner<'a> {
+    reading: Reading,
     line: &'a [u8],
     at: usize,
     /// The position of the line in the text to which `skipped` refers.
@@ -164,7 +182,7 @@ impl<'a> Scanner<'a> {
             return ControlFlow::Continue(());
         }
 
-        let decoded = (syntax != Syntax::Bare).then_some(&mut *self.decoded);
+        let decoded = (syntax != Syntax::Bare && !self.reading.keeps_escapes).then_some(&mut *self.decoded);
         match (self.visit)(Field { name: self.name, raw, syntax, decoded }) {
             Flow::Continue => ControlFlow::Continue(()),
             flow => ControlFlow::Break(flow),
@@ -199,9 +217,17 @@ impl<'a> Scanner<'a> {
     fn pair(&mut self, before: &[u8]) -> ControlFlow<Flow> {
         self.at += 1;
         let rest = &self.line[self.at..];
-        let key = pairs::key_before(before).filter(|_| !rest.starts_with(b"=") && !is_document(rest));
-        let Some(key) = key else { return ControlFlow::Continue(()) };
-        pairs::push_key(self.name, key);
+        let key = if self.reading.keeps_letters {
+            pairs::letters_before(before)
+        } else {
+            pairs::key_before(before)
+        };
+        match key.filter(|_| !rest.starts_with(b"=") && !is_document(rest)) {
+            Some(key) if self.reading.keeps_letters => push_letters(self.name, key),
+            Some(key) => pairs::push_key(self.name, key),
+            None => return ControlFlow::Continue(()),
+        }
+
         if rest.starts_with(b"\"") {
             return self.string_value(Syntax::Quoted);
         }
@@ -259,7 +285,13 @@ impl<'a> Scanner<'a> {
         if !self.name.is_empty() {
             self.name.push('_');
         }
-        push_name(self.name, if escapes::decode(key, self.decoded) { self.decoded } else { key });
+
+        let key: &[u8] = if escapes::decode(key, self.decoded) { self.decoded } else { key };
+        if self.reading.keeps_letters {
+            push_letters(self.name, key)
+        } else {
+            push_name(self.name, key)
+        }
         self.accept(b':')
     }
 }

@@ -5,8 +5,8 @@ pub(crate) mod escapes;
 pub(crate) mod general;
 pub(crate) mod pairs;
 
-use self::general::GeneralScratch;
 pub(crate) use self::general::{Field, Syntax};
+use self::general::{GeneralScratch, Reading};
 use super::extract::Flow;
 use crate::ast::{LabelFilter, MatchOp, Stage};
 use crate::formats::{Event, Formats};
@@ -51,6 +51,12 @@ impl PlainLine {
 impl EntryScratch {
     pub(crate) fn new(formats: &Formats) -> Self {
         EntryScratch { formats: formats.clone(), ..EntryScratch::default() }
+    }
+
+    /// Sets how the pairs and the JSON of the next lines are read.
+    pub(crate) fn set_reading(&mut self, reading: Reading) {
+        self.general.reading = reading;
+        self.event.set_reading(reading);
     }
 
     /// Makes a line the current one, and returns whether a format changes its fields.

@@ -1,5 +1,7 @@
 //! Finds the ends of the keys and values of `key=value` pairs, which may be part of a sentence.
 
+use crate::search::letters::{is_name_letter, last_char};
+
 static KEY_BYTES: [bool; 256] = alphanumeric_or(b"_.-@/");
 /// The usual bytes of a value, which cannot end it.
 static PLAIN_BYTES: [bool; 256] = alphanumeric_or(b"_.-@/:");
@@ -28,6 +30,17 @@ pub(crate) fn key_before(text: &[u8]) -> Option<&[u8]> {
     let key = &text[text.iter().rposition(|byte| !is_key_byte(byte)).map_or(0, |at| at + 1)..];
     let key = &key[key.iter().position(|byte| *byte != b'-')?..];
     (key[0].is_ascii_alphabetic() || b"_@".contains(&key[0])).then_some(key)
+}
+
+/// Like [`key_before`], for a key with letters of any alphabet.
+pub(super) fn letters_before(text: &[u8]) -> Option<&[u8]> {
+    let is_part = |c: &char| is_name_letter(*c) || c.is_ascii() && is_key_byte(&(*c as u8));
+    let mut start = text.len();
+
+    while let Some(c) = last_char(&text[..start]).filter(is_part) {
+        start -= c.len_utf8();
+    }
+    Some(&text[start + text[start..].iter().position(|byte| *byte != b'-')?..])
 }
 
 pub(crate) fn starts_with_pair(text: &[u8]) -> bool {

@@ -1,0 +1,145 @@
+//! The terms of a search with their places in its text.
+
+use std::ops::{Deref, Range};
+
+use crate::ast::CompareOp;
+use crate::search::lex::{Lexer, Operator, Prefix, Token, Value, quoted};
+use crate::search::parse::TOKENS_MAX;
+
+const ALTERNATIVES: [&str; 2] = ["OR", "||"];
+const CONJUNCTIONS: [&str; 2] = ["AND", "&&"];
+
+#[derive(Clone, Debug)]
+pub(super) struct Term<'s> {
+    /// Its own prefix, or that of its group.
+    pub(super) prefix: Option<Prefix<'s>>,
+    pub(super) value: Value<'s>,
+    /// The place of its own prefix and its value.
+    pub(super) place: Range<usize>,
+    /// The place of the `-` or the `NOT` directly before it.
+    pub(super) negation: Option<Range<usize>>,
+    /// Whether it excludes lines.
+    pub(super) is_negated: bool,
+    /// Whether every match of the search matches it.
+    pub(super) is_required: bool,
+}
+
+impl<'s> Term<'s> {
+    /// Its text, if it has neither a prefix nor quotes.
+    pub(super) fn word(&self) -> Option<&'s str> {
+        (self.prefix.is_none() && !self.value.is_quoted).then_some(self.value.source)
+    }
+
+    pub(super) fn value_place(&self) -> Range<usize> {
+        self.place.end - self.value.source.len()..self.place.end
+    }
+
+    /// A search for only this term, without its negation.
+    pub(super) fn alone(&self) -> String {
+        let prefix = self.prefix.map_or("", |prefix| prefix.source);
+
+        prefix.replace("!=", "=").replace("!~", "=~") + self.value.source
+    }
+
+    /// Whether it compares a field with one value.
+    pub(super) fn is_equality(&self) -> bool {
+        self.prefix.is_some_and(|prefix| {
+            matches!(
+                prefix.operator,
+                Operator::Has | Operator::Compare(CompareOp::Equal | CompareOp::NotEqual)
+            )
+        })
+    }
+}
+
+/// What a group passes on to its terms.
+#[derive(Clone, Copy, Default)]
+struct Group<'s> {
+    prefix: Option<Prefix<'s>>,
+    is_negated: bool,
+}
+
+pub(super) struct Terms<'s> {
+    search: &'s str,
+    terms: Vec<Term<'s>>,
+}
+
+impl<'s> Terms<'s> {
+    pub(super) fn of(search: &'s str) -> Self {
+        let mut terms: Vec<Term<'s>> = Vec::new();
+        let mut groups: Vec<Group<'s>> = Vec::new();
+        let mut negations: Vec<Range<usize>> = Vec::new();
+        let mut has_alternatives = false;
+
+        for (token, place) in Lexer::with_places(search).take(TOKENS_MAX) {
+            let outer = groups.last().copied().unwrap_or_default();
+            let is_odd = negations.len() % 2 == 1;
+            let inner = |own: Option<Prefix<'s>>| Group {
+                prefix: own.or(outer.prefix),
+                is_negated: outer.is_negated ^ is_odd ^ own.is_some_and(|prefix| prefix.is_negated()),
+            };
+
+            match token {
+                Token::Minus | Token::Term(None, Value { source: "NOT", .. }) => {
+                    negations.push(place);
+                    continue;
+                }
+                Token::Term(None, value) if ALTERNATIVES.contains(&value.source) => {
+                    has_alternatives |= groups.is_empty();
+                }
+                Token::Term(None, value) if CONJUNCTIONS.contains(&value.source) => {}
+                Token::Term(own, value) => {
+                    let Group { prefix, is_negated } = inner(own);
+                    let is_required = groups.is_empty() && !is_negated;
+
+                    terms.push(Term {
+                        prefix,
+                        value,
+                        place,
+                        negation: negations.pop(),
+                        is_negated,
+                        is_required,
+                    });
+                }
+                Token::Open(own) => groups.push(inner(own)),
+                Token::Close => drop(groups.pop()),
+                Token::Range(..) => {}
+            }
+            negations.clear();
+        }
+
+        terms.iter_mut().for_each(|term| term.is_required &= !has_alternatives);
+        Terms { search, terms }
+    }
+
+    /// The term after the one at an index, if only spaces are between them.
+    pub(super) fn after(&self, index: usize) -> Option<&Term<'s>> {
+        let next = self.terms.get(index + 1)?;
+
+        self.search[self.terms[index].place.end..next.place.start].trim().is_empty().then_some(next)
+    }
+
+    /// The same for the term before it.
+    pub(super) fn before(&self, index: usize) -> Option<&Term<'s>> {
+        let previous = index.checked_sub(1)?;
+
+        self.after(previous).map(|_| &self.terms[previous])
+    }
+}
+
+impl<'s> Deref for Terms<'s> {
+    type Target = [Term<'s>];
+
+    fn deref(&self) -> &Self::Target {
+        &self.terms
+    }
+}
+
+/// A text as a term or as a value, in quotes if it needs them.
+pub(super) fn as_value(text: &str) -> String {
+    let is_plain = text.starts_with(|c: char| c.is_alphanumeric() || c == '/')
+        && text.chars().all(|c| c.is_alphanumeric() || "._-@/".contains(c))
+        && !["OR", "AND", "NOT"].contains(&text);
+
+    if is_plain { text.to_owned() } else { quoted(text) }
+}

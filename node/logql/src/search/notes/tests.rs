@@ -1,0 +1,220 @@
+//! Tests of notes, with lines in memory as their evidence.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use proptest::prelude::{prop, proptest};
+use proptest::sample::select;
+
+use super::{Checks, Evidence, Example, Note, find, may_have_notes};
+use crate::ast::{LogExpr, Matcher};
+use crate::level::LevelSources;
+use crate::parse::parse_log;
+use crate::pipeline::{Options, Pipeline, Wanted};
+use crate::quote::quote;
+
+/// Hosts and lines.
+const LINES: [(&str, &str); 14] = [
+    ("web-1", "error: timeout"),
+    ("web-1", "error: connection refused"),
+    ("web-1", "open: no such file or directory"),
+    ("web-1", "user not found"),
+    ("web-1", "child ended with exit code -1"),
+    ("web-1", "reply 404 NOT FOUND"),
+    ("web-1", r#"{"status":502,"user":"deploy","took":1500,"msg":"read timeout","k8s_pod_name":"cart"}"#),
+    ("web-1", "status=200 path=/healthz size=12KB"),
+    ("web-1", r#"192.0.2.7 - - [22/Sep/2026:04:51:01 +0000] "GET /cart HTTP/1.1" 504 17"#),
+    ("web-2", "ERROR disk is slow"),
+    ("web-2", "FATAL disk is gone"),
+    ("web-2", "query duration=17"),
+    ("store", "query duration=2500.1ms"),
+    ("store", "query duration=1.2ms"),
+];
+
+struct Stored<'a> {
+    lines: &'a [(&'a str, &'a str)],
+    is_complete: bool,
+    queries: AtomicUsize,
+}
+
+impl<'a> Stored<'a> {
+    fn of(lines: &'a [(&'a str, &'a str)]) -> Self {
+        Stored { lines, is_complete: true, queries: AtomicUsize::new(0) }
+    }
+
+    fn notes(&self, search: &str, checks: Checks) -> Vec<Note> {
+        let Ok(log) = parse_log(&format!(r#"{{host=~".+"}} | __search__={}"#, quote(search))) else {
+            return Vec::new();
+        };
+        let mut notes = Vec::new();
+
+        let poll =
+            find(&log, self, checks, &mut notes).as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert_eq!(poll, Poll::Ready(()));
+        assert!(may_have_notes(&log) || self.queries.load(Ordering::Relaxed) == 0, "{search}");
+        notes
+    }
+}
+
+impl Evidence for Stored<'_> {
+    async fn lines(&self, log: LogExpr, limit: usize) -> Option<Vec<Example>> {
+        self.queries.fetch_add(1, Ordering::Relaxed);
+        let pipeline = Pipeline::compile(&parse_log(&log.to_string()).unwrap().stages, &Wanted::All).unwrap();
+        let options = Options { levels: Some(LevelSources::usual()), now: 0 };
+
+        let examples = self.lines.iter().filter_map(|(host, line)| {
+            let labels = [("host", *host)];
+            let mut stream = pipeline.stream(&labels, &options);
+            let labels = stream.process(1, line.as_bytes(), &[])?.labels;
+            let labels = labels.iter().map(|label| (label.name.to_owned(), label.value.to_owned())).collect();
+
+            Some(Example { line: line.as_bytes().to_vec(), labels })
+        });
+        self.is_complete.then(|| examples.take(limit).collect())
+    }
+
+    async fn label_names(&self, _: &[Matcher]) -> Option<Vec<String>> {
+        Some(vec!["host".to_owned()])
+    }
+
+    async fn label_values(&self, _: &[Matcher], _: &str) -> Option<Vec<String>> {
+        Some(Vec::from_iter(BTreeSet::from_iter(self.lines.iter().map(|(host, _)| (*host).to_owned()))))
+    }
+}
+
+/// The correction of the first note for a search in one line.
+pub(in crate::search) fn correction(search: &str, line: &str) -> Option<String> {
+    Stored::of(&[("a", line)]).notes(search, Checks::All).into_iter().next()?.correction
+}
+
+/// Searches, their corrections and a part of the message.
+const SUSPICIOUS: [(&str, Option<&str>, &str); 37] = [
+    ("timeout or refused", Some("timeout OR refused"), "the operator is `OR`"),
+    ("status:(502 or 504)", Some("status:(502 OR 504)"), "`OR`"),
+    ("host:web-2 and (slow Or gone)", Some("host:web-2 AND (slow OR gone)"), "`AND`"),
+    ("error not timeout", Some("error NOT timeout"), "`NOT`"),
+    ("/time.?out/", Some(r#"{host=~".+"} |~ "(?i)time.?out""#), "regular expression"),
+    ("-/a|b/", Some(r#"{host=~".+"} !~ "(?i)a|b""#), "regular expression"),
+    ("error /on (re|x)/", Some(r#"{host=~".+"} |~ "(?i)on (re|x)" | __search__="error""#), "`|~`"),
+    ("error OR /a.*b/", None, "`|~`"),
+    ("status:/5../", Some(r#"status=~"5..""#), "`=~`"),
+    ("msg!=/time.?out/", Some(r#"msg!~".*(time.?out).*""#), "`=~`"),
+    ("status:5xx", Some("status:[500 TO 599]"), "range"),
+    ("status:(200 OR 50X)", Some("status:(200 OR status:[500 TO 509])"), "range"),
+    ("status: 502", Some("status:502"), "no space"),
+    ("host : web-2 disk", Some("host:web-2 disk"), "no space"),
+    ("status >=500", Some("status>=500"), "no space"),
+    (r#"msg: "read timeout""#, Some(r#"msg:"read timeout""#), "no space"),
+    ("exit code -1", Some(r#"exit code "-1""#), "double quotes"),
+    ("404 NOT FOUND", Some(r#"404 "NOT FOUND""#), "double quotes"),
+    ("duration>2000", Some("duration>2000ms"), "with a unit"),
+    ("host:store duration>2 s", Some("host:store duration>2s"), "with a unit"),
+    ("size>10000", Some("size>10000KB"), "`12KB`"),
+    ("duration>2sec", Some("duration>2s"), "`2sec` is not"),
+    ("duration>2fortnights", None, "is not a number"),
+    ("took>1s", None, "without a unit, such as `1500`"),
+    ("host:web1", Some("host:web-1"), r#"no stream has {host="web1"}"#),
+    ("-host:stroe", Some("-host:store"), "nearest value is `store`"),
+    ("host:web", Some("host:web*"), "start with"),
+    ("host:mail", None, "no stream has"),
+    ("user=depoly", Some("user=deploy"), "nearest value"),
+    ("level>=errro", Some("level>=error"), "not a level"),
+    ("statsu:(502 OR 502)", Some("status:(502 OR 502)"), "no selected line has the field `statsu`"),
+    ("pod:cart", Some("k8s_pod_name:cart"), "nearest name"),
+    ("host:store status>=500", None, "no selected line has the field `status`"),
+    ("disk level:error", Some("disk level>=error"), "more severe"),
+    (r#""504 GET /cart""#, Some("504 GET /cart"), "rows show"),
+    (r#"x OR "GET /cart  192.0.2.7, 17 B""#, Some("x OR ( GET /cart 192.0.2.7 17 )"), "rows show"),
+    (r#""read timeout  user=deploy""#, Some("read timeout  user=deploy"), "rows show"),
+];
+
+#[test]
+fn a_suspicious_search_gets_one_note_and_its_correction_none() {
+    for (search, correction, message) in SUSPICIOUS {
+        let notes = Stored::of(&LINES).notes(search, Checks::All);
+        let [note] = &notes[..] else { panic!("{search}: {notes:?}") };
+
+        assert_eq!((note.search.as_str(), note.correction.as_deref()), (search, correction));
+        assert!(note.message.contains(message), "{note:?}");
+
+        if let Some(correction) = correction.filter(|correction| !correction.starts_with('{')) {
+            assert_eq!(Stored::of(&LINES).notes(correction, Checks::All), []);
+        }
+    }
+}
+
+#[test]
+fn an_ordinary_search_gets_no_note() {
+    for search in [
+        "no such file or directory",
+        "not found",
+        "could not connect",
+        "salt and pepper",
+        "error or",
+        "error: timeout",
+        "warning: unheard",
+        "/healthz/ /var/log/ /api/*/ /a/../b/",
+        "-healthz -404 -cron",
+        "error NOT timeout",
+        "user NOT FOUND",
+        "status>=600 status:503 -status:5* took>2000 duration>1h size>1GB",
+        "user:root user:deploy2 -trace:1",
+        "host:web-2 timeout",
+        "host:(web-1 OR mail) -host:mail",
+        "host:web-1 level:error",
+        "level:(error OR fatal)",
+        "-level:error level:warn level:audit",
+        "fd00::/8 word:x message:y _exists_:z",
+        r#""502 GET /cart" "exit 7" "a=b""#,
+    ] {
+        assert_eq!(Stored::of(&LINES).notes(search, Checks::All), [], "{search}");
+    }
+}
+
+#[test]
+fn words_and_phrases_cost_no_query() {
+    let stored = Stored::of(&LINES);
+
+    assert_eq!(stored.notes(r#"timeout OR "connection refused" -healthz 192.0.2.0/24"#, Checks::All), []);
+    assert_eq!(stored.queries.into_inner(), 0);
+}
+
+#[test]
+fn a_partial_result_or_an_empty_time_range_is_no_evidence() {
+    for (search, ..) in SUSPICIOUS {
+        assert_eq!(
+            Stored { is_complete: false, ..Stored::of(&LINES) }.notes(search, Checks::All),
+            [],
+            "{search}"
+        );
+    }
+    assert_eq!(Stored::of(&[]).notes("statsu:502 a or b level:error", Checks::All), []);
+}
+
+#[test]
+fn the_checks_can_be_limited_to_labels() {
+    let notes = Stored::of(&LINES).notes("host:web1 -host:stroe statsu:502 level:error", Checks::Labels);
+
+    assert_eq!(Vec::from_iter(notes.iter().map(|note| &note.message[..13])), ["no stream has"]);
+}
+
+proptest! {
+    #[test]
+    fn any_search_gets_valid_corrections(
+        pieces in prop::collection::vec(
+            select(vec![
+                " ", " ", " ", "or", "not", "NOT", "OR", "-", "1", "(", ")", "\"", "/", ".*", ":", "=", "!=", ">", "5xx", "é",
+                "status", "host", "level", "error", "web1", "duration", "2sec", "\\", "[1 TO 2]",
+            ]),
+            0..9,
+        ),
+    ) {
+        for note in Stored::of(&LINES).notes(&pieces.concat(), Checks::All) {
+            match note.correction {
+                Some(query) if query.starts_with('{') => drop(parse_log(&query).unwrap()),
+                search => drop(crate::search::parse(&search.unwrap_or_default()).unwrap()),
+            }
+        }
+    }
+}
