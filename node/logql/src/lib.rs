@@ -17,6 +17,8 @@ mod evaluate;
 pub mod field_sources;
 #[doc(hidden)]
 pub mod formats;
+#[doc(hidden)]
+pub mod host_labels;
 pub mod ip;
 mod label_replace;
 pub mod labels;

@@ -20,22 +20,31 @@ pub const MESSAGE_BYTES_MAX: usize = 200;
 /// The message of a request is this prefix, the status and the method.
 pub const REQUEST_PREFIX: &str = "HTTP ";
 
-/// The rank of a field that holds the message of a structured line. The lowest one is used.
+/// The normalized names of the fields that say what a structured line is about, in order of preference. Patterns and rows use the
+/// first one that a line has, and the web UI has a copy. [`MESSAGE_FIELDS`](crate::formats::MESSAGE_FIELDS) is another list,
+/// because it tells where a shipper has put a whole line, and decides what is stored.
+pub const FIELDS: [&str; 14] = [
+    "msg",
+    "message",
+    "Message",
+    "MESSAGE",
+    "_message",
+    "_mt",
+    "_m",
+    "short_message",
+    "fields_message",
+    "event",
+    "error",
+    "err",
+    "body",
+    "log",
+];
+/// Those that hold nothing but a logger's sentence.
+pub const SENTENCE_FIELDS: &[&str] = FIELDS.split_at(9).0;
+
+/// The position of a name in [`FIELDS`].
 pub(crate) fn field_rank(name: &str) -> Option<usize> {
-    match name {
-        "msg" => Some(0),
-        "message" => Some(1),
-        "Message" => Some(2),
-        "MESSAGE" => Some(3),
-        "_message" => Some(4),
-        "_mt" => Some(5),
-        "_m" => Some(6),
-        "short_message" => Some(7),
-        "event" => Some(8),
-        "error" => Some(9),
-        "err" => Some(10),
-        _ => None,
-    }
+    FIELDS.iter().position(|field| *field == name)
 }
 
 /// Replaces the contents of `out` with the message of a line without color codes. The message is never empty.

@@ -35,6 +35,7 @@ use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_logql::ast::LogExpr;
+use grapevine_logql::message::SENTENCE_FIELDS;
 use grapevine_logql::parse::parse_log;
 use grapevine_logql::reservation::Reservation;
 use grapevine_macros::compile_once;
@@ -67,9 +68,6 @@ const HISTORY_LINES: u64 = 3_000_000;
 const SAMPLES_MAX: usize = 64;
 const SAMPLE_BYTES_MAX: usize = 1000;
 const SAMPLES_TIMEOUT: Duration = Duration::from_secs(10);
-/// The fields that the `name` of a changed message can have, in order of preference.
-const MESSAGE_FIELDS: [&str; 8] =
-    ["msg", "message", "Message", "MESSAGE", "_message", "_mt", "_m", "short_message"];
 
 /// The choices for the history of a baseline, the longest first. That one includes the daily jobs of the day before.
 pub fn lookback_periods(baseline: Period) -> [Period; 2] {
@@ -353,7 +351,7 @@ impl<'a> Run<'a> {
             if has_name {
                 let has_field =
                     |field: &&str| labels.parsed.iter().any(|(name, text)| name == field && !text.is_empty());
-                row.name = MESSAGE_FIELDS.into_iter().find(has_field).unwrap_or_default().to_owned();
+                row.name = SENTENCE_FIELDS.iter().copied().find(has_field).unwrap_or_default().to_owned();
             }
         }
     }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_logql::ast::{MatchOp, Matcher};
+use grapevine_logql::host_labels::HOST_LABELS;
 
 use super::by_host::{ByHost, Host};
 use super::counts::{Counts, Series};
 use super::families;
 use super::selection::{Scope, equal};
-use super::table::{FieldCounts, HOST_LABELS, SERVICE_LABEL, Scale, ServiceId, Source, Table};
+use super::table::{FieldCounts, SERVICE_LABEL, Scale, ServiceId, Source, Table};
 use crate::sites::labels::SITE_LABEL;
 
 /// The counts of one service.

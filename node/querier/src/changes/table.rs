@@ -9,24 +9,15 @@ use bincode::{Decode, Encode};
 use grapevine_logql::message::MESSAGE_BYTES_MAX;
 
 use super::counts::Counts;
+use grapevine_logql::host_labels::HOST_LABELS;
+
 use super::families;
 use crate::sites::labels::SITE_LABEL;
 use crate::subquery::runs;
 
 pub(super) const SERVICE_LABEL: &str = "service_name";
-/// The labels that name a host, in order of preference.
-pub(super) const HOST_LABELS: [&str; 10] = [
-    "host",
-    "hostname",
-    "host_name",
-    "instance",
-    "node",
-    "node_name",
-    "nodename",
-    "machine",
-    "pod",
-    "server",
-];
+/// Nodes and hubs of release 0.5.0 reject a table with this host label, so it is accepted but not yet used.
+const UNSENT_HOST_LABEL: &str = "k8s_node_name";
 /// A longer value is text, and not something to group by.
 pub(super) const VALUE_BYTES_MAX: usize = 200;
 
@@ -59,7 +50,8 @@ pub(crate) struct Source {
 impl Source {
     pub(super) fn of(labels: &[(&str, &str)]) -> Self {
         let value = |name: &str| labels.iter().find(|label| label.0 == name).map_or("", |label| label.1);
-        let host_label = HOST_LABELS.into_iter().find(|name| !value(name).is_empty()).unwrap_or_default();
+        let is_set = |name: &&str| *name != UNSENT_HOST_LABEL && !value(name).is_empty();
+        let host_label = HOST_LABELS.into_iter().find(is_set).unwrap_or_default();
         let [name, site, host] = [SERVICE_LABEL, SITE_LABEL, host_label].map(|name| value(name).to_owned());
 
         Source { service: ServiceId { name, site, host_label: host_label.to_owned() }, host }

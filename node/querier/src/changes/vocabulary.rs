@@ -1,9 +1,10 @@
 //! What the words of a message and the name of a field suggest. Many programs write no level, and none marks a restart.
 
+use grapevine_logql::host_labels::HOST_LABELS;
 use grapevine_logql::message::REQUEST_PREFIX;
 
 use super::counts::{Counts, WARN_BIT};
-use super::table::{HOST_LABELS, is_plain_name};
+use super::table::is_plain_name;
 
 /// What any host on the internet logs about scanners.
 const PROBES: &str = "[preauth]|invalid user|failed password|authentication failure|user unknown|kex_|banner exchange|\

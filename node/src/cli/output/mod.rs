@@ -6,6 +6,8 @@ pub(super) mod metric_table;
 pub(super) mod summary;
 pub(super) mod table;
 pub(super) mod terminal;
+#[cfg(test)]
+mod web_ui_tests;
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -13,6 +15,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use anyhow::Context;
+use grapevine_logql::host_labels::HOST_LABELS;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::json;
@@ -119,20 +122,6 @@ pub struct Printer {
     hidden: LabelMap,
     zone: TimeZone,
 }
-
-/// The labels that can name the host, in order of preference, as in the web UI.
-pub(crate) const HOST_LABELS: [&str; 10] = [
-    "host",
-    "hostname",
-    "instance",
-    "node",
-    "node_name",
-    "nodename",
-    "machine",
-    "pod",
-    "server",
-    "host_name",
-];
 
 /// The length up to which all labels precede the message on a terminal.
 const LEADING_LABELS_BYTES_MAX: usize = 80;

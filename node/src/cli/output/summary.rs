@@ -1,16 +1,15 @@
 //! The `summary` format: a line's source, level and message, and then its other fields, as in the web UI.
 
+use grapevine_logql::host_labels::HOST_LABELS;
+use grapevine_logql::message;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 
 use super::fields::{Field, fields_of};
 use super::terminal::Destination;
-use super::{HOST_LABELS, LabelMap, Line};
+use super::{LabelMap, Line};
 
-/// The names of the message, in order of preference.
-const MESSAGE_NAMES: [&str; 10] =
-    ["msg", "message", "@message", "@m", "@mt", "fields_message", "short_message", "log", "event", "body"];
 /// Fields that repeat the start of a row. They come last.
 const ROUTINE_NAMES: [&str; 10] =
     ["t", "@t", "ts", "time", "timestamp", "@timestamp", "level", "log_level", "lvl", "severity"];
@@ -127,10 +126,11 @@ impl Summary {
 
 impl Body {
     fn of_fields(mut fields: Vec<Field>) -> Self {
-        let position = MESSAGE_NAMES.into_iter().find_map(|wanted| {
-            fields
-                .iter()
-                .position(|(name, value)| name.eq_ignore_ascii_case(wanted) && !value.trim().is_empty())
+        let normalized = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let position = message::FIELDS.into_iter().find_map(|wanted| {
+            fields.iter().position(|(name, value)| {
+                normalized(name).eq_ignore_ascii_case(wanted) && !value.trim().is_empty()
+            })
         });
         let message = position.map(|position| fields.remove(position).1);
 

@@ -5,16 +5,14 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use grapevine_base::policy::HostIdentity;
+use grapevine_logql::host_labels::MONITORED_HOST_LABELS;
 use grapevine_storage::stream::{Labels, StreamId};
 
 use super::stream_cache::{NamedStream, Naming};
 use crate::push::batch::{PushBatch, PushStream};
 use crate::push::checks::admit::line_bytes;
 
-/// The labels in which senders commonly put their host's name, in order of preference.
-const LABELS: [&str; 7] =
-    ["host", "hostname", "host_name", "node_name", "nodename", "k8s_node_name", "instance"];
-/// Those of [`LABELS`] that can mean nothing but the sender.
+/// The host labels that can mean nothing but the sender.
 const OWN_LABELS: [&str; 3] = ["host", "hostname", "host_name"];
 /// The structured metadata in which OpenTelemetry's `host.name` is stored.
 const METADATA: &str = "host_name";
@@ -54,7 +52,7 @@ pub struct HostField {
 
 /// The label that names the host of a stream, and its value.
 pub fn host_label(labels: &Labels) -> Option<(&'static str, &str)> {
-    LABELS.into_iter().find_map(|label| Some((label, labels.get(label)?)))
+    MONITORED_HOST_LABELS.iter().find_map(|&label| Some((label, labels.get(label)?)))
 }
 
 /// The hosts that have lines in these streams of a batch.

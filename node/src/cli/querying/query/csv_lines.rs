@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use grapevine_logql::host_labels::HOST_LABELS;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::csv_column;
 use crate::cli::output::csv::{self, Cell};
 use crate::cli::output::terminal::{Destination, eprint_row};
-use crate::cli::output::{HOST_LABELS, StreamLine, print, show};
+use crate::cli::output::{StreamLine, print, show};
 
 pub(super) struct CsvLines<'a> {
     columns: &'a [String],
