@@ -81,6 +81,11 @@ fn a_reader_keeps_the_place_and_copies_folds_and_finds_lines_in_a_browser() {
 }
 
 #[test]
+fn a_note_corrects_a_search_in_a_browser() {
+    run_script("notes.cjs");
+}
+
+#[test]
 fn a_person_finds_reads_narrows_and_follows_lines_in_firefox() {
     run_in("FIREFOX", FIREFOX, "page.cjs");
 }

@@ -16,6 +16,7 @@ pub mod node;
 pub mod packs;
 pub mod replication;
 pub mod ruler;
+mod search_notes;
 pub mod sites;
 pub mod stores;
 #[cfg(test)]

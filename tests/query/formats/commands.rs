@@ -90,4 +90,5 @@ fn an_empty_search_names_the_fields_that_no_line_has() {
     }
     assert_eq!(notes(&["total=6 level:odd message:x word:y"]), "");
     assert_eq!(notes(&["status>=500", "--quiet"]), "");
+    assert!(notes(&["paid", "or", "refused"]).ends_with("the operator is `OR`\n  try: 'paid OR refused'\n"));
 }

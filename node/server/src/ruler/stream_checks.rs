@@ -6,16 +6,14 @@ use std::sync::Arc;
 use grapevine_base::policy::Policy;
 use grapevine_logql::ast::{Expr, LogExpr, MatchOp, Matcher, RangeOp, SampleExpr};
 use grapevine_logql::print::to_query;
-use grapevine_logql::search;
+use grapevine_logql::search::notes::{Checks, Note};
 use grapevine_logql::series::Series;
 use grapevine_querier::response::result::Value;
-use grapevine_querier::{LogQuery, QueryContext};
+use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 
 use super::Ruler;
-
-/// The maximum number of search terms that are checked.
-const TERMS_MAX: usize = 8;
+use crate::search_notes::StoredLogs;
 
 impl Ruler {
     /// The label names of all streams of a tenant, or `None` if some may be missing. They must not be sent to a client,
@@ -80,26 +78,30 @@ impl Ruler {
     }
 
     async fn missing_value(&self, asker: &QueryContext, log: &LogExpr, range: TimeRange) -> Option<String> {
-        let terms: Vec<_> = log
-            .stages
-            .iter()
-            .filter_map(search::text_of)
-            .flat_map(search::required_values)
-            .take(TERMS_MAX)
-            .collect();
-        let querier = (!terms.is_empty()).then(|| self.querier(asker))?;
-        let names = querier.label_names(asker, &log.selector, range).await.ok()?.found;
-        for term in &terms {
-            let Some(name) = names.iter().find(|name| term.applies_to(name)) else { continue };
-            let values = querier.label_values(asker, name, &log.selector, range).await.ok()?.found;
-            // A field of the lines may have the value instead.
-            if !values.iter().any(|value| term.accepts(value)) {
-                let matcher =
-                    Matcher { name: name.clone(), op: MatchOp::Equal, value: term.value().to_owned() };
-                return self.is_empty(asker, log.clone(), range).await.then(|| unmatched(&matcher));
+        let querier = self.querier(asker);
+        let notes = StoredLogs { querier: &querier, asker, range }.notes(log, Checks::Labels).await;
+
+        notes.into_iter().next().map(|note| note.message)
+    }
+
+    /// The notes for the searches of a rule. Unlike its lint warnings, they do not show that it is wrong.
+    pub(crate) async fn search_notes(&self, tenant: &str, expr: &str, range: TimeRange) -> Vec<Note> {
+        let Ok(expr) = Querier::parse(expr) else { return Vec::new() };
+        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
+        let querier = self.querier(&asker);
+        let logs = StoredLogs { querier: &querier, asker: &asker, range };
+
+        let mut notes: Vec<Note> = Vec::new();
+        for part in parts(&expr) {
+            let SampleExpr::Range(counted) = part else { continue };
+
+            for note in logs.notes(&counted.range.log, Checks::All).await {
+                if !notes.contains(&note) {
+                    notes.push(note);
+                }
             }
         }
-        None
+        notes
     }
 
     /// Returns a warning if a rule groups by a label that no series has. `result` is that of the whole expression.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use grapevine_logql::search::notes::Note;
 use grapevine_ruler::doubts::is_guess;
 use serde::Deserialize;
 
@@ -55,6 +56,9 @@ struct Tried {
     record: String,
     error: String,
     doubts: Vec<String>,
+    /// Older nodes send none.
+    #[serde(default)]
+    notes: Vec<Note>,
     times: usize,
     incomplete: bool,
     fired: Vec<Fired>,
@@ -139,6 +143,10 @@ fn report(answer: &Answer, since: &str, destination: Destination) -> String {
         }
         for doubt in rule.doubts.iter().filter(|doubt| !common.contains(doubt)) {
             rows.push(format!("  warning: {doubt}"));
+        }
+        for note in &rule.notes {
+            rows.push(format!("  note: {}", note.message));
+            rows.extend(note.correction.iter().map(|correction| format!("    try: {correction}")));
         }
         if rule.incomplete {
             rows.push("  some queries returned partial results".to_owned());

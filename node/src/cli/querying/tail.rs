@@ -39,7 +39,7 @@ const PASSING: [&str; 4] = ["shutting down", "max duration", "closed the connect
 /// Arguments of `grapevine tail`.
 #[derive(Debug, Args)]
 pub struct TailArgs {
-    /// LogQL log query, or a search such as 'level:error -healthz'. Metric queries are not supported.
+    /// LogQL log query, or a search such as 'level>=error -healthz'. Metric queries are not supported.
     #[arg(default_value = ALL_STREAMS)]
     query: String,
     /// More search terms.

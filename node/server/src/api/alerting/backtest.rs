@@ -12,6 +12,7 @@ use grapevine_querier::request::memory::admission;
 use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::group::Group;
 use grapevine_ruler::rfc3339;
+use grapevine_storage::index::TimeRange;
 use serde_json::{Value as Json, json};
 
 use crate::api::codec::error::ApiError;
@@ -90,9 +91,19 @@ async fn backtest_rules(
             let range = (now.saturating_sub(back), now);
             let trial =
                 policy::enforced(service.ruler.try_rule(tenant, (group, rule), recorded, range)).await;
+            let period = TimeRange { first: range.0, last: range.1 };
+            let mut notes =
+                policy::enforced(Box::pin(service.ruler.search_notes(tenant, &rule.expr, period))).await;
+            notes.retain(|note| !trial.doubts.contains(&note.message));
+
             let alerts = &trial.rehearsal.alerts;
             let texts =
                 [&group.name, &rule.alert, &rule.record, &trial.problem].into_iter().chain(&trial.doubts);
+            let texts = texts.chain(
+                notes
+                    .iter()
+                    .flat_map(|note| [&note.search, &note.message].into_iter().chain(&note.correction)),
+            );
             let text = texts.map(String::len).chain(alerts.iter().map(alert_bytes)).sum::<usize>();
             memory.grow((1 + alerts.len()) * RESULT_BYTES + TEXT_COPIES * text)?;
             let fired: Vec<Json> = trial.rehearsal.alerts.iter().map(fired).collect();
@@ -102,6 +113,7 @@ async fn backtest_rules(
                 "record": rule.record,
                 "error": trial.problem,
                 "doubts": trial.doubts,
+                "notes": notes,
                 "times": trial.rehearsal.times,
                 "incomplete": trial.is_incomplete,
                 "fired": fired,

@@ -11,6 +11,7 @@ pub mod partial;
 pub mod patterns;
 pub mod published;
 pub mod query;
+pub(super) mod search_notes;
 pub mod strict;
 pub mod tail;
 pub mod volume;

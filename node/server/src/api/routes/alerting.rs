@@ -75,7 +75,7 @@ pub(crate) static RULES: Section = Section {
             handler: |methods| on(methods, alerts::try_rules),
             class: Class::QUERY,
             description: "Backtests the rule file in the body without storing it, over the duration `since` \
-                (default `7d`).",
+                (default `7d`). Each rule's result has the [`notes`](search.md#notes) for its searches.",
         },
         Route {
             methods: "GET",

@@ -5,7 +5,7 @@ use axum::routing::on;
 use super::class::Class;
 use super::route::{Route, Section};
 use crate::api::admin::{delete, ops};
-use crate::api::read::{changes, detected, legacy, patterns, published, query, tail, volume};
+use crate::api::read::{changes, detected, legacy, patterns, published, query, search_notes, tail, volume};
 use crate::api::write::ingest;
 
 pub(crate) static QUERIES: Section = Section {
@@ -120,6 +120,14 @@ pub(crate) static QUERIES: Section = Section {
             class: Class::QUERY,
             description: "Returns the [messages](#fields-of-changes-and-messages) of a log query by service, \
                 with exact counts. Parameters: `query` and the time range.",
+        },
+        Route {
+            methods: "GET POST",
+            paths: "/loki/api/v1/search_notes",
+            handler: |methods| on(methods, search_notes::search_notes),
+            class: Class::QUERY,
+            description: "Lists the [notes](search.md#notes) for the searches of a log query, each with its `search`, \
+                a `message` and possibly a `correction`. Parameters: `query` and the time range.",
         },
         Route {
             methods: "GET POST",

@@ -35,6 +35,80 @@ async fn a_search_reads_only_the_chunks_with_its_text_in_a_line_a_label_or_metad
 }
 
 #[tokio::test]
+async fn an_index_does_not_change_what_a_search_finds() {
+    let searches = [
+        ("1200ms", "took=\x1b[33m1200\x1b[0mms"),
+        ("elapsed=3400ms", r#"{"log":"elapsed=\u001b[33m3400\u001b[0mms\n"}"#),
+        ("timeout", r#"{"log":"{\"m\":\"time\\u001b[1mout\"}"}"#),
+        ("sensor=4500k-panel", r#"{"sensor":"4500\u212a-panel"}"#),
+        ("istanbul", "İstanbul"),
+        ("city:izmir-port", r#"{"city":"\u0130zmir-port"}"#),
+        ("größe", r#"{"log":"{\"m\":\"Gr\\u00f6\\u00dfe\"}"}"#),
+        ("状態:closed", r#"{"状態":"closed"}"#),
+        ("user:nancy", r#"user="PLANT\nancy""#),
+        ("fd12:db8::abc7", "SRC=fd12:0db8:0000:0000:0000:0000:0000:abc7"),
+        ("iskenderun", ""),
+        ("9c41e7b", ""),
+    ];
+    let metadata = ["İskenderun", "9c41e7b05d2a8f36c1b7e4a90d5f2c8e"];
+    let bed = Testbed::new(NOW, &[]).await;
+
+    // Each line has its own chunk, which is large enough for a Bloom filter.
+    for (at, (_, line)) in searches.iter().enumerate() {
+        let app = format!("app-{at}");
+        let labels = [("app", app.as_str())];
+        let metadata = metadata
+            .iter()
+            .filter(|_| at == 10)
+            .map(|value| (format!("m{}", value.len()), (*value).to_owned()));
+
+        bed.push(&[
+            (&labels[..], NOW - 2, "~".repeat(70_000), Vec::new()),
+            (&labels[..], NOW - 1, (*line).to_owned(), metadata.collect()),
+        ])
+        .await;
+    }
+
+    for state in ["head", "pack", "sidecars"] {
+        for (search, _) in searches {
+            let stage = format!("| __search__={search:?}");
+            let count = format!(r#"sum(count_over_time({{app=~".+"}} {stage} [3h]))"#);
+            let counted = bed.get("/loki/api/v1/query", &[("query", &count)]).await;
+
+            assert_eq!(lookup(&bed, &stage).await.0.len(), 1, "{search} in {state}");
+            assert_eq!(counted["data"]["result"][0]["value"][1], "1", "{search} in {state}");
+        }
+
+        if state == "head" {
+            bed.flush().await;
+        } else {
+            bed.node.housekeeper.slice(0).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_search_and_a_rule_test_have_the_same_notes() {
+    let bed = Testbed::new(NOW, &[("limits.max_query_length", "1d")]).await;
+    let lines = ["ERROR disk is slow", "FATAL disk is gone"];
+    bed.push(&lines.map(|line| (&[("app", "shop")][..], NOW - 1, line.to_owned(), Vec::new()))).await;
+
+    for (search, correction) in
+        [("level:error", Some("level>=error")), ("disk or x", Some("disk OR x")), ("disk", None)]
+    {
+        let query = format!(r#"{{app="shop"}} | __search__={search:?}"#);
+        let notes = bed.get("/loki/api/v1/search_notes", &[("query", &query), ("start", "1")]).await;
+        assert_eq!(notes["data"][0]["correction"].as_str(), correction, "{notes}");
+
+        let expr = format!("sum(count_over_time({query} [5m])) > 0");
+        let groups = serde_json::json!({"groups": [{"name": "g", "rules": [{"alert": "A", "expr": expr}]}]});
+        let (_, body) = bed.call("POST", "/prometheus/api/v1/rules/test?since=1h", Some(groups)).await;
+        let tested: serde_json::Value = serde_json::from_str(&body).unwrap();
+        assert_eq!(tested["rules"][0]["notes"], notes["data"], "{body}");
+    }
+}
+
+#[tokio::test]
 async fn a_delete_request_with_a_search_is_rejected() {
     let bed = Testbed::new(NOW, &[]).await;
     let params = [("query", r#"{app="a"} | __search__="ann""#), ("start", "1699990000")];

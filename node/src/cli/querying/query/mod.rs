@@ -4,7 +4,7 @@ mod context;
 mod csv_column;
 mod csv_lines;
 mod metric_parts;
-mod missing_fields;
+mod notes;
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ const WHOLE_RANGE: &str = "[$__range]";
 /// Arguments of `grapevine query`.
 #[derive(Debug, Args)]
 pub struct QueryArgs {
-    /// LogQL query, or a search such as 'level:error -healthz'. See `grapevine help search`.
+    /// LogQL query, or a search such as 'level>=error -healthz'. See `grapevine help search`.
     #[arg(default_value = ALL_STREAMS)]
     pub query: String,
     /// More search terms.
@@ -94,7 +94,7 @@ pub struct QueryArgs {
     /// Fields or labels to add as columns to the CSV of a log query, such as user,client_ip.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     columns: Vec<String>,
-    /// Do not print the common labels, progress messages, or the note that the limit cut the result.
+    /// Do not print the common labels, progress messages, or notes about the search and the limit.
     #[arg(long, short)]
     quiet: bool,
 }
@@ -170,7 +170,10 @@ pub async fn run(mut args: QueryArgs) -> Result<Exit> {
     };
 
     let Some(matches) = matches else { return Ok(exit) };
-    args.report_no_match(&client, (start, end), matches, exit).await;
+    if !args.quiet {
+        Box::pin(notes::report(&client, &args.query, (start, end))).await;
+    }
+    args.report_no_match(matches, exit);
     if matches == 0 || matches < args.limit() {
         return Ok(exit);
     }
@@ -380,13 +383,10 @@ impl QueryArgs {
         parameters
     }
 
-    /// Names missing fields and suggests a longer time range if a complete result is empty.
-    async fn report_no_match(&self, client: &Client, range: (i64, i64), matches: usize, exit: Exit) {
+    /// Suggests a longer time range if a complete result is empty.
+    fn report_no_match(&self, matches: usize, exit: Exit) {
         if matches > 0 || exit != Exit::Done {
             return;
-        }
-        if !self.quiet {
-            missing_fields::report(client, &self.query, range).await;
         }
 
         let RangeArgs { since, from, to } = &self.time.bounds;

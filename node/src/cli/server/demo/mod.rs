@@ -268,7 +268,7 @@ fn try_next(address: SocketAddr, packs: &Path, questions: &Questions) -> Result<
 The node keeps running and ingesting these logs until you press Ctrl-C. Try this in another terminal:
   {program} query{addr} --since {since} {needle}
   {program} query{addr} --since {since} 'level>=warn -timeout'
-  {program} tail{addr} level:error
+  {program} tail{addr} 'level>=error'
   {program} labels{addr} --since {since} service_name
   {program} help search
   curl -sG http://{address}/loki/api/v1/query_range -d since={since} --data-urlencode 'query={grep}'

@@ -144,6 +144,13 @@ fn requests(route: &str) -> Option<Vec<String>> {
             ("query", [&logs[..], &metrics].concat(), &[("explain", "true"), ("limit", "7"), ("cursor", "")])
         }
         "/query" => ("query", metrics.to_vec(), &[("explain", "true")]),
+        "/search_notes" => {
+            let searches = vec![
+                r#"{app=~".+"} | __search__="app:ban hidden_labe:x hidden_fiel:x level:error""#,
+                r#"{app=~".+"} | __search__="hidden_label:x hidden_field:x""#,
+            ];
+            ("query", searches, &[])
+        }
         "/changes" => ("query", logs, &[("baseline", "week")]),
         "/api/prom/query"
         | "/patterns"
