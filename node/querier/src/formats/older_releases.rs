@@ -209,7 +209,7 @@ mod tests {
             (r#"__search__="water order_id=7 10.0.0.0/8""#, false),
             (r#"__search__="USER=root""#, true),
             (r#"__search__="till=7""#, true),
-            (r#"__search__="größe std::vector""#, false),
+            (r#"__search__="größe 10:30""#, false),
             (r#"__search__="größe>4""#, true),
             (r#"__search__="-fd00::/8""#, true),
             (r#"__search__="log_format=windows""#, true),

@@ -37,8 +37,8 @@ impl<'a, 's> Field<'a, 's> {
 
     /// A value that is spelled almost like that of the term, as it is written in a search.
     fn nearest_value<'v>(&self, values: impl Iterator<Item = &'v str>) -> Option<String> {
-        let typed =
-            Some(&self.term.value.text).filter(|text| self.term.is_equality() && !text.contains('*'))?;
+        let typed = Some(&self.term.value.text)
+            .filter(|text| self.term.is_equality() && !text.contains(['*', '?']))?;
 
         nearest(typed, values).map(as_value)
     }
@@ -64,7 +64,7 @@ pub(super) async fn check(
         labels.iter().find(|label| applies(&field.name, label) && !is_level(&field.name))
     };
     for field in &fields {
-        if let Some(label) = label_of(field).filter(|_| checks == Checks::All || field.term.is_required) {
+        if let Some(label) = label_of(field).filter(|_| checks == Checks::All || field.term.is_required()) {
             notes.extend(label_value(probe, field, label).await);
         }
     }
@@ -77,7 +77,7 @@ pub(super) async fn check(
         label_of(field).is_some() || [FORMAT_FIELD, "program"].contains(&&*field.name)
     };
     for field in fields.iter().filter(|field| label_of(field).is_none()) {
-        let others = fields.iter().filter(|other| other.term.is_required && other.name != field.name);
+        let others = fields.iter().filter(|other| other.term.is_required() && other.name != field.name);
         let source =
             Vec::from_iter(others.filter(|other| is_source(other)).map(|other| other.term.alone())).join(" ");
 
@@ -85,8 +85,12 @@ pub(super) async fn check(
             true => level(probe, field).await,
             false => unmatched(probe, terms, field, &source).await,
         };
-        notes.extend(note.filter(|note| notes.iter().all(|other| other.message != note.message)));
+        notes.extend(note.filter(|note| notes.iter().all(|other| !is_repeated(note, other))));
     }
+}
+
+fn is_repeated(note: &Note, other: &Note) -> bool {
+    note.message == other.message || note.correction.is_some() && note.correction == other.correction
 }
 
 async fn label_value(probe: &Probe<'_, impl Evidence>, field: &Field<'_, '_>, label: &str) -> Option<Note> {
@@ -112,7 +116,7 @@ async fn label_value(probe: &Probe<'_, impl Evidence>, field: &Field<'_, '_>, la
         Some(value) => {
             probe.note(format!("{missing}; the nearest value is `{value}`"), field.with_value(probe, &value))
         }
-        None if term.is_required => probe.note(missing, None),
+        None if term.is_required() => probe.note(missing, None),
         None => return None,
     };
 
@@ -151,7 +155,9 @@ async fn unmatched(
     let Field { term, prefix, name } = field;
     probe.finds_nothing(&[source, &term.alone()]).await?;
 
-    if let Some(note) = units::status_class(probe, term).or_else(|| units::unreadable_limit(probe, term)) {
+    if let Some(note) =
+        units::status_class(probe, terms, term).or_else(|| units::unreadable_limit(probe, term))
+    {
         return Some(note);
     }
 
@@ -165,6 +171,17 @@ async fn unmatched(
         BTreeSet::from_iter(pairs.filter(|(own, _)| applies(name, own)).map(|(_, value)| value.as_str()));
     if !term.is_equality() {
         return units::other_kind(probe, terms, term, &values);
+    }
+
+    // A value such as `/api/` is no whole word of `/api/cart`.
+    let typed = &term.value.text;
+    if !term.value.is_quoted
+        && typed.ends_with(['/', '.', '-', '_'])
+        && values.iter().any(|value| value.starts_with(typed))
+    {
+        let message =
+            format!("no selected line has `{}`, but some values start with `{typed}`", term.alone());
+        return Some(probe.note(message, field.with_value(probe, &format!("{typed}*"))));
     }
 
     // Another number or ID is no misspelling.
@@ -187,6 +204,9 @@ async fn missing_field(
 
     // Without any lines, the source or the time range is the cause.
     let examples = probe.examples(&[source]).await.filter(|examples| !examples.is_empty())?;
+    if term.value.source.starts_with(['[', '{']) && term.bounds.is_none() {
+        return None;
+    }
     let start = probe.search[..term.place.end].rfind(prefix.source)?;
 
     match other_name(name, term, &examples) {

@@ -6,6 +6,7 @@
 mod fields;
 mod probe;
 mod rows;
+mod spellings;
 mod syntax;
 mod terms;
 #[cfg(test)]
@@ -77,7 +78,12 @@ pub fn may_have_notes(log: &LogExpr) -> bool {
     log.stages.iter().filter_map(text_of).any(|search| {
         let terms = Terms::of(search);
 
-        terms.iter().any(|term| term.prefix.is_some() || rows::is_suspect(term) || syntax::is_suspect(term))
+        terms.iter().any(|term| {
+            term.prefix.is_some()
+                || rows::is_suspect(term)
+                || spellings::is_suspect(term)
+                || syntax::is_suspect(term)
+        })
     })
 }
 
@@ -100,6 +106,7 @@ async fn check(log: &LogExpr, evidence: &impl Evidence, checks: Checks, notes: &
 
         if checks == Checks::All {
             syntax::check(&probe, &terms, notes).await;
+            spellings::check(&probe, &terms, notes).await;
         }
         fields::check(&probe, &terms, checks, notes).await;
         if checks == Checks::All {

@@ -7,10 +7,14 @@ use super::terms::{Term, Terms, as_value};
 use super::{CHECKS_MAX, Evidence, Example, Note};
 use crate::formats::Formats;
 use crate::line_summary::Summarizer;
+use crate::search::level::Level;
+use crate::search::lex::quoted;
 use crate::search::text::{FoldedLine, fold};
 
 /// The maximum number of words in a correction.
 const WORDS_MAX: usize = 32;
+/// A row starts with at most a site, two hosts, a service and a program.
+const SOURCE_WORDS_MAX: usize = 5;
 
 pub(super) fn is_suspect(term: &Term<'_>) -> bool {
     let text = &term.value.text;
@@ -18,7 +22,8 @@ pub(super) fn is_suspect(term: &Term<'_>) -> bool {
     term.prefix.is_none()
         && term.value.is_quoted
         && !term.is_negated
-        && (text.contains('=')
+        && (without_source(text).is_some()
+            || text.contains('=')
             || text.contains("  ")
             || text.contains([' ', '?']) && words(text).any(is_value))
 }
@@ -30,7 +35,7 @@ pub(super) async fn check(probe: &Probe<'_, impl Evidence>, terms: &Terms<'_>, n
         }
         let Some(parts) = Box::pin(parts_in_line(probe, &term.value.text)).await else { continue };
 
-        let parts = if term.is_required { parts } else { format!("( {parts} )") };
+        let parts = if term.is_required() { parts } else { format!("( {parts} )") };
         let message =
             format!("no line contains {} as it is written, but rows show its parts", term.value.source);
         notes.push(probe.note(message, Some(probe.replaced(term.place.clone(), &parts))));
@@ -38,7 +43,17 @@ pub(super) async fn check(probe: &Probe<'_, impl Evidence>, terms: &Terms<'_>, n
 }
 
 /// A search for the parts of a phrase that the line of its row has.
-async fn parts_in_line(probe: &Probe<'_, impl Evidence>, phrase: &str) -> Option<String> {
+async fn parts_in_line(probe: &Probe<'_, impl Evidence>, mut phrase: &str) -> Option<String> {
+    if let Some((source, message)) = without_source(phrase) {
+        let examples = probe.examples(&[&quoted(message)]).await?;
+        if examples.iter().any(|example| has_words(example, source)) {
+            return Some(quoted(message));
+        }
+        if examples.is_empty() {
+            phrase = message;
+        }
+    }
+
     let values = Vec::from_iter(words(phrase).filter(|word| is_value(word)).map(as_value));
     let longest = words(phrase).max_by_key(|word| (is_value(word), word.len())).map(as_value)?;
 
@@ -56,6 +71,29 @@ async fn parts_in_line(probe: &Probe<'_, impl Evidence>, phrase: &str) -> Option
     // A row shows the members of a JSON line as pairs.
     let pairs = Some(phrase.trim()).filter(|phrase| phrase.contains('='))?;
     probe.finds(&[pairs]).await.map(|()| pairs.to_owned())
+}
+
+/// Splits a phrase after what a row shows before a message of several words: `web-1 sshd: `, `ERROR `, or both.
+fn without_source(phrase: &str) -> Option<(&str, &str)> {
+    let rest = phrase.split_once(": ").filter(|(source, _)| source.split(' ').count() <= SOURCE_WORDS_MAX);
+    let rest = rest.map_or(phrase, |(_, rest)| rest);
+
+    let is_level =
+        |word: &str| !word.contains(char::is_lowercase) && Level::of_word(word.as_bytes()).is_some();
+    let message =
+        rest.split_once(' ').filter(|(first, _)| is_level(first)).map_or(rest, |(_, message)| message);
+    (message.len() < phrase.len() && message.trim().contains(' '))
+        .then(|| phrase.split_at(phrase.len() - message.len()))
+}
+
+/// Whether the line or the labels of an example have each word of a text.
+fn has_words(example: &Example, text: &str) -> bool {
+    let line = String::from_utf8_lossy(&example.line).to_lowercase();
+
+    words(text).all(|word| {
+        line.contains(&word.to_lowercase())
+            || example.labels.iter().any(|(_, value)| value.eq_ignore_ascii_case(word))
+    })
 }
 
 /// The words without the punctuation around them, and without the unit that a summary adds to a number.

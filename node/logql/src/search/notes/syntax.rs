@@ -122,7 +122,7 @@ async fn regex(probe: &Probe<'_, impl Evidence>, terms: &Terms<'_>, index: usize
         let message = format!(
             "`{typed}` is searched for as text; a regular expression for the line needs `|~` of LogQL"
         );
-        return Some(probe.note(message, (term.is_required || is_alone).then(|| log.to_string())));
+        return Some(probe.note(message, (term.is_outermost).then(|| log.to_string())));
     };
 
     // As in Lucene, it probably describes the whole value.

@@ -20,8 +20,10 @@ pub(super) struct Term<'s> {
     pub(super) negation: Option<Range<usize>>,
     /// Whether it excludes lines.
     pub(super) is_negated: bool,
-    /// Whether every match of the search matches it.
-    pub(super) is_required: bool,
+    /// Whether it is in no group, and has no alternative.
+    pub(super) is_outermost: bool,
+    /// Its bounds, if it is a range.
+    pub(super) bounds: Option<[&'s str; 2]>,
 }
 
 impl<'s> Term<'s> {
@@ -34,16 +36,26 @@ impl<'s> Term<'s> {
         self.place.end - self.value.source.len()..self.place.end
     }
 
+    /// Whether every match of the search matches it.
+    pub(super) fn is_required(&self) -> bool {
+        self.is_outermost && !self.is_negated
+    }
+
     /// A search for only this term, without its negation.
     pub(super) fn alone(&self) -> String {
+        self.with_value(self.value.source)
+    }
+
+    /// The same with another value.
+    pub(super) fn with_value(&self, value: &str) -> String {
         let prefix = self.prefix.map_or("", |prefix| prefix.source);
 
-        prefix.replace("!=", "=").replace("!~", "=~") + self.value.source
+        prefix.replace("!=", "=").replace("!~", "=~") + value
     }
 
     /// Whether it compares a field with one value.
     pub(super) fn is_equality(&self) -> bool {
-        self.prefix.is_some_and(|prefix| {
+        self.prefix.filter(|_| self.bounds.is_none()).is_some_and(|prefix| {
             matches!(
                 prefix.operator,
                 Operator::Has | Operator::Compare(CompareOp::Equal | CompareOp::NotEqual)
@@ -79,36 +91,34 @@ impl<'s> Terms<'s> {
                 is_negated: outer.is_negated ^ is_odd ^ own.is_some_and(|prefix| prefix.is_negated()),
             };
 
+            let is_outermost = groups.is_empty();
+            let negation = negations.last().cloned();
+            let term = |own: Option<Prefix<'s>>, value: Value<'s>, bounds: Option<[&'s str; 2]>| {
+                let Group { prefix, is_negated } = inner(own);
+                Term { prefix, value, place: place.clone(), negation, is_negated, is_outermost, bounds }
+            };
+
             match token {
                 Token::Minus | Token::Term(None, Value { source: "NOT", .. }) => {
-                    negations.push(place);
+                    negations.push(place.clone());
                     continue;
                 }
                 Token::Term(None, value) if ALTERNATIVES.contains(&value.source) => {
                     has_alternatives |= groups.is_empty();
                 }
                 Token::Term(None, value) if CONJUNCTIONS.contains(&value.source) => {}
-                Token::Term(own, value) => {
-                    let Group { prefix, is_negated } = inner(own);
-                    let is_required = groups.is_empty() && !is_negated;
-
-                    terms.push(Term {
-                        prefix,
-                        value,
-                        place,
-                        negation: negations.pop(),
-                        is_negated,
-                        is_required,
-                    });
+                Token::Term(own, value) => terms.push(term(own, value, None)),
+                Token::Range(own, [(_, low), (_, high)]) => {
+                    let value = Value::word(&search[place.start + own.source.len()..place.end]);
+                    terms.push(term(Some(own), value, Some([low, high])));
                 }
                 Token::Open(own) => groups.push(inner(own)),
                 Token::Close => drop(groups.pop()),
-                Token::Range(..) => {}
             }
             negations.clear();
         }
 
-        terms.iter_mut().for_each(|term| term.is_required &= !has_alternatives);
+        terms.iter_mut().for_each(|term| term.is_outermost &= !has_alternatives);
         Terms { search, terms }
     }
 

@@ -15,7 +15,12 @@ use crate::pipeline::{Options, Pipeline, Wanted};
 use crate::quote::quote;
 
 /// Hosts and lines.
-const LINES: [(&str, &str); 14] = [
+const LINES: [(&str, &str); 16] = [
+    ("web-1", "Sep 22 04:51:01 gate sshd[411]: Invalid user test from 192.0.2.9"),
+    (
+        "web-1",
+        r#"{"level":"warn","msg":"cart is full","tags":["eu","beta"],"items":[{"sku":"A1"},{"sku":"B 2"}]}"#,
+    ),
     ("web-1", "error: timeout"),
     ("web-1", "error: connection refused"),
     ("web-1", "open: no such file or directory"),
@@ -89,7 +94,24 @@ pub(in crate::search) fn correction(search: &str, line: &str) -> Option<String> 
 }
 
 /// Searches, their corrections and a part of the message.
-const SUSPICIOUS: [(&str, Option<&str>, &str); 37] = [
+const SUSPICIOUS: [(&str, Option<&str>, &str); 54] = [
+    (r#""web-1 sshd: Invalid user test""#, Some(r#""Invalid user test""#), "rows show"),
+    (r#""WARN cart is full""#, Some(r#""cart is full""#), "rows show"),
+    (r#""web-1: ERROR 504 GET /cart""#, Some("504 GET /cart"), "rows show"),
+    (r#"tags=["eu","beta"]"#, Some("(tags=eu tags=beta)"), "on its own"),
+    (r#"items=[{"sku":"A1"}]"#, Some("(items_sku=A1)"), "on its own"),
+    ("duration:[1000 TO 5000}", Some("duration:[1000ms TO 5000ms}"), "with a unit"),
+    ("path:/heal.*z/ OR x", Some(r#"path=~".*(heal.*z).*" OR x"#), "`=~`"),
+    ("host:web-1 -/a|b/", Some(r#"{host=~".+"} !~ "(?i)a|b" | __search__="host:web-1""#), "`|~`"),
+    ("status:5xx OR status:4xx", Some("status:[500 TO 599] OR status:[400 TO 499]"), "range"),
+    ("msg:'read timeout'", Some(r#"msg:"read timeout""#), "double quotes"),
+    ("“connection refused”", Some(r#""connection refused""#), "double quotes"),
+    ("user:de?loy", Some("user:de*loy"), "wildcard"),
+    ("time.*out", Some("time*out"), "wildcard"),
+    ("status!=500-599", Some("-status:[500 TO 599]"), "`TO`"),
+    ("status:502,503", Some("status:(502 OR 503)"), "`OR`"),
+    ("error !timeout", Some("error -timeout"), "negated"),
+    ("path:/", Some("path:/*"), "start with"),
     ("timeout or refused", Some("timeout OR refused"), "the operator is `OR`"),
     ("status:(502 or 504)", Some("status:(502 OR 504)"), "`OR`"),
     ("host:web-2 and (slow Or gone)", Some("host:web-2 AND (slow OR gone)"), "`AND`"),
@@ -110,7 +132,7 @@ const SUSPICIOUS: [(&str, Option<&str>, &str); 37] = [
     ("404 NOT FOUND", Some(r#"404 "NOT FOUND""#), "double quotes"),
     ("duration>2000", Some("duration>2000ms"), "with a unit"),
     ("host:store duration>2 s", Some("host:store duration>2s"), "with a unit"),
-    ("size>10000", Some("size>10000KB"), "`12KB`"),
+    ("size>20", Some("size>20B"), "`12KB`"),
     ("duration>2sec", Some("duration>2s"), "`2sec` is not"),
     ("duration>2fortnights", None, "is not a number"),
     ("took>1s", None, "without a unit, such as `1500`"),
@@ -154,6 +176,8 @@ fn an_ordinary_search_gets_no_note() {
         "error or",
         "error: timeout",
         "warning: unheard",
+        "why? /cart?x=1 'unheard' +4930 path:/none/ user:2026-2027",
+        r#""mail: cart is full" "error: connection lost""#,
         "/healthz/ /var/log/ /api/*/ /a/../b/",
         "-healthz -404 -cron",
         "error NOT timeout",
@@ -205,7 +229,7 @@ proptest! {
         pieces in prop::collection::vec(
             select(vec![
                 " ", " ", " ", "or", "not", "NOT", "OR", "-", "1", "(", ")", "\"", "/", ".*", ":", "=", "!=", ">", "5xx", "é",
-                "status", "host", "level", "error", "web1", "duration", "2sec", "\\", "[1 TO 2]",
+                "status", "host", "level", "error", "web1", "duration", "2sec", "'", "?", "!", ",", "[", "“", "\\", "[1 TO 2]",
             ]),
             0..9,
         ),

@@ -19,20 +19,33 @@ const UNITS: [(&str, &[&str]); 5] = [
     ("h", &["hr", "hour"]),
 ];
 
-/// `status:5xx` and `status:50x`.
-pub(super) fn status_class(probe: &Probe<'_, impl Evidence>, term: &Term<'_>) -> Option<Note> {
-    let prefix = term.prefix.filter(|_| term.is_equality())?;
-    let class = term.value.text.to_ascii_lowercase();
-    if !matches!(class.as_bytes(), [b'1'..=b'5', b'0'..=b'9' | b'x', b'x']) {
-        return None;
+/// `status:5xx` and `status:50x`. The correction also has the other classes of the search.
+pub(super) fn status_class(
+    probe: &Probe<'_, impl Evidence>,
+    terms: &Terms<'_>,
+    term: &Term<'_>,
+) -> Option<Note> {
+    status_range(term)?;
+
+    let mut corrected = probe.search.to_owned();
+    for (place, range) in
+        terms.iter().rev().filter_map(|term| Some((term.place.clone(), status_range(term)?)))
+    {
+        corrected.replace_range(place, &range);
     }
 
+    let message = format!("`{}` is searched for as text; a class of statuses needs a range", term.value.text);
+    Some(probe.note(message, Some(corrected)))
+}
+
+fn status_range(term: &Term<'_>) -> Option<String> {
+    let prefix = term.prefix.filter(|_| term.is_equality())?;
+    let class = term.value.text.to_ascii_lowercase();
     let is_own = term.place != term.value_place();
     let name = if is_own { prefix.source.to_owned() } else { format!("{}:", prefix.name) };
-    let range = format!("{name}[{} TO {}]", class.replace('x', "0"), class.replace('x', "9"));
 
-    let message = format!("`{}` is searched for as text; a class of statuses needs a range", term.value.text);
-    Some(probe.note(message, Some(probe.replaced(term.place.clone(), &range))))
+    matches!(class.as_bytes(), [b'1'..=b'5', b'0'..=b'9' | b'x', b'x'])
+        .then(|| format!("{name}[{} TO {}]", class.replace('x', "0"), class.replace('x', "9")))
 }
 
 /// `duration>2sec`, which is a word.
@@ -57,8 +70,9 @@ pub(super) fn other_kind(
     term: &Term<'_>,
     values: &BTreeSet<&str>,
 ) -> Option<Note> {
-    let limit = term.value.text.as_str();
-    let name = comparison(term).and(term.prefix)?.name;
+    let limit =
+        term.bounds.map_or(term.value.text.as_str(), |[low, high]| if high == "*" { low } else { high });
+    let name = term.prefix.filter(|_| term.bounds.is_some() || comparison(term).is_some())?.name;
     let is_number = |text: &&str| parse_number(text).is_ok();
     let has_unit =
         |text: &&str| !is_number(text) && (parse_duration(text).is_ok() || parse_bytes(text).is_ok());
@@ -79,8 +93,16 @@ pub(super) fn other_kind(
     // In `took>2 s`, the unit is the next term.
     let next = terms.iter().position(|other| other.place == term.place).and_then(|index| terms.after(index));
     let typed = next.and_then(|next| Some((duration_unit(next.word()?)?, next.place.end)));
-    let (unit, end) = typed.unwrap_or((split_unit(example).1, term.place.end));
-    let corrected = probe.replaced(term.value_place().start..end, &format!("{limit}{unit}"));
+    let usual = if parse_duration(example).is_ok() { split_unit(example).1 } else { "B" };
+    let (unit, end) = typed.unwrap_or((usual, term.place.end));
+
+    let with_unit = |word: &str| {
+        let number = word.trim_end_matches([']', '}']);
+        let unit = if number.ends_with(|c: char| c.is_ascii_digit()) { unit } else { "" };
+        format!("{number}{unit}{}", &word[number.len()..])
+    };
+    let value = Vec::from_iter(term.value.text.split(' ').map(with_unit)).join(" ");
+    let corrected = probe.replaced(term.value_place().start..end, &value);
 
     let message =
         format!("`{name}` has values with a unit, such as `{example}`, which a plain number never matches");
@@ -89,7 +111,7 @@ pub(super) fn other_kind(
 
 fn comparison(term: &Term<'_>) -> Option<CompareOp> {
     match term.prefix?.operator {
-        Operator::Compare(op) if !term.is_equality() => Some(op),
+        Operator::Compare(op) if !term.is_equality() && term.bounds.is_none() => Some(op),
         _ => None,
     }
 }
