@@ -385,6 +385,12 @@ impl Compactor {
                 background
                     .rebuild_indexes
                     .keep(Rhythm::every(INDEX_CHECK_INTERVAL), || storage.alone(self.rebuild_indexes())),
+                async {
+                    loop {
+                        storage.scans.await_change().await;
+                        background.rebuild_indexes.wake();
+                    }
+                },
                 self.run_as_owner(&background.retention, || self.expire()),
                 self.run_as_owner(&background.delete, || async {
                     let erased = storage.alone(self.erase(ingester)).await;

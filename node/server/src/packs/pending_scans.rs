@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use grapevine_base::runtime::exec::lock;
+use tokio::sync::Notify;
 
 /// A store without an entry is due for a scan, as all are at the start: unreachable nodes may have written to them. A store
 /// moves from `Changed` to due to `Done`, and a change resets any state to `Changed`.
@@ -21,24 +22,33 @@ enum Scan {
 
 /// The state of each store, by its name.
 #[derive(Debug, Default)]
-pub(crate) struct PendingScans(Mutex<BTreeMap<String, Scan>>);
+pub(crate) struct PendingScans {
+    states: Mutex<BTreeMap<String, Scan>>,
+    changed: Notify,
+}
 
 impl PendingScans {
     pub(crate) fn on_changed(&self, store: &str) {
-        lock(&self.0).insert(store.to_owned(), Scan::Changed);
+        lock(&self.states).insert(store.to_owned(), Scan::Changed);
+        self.changed.notify_one();
+    }
+
+    /// Waits for a change. If an outage begins before its store has been listed, queries must warn.
+    pub(crate) async fn await_change(&self) {
+        self.changed.notified().await;
     }
 
     /// Returns the changed stores, whose days the caller must list.
     pub(crate) fn take_changed(&self) -> BTreeSet<String> {
-        lock(&self.0).extract_if(.., |_, scan| *scan == Scan::Changed).map(|(store, _)| store).collect()
+        lock(&self.states).extract_if(.., |_, scan| *scan == Scan::Changed).map(|(store, _)| store).collect()
     }
 
     pub(crate) fn on_scanned(&self, store: &str) {
-        lock(&self.0).entry(store.to_owned()).or_insert(Scan::Done);
+        lock(&self.states).entry(store.to_owned()).or_insert(Scan::Done);
     }
 
     pub(crate) fn is_pending(&self, store: &str) -> bool {
-        lock(&self.0).get(store) != Some(&Scan::Done)
+        lock(&self.states).get(store) != Some(&Scan::Done)
     }
 }
 
