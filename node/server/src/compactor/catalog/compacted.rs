@@ -9,6 +9,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::Result;
+use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::entry::{Digest, EntryHash};
 use grapevine_storage::index::{
@@ -36,7 +37,10 @@ impl Reconciler {
     /// Records which of the missing packs of a day were compacted, and returns the others.
     pub(super) async fn forget_compacted(&self, day: Day, mut missing: Vec<String>) -> Result<Vec<String>> {
         // Two nodes with their own stores could each replace the pack that only the other one has.
-        if missing.is_empty() || self.storage.ownership.has_own_store() {
+        if missing.is_empty()
+            || self.storage.ownership.has_own_store()
+            || planted::is("reports-missing-packs-early")
+        {
             return Ok(missing);
         }
         let Some(index) = self.storage.open(day).await? else { return Ok(missing) };
