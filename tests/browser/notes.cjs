@@ -6,7 +6,7 @@ const { run, step, text, shows, becomes, search, accessible, PHONE } = require("
 const SHOP = [
   'level=error status=504 msg="upstream timeout"',
   'level=error status=502 msg="connection refused"',
-  'level=warn status=200 msg="timeout or refused, retrying"',
+  'level=warn status=200 msg="refused once or twice after a timeout"',
   'level=FATAL status=500 msg="disk is full"',
 ];
 
@@ -22,9 +22,9 @@ async function open(page, site, hash) {
 
 function fill(site) {
   const start = Date.now() - 60_000;
-  const retries = Array.from({ length: 150 }, (_, at) => [start + at, `timeout or refused, attempt ${at}`]);
+  const retries = Array.from({ length: 150 }, (_, at) => [start + at, `refused, or a timeout, in attempt ${at}`]);
 
-  return push(site, [[{ app: "shop" }, SHOP.map((line, at) => [start + at, line])], [{ app: "mail" }, retries]]);
+  return push(site, [[{ app: "shop" }, SHOP.map((line, at) => [start + at, line])], [{ app: "mail" }, [[start - 1, "timeout"], ...retries]]]);
 }
 
 async function operators(page, site) {
