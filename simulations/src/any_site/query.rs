@@ -93,6 +93,8 @@ impl fmt::Debug for Warning {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Observation {
     pub(super) form: Form,
+    /// Whether [`Form::CountByStream`] has a filter on the level that passes all lines. Summaries can answer it.
+    pub(super) needs_levels: bool,
     pub(super) tenant: usize,
     /// The name under which the nodes store that tenant.
     pub(super) tenant_name: String,
@@ -117,6 +119,7 @@ impl Observation {
                 );
             }
             Form::CountByLine => ("line", r#"|= "line=" | logfmt line"#),
+            Form::CountByStream if self.needs_levels => ("unit", r#"| detected_level!="none""#),
             Form::CountByStream => ("unit", ""),
         };
         assert!(from % SECOND == 0 && to % SECOND == 0, "the range of a metric query has whole seconds");

@@ -110,6 +110,7 @@ sites! {
         the_only_survivor_of_a_power_cut_warns_until_it_has_scanned_the_store,
         unmounted_chunk_store,
         wrong_columns,
+        wrong_summaries,
     }
     lost_lines_without_bug {
         deletion_on_full_disk,

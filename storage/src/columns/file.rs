@@ -48,6 +48,8 @@ pub struct ColumnFile {
     file: File,
     /// The checksum of the pack and the key.
     seed: u32,
+    /// The whole file, if [`load_whole`] has read it.
+    loaded: Option<Bytes>,
 }
 
 /// A column file on the disk.
@@ -149,10 +151,19 @@ fn slot_offset(chunk: u32, block: usize) -> u64 {
     (u64::from(chunk) * CHUNK_BLOCKS_MAX as u64 + block as u64) * SLOT_BYTES as u64
 }
 
+/// Reads a file of at most `bytes_max` at once, for a caller that needs most of its records. It then sees no later ones.
+pub fn load_whole(mut column: ColumnFile, bytes_max: u64) -> ColumnFile {
+    let length =
+        column.file.metadata().ok().map(|metadata| metadata.len()).filter(|length| *length <= bytes_max);
+
+    column.loaded = length.and_then(|length| column.read_at(0..length));
+    column
+}
+
 impl ColumnFile {
     fn new(file: File, pack: PackId, key: ColumnKey) -> Self {
         let seed = crc32c::crc32c_append(crc32c::crc32c(&pack.0.to_le_bytes()), &key.0.to_le_bytes());
-        ColumnFile { file, seed }
+        ColumnFile { file, seed, loaded: None }
     }
 
     fn seed(&self, chunk: u32, block: usize) -> u32 {
@@ -160,6 +171,11 @@ impl ColumnFile {
     }
 
     fn read_at(&self, range: Range<u64>) -> Option<Bytes> {
+        if let Some(loaded) = &self.loaded {
+            return (range.end <= loaded.len() as u64)
+                .then(|| loaded.slice(range.start as usize..range.end as usize));
+        }
+
         let mut bytes = vec![0; (range.end - range.start) as usize];
         self.file.read_exact_at(&mut bytes, range.start).ok()?;
         Some(bytes.into())
@@ -167,9 +183,11 @@ impl ColumnFile {
 
     /// Reads the records of a chunk's blocks. Returns `None` if any of them is missing or damaged.
     pub fn read(&self, chunk: u32, blocks: Range<usize>) -> Option<Vec<Bytes>> {
-        let mut slots = [0; CHUNK_BLOCKS_MAX * SLOT_BYTES];
-        let slots = slots.get_mut(blocks.start * SLOT_BYTES..blocks.end * SLOT_BYTES)?;
-        self.file.read_exact_at(slots, slot_offset(chunk, blocks.start)).ok()?;
+        if blocks.start > blocks.end || blocks.end > CHUNK_BLOCKS_MAX {
+            return None;
+        }
+
+        let slots = self.read_at(slot_offset(chunk, blocks.start)..slot_offset(chunk, blocks.end))?;
         let place = |slot: &[u8; SLOT_BYTES]| {
             let slot = u64::from_le_bytes(*slot);
             let (offset, length) = (slot >> LENGTH_BITS, slot % (1 << LENGTH_BITS));

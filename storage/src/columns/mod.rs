@@ -18,6 +18,8 @@ mod values;
 
 #[doc(hidden)]
 pub use self::bundle::{encode_bundle, find_in_bundle};
+#[doc(hidden)]
+pub use self::file::load_whole;
 pub use self::file::{ColumnFile, ColumnKey, ColumnStore, StoredColumn};
 pub use self::timestamps::{decode_timestamps, encode_timestamps};
 pub use self::values::{Codec, Values, ValuesBuilder};

@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
-use super::block::{Block, Column, LazyBlock, Loaded, only_code};
+use super::block::{Block, Cell, Column, LazyBlock, Loaded, Row, only_code};
 use super::classes::{Numbers, RowClasses};
 use super::evaluate::{Outcome, Outcomes, StreamColumns};
+use super::hourly::Fate;
 use super::matches::{Matches, Truth};
 use super::plan::{Goal, Source};
 use crate::eval_error::EvalError;
@@ -74,6 +75,35 @@ impl<'p> StreamColumns<'p> {
         counts.iter().try_for_each(|(series, interval, lines)| into.add_count(*series, *interval, *lines))?;
         samples.iter().try_for_each(|(series, ts, value)| into.add(*series, *ts, *value))?;
         Ok(Some(samples.len() as u64 + counts.iter().map(|(.., lines)| lines).sum::<u64>()))
+    }
+}
+
+/// What a plan that counts lines does with one that has this level and no metadata, if no other column matters.
+pub(super) fn series_of_level(
+    stream: &mut StreamColumns<'_>,
+    level: Option<&str>,
+    outcomes: &mut Outcomes,
+    into: &mut Accumulator,
+) -> Result<Fate, EvalError> {
+    let Goal::Samples { scan, .. } = &stream.plan.goal else { panic!("the plan must aggregate") };
+    let cell = |source: &&Source| match source {
+        _ if source.is_level() => Some(Cell(level)),
+        Source::Metadata(_) => Some(Cell(None)),
+        _ => None,
+    };
+    let row = Row(stream.sources().iter().map(cell).collect());
+
+    let Some(matches) = stream.exact_matches(&row) else { return Ok(Fate::Undecided) };
+    if matches.are_all(Truth::No) {
+        return Ok(Fate::Dropped);
+    }
+    let Some(columns) = stream.label_columns(&row) else { return Ok(Fate::Undecided) };
+
+    let mut all = Aggregation { stream, scan, outcomes, into, samples: Vec::new(), counts: Vec::new() };
+    match all.sample(&mut None, &columns, &|column| columns[column].distinct(), None) {
+        Ok(sample) => Ok(sample.map_or(Fate::Dropped, |(series, _)| Fate::Counted(series))),
+        Err(Stop::NeedsLines) => Ok(Fate::Undecided),
+        Err(Stop::Failed(error)) => Err(error),
     }
 }
 

@@ -102,3 +102,51 @@ impl<C: Column> LazyBlock for Loaded<'_, C> {
         self.columns.get(index)
     }
 }
+
+/// A column with one row.
+pub(super) struct Cell<'a>(pub(super) Option<&'a str>);
+
+impl Column for Cell<'_> {
+    fn codes(&self) -> &[u32] {
+        if self.0.is_some() { &[1] } else { &[0] }
+    }
+
+    fn distinct(&self) -> u32 {
+        self.0.is_some().into()
+    }
+
+    fn text<'a>(&'a self, _: u32, _: &'a mut String) -> &'a str {
+        self.0.unwrap_or_default()
+    }
+
+    fn number(&self, _: u32) -> Option<f64> {
+        None
+    }
+
+    fn rows_by_code(&self) -> Option<&[u32]> {
+        Some(if self.0.is_some() { &[0, 1] } else { &[1] })
+    }
+}
+
+/// A block with one row, of which only some cells are known.
+pub(super) struct Row<'a>(pub(super) Vec<Option<Cell<'a>>>);
+
+impl<'a> LazyBlock for Row<'a> {
+    type Column = Cell<'a>;
+
+    fn rows(&self) -> usize {
+        1
+    }
+
+    fn time_range(&self) -> (i64, i64) {
+        (0, 0)
+    }
+
+    fn timestamps(&self) -> Option<&[i64]> {
+        None
+    }
+
+    fn column(&self, index: usize) -> Option<&Cell<'a>> {
+        self.0.get(index)?.as_ref()
+    }
+}

@@ -135,6 +135,10 @@ impl<'p> StreamColumns<'p> {
         self.sources.iter().map(|source| source.name(self.levels.as_deref(), &self.formats))
     }
 
+    pub(super) fn sources(&self) -> &[&'p Source] {
+        &self.sources
+    }
+
     /// The origin of each column in a block with this layout.
     #[doc(hidden)]
     pub fn origins(&self, layout: Option<&[u8]>) -> Vec<Origin> {

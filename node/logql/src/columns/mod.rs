@@ -14,6 +14,10 @@ mod cheap_fields;
 mod classes;
 mod evaluate;
 mod extractor;
+#[doc(hidden)]
+pub mod hourly;
+#[cfg(test)]
+mod hourly_tests;
 #[cfg(test)]
 mod lazy_tests;
 mod matches;

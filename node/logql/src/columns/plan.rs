@@ -64,6 +64,10 @@ impl Source {
         }
     }
 
+    pub(super) fn is_level(&self) -> bool {
+        matches!(self, Source::Level | Source::SearchLevel)
+    }
+
     /// The name of the label that the value can become.
     pub(super) fn label(&self) -> Option<&str> {
         match self {

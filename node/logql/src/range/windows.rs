@@ -149,7 +149,7 @@ impl Windows {
     }
 
     /// The number of edges before a timestamp. It is one more than the timestamp's elementary interval.
-    pub(super) fn edges_before(&self, ts: i64) -> usize {
+    pub(crate) fn edges_before(&self, ts: i64) -> usize {
         self.boundaries.partition_point(|&edge| edge < ts)
     }
 

@@ -1,15 +1,20 @@
 //! Builds the columns of one block: those that a query lacks, or all that are cheap to store.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use grapevine_base::planted;
-use grapevine_logql::columns::{BlockFields, CommonColumns, Extracted, Extractor};
+use grapevine_logql::columns::{BlockFields, CommonColumns, Extracted, Extractor, hourly};
 use grapevine_logql::level::LevelSources;
 use grapevine_storage::columns::{Codec, ValuesBuilder, encode_bundle, encode_timestamps};
 use grapevine_storage::pack::FormatError;
 
 use super::common::{CommonBuilder, SMALL_BYTES};
+use super::lazy::Decoded;
 use super::lines::BlockLines;
-use super::records::{BlockRecords, LAYOUT, Needs, Records, SHAPES, TIMESTAMPS, find, key_of};
+use super::records::{
+    BUNDLE, BlockRecords, LAYOUT, Needs, Records, SHAPES, SUMMARY, TIMESTAMPS, find, key_of,
+};
 use crate::response::result::Stats;
 use crate::select::stored_blocks::StoredBlock;
 
@@ -51,14 +56,14 @@ impl BlockBuilder {
         Ok(built)
     }
 
-    /// Builds a bundle with the common columns, and with the inputs of some queries.
+    /// Builds a bundle with the common columns and the inputs of some queries, and the summary of their levels.
     pub(super) fn bundle(
         &mut self,
         block: &StoredBlock,
         queries: &[Needs<'_>],
         levels: Option<&LevelSources>,
         stats: &mut Stats,
-    ) -> Result<Bytes, FormatError> {
+    ) -> Result<Records, FormatError> {
         self.lines.begin(block, stats)?;
         self.lines.inflate(block, stats)?;
 
@@ -67,7 +72,24 @@ impl BlockBuilder {
             let records = BlockRecords::load(needs, None, &mut |key| find(&built, key));
             built.extend(self.own_columns(block, needs, &records, stats)?);
         }
-        Ok(encode_bundle(&built))
+
+        let timestamps = self.lines.timestamps(block)?;
+        let summary = self.summary(&timestamps, queries, &built).unwrap_or_default();
+        Ok(vec![(*BUNDLE, encode_bundle(&built)), (*SUMMARY, summary.into())])
+    }
+
+    fn summary(&mut self, timestamps: &[i64], queries: &[Needs<'_>], built: &Records) -> Option<Vec<u8>> {
+        let rows = timestamps.len();
+        let mut levels: Vec<(u64, Decoded)> = Vec::new();
+        for needs in queries {
+            let Some((index, id)) = hourly::level_column(&needs.stream) else { continue };
+            levels.push((id, Decoded(self.codec.decode(&find(built, needs.keys[index])?, rows).ok()??)));
+        }
+
+        let metadata = &self.lines.metadata;
+        let names = BTreeSet::from_iter((0..rows).flat_map(|row| metadata.pairs(row)).map(|(name, _)| name));
+        let counted = rows - usize::from(rows > 1 && planted::is("skips-last-line-of-summaries"));
+        hourly::summarize(&timestamps[..counted], &levels, names.into_iter())
     }
 
     fn common_columns(&mut self, block: &StoredBlock, levels: Option<&LevelSources>) -> Records {

@@ -10,9 +10,10 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
-use grapevine_storage::columns::{ColumnKey, ColumnStore};
+use grapevine_storage::columns::{ColumnKey, ColumnStore, StoredColumn};
 use grapevine_storage::index::{Day, Index, PackId};
 
+use super::records::SUMMARY;
 use super::report::RowReason;
 use crate::scan::lru::Cache;
 use crate::scan::packs::Packs;
@@ -31,6 +32,12 @@ const REQUESTED_MAX: usize = 1024;
 /// Whether it pays to cache anything that is derived from a chunk.
 pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
     (CHUNK_BYTES_MIN.get()..).contains(&(chunk.chunk.text_bytes + chunk.chunk.columns.length))
+}
+
+/// Whether a file has the summaries of a pack. They are small, and each chart of a long time range needs them.
+#[doc(hidden)]
+pub fn is_summary(file: &StoredColumn) -> bool {
+    file.has_key(*SUMMARY)
 }
 
 /// The columns of all days.

@@ -17,7 +17,7 @@ use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::select::stored_blocks::StoredBlock;
 
 /// Lets the evaluator read the storage crate's columns.
-pub(super) struct Decoded(Values);
+pub(super) struct Decoded(pub(super) Values);
 
 impl Column for Decoded {
     fn codes(&self) -> &[u32] {

@@ -14,6 +14,7 @@ mod records;
 mod report;
 pub(crate) mod result_cache;
 pub(crate) mod rows;
+mod summaries;
 mod worker;
 
 use std::ops::Range;
@@ -310,11 +311,15 @@ impl ColumnScan {
             (Ok(plan), Some(reason)) => {
                 format!("columns that select the lines: {plan}; the lines are read because {reason}")
             }
-            (Err(reason), first) => {
-                return vec![format!("columns: none, because {}", first.unwrap_or(*reason))];
-            }
+            (Err(reason), first) => format!("columns: none, because {}", first.unwrap_or(*reason)),
         };
-        vec![plan, report.to_string()]
+
+        let summarized = Some(report.summarized_blocks).filter(|blocks| *blocks > 0);
+        let summarized = summarized.map(|blocks| format!("blocks counted from summaries: {blocks}"));
+        [Some(plan), self.plan.is_ok().then(|| report.to_string()), summarized]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 }
 

@@ -12,7 +12,7 @@ use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, Snapsho
 use grapevine_storage::scan::LineFilter;
 
 use super::cache::{ColumnCache, is_worth_caching};
-use super::records::{FORMER_BUNDLES, Needs};
+use super::records::{BUNDLE, FORMER_BUNDLES, Needs};
 use super::worker::ColumnWorker;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
@@ -156,7 +156,10 @@ impl Job for BuildJob {
     }
 
     fn process_cached(&self, work: &ScanTask, (_, worker): &mut Self::Local) -> Result<bool, QueryError> {
-        Ok(self.cache.accepts(work).is_err() || worker.bundles(&self.cache, work).is_some())
+        let is_built =
+            worker.bundles(&self.cache, work).is_some() && worker.summaries(&self.cache, work).is_some();
+
+        Ok(is_built || self.cache.accepts(work).is_err())
     }
 
     fn process(
@@ -178,6 +181,15 @@ impl Job for BuildJob {
             self.options.levels.as_deref(),
             &mut scanner.stats,
         );
-        Ok(built.map(|built| worker.store(&self.cache, work, &built)))
+        Ok(built.map(|mut built| {
+            // Eviction deletes the bundles first, and either file can be damaged.
+            let has_bundles = worker.bundles(&self.cache, work).is_some();
+            let has_summaries = worker.summaries(&self.cache, work).is_some();
+            for records in &mut built {
+                records.retain(|(key, _)| !if *key == *BUNDLE { has_bundles } else { has_summaries });
+            }
+
+            worker.store(&self.cache, work, &built);
+        }))
     }
 }

@@ -12,6 +12,8 @@ pub(super) static LAYOUT: LazyLock<ColumnKey> = LazyLock::new(|| key_of("layout"
 pub(super) static SHAPES: LazyLock<ColumnKey> = LazyLock::new(|| key_of("shapes"));
 /// All records of a block that were built in the background.
 pub(super) static BUNDLE: LazyLock<ColumnKey> = LazyLock::new(|| key_of("common columns"));
+/// The lines of a block by hour and level. The record is empty if the block has no such summary.
+pub(super) static SUMMARY: LazyLock<ColumnKey> = LazyLock::new(|| key_of("hourly counts"));
 /// The bundles of earlier releases. That of 0.4.0 can be larger than its pack.
 pub(super) static FORMER_BUNDLES: LazyLock<[ColumnKey; 2]> = LazyLock::new(|| {
     ["0.4.0\nbundle", "0.5.0\ncommon columns"].map(|name| ColumnKey(xxh3_128(name.as_bytes())))

@@ -34,6 +34,7 @@ impl fmt::Display for RowReason {
 /// The number of blocks on each path.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ColumnReport {
+    pub(super) summarized_blocks: u64,
     pub(super) cached_blocks: u64,
     pub(super) built_blocks: u64,
     row_blocks: BTreeMap<RowReason, u64>,
@@ -45,6 +46,7 @@ impl ColumnReport {
     }
 
     pub(crate) fn merge(&mut self, other: &ColumnReport) {
+        self.summarized_blocks += other.summarized_blocks;
         self.cached_blocks += other.cached_blocks;
         self.built_blocks += other.built_blocks;
         other.row_blocks.iter().for_each(|(reason, blocks)| self.add_rows(*reason, *blocks));

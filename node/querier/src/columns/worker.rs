@@ -7,14 +7,15 @@ use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::lock;
 use grapevine_logql::columns::Outcomes;
 use grapevine_logql::level::LevelSources;
-use grapevine_storage::columns::{ColumnFile, ColumnKey, ColumnStore};
+use grapevine_storage::columns::{ColumnFile, ColumnKey, ColumnStore, load_whole};
 use grapevine_storage::index::PackId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::builder::BlockBuilder;
 use super::cache::{ColumnCache, is_worth_caching};
-use super::records::{BUNDLE, BlockRecords, Needs, Records};
+use super::records::{BUNDLE, BlockRecords, Needs, Records, SUMMARY};
 use super::report::ColumnReport;
+use super::summaries::KnownSeries;
 use crate::response::result::Stats;
 use crate::scan::cancellation::is_cancelled;
 use crate::scan::packs::Packs;
@@ -23,6 +24,9 @@ use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
 
 /// The maximum memory for the outcomes that a worker remembers. It holds about 100,000 combinations of values.
 const OUTCOME_BYTES_MAX: usize = 8 << 20;
+
+/// A larger file of summaries is read in parts.
+const SUMMARY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The memory of a cached record besides its bytes.
 const RECORD_OVERHEAD: usize = 160;
@@ -44,7 +48,9 @@ struct OpenPack {
 impl OpenPack {
     fn read(&mut self, key: ColumnKey, chunk: u32, blocks: Range<usize>) -> Option<Vec<Bytes>> {
         if !self.files.iter().any(|(open, _)| *open == key) {
-            self.files.push((key, self.store.as_ref()?.open(self.id, key)?));
+            let file = self.store.as_ref()?.open(self.id, key)?;
+            self.files
+                .push((key, if key == *SUMMARY { load_whole(file, SUMMARY_FILE_BYTES_MAX) } else { file }));
         }
         self.files.iter().find(|(open, _)| *open == key)?.1.read(chunk, blocks)
     }
@@ -54,6 +60,7 @@ impl OpenPack {
 #[derive(Debug)]
 pub(crate) struct ColumnWorker {
     pub(super) outcomes: Outcomes,
+    pub(super) series: KnownSeries,
     pub(crate) report: ColumnReport,
     pack: Option<OpenPack>,
     /// Created on first use, because many queries read no columns.
@@ -64,7 +71,13 @@ impl ColumnWorker {
     /// Creates the state of a worker that may use `spare_bytes` of memory to be faster.
     pub(crate) fn new(spare_bytes: usize) -> Self {
         let outcomes = Outcomes::new(spare_bytes.min(OUTCOME_BYTES_MAX), budget::reservation());
-        ColumnWorker { outcomes, report: ColumnReport::default(), pack: None, builder: None }
+        ColumnWorker {
+            outcomes,
+            series: KnownSeries::default(),
+            report: ColumnReport::default(),
+            pack: None,
+            builder: None,
+        }
     }
 
     pub(super) fn builder(&mut self) -> &mut BlockBuilder {
@@ -82,9 +95,18 @@ impl ColumnWorker {
 
     /// The bundle of each block of a task, if they were built.
     pub(super) fn bundles(&mut self, cache: &ColumnCache, work: &ScanTask) -> Option<Vec<Bytes>> {
+        self.read(cache, work, *BUNDLE)
+    }
+
+    /// The same for their summaries.
+    pub(super) fn summaries(&mut self, cache: &ColumnCache, work: &ScanTask) -> Option<Vec<Bytes>> {
+        self.read(cache, work, *SUMMARY)
+    }
+
+    fn read(&mut self, cache: &ColumnCache, work: &ScanTask, key: ColumnKey) -> Option<Vec<Bytes>> {
         let (chunk, blocks) = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
 
-        self.open(cache, chunk).read(*BUNDLE, chunk.chunk.number, blocks)
+        self.open(cache, chunk).read(key, chunk.chunk.number, blocks)
     }
 
     /// Reads what the cache has for each block of a task.
@@ -132,7 +154,7 @@ impl ColumnWorker {
         built.collect::<Result<_, _>>().map_err(|error| work.damaged(packs, error))
     }
 
-    /// Builds the bundle of each block of a task.
+    /// Builds the bundle and the summary of each block of a task.
     ///
     /// # Errors
     /// The blocks cannot be read.
@@ -146,9 +168,7 @@ impl ColumnWorker {
         let blocks = work.stored_blocks(packs, fetched, true)?;
         let builder = self.builder();
 
-        let built = blocks
-            .iter()
-            .map(|block| builder.bundle(block, queries, levels, stats).map(|bundle| vec![(*BUNDLE, bundle)]));
+        let built = blocks.iter().map(|block| builder.bundle(block, queries, levels, stats));
         built.collect::<Result<_, _>>().map_err(|error| work.damaged(packs, error))
     }
 

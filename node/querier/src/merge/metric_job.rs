@@ -1,8 +1,9 @@
-//! The scan job of a metric query. For each task it takes the cheapest path: a cached result, columns, or the lines.
+//! The scan job of a metric query. For each task it takes the cheapest path: summaries, a cached result, columns, or the lines.
 
 use std::sync::Arc;
 
 use grapevine_base::pushdown::ParsedLabel;
+use grapevine_logql::leaf_scan::Fate;
 use grapevine_logql::plan::Leaf;
 use grapevine_storage::pack::column::Column;
 use grapevine_storage::pack::{BlockReader, FormatError};
@@ -13,10 +14,10 @@ use super::metric_query::{LeafJob, LeafLocal};
 use crate::columns::result_cache::{CachedResult, LeafResults};
 use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, ScanState};
 use crate::response::error::QueryError;
-use crate::scan::Scanner;
 use crate::scan::cancellation::is_cancelled;
 use crate::scan::executor::{Job, Reading, reserve_blocks};
 use crate::scan::packs::Packs;
+use crate::scan::{Edges, Scanner};
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::select::stored_blocks::StoredBlock;
 
@@ -68,6 +69,33 @@ impl MetricJob {
     /// The result cache, unless the task only counts timestamps, which is as fast as a lookup.
     fn results_for(&self, work: &ScanTask) -> Option<&LeafResults> {
         self.results.as_ref().filter(|_| self.needs_text || !self.is_settled(work))
+    }
+
+    /// Completes a task from the summaries of its blocks, if they suffice and save anything.
+    fn count_summaries(&self, work: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
+        if !self.is_settled(work) {
+            return self.columns.count_levels(work, &mut worker.state());
+        }
+
+        // The index has the number of lines in each block.
+        let Some((chunk, blocks)) = work.chunk_blocks().filter(|_| !self.rows.reads_text) else {
+            return Ok(false);
+        };
+        let edges = Edges(&self.rows.edges);
+        if chunk.chunk.blocks[blocks].iter().all(|block| edges.only(block.first_ts, block.last_ts).is_some())
+        {
+            return Ok(false);
+        }
+
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        match self.rows.scan.settle(
+            &labels,
+            &self.rows.options.of(&work.stream.tenant),
+            &mut worker.rows.sums,
+        )? {
+            Fate::Series(series) => self.columns.count_all(work, series, &mut worker.state()),
+            Fate::Dropped | Fate::Lines => Ok(false),
+        }
     }
 
     /// Runs `scan`, and caches what it adds to the result if it reports that the task is complete and was not cancelled.
@@ -185,11 +213,14 @@ impl Job for MetricJob {
     }
 
     fn uses_caches(&self) -> bool {
-        let only_counts = !self.needs_text && self.leaf.is_settled_by(&[]);
-        self.columns.is_planned() || self.results.is_some() && !only_counts
+        self.columns.is_planned() || self.results.is_some() || !self.rows.reads_text
     }
 
     fn process_cached(&self, work: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
+        if self.count_summaries(work, worker)? {
+            return Ok(true);
+        }
+
         let sums = &mut worker.rows.sums;
         if let Some(cached) =
             self.results_for(work).and_then(|results| results.get(results.key(work, sums.windows())?))

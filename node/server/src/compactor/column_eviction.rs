@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_querier::columns::cache::ColumnCache;
+use grapevine_querier::columns::cache::{ColumnCache, is_summary};
 use grapevine_querier::scan::read_cache::{PAGES, ReadCache};
 use grapevine_storage::columns::StoredColumn;
 use grapevine_storage::index::{DayIndex, IndexError, PackId};
@@ -92,7 +92,8 @@ impl ColumnEviction {
             }
         }
 
-        // A day is listed only if files must be deleted. Columns go in the order of their days, and pages by their age.
+        // A day is listed only if files must be deleted. Columns go in the order of their days and before all
+        // summaries, and pages by their age.
         let with_pages = days.iter().filter(|(_, sizes)| sizes.pages > 0);
         let pages = std::iter::once_with(|| {
             oldest_first(with_pages.flat_map(|(day, _)| day.columns().list()).collect())
@@ -102,10 +103,14 @@ impl ColumnEviction {
         let used = days.iter().map(|(_, sizes)| sizes.pages).sum();
         let pages_room = self.shrink(used, pages, self.pages_percent.load(Ordering::Relaxed))?;
 
-        let with_columns = days.iter().filter(|(_, sizes)| sizes.columns > 0);
-        let columns = with_columns
-            .flat_map(|(day, _)| oldest_first(day.columns().list()))
-            .filter(|file| !file.has_key(PAGES));
+        let files = || {
+            days.iter()
+                .filter(|(_, sizes)| sizes.columns > 0)
+                .flat_map(|(day, _)| oldest_first(day.columns().list()))
+        };
+        let columns = files()
+            .filter(|file| !file.has_key(PAGES) && !is_summary(file))
+            .chain(files().filter(is_summary));
         let used = days.iter().map(|(_, sizes)| sizes.columns).sum();
         let room = self.shrink(used, columns, self.budget.limits.columns_percent)?;
 

@@ -91,6 +91,7 @@ impl Site {
     ) -> (Call, Observation) {
         let query = Observation {
             form,
+            needs_levels: self.clients.queries % 2 == 1,
             tenant,
             tenant_name: if self.layout.tenants > 1 { format!("team{tenant}") } else { "fake".to_owned() },
             from: range.start,

@@ -1,5 +1,6 @@
 //! Tests that cached columns and cached results spare the text, never change a result, and do not outlive their packs.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use grapevine_logql::range::Steps;
@@ -303,7 +304,7 @@ async fn the_first_query_on_a_new_pack_reads_text_only_for_long_unique_values() 
         assert!(!reads_text(&bed, &query).await, "{query}");
         check(&bed, &all, &query).await;
     }
-    assert_eq!(column_files(&bed).len(), 1);
+    assert_eq!(column_files(&bed).len(), 2, "the bundles and the summaries");
     assert!(reads_text(&bed, &volume("message:*")).await);
 }
 
@@ -338,15 +339,16 @@ async fn words_clients_and_messages_of_plain_text_are_counted_without_reading_it
 #[tokio::test]
 async fn the_columns_of_the_previous_release_are_replaced_after_a_search_for_a_word() {
     let (bed, all) = with_large_packs(&[], &[(0, 300)]).await;
-    let current = column_files(&bed).remove(0);
+    let built = BTreeSet::from_iter(column_files(&bed));
+    let current = built.iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
     let (pack, _) = current.to_str().unwrap().rsplit_once('-').unwrap();
     let former = format!("{pack}-{:032x}", xxhash_rust::xxh3::xxh3_128(b"0.4.0\nbundle"));
-    std::fs::rename(&current, former).unwrap();
+    std::fs::rename(current, former).unwrap();
 
     check(&bed, &all, &volume("status")).await;
     bed.node.housekeeper.slice(0).await.unwrap();
 
-    assert_eq!(column_files(&bed), [current]);
+    assert_eq!(BTreeSet::from_iter(column_files(&bed)), built);
     assert!(!reads_text(&bed, &volume("user")).await);
 }
 

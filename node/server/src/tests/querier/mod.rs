@@ -12,3 +12,4 @@ mod selective;
 mod sites;
 mod slices;
 mod streams;
+mod summaries;
