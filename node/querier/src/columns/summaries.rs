@@ -1,9 +1,11 @@
 //! Counts the lines of a task from the summaries of its blocks, which have their own small file for each pack.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grapevine_logql::columns::StreamColumns;
 use grapevine_logql::columns::hourly::{self, LevelSeries, SummarizedBlock};
 use grapevine_logql::range::{Accumulator, SeriesId};
 use grapevine_storage::stream::StreamId;
@@ -16,9 +18,21 @@ use crate::select::scan_task::ScanTask;
 /// The number of streams for which a worker remembers the series of each level. They take about a megabyte.
 const STREAMS_MAX: usize = 4096;
 
-/// The series of the streams that one worker has counted, by stream and tenant.
+const HOUR: i64 = 3_600_000_000_000;
+
+/// The series of the streams that one worker has counted, by stream and tenant. A stream has none once its summaries have
+/// not sufficed, because its other blocks usually need the same columns.
 #[derive(Debug, Default)]
-pub(super) struct KnownSeries(BTreeMap<(StreamId, Arc<str>), LevelSeries>);
+pub(super) struct KnownSeries(BTreeMap<(StreamId, Arc<str>), Option<LevelSeries>>);
+
+/// Whether a window starts or ends inside an hour of a task. An edge is the last nanosecond before the division.
+fn divides_an_hour(edges: &[i64], work: &ScanTask) -> bool {
+    let mut inside = edges[edges.partition_point(|edge| *edge < work.first)..]
+        .iter()
+        .take_while(|edge| **edge < work.last);
+
+    inside.any(|edge| (1..HOUR - 1).contains(&edge.rem_euclid(HOUR)))
+}
 
 impl ColumnScan {
     /// Completes a task from summaries if the level of each line decides its series. Returns whether it has.
@@ -33,6 +47,11 @@ impl ColumnScan {
         let Some(plan) = self.plan.as_deref().ok().filter(|plan| hourly::counts_levels(plan)) else {
             return Ok(false);
         };
+        let key = (work.stream.id, work.stream.tenant.clone());
+        if matches!(state.columns.series.0.get(&key), Some(None)) {
+            return Ok(false);
+        }
+
         let stream =
             || plan.stream(&Vec::from_iter(work.stream.labels.iter()), &self.options.of(&work.stream.tenant));
 
@@ -42,8 +61,19 @@ impl ColumnScan {
                 known.clear();
             }
 
-            let series = known.entry((work.stream.id, work.stream.tenant.clone()));
-            Ok(series.or_insert_with(|| LevelSeries::new(&stream())).count(blocks, stream, outcomes, sums)?)
+            // Starting on a stream costs more than counting a task, so it happens at most once.
+            let started: Cell<Option<StreamColumns<'_>>> = Cell::new(None);
+            let series = known.entry(key).or_insert_with(|| {
+                let stream = stream();
+                let series = LevelSeries::new(&stream);
+                started.set(Some(stream));
+                Some(series)
+            });
+            let Some(levels) = series else { return Ok(None) };
+
+            let lines = levels.count(blocks, || started.take().unwrap_or_else(stream), outcomes, sums)?;
+            series.take_if(|_| lines.is_none());
+            Ok(lines)
         })
     }
 
@@ -73,6 +103,10 @@ impl ColumnScan {
         let is_plain = work.is_sealed_run() && !work.has_deletions();
         let Some((chunk, range)) = work.chunk_blocks().filter(|_| is_plain) else { return Ok(false) };
         let Some(sums) = state.sums.as_deref_mut() else { return Ok(false) };
+        if divides_an_hour(sums.windows().boundaries(), work) {
+            return Ok(false);
+        }
+
         let Some(summaries): Option<Vec<Bytes>> = state.columns.summaries(&self.cache, work) else {
             // A query that reads no text must not cause the work of parsing it.
             if self.plan.is_ok() {
