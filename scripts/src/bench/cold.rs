@@ -40,7 +40,7 @@ pub(crate) async fn measure(
 }
 
 /// Syncs the files under a directory and drops them from the page cache.
-fn forget(folder: &Path) -> Result<()> {
+pub(super) fn forget(folder: &Path) -> Result<()> {
     for entry in std::fs::read_dir(folder).with_context(|| format!("read `{}`", folder.display()))? {
         let path = entry?.path();
         if path.is_dir() {

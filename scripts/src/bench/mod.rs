@@ -17,6 +17,7 @@ mod month;
 mod multiply;
 mod needle;
 mod node;
+mod reads;
 mod rebuild;
 mod rules;
 mod scale;

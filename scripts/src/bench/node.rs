@@ -72,13 +72,28 @@ impl Node {
             for name in names.filter(|name| !PERIODIC_CHECKS.contains(name)) {
                 target.post(&format!("/workers/{name}/run"), "text/plain", "").await?;
             }
-            let before_ms = self.cpu_ms()?;
-            tokio::time::sleep(IDLE_WINDOW).await;
-            if self.cpu_ms()? - before_ms < IDLE_CPU_MS && self.progress().await? == progress {
+            if self.is_idle().await? && self.progress().await? == progress {
                 return Ok(self.cpu_ms()? - start_ms);
             }
         }
         bail!("background work did not finish within {BACKGROUND_ROUNDS_MAX} rounds")
+    }
+
+    /// Waits for the work that a node does by itself, such as that after a start.
+    pub(super) async fn await_idle(&self) -> Result<()> {
+        for _ in 0..BACKGROUND_ROUNDS_MAX {
+            if self.is_idle().await? {
+                return Ok(());
+            }
+        }
+        bail!("the node did not become idle within {:?}", IDLE_WINDOW * BACKGROUND_ROUNDS_MAX)
+    }
+
+    async fn is_idle(&self) -> Result<bool> {
+        let before_ms = self.cpu_ms()?;
+        tokio::time::sleep(IDLE_WINDOW).await;
+
+        Ok(self.cpu_ms()? - before_ms < IDLE_CPU_MS)
     }
 
     /// Changes when packs are compacted or sidecars are written. Files can disappear while they are listed, in

@@ -47,7 +47,7 @@ pub(super) async fn measure(python: &str, dataset: &Dataset, searches: &[Search]
         report.searches.push(Measurement {
             cpu_ms: runs().filter_map(|run| run["cpu_ms"].as_f64()).collect(),
             totals: runs().filter_map(|run| run["total"].as_u64()).collect(),
-            error: None,
+            ..Measurement::default()
         });
     }
     report.resources.push(("disk after the queries, MiB", output["bytes"].as_f64().map(|bytes| bytes / MIB)));

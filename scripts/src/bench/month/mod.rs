@@ -17,7 +17,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 use super::node::Node;
-use super::{Options, stored_bytes};
+use super::reads::Reads;
+use super::{Options, cold, stored_bytes};
 use crate::run::{command, run};
 use dataset::Dataset;
 use report::{Measurement, Report};
@@ -87,10 +88,13 @@ pub(super) async fn measure(options: &Options) -> Result<()> {
             run(command("cp", &["-a"]).arg(&ingested).arg(&folder))?;
         }
 
-        let node = Node::start(binary, &folder, options).await?;
+        let mut node = Node::start(binary, &folder, options).await?;
         println!("{name}: {binary}, process {}", node.server.pid().unwrap_or_default());
         measure_searches(&node, &searches, dataset.period, &mut report).await?;
         measure_disk(&folder.join("grapevine"), &mut report)?;
+        for (search, measurement) in searches.iter().zip(&mut report.searches) {
+            measure_cold(&mut node, &folder, search, dataset.period, measurement).await?;
+        }
         reports.push(report);
     }
     if let Some(python) = python {
@@ -163,6 +167,32 @@ async fn measure_searches(
         ("background work between the queries, CPU s", Some(background_ms / 1000.0)),
         ("peak RSS during the queries, MiB", node.server.peak_rss_mib()),
     ]);
+    Ok(())
+}
+
+/// Runs a search once more, on a restarted node with an empty page cache.
+async fn measure_cold(
+    node: &mut Node,
+    folder: &Path,
+    search: &Search,
+    period: Period,
+    measurement: &mut Measurement,
+) -> Result<()> {
+    // The kernel keeps the pages of the indexes as long as a process has mapped them.
+    node.server.stop()?;
+    cold::forget(folder)?;
+    node.server.launch().await?;
+    node.await_idle().await?;
+    cold::forget(folder)?;
+
+    let pid = node.server.pid().context("the node has no process ID")?;
+    let before = Reads::of(pid)?;
+    match total(node, search, period).await {
+        Ok(total) => measurement.totals.extend(total),
+        Err(error) => measurement.error = Some(format!("{error:#}")),
+    }
+
+    measurement.cold = Some(Reads::of(pid)?.since(before));
     Ok(())
 }
 

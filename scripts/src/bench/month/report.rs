@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 
+use super::MIB;
 use super::searches::Search;
+use crate::bench::reads::Reads;
 
 /// The runs of one search in one store. It is empty if the store has no such query.
 #[derive(Default)]
@@ -13,6 +15,8 @@ pub(super) struct Measurement {
     /// The distinct totals of the runs.
     pub(super) totals: BTreeSet<u64>,
     pub(super) error: Option<String>,
+    /// What it has read with an empty page cache.
+    pub(super) cold: Option<Reads>,
 }
 
 impl Measurement {
@@ -46,6 +50,13 @@ pub(super) fn print(searches: &[Search], reports: &[Report]) {
     for (n, search) in searches.iter().enumerate() {
         let lines = reports[0].searches[n].totals.first().map(u64::to_string).unwrap_or_default();
         println!("| {} | {lines} | {} |", search.name, cells(&|report| report.searches[n].cell()));
+    }
+
+    println!("\n| search, empty page cache: MiB from the disk; reads | {names} |\n|{rule}");
+    for (n, search) in searches.iter().enumerate() {
+        let cell = |reads: Reads| format!("{:.1}; {}", reads.disk_bytes as f64 / MIB, reads.calls);
+        let row = cells(&|report| report.searches[n].cold.map(cell).unwrap_or_default());
+        println!("| {} | {row} |", search.name);
     }
 
     println!("\n| resource | {names} |\n|{rule}");
@@ -87,7 +98,8 @@ mod tests {
     fn different_totals_and_errors_fail_the_run() {
         let report = |totals: &[u64], error: Option<&str>| {
             let totals = totals.iter().copied().collect();
-            let measurement = Measurement { cpu_ms: Vec::new(), totals, error: error.map(str::to_owned) };
+            let measurement =
+                Measurement { totals, error: error.map(str::to_owned), ..Measurement::default() };
             Report { name: "store", searches: vec![measurement], resources: Vec::new() }
         };
         let passes = |other: Report| check(&searches(false)[..1], &[report(&[5], None), other]).is_ok();
