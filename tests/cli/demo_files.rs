@@ -1,4 +1,4 @@
-//! Tests which files `grapevine demo` reads, how much of them, and that it tails them.
+//! Tests which files `grapevine demo` reads, how much of them, that it tails them, and that its example stays apart from them.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::harness::http::Request;
@@ -60,7 +61,7 @@ impl Demo {
         self.process = Some(command.spawn().unwrap());
         let printed = until("the demo's last message", || {
             assert_eq!(self.output("stderr"), "");
-            Some(self.output("stdout")).filter(|printed| printed.contains("In Grafana"))
+            Some(self.output("stdout")).filter(|printed| printed.contains("is reset at each start"))
         });
         self.address = printed.lines().next().unwrap().split_once("http://").unwrap().1.to_owned();
         printed
@@ -90,15 +91,19 @@ impl Demo {
     fn wait_for(&self, word: &str) {
         until(word, || self.lines(word).pop());
     }
-}
 
-impl Drop for Demo {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
+    fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
             // The process may already have exited.
             let _ = process.kill();
             let _ = process.wait();
         }
+    }
+}
+
+impl Drop for Demo {
+    fn drop(&mut self) {
+        self.kill();
     }
 }
 
@@ -213,4 +218,41 @@ fn only_the_end_of_a_large_file_and_the_beginning_of_a_large_archive_are_read() 
     demo.write("b.log.1.gz", 19, gzip(&text));
     assert!(demo.start().contains("Some lines were skipped"));
     assert_eq!(demo.lines("marker"), ["1 b.log marker first", "3 a.log marker last"]);
+}
+
+#[test]
+fn each_run_has_one_example_incident_with_a_new_error_apart_from_the_users_logs() {
+    let get =
+        |address: &str, path: &str| -> Value { Request::get(path).send(address).unwrap().expect(200).json() };
+    let everything: &str = "query=%7Bservice_name%3D~%22.%2B%22%7D";
+    let mut demo: Demo = Demo::new();
+    demo.write("a.log", 20, line(1, "mine"));
+
+    for _ in 0..2 {
+        let printed: String = demo.start();
+        let example: &str =
+            printed.split_once("example incident, open http://").unwrap().1.lines().next().unwrap();
+
+        let errors: Value = get(example, &format!("/errors?{everything}&since=24h"));
+        let rows: &Vec<Value> = errors["data"]["errors"].as_array().unwrap();
+        let is_new = |text: &str| -> &Value {
+            &rows.iter().find(|row| row["sample"].as_str().unwrap().contains(text)).unwrap()["new"]
+        };
+        assert_eq!([is_new("pool exhausted"), is_new("card declined")], [true, false], "{errors}");
+
+        let deployments: Value =
+            get(example, &format!("/loki/api/v1/query_range?{everything}%7C%3D%22deployed%22"));
+        let streams: &Vec<Value> = deployments["data"]["result"].as_array().unwrap();
+        let counts: Vec<usize> =
+            streams.iter().map(|stream| stream["values"].as_array().unwrap().len()).collect();
+        assert_eq!(counts, [1, 1], "two hosts have one deployment each: {deployments}");
+
+        let environments =
+            |address: &str| -> Value { get(address, "/loki/api/v1/label/env/values")["data"].clone() };
+        assert_eq!(environments(example), json!(["example"]));
+        assert!(environments(&demo.address).as_array().is_none_or(Vec::is_empty));
+        assert_eq!(demo.lines(""), ["1 a.log mine"]);
+
+        demo.kill();
+    }
 }

@@ -1,10 +1,13 @@
 //! `grapevine demo`: starts a local node and loads this host's logs into it.
 //!
 //! The node runs with default settings. The demo reads logs with the agent's readers, pushes them over HTTP, flushes to
-//! packs and runs three example queries. It then keeps ingesting new logs and suggests commands to try.
+//! packs and runs three example queries. It then keeps ingesting new logs and suggests commands to try. A second
+//! node has an example incident.
 
+mod example;
 pub mod feed;
 mod host_journal;
+mod incident;
 mod log_files;
 pub mod made_up;
 pub mod place;
@@ -20,8 +23,10 @@ use grapevine_base::config::Config;
 use grapevine_base::config::sections::server::listen_address;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use self::example::Example;
 use self::feed::{Enough, Fed, Outlet, Record};
 use self::host_journal::HostJournal;
 use self::log_files::LogFile;
@@ -72,33 +77,55 @@ pub async fn run(args: DemoArgs) -> Result<Exit> {
         let message = format!("--logs: `{}` is not a directory", folder.display());
         return Err(ExitError { exit: Exit::Usage, message }.into());
     }
-    let config = config(&args)?;
-    grapevine_base::telemetry::logging::start(&config.log)?;
-    let packs = config.server.data_dir.join("packs");
-    let (stop, stopped) = oneshot::channel::<()>();
-    let (ready, listening) = oneshot::channel();
-    // An error means that the sender was dropped, which also means shutdown.
-    let serving = tokio::spawn(serve(config, async { drop(stopped.await) }, ready));
-    let shown = match listening.await {
-        Ok(address) => tokio::select! {
-            shown = Box::pin(show_all(&args, address, &packs)) => shown,
-            () = wait_for_stop() => Ok(()),
-        },
-        Err(_) => Ok(()),
+
+    let data_dir: PathBuf = match &args.data_dir {
+        Some(dir) => dir.clone(),
+        None => place::data_dir(|name| std::env::var_os(name))?,
     };
-    drop(stop);
-    serving.await.context("the node failed")??;
+    let config: Config = config(&data_dir, args.http_listen.unwrap_or_else(place::address))?;
+    grapevine_base::telemetry::logging::start(&config.log)?;
+
+    let mut nodes: Nodes = Nodes::default();
+    let shown: Result<()> = tokio::select! {
+        shown = Box::pin(show_all(&args, config, &mut nodes)) => shown,
+        () = wait_for_stop() => Ok(()),
+    };
+
+    nodes.stop().await?;
     shown.map(|()| Exit::Done)
+}
+
+/// The nodes that run in this process. Each one stops when its sender is dropped.
+#[derive(Debug, Default)]
+struct Nodes {
+    running: Vec<(oneshot::Sender<()>, JoinHandle<Result<()>>)>,
+}
+
+impl Nodes {
+    /// Starts a node and returns its address. If that fails, [`Nodes::stop`] returns the reason.
+    async fn start(&mut self, config: Config) -> Result<SocketAddr> {
+        let (stop, stopped) = oneshot::channel::<()>();
+        let (ready, listening) = oneshot::channel();
+
+        self.running.push((stop, tokio::spawn(serve(config, async { drop(stopped.await) }, ready))));
+        listening.await.context("the node stopped while it was starting")
+    }
+
+    /// Stops the last node first, because the first one's lock also protects the directory of the example.
+    async fn stop(self) -> Result<()> {
+        let mut result: Result<()> = Ok(());
+
+        for (stop, serving) in self.running.into_iter().rev() {
+            drop(stop);
+            result = serving.await.context("the node failed").flatten().and(result);
+        }
+        result
+    }
 }
 
 /// The default configuration, except for the data directory, the address, the log level, and no limit on the query
 /// range.
-fn config(args: &DemoArgs) -> Result<Config> {
-    let data_dir = match &args.data_dir {
-        Some(dir) => dir.clone(),
-        None => place::data_dir(|name| std::env::var_os(name))?,
-    };
-    let address = args.http_listen.unwrap_or_else(place::address);
+fn config(data_dir: &Path, address: SocketAddr) -> Result<Config> {
     let flags = [
         ("data_dir", data_dir.display().to_string()),
         ("http_listen", address.to_string()),
@@ -110,7 +137,9 @@ fn config(args: &DemoArgs) -> Result<Config> {
     Config::load("", [], flags).context("failed to configure the node")
 }
 
-async fn show_all(args: &DemoArgs, address: SocketAddr, packs: &Path) -> Result<()> {
+async fn show_all(args: &DemoArgs, config: Config, nodes: &mut Nodes) -> Result<()> {
+    let data_dir: PathBuf = config.server.data_dir.clone();
+    let address: SocketAddr = nodes.start(config).await?;
     let client = Client::new(&ClientArgs { addr: format!("http://{address}"), ..ClientArgs::default() })?;
     print(format_args!("Started a demo node at http://{address}\n"))?;
     if args.http_listen.is_none() && !place::is_usual(address) {
@@ -122,8 +151,19 @@ async fn show_all(args: &DemoArgs, address: SocketAddr, packs: &Path) -> Result<
     if args.once {
         return Ok(());
     }
-    try_next(address, packs, &questions)?;
-    sources.follow(&client).await
+
+    let (example_address, example) = start_example(args, &data_dir, nodes).await?;
+    try_next(address, &data_dir.join("packs"), &questions, example_address)?;
+
+    tokio::try_join!(sources.follow(&client), example.follow()).map(drop)
+}
+
+async fn start_example(args: &DemoArgs, demo_dir: &Path, nodes: &mut Nodes) -> Result<(SocketAddr, Example)> {
+    let wanted: SocketAddr =
+        args.http_listen.map_or_else(place::address, |given| SocketAddr::new(given.ip(), 0));
+    let address: SocketAddr = nodes.start(config(&example::fresh_data_dir(demo_dir)?, wanted)?).await?;
+
+    Ok((address, Example::load(address).await?))
 }
 
 /// The sources that were read and will be tailed.
@@ -257,7 +297,7 @@ fn day(ns: i64) -> String {
 }
 
 /// Prints commands to try next. They use this executable's path, since it may not be in `PATH`.
-fn try_next(address: SocketAddr, packs: &Path, questions: &Questions) -> Result<()> {
+fn try_next(address: SocketAddr, packs: &Path, questions: &Questions, example: SocketAddr) -> Result<()> {
     let program = program();
     let addr = if place::is_usual(address) { String::new() } else { format!(" --addr http://{address}") };
     let (grep, needle, packs) = (questions.grep(), &questions.needle, packs.display());
@@ -275,6 +315,9 @@ The node keeps running and ingesting these logs until you press Ctrl-C. Try this
   find {packs} -name '*.gz' -exec zgrep -h {needle} {{}} +
 Open the web UI at http://{address}{ui_path}
 In Grafana, add a Loki data source with the URL http://{address}
+
+To investigate an example incident, open http://{example}
+That is a separate node with the generated logs of five hosts. It has none of your logs, and is reset at each start.
 "
     ))
 }
