@@ -11,6 +11,7 @@
 //! recorded   recorded series as streams, and rules that refer to them by name
 //! state      the state of a group and its rules
 //! facts      the replicated state: groups, the notification log, silences
+//! history    the records of alerts that have ended
 //! silence    silences and label matchers
 //! notify     which notifications are due: grouping, repeats, silences
 //! urgent     alerts that do not wait for `group_interval`
@@ -30,6 +31,7 @@ pub mod evaluate;
 pub mod evidence;
 pub mod facts;
 pub mod group;
+pub mod history;
 pub mod late;
 pub mod lww;
 pub mod message;

@@ -95,6 +95,7 @@ async fn shut_down(node: &Node) {
     if let Some(trail) = &node.audit {
         Box::pin(trail.finish()).await;
     }
+    Box::pin(node.ruler.finish_ended_alerts()).await;
     match timeout(FLUSH_ON_STOP, node.ingester.flush_all()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {

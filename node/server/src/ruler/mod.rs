@@ -8,6 +8,7 @@
 //! late          repeats evaluations for lines that arrived late
 //! built_in      fires the alerts about hosts and sites
 //! certificates  reports the certificates that are due for renewal
+//! ended         stores and finds the history of alerts
 //! identity      the keys of groups and rules
 //! clock_jumps   keeps clock jumps from repeating notifications
 //! notifier      queues the notifications that are due, one queue for each `destination`
@@ -32,6 +33,7 @@ pub mod backtest;
 pub(crate) mod built_in;
 pub(crate) mod certificates;
 pub mod directory;
+pub(crate) mod ended;
 mod evaluation;
 mod health;
 pub mod identity;
@@ -159,11 +161,12 @@ pub struct Ruler {
     notified_groups: Mutex<built_in::NotifiedGroups>,
     /// This node's certificates that are due for renewal.
     certificates: Mutex<Vec<Expiring>>,
+    unstored: ended::Unstored,
 }
 
 grapevine_base::thread_safe! {
     Ruler: parts receivers outbox evaluating sending history from_files removed_from_files queue_lock alertmanagers deadman
-    jumps remote complained absences late minority_since network notified_groups certificates
+    jumps remote complained absences late minority_since network notified_groups certificates unstored
 }
 
 impl Ruler {
@@ -202,6 +205,7 @@ impl Ruler {
             minority_since: Mutex::default(),
             notified_groups: Mutex::default(),
             certificates: Mutex::default(),
+            unstored: ended::Unstored::default(),
         }))
     }
 
@@ -222,6 +226,7 @@ impl Ruler {
             self.watch_directory(),
             self.announce_late_lines(),
             self.send_series(),
+            self.keep_storing_ended_alerts(),
         );
     }
 
@@ -314,6 +319,8 @@ impl Ruler {
 
     /// Writes facts locally and replicates them to all nodes.
     pub async fn note(&self, news: Vec<(Key, What)>) {
+        self.record_ended_alerts(&news);
+
         let news = self.parts.alerts.put(news);
         if let Some(replication) = &self.parts.replication {
             replication.tell_alerts(news).await;

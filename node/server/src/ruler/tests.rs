@@ -176,6 +176,59 @@ const FAILED: &str = "- alert: Failed\n  expr: 'sum by (app) (count_over_time({a
                       for: 1m\n  annotations: {summary: '{{ $labels.app }}: {{ $value }}'}\n";
 
 #[tokio::test]
+async fn an_ended_alert_is_found_with_its_lines_after_a_restart_and_its_record_is_not_among_the_logs() {
+    let site = Site::new().await;
+    site.rules(FAILED).await;
+    site.line(NOW - SECOND, "failed once").await;
+    let history = async |site: &Site, from: i64, to: i64| {
+        let [start, end] = [from, to].map(|minute| (NOW + minute * MINUTE).to_string());
+        site.bed.get("/alerts/history", &[("start", &start), ("end", &end)]).await["data"]["alerts"].take()
+    };
+
+    for minute in [0, 1, 2] {
+        site.go_to(NOW + minute * MINUTE).await;
+    }
+    assert_eq!(history(&site, 0, 2).await[0]["state"], "firing");
+    for minute in [6, 7, 60] {
+        site.go_to(NOW + minute * MINUTE).await;
+    }
+    let queued = history(&site, 0, 60).await;
+
+    site.bed.node.ruler.finish_ended_alerts().await;
+    let site = site.restart().await;
+    let stored = history(&site, 2, 3).await;
+    assert_eq!((stored.as_array().unwrap().len(), &stored), (1, &queued));
+    assert_eq!(stored[0]["labels"], json!({"alertname": "Failed", "app": "a"}));
+    assert_eq!(stored[0]["ended"], grapevine_ruler::rfc3339(NOW + 6 * MINUTE));
+    assert_eq!(stored[0]["lines"][0]["line"], "failed once");
+    assert_eq!([history(&site, -9, 0).await, history(&site, 7, 60).await], [json!([]), json!([])]);
+    assert_eq!(site.bed.lines(r#"{service_name=~".+"}"#, NOW - MINUTE, NOW + 60 * MINUTE).await.len(), 1);
+
+    let (status, _) =
+        site.bed.call("POST", "/loki/api/v1/delete?query=%7Bapp%3D%22a%22%7D&start=1600000000", None).await;
+    assert_eq!((status.as_u16(), &history(&site, 2, 3).await[0]["lines"]), (204, &json!([])));
+}
+
+#[tokio::test]
+async fn the_history_of_alerts_belongs_to_one_tenant_and_outlasts_the_rule() {
+    let bed = Testbed::new(NOW, &[("tenancy", "header")]).await;
+    let [own, other] = ["a", "b"].map(|tenant| [("X-Scope-OrgID", tenant)]);
+    bed.call_text("POST", "/loki/api/v1/rules/n", &own, "name: g\nrules: [{alert: Gone, expr: vector(1)}]")
+        .await;
+    bed.node.ruler.evaluate_all(NOW).await;
+
+    bed.set_clock(NOW + MINUTE);
+    bed.call_with("DELETE", "/loki/api/v1/rules/n", &own, None).await;
+    bed.node.ruler.end_rules().await;
+    bed.node.ruler.finish_ended_alerts().await;
+
+    for (headers, count) in [(own, 1), (other, 0)] {
+        let (_, history) = bed.call_with("GET", "/alerts/history", &headers, None).await;
+        assert_eq!(history.matches("resolved").count(), count, "{history}");
+    }
+}
+
+#[tokio::test]
 async fn an_alert_fires_with_its_lines_is_notified_once_and_is_resolved() {
     let site = Site::new().await;
     site.rules(FAILED).await;

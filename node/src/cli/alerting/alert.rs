@@ -1,4 +1,4 @@
-//! `grapevine alert`: lists the firing alerts, and tests the delivery of notifications.
+//! `grapevine alert`: lists the firing and past alerts, and tests the delivery of notifications.
 
 use std::io::{self, Write};
 
@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::history::{self, HistoryArgs};
 use super::silence::{print_list, time_cell};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
@@ -39,6 +40,8 @@ enum AlertCommand {
         #[command(flatten)]
         table: TableArgs,
     },
+    /// List the alerts that fired in a time range, including those that have ended.
+    History(Box<HistoryArgs>),
     /// Send a test notification to each receiver and Alertmanager.
     Test {
         #[command(flatten)]
@@ -70,6 +73,7 @@ pub async fn run(args: AlertArgs) -> Result<Exit> {
             print_list(&alerts, json, table, ["ALERT", "STATE", "SINCE", "LABELS"], row)?;
             Ok(Exit::Done)
         }
+        AlertCommand::History(args) => history::run(*args).await,
         AlertCommand::Test { client, receiver } => send_test(client, receiver).await,
     }
 }

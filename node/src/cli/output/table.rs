@@ -9,7 +9,7 @@ use super::terminal::Destination;
 const WIDTH_MAX: usize = 80;
 
 // The output flag of a list. A doc comment here could replace the description of the command.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct TableArgs {
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]

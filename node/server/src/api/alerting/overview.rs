@@ -81,7 +81,12 @@ pub(crate) async fn rules(
         let shown: Json = sorted
             .into_iter()
             .take(ALERTS_MAX)
-            .map(|(alert, is_silenced)| alert_json(alert, is_silenced))
+            .map(|((alert, receivers), is_silenced)| {
+                let mut json = alert_json(alert);
+                json["silenced"] = json!(is_silenced);
+                json["receivers"] = json!(receivers);
+                json
+            })
             .collect();
         json_response(
             &json!({"now": rfc3339(now), "groups": listing, "alerts": shown, "alerts_total": alerts.len()}),
@@ -125,17 +130,15 @@ fn group_json(
     })
 }
 
-fn alert_json((alert, receivers): &(Alert, Vec<String>), is_silenced: bool) -> Json {
+pub(super) fn alert_json(alert: &Alert) -> Json {
     let proof = &alert.proof;
     let search = json!({"query": proof.query, "from": rfc3339(proof.from), "to": rfc3339(proof.to)});
     json!({
         "labels": alert.labels,
         "annotations": alert.annotations,
         "state": named(alert.phase),
-        "since": rfc3339(if alert.phase == Phase::Firing { alert.fired_at } else { alert.active_at }),
+        "since": rfc3339(if alert.phase == Phase::Pending { alert.active_at } else { alert.fired_at }),
         "value": format_value(alert.value),
-        "silenced": is_silenced,
-        "receivers": receivers,
         "lines": lines_json(alert),
         "search": (!proof.query.is_empty()).then_some(search),
     })

@@ -4,7 +4,9 @@ use axum::routing::on;
 
 use super::class::{Audit, Class, Need};
 use super::route::{Route, Section};
-use crate::api::alerting::{alertmanager, alertmanager_status, alerts, edit, overview, receivers, rules};
+use crate::api::alerting::{
+    alertmanager, alertmanager_status, alerts, edit, history, overview, receivers, rules,
+};
 
 pub(crate) static RULES: Section = Section {
     title: "Rules and alerts",
@@ -158,6 +160,14 @@ pub(crate) static RULES: Section = Section {
             handler: |methods| on(methods, edit::remove),
             class: Class::new(Need::Write, Audit::Rules),
             description: "Deletes the rule `id` from `group` in `namespace`.",
+        },
+        Route {
+            methods: "GET",
+            paths: "/alerts/history",
+            handler: |methods| on(methods, history::list),
+            class: Class::QUERY,
+            description: "Lists the alerts that fired in the time range, the latest first, with their `labels`, \
+                `annotations`, `lines`, `since` and `ended`. `limit` is 100 by default, and at most 1,000.",
         },
         Route {
             methods: "GET",

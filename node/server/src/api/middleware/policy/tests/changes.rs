@@ -7,7 +7,8 @@ use super::{NOW, Site, stream};
 use crate::testbed::{SECOND, with_params};
 
 /// Read routes that list rules, alerts, silences or delete requests.
-pub(super) const LISTINGS: [&str; 14] = [
+pub(super) const LISTINGS: [&str; 15] = [
+    "/alerts/history",
     "/alerts/rules",
     "/loki/api/v1/rules",
     "/loki/api/v1/rules/{namespace}",
@@ -191,4 +192,38 @@ async fn only_an_auditor_saves_and_sees_alerts_on_the_audit_trail() {
     };
     tokio::time::timeout(std::time::Duration::from_secs(60), fired).await.unwrap();
     assert!(!alerts("root").await.contains("Changes"));
+}
+
+#[tokio::test]
+async fn ended_alerts_are_limited_to_permitted_streams_and_are_not_in_the_audit_trail() {
+    let site = Site::new(&[]).await;
+    let streams =
+        ["shop", "bank"].map(|app| stream(json!({"app": app}), NOW - SECOND, &format!("{app} line")));
+    assert_eq!(site.push("root", &streams).await.0, 204);
+    for (name, selector) in
+        [("shop", r#"{app="shop"}"#), ("bank", r#"{app="bank"}"#), ("Trail", r#"{__audit__="rules"}"#)]
+    {
+        assert_eq!(site.save("auditor", name, alert(name, selector)).await, 202);
+    }
+    site.bed.node.audit.as_ref().unwrap().flush().await.unwrap();
+
+    for now in [NOW + SECOND, NOW + 600 * SECOND] {
+        site.bed.set_clock(now);
+        site.bed.node.ruler.evaluate_all(now).await;
+    }
+    site.bed.node.ruler.finish_ended_alerts().await;
+
+    for (user, expected) in
+        [("shop", [true, false, false]), ("root", [true, true, false]), ("auditor", [true; 3])]
+    {
+        let (_, history) = site.call(user, "GET", "/alerts/history", "").await;
+        assert_eq!(
+            ["shop line", "bank", "Trail"].map(|text| history.contains(text)),
+            expected,
+            "{user}: {history}"
+        );
+        assert!(!history.contains("firing"), "{history}");
+    }
+    let trail = with_params("/loki/api/v1/query_range", &[("query", r#"{__audit__="alert"}"#)]);
+    assert!(site.call("auditor", "GET", &trail, "").await.1.contains(r#""result":[]"#));
 }
