@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use grapevine_base::config::units::Period;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_ruler::SECOND;
 use grapevine_ruler::silence::Matcher;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -15,8 +16,9 @@ use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::table::TableArgs;
-use crate::cli::output::terminal::Destination;
+use crate::cli::output::terminal::{Destination, eprint_row};
 use crate::cli::output::{print, show_time, show_time_in, stdout_zone};
+use crate::cli::time;
 
 const SILENCES: &str = "/alertmanager/api/v2/silences";
 
@@ -36,6 +38,9 @@ enum SilenceCommand {
         /// Name of an alert, or a label matcher such as host=db-1 or 'host=~db-.*'.
         #[arg(required = true, value_name = "MATCHER")]
         matchers: Vec<String>,
+        /// When the silence starts, such as 22:00, "tomorrow 06:00" or 2026-01-31T12:00 [default: now].
+        #[arg(long, value_name = "TIME")]
+        start: Option<String>,
         /// How long the silence lasts.
         #[arg(long, default_value = "2h")]
         duration: Period,
@@ -67,18 +72,24 @@ struct Created {
 pub(crate) async fn run(args: SilenceArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     match args.command {
-        SilenceCommand::Add { matchers, duration, comment } => {
-            let now = SystemClock.now();
+        SilenceCommand::Add { matchers, start, duration, comment } => {
+            let (starts_at, ends_at) =
+                period(start.as_deref(), duration, SystemClock.now(), &TimeZone::system())?;
             let author = args.client.username.or_else(|| std::env::var("USER").ok());
             let body = json!({
                 "matchers": parse_matchers(&matchers)?,
-                "startsAt": show_time(now),
-                "endsAt": show_time(now.saturating_add(duration.nanos())),
+                "startsAt": show_time(starts_at),
+                "endsAt": show_time(ends_at),
                 "createdBy": author.unwrap_or_default(),
                 "comment": comment.unwrap_or_default(),
             });
             let created: Created = client.ask(SILENCES, body.to_string()).await?;
             print(format_args!("{}\n", Destination::stdout().row(&created.id)))?;
+            if start.is_some() {
+                let [from, to] =
+                    [starts_at, ends_at].map(|at| show_time_in(at - at % SECOND, &TimeZone::system()));
+                eprint_row(&format!("The silence lasts from {from} to {to}."));
+            }
         }
         SilenceCommand::List { json, table } => {
             let mut silences: Vec<Value> = client.get(SILENCES, &[]).await?;
@@ -87,7 +98,7 @@ pub(crate) async fn run(args: SilenceArgs) -> Result<Exit> {
                 &silences,
                 json,
                 table,
-                ["ID", "STATE", "ENDS", "MATCHERS", "AUTHOR", "COMMENT"],
+                ["ID", "STATE", "ENDS", "MATCHERS", "AUTHOR", "COMMENT", "STARTS"],
                 row,
             )?;
         }
@@ -98,6 +109,29 @@ pub(crate) async fn run(args: SilenceArgs) -> Result<Exit> {
         }
     }
     Ok(Exit::Done)
+}
+
+/// The start and the end of a silence, ns. A time of day means its next occurrence, unless that silence would be active now.
+fn period(start: Option<&str>, duration: Period, now: i64, zone: &TimeZone) -> Result<(i64, i64)> {
+    let from = |start: i64| (start, start.saturating_add(duration.nanos()));
+    let Some(text) = start else { return Ok(from(now)) };
+    let usage = |message: String| ExitError { exit: Exit::Usage, message };
+
+    let is_time_of_day: bool = text.contains(':') && text.len() <= "00:00:00".len();
+    let on_day = |day: &str| time::parse(&format!("{day} {text}"), now, zone);
+    let candidates: Vec<i64> = match text.strip_prefix("now+") {
+        Some(delay) => Vec::from_iter(delay.parse().map(|delay: Period| now.saturating_add(delay.nanos()))),
+        None if is_time_of_day => ["yesterday", "today", "tomorrow"].into_iter().filter_map(on_day).collect(),
+        None => Vec::from_iter(time::parse(text, now, zone)),
+    };
+    if candidates.is_empty() {
+        let message =
+            format!("--start: invalid time `{text}`; use a value such as 22:00, now+8h or 2026-01-31T12:00");
+        return Err(usage(message).into());
+    }
+
+    let current = candidates.into_iter().map(from).find(|(_, end)| *end > now);
+    Ok(current.ok_or_else(|| usage(format!("--start: a silence from `{text}` would have ended already")))?)
 }
 
 fn parse_matchers(arguments: &[String]) -> Result<Vec<Matcher>> {
@@ -119,7 +153,7 @@ fn show_matcher(matcher: &Matcher) -> String {
     format!("{}{operator}{:?}", matcher.name, matcher.value)
 }
 
-fn row(silence: &Value, zone: &TimeZone) -> Result<[String; 6]> {
+fn row(silence: &Value, zone: &TimeZone) -> Result<[String; 7]> {
     let matchers: Vec<Matcher> = Vec::deserialize(&silence["matchers"])?;
     Ok([
         String::deserialize(&silence["id"])?,
@@ -128,6 +162,7 @@ fn row(silence: &Value, zone: &TimeZone) -> Result<[String; 6]> {
         matchers.iter().map(show_matcher).collect::<Vec<String>>().join(" "),
         String::deserialize(&silence["createdBy"])?,
         String::deserialize(&silence["comment"])?,
+        time_cell(&silence["startsAt"], zone)?,
     ])
 }
 
@@ -162,7 +197,25 @@ pub(crate) fn print_list<const N: usize>(
 
 #[cfg(test)]
 mod tests {
-    use super::{parse_matchers, show_matcher};
+    use super::{Period, SECOND, TimeZone, parse_matchers, period, show_matcher};
+
+    #[test]
+    fn a_start_is_the_next_such_time_and_a_silence_in_the_past_is_rejected() {
+        let hour = 3600 * SECOND;
+        let noon = 20_000 * 24 * hour + 12 * hour;
+        let hours = |start| {
+            let (from, to) = period(start, Period::hours(2), noon, &TimeZone::UTC).ok()?;
+            Some(((from - noon) / hour, (to - noon) / hour))
+        };
+
+        assert_eq!(hours(None), Some((0, 2)));
+        assert_eq!(hours(Some("22:00")), Some((10, 12)));
+        assert_eq!(hours(Some("02:00")), Some((14, 16)));
+        assert_eq!(hours(Some("11:00")), Some((-1, 1)));
+        assert_eq!(hours(Some("tomorrow 06:00")), Some((18, 20)));
+        assert_eq!(hours(Some("now+8h")), Some((8, 10)));
+        assert_eq!([hours(Some("yesterday 06:00")), hours(Some("soon"))], [None, None]);
+    }
 
     #[test]
     fn an_argument_without_an_operator_is_an_alert_name() {
