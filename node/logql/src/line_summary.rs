@@ -133,6 +133,32 @@ impl Summarizer {
     }
 }
 
+/// What a line says, in one row of text: its summary or its message, followed by its cause. It keeps names and numbers.
+pub fn sentence(
+    formats: &Formats,
+    labels: &[(&str, &str)],
+    line: &[u8],
+    metadata: &[(&str, &str)],
+) -> String {
+    let mut summarizer = Summarizer::new(&[]);
+    let summary: LineSummary = summarizer.summarize(formats, labels, line, metadata);
+    let parts = summarizer.entry.read_parts(line, metadata);
+    let (field, cause) = parts.sentence();
+
+    let whole = String::from_utf8_lossy(parts.line);
+    let unwrapped = parts.event.filter(|_| cause.is_some() && field.is_none());
+    let unwrapped = unwrapped.map(|(event, _)| String::from_utf8_lossy(event.message()));
+    let choices = [Some(summary.text.as_str()), field, unwrapped.as_deref(), Some(summary.message.as_str())];
+    let text: &str = choices.into_iter().flatten().find(|text| !text.is_empty()).unwrap_or(&whole);
+    let text: &str = text.trim().lines().next().unwrap_or_default();
+
+    match cause {
+        Some(cause) if text.starts_with('{') => cause.to_owned(),
+        Some(cause) if !text.contains(cause) => format!("{}: {cause}", text.trim_end_matches(':')),
+        _ => text.to_owned(),
+    }
+}
+
 /// Whether a line of this service has the built-in format of a program, and not only envelopes.
 pub fn has_built_in_format(service: &str, line: &[u8]) -> bool {
     let formats = Formats::default().for_stream(&[("service_name", service)]);
@@ -147,7 +173,7 @@ mod tests {
     use proptest::sample::{Index, select};
     use serde_json::{Value, json};
 
-    use super::{Summarizer, has_built_in_format};
+    use super::{Summarizer, has_built_in_format, sentence};
     use crate::formats::{Formats, built_in};
     use crate::parse::parse_log;
 
@@ -224,6 +250,23 @@ mod tests {
             "2026-09-22T04:51:01.120Z [7F2A81C0 error 'Default'] connection lost",
         ] {
             assert_eq!(summary("", line)["text"], Value::Null);
+        }
+    }
+
+    #[test]
+    fn a_sentence_is_the_message_and_its_cause() {
+        for (line, expected) in [
+            (
+                r#"{"pid":7,"err":{"stack":"a\nb","message":"no lock 7"},"msg":"job failed"}"#,
+                "job failed: no lock 7",
+            ),
+            (r#"{"message":"job failed","error":{"message":"no lock 7"}}"#, "job failed: no lock 7"),
+            (r#"{"pid":7,"err":{"message":"no lock 7"}}"#, "no lock 7"),
+            (r#"ts=1 msg="job done" err=null"#, "job done"),
+            (&format!("{HEADER}disk full\n\tat Main.run"), "disk full"),
+            (REQUEST, "502 GET /cart"),
+        ] {
+            assert_eq!(sentence(&Formats::default(), &[], line.as_bytes(), &[]), expected, "{line}");
         }
     }
 

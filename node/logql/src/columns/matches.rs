@@ -191,7 +191,7 @@ impl<'b, B: LazyBlock> BlockSearch<'_, 'b, '_, B> {
             }
             Term::Message(template) => {
                 Matches::of_texts(self.column(|source| *source == Source::Message), |message| {
-                    Some(template.matches(message))
+                    template.selects(message)
                 })
             }
             Term::Field(term) if term.needs_line() => Matches::All(Truth::Unknown),

@@ -1,6 +1,6 @@
 //! The message of a line whose format is known.
 
-use super::{REQUEST_PREFIX, words};
+use super::{Definition, REQUEST_PREFIX, statement, words};
 use crate::formats::{Event, Formats};
 
 /// The maximum number of captures that become placeholders.
@@ -57,6 +57,7 @@ pub(super) fn write(
     formats: &Formats,
     is_structured: bool,
     field: Option<&[u8]>,
+    definition: Definition,
     out: &mut String,
 ) -> bool {
     let meaning = Meaning::of(event);
@@ -78,9 +79,14 @@ pub(super) fn write(
     let is_packet = matches!(meaning.format, b"netfilter" | b"filterlog")
         || matches!(meaning.action, b"block" | b"allow") && !meaning.destination.is_empty();
     if is_packet || is_structured || matches!(meaning.format, b"windows" | b"cef") {
-        write_fields(&meaning, field.filter(|field| is_structured && *field != meaning.event), out);
+        write_fields(
+            &meaning,
+            field.filter(|field| is_structured && *field != meaning.event),
+            definition,
+            out,
+        );
     } else {
-        write_sentence(event, meaning.format, out);
+        write_sentence(event, meaning.format, definition, out);
     }
     true
 }
@@ -91,7 +97,7 @@ fn code(value: &[u8]) -> Option<&str> {
         .filter(|_| (1..=6).contains(&value.len()) && value.iter().all(u8::is_ascii_digit))
 }
 
-fn write_fields(meaning: &Meaning<'_>, field: Option<&[u8]>, out: &mut String) {
+fn write_fields(meaning: &Meaning<'_>, field: Option<&[u8]>, definition: Definition, out: &mut String) {
     let Meaning { format, event_id, event, action, outcome, protocol, reason, .. } = *meaning;
 
     words::push_text(&format[..format.len().min(64)], out);
@@ -101,19 +107,24 @@ fn write_fields(meaning: &Meaning<'_>, field: Option<&[u8]>, out: &mut String) {
 
     for value in [event, action, outcome, protocol, reason, field.unwrap_or_default()] {
         words::push_text(b" ", out);
-        words::push_text(value, out);
+        words::push_sentence(value, definition, out);
     }
 }
 
 /// Writes the text after the program's own header, with placeholders for the captured names.
-fn write_sentence(event: &Event, format: &[u8], out: &mut String) {
+fn write_sentence(event: &Event, format: &[u8], definition: Definition, out: &mut String) {
     let text = without_request(words::first_line(event.message()), format);
     let mut names = [(0, 0); NAMES_MAX];
     let mut count = 0;
     let mut time_end = None;
     let mut level_end = 0;
+    let mut statement_start: Option<usize> = None;
 
     for (name, place) in event.message_captures().filter(|(_, place)| place.start <= text.len()) {
+        if name == "statement" && format == b"postgresql" && definition == Definition::Current {
+            statement_start = Some(place.start);
+        }
+
         let end = place.end.min(text.len());
         match name {
             "time" if place.start <= HEADER_START_MAX => time_end = Some(end),
@@ -133,12 +144,15 @@ fn write_sentence(event: &Event, format: &[u8], out: &mut String) {
     }
     for &(start, end) in &names[..count] {
         if end >= at {
-            words::push_text(&text[at..start.max(at)], out);
+            words::push_sentence(&text[at..start.max(at)], definition, out);
+            if statement_start == Some(start) && out.ends_with(": ") {
+                statement::push_command(&event.message()[start..], out);
+            }
             words::push_placeholder(out);
             at = end;
         }
     }
-    words::push_text(&text[at..], out);
+    words::push_sentence(&text[at..], definition, out);
 }
 
 /// Web servers append the request to an error, with optional parts that would multiply the messages.

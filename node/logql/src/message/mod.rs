@@ -3,13 +3,17 @@
 //! A message depends on one line alone, so all nodes and periods agree on it. Patterns, What changed and the search term
 //! `log_pattern` use this definition. Messages are stored in columns, so a change here needs a new version of the columns.
 
+mod cause;
 mod known;
+mod statement;
 mod template;
 #[cfg(test)]
 mod tests;
 mod words;
 
-pub use self::template::{ANY_WORD, Template, is_word, tokens};
+pub(crate) use self::cause::cause_rank;
+pub use self::cause::{CAUSE_FIELDS, cause_of};
+pub use self::template::{ANY_END, ANY_WORD, Template, is_word, tokens};
 use crate::formats::{Event, Formats};
 use crate::stage::entry::pairs::starts_with_pair;
 
@@ -47,31 +51,94 @@ pub(crate) fn field_rank(name: &str) -> Option<usize> {
     FIELDS.iter().position(|field| *field == name)
 }
 
-/// Replaces the contents of `out` with the message of a line without color codes. The message is never empty.
-///
-/// `field` is the value of the field with the lowest [`field_rank`]. `event` is given if the line is recognized, and its fields
-/// have been read if the formats change them.
-pub(crate) fn write(line: &[u8], field: Option<&[u8]>, event: Option<(&Event, &Formats)>, out: &mut String) {
+/// The rules by which a message is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Definition {
+    Current,
+    /// That of release 0.5.0, which saved searches use. It has no causes and no SQL commands, and splits quoted paths.
+    Released,
+}
+
+/// The values of a line's fields that its message is made of.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Texts<'a> {
+    /// The value of the field with the lowest [`field_rank`].
+    pub(crate) field: Option<&'a str>,
+    /// The value of the field with the lowest [`cause_rank`] that has a [cause](cause_of).
+    pub(crate) cause: Option<&'a str>,
+}
+
+/// A line without color codes, and what is known about it.
+#[derive(Clone, Copy)]
+pub(crate) struct Parts<'a> {
+    pub(crate) line: &'a [u8],
+    pub(crate) texts: Texts<'a>,
+    /// It is given if the line is recognized. Its fields have been read if the formats change them.
+    pub(crate) event: Option<(&'a Event, &'a Formats)>,
+}
+
+impl<'a> Parts<'a> {
+    /// The line without its envelopes.
+    fn text(&self) -> &'a [u8] {
+        self.event.map_or(self.line, |(event, _)| event.message()).trim_ascii_start()
+    }
+
+    fn field(&self) -> Option<&'a [u8]> {
+        self.texts.field.map(str::as_bytes).filter(|field| !field.is_empty())
+    }
+
+    /// The cause, unless the line is a sentence or its message has the cause already.
+    fn cause(&self, is_structured: bool) -> Option<&'a str> {
+        let cause: &str = cause_of(self.texts.cause?)?;
+        let phrase: &[u8] = if is_structured { self.field().unwrap_or_default() } else { self.text() };
+        let is_in_document = || self.line.trim_ascii_end().ends_with(b"}");
+
+        ((is_structured || is_in_document())
+            && memchr::memmem::find(words::first_line(phrase), cause.as_bytes()).is_none())
+        .then_some(cause)
+    }
+
+    /// The message field of a structured line as it was written, and its cause.
+    pub(crate) fn sentence(&self) -> (Option<&'a str>, Option<&'a str>) {
+        let is_structured: bool = is_structured(without_time(self.text()));
+
+        (self.texts.field.filter(|field| is_structured && !field.is_empty()), self.cause(is_structured))
+    }
+}
+
+fn is_structured(record: &[u8]) -> bool {
+    starts_with_pair(record)
+        || record.strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""))
+}
+
+/// Replaces the contents of `out` with the message of a line. The message is never empty.
+pub(crate) fn write(parts: Parts<'_>, definition: Definition, out: &mut String) {
     out.clear();
 
-    let text = event.map_or(line, |(event, _)| event.message()).trim_ascii_start();
-    let field = field.filter(|field| !field.is_empty());
+    let text = parts.text();
+    let field = parts.field();
     let record = without_time(text);
-    let is_structured = starts_with_pair(record)
-        || record.strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""));
+    let is_structured = is_structured(record);
 
-    let is_known = event.is_some_and(|(event, formats)| {
-        event.changes_fields(formats) && known::write(event, formats, is_structured, field, out)
+    let is_known = parts.event.is_some_and(|(event, formats)| {
+        event.changes_fields(formats) && known::write(event, formats, is_structured, field, definition, out)
     });
     if !is_known {
         match field {
-            _ if !is_structured => words::push_text(text, out),
-            Some(field) => words::push_text(field, out),
+            _ if !is_structured => words::push_sentence(text, definition, out),
+            Some(field) => words::push_sentence(field, definition, out),
             None => words::push_keys(record, out),
         }
     }
-
     words::finish(out);
+
+    let is_request: bool = is_known && out.starts_with(REQUEST_PREFIX);
+    if definition == Definition::Current
+        && !is_request
+        && let Some(cause) = parts.cause(is_structured)
+    {
+        cause::append(cause, out);
+    }
     assert!((1..=MESSAGE_BYTES_MAX).contains(&out.len()));
 }
 

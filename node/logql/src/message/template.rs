@@ -6,31 +6,89 @@ use super::words::is_word_byte;
 /// In a template, it matches any one word or placeholder. No message contains it.
 pub const ANY_WORD: &str = "<*>";
 
+/// At the end of a template, it matches one or more further words or separators.
+pub const ANY_END: &str = "<**>";
+
+const QUOTES: [char; 2] = ['"', '\''];
+
 /// Selects messages.
+///
+/// The search term also selects the lines that had such a message in release 0.5.0, so a phrase without a cause finds the lines with
+/// any cause too. A negated term with [`ANY_END`] excludes those.
 #[derive(Clone, Debug)]
 pub struct Template {
+    /// The text without [`ANY_END`].
     text: String,
     is_family: bool,
+    is_open: bool,
+    /// Whether it may start with the pieces of a quoted path, which a current message omits like a header.
+    starts_with_path: bool,
 }
 
 impl Template {
     /// Any text is a valid template.
     pub fn new(text: &str) -> Self {
-        Template { text: text.to_owned(), is_family: text.contains(ANY_WORD) }
+        let start: &str = text.strip_suffix(ANY_END).unwrap_or(text);
+        let starts_with_path: bool = start.split_once(QUOTES).is_some_and(|(before, after)| {
+            !before.contains(char::is_alphabetic)
+                || !after.starts_with(|c: char| c == '<' || c.is_alphabetic())
+        });
+
+        Template {
+            text: start.to_owned(),
+            is_family: start.contains(ANY_WORD),
+            is_open: start.len() < text.len(),
+            starts_with_path,
+        }
     }
 
-    /// Whether the message equals the template, apart from [`ANY_WORD`].
+    /// Whether the message equals the template, apart from its wildcards.
     pub fn matches(&self, message: &str) -> bool {
-        if !self.is_family {
+        if !self.is_family && !self.is_open {
             return self.text == message;
         }
 
-        let mut actual = tokens(message);
-        let has_all = tokens(&self.text).all(|expected| {
-            actual.next().is_some_and(|token| token == expected || expected == ANY_WORD && is_word(token))
-        });
+        let (length, has_all) = self.common_start(message);
+        has_all && self.is_open == (length < message.len())
+    }
 
-        has_all && actual.next().is_none()
+    /// Whether the search term selects a line with this message, or `None` if that depends on its message in release 0.5.0.
+    pub(crate) fn selects(&self, message: &str) -> Option<bool> {
+        let is_match: bool = self.matches(message);
+        if is_match || self.is_open {
+            return Some(is_match);
+        }
+
+        // The two messages of a line agree up to its cause, its SQL command or its first quoted path.
+        let (length, has_all) = self.common_start(message);
+        let (common, rest) = message.split_at(length);
+        let has_cause: bool = rest.starts_with(": ") || common.ends_with(':') && rest.starts_with(' ');
+        let is_command = |(at, _): (usize, &str)| {
+            message
+                .as_bytes()
+                .get(at + 2..at + 4)
+                .is_some_and(|start| start.iter().all(u8::is_ascii_uppercase))
+        };
+        let may_differ: bool = has_cause
+            || common.match_indices(": ").any(is_command)
+            || common.contains(QUOTES)
+            || self.starts_with_path && !has_all;
+
+        (!may_differ).then_some(false)
+    }
+
+    /// The length of the start of a message that matches, and whether that takes the whole template.
+    fn common_start(&self, message: &str) -> (usize, bool) {
+        let mut actual = tokens(message);
+        let mut length: usize = 0;
+
+        let has_all: bool = tokens(&self.text).all(|expected| {
+            let token =
+                actual.next().filter(|token| *token == expected || expected == ANY_WORD && is_word(token));
+            length += token.map_or(0, str::len);
+            token.is_some()
+        });
+        (length, has_all)
     }
 }
 

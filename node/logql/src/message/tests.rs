@@ -2,20 +2,105 @@
 
 use proptest::prelude::proptest;
 
-use super::{ANY_WORD, Template, is_word, tokens, write};
-use crate::formats::{Event, Formats};
+use super::{ANY_WORD, Template, is_word, tokens};
+use crate::stage::entry::EntryScratch;
 
-fn message(line: &[u8], field: Option<&str>) -> String {
-    let formats = Formats::default();
-    let mut event = Event::default();
-    let is_recognized = event.recognize(&formats, line, &[]);
-    if is_recognized && event.changes_fields(&formats) {
-        event.read_fields(&formats);
+const POSTGRESQL: &str = "2027-01-10 00:00:02.120 UTC [77] LOG:  ";
+
+fn message(line: &[u8]) -> String {
+    let mut out = "stale".to_owned();
+    EntryScratch::default().read_message(line, &[], &mut out);
+    out
+}
+
+fn released_message(line: &[u8]) -> String {
+    let mut out = String::new();
+    EntryScratch::default().read_released_message(line, &[], &mut out);
+    out
+}
+
+/// Checks the message of a line, and that a saved search for its message of release 0.5.0 does not exclude it.
+#[track_caller]
+fn check(line: &str, expected: &str, released: &str) {
+    assert_eq!([message(line.as_bytes()), released_message(line.as_bytes())], [expected, released], "{line}");
+    assert_ne!(Template::new(released).selects(expected), Some(false), "{line}");
+}
+
+#[test]
+fn the_cause_of_a_structured_error_follows_its_message() {
+    for line in [
+        r#"{"level":50,"err":{"type":"Error","message":"lock 17 is held","stack":"a\nb"},"msg":"job failed"}"#,
+        r#"{"level":"error","msg":"job failed","error":"lock 17 is held\n\tat main.go"}"#,
+        r#"{"log.level":"error","message":"job failed","error.message":"lock 17 is held"}"#,
+        r#"{"msg":"job failed","error":true,"exc_info":"Traceback (most recent call last):\n  a\nlock 17 is held"}"#,
+        r#"time=2027-01-10T00:00:02Z level=ERROR msg="job failed" err="lock 17 is held""#,
+        r#"Dec  9 23:59:01 db-1 app[7]: {"msg":"job failed","err":"lock 17 is held"}"#,
+    ] {
+        check(line, "job failed: lock <_> is held", "job failed");
     }
 
-    let mut out = "stale".to_owned();
-    write(line, field.map(str::as_bytes), is_recognized.then_some((&event, &formats)), &mut out);
-    out
+    check(r#"msg="job 7" err="10.0.0.1 is down""#, "job <_>: <_> is down", "job <_>");
+    check(r#"msg="failed:" err=EOF"#, "failed: EOF", "failed:");
+    check(
+        r#"{"id":1,"err":{"message":"gone"}}"#,
+        "id=<_> err=<_> message=<_>: gone",
+        "id=<_> err=<_> message=<_>",
+    );
+    assert!(message(format!(r#"msg="{}" err=gone"#, "word ".repeat(60)).as_bytes()).ends_with("word: gone"));
+}
+
+#[test]
+fn an_empty_or_repeated_cause_is_left_out() {
+    for rest in ["err=null", "error=<nil>", "error=false", "err=0", r#"err="""#, "err=done"] {
+        check(&format!(r#"msg="job done" {rest}"#), "job done", "job done");
+    }
+    check(r#"{"error":"no route"}"#, "no route", "no route");
+}
+
+#[test]
+fn a_statement_keeps_its_command() {
+    for (text, expected, released) in [
+        ("statement: drop index a_1", "statement: DROP INDEX <_>", "statement: <_>"),
+        ("statement: /* app */ (SELECT 1)", "statement: SELECT <_>", "statement: <_>"),
+        ("statement: \n\tCREATE UNIQUE INDEX a ON b", "statement: CREATE UNIQUE INDEX <_>", "statement: <_>"),
+        ("execute s1: DELETE FROM a", "execute <_>: DELETE <_>", "execute <_>"),
+        (
+            "duration: 2.5 ms  statement: VACUUM a",
+            "duration: <_> ms statement: VACUUM <_>",
+            "duration: <_> ms statement: <_>",
+        ),
+    ] {
+        check(&format!("{POSTGRESQL}{text}"), expected, released);
+    }
+}
+
+#[test]
+fn a_quoted_path_is_one_placeholder_but_a_quoted_sentence_is_not() {
+    check(r#"stat "/a b(c)"d" failed"#, r#"stat "<_>" failed"#, r#"stat "<_> b(c)"d" failed"#);
+    check("no file './a,b'", "no file '<_>'", "no file '<_>,b'");
+    check(r#"Get "http://a/b?c=d": EOF"#, r#"Get "<_>": EOF"#, r#"Get "http:<_>?c=d": EOF"#);
+    check(r#""/a?b" is not found"#, "is not found", r#""<_>?b" is not found"#);
+
+    for (line, expected) in [
+        (r#"sync err="/srv is full""#, r#"sync err="<_> is full""#),
+        (r#"got "/srv: no space""#, r#"got "<_>: no space""#),
+    ] {
+        check(line, expected, expected);
+    }
+}
+
+#[test]
+fn the_message_decides_a_search_unless_it_may_have_changed() {
+    for (template, message, expected) in [
+        ("job failed", "job failed: gone", None),
+        ("job failed", "job failed twice", Some(false)),
+        ("job failed: gone", "job failed: busy", Some(false)),
+        ("can't open <_>", "job failed", Some(false)),
+        ("job <*><**>", "job failed: gone", Some(true)),
+        ("job failed<**>", "job failed", Some(false)),
+    ] {
+        assert_eq!(Template::new(template).selects(message), expected, "{template}, {message}");
+    }
 }
 
 #[test]
@@ -48,7 +133,7 @@ fn a_message_keeps_the_meaning_and_loses_the_header_and_the_names() {
         (r#"{"user":"ann, b:c","cart":{"items":3}}"#, "user=<_> cart=<_> items=<_>"),
         (r#"user="ann b" has paid total=3"#, "user=<_> has paid total=<_>"),
     ] {
-        assert_eq!(message(line.as_bytes(), None), expected, "{line}");
+        assert_eq!(message(line.as_bytes()), expected, "{line}");
     }
 }
 
@@ -59,9 +144,9 @@ fn only_a_structured_line_has_its_message_in_a_field() {
         r#"user=ann msg="sold 3""#,
         r#"2027/01/10 00:00:02 a=b msg="sold 3""#,
     ] {
-        assert_eq!(message(line.as_bytes(), Some("sold 3")), "sold <_>", "{line}");
+        assert_eq!(message(line.as_bytes()), "sold <_>", "{line}");
     }
-    assert_eq!(message(b"cannot save error=full", Some("full")), "cannot save error=full");
+    assert_eq!(message(b"cannot save error=full"), "cannot save error=full");
 }
 
 #[test]
@@ -80,11 +165,23 @@ fn only_the_wildcard_of_a_family_matches_other_words() {
 
 proptest! {
     #[test]
+    fn no_message_excludes_a_line_from_the_search_for_its_released_message(
+        start in r#"(|msg="|LOG:  statement: |LOG:  execute a: )"#,
+        text in r#"(open|DROP| |: |7|\(|\?|word word word word word | "/[a-c7 ?|)]{0,5}" ){0,12}"#,
+        end in r#"(|" err="[a-c7 :/]{0,9}")"#,
+    ) {
+        let line = format!("{start}{text}{end}");
+        let (current, released) = (message(line.as_bytes()), released_message(line.as_bytes()));
+
+        assert_ne!(Template::new(&released).selects(&current), Some(false), "{released}, {current}");
+    }
+
+    #[test]
     fn any_line_has_a_printable_message_that_its_templates_match(
         text in r#"(Invalid user |\{"|a=)?([\x00-\x7f]|é|😀{30}|\[ |x{90}|Dec|<\*>|<_>|":){0,30}( from 192\.0\.2\.7)?"#,
     ) {
         let line = Vec::from_iter(text.bytes().map(|byte| if byte == b'~' { 0xff } else { byte }));
-        let message = message(&line, None);
+        let message = message(&line);
         let family = String::from_iter(tokens(&message).map(|token| if is_word(token) { ANY_WORD } else { token }));
 
         assert!(!message.contains(ANY_WORD) && !message.contains(char::is_control), "{message:?}");

@@ -1,6 +1,6 @@
 //! Replaces the numbers, IDs, paths, addresses and dates of a text with placeholders.
 
-use super::{MESSAGE_BYTES_MAX, PLACEHOLDER};
+use super::{Definition, MESSAGE_BYTES_MAX, PLACEHOLDER};
 
 /// The maximum number of bytes that are read from a text.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -45,10 +45,64 @@ pub(super) fn first_line(text: &[u8]) -> &[u8] {
     memchr::memchr(b'\n', &text[start..]).map_or(text, |end| &text[..start + end])
 }
 
-/// Appends a text, as far as the message has room.
-pub(super) fn push_text(text: &[u8], out: &mut String) {
-    let mut rest = first_line(text);
+/// Whether a message can take so many more bytes.
+pub(super) fn has_room(out: &str, bytes: usize) -> bool {
+    out.len() + bytes <= FULL_BYTES
+}
 
+/// Like [`push_text`], with one placeholder for each quoted path. Visitors choose the characters of those.
+pub(super) fn push_sentence(text: &[u8], definition: Definition, out: &mut String) {
+    let text: &[u8] = first_line(text);
+    let mut start: usize = 0;
+
+    if definition == Definition::Current {
+        for quote in memchr::memchr2_iter(b'"', b'\'', text) {
+            // The closing quote of the last path is at `start`.
+            if (start == 0 || quote > start)
+                && has_room(out, 1)
+                && let Some(end) = quoted_path_end(text, quote)
+            {
+                push_part(&text[start..=quote], out);
+                push_placeholder(out);
+                start = end;
+            }
+        }
+    }
+    push_part(&text[start..], out);
+}
+
+/// The position of the closing quote, if the quote at `at` opens a path or a URL.
+fn quoted_path_end(text: &[u8], at: usize) -> Option<usize> {
+    let before: u8 = at.checked_sub(1).map_or(b' ', |before| text[before]);
+    let rest: &[u8] = &text[at + 1..];
+    let letters: usize = rest.iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
+    let is_path: bool = match &rest[letters..] {
+        [b':', b'/', b'/', ..] => letters > 0,
+        [b':', b'\\', ..] => letters == 1,
+        [b'/', ..] | [b'.' | b'~', b'/', ..] | [b'.', b'.', b'/', ..] => letters == 0,
+        _ => false,
+    };
+    if !is_path || before.is_ascii_alphanumeric() {
+        return None;
+    }
+
+    // nginx does not escape a quote inside a path.
+    let is_closing = |end: &usize| rest.get(end + 1).is_none_or(|next| b" \t\r,:;.)]}".contains(next));
+    let end: usize = memchr::memchr_iter(text[at], rest).find(is_closing)?;
+
+    // The text of an error can start with a path too, as in `err="/srv is full"`.
+    let path: &[u8] = &rest[..end];
+    let is_sentence: bool =
+        path.contains(&b' ') && (matches!(before, b'=' | b':') || path.windows(2).any(|pair| pair == b": "));
+    (!is_sentence).then_some(at + 1 + end)
+}
+
+/// Appends the first line of a text, as far as the message has room.
+pub(super) fn push_text(text: &[u8], out: &mut String) {
+    push_part(first_line(text), out);
+}
+
+fn push_part(mut rest: &[u8], out: &mut String) {
     while !rest.is_empty() && out.len() < FULL_BYTES {
         let length = match rest {
             [0..=b' ' | 0x7f, ..] => {
@@ -188,13 +242,18 @@ pub(super) fn push_keys(text: &[u8], out: &mut String) {
     }
 }
 
-/// Removes what remains of a time or a header before the first word, and marks a message that is cut off.
-pub(super) fn finish(out: &mut String) {
+/// Marks a message that is cut off.
+pub(super) fn finish_end(out: &mut String) {
     let is_full = out.len() >= FULL_BYTES;
     out.truncate(out.trim_end().len());
     if out.is_empty() || is_full && !out.ends_with(PLACEHOLDER) {
         out.push_str(PLACEHOLDER);
     }
+}
+
+/// Also removes what remains of a time or a header before the first word.
+pub(super) fn finish(out: &mut String) {
+    finish_end(out);
 
     let first_word = out.bytes().position(|byte| byte.is_ascii_alphabetic() || !byte.is_ascii()).unwrap_or(0);
     let header = &out[..first_word];

@@ -137,7 +137,10 @@ impl<'p> StreamSearch<'p> {
                     if !std::mem::replace(&mut has_message, true) {
                         self.parser.read_message(line, metadata, &mut self.message);
                     }
-                    template.matches(&self.message)
+                    template.selects(&self.message).unwrap_or_else(|| {
+                        self.parser.read_released_message(line, metadata, &mut self.value);
+                        template.matches(&self.value)
+                    })
                 }
                 Term::Field(term) => self.has_field(term, line, metadata),
             })

@@ -67,6 +67,12 @@ fn a_pattern_selects_the_lines_with_its_message() {
 
     check(r#"log_pattern="stored block <_>""#, &stored, &["stored block 17 twice"]);
     check(r#"log_pattern!="stored block <_>""#, &["served block 17"], &stored);
+
+    let [plain, busy, gone] = ["msg=failed", "msg=failed err=busy", "msg=failed err=gone"];
+    check(r#"log_pattern="failed: busy""#, &[busy], &[plain, gone]);
+    check(r#"log_pattern="failed""#, &[plain, busy, gone], &["failed: busy"]);
+    check(r#"log_pattern="failed" -log_pattern="failed<**>""#, &[plain], &[busy, gone]);
+    check(r#"log_pattern="no '<_>?b'""#, &["no '/a?b'"], &["no '/a?c'"]);
 }
 
 #[test]

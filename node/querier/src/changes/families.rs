@@ -41,6 +41,18 @@ impl<'a> Member<'a> {
         let [start, end] = self.words[position].map(usize::from);
         &self.text[start..end]
     }
+
+    /// The number of words, apart from placeholders, before the last colon that precedes a position.
+    fn words_before_clause(&self, position: usize) -> usize {
+        let colon: usize = self.text[..usize::from(self.words[position][0])].rfind(": ").unwrap_or(0);
+
+        tokens(&self.text[..colon]).filter(|token| is_word(token) && *token != PLACEHOLDER).count()
+    }
+}
+
+/// Whether a word is written like an SQL command or an error code.
+fn is_keyword(word: &str) -> bool {
+    word.len() >= 3 && word.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_')
 }
 
 /// Divides the messages with the same punctuation at their least variable word, until the rest is one family. Templates of
@@ -76,6 +88,7 @@ fn dividing_position(members: &[Member<'_>]) -> Option<usize> {
     let [first, _, ..] = members else { return None };
     let mut shared = 0;
     let mut varying = Vec::new();
+    let is_request: bool = first.text.starts_with(REQUEST_PREFIX);
 
     for position in 0..first.words.len() {
         let variants = BTreeSet::from_iter(members.iter().map(|member| member.word(position)));
@@ -84,7 +97,9 @@ fn dividing_position(members: &[Member<'_>]) -> Option<usize> {
             continue;
         } else if variants.len() == 1 {
             shared += usize::from(first.word(position) != PLACEHOLDER);
-        } else if variants.iter().filter(|word| is_meaningful(word)).count() * 3 >= variants.len() {
+        } else if !is_request && variants.iter().filter(|word| is_keyword(word)).count() * 3 >= variants.len()
+            || variants.iter().filter(|word| is_meaningful(word)).count() * 3 >= variants.len()
+        {
             return Some(position);
         } else {
             varying.push((variants.len(), position));
@@ -92,11 +107,14 @@ fn dividing_position(members: &[Member<'_>]) -> Option<usize> {
     }
 
     let &(variants, position) = varying.iter().min()?;
+
+    // The phrase before a cause does not make different causes similar.
+    let phrase: usize = if varying.len() > 1 { first.words_before_clause(varying[0].1) } else { 0 };
+    let common: usize = shared.saturating_sub(phrase);
     let is_similar =
-        variants >= VARIANTS_MIN && shared * 100 >= (shared + varying.len()) * SHARED_PERCENT_MIN;
+        variants >= VARIANTS_MIN && common * 100 >= (common + varying.len()) * SHARED_PERCENT_MIN;
     let is_free_text = shared > 0 && variants >= FREE_TEXT_VARIANTS_MIN && variants * 2 > members.len();
-    let is_method =
-        first.text.starts_with(REQUEST_PREFIX) && first.words.len() == 3 && shared == 2 && position == 2;
+    let is_method = is_request && first.words.len() == 3 && shared == 2 && position == 2;
 
     (!is_similar && !is_free_text && !is_method).then_some(position)
 }

@@ -19,7 +19,7 @@ mod numbers;
 mod ranking;
 mod released;
 mod report;
-mod selection;
+pub(crate) mod selection;
 mod services;
 mod shortlist;
 mod significance;

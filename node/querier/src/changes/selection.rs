@@ -1,8 +1,10 @@
 //! The lines of a row, as a query and as search terms.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use grapevine_logql::ast::{Expr, LabelFilter, LogExpr, MatchOp, Matcher, Stage};
+use grapevine_logql::message::{ANY_END, ANY_WORD, Template};
 use grapevine_logql::parse::parse_log;
 use grapevine_logql::print::to_query;
 use grapevine_logql::quote::quote;
@@ -28,6 +30,8 @@ pub(super) struct Scope {
     pub(super) hosts: BTreeSet<Host>,
     /// Whether other hosts are excluded.
     pub(super) names_hosts: bool,
+    /// The messages of the service that may end with a cause. The term for the phrase before it selects their lines too.
+    pub(super) clauses: Arc<BTreeSet<String>>,
 }
 
 impl Scope {
@@ -49,6 +53,16 @@ impl Scope {
 
     pub(super) fn sum(&self, hosts: &ByHost) -> Series {
         Series::sum(hosts.iter().filter(|(host, _)| self.includes(host)).map(|(_, series)| series))
+    }
+
+    /// The terms for exactly the lines of a template.
+    fn message_terms(&self, template: &str) -> String {
+        let with_cause =
+            Template::new(&format!("{}: {ANY_END}", template.strip_suffix(':').unwrap_or(template)));
+        let start: &str = template.split(ANY_WORD).next().unwrap_or_default();
+        let mut similar = self.clauses.range(start.to_owned()..).take_while(|text| text.starts_with(start));
+
+        message_terms(template, similar.any(|text| with_cause.matches(text)))
     }
 
     fn host_matcher(&self) -> Option<Matcher> {
@@ -89,11 +103,11 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    fn term(&self) -> Option<String> {
+    fn term(&self, scope: &Scope) -> Option<String> {
         match self {
             Subject::Source => None,
-            Subject::Message(template) => Some(format!("log_pattern={}", phrase(template))),
-            Subject::Errors(template) => Some(format!("log_pattern={} level>=error", phrase(template))),
+            Subject::Message(template) => Some(scope.message_terms(template)),
+            Subject::Errors(template) => Some(format!("{} level>=error", scope.message_terms(template))),
             Subject::Label { name, value } | Subject::Field { name, value } => Some(term(name, value)),
             Subject::AtLeast { name, limit, .. } => Some(format!("{name}>={limit}")),
         }
@@ -110,7 +124,7 @@ impl Subject {
                 Vec::from_iter(scope.hosts.iter().map(|host| term(&scope.host_label, host))).join(" OR ");
             terms.push(if scope.hosts.len() > 1 { format!("({hosts})") } else { hosts });
         }
-        terms.extend(self.term());
+        terms.extend(self.term(scope));
         terms.join(" ")
     }
 
@@ -137,7 +151,7 @@ impl Subject {
             }
             _ => {
                 log.stages.retain(|stage| search::text_of(stage) != Some(""));
-                log.stages.insert(0, search_stage(&self.term().unwrap_or_default()));
+                log.stages.insert(0, search_stage(&self.term(scope).unwrap_or_default()));
             }
         }
 
@@ -145,6 +159,16 @@ impl Subject {
         let usual = Some(log.to_string()).filter(|text| parse_log(text).is_ok_and(|parsed| parsed == log));
         usual.unwrap_or_else(|| to_query(&Expr::Log(log))) + &filter
     }
+}
+
+/// The search terms for a message. If other lines add a cause to it, they must be excluded.
+pub(crate) fn message_terms(template: &str, excludes_causes: bool) -> String {
+    let term: String = format!("log_pattern={}", phrase(template));
+    if !excludes_causes {
+        return term;
+    }
+
+    format!("{term} -log_pattern={}", phrase(&format!("{template}{ANY_END}")))
 }
 
 /// A query with the formats and levels of a search, which the queries of its rows have too.

@@ -1,6 +1,7 @@
 //! Joins the tables of all periods by service, so that each host can be compared with its past and with its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use grapevine_logql::ast::{MatchOp, Matcher};
 use grapevine_logql::host_labels::HOST_LABELS;
@@ -93,6 +94,7 @@ pub(super) fn join(tables: [Table; 3]) -> Vec<Service> {
             site: id.site,
             host_label: id.host_label,
             matchers,
+            clauses: Arc::new(service.messages.keys().filter(|text| text.contains(": ")).cloned().collect()),
             ..Scope::default()
         };
         Service { scope, ..service }

@@ -109,6 +109,11 @@ fn names_are_joined_and_verbs_are_not() {
 
     assert_eq!(count(["ann", "bob", "eve", "<_>"]), 1);
     assert_eq!(count(["Stopping", "Stopped", "Starting", "Started"]), 4);
+    assert_eq!(count(["SELECT", "UPDATE", "DELETE", "VACUUM"]), 4);
+
+    let causes = ["disk is full", "name is long", "pool is empty", "lock is held"];
+    let messages = causes.map(|cause| format!("the call of the job has failed: {cause}"));
+    assert_eq!(families::group(messages.iter().map(String::as_str)).len(), 4);
 }
 
 proptest! {

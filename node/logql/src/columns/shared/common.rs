@@ -6,6 +6,7 @@ use std::ops::Range;
 use super::BlockFields;
 use super::compare::Comparer;
 use super::layout::{Layout, column_name};
+use super::table::MessageValues;
 use crate::columns::plan::Source;
 use crate::formats::Formats;
 use crate::level::LevelSources;
@@ -108,7 +109,7 @@ impl<'t> CommonColumns<'t> {
         self.level.clear();
         self.levels.of_recognized(entry, bytes, metadata).encode(&mut self.level);
 
-        fields.table.message = None;
+        fields.table.message = MessageValues::default();
         fields.read_recognized(line, has_format, metadata, labels);
 
         let table = &fields.table;
@@ -116,7 +117,7 @@ impl<'t> CommonColumns<'t> {
         if table.is_irregular || table.exceptions.unlisted_names {
             entry.read_message(bytes, metadata, &mut self.message);
         } else {
-            entry.write_message(bytes, table.message_field(), &mut self.message);
+            entry.write_message(bytes, table.message_texts(), &mut self.message);
         }
         [&self.level, &self.message]
     }

@@ -10,7 +10,7 @@ use super::layout::{Exceptions, FieldInfo, Layout, Syntax};
 use super::mentions::Mentions;
 use crate::columns::extractor::LABELS_MAX;
 use crate::labels::ERROR_LABEL;
-use crate::message::field_rank;
+use crate::message::{Texts, cause_of, cause_rank, field_rank};
 use crate::search::{applies, column, fold};
 
 /// The limits of the names that a layout lists. Each query on the block reads all of them.
@@ -34,6 +34,13 @@ impl Value<'_> {
     }
 }
 
+/// The best fields for the message and for its cause, each with its rank.
+#[derive(Debug, Default)]
+pub(super) struct MessageValues<'t> {
+    field: Option<(usize, Value<'t>)>,
+    cause: Option<(usize, Value<'t>)>,
+}
+
 /// See [`FieldInfo`].
 #[derive(Debug, Default)]
 pub(super) struct Field<'t> {
@@ -47,6 +54,7 @@ pub(super) struct Field<'t> {
     /// The number of values that are shadowed pairs.
     pub(super) shadowed: u32,
     message_rank: Option<usize>,
+    cause_rank: Option<usize>,
     last_row: Option<u32>,
     /// The rows that have a value, if the field is wanted.
     cells: Option<Vec<(u32, Value<'t>)>>,
@@ -59,7 +67,7 @@ impl Field<'_> {
 
     /// Discards the values unless the field is a common one or may hold the message. Returns whether it keeps them.
     pub(super) fn keep_if_common(&mut self) -> bool {
-        let is_kept = self.is_common || self.message_rank.is_some();
+        let is_kept = self.is_common || self.message_rank.is_some() || self.cause_rank.is_some();
 
         self.cells.take_if(|_| !is_kept);
         is_kept
@@ -80,8 +88,8 @@ pub(super) struct Table<'t> {
     by_name: [HashMap<String, usize, RandomState>; 2],
     runs: Vec<(Syntax, u32)>,
     pub(super) row: u32,
-    /// The best field for the message since this was reset, with its rank.
-    pub(super) message: Option<(usize, Value<'t>)>,
+    /// The best fields since this was reset.
+    pub(super) message: MessageValues<'t>,
     folded: Vec<u8>,
 }
 
@@ -110,6 +118,7 @@ impl<'t> Table<'t> {
             is_metadata,
             is_common: is_common(name),
             message_rank: field_rank(name).filter(|_| !is_metadata),
+            cause_rank: cause_rank(name).filter(|_| !is_metadata),
             cells: is_wanted.then(Vec::new),
             ..Field::default()
         });
@@ -126,9 +135,15 @@ impl<'t> Table<'t> {
         }
 
         if let Some(rank) =
-            field.message_rank.filter(|rank| self.message.as_ref().is_none_or(|(best, _)| rank < best))
+            field.message_rank.filter(|rank| self.message.field.as_ref().is_none_or(|(best, _)| rank < best))
         {
-            self.message = Some((rank, value.clone()));
+            self.message.field = Some((rank, value.clone()));
+        }
+        if let Some(rank) = field.cause_rank
+            && self.message.cause.as_ref().is_none_or(|(best, _)| rank < *best)
+            && cause_of(value.text(&self.decoded)).is_some()
+        {
+            self.message.cause = Some((rank, value.clone()));
         }
 
         field.rows += 1;
@@ -155,7 +170,7 @@ impl<'t> Table<'t> {
 
     /// Adds values that a pipeline has given the current line, where it has no such fields. They are not its message.
     pub(super) fn add_labels(&mut self, labels: &[(&'t str, &'t str)]) {
-        let message = self.message.take();
+        let message = std::mem::take(&mut self.message);
 
         for (name, value) in labels {
             if let Some(field) = self.field(name, false) {
@@ -165,8 +180,11 @@ impl<'t> Table<'t> {
         self.message = message;
     }
 
-    pub(super) fn message_field(&self) -> Option<&str> {
-        self.message.as_ref().map(|(_, value)| value.text(&self.decoded))
+    pub(super) fn message_texts(&self) -> Texts<'_> {
+        let [field, cause] = [&self.message.field, &self.message.cause]
+            .map(|best| best.as_ref().map(|(_, value)| value.text(&self.decoded)));
+
+        Texts { field, cause }
     }
 
     pub(super) fn end_row(&mut self, syntax: Syntax) {

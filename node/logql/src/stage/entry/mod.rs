@@ -10,7 +10,7 @@ use self::general::{GeneralScratch, Reading};
 use super::extract::Flow;
 use crate::ast::{LabelFilter, MatchOp, Stage};
 use crate::formats::{Event, Formats};
-use crate::message;
+use crate::message::{self, Definition, Parts, Texts};
 
 /// The reserved label name of the stage.
 pub(crate) const FIELDS_LABEL: &str = "__fields__";
@@ -32,7 +32,47 @@ pub(crate) struct EntryScratch {
     /// Whether a format changes its fields.
     has_format: bool,
     general: GeneralScratch,
-    message_field: String,
+    message_fields: MessageFields,
+}
+
+/// The best fields of the current line for its message and its cause, each with its rank.
+#[derive(Debug, Default)]
+struct MessageFields {
+    field: (Option<usize>, String),
+    cause: (Option<usize>, String),
+    /// One bit for each rank of a cause that the line has had. Only the first value of a name counts.
+    seen_causes: u32,
+}
+
+const _: () = assert!(message::CAUSE_FIELDS.len() <= u32::BITS as usize);
+
+impl MessageFields {
+    fn add(&mut self, mut field: Field<'_>) {
+        let is_better = |rank: usize, best: Option<usize>| best.is_none_or(|best| rank < best);
+
+        if let Some(rank) = message::field_rank(field.name).filter(|rank| is_better(*rank, self.field.0)) {
+            self.field.0 = Some(rank);
+            self.field.1.clear();
+            field.write(&mut self.field.1);
+        }
+
+        let Some(rank) = message::cause_rank(field.name) else { return };
+        let is_first: bool = self.seen_causes & (1 << rank) == 0;
+        self.seen_causes |= 1 << rank;
+
+        let value = String::from_utf8_lossy(field.value());
+        if is_first && is_better(rank, self.cause.0) && message::cause_of(&value).is_some() {
+            self.cause.0 = Some(rank);
+            self.cause.1.clear();
+            self.cause.1.push_str(&value);
+        }
+    }
+
+    fn texts(&self) -> Texts<'_> {
+        let [field, cause] = [&self.field, &self.cause].map(|(rank, text)| rank.map(|_| text.as_str()));
+
+        Texts { field, cause }
+    }
 }
 
 /// The current line without color codes.
@@ -90,29 +130,39 @@ impl EntryScratch {
 
     /// Replaces the contents of `out` with the message of a line.
     pub(crate) fn read_message(&mut self, line: &[u8], metadata: &[(&str, &str)], out: &mut String) {
-        let mut value = std::mem::take(&mut self.message_field);
-        let mut best: Option<usize> = None;
-
-        scan(line, metadata, self, &mut |mut field| {
-            if let Some(rank) =
-                message::field_rank(field.name).filter(|rank| best.is_none_or(|best| *rank < best))
-            {
-                best = Some(rank);
-                value.clear();
-                field.write(&mut value);
-            }
-            if best == Some(0) { Flow::Done } else { Flow::Continue }
-        });
-
-        self.write_message(line, best.map(|_| value.as_str()), out);
-        self.message_field = value;
+        message::write(self.read_parts(line, metadata), Definition::Current, out);
     }
 
-    /// The same for the current line, once its fields have been visited.
-    pub(crate) fn write_message(&self, line: &[u8], field: Option<&str>, out: &mut String) {
+    /// The same with the definition of release 0.5.0.
+    pub(crate) fn read_released_message(&mut self, line: &[u8], metadata: &[(&str, &str)], out: &mut String) {
+        message::write(self.read_parts(line, metadata), Definition::Released, out);
+    }
+
+    /// Makes a line the current one, and returns what its message is made of.
+    pub(crate) fn read_parts<'a>(&'a mut self, line: &'a [u8], metadata: &[(&str, &str)]) -> Parts<'a> {
+        let mut best: MessageFields = std::mem::take(&mut self.message_fields);
+        best.field.0 = None;
+        best.cause.0 = None;
+        best.seen_causes = 0;
+
+        scan(line, metadata, self, &mut |field| {
+            best.add(field);
+            Flow::Continue
+        });
+
+        self.message_fields = best;
+        self.parts(line, self.message_fields.texts())
+    }
+
+    /// Like [`Self::read_message`] for the current line, once its fields have been visited.
+    pub(crate) fn write_message(&self, line: &[u8], texts: Texts<'_>, out: &mut String) {
+        message::write(self.parts(line, texts), Definition::Current, out);
+    }
+
+    fn parts<'a>(&'a self, line: &'a [u8], texts: Texts<'a>) -> Parts<'a> {
         let event = self.is_recognized.then_some((&*self.event, &self.formats));
 
-        message::write(self.plain.of(line), field.map(str::as_bytes), event, out);
+        Parts { line: self.plain.of(line), texts, event }
     }
 }
 

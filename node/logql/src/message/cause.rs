@@ -1,0 +1,69 @@
+//! The cause of a structured error. Loggers put a fixed phrase into the message, and the text of the error into another field.
+
+use super::words;
+
+/// The normalized names of the fields that hold the text of an error, in order of preference. The web UI has a copy.
+pub const CAUSE_FIELDS: [&str; 22] = [
+    "err_message",
+    "error_message",
+    "exception_message",
+    "err",
+    "error",
+    "Error",
+    "errorMessage",
+    "ErrorMessage",
+    "err_msg",
+    "error_msg",
+    "errmsg",
+    "fields_error",
+    "fields_err",
+    "thrown_message",
+    "cause",
+    "exception",
+    "Exception",
+    "_x",
+    "exc_info",
+    "err_stack",
+    "error_stack_trace",
+    "stack_trace",
+];
+/// What loggers write into such a field if there is no error, or if it is only a flag.
+const EMPTY_VALUES: [&str; 8] = ["null", "nil", "<nil>", "none", "undefined", "true", "false", "ok"];
+const TRACEBACK: &str = "Traceback (most recent call last)";
+/// A longer phrase is cut at a space, so that the message has room for its cause.
+const PHRASE_BYTES_MAX: usize = 100;
+
+/// The position of a name in [`CAUSE_FIELDS`].
+pub(crate) fn cause_rank(name: &str) -> Option<usize> {
+    CAUSE_FIELDS.iter().position(|field| *field == name)
+}
+
+/// The line of such a field's value that names the error, if there is one. Python writes it last.
+pub fn cause_of(value: &str) -> Option<&str> {
+    let value: &str = value.trim();
+    let line: &str =
+        if value.starts_with(TRACEBACK) { value.lines().last()? } else { value.lines().next()? };
+    let is_empty: bool = EMPTY_VALUES.iter().any(|empty| line.eq_ignore_ascii_case(empty));
+
+    (!is_empty && line.contains(char::is_alphabetic)).then_some(line.trim())
+}
+
+/// Appends a cause to a finished message, after a colon.
+pub(super) fn append(cause: &str, out: &mut String) {
+    if out.len() > PHRASE_BYTES_MAX
+        && let Some(end) = memchr::memrchr(b' ', &out.as_bytes()[..PHRASE_BYTES_MAX])
+    {
+        out.truncate(end);
+    }
+    if !words::has_room(out, ": .".len() + 1) {
+        return;
+    }
+
+    // The period keeps a placeholder at the start of the cause apart from one at the end of the phrase.
+    out.push_str(if out.ends_with(':') { " ." } else { ": ." });
+    let period: usize = out.len() - 1;
+
+    words::push_sentence(cause.as_bytes(), super::Definition::Current, out);
+    words::finish_end(out);
+    out.remove(period);
+}
