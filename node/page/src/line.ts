@@ -102,6 +102,11 @@ export const serviceOf = (one: Labelled): string => {
 /** Fields that can hold the message, in order of preference and as `labelName()` spells them. A Rust test compares this list with
  * the node's. */
 export const MESSAGE_FIELDS = ["msg", "message", "Message", "MESSAGE", "_message", "_mt", "_m", "short_message", "fields_message", "event", "error", "err", "body", "log"];
+/** Fields that can hold the text of an error, in the same form. */
+export const CAUSE_FIELDS = [
+  "err_message", "error_message", "exception_message", "err", "error", "Error", "errorMessage", "ErrorMessage", "err_msg", "error_msg", "errmsg",
+  "fields_error", "fields_err", "thrown_message", "cause", "exception", "Exception", "_x", "exc_info", "err_stack", "error_stack_trace", "stack_trace",
+];
 
 /** Maximum number of characters that a row renders. More would slow down the list. */
 export const SHOWN_MAX = 20_000;

@@ -3,7 +3,7 @@
 import { findJson } from "./details/json";
 import { labelName } from "./field-names";
 import { layoutPrefix } from "./layout";
-import { clean, coloured, FAILED, folded, hostOf, inked, IS_ID, levelOf, MESSAGE_FIELDS, oneLine, serviceOf, SHOWN_MAX, tone, type Ink, type Line, type Piece } from "./line";
+import { CAUSE_FIELDS, clean, coloured, FAILED, folded, hostOf, inked, IS_ID, levelOf, MESSAGE_FIELDS, oneLine, serviceOf, SHOWN_MAX, tone, type Ink, type Line, type Piece } from "./line";
 import { hiddenMatches, soughtIn, wholeValue } from "./matches";
 import { pairsOf, type Pair } from "./pairs";
 
@@ -30,6 +30,25 @@ const firstLine = (text: string): string => /^(?:\s*\n)?([^\n]*)/.exec(text)?.[1
 const extraLines = (text: string): number => (text.includes("\n") ? text.trim().split("\n").length - 1 : 0);
 const pair = ({ title, value }: Pair): string => `${firstLine(title).replaceAll(".", "_")}=${/\s|^$/.test(value) ? `"${firstLine(value)}"` : value}`;
 
+/** The line of a value that names an error, as the node chooses it. */
+function causeOf(value: string): string {
+  const lines = value.trim().split("\n");
+  const line = (lines[0]?.startsWith("Traceback (most recent call last)") ? lines.at(-1) : lines[0])?.trim() ?? "";
+  return /\p{L}/u.test(line) && !/^(null|nil|<nil>|none|undefined|true|false|ok)$/i.test(line) ? line : "";
+}
+
+/** The message followed by the text of its error, and the fields that it shows. */
+function sentenceOf(fields: readonly Pair[]): { readonly text: string; readonly used: readonly (Pair | undefined)[] } {
+  const message = messageField(fields);
+  const rank = ({ title }: Pair): number => CAUSE_FIELDS.indexOf(labelName(title));
+  const error = fields.filter((field) => rank(field) >= 0 && causeOf(field.value)).sort((one, other) => rank(one) - rank(other))[0];
+  const phrase = firstLine(message?.value ?? "");
+  const cause = causeOf(error?.value ?? "");
+
+  const text = phrase.includes(cause) ? phrase : [phrase.replace(/:?\s*$/, ""), cause].filter(Boolean).join(": ");
+  return { text, used: [message, error] };
+}
+
 function summarize(text: string): Summary {
   const json = text.length <= JSON_MAX ? findJson(text) : undefined;
   const fields = json ? [...pairsOf(json.source)] : text.length <= SHOWN_MAX && LOGFMT.test(text) ? [...pairsOf(text)] : [];
@@ -37,13 +56,13 @@ function summarize(text: string): Summary {
     const prefix = layoutPrefix(text);
     return { message: firstLine(text.slice(prefix.length)), rest: prefix.trim(), hidden: extraLines(text) };
   }
-  const message = messageField(fields);
-  const pairs = (isRoutine: boolean): string[] => fields.filter((field) => field !== message && ROUTINE.test(field.title) === isRoutine).map(pair);
+  const { text: message, used } = sentenceOf(fields);
+  const pairs = (isRoutine: boolean): string[] => fields.filter((field) => !used.includes(field) && ROUTINE.test(field.title) === isRoutine).map(pair);
   const prefix = json?.prefix.trim() ?? "";
   // A prefix with words in it is part of the message. A time and a level are not.
   const [before, after] = /\p{Ll}|\p{Lo}/u.test(prefix) ? [[firstLine(prefix)], []] : [[], [firstLine(prefix)]];
   return {
-    message: [...before, ...(message ? [firstLine(message.value)] : pairs(false))].join(" "),
+    message: [...before, ...(message ? [message] : pairs(false))].join(" "),
     rest: [...(message ? pairs(false) : []), ...pairs(true), ...after].join(" ").trim(),
     hidden: fields.reduce((sum, { value }) => sum + extraLines(value), extraLines(prefix)),
   };

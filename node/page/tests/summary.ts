@@ -117,4 +117,6 @@ test("the message field is chosen by its normalized, case-sensitive name", () =>
   assert.equal(row(`{"log":"a","fields":{"message":"b"}}`), "b«log=a»");
   assert.equal(row(`{"@m":"paid 5","@mt":"paid {n}"}`), `paid {n}«@m="paid 5"»`);
   assert.equal(row(`{"Body":"a","err":"b"}`), "b«Body=a»");
+  assert.equal(row(`{"pid":7,"err":{"message":"no pool"},"msg":"failed"}`), "failed: no pool«pid=7»");
+  assert.equal(row("msg=done error=null"), "done«error=null»");
 });

@@ -132,7 +132,23 @@ impl Body {
                 normalized(name).eq_ignore_ascii_case(wanted) && !value.trim().is_empty()
             })
         });
-        let message = position.map(|position| fields.remove(position).1);
+        let mut message = position.map(|position| fields.remove(position).1);
+
+        let cause = message::CAUSE_FIELDS.into_iter().find_map(|wanted| {
+            let position: usize = fields.iter().position(|(name, _)| normalized(name) == wanted)?;
+            Some((position, message::cause_of(&fields[position].1)?.to_owned()))
+        });
+        if let Some((position, cause)) = cause {
+            // A stack trace stays below the row.
+            if !fields[position].1.trim().contains('\n') {
+                fields.remove(position);
+            }
+            message = Some(match message {
+                Some(phrase) if phrase.contains(&cause) => phrase,
+                Some(phrase) => format!("{}: {cause}", phrase.trim_end().trim_end_matches(':')),
+                None => cause,
+            });
+        }
 
         let mut pairs: Vec<String> = Vec::new();
         let mut routine: Vec<String> = Vec::new();
@@ -184,7 +200,8 @@ mod tests {
             json!({"host": "web-1", "service_name": "shop", "detected_level": "error", "env": "prod"});
         let text =
             r#"{"level":"error","pid":7,"msg":"failed","err":{"message":"no pool","stack":"a\n at b"}}"#;
-        let expected = "web-1 shop: ERROR failed  err_message=\"no pool\" pid=7 level=error\n    | err_stack: a\n    |  at b";
+        let expected =
+            "web-1 shop: ERROR failed: no pool  pid=7 level=error\n    | err_stack: a\n    |  at b";
 
         assert_eq!(row(labels, text, json!({})), expected);
         assert_eq!(row(json!({}), "ts=1 door=3 open=true", json!({})), "door=3 open=true  ts=1");
