@@ -1,4 +1,4 @@
-//! A record that holds the records of many columns of one block, so that they share a file, a slot and a read.
+//! A byte string that holds one record for each of many columns.
 //!
 //! ```text
 //! bundle := (low half of the column's key u64 | length varint | record)*
@@ -14,7 +14,7 @@ pub fn encode_bundle(records: &[(ColumnKey, Bytes)]) -> Bytes {
     let mut bundle = Vec::new();
 
     for (key, record) in records {
-        bundle.extend(short_key(*key));
+        bundle.extend(short_key(*key).to_le_bytes());
         put_varint(&mut bundle, record.len() as u64);
         bundle.extend_from_slice(record);
     }
@@ -23,22 +23,23 @@ pub fn encode_bundle(records: &[(ColumnKey, Bytes)]) -> Bytes {
 
 /// The record of a column, unless the bundle lacks it or is damaged.
 pub fn find_in_bundle(bundle: &Bytes, key: ColumnKey) -> Option<Bytes> {
-    let wanted = short_key(key);
-    let mut cursor = Cursor::new("bundle of columns", bundle);
-
-    while cursor.remaining() > 0 {
-        let key = cursor.take(wanted.len()).ok()?;
-        let length = cursor.count(1).ok()?;
-        let record = cursor.take(length).ok()?;
-        if key == wanted {
-            return Some(bundle.slice_ref(record));
-        }
-    }
-    None
+    bundled(bundle).find(|(own, _)| *own == short_key(key)).map(|(_, record)| record)
 }
 
-fn short_key(key: ColumnKey) -> [u8; 8] {
-    (key.0 as u64).to_le_bytes()
+/// The records before any damage, each with its [`short_key`].
+pub(super) fn bundled(bundle: &Bytes) -> impl Iterator<Item = (u64, Bytes)> {
+    let mut cursor = Cursor::new("bundle of columns", bundle);
+
+    std::iter::from_fn(move || {
+        Some(cursor.remaining()).filter(|bytes| *bytes > 0)?;
+        let key = cursor.u64().ok()?;
+        let length = cursor.count(1).ok()?;
+        Some((key, bundle.slice_ref(cursor.take(length).ok()?)))
+    })
+}
+
+pub(super) fn short_key(key: ColumnKey) -> u64 {
+    key.0 as u64
 }
 
 #[cfg(test)]

@@ -23,8 +23,8 @@ use crate::index::PackId;
 use crate::pack::cursor::{with_crc, without_crc};
 use crate::pack::limits::CHUNK_BLOCKS_MAX;
 
-const SLOT_BYTES: usize = size_of::<u64>();
-const LENGTH_BITS: u32 = 24;
+pub(super) const SLOT_BYTES: usize = size_of::<u64>();
+pub(super) const LENGTH_BITS: u32 = 24;
 /// Larger than any record. It limits what a damaged slot can allocate.
 const RECORD_BYTES_MAX: usize = 2 << 20;
 
@@ -45,11 +45,16 @@ pub struct ColumnStore(PathBuf);
 /// An open column file.
 #[derive(Debug)]
 pub struct ColumnFile {
-    file: File,
+    content: Content,
     /// The checksum of the pack and the key.
     seed: u32,
-    /// The whole file, if [`load_whole`] has read it.
-    loaded: Option<Bytes>,
+}
+
+#[derive(Debug)]
+enum Content {
+    Open(File),
+    /// What [`load_whole`] has read.
+    Loaded(Bytes),
 }
 
 /// A column file on the disk.
@@ -151,33 +156,40 @@ fn slot_offset(chunk: u32, block: usize) -> u64 {
     (u64::from(chunk) * CHUNK_BLOCKS_MAX as u64 + block as u64) * SLOT_BYTES as u64
 }
 
-/// Reads a file of at most `bytes_max` at once, for a caller that needs most of its records. It then sees no later ones.
-pub fn load_whole(mut column: ColumnFile, bytes_max: u64) -> ColumnFile {
-    let length =
-        column.file.metadata().ok().map(|metadata| metadata.len()).filter(|length| *length <= bytes_max);
+/// Reads a file of at most `bytes_max` at once and closes it, for a caller that needs most of its records. It then sees no later
+/// ones. Returns the size of the file if it was read.
+pub fn load_whole(column: &mut ColumnFile, bytes_max: u64) -> Option<usize> {
+    let length = Some(column.file().ok()?.metadata().ok()?.len()).filter(|length| *length <= bytes_max)?;
 
-    column.loaded = length.and_then(|length| column.read_at(0..length));
-    column
+    column.content = Content::Loaded(column.read_at(0..length)?);
+    Some(length as usize)
 }
 
 impl ColumnFile {
     fn new(file: File, pack: PackId, key: ColumnKey) -> Self {
         let seed = crc32c::crc32c_append(crc32c::crc32c(&pack.0.to_le_bytes()), &key.0.to_le_bytes());
-        ColumnFile { file, seed, loaded: None }
+        ColumnFile { content: Content::Open(file), seed }
     }
 
-    fn seed(&self, chunk: u32, block: usize) -> u32 {
+    pub(super) fn file(&self) -> io::Result<&File> {
+        match &self.content {
+            Content::Open(file) => Ok(file),
+            Content::Loaded(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    pub(super) fn seed(&self, chunk: u32, block: usize) -> u32 {
         crc32c::crc32c_append(self.seed, &slot_offset(chunk, block).to_le_bytes())
     }
 
-    fn read_at(&self, range: Range<u64>) -> Option<Bytes> {
-        if let Some(loaded) = &self.loaded {
+    pub(super) fn read_at(&self, range: Range<u64>) -> Option<Bytes> {
+        if let Content::Loaded(loaded) = &self.content {
             return (range.end <= loaded.len() as u64)
                 .then(|| loaded.slice(range.start as usize..range.end as usize));
         }
 
         let mut bytes = vec![0; (range.end - range.start) as usize];
-        self.file.read_exact_at(&mut bytes, range.start).ok()?;
+        self.file().ok()?.read_exact_at(&mut bytes, range.start).ok()?;
         Some(bytes.into())
     }
 
@@ -217,7 +229,8 @@ impl ColumnFile {
         if !fits || chunk >= chunks || first_block + records.len() > CHUNK_BLOCKS_MAX {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        let length = self.file.metadata()?.len();
+        let file = self.file()?;
+        let length = file.metadata()?.len();
         let start = length.max(slot_offset(chunks, 0));
         let (mut body, mut slots) = (Vec::new(), Vec::new());
         for (block, record) in (first_block..).zip(records) {
@@ -225,8 +238,8 @@ impl ColumnFile {
             slots.extend(((start + body.len() as u64) << LENGTH_BITS | record.len() as u64).to_le_bytes());
             body.extend(record);
         }
-        self.file.write_all_at(&body, start)?;
-        self.file.write_all_at(&slots, slot_offset(chunk, first_block))?;
+        file.write_all_at(&body, start)?;
+        file.write_all_at(&slots, slot_offset(chunk, first_block))?;
         Ok(start + body.len() as u64 - length)
     }
 }

@@ -10,6 +10,7 @@ mod codes;
 mod decimal;
 mod dictionary;
 mod file;
+mod stripes;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -21,5 +22,8 @@ pub use self::bundle::{encode_bundle, find_in_bundle};
 #[doc(hidden)]
 pub use self::file::load_whole;
 pub use self::file::{ColumnFile, ColumnKey, ColumnStore, StoredColumn};
+pub(crate) use self::stripes::is_striped;
+#[doc(hidden)]
+pub use self::stripes::{BlockColumns, StripeReader, StripeWriter, StripedChunk, striped_key};
 pub use self::timestamps::{decode_timestamps, encode_timestamps};
 pub use self::values::{Codec, Values, ValuesBuilder};

@@ -1,9 +1,10 @@
 //! Gives a compacted or split pack the columns of the chunks that it has taken over from its sources.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use super::{ChunkRecord, DayIndex, IndexError, NewPack, PackId, PackStatus, TimeRange};
-use crate::columns::ColumnKey;
+use crate::columns::{ColumnKey, StripeReader, StripeWriter, is_striped};
 use crate::stream::StreamId;
 
 /// The column files and the chunks of packs that are about to be replaced.
@@ -66,20 +67,31 @@ impl DayIndex {
 
     /// Copies the records of the chunks that are unchanged in a new pack. It stops at the first error.
     pub(super) fn inherit_columns(&self, sources: &SourceColumns, pack: &NewPack) {
-        let mut unchanged: BTreeMap<PackId, Vec<(&ChunkRecord, u32)>> = BTreeMap::new();
+        let mut unchanged: Vec<(&ChunkRecord, u32)> = Vec::new();
         for stream in &pack.streams {
             for chunk in &stream.chunks {
                 let source = sources.chunks.get(&(stream.id, chunk.first_ts));
                 if let Some(source) =
                     source.filter(|source| source.pack != pack.id && has_same_lines(source, chunk))
                 {
-                    unchanged.entry(source.pack).or_default().push((source, chunk.number));
+                    unchanged.push((source, chunk.number));
                 }
             }
         }
 
-        for (id, key) in &sources.files {
-            let Some((chunks, from)) = unchanged.get(id).zip(self.columns().open(*id, *key)) else {
+        let (striped, plain): (Vec<_>, Vec<_>) =
+            sources.files.iter().copied().partition(|(_, key)| is_striped(*key));
+        for key in BTreeSet::from_iter(striped.iter().map(|(_, key)| key.0)) {
+            if self.inherit_stripes(ColumnKey(key), &unchanged, pack).is_err() {
+                return;
+            }
+        }
+
+        let mut by_source: BTreeMap<PackId, Vec<(&ChunkRecord, u32)>> = BTreeMap::new();
+        unchanged.into_iter().for_each(|chunk| by_source.entry(chunk.0.pack).or_default().push(chunk));
+
+        for (id, key) in &plain {
+            let Some((chunks, from)) = by_source.get(id).zip(self.columns().open(*id, *key)) else {
                 continue;
             };
             let Ok(to) = self.columns().create(pack.id, *key) else { return };
@@ -92,6 +104,27 @@ impl DayIndex {
                 }
             }
         }
+    }
+
+    /// The chunks of all sources are written in their new order, which is that of a scan.
+    fn inherit_stripes(
+        &self,
+        key: ColumnKey,
+        unchanged: &[(&ChunkRecord, u32)],
+        pack: &NewPack,
+    ) -> io::Result<u64> {
+        let mut writer = StripeWriter::new(self.columns().clone(), pack.id, key, pack.record.chunks);
+        let mut readers: BTreeMap<PackId, Option<StripeReader>> = BTreeMap::new();
+
+        for (source, number) in unchanged {
+            let reader = readers
+                .entry(source.pack)
+                .or_insert_with(|| StripeReader::open(self.columns(), source.pack, key));
+            if let Some(blocks) = reader.as_mut().and_then(|reader| reader.chunk(source.number)?.blocks()) {
+                writer.add(*number, blocks)?;
+            }
+        }
+        writer.flush()
     }
 }
 

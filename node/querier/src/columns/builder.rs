@@ -1,20 +1,16 @@
 //! Builds the columns of one block: those that a query lacks, or all that are cheap to store.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use grapevine_base::planted;
 use grapevine_logql::columns::{BlockFields, CommonColumns, Extracted, Extractor, hourly};
 use grapevine_logql::level::LevelSources;
-use grapevine_storage::columns::{Codec, ValuesBuilder, encode_bundle, encode_timestamps};
+use grapevine_storage::columns::{Codec, ValuesBuilder, encode_timestamps};
 use grapevine_storage::pack::FormatError;
 
 use super::common::{CommonBuilder, SMALL_BYTES};
 use super::lazy::Decoded;
 use super::lines::BlockLines;
-use super::records::{
-    BUNDLE, BlockRecords, LAYOUT, Needs, Records, SHAPES, SUMMARY, TIMESTAMPS, find, key_of,
-};
+use super::records::{BlockRecords, LAYOUT, Needs, Records, SHAPES, SUMMARY, TIMESTAMPS, find, key_of};
 use crate::response::result::Stats;
 use crate::select::stored_blocks::StoredBlock;
 
@@ -56,14 +52,15 @@ impl BlockBuilder {
         Ok(built)
     }
 
-    /// Builds a bundle with the common columns and the inputs of some queries, and the summary of their levels.
+    /// Builds a bundle with the common columns and the inputs of some queries. Also returns the summaries, which have files of
+    /// their own.
     pub(super) fn bundle(
         &mut self,
         block: &StoredBlock,
         queries: &[Needs<'_>],
         levels: Option<&LevelSources>,
         stats: &mut Stats,
-    ) -> Result<Records, FormatError> {
+    ) -> Result<(Records, Records), FormatError> {
         self.lines.begin(block, stats)?;
         self.lines.inflate(block, stats)?;
 
@@ -75,7 +72,7 @@ impl BlockBuilder {
 
         let timestamps = self.lines.timestamps(block)?;
         let summary = self.summary(&timestamps, queries, &built).unwrap_or_default();
-        Ok(vec![(*BUNDLE, encode_bundle(&built)), (*SUMMARY, summary.into())])
+        Ok((built, vec![(*SUMMARY, summary.into())]))
     }
 
     fn summary(&mut self, timestamps: &[i64], queries: &[Needs<'_>], built: &Records) -> Option<Vec<u8>> {
@@ -87,9 +84,9 @@ impl BlockBuilder {
         }
 
         let metadata = &self.lines.metadata;
-        let names = BTreeSet::from_iter((0..rows).flat_map(|row| metadata.pairs(row)).map(|(name, _)| name));
+        let names = (0..rows).flat_map(|row| metadata.pairs(row)).map(|(name, _)| name);
         let counted = rows - usize::from(rows > 1 && planted::is("skips-last-line-of-summaries"));
-        hourly::summarize(&timestamps[..counted], &levels, names.into_iter())
+        hourly::summarize(&timestamps[..counted], &levels, names)
     }
 
     fn common_columns(&mut self, block: &StoredBlock, levels: Option<&LevelSources>) -> Records {

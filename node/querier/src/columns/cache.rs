@@ -4,6 +4,7 @@
 //! `compactor/column_eviction`.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -116,8 +117,19 @@ impl ColumnCache {
         let written = file.and_then(|file| {
             file.write(chunk.record.chunks, chunk.chunk.number, block, std::slice::from_ref(record))
         });
+        self.count_written(chunk.pack, written);
+    }
+
+    /// Extends the file of a pack's bundles, with the same handling of failures.
+    pub(super) fn write_bundles(&self, pack: PackId, write: impl FnOnce() -> io::Result<u64>) {
+        let _writing = lock(&self.writing);
+
+        self.count_written(pack, write());
+    }
+
+    fn count_written(&self, pack: PackId, written: io::Result<u64>) {
         let used = written.unwrap_or_else(|error| {
-            tracing::info!(pack = %chunk.pack, %error, "failed to cache a column; queries parse the lines instead");
+            tracing::info!(%pack, %error, "failed to cache a column; queries parse the lines instead");
             u64::MAX
         });
         self.set_room(self.room.load(Ordering::Relaxed).saturating_sub(used));

@@ -10,7 +10,7 @@ use super::records::{LAYOUT, Records, key_of};
 /// A field has no column if its distinct values take more bytes for each line, as sentences and trace IDs do. The column would
 /// be nearly as large as its part of the pack.
 const VALUE_BYTES_PER_LINE_MAX: usize = 12;
-/// The limits of the fields in a bundle, which every query on columns reads whole.
+/// The limits of the fields in a bundle. Higher ones take more disk space and more time in the background.
 const FIELDS_MAX: usize = 128;
 const FIELD_BYTES_MAX: usize = 96 << 10;
 /// The distinct shapes of a block take at most this percentage of its text. With more, searching the text is nearly as fast.

@@ -9,7 +9,7 @@ use grapevine_storage::columns::{Values, decode_timestamps};
 use grapevine_storage::pack::FormatError;
 
 use super::builder::BlockBuilder;
-use super::records::{BlockRecords, TIMESTAMPS};
+use super::records::{BlockRecords, SHAPES, TIMESTAMPS};
 use crate::response::result::Stats;
 use crate::scan::packs::Packs;
 use crate::scan::words::WordFilter;
@@ -181,7 +181,7 @@ impl LazyBlock for TaskBlock<'_, '_> {
     }
 
     fn shapes(&self) -> Option<&Self::Column> {
-        self.shapes.get_or_init(|| self.view(&Origin::OWN, self.records.shapes.as_ref()?)).as_ref()
+        self.shapes.get_or_init(|| self.view(&Origin::OWN, &self.records.bundled(*SHAPES)?)).as_ref()
     }
 
     fn filter_lines(&self, mut rows: Vec<usize>, test: &mut LineTest<'_>) -> Option<Vec<usize>> {

@@ -5,6 +5,7 @@
 //! query uses them to find the lines that can pass its label filters.
 
 mod builder;
+mod bundles;
 pub mod cache;
 mod common;
 mod lazy;
@@ -30,6 +31,7 @@ use grapevine_logql::reservation::Reservation;
 use grapevine_logql::search;
 use grapevine_storage::columns::Codec;
 
+use self::bundles::Bundles;
 use self::cache::ColumnCache;
 use self::lazy::LazyTask;
 use self::records::{BlockRecords, Needs};
@@ -62,6 +64,7 @@ pub(crate) struct ColumnScan {
     /// Whether a search requires text by which Bloom filters may exclude chunks.
     has_literal: bool,
     cache: Arc<ColumnCache>,
+    bundles: Bundles,
     packs: Arc<Packs>,
     options: OptionsOf,
 }
@@ -116,6 +119,7 @@ impl ColumnScan {
                 .any(|text| !search::required(text).is_empty()),
             words: WordFilter::of(stages).map(Arc::new),
             cache: querier.columns.clone(),
+            bundles: Bundles::default(),
             packs: querier.packs.clone(),
             options,
         }
@@ -137,7 +141,7 @@ impl ColumnScan {
         }
 
         let Ok((_, mut needs)) = self.start(work) else { return Ok(false) };
-        let records = state.columns.load(&self.cache, work, &needs);
+        let records = state.columns.load(&self.cache, &self.bundles, work, &needs);
         if planted::is(Bug::TrustsMissingColumns) && !records.iter().all(|block| block.is_complete(&needs)) {
             return Ok(true);
         }
@@ -188,7 +192,7 @@ impl ColumnScan {
             Ok(started) => started,
             Err(reason) => return Ok(Ok(Verdict::Rows(reason))),
         };
-        let mut records = state.columns.load(&self.cache, work, &needs);
+        let mut records = state.columns.load(&self.cache, &self.bundles, work, &needs);
         let is_cached = records.iter().all(|block| block.is_complete(&needs));
 
         // A log query usually reads too little of a pack to justify building its columns.

@@ -1,21 +1,25 @@
 //! Builds the common columns of a new pack before a query needs them.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use grapevine_base::config::limits::TenantLimits;
-use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_logql::columns::ColumnPlan;
 use grapevine_logql::pipeline::Options;
 use grapevine_macros::compile_once;
+use grapevine_storage::columns::{ColumnKey, StripeWriter};
 use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, Snapshot, TimeRange};
 use grapevine_storage::scan::LineFilter;
 
+use super::bundles::Bundles;
 use super::cache::{ColumnCache, is_worth_caching};
-use super::records::{BUNDLE, FORMER_BUNDLES, Needs};
+use super::records::{BUNDLES, FORMER_BUNDLES, Needs, SUMMARY};
 use super::worker::ColumnWorker;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
+use crate::scan::cancellation::is_cancelled;
 use crate::scan::executor::{Job, Reading, Warnings, drive};
 use crate::scan::packs::Packs;
 use crate::select::PackedChunk;
@@ -37,6 +41,7 @@ pub struct ColumnPrebuilder {
 #[derive(Debug)]
 pub struct PackColumns {
     job: Arc<BuildJob>,
+    /// The next one is last.
     tasks: Vec<ScanTask>,
 }
 
@@ -62,9 +67,13 @@ impl ColumnPrebuilder {
 
             let levels = ColumnPlan::of_levels();
             let filter = LineFilter::new(&[]).expect("an empty filter is valid");
+            let writer = Mutex::new(StripeWriter::new(day.columns().clone(), pack, *BUNDLES, record.chunks));
+            let job = BuildJob { cache, pack, bundles: Bundles::default(), writer, levels, options, filter };
+
             let record = Arc::new(record);
-            let tasks = day.read(|snapshot| tasks_of(snapshot, pack, &record))?;
-            Ok(PackColumns { job: Arc::new(BuildJob { cache, levels, options, filter }), tasks })
+            let mut tasks = day.read(|snapshot| tasks_of(snapshot, pack, &record))?;
+            tasks.sort_by_key(|task| Reverse(task.chunk().map(|chunk| chunk.chunk.number)));
+            Ok(PackColumns { job: Arc::new(job), tasks })
         };
         self.exec.run(Lane::Disk, plan).await
     }
@@ -84,8 +93,13 @@ impl ColumnPrebuilder {
             tasks.push(task);
         }
         if tasks.is_empty() {
+            let job = pack.job.clone();
+            self.exec
+                .run(Lane::Disk, move || job.cache.write_bundles(job.pack, || lock(&job.writer).flush()))
+                .await;
             return Ok(None);
         }
+
         let worker = (Scanner::new(), ColumnWorker::new(0));
         let done =
             drive(&self.exec, &self.packs, &pack.job, tasks, vec![worker], &mut Warnings::default()).await?;
@@ -123,9 +137,18 @@ fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Resul
 #[derive(Debug)]
 struct BuildJob {
     cache: Arc<ColumnCache>,
+    pack: PackId,
+    bundles: Bundles,
+    writer: Mutex<StripeWriter>,
     levels: [ColumnPlan; 2],
     options: Options,
     filter: LineFilter,
+}
+
+impl BuildJob {
+    fn has_summaries(&self, worker: &mut ColumnWorker, work: &ScanTask, key: ColumnKey) -> bool {
+        work.chunk_blocks().is_some_and(|blocks| worker.summaries(&self.cache, key, blocks).is_some())
+    }
 }
 
 impl Job for BuildJob {
@@ -157,7 +180,7 @@ impl Job for BuildJob {
 
     fn process_cached(&self, work: &ScanTask, (_, worker): &mut Self::Local) -> Result<bool, QueryError> {
         let is_built =
-            worker.bundles(&self.cache, work).is_some() && worker.summaries(&self.cache, work).is_some();
+            self.bundles.of(&self.cache, work).is_some() && self.has_summaries(worker, work, *SUMMARY);
 
         Ok(is_built || self.cache.accepts(work).is_err())
     }
@@ -181,15 +204,17 @@ impl Job for BuildJob {
             self.options.levels.as_deref(),
             &mut scanner.stats,
         );
-        Ok(built.map(|mut built| {
-            // Eviction deletes the bundles first, and either file can be damaged.
-            let has_bundles = worker.bundles(&self.cache, work).is_some();
-            let has_summaries = worker.summaries(&self.cache, work).is_some();
-            for records in &mut built {
-                records.retain(|(key, _)| !if *key == *BUNDLE { has_bundles } else { has_summaries });
+        Ok(built.map(|(bundles, mut summaries)| {
+            // Eviction deletes the bundles first, and any file can be damaged.
+            for records in &mut summaries {
+                records.retain(|(key, _)| !self.has_summaries(worker, work, *key));
             }
+            worker.store(&self.cache, work, &summaries);
 
-            worker.store(&self.cache, work, &built);
+            let is_wanted = !is_cancelled() && self.bundles.of(&self.cache, work).is_none();
+            if let Some(chunk) = work.chunk().filter(|_| is_wanted) {
+                self.cache.write_bundles(self.pack, || lock(&self.writer).add(chunk.chunk.number, bundles));
+            }
         }))
     }
 }

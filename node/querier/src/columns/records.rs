@@ -4,14 +4,16 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use grapevine_logql::columns::{Cells, Origin, RULES_VERSION, StreamColumns};
-use grapevine_storage::columns::{ColumnKey, find_in_bundle};
+use grapevine_storage::columns::{ColumnKey, striped_key};
 use xxhash_rust::xxh3::xxh3_128;
+
+use super::bundles::Bundle;
 
 pub(super) static TIMESTAMPS: LazyLock<ColumnKey> = LazyLock::new(|| key_of("timestamps"));
 pub(super) static LAYOUT: LazyLock<ColumnKey> = LazyLock::new(|| key_of("layout"));
 pub(super) static SHAPES: LazyLock<ColumnKey> = LazyLock::new(|| key_of("shapes"));
-/// All records of a block that were built in the background.
-pub(super) static BUNDLE: LazyLock<ColumnKey> = LazyLock::new(|| key_of("common columns"));
+/// The file with all columns of a pack that were built in the background.
+pub(super) static BUNDLES: LazyLock<ColumnKey> = LazyLock::new(|| striped_key(key_of("common columns").0));
 /// The lines of a block by hour and level. The record is empty if the block has no such summary.
 pub(super) static SUMMARY: LazyLock<ColumnKey> = LazyLock::new(|| key_of("hourly counts"));
 /// The bundles of earlier releases. That of 0.4.0 can be larger than its pack.
@@ -64,8 +66,7 @@ impl Input {
 #[derive(Debug)]
 pub(super) struct BlockRecords {
     pub(super) inputs: Vec<Input>,
-    pub(super) bundle: Option<Bytes>,
-    pub(super) shapes: Option<Bytes>,
+    pub(super) bundle: Option<Bundle>,
     found: Records,
 }
 
@@ -73,11 +74,11 @@ impl BlockRecords {
     /// Collects the records that the bundle or `read` has.
     pub(super) fn load(
         needs: &Needs<'_>,
-        bundle: Option<Bytes>,
+        bundle: Option<Bundle>,
         read: &mut dyn FnMut(ColumnKey) -> Option<Bytes>,
     ) -> Self {
-        let bundled = |key: ColumnKey| find_in_bundle(bundle.as_ref()?, key);
-        let shapes = bundled(*SHAPES);
+        let bundled = |key: ColumnKey| bundle.as_ref()?.get(key);
+        let has_shapes = bundle.as_ref().is_some_and(|bundle| bundle.has(*SHAPES));
         let mut found = Records::new();
         let mut read = |key: ColumnKey| {
             bundled(key).or_else(|| read(key)).inspect(|record| found.push((key, record.clone())))
@@ -86,7 +87,7 @@ impl BlockRecords {
         if needs.has_timestamps {
             read(*TIMESTAMPS);
         }
-        let origins = needs.stream.origins_with_shapes(read(*LAYOUT).as_deref(), shapes.is_some());
+        let origins = needs.stream.origins_with_shapes(read(*LAYOUT).as_deref(), has_shapes);
 
         let input = |(origin, own): (Origin, &ColumnKey)| match &origin.cells {
             Cells::Constant(_) => Input { origin, record: None },
@@ -102,12 +103,17 @@ impl BlockRecords {
         };
         let inputs = origins.into_iter().zip(&needs.keys).map(input).collect();
 
-        BlockRecords { inputs, bundle, shapes, found }
+        BlockRecords { inputs, bundle, found }
     }
 
     /// Adds new records. A layout among them changes which others are needed.
     pub(super) fn add(&mut self, needs: &Needs<'_>, built: &Records) {
         *self = Self::load(needs, self.bundle.clone(), &mut |key| find(built, key).or_else(|| self.get(key)));
+    }
+
+    /// Reads a column that is not among the inputs.
+    pub(super) fn bundled(&self, key: ColumnKey) -> Option<Bytes> {
+        self.bundle.as_ref()?.get(key)
     }
 
     pub(super) fn get(&self, key: ColumnKey) -> Option<Bytes> {

@@ -14,11 +14,12 @@ use grapevine_logql::columns::{ColumnPlan, LazyBlock, listed_fields};
 use grapevine_logql::labels::Category;
 use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::{formats, search};
-use grapevine_storage::columns::{Codec, ColumnKey, Values, find_in_bundle};
+use grapevine_storage::columns::{Codec, ColumnKey, Values};
 use grapevine_storage::pack::Metadata;
 use grapevine_storage::scan::LineFilter;
 
 use super::builder::BlockBuilder;
+use super::bundles::Bundles;
 use super::cache::ColumnCache;
 use super::lazy::LazyTask;
 use super::records::{LAYOUT, Needs, find, key_of};
@@ -62,6 +63,7 @@ pub(crate) struct RowScan {
     words: Option<Arc<WordFilter>>,
     span: Span,
     cache: Arc<ColumnCache>,
+    bundles: Bundles,
     options: OptionsOf,
     with_fields: bool,
 }
@@ -110,6 +112,7 @@ impl RowScan {
             words: WordFilter::of(stages).map(Arc::new),
             span,
             cache: querier.columns.clone(),
+            bundles: Bundles::default(),
             options,
             with_fields,
         })
@@ -187,7 +190,7 @@ impl RowScan {
             return None;
         }
 
-        let records = worker.load(&self.cache, work, needs);
+        let records = worker.load(&self.cache, &self.bundles, work, needs);
         if records.iter().any(|block| block.bundle.is_none()) {
             self.cache.request(packs, work);
             return None;
@@ -208,7 +211,7 @@ impl RowScan {
             }
 
             let timestamps = block.timestamps()?.to_vec();
-            let record = |key: ColumnKey| find_in_bundle(block.records.bundle.as_ref()?, key);
+            let record = |key: ColumnKey| block.records.get(key).or_else(|| block.records.bundled(key));
             selected.retain(|row| self.span.contains(timestamps[*row]));
             all.push(self.decode(selected, timestamps, &record, needs, &mut codec)?);
         }

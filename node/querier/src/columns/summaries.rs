@@ -10,6 +10,7 @@ use grapevine_logql::columns::hourly::{self, LevelSeries, SummarizedBlock};
 use grapevine_logql::range::{Accumulator, SeriesId};
 use grapevine_storage::stream::StreamId;
 
+use super::records::SUMMARY;
 use super::{ColumnScan, ColumnWorker, ScanState};
 use crate::response::error::QueryError;
 use crate::response::result::Stats;
@@ -107,7 +108,9 @@ impl ColumnScan {
             return Ok(false);
         }
 
-        let Some(summaries): Option<Vec<Bytes>> = state.columns.summaries(&self.cache, work) else {
+        let Some(summaries): Option<Vec<Bytes>> =
+            state.columns.summaries(&self.cache, *SUMMARY, (chunk, range.clone()))
+        else {
             // A query that reads no text must not cause the work of parsing it.
             if self.plan.is_ok() {
                 self.cache.request(&self.packs, work);

@@ -1,6 +1,7 @@
 //! Loads, builds and stores the columns of one scan task at a time.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use grapevine_base::runtime::budget;
@@ -12,12 +13,14 @@ use grapevine_storage::index::PackId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::builder::BlockBuilder;
+use super::bundles::Bundles;
 use super::cache::{ColumnCache, is_worth_caching};
-use super::records::{BUNDLE, BlockRecords, Needs, Records, SUMMARY};
+use super::records::{BlockRecords, Needs, Records};
 use super::report::ColumnReport;
 use super::summaries::KnownSeries;
 use crate::response::result::Stats;
 use crate::scan::cancellation::is_cancelled;
+use crate::scan::lru::Cache;
 use crate::scan::packs::Packs;
 use crate::select::PackedChunk;
 use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
@@ -25,8 +28,10 @@ use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
 /// The maximum memory for the outcomes that a worker remembers. It holds about 100,000 combinations of values.
 const OUTCOME_BYTES_MAX: usize = 8 << 20;
 
-/// A larger file of summaries is read in parts.
-const SUMMARY_FILE_BYTES_MAX: u64 = 1 << 20;
+/// The memory for files of summaries. The streams of a day alternate between its packs, so several files are in use at once.
+const SUMMARY_BYTES_MAX: usize = 2 << 20;
+/// A larger file stays open, and is read in parts. It counts as having this size.
+const SUMMARY_FILE_BYTES_MAX: usize = 512 << 10;
 
 /// The memory of a cached record besides its bytes.
 const RECORD_OVERHEAD: usize = 160;
@@ -49,8 +54,7 @@ impl OpenPack {
     fn read(&mut self, key: ColumnKey, chunk: u32, blocks: Range<usize>) -> Option<Vec<Bytes>> {
         if !self.files.iter().any(|(open, _)| *open == key) {
             let file = self.store.as_ref()?.open(self.id, key)?;
-            self.files
-                .push((key, if key == *SUMMARY { load_whole(file, SUMMARY_FILE_BYTES_MAX) } else { file }));
+            self.files.push((key, file));
         }
         self.files.iter().find(|(open, _)| *open == key)?.1.read(chunk, blocks)
     }
@@ -63,6 +67,7 @@ pub(crate) struct ColumnWorker {
     pub(super) series: KnownSeries,
     pub(crate) report: ColumnReport,
     pack: Option<OpenPack>,
+    summary_files: Cache<(PackId, u128), Option<Arc<ColumnFile>>>,
     /// Created on first use, because many queries read no columns.
     pub(super) builder: Option<Box<BlockBuilder>>,
 }
@@ -76,6 +81,7 @@ impl ColumnWorker {
             series: KnownSeries::default(),
             report: ColumnReport::default(),
             pack: None,
+            summary_files: Cache::new(SUMMARY_BYTES_MAX),
             builder: None,
         }
     }
@@ -93,26 +99,36 @@ impl ColumnWorker {
         })
     }
 
-    /// The bundle of each block of a task, if they were built.
-    pub(super) fn bundles(&mut self, cache: &ColumnCache, work: &ScanTask) -> Option<Vec<Bytes>> {
-        self.read(cache, work, *BUNDLE)
-    }
+    /// The summaries of one kind for some blocks of a chunk, if they were built. Later additions to a file may not be seen.
+    pub(super) fn summaries(
+        &mut self,
+        cache: &ColumnCache,
+        key: ColumnKey,
+        (chunk, blocks): (&PackedChunk, Range<usize>),
+    ) -> Option<Vec<Bytes>> {
+        if !is_worth_caching(chunk) {
+            return None;
+        }
 
-    /// The same for their summaries.
-    pub(super) fn summaries(&mut self, cache: &ColumnCache, work: &ScanTask) -> Option<Vec<Bytes>> {
-        self.read(cache, work, *SUMMARY)
-    }
+        let file = self.summary_files.get(&(chunk.pack, key.0)).unwrap_or_else(|| {
+            let mut file = cache.store_of(chunk).and_then(|store| store.open(chunk.pack, key));
+            let load = |file: &mut ColumnFile| {
+                load_whole(file, SUMMARY_FILE_BYTES_MAX as u64).unwrap_or(SUMMARY_FILE_BYTES_MAX)
+            };
+            let bytes = RECORD_OVERHEAD + file.as_mut().map_or(0, load);
 
-    fn read(&mut self, cache: &ColumnCache, work: &ScanTask, key: ColumnKey) -> Option<Vec<Bytes>> {
-        let (chunk, blocks) = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
-
-        self.open(cache, chunk).read(key, chunk.chunk.number, blocks)
+            let file = file.map(Arc::new);
+            self.summary_files.put((chunk.pack, key.0), file.clone(), bytes);
+            file
+        });
+        file?.read(chunk.chunk.number, blocks)
     }
 
     /// Reads what the cache has for each block of a task.
     pub(super) fn load(
         &mut self,
         cache: &ColumnCache,
+        bundles: &Bundles,
         work: &ScanTask,
         needs: &Needs<'_>,
     ) -> Vec<BlockRecords> {
@@ -122,7 +138,7 @@ impl ColumnWorker {
             })];
         }
 
-        let bundles = self.bundles(cache, work).unwrap_or_default();
+        let mut bundles = bundles.of(cache, work).unwrap_or_default().into_iter();
         let mut read = |block: usize, key: ColumnKey| {
             let (chunk, blocks) = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
             let number = blocks.start + block;
@@ -130,7 +146,7 @@ impl ColumnWorker {
         };
 
         (0..work.block_count() as usize)
-            .map(|block| BlockRecords::load(needs, bundles.get(block).cloned(), &mut |key| read(block, key)))
+            .map(|block| BlockRecords::load(needs, bundles.next(), &mut |key| read(block, key)))
             .collect()
     }
 
@@ -154,7 +170,7 @@ impl ColumnWorker {
         built.collect::<Result<_, _>>().map_err(|error| work.damaged(packs, error))
     }
 
-    /// Builds the bundle and the summary of each block of a task.
+    /// Builds the bundle and the summaries of each block of a task.
     ///
     /// # Errors
     /// The blocks cannot be read.
@@ -164,7 +180,7 @@ impl ColumnWorker {
         queries: &[Needs<'_>],
         levels: Option<&LevelSources>,
         stats: &mut Stats,
-    ) -> Result<Vec<Records>, Unreadable> {
+    ) -> Result<(Vec<Records>, Vec<Records>), Unreadable> {
         let blocks = work.stored_blocks(packs, fetched, true)?;
         let builder = self.builder();
 

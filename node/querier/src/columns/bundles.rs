@@ -1,0 +1,68 @@
+//! Finds the *bundle* of a block: its columns that were built in the background, which share one file for each pack.
+
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use grapevine_base::runtime::budget;
+use grapevine_base::runtime::exec::lock;
+use grapevine_logql::reservation::Reservation;
+use grapevine_storage::columns::{ColumnKey, StripeReader, StripedChunk};
+use grapevine_storage::index::PackId;
+
+use super::cache::{ColumnCache, is_worth_caching};
+use super::records::BUNDLES;
+use crate::select::scan_task::ScanTask;
+
+/// The bundle of one block. Each column is read when it is needed.
+#[derive(Clone, Debug)]
+pub(super) struct Bundle {
+    chunk: StripedChunk,
+    block: usize,
+}
+
+impl Bundle {
+    pub(super) fn has(&self, key: ColumnKey) -> bool {
+        self.chunk.has(self.block, key)
+    }
+
+    pub(super) fn get(&self, key: ColumnKey) -> Option<Bytes> {
+        self.chunk.get(self.block, key)
+    }
+}
+
+/// The file of the pack that a query has read last. Its workers share it, because they take adjacent tasks.
+#[derive(Debug, Default)]
+pub(super) struct Bundles(Mutex<Option<OpenBundles>>);
+
+#[derive(Debug)]
+struct OpenBundles {
+    pack: PackId,
+    reader: Option<StripeReader>,
+    /// The memory for reading ahead, from the first time that it was useful. It is empty if the query had none left.
+    memory: Option<Reservation>,
+}
+
+impl Bundles {
+    /// The bundle of each block of a task, if they were built.
+    pub(super) fn of(&self, cache: &ColumnCache, work: &ScanTask) -> Option<Vec<Bundle>> {
+        let (packed, blocks) = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
+        let mut open = lock(&self.0);
+
+        open.take_if(|open| open.pack != packed.pack);
+        let OpenBundles { reader, memory, .. } = open.get_or_insert_with(|| OpenBundles {
+            pack: packed.pack,
+            reader: cache
+                .store_of(packed)
+                .and_then(|store| StripeReader::open(&store, packed.pack, *BUNDLES)),
+            memory: None,
+        });
+        let reader = reader.as_mut()?;
+
+        let mut chunk = reader.chunk(packed.chunk.number)?;
+        let reserve = || budget::reserve(reader.read_ahead_bytes()).unwrap_or_default();
+        if reader.is_sequential() && memory.get_or_insert_with(reserve).bytes() > 0 {
+            chunk = chunk.read_ahead();
+        }
+        Some(blocks.map(|block| Bundle { chunk: chunk.clone(), block }).collect())
+    }
+}
