@@ -21,6 +21,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("querying", include_str!("../manual/querying.md")),
     ("logql-examples", include_str!("../manual/logql-examples.md")),
     ("traces", include_str!("../manual/traces.md")),
+    ("errors", include_str!("../manual/errors.md")),
     ("changes", include_str!("../manual/changes.md")),
     ("dashboards", include_str!("../manual/dashboards.md")),
     ("alerts", include_str!("../manual/alerts.md")),

@@ -4,6 +4,7 @@
 
 pub mod changes;
 pub mod columns;
+pub mod errors;
 pub mod export;
 pub mod formats;
 pub mod frontend;

@@ -174,6 +174,9 @@ pub const HOST_PROFILES: Method = first(116);
 /// Syncs the names in unknown host credentials.
 #[doc(hidden)]
 pub const UNKNOWN_HOSTS: Method = first(117);
+/// Counts the errors of each service by message in one period.
+#[doc(hidden)]
+pub const COUNT_ERRORS: Method = first(118);
 
 /// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here.
 const ADDED: &[Method] = &[
@@ -204,6 +207,7 @@ const ADDED: &[Method] = &[
     COUNT_MESSAGES,
     HOST_PROFILES,
     UNKNOWN_HOSTS,
+    COUNT_ERRORS,
 ];
 
 fn known() -> impl Iterator<Item = Method> {

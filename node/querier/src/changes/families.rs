@@ -57,7 +57,7 @@ fn is_keyword(word: &str) -> bool {
 
 /// Divides the messages with the same punctuation at their least variable word, until the rest is one family. Templates of
 /// earlier families may be among the messages.
-pub(super) fn group<'a>(messages: impl Iterator<Item = &'a str>) -> Vec<Vec<&'a str>> {
+pub(crate) fn group<'a>(messages: impl Iterator<Item = &'a str>) -> Vec<Vec<&'a str>> {
     let mut shapes: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for text in messages {
         let shape = tokens(text).map(|token| if is_word(token) { "w" } else { token });
@@ -120,7 +120,7 @@ fn dividing_position(members: &[Member<'_>]) -> Option<usize> {
 }
 
 /// The template that matches some members of one family.
-pub(super) fn template<'a>(mut members: impl Iterator<Item = &'a str>) -> String {
+pub(crate) fn template<'a>(mut members: impl Iterator<Item = &'a str>) -> String {
     let mut common = Vec::from_iter(tokens(members.next().unwrap_or_default()));
 
     for member in members {

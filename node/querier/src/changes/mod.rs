@@ -12,7 +12,7 @@ mod counter;
 mod counts;
 mod coverage;
 mod difference;
-mod families;
+pub(crate) mod families;
 mod fields;
 mod findings;
 mod numbers;
@@ -24,7 +24,7 @@ mod services;
 mod shortlist;
 mod significance;
 pub(crate) mod subquery;
-mod table;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 mod vocabulary;

@@ -20,18 +20,18 @@ pub(super) const HOSTS_MAX: usize = 20;
 
 /// The streams of a service on some of its hosts.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Scope {
-    pub(super) service: String,
-    pub(super) site: String,
-    pub(super) host_label: String,
+pub(crate) struct Scope {
+    pub(crate) service: String,
+    pub(crate) site: String,
+    pub(crate) host_label: String,
     /// They select the service on all hosts.
-    pub(super) matchers: Vec<Matcher>,
+    pub(crate) matchers: Vec<Matcher>,
     /// The hosts that have the lines.
-    pub(super) hosts: BTreeSet<Host>,
+    pub(crate) hosts: BTreeSet<Host>,
     /// Whether other hosts are excluded.
-    pub(super) names_hosts: bool,
+    pub(crate) names_hosts: bool,
     /// The messages of the service that may end with a cause. The term for the phrase before it selects their lines too.
-    pub(super) clauses: Arc<BTreeSet<String>>,
+    pub(crate) clauses: Arc<BTreeSet<String>>,
 }
 
 impl Scope {
@@ -80,7 +80,7 @@ impl Scope {
 
 /// Some lines within a scope.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Subject {
+pub(crate) enum Subject {
     /// All of them.
     Source,
     Message(String),
@@ -114,7 +114,7 @@ impl Subject {
     }
 
     /// The terms that narrow a search to the lines. Unlike a selector, they ignore case and also match fields.
-    pub(super) fn terms(&self, scope: &Scope) -> String {
+    pub(crate) fn terms(&self, scope: &Scope) -> String {
         let labels = [(SITE_LABEL, &scope.site), ("service", &scope.service)].into_iter();
         let mut terms =
             Vec::from_iter(labels.filter(|label| !label.1.is_empty()).map(|(name, value)| term(name, value)));
@@ -129,7 +129,7 @@ impl Subject {
     }
 
     /// The query for exactly the lines.
-    pub(super) fn query(&self, scope: &Scope, log: &LogExpr) -> String {
+    pub(crate) fn query(&self, scope: &Scope, log: &LogExpr) -> String {
         let mut log = log.clone();
         if !scope.service.is_empty() {
             log.selector.retain(|matcher| matcher.name != SERVICE_LABEL);
@@ -172,18 +172,18 @@ pub(crate) fn message_terms(template: &str, excludes_causes: bool) -> String {
 }
 
 /// A query with the formats and levels of a search, which the queries of its rows have too.
-pub(super) fn as_search(mut log: LogExpr) -> LogExpr {
+pub(crate) fn as_search(mut log: LogExpr) -> LogExpr {
     if log.stages.iter().all(|stage| search::text_of(stage).is_none()) {
         log.stages.insert(0, search_stage(""));
     }
     log
 }
 
-fn search_stage(terms: &str) -> Stage {
+pub(crate) fn search_stage(terms: &str) -> Stage {
     Stage::LabelFilter(LabelFilter::Text(equal(SEARCH_LABEL, terms)))
 }
 
-pub(super) fn equal(name: &str, value: &str) -> Matcher {
+pub(crate) fn equal(name: &str, value: &str) -> Matcher {
     Matcher { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned() }
 }
 

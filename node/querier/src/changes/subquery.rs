@@ -107,7 +107,7 @@ impl ChangeSubquery {
         let scan = RowScan::new(
             &self.log.stages,
             self.span(),
-            querier,
+            &querier.columns,
             options,
             self.pass.detail == Detail::Fields,
         )?;

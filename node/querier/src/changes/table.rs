@@ -15,7 +15,7 @@ use super::families;
 use crate::sites::labels::SITE_LABEL;
 use crate::subquery::runs;
 
-pub(super) const SERVICE_LABEL: &str = "service_name";
+pub(crate) const SERVICE_LABEL: &str = "service_name";
 /// Nodes and hubs of release 0.5.0 reject a table with this host label, so it is accepted but not yet used.
 const UNSENT_HOST_LABEL: &str = "k8s_node_name";
 /// A longer value is text, and not something to group by.
@@ -33,8 +33,8 @@ const FIELD_VALUES_MAX: usize = 128;
 
 /// The streams of one program on all its hosts. A missing label is empty.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub(super) struct ServiceId {
-    pub(super) name: String,
+pub(crate) struct ServiceId {
+    pub(crate) name: String,
     pub(super) site: String,
     /// The first of [`HOST_LABELS`] that the streams have.
     pub(super) host_label: String,
@@ -43,12 +43,12 @@ pub(super) struct ServiceId {
 /// One service on one host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct Source {
-    pub(super) service: ServiceId,
-    pub(super) host: String,
+    pub(crate) service: ServiceId,
+    pub(crate) host: String,
 }
 
 impl Source {
-    pub(super) fn of(labels: &[(&str, &str)]) -> Self {
+    pub(crate) fn of(labels: &[(&str, &str)]) -> Self {
         let value = |name: &str| labels.iter().find(|label| label.0 == name).map_or("", |label| label.1);
         let is_set = |name: &&str| *name != UNSENT_HOST_LABEL && !value(name).is_empty();
         let host_label = HOST_LABELS.into_iter().find(is_set).unwrap_or_default();

@@ -14,7 +14,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_storage::columns::{ColumnKey, ColumnStore, StoredColumn};
 use grapevine_storage::index::{Day, Index, PackId};
 
-use super::records::SUMMARY;
+use super::records::{ERROR_SUMMARY, SUMMARY};
 use super::report::RowReason;
 use crate::scan::lru::Cache;
 use crate::scan::packs::Packs;
@@ -38,7 +38,7 @@ pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
 /// Whether a file has the summaries of a pack. They are small, and each chart of a long time range needs them.
 #[doc(hidden)]
 pub fn is_summary(file: &StoredColumn) -> bool {
-    file.has_key(*SUMMARY)
+    file.has_key(*SUMMARY) || file.has_key(*ERROR_SUMMARY)
 }
 
 /// The columns of all days.

@@ -15,8 +15,10 @@ use grapevine_storage::scan::LineFilter;
 
 use super::bundles::Bundles;
 use super::cache::{ColumnCache, is_worth_caching};
+use super::error_summaries::ErrorScan;
 use super::records::{BUNDLES, FORMER_BUNDLES, Needs, SUMMARY};
 use super::worker::ColumnWorker;
+use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
 use crate::scan::cancellation::is_cancelled;
@@ -43,6 +45,9 @@ pub struct PackColumns {
     job: Arc<BuildJob>,
     /// The next one is last.
     tasks: Vec<ScanTask>,
+    /// The summaries of errors are derived from the bundles, so they have a second pass over the same tasks.
+    errors: Arc<ErrorJob>,
+    error_tasks: Vec<ScanTask>,
 }
 
 impl ColumnPrebuilder {
@@ -59,6 +64,7 @@ impl ColumnPrebuilder {
     ) -> Result<PackColumns, IndexError> {
         let options = Options { levels: self.limits.of(&record.tenant).level_sources(), now: 0 };
         let cache = self.cache.clone();
+        let packs = self.packs.clone();
         let plan = move || {
             // They usually do not exist, and are otherwise deleted with the pack.
             for bundle in *FORMER_BUNDLES {
@@ -68,12 +74,15 @@ impl ColumnPrebuilder {
             let levels = ColumnPlan::of_levels();
             let filter = LineFilter::new(&[]).expect("an empty filter is valid");
             let writer = Mutex::new(StripeWriter::new(day.columns().clone(), pack, *BUNDLES, record.chunks));
+            let by_tenant = [(record.tenant.as_str().into(), options.clone())].into();
+            let errors =
+                Arc::new(ErrorJob { scan: ErrorScan::of_all(&cache, OptionsOf { by_tenant }), packs });
             let job = BuildJob { cache, pack, bundles: Bundles::default(), writer, levels, options, filter };
 
             let record = Arc::new(record);
             let mut tasks = day.read(|snapshot| tasks_of(snapshot, pack, &record))?;
             tasks.sort_by_key(|task| Reverse(task.chunk().map(|chunk| chunk.chunk.number)));
-            Ok(PackColumns { job: Arc::new(job), tasks })
+            Ok(PackColumns { job: Arc::new(job), errors, error_tasks: tasks.clone(), tasks })
         };
         self.exec.run(Lane::Disk, plan).await
     }
@@ -85,24 +94,39 @@ impl ColumnPrebuilder {
     /// As for a query.
     #[compile_once]
     pub async fn step(&self, pack: &mut PackColumns) -> Result<Option<u64>, QueryError> {
+        if pack.tasks.is_empty() {
+            return self.run(&pack.errors, &mut pack.error_tasks).await;
+        }
+
+        let bytes: Option<u64> = self.run(&pack.job, &mut pack.tasks).await?;
+        if pack.tasks.is_empty() {
+            let job = pack.job.clone();
+            self.exec
+                .run(Lane::Disk, move || job.cache.write_bundles(job.pack, || lock(&job.writer).flush()))
+                .await;
+        }
+        Ok(bytes)
+    }
+
+    /// Removes the next tasks, and runs a job on them.
+    async fn run(
+        &self,
+        job: &Arc<impl Job<Local = (Scanner, ColumnWorker)>>,
+        remaining: &mut Vec<ScanTask>,
+    ) -> Result<Option<u64>, QueryError> {
         let (mut tasks, mut bytes) = (Vec::new(), 0_u64);
         while bytes < STEP_BYTES
-            && let Some(task) = pack.tasks.pop()
+            && let Some(task) = remaining.pop()
         {
             bytes += task.block_bytes();
             tasks.push(task);
         }
         if tasks.is_empty() {
-            let job = pack.job.clone();
-            self.exec
-                .run(Lane::Disk, move || job.cache.write_bundles(job.pack, || lock(&job.writer).flush()))
-                .await;
             return Ok(None);
         }
 
         let worker = (Scanner::new(), ColumnWorker::new(0));
-        let done =
-            drive(&self.exec, &self.packs, &pack.job, tasks, vec![worker], &mut Warnings::default()).await?;
+        let done = drive(&self.exec, &self.packs, job, tasks, vec![worker], &mut Warnings::default()).await?;
         Ok(Some(done.iter().map(|(scanner, _)| scanner.stats.compressed_bytes).sum()))
     }
 }
@@ -216,5 +240,58 @@ impl Job for BuildJob {
                 self.cache.write_bundles(self.pack, || lock(&self.writer).add(chunk.chunk.number, bundles));
             }
         }))
+    }
+}
+
+#[derive(Debug)]
+struct ErrorJob {
+    scan: ErrorScan,
+    packs: Arc<Packs>,
+}
+
+impl Job for ErrorJob {
+    type Local = (Scanner, ColumnWorker);
+
+    fn filter(&self) -> &LineFilter {
+        self.scan.filter()
+    }
+
+    fn reads_text(&self) -> bool {
+        true
+    }
+
+    fn reading(&self) -> Reading {
+        Reading::AnyOrder
+    }
+
+    fn is_done_before(&self, _: &ScanTask) -> bool {
+        false
+    }
+
+    fn scanner((scanner, _): &mut Self::Local) -> &mut Scanner {
+        scanner
+    }
+
+    fn uses_caches(&self) -> bool {
+        true
+    }
+
+    fn process_cached(
+        &self,
+        work: &ScanTask,
+        (scanner, worker): &mut Self::Local,
+    ) -> Result<bool, QueryError> {
+        Ok(!self.scan.lacks_summaries(work, worker)
+            || self.scan.build_from_bundles(&self.packs, work, scanner, worker))
+    }
+
+    fn process(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        fetched: &Fetched,
+        (scanner, worker): &mut Self::Local,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        Ok(self.scan.build((packs, work, fetched), scanner, worker)?.map(drop))
     }
 }

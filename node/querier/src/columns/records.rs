@@ -16,6 +16,8 @@ pub(super) static SHAPES: LazyLock<ColumnKey> = LazyLock::new(|| key_of("shapes"
 pub(super) static BUNDLES: LazyLock<ColumnKey> = LazyLock::new(|| striped_key(key_of("common columns").0));
 /// The lines of a block by hour and level. The record is empty if the block has no such summary.
 pub(super) static SUMMARY: LazyLock<ColumnKey> = LazyLock::new(|| key_of("hourly counts"));
+/// The errors of a block by message.
+pub(super) static ERROR_SUMMARY: LazyLock<ColumnKey> = LazyLock::new(|| key_of("error messages"));
 /// The bundles of earlier releases. That of 0.4.0 can be larger than its pack.
 pub(super) static FORMER_BUNDLES: LazyLock<[ColumnKey; 2]> = LazyLock::new(|| {
     ["0.4.0\nbundle", "0.5.0\ncommon columns"].map(|name| ColumnKey(xxh3_128(name.as_bytes())))

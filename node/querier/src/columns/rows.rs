@@ -24,7 +24,6 @@ use super::cache::ColumnCache;
 use super::lazy::LazyTask;
 use super::records::{LAYOUT, Needs, find, key_of};
 use super::worker::ColumnWorker;
-use crate::Querier;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::{QueryError, stage_error};
 use crate::scan::executor::reserve_blocks;
@@ -91,7 +90,7 @@ impl RowScan {
     pub(crate) fn new(
         stages: &[Stage],
         span: Span,
-        querier: &Querier,
+        cache: &Arc<ColumnCache>,
         options: OptionsOf,
         with_fields: bool,
     ) -> Result<Self, QueryError> {
@@ -111,7 +110,7 @@ impl RowScan {
             has_only_searches: stages.iter().all(is_search),
             words: WordFilter::of(stages).map(Arc::new),
             span,
-            cache: querier.columns.clone(),
+            cache: cache.clone(),
             bundles: Bundles::default(),
             options,
             with_fields,
@@ -135,7 +134,7 @@ impl RowScan {
         let options = self.options.of(&work.stream.tenant);
         let mut needs = Needs::new(self.plan.stream(&labels, &options), false);
 
-        if let Some(blocks) = self.of_bundles((packs, work, fetched), &mut needs, scanner, worker) {
+        if let Some(blocks) = self.of_bundles((packs, work, Some(fetched)), &mut needs, scanner, worker) {
             scanner.stats.blocks += work.block_count();
             scanner.stats.lines += work.entries();
             for rows in blocks {
@@ -178,10 +177,30 @@ impl RowScan {
         Ok(read.map(drop))
     }
 
+    /// Whether the blocks of a task have bundles.
+    pub(super) fn has_bundles(&self, work: &ScanTask) -> bool {
+        self.bundles.of(&self.cache, work).is_some()
+    }
+
+    /// The blocks that have selected rows, if that needs neither their text nor a download.
+    pub(super) fn read_cached(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        scanner: &mut Scanner,
+        worker: &mut ColumnWorker,
+    ) -> Option<Vec<Rows>> {
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let options = self.options.of(&work.stream.tenant);
+        let mut needs = Needs::new(self.plan.stream(&labels, &options), packs.is_remote());
+
+        self.of_bundles((packs, work, None), &mut needs, scanner, worker)
+    }
+
     /// The blocks that have selected rows, or `None` if the lines must be parsed.
     fn of_bundles(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, work, fetched): (&Packs, &ScanTask, Option<&Fetched>),
         needs: &mut Needs<'_>,
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
@@ -197,7 +216,7 @@ impl RowScan {
         }
 
         let task = LazyTask::new(
-            (packs, work, Some(fetched)),
+            (packs, work, fetched),
             self.words.as_deref(),
             worker.builder(),
             &mut scanner.stats,

@@ -15,7 +15,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 use super::builder::BlockBuilder;
 use super::bundles::Bundles;
 use super::cache::{ColumnCache, is_worth_caching};
-use super::records::{BlockRecords, Needs, Records};
+use super::error_summaries::Fingerprints;
+use super::records::{BlockRecords, ERROR_SUMMARY, Needs, Records};
 use super::report::ColumnReport;
 use super::summaries::KnownSeries;
 use crate::response::result::Stats;
@@ -65,6 +66,7 @@ impl OpenPack {
 pub(crate) struct ColumnWorker {
     pub(super) outcomes: Outcomes,
     pub(super) series: KnownSeries,
+    pub(super) fingerprints: Fingerprints,
     pub(crate) report: ColumnReport,
     pack: Option<OpenPack>,
     summary_files: Cache<(PackId, u128), Option<Arc<ColumnFile>>>,
@@ -79,6 +81,7 @@ impl ColumnWorker {
         ColumnWorker {
             outcomes,
             series: KnownSeries::default(),
+            fingerprints: Fingerprints::default(),
             report: ColumnReport::default(),
             pack: None,
             summary_files: Cache::new(SUMMARY_BYTES_MAX),
@@ -122,6 +125,14 @@ impl ColumnWorker {
             file
         });
         file?.read(chunk.chunk.number, blocks)
+    }
+
+    /// The summary of the errors of each block of a task. An unflushed block can have one too.
+    pub(super) fn error_summaries(&mut self, cache: &ColumnCache, work: &ScanTask) -> Option<Vec<Bytes>> {
+        match unflushed_id(work) {
+            Some(block) => Some(vec![lock(&cache.unflushed).get(&(block, ERROR_SUMMARY.0))?]),
+            None => self.summaries(cache, *ERROR_SUMMARY, work.chunk_blocks()?),
+        }
     }
 
     /// Reads what the cache has for each block of a task.

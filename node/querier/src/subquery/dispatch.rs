@@ -11,6 +11,7 @@ use super::SubqueryContext;
 use super::selectors::{LabelRequest, selector_of};
 use super::wire::Message;
 use crate::changes::subquery::ChangeSubquery;
+use crate::errors::subquery::ErrorSubquery;
 use crate::label_queries::count::CountSubquery;
 use crate::label_queries::series::{NamesSubquery, SeriesSubquery};
 use crate::merge::log_query::LogRequest;
@@ -64,6 +65,10 @@ pub(crate) async fn dispatch(
         methods::COUNT_MESSAGES => {
             let (request, context) = open(body, timeout)?;
             runner.run(ChangeSubquery::of_wire(request)?, context).await
+        }
+        methods::COUNT_ERRORS => {
+            let (request, context) = open(body, timeout)?;
+            runner.run(ErrorSubquery::of_wire(request)?, context).await
         }
         _ => {
             Err(Refusal::new(RefusalCode::UnknownMethod, format!("method `{method}` is not a query method")))

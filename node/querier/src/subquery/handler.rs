@@ -70,7 +70,8 @@ impl SubqueryHandler {
 
     /// The methods that were added later. The lengths of the two arrays are part of the released API.
     #[doc(hidden)]
-    pub const ADDED_METHODS: &[Method] = &[methods::COUNT_CHANGES, methods::COUNT_MESSAGES];
+    pub const ADDED_METHODS: &[Method] =
+        &[methods::COUNT_CHANGES, methods::COUNT_MESSAGES, methods::COUNT_ERRORS];
 
     /// Creates a handler that uses this querier.
     pub fn new(querier: &Arc<Querier>) -> Self {

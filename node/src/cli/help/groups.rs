@@ -9,7 +9,7 @@ const ADVANCED: &[&str] = &["clock", "hash", "index", "series", "store"];
 
 const GROUPS: [(&str, &[&str]); 10] = [
     ("Run a server", &["demo", "setup", "serve", "config"]),
-    ("Search logs", &["query", "tail", "patterns", "changes", "labels", "formats"]),
+    ("Search logs", &["query", "tail", "errors", "patterns", "changes", "labels", "formats"]),
     ("Send logs", &["agent", "host", "push", "import", "pipeline"]),
     ("Manage alerts", &["alert", "rules", "silence"]),
     ("Manage users", &["user"]),

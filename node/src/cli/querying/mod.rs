@@ -2,6 +2,7 @@
 
 pub(super) mod changes;
 mod entry;
+pub(super) mod errors;
 pub(super) mod formats;
 pub mod labels;
 mod long_range;

@@ -74,7 +74,9 @@ pub(crate) fn with_negated_terms(arguments: &[OsString]) -> Option<Vec<OsString>
         None => argument.clone(),
     };
     let command = arguments.get(1)?;
-    (command == "query" || command == "tail" || command == "changes" || command == "patterns")
+    ["query", "tail", "changes", "errors", "patterns"]
+        .iter()
+        .any(|name| command == name)
         .then(|| arguments.iter().map(protect).collect())
 }
 

@@ -157,7 +157,7 @@ async fn check_period(
     check_size(service, tenants, log, period).await
 }
 
-async fn check_size(
+pub(super) async fn check_size(
     service: &QueryService,
     tenants: &Tenants,
     log: &LogExpr,

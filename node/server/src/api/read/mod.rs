@@ -4,6 +4,7 @@ pub(super) mod changes;
 mod completeness;
 pub mod cursor;
 pub mod detected;
+pub(super) mod errors;
 pub mod estimate;
 pub mod guard;
 pub mod legacy;

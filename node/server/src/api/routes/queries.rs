@@ -5,7 +5,9 @@ use axum::routing::on;
 use super::class::Class;
 use super::route::{Route, Section};
 use crate::api::admin::{delete, ops};
-use crate::api::read::{changes, detected, legacy, patterns, published, query, search_notes, tail, volume};
+use crate::api::read::{
+    changes, detected, errors, legacy, patterns, published, query, search_notes, tail, volume,
+};
 use crate::api::write::ingest;
 
 pub(crate) static QUERIES: Section = Section {
@@ -120,6 +122,14 @@ pub(crate) static QUERIES: Section = Section {
             class: Class::QUERY,
             description: "Returns the [messages](#fields-of-changes-and-messages) of a log query by service, \
                 with exact counts. Parameters: `query` and the time range.",
+        },
+        Route {
+            methods: "GET POST",
+            paths: "/errors",
+            handler: |methods| on(methods, errors::errors),
+            class: Class::QUERY,
+            description: "Returns the [error messages](#fields-of-errors) of each service, and which of them are new. \
+                Parameters: the time range, and optionally a log query as `query`.",
         },
         Route {
             methods: "GET POST",

@@ -304,7 +304,7 @@ async fn the_first_query_on_a_new_pack_reads_text_only_for_long_unique_values() 
         assert!(!reads_text(&bed, &query).await, "{query}");
         check(&bed, &all, &query).await;
     }
-    assert_eq!(column_files(&bed).len(), 2, "the bundles and the summaries");
+    assert_eq!(column_files(&bed).len(), 3, "the bundles, and the summaries of levels and of errors");
     assert!(reads_text(&bed, &volume("message:*")).await);
 }
 

@@ -155,6 +155,7 @@ fn requests(route: &str) -> Option<Vec<String>> {
         "/api/prom/query"
         | "/patterns"
         | "/messages"
+        | "/errors"
         | "/detected_fields"
         | "/detected_field/{name}/values" => ("query", logs, &[]),
         "/labels" | "/label" | "/label/{name}/values" | "/detected_labels" => ("query", optional, &[]),

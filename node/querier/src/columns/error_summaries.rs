@@ -1,0 +1,365 @@
+//! Counts the errors of a task by message, from a summary of each block where that suffices.
+//!
+//! The summaries of a pack have their own small file. A summary is the result of scanning the rows of its whole block, so
+//! both ways give the same counts. It is built in the background, or by the first query that misses it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bincode::config::standard;
+use bincode::{BorrowDecode, Encode};
+use bytes::Bytes;
+use grapevine_base::planted;
+use grapevine_logql::ast::Stage;
+use grapevine_logql::columns::ColumnPlan;
+use grapevine_logql::{formats, search};
+use grapevine_storage::scan::LineFilter;
+use grapevine_storage::stream::StreamId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::cache::ColumnCache;
+use super::records::{ERROR_SUMMARY, Records};
+use super::rows::{RowScan, Rows};
+use super::worker::ColumnWorker;
+use crate::changes::selection::search_stage;
+use crate::request::pipeline_options::OptionsOf;
+use crate::response::error::QueryError;
+use crate::scan::packs::Packs;
+use crate::scan::{Scanner, Span};
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::sites::labels::SITE_LABEL;
+
+/// The search for errors: lines with a severe level, and failed requests. The web UI has a copy.
+pub const ERROR_TERMS: &str = "level>=error OR status:[500 TO 599] OR status_code:[500 TO 599] OR statusCode:[500 TO 599] \
+    OR res.statusCode:[500 TO 599] OR http.response.status_code:[500 TO 599]";
+
+/// A block with more different errors is scanned every time. Its summary would be about as large as its part of the pack.
+const MESSAGES_MAX: usize = 256;
+/// Above the size of any summary. It limits what a damaged one can allocate.
+const BYTES_MAX: usize = 256 << 10;
+/// The number of streams for which a worker remembers the fingerprint.
+const STREAMS_MAX: usize = 4096;
+
+const ALL_TIME: Span = Span { first: i64::MIN, last: i64::MAX, forward: true };
+
+/// The errors with one message in one block or batch. Those lie within a day.
+#[derive(Clone, Copy, Debug, Encode, BorrowDecode)]
+pub(crate) struct ErrorCount<'a> {
+    pub(crate) message: &'a str,
+    pub(crate) lines: u64,
+    pub(crate) first: i64,
+    pub(crate) last: i64,
+    /// Whether a line is an error only because of its status.
+    pub(crate) has_lower_levels: bool,
+}
+
+impl ErrorCount<'_> {
+    const NONE: ErrorCount<'static> =
+        ErrorCount { message: "", lines: 0, first: i64::MAX, last: i64::MIN, has_lower_levels: false };
+
+    fn add(&mut self, other: &ErrorCount<'_>) {
+        self.lines += other.lines;
+        self.first = self.first.min(other.first);
+        self.last = self.last.max(other.last);
+        self.has_lower_levels |= other.has_lower_levels;
+    }
+}
+
+/// The stored form. A change needs a new version of the columns.
+#[derive(Debug, Encode, BorrowDecode)]
+struct Summary<'a> {
+    /// A hash of the settings, formats and labels that decide what an error and its message are.
+    fingerprint: u64,
+    /// `None` if there are too many.
+    counts: Option<Vec<ErrorCount<'a>>>,
+}
+
+impl<'a> Summary<'a> {
+    fn decode(record: &'a [u8], fingerprint: u64) -> Option<Self> {
+        let (summary, _): (Self, usize) =
+            bincode::borrow_decode_from_slice(record, standard().with_limit::<BYTES_MAX>()).ok()?;
+
+        Some(summary).filter(|summary| summary.fingerprint == fingerprint)
+    }
+}
+
+/// The errors of a block whose summary is being built.
+#[derive(Default)]
+struct Sums(BTreeMap<String, ErrorCount<'static>>);
+
+impl Sums {
+    fn add(&mut self, rows: &Rows) {
+        let mut buffer = String::new();
+
+        for (code, sum) in by_code(rows) {
+            if self.0.len() <= MESSAGES_MAX {
+                self.0
+                    .entry(rows.messages.text(code, &mut buffer).to_owned())
+                    .or_insert(ErrorCount::NONE)
+                    .add(&sum);
+            }
+        }
+    }
+
+    fn encode(&self, fingerprint: u64) -> Bytes {
+        let counts = self.0.iter().map(|(message, sum)| ErrorCount { message, ..*sum });
+        let counts = counts.skip(usize::from(planted::is("skips-first-error-of-summaries")));
+        let summary =
+            Summary { fingerprint, counts: (self.0.len() <= MESSAGES_MAX).then(|| counts.collect()) };
+
+        bincode::encode_to_vec(summary, standard()).expect("a vector accepts all bytes").into()
+    }
+}
+
+/// The fingerprints of the streams that one worker has read, by stream and tenant.
+#[derive(Debug, Default)]
+pub(super) struct Fingerprints(BTreeMap<(StreamId, Arc<str>), u64>);
+
+type Visit<'a> = dyn FnMut(&ErrorCount<'_>) -> Result<(), QueryError> + 'a;
+
+/// Whether every line passes these stages.
+pub(crate) fn selects_all_lines(stages: &[Stage]) -> bool {
+    stages.iter().all(|stage| {
+        search::text_of(stage).is_some_and(|text| text.trim().is_empty()) || formats::is_stage(stage)
+    })
+}
+
+/// The plan of one query.
+#[derive(Debug)]
+pub(crate) struct ErrorScan {
+    /// The errors that the query selects, and all errors of a block.
+    selected: RowScan,
+    all: RowScan,
+    plan: ColumnPlan,
+    span: Span,
+    selects_all_lines: bool,
+    cache: Arc<ColumnCache>,
+    options: OptionsOf,
+}
+
+impl ErrorScan {
+    pub(crate) fn new(
+        stages: &[Stage],
+        span: Span,
+        cache: &Arc<ColumnCache>,
+        options: OptionsOf,
+    ) -> Result<Self, QueryError> {
+        let errors = || [search_stage(ERROR_TERMS)].into_iter();
+        let selected = Vec::from_iter(errors().chain(stages.iter().cloned()));
+        let all =
+            Vec::from_iter(errors().chain(stages.iter().filter(|stage| formats::is_stage(stage)).cloned()));
+
+        Ok(ErrorScan {
+            selected: RowScan::new(&selected, span, cache, options.clone(), false)?,
+            all: RowScan::new(&all, ALL_TIME, cache, options.clone(), false)?,
+            plan: ColumnPlan::of_messages(&all),
+            span,
+            selects_all_lines: selects_all_lines(stages),
+            cache: cache.clone(),
+            options,
+        })
+    }
+
+    /// A plan that only [builds](Self::build) summaries.
+    pub(super) fn of_all(cache: &Arc<ColumnCache>, options: OptionsOf) -> Self {
+        Self::new(&[], ALL_TIME, cache, options).expect("the search for errors is valid")
+    }
+
+    pub(crate) fn filter(&self) -> &LineFilter {
+        &self.selected.filter
+    }
+
+    /// Visits the errors of a task if its summaries suffice, and returns whether they do.
+    pub(crate) fn read_summaries(
+        &self,
+        work: &ScanTask,
+        worker: &mut ColumnWorker,
+        visit: &mut Visit<'_>,
+    ) -> Result<bool, QueryError> {
+        let Some(records) = self.load(work, worker) else { return Ok(false) };
+        let blocks = self.usable(&records, self.fingerprint(work, worker));
+        let Some(blocks): Option<Vec<Vec<ErrorCount<'_>>>> = blocks.into_iter().collect() else {
+            return Ok(false);
+        };
+
+        blocks.iter().flatten().try_for_each(visit)?;
+        Ok(true)
+    }
+
+    /// Visits the errors of any task.
+    ///
+    /// # Errors
+    /// The outer error ends the whole query. Unreadable data is the inner error.
+    pub(crate) fn read(
+        &self,
+        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        scanner: &mut Scanner,
+        worker: &mut ColumnWorker,
+        visit: &mut Visit<'_>,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let fingerprint: u64 = self.fingerprint(work, worker);
+        let is_current = |records: &Vec<Bytes>| {
+            records.iter().all(|record| Summary::decode(record, fingerprint).is_some())
+        };
+        let mut records: Option<Vec<Bytes>> = self.load(work, worker).filter(is_current);
+
+        if records.is_none()
+            && self.selects_all_lines
+            && work.is_sealed_run()
+            && self.cache.accepts(work).is_ok()
+        {
+            // If a block is unreadable, the scan below still counts those before it, and reports it.
+            records = self.build((packs, work, fetched), scanner, worker)?.ok();
+        }
+        let Some(records) = records else {
+            return self
+                .selected
+                .read((packs, work, fetched), scanner, worker, &mut |rows| count(rows, visit));
+        };
+
+        for (counts, block) in self.usable(&records, fingerprint).into_iter().zip(blocks_of(work)) {
+            if let Some(counts) = counts {
+                counts.iter().try_for_each(&mut *visit)?;
+            } else if let Err(unreadable) =
+                self.selected
+                    .read((packs, &block, fetched), scanner, worker, &mut |rows| count(rows, visit))?
+            {
+                return Ok(Err(unreadable));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Builds, stores and returns the summaries of a task that [is a sealed run](ScanTask::is_sealed_run).
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub(super) fn build(
+        &self,
+        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        scanner: &mut Scanner,
+        worker: &mut ColumnWorker,
+    ) -> Result<Result<Vec<Bytes>, Unreadable>, QueryError> {
+        let fingerprint: u64 = self.fingerprint(work, worker);
+        let mut records: Vec<Bytes> = Vec::new();
+
+        for block in blocks_of(work) {
+            let mut sums = Sums::default();
+            let mut add = |rows: &Rows| {
+                sums.add(rows);
+                Ok(())
+            };
+            if let Err(unreadable) = self.all.read((packs, &block, fetched), scanner, worker, &mut add)? {
+                return Ok(Err(unreadable));
+            }
+            records.push(sums.encode(fingerprint));
+        }
+
+        self.store(work, &records, worker);
+        Ok(Ok(records))
+    }
+
+    /// Like [`Self::build`], if that needs neither the text nor a download. Returns whether it has built them.
+    pub(super) fn build_from_bundles(
+        &self,
+        packs: &Packs,
+        work: &ScanTask,
+        scanner: &mut Scanner,
+        worker: &mut ColumnWorker,
+    ) -> bool {
+        let fingerprint: u64 = self.fingerprint(work, worker);
+        let summarize = |block: ScanTask| {
+            let mut sums = Sums::default();
+            self.all.read_cached(packs, &block, scanner, worker)?.iter().for_each(|rows| sums.add(rows));
+            scanner.stats.lines += block.entries();
+            Some(sums.encode(fingerprint))
+        };
+
+        let records: Option<Vec<Bytes>> = blocks_of(work).map(summarize).collect();
+        records.inspect(|records| self.store(work, records, worker)).is_some()
+    }
+
+    /// Whether the background work should build the summaries of a task. It leaves those of other formats alone.
+    pub(super) fn lacks_summaries(&self, work: &ScanTask, worker: &mut ColumnWorker) -> bool {
+        self.cache.accepts(work).is_ok() && self.load(work, worker).is_none() && self.all.has_bundles(work)
+    }
+
+    fn store(&self, work: &ScanTask, records: &[Bytes], worker: &mut ColumnWorker) {
+        let built: Vec<Records> =
+            records.iter().map(|record| vec![(*ERROR_SUMMARY, record.clone())]).collect();
+
+        worker.store(&self.cache, work, &built);
+    }
+
+    /// The stored summary of each block. It may be outdated.
+    fn load(&self, work: &ScanTask, worker: &mut ColumnWorker) -> Option<Vec<Bytes>> {
+        work.is_sealed_run().then(|| worker.error_summaries(&self.cache, work))?
+    }
+
+    /// The errors that the query selects in each block, where its summary tells them.
+    fn usable<'r>(&self, records: &'r [Bytes], fingerprint: u64) -> Vec<Option<Vec<ErrorCount<'r>>>> {
+        let usable = |record: &'r Bytes| {
+            let mut counts: Vec<ErrorCount<'r>> = Summary::decode(record, fingerprint)?.counts?;
+            counts.retain(|count| self.span.overlaps(count.first, count.last));
+
+            let is_selected = |count: &ErrorCount<'_>| {
+                self.selects_all_lines && self.span.contains(count.first) && self.span.contains(count.last)
+            };
+            counts.iter().all(is_selected).then_some(counts)
+        };
+
+        records.iter().map(usable).collect()
+    }
+
+    /// Starting on a stream costs more than reading the summaries of a task, so the worker remembers the result.
+    fn fingerprint(&self, work: &ScanTask, worker: &mut ColumnWorker) -> u64 {
+        let Fingerprints(known) = &mut worker.fingerprints;
+        if known.len() >= STREAMS_MAX {
+            known.clear();
+        }
+
+        *known.entry((work.stream.id, work.stream.tenant.clone())).or_insert_with(|| {
+            let mut labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+            let columns: Vec<String> =
+                self.plan.stream(&labels, &self.options.of(&work.stream.tenant)).names().collect();
+
+            // A hub and a query of several tenants add such labels, and must find the same summaries.
+            labels.retain(|(name, _)| *name != SITE_LABEL && !name.starts_with("__"));
+            xxh3_64(format!("{ERROR_TERMS} {columns:?} {labels:?}").as_bytes())
+        })
+    }
+}
+
+/// A task for each block of a sealed run.
+fn blocks_of(work: &ScanTask) -> impl Iterator<Item = ScanTask> {
+    let (source, blocks) = &work.parts[0];
+
+    blocks.clone().map(|block| ScanTask {
+        parts: vec![(source.clone(), block..block + 1)],
+        stream: work.stream.clone(),
+        ..*work
+    })
+}
+
+/// Adds up the selected rows by the codes of their messages.
+fn by_code(rows: &Rows) -> BTreeMap<u32, ErrorCount<'static>> {
+    let mut sums: BTreeMap<u32, ErrorCount<'static>> = BTreeMap::new();
+
+    for &row in &rows.selected {
+        let time: i64 = rows.timestamps[row];
+        let has_lower_levels: bool = !matches!(rows.levels[row], "error" | "critical" | "fatal");
+        let sum = sums.entry(rows.messages.codes()[row]).or_insert(ErrorCount::NONE);
+
+        sum.add(&ErrorCount { message: "", lines: 1, first: time, last: time, has_lower_levels });
+    }
+    sums
+}
+
+/// Visits the messages of the selected rows.
+fn count(rows: &Rows, visit: &mut Visit<'_>) -> Result<(), QueryError> {
+    let mut buffer = String::new();
+
+    by_code(rows).into_iter().try_for_each(|(code, sum)| {
+        visit(&ErrorCount { message: rows.messages.text(code, &mut buffer), ..sum })
+    })
+}

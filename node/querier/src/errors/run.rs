@@ -1,0 +1,307 @@
+//! Sends the passes of one request, and reads no more of the history than the result needs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use grapevine_base::runtime::budget;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_cluster::rpc::capabilities::lacks_current_formats;
+use grapevine_gossip::membership::State;
+use grapevine_logql::ast::{LogExpr, MatchOp, Matcher};
+use grapevine_logql::parse::parse_log;
+use tokio::time::Instant;
+
+use super::report::{ErrorReport, ErrorRow, Evidence};
+use super::subquery::{Detail, ErrorSubquery, Pass, ReservedTable, TABLE_BYTES_MAX};
+use super::table::{DAY, HISTORY, LEARNING};
+use crate::changes::Period;
+use crate::changes::selection::{as_search, equal};
+use crate::changes::table::SERVICE_LABEL;
+use crate::columns::error_summaries::selects_all_lines;
+use crate::response::error::QueryError;
+use crate::response::result::Value;
+use crate::subquery::Subquery;
+use crate::{LogQuery, Querier, QueryContext};
+
+/// How far before the period each pass of the history starts. Most errors have a predecessor in the first.
+const HISTORY_STEPS: [i64; 3] = [DAY / 24, DAY, HISTORY];
+/// With longer names in all, a pass reads all services instead of naming some.
+const NAMES_BYTES_MAX: usize = 4 << 10;
+/// The maximum number of sample lines, their size, and the time for all. Each needs a small query.
+const SAMPLES_MAX: usize = 32;
+const SAMPLE_BYTES_MAX: usize = 1000;
+const SAMPLES_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A running request.
+pub(super) struct Run<'a> {
+    querier: &'a Querier,
+    context: &'a QueryContext,
+    log: LogExpr,
+    period: Period,
+    deadline: Instant,
+    selected: ReservedTable,
+    history: ReservedTable,
+    /// What the history lacks. It matters only if an error has no predecessor.
+    history_warnings: Vec<String>,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(querier: &'a Querier, context: &'a QueryContext, log: LogExpr, period: Period) -> Self {
+        Run {
+            querier,
+            context,
+            log: as_search(log),
+            period,
+            deadline: Instant::now() + context.timeout,
+            selected: ReservedTable::new(0),
+            history: ReservedTable::new(table_bytes(querier)),
+            history_warnings: Vec::new(),
+        }
+    }
+
+    pub(super) async fn complete(mut self, earliest: i64, only_new: bool) -> Result<ErrorReport, QueryError> {
+        let mut warnings: Vec<String> = Vec::new();
+        if self.period.length() > 0 {
+            (self.selected, warnings) =
+                self.read(self.context(), self.log.clone(), self.period, Detail::Hosts).await?;
+        }
+
+        let starts: BTreeMap<String, i64> = self.read_history(earliest).await?;
+        let names = self.evidence().services().map(|(name, _)| name.to_owned());
+        self.read_ages(names.filter(|name| !only_new || starts.contains_key(name)).collect(), earliest)
+            .await?;
+
+        if starts.values().any(|start| start.saturating_sub(HISTORY).max(0) < earliest) {
+            let text =
+                "the query limits do not allow reading the preceding 30 days; known errors may seem new";
+            self.history_warnings.push(text.to_owned());
+        }
+        for warning in std::mem::take(&mut self.history_warnings) {
+            if !starts.is_empty() && !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
+
+        let is_complete: bool = warnings.is_empty();
+        let log: LogExpr = self.log.clone();
+        let now: i64 = self.period.end.min(self.querier.env.clock.now());
+        let mut report: ErrorReport =
+            self.decide(move |evidence| evidence.report(&log, now, only_new, is_complete)).await?;
+
+        if !is_complete {
+            warnings.extend(self.older_releases()?);
+        }
+        warnings.extend(report.services.iter().filter(|service| service.is_truncated).map(|service| {
+            format!(
+                "service `{}` has too many different error messages to count all; its rarest errors may be missing or seem new",
+                service.service
+            )
+        }));
+
+        self.add_samples(&mut report.rows).await;
+        Ok(ErrorReport { history_start: report.history_start.max(earliest), warnings, ..report })
+    }
+
+    fn evidence(&self) -> Evidence<'_> {
+        Evidence { period: self.period, selected: &self.selected.table, history: &self.history.table }
+    }
+
+    /// Evaluates the tables outside the runtime, because joining many messages into families takes time.
+    async fn decide<T: Send + 'static>(
+        &mut self,
+        decide: impl FnOnce(Evidence<'_>) -> T + Send + 'static,
+    ) -> Result<T, QueryError> {
+        let _families = budget::reserve(2 * self.selected.table.bytes() + self.history.table.bytes())?;
+        let period: Period = self.period;
+        let selected = std::mem::replace(&mut self.selected, ReservedTable::new(0));
+        let history = std::mem::replace(&mut self.history, ReservedTable::new(0));
+        let work = move || {
+            (
+                decide(Evidence { period, selected: &selected.table, history: &history.table }),
+                selected,
+                history,
+            )
+        };
+
+        let result: T;
+        (result, self.selected, self.history) = self.querier.env.exec.run(Lane::Scan, work).await;
+        Ok(result)
+    }
+
+    /// The context of the next step, with the remaining time.
+    fn context(&self) -> QueryContext {
+        QueryContext {
+            timeout: self.deadline.saturating_duration_since(Instant::now()),
+            ..self.context.clone()
+        }
+    }
+
+    async fn read(
+        &self,
+        context: QueryContext,
+        log: LogExpr,
+        period: Period,
+        detail: Detail,
+    ) -> Result<(ReservedTable, Vec<String>), QueryError> {
+        let subquery =
+            ErrorSubquery { log, pass: Pass { period, detail, table_bytes: table_bytes(self.querier) } };
+        let (querier, context) = self.querier.route(&context, [&subquery.log.selector[..]])?;
+        let result = Box::pin(querier.look_up(&context, subquery.range(), &subquery)).await?;
+
+        Ok((result.found, result.warnings))
+    }
+
+    /// Adds a period of some services to the history. If that is too expensive, the rows are still worth returning.
+    async fn read_services(
+        &mut self,
+        names: &[String],
+        period: Period,
+        detail: Detail,
+    ) -> Result<(), QueryError> {
+        if names.is_empty() || period.length() <= 0 {
+            return Ok(());
+        }
+
+        let mut selector: Vec<Matcher> =
+            self.log.selector.iter().filter(|matcher| is_reserved(matcher)).cloned().collect();
+        selector.push(any_service_of(names));
+        let log: LogExpr = as_search(LogExpr { selector, stages: Vec::new() });
+        let mut context: QueryContext = self.context();
+        context.timeout = context.timeout / 4 * 3;
+
+        match self.read(context, log, period, detail).await {
+            Ok((found, warnings)) => {
+                let mut history = std::mem::replace(&mut self.history, ReservedTable::new(0));
+                let merge = move || history.add(found.table.into_parts()).map(|()| history);
+
+                self.history = self.querier.env.exec.run(Lane::Scan, merge).await?;
+                self.history_warnings.extend(warnings);
+            }
+            Err(error)
+                if matches!(error, QueryError::TimedOut | QueryError::TooManyStreams)
+                    || error.is_too_large() =>
+            {
+                self.history_warnings.push(format!(
+                    "failed to read the preceding 30 days, so known errors may seem new: {error}"
+                ));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Looks for the predecessors of the errors. Returns the services that have an error without one, and its time.
+    async fn read_history(&mut self, earliest: i64) -> Result<BTreeMap<String, i64>, QueryError> {
+        let mut starts = BTreeMap::from_iter(
+            self.evidence().services().map(|(name, _)| (name.to_owned(), self.period.start)),
+        );
+        let is_whole = |matcher: &Matcher| matcher.name == SERVICE_LABEL || is_reserved(matcher);
+        let has_whole_services: bool =
+            self.log.selector.iter().all(is_whole) && selects_all_lines(&self.log.stages);
+
+        let mut end: i64 = if has_whole_services { self.period.start } else { self.period.end };
+        for step in HISTORY_STEPS {
+            let Some(first) = starts.values().min() else { break };
+            let start: i64 =
+                self.period.start.saturating_sub(step).max(first.saturating_sub(HISTORY)).max(earliest);
+            let names = Vec::from_iter(starts.into_keys());
+
+            self.read_services(&names, Period { start, end }, Detail::Messages).await?;
+            end = end.min(start);
+
+            let with_start =
+                |evidence: Evidence<'_>, name: String| evidence.first_start(&name).map(|start| (name, start));
+            starts = self
+                .decide(move |evidence| {
+                    names.into_iter().filter_map(|name| with_start(evidence, name)).collect()
+                })
+                .await?;
+        }
+        Ok(starts)
+    }
+
+    /// Looks for the oldest lines of some services, until each is known to be learned. Most have one in the first period.
+    async fn read_ages(&mut self, mut names: Vec<String>, earliest: i64) -> Result<(), QueryError> {
+        let start: i64 = self.period.start;
+        let before = |from: i64, to: i64| Period {
+            start: start.saturating_sub(from).max(earliest),
+            end: start.saturating_sub(to),
+        };
+
+        for period in [before(LEARNING + DAY, LEARNING), before(HISTORY, 0), before(i64::MAX, HISTORY)] {
+            names.retain(|name| !self.evidence().is_learned(name, start));
+            self.read_services(&names, period, Detail::Age).await?;
+        }
+        Ok(())
+    }
+
+    /// A node without the subquery is reported as unreachable, which would mislead the operator.
+    fn older_releases(&self) -> Result<Vec<String>, QueryError> {
+        let selector: Vec<Matcher> = vec![any_service_of(&[])];
+        let sites = self.querier.targets(&self.context.tenants, &[selector])?;
+        let sites = sites.iter().filter(|target| lacks_current_formats(&target.links.version(&target.site)));
+        let mut places = Vec::from_iter(sites.map(|target| format!("site `{}`", target.site)));
+
+        if let Some(cluster) = self.querier.neighbours.get() {
+            let view = cluster.view();
+            let members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
+            let older = members.filter(|peer| lacks_current_formats(&peer.profile.build));
+            places.extend(older.map(|peer| format!("node `{}`", peer.id)));
+        }
+        Ok(places
+            .iter()
+            .map(|place| format!("{place} runs a release that cannot list errors; upgrade it"))
+            .collect())
+    }
+
+    /// New rows come first, and services take turns. The counts are valid without samples, so a failure only ends this step.
+    async fn add_samples(&mut self, rows: &mut [ErrorRow]) {
+        self.deadline = Instant::now() + SAMPLES_TIMEOUT.min(self.context().timeout / 2);
+        let groups =
+            rows.chunk_by_mut(|one, next| one.service == next.service && one.is_new() == next.is_new());
+        let mut ranked: Vec<(usize, &mut ErrorRow)> =
+            groups.flat_map(|group| group.iter_mut().enumerate()).collect();
+        ranked.sort_by_key(|(rank, row)| (!row.is_new(), *rank));
+
+        for (_, row) in ranked.into_iter().take(SAMPLES_MAX) {
+            let Ok(log) = parse_log(&row.query) else { continue };
+            let start: i64 = if row.is_new() { row.first } else { row.last };
+            let query =
+                LogQuery { log, start, end: start.saturating_add(1), limit: 1, forward: true, interval: 0 };
+            let Ok(result) = self.querier.lines(&self.context(), query).await else { break };
+
+            if let Value::Lines(lines) = result.value
+                && let Some(found) = lines.first()
+            {
+                row.sample = Some(
+                    String::from_utf8_lossy(&found.line[..found.line.len().min(SAMPLE_BYTES_MAX)])
+                        .into_owned(),
+                );
+            }
+        }
+    }
+}
+
+fn table_bytes(querier: &Querier) -> usize {
+    TABLE_BYTES_MAX.min(querier.env.exec.budget().query_bytes_max() / 12)
+}
+
+/// Whether a matcher chooses tenants or a kind of stream, such as audit records. The history has such matchers too.
+fn is_reserved(matcher: &Matcher) -> bool {
+    matcher.name.starts_with("__")
+}
+
+/// Selects at least these services. Without names, it selects all.
+fn any_service_of(names: &[String]) -> Matcher {
+    let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
+    let pattern: String = match names {
+        [name] => return equal(SERVICE_LABEL, name),
+        _ if names.is_empty() || names.iter().map(|name| name.len() + 1).sum::<usize>() > NAMES_BYTES_MAX => {
+            "(?s:.*)".to_owned()
+        }
+        _ => Vec::from_iter(names.iter().map(|name| String::from_iter(name.chars().flat_map(escape))))
+            .join("|"),
+    };
+
+    Matcher { op: MatchOp::Regex, ..equal(SERVICE_LABEL, &pattern) }
+}

@@ -1,0 +1,312 @@
+//! The subquery that counts the errors of each service in one period on one shard.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use grapevine_base::runtime::budget;
+use grapevine_base::runtime::exec::Lane;
+use grapevine_cluster::rpc::methods;
+use grapevine_gossip::rpc::{Method, Refusal};
+use grapevine_logql::ast::{Expr, LogExpr, Matcher};
+use grapevine_logql::parse::parse_any_log;
+use grapevine_logql::print::to_query;
+use grapevine_logql::reservation::{MemoryExhausted, Reservation};
+use grapevine_storage::index::TimeRange;
+use grapevine_storage::scan::LineFilter;
+
+use super::table::{Part, Table, Totals};
+use crate::changes::Period;
+use crate::changes::table::Source;
+use crate::columns::ColumnWorker;
+use crate::columns::error_summaries::{ErrorCount, ErrorScan};
+use crate::formats::rewrite::{checked_text, without_formats};
+use crate::request::memory::reserve_compiled;
+use crate::request::pipeline_options::OptionsOf;
+use crate::response::diagnostics::QueryDiagnostics;
+use crate::response::error::QueryError;
+use crate::scan::executor::{Job, Reading, drive, reserve_blocks};
+use crate::scan::packs::Packs;
+use crate::scan::{Scanner, Span, StoredLine};
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::sites::subquery::SiteSubquery;
+use crate::subquery::selectors::invalid;
+use crate::subquery::{Subquery, SubqueryContext, Taken, runs};
+use crate::{Querier, QueryContext};
+
+/// The size from which a table keeps fewer messages of each service.
+pub(super) const TABLE_BYTES_MAX: usize = 32 << 20;
+
+/// What a pass finds out about each service. Each includes the previous ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Detail {
+    /// The time of its oldest line, which the index has.
+    Age,
+    Messages,
+    Hosts,
+}
+
+/// What a pass counts.
+#[derive(Clone, Copy, Debug, Encode, Decode)]
+pub(crate) struct Pass {
+    pub(super) period: Period,
+    pub(super) detail: Detail,
+    pub(super) table_bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct ErrorSubquery {
+    /// The errors among its lines are counted.
+    pub(super) log: LogExpr,
+    pub(super) pass: Pass,
+}
+
+/// A table and its memory.
+#[derive(Debug)]
+pub(crate) struct ReservedTable {
+    pub(super) table: Table,
+    memory: Reservation,
+}
+
+impl ReservedTable {
+    pub(super) fn new(table_bytes: usize) -> Self {
+        ReservedTable { table: Table::new(table_bytes), memory: budget::reservation() }
+    }
+
+    fn reserve(&mut self) -> Result<(), MemoryExhausted> {
+        self.memory.resize(self.table.bytes())
+    }
+
+    pub(super) fn add(&mut self, parts: impl IntoIterator<Item = Part>) -> Result<(), MemoryExhausted> {
+        parts.into_iter().try_for_each(|part| {
+            self.table.add(&part);
+            self.reserve()
+        })
+    }
+}
+
+impl ErrorSubquery {
+    /// The selector may match all streams, because a service may have no name.
+    pub(crate) fn of_wire((query, mut pass): (String, Pass)) -> Result<Self, Refusal> {
+        pass.table_bytes = pass.table_bytes.min(TABLE_BYTES_MAX);
+
+        Ok(ErrorSubquery { log: parse_any_log(&query).map_err(|error| invalid(&error))?, pass })
+    }
+
+    fn span(&self) -> Span {
+        Span { first: self.pass.period.start, last: self.pass.period.end.saturating_sub(1), forward: true }
+    }
+
+    fn compile(&self, querier: &Querier, options: OptionsOf) -> Result<PassJob, QueryError> {
+        let memory: Reservation = reserve_compiled(&self.log.to_string())?;
+        let scan = ErrorScan::new(&self.log.stages, self.span(), &querier.columns, options)?;
+
+        Ok(PassJob { scan, span: self.span(), detail: self.pass.detail, _memory: memory })
+    }
+}
+
+impl Subquery for ErrorSubquery {
+    const METHOD: Method = methods::COUNT_ERRORS;
+    type Wire = (String, Pass);
+    type Found = ReservedTable;
+    type Item = Vec<Part>;
+
+    fn wire(&self) -> Self::Wire {
+        (to_query(&Expr::Log(self.log.clone())), self.pass)
+    }
+
+    fn range(&self) -> TimeRange {
+        self.span().range()
+    }
+
+    fn log(&self) -> Option<LogExpr> {
+        Some(self.log.clone())
+    }
+
+    fn with_log(&self, log: LogExpr) -> Result<Self, QueryError> {
+        checked_text(&Expr::Log(log.clone()))?;
+        Ok(ErrorSubquery { log, pass: self.pass })
+    }
+
+    fn nothing(&self, _: &QueryContext) -> ReservedTable {
+        ReservedTable::new(self.pass.table_bytes)
+    }
+
+    async fn read(
+        &self,
+        querier: &Querier,
+        context: &SubqueryContext,
+        notes: &mut QueryDiagnostics,
+    ) -> Result<ReservedTable, QueryError> {
+        let exec = &querier.env.exec;
+        let subquery: ErrorSubquery = self.clone();
+        let options = OptionsOf::of_piece(context);
+        let own: Querier = querier.clone();
+        let job: Arc<PassJob> =
+            Arc::new(exec.run(Lane::Scan, move || subquery.compile(&own, options)).await?);
+
+        let share: usize = exec.budget().query_bytes_max() / 4 / querier.worker_count();
+        let table = || ReservedTable::new(self.pass.table_bytes.min(share));
+        let mut workers = querier.workers(|| (Scanner::new(), querier.column_worker(), table()));
+
+        let mut batches = querier.choose(context, &self.log.selector, job.filter(), job.parsed_labels())?;
+        while let Some(tasks) = batches.next(self.span(), notes).await? {
+            workers = drive(exec, &querier.packs, &job, tasks, workers, &mut notes.warnings).await?;
+        }
+        workers.iter().for_each(|(scanner, ..)| notes.stats.merge(&scanner.stats));
+
+        let mut all: ReservedTable = self.nothing(&context.asker);
+        let merge = move || {
+            workers.into_iter().try_for_each(|(.., part)| all.add(part.table.into_parts()))?;
+            Ok(all)
+        };
+        exec.run(Lane::Scan, merge).await
+    }
+
+    fn items(ReservedTable { table, memory }: ReservedTable) -> impl Iterator<Item = Self::Item> + Send {
+        runs(table.into_parts(), move |part| {
+            let _reserved = &memory;
+            part.bytes()
+        })
+    }
+
+    fn take(&self, item: Self::Item, into: &mut ReservedTable) -> Result<Taken, QueryError> {
+        if !item.iter().all(Part::is_valid) {
+            return Ok(Taken::Unfit("a list of errors has an invalid message or time".to_owned()));
+        }
+
+        into.add(item)?;
+        Ok(Taken::More)
+    }
+
+    fn merge(&self, part: ReservedTable, into: &mut ReservedTable) -> Result<(), QueryError> {
+        Ok(into.add(part.table.into_parts())?)
+    }
+}
+
+impl SiteSubquery for ErrorSubquery {
+    const IS_ADDITIVE: bool = true;
+
+    fn selectors(&self) -> &[Vec<Matcher>] {
+        std::slice::from_ref(&self.log.selector)
+    }
+
+    fn text(&self) -> String {
+        without_formats(&self.log).to_string()
+    }
+
+    /// A result names no site.
+    fn is_from(&self, _: &str, _: &ReservedTable) -> bool {
+        true
+    }
+}
+
+struct PassJob {
+    scan: ErrorScan,
+    span: Span,
+    detail: Detail,
+    _memory: Reservation,
+}
+
+impl PassJob {
+    fn add(
+        &self,
+        source: &Source,
+        count: &ErrorCount<'_>,
+        into: &mut ReservedTable,
+    ) -> Result<(), QueryError> {
+        let mut writer = into.table.service(&source.service.name);
+        writer.service.totals.lines += count.lines;
+
+        writer.message(count.message, |occurrences| {
+            occurrences.lines += count.lines;
+            occurrences.has_lower_levels |= count.has_lower_levels;
+            occurrences.add_episode((count.first, count.last));
+            if self.detail == Detail::Hosts {
+                occurrences.add_host(&source.host);
+            }
+        });
+        Ok(into.reserve()?)
+    }
+}
+
+fn source_of(task: &ScanTask) -> Source {
+    Source::of(&Vec::from_iter(task.stream.labels.iter()))
+}
+
+fn add_age(source: &Source, oldest: Option<i64>, into: &mut ReservedTable) -> Result<(), MemoryExhausted> {
+    into.table.service(&source.service.name).service.totals.add(Totals { oldest, ..Totals::default() });
+    into.reserve()
+}
+
+impl Job for PassJob {
+    type Local = (Scanner, ColumnWorker, ReservedTable);
+
+    fn filter(&self) -> &LineFilter {
+        self.scan.filter()
+    }
+
+    fn reads_text(&self) -> bool {
+        true
+    }
+
+    fn reading(&self) -> Reading {
+        Reading::AnyOrder
+    }
+
+    fn is_done_before(&self, _: &ScanTask) -> bool {
+        false
+    }
+
+    fn scanner(local: &mut Self::Local) -> &mut Scanner {
+        &mut local.0
+    }
+
+    fn uses_caches(&self) -> bool {
+        true
+    }
+
+    fn process_cached(
+        &self,
+        task: &ScanTask,
+        (_, columns, result): &mut Self::Local,
+    ) -> Result<bool, QueryError> {
+        if task.has_deletions() {
+            return Ok(false);
+        }
+
+        let source: Source = source_of(task);
+        add_age(&source, Some(task.first), result)?;
+
+        Ok(self.detail == Detail::Age
+            || self.scan.read_summaries(task, columns, &mut |count| self.add(&source, count, result))?)
+    }
+
+    fn process(
+        &self,
+        packs: &Packs,
+        task: &ScanTask,
+        fetched: &Fetched,
+        (scanner, columns, result): &mut Self::Local,
+    ) -> Result<Result<(), Unreadable>, QueryError> {
+        let source: Source = source_of(task);
+        let oldest: Option<i64> = result.table.service(&source.service.name).service.totals.oldest;
+
+        // The index also has the times of deleted lines.
+        if oldest.is_none_or(|oldest| task.first < oldest) {
+            let _blocks: Reservation = reserve_blocks(task)?;
+            let mut first = |line: StoredLine<'_>| ControlFlow::Break(line.timestamp);
+
+            match task.lines(packs, fetched, scanner, self.filter(), self.span, &mut first) {
+                Ok(first) => add_age(&source, first.break_value(), result)?,
+                Err(unreadable) => return Ok(Err(unreadable)),
+            }
+        }
+        if self.detail == Detail::Age {
+            return Ok(Ok(()));
+        }
+
+        self.scan
+            .read((packs, task, fetched), scanner, columns, &mut |count| self.add(&source, count, result))
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests the tables, and the decision what is new.
