@@ -42,8 +42,8 @@ struct FullBlock {
     origin: Origin,
 }
 
-/// The text buffers of sealed or released blocks, kept for reuse. They total at most 64 MiB.
-static SPARE: Spare = Spare::new(128, 2 * BLOCK_TEXT_BYTES);
+/// The text buffers of sealed or released blocks, kept for reuse. They total about 8 MiB, which no limit on heads counts.
+static SPARE: Spare = Spare::new(32, 2 * BLOCK_TEXT_BYTES);
 
 impl Drop for FullBlock {
     fn drop(&mut self) {

@@ -44,7 +44,7 @@ impl BlockText {
     }
 
     /// Creates an empty block with the capacity that this full one needed, reusing `buffer` for the text. The stream
-    /// will probably fill the next block too, and growing by doubling would use up to twice the memory.
+    /// will probably fill the next block too, and growing would copy its text several times.
     pub fn next_like(&self, mut buffer: Vec<u8>) -> Self {
         buffer.clear();
         buffer.reserve_exact(self.text.len().max(BLOCK_TEXT_BYTES));
@@ -97,12 +97,25 @@ impl BlockText {
             self.metadata.pad(self.entries());
             self.metadata.push(entry.metadata);
         }
+        self.reserve(entry.line.len() + 1);
         self.text.extend_from_slice(entry.line);
         if let Some(ends) = &mut self.line_ends {
             ends.push(self.text.len() as u32);
         }
         self.text.push(b'\n');
         self.timestamps.push(entry.timestamp);
+    }
+
+    /// Grows the text by a quarter at a time, and not beyond a full block. The limit on open blocks counts only their contents,
+    /// so doubling would let them take twice that memory.
+    fn reserve(&mut self, bytes: usize) {
+        let length = self.text.len();
+        if length < QUIET_TEXT_BYTES || length + bytes <= self.text.capacity() {
+            return;
+        }
+
+        let room = if length < BLOCK_TEXT_BYTES { BLOCK_TEXT_BYTES - length } else { length };
+        self.text.reserve_exact((length / 4).min(room).max(bytes));
     }
 
     /// The number of entries.
@@ -317,6 +330,17 @@ mod tests {
             assert_eq!(block.append(&entry(*timestamp, line.as_bytes())), Append::Taken);
         }
         block
+    }
+
+    #[test]
+    fn an_open_block_takes_at_most_a_quarter_more_memory_than_its_text() {
+        let mut block = BlockText::new();
+
+        while block.append(&entry(0, &[b'x'; 150])) == Append::Taken {
+            let limit =
+                (block.text_bytes() / 4 * 5 + 151).clamp(2 * super::QUIET_TEXT_BYTES, BLOCK_TEXT_BYTES);
+            assert!(block.text.capacity() <= limit, "{} for {}", block.text.capacity(), block.text_bytes());
+        }
     }
 
     fn check_settled(entries: &[(i64, &str)], expected: &[(i64, &str)]) {
