@@ -7,6 +7,8 @@
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use crate::stage::{JSON_DEPTH_MAX, json_strings, logfmt_value};
 
 /// The name under which the level appears, as structured metadata.
@@ -88,6 +90,13 @@ impl LevelSources {
     pub fn new(fields: Vec<String>, json_depth: usize) -> Self {
         let fields = if fields.is_empty() { USUAL_FIELDS.map(String::from).to_vec() } else { fields };
         LevelSources { fields, json_depth }
+    }
+
+    /// A hash of the sources, for the names of columns.
+    pub(crate) fn digest(&self) -> u64 {
+        self.fields
+            .iter()
+            .fold(self.json_depth as u64, |seed, field| xxh3_64_with_seed(field.as_bytes(), seed))
     }
 
     /// The default sources.

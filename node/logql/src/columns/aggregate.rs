@@ -12,6 +12,9 @@ use crate::eval_error::EvalError;
 use crate::leaf_scan::{LeafScan, Replayed};
 use crate::range::{Accumulator, SeriesId};
 
+/// The outcomes of fewer values are usually in the CPU cache.
+const LOOKUPS_TOGETHER_MIN: usize = 64;
+
 /// Why the evaluation of a block has stopped.
 enum Stop {
     NeedsLines,
@@ -63,18 +66,21 @@ impl<'p> StreamColumns<'p> {
         into: &mut Accumulator,
     ) -> Result<Option<u64>, EvalError> {
         let Goal::Samples { scan, .. } = &self.plan.goal else { panic!("the plan must aggregate") };
-        let mut all =
-            Aggregation { stream: self, scan, outcomes, into, samples: Vec::new(), counts: Vec::new() };
+        let counts = std::mem::take(&mut outcomes.spare_counts);
+        let mut all = Aggregation { stream: self, scan, outcomes, into, samples: Vec::new(), counts };
         match blocks.iter().try_for_each(|block| all.add(block)) {
             Ok(()) => {}
             Err(Stop::NeedsLines) => return Ok(None),
             Err(Stop::Failed(error)) => return Err(error),
         }
 
-        let Aggregation { into, samples, counts, .. } = all;
+        let Aggregation { into, samples, mut counts, outcomes, .. } = all;
         counts.iter().try_for_each(|(series, interval, lines)| into.add_count(*series, *interval, *lines))?;
         samples.iter().try_for_each(|(series, ts, value)| into.add(*series, *ts, *value))?;
-        Ok(Some(samples.len() as u64 + counts.iter().map(|(.., lines)| lines).sum::<u64>()))
+
+        let counted: u64 = counts.drain(..).map(|(.., lines)| lines).sum();
+        outcomes.spare_counts = counts;
+        Ok(Some(samples.len() as u64 + counted))
     }
 }
 
@@ -171,6 +177,10 @@ impl Aggregation<'_, '_> {
                     .for_each(|code| tally.add(code, 0, 1)),
             }
 
+            if tally.used.len() >= LOOKUPS_TOGETHER_MIN {
+                self.look_up(&tally, columns, &constants, &mut known);
+            }
+
             for (code, _, lines) in tally.drain() {
                 let codes = |column: usize| constants[column].unwrap_or(code);
                 let sample = self.sample(&mut known[code as usize], columns, &codes, None)?;
@@ -178,6 +188,23 @@ impl Aggregation<'_, '_> {
             }
         }
         Ok(())
+    }
+
+    /// Looks up the outcomes of many codes in a loop of its own, in which the CPU waits for several cache misses at once.
+    fn look_up<C: Column>(
+        &mut self,
+        tally: &Tally,
+        columns: &[&C],
+        constants: &[Option<u32>],
+        known: &mut [Option<Outcome>],
+    ) {
+        let unknown = tally.used.iter().map(|(code, _)| *code).filter(|code| known[*code as usize].is_none());
+        let key =
+            |code: u32| (code, self.stream.key(columns, &|column| constants[column].unwrap_or(code), None));
+
+        for (code, key) in Vec::from_iter(unknown.map(key)) {
+            known[code as usize] = self.outcomes.get(key);
+        }
     }
 
     fn count_rows<C: Column>(

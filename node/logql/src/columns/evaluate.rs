@@ -41,12 +41,19 @@ pub struct Outcomes {
     known: HashMap<u128, Outcome, RandomState>,
     count_max: usize,
     memory: Reservation,
+    /// An empty list that keeps its capacity from one task to the next.
+    pub(super) spare_counts: Vec<(SeriesId, usize, u64)>,
 }
 
 impl Outcomes {
     /// Creates an empty table that uses at most `bytes_max` of a reservation.
     pub fn new(bytes_max: usize, memory: Reservation) -> Self {
-        Outcomes { known: HashMap::default(), count_max: bytes_max / OUTCOME_BYTES, memory }
+        Outcomes {
+            known: HashMap::default(),
+            count_max: bytes_max / OUTCOME_BYTES,
+            memory,
+            spare_counts: Vec::new(),
+        }
     }
 
     #[inline]

@@ -46,7 +46,9 @@ impl Source {
             self.custom_formats(formats).map(|digest| format!(" formats {digest:x}")).unwrap_or_default();
 
         match self {
-            Source::Level | Source::SearchLevel => format!("{self} {levels:?}{custom}"),
+            Source::Level | Source::SearchLevel => {
+                format!("{self} {:x}{custom}", levels.map_or(0, LevelSources::digest))
+            }
             _ => format!("{self}{custom}"),
         }
     }

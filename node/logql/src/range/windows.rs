@@ -163,11 +163,14 @@ impl Windows {
 
     /// For sorted timestamps, each elementary interval that is in some window and has any of them, with their indexes.
     pub(crate) fn covered_rows(&self, timestamps: &[i64]) -> Vec<(usize, Range<usize>)> {
-        let (mut ranges, mut start) = (Vec::new(), 0);
+        let mut ranges = Vec::with_capacity(timestamps.len().min(self.boundaries.len()));
+        let mut start = 0;
+        let mut edge = 0;
+
         while let Some(first) = timestamps.get(start) {
-            let edge = self.edges_before(*first);
+            edge += leading(&self.boundaries[edge..], |boundary| boundary < *first);
             let Some(until) = self.boundaries.get(edge) else { break };
-            let end = start + 1 + timestamps[start + 1..].partition_point(|ts| ts <= until);
+            let end = start + 1 + leading(&timestamps[start + 1..], |ts| ts <= *until);
             let interval = edge.checked_sub(1).filter(|interval| self.is_covered(*interval));
             ranges.extend(interval.map(|interval| (interval, start..end)));
             start = end;
@@ -195,6 +198,18 @@ impl Windows {
     pub(crate) fn seconds(&self) -> f64 {
         self.interval as f64 / 1e9
     }
+}
+
+/// The number of sorted times at the start for which a condition holds. It is faster than a binary search if they are few.
+fn leading(times: &[i64], holds: impl Fn(i64) -> bool) -> usize {
+    let mut start = 0;
+    let mut length = 1;
+    while times.get(start + length - 1).is_some_and(|time| holds(*time)) {
+        start += length;
+        length *= 2;
+    }
+
+    start + times[start..times.len().min(start + length - 1)].partition_point(|time| holds(*time))
 }
 
 #[cfg(test)]
