@@ -12,9 +12,12 @@ mod pages;
 mod part;
 mod quantile;
 mod slide;
+mod top;
 mod windows;
 
 pub use accumulator::{Accumulator, SeriesId};
 pub use fragment::Fragment;
 pub use part::{Part, Parts, Unfit};
+#[doc(hidden)]
+pub use top::finish_for;
 pub use windows::{STEPS_MAX, Steps, Windows};

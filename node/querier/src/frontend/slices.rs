@@ -13,7 +13,7 @@ use grapevine_logql::eval_error::EvalError;
 use grapevine_logql::eval_limits::EvalLimits;
 use grapevine_logql::evaluate_within;
 use grapevine_logql::plan::{MetricPlan, PlanOptions};
-use grapevine_logql::range::Steps;
+use grapevine_logql::range::{Steps, finish_for};
 use grapevine_logql::reservation::Reservation;
 use grapevine_logql::series::{QueryValue, Series, SeriesLabels};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -144,7 +144,8 @@ impl MetricQuery<'_> {
                 usage.series = usage.series.max(sums.series_count());
                 usage.state_bytes = usage.state_bytes.max(sums.bytes());
                 let size = sums.bytes() + sums.series_count() * steps.count() as usize;
-                let matrix = self.compute(size, move || sums.finish()).await?;
+                let plan = self.plan.clone();
+                let matrix = self.compute(size, move || finish_for(&plan, sums)).await?;
                 usage.points += matrix.points();
                 memory.grow(matrix.bytes())?;
                 matrices.push(matrix);
