@@ -3,7 +3,7 @@
 //! Windows of LogQL include their end, and those of the web UI their start. The lines at the very start of an hour are
 //! therefore counted apart from its other lines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::config::standard;
 use bincode::{BorrowDecode, Encode};
@@ -14,7 +14,7 @@ use super::block::Column;
 use super::evaluate::{Outcomes, StreamColumns};
 use super::plan::{ColumnPlan, Source};
 use crate::eval_error::EvalError;
-use crate::range::{Accumulator, SeriesId};
+use crate::range::{Accumulator, SeriesId, Windows};
 
 const HOUR: i64 = 3_600_000_000_000;
 /// A block with more has no summary. A class is a combination of the levels that LogQL and a search see in a line.
@@ -24,15 +24,24 @@ const METADATA_NAMES_MAX: usize = 256;
 /// Above the size of any summary. It limits what a damaged one can allocate.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The stored form. A change needs a new [`super::RULES_VERSION`].
+/// The stored form. A change of it or of its parts needs a new [`super::RULES_VERSION`].
 #[derive(Debug, Encode, BorrowDecode)]
 struct Summary<'a> {
+    /// The encoded [`Classes`]. Most blocks of a stream have the same, so a query rarely decodes them.
+    classes: &'a [u8],
+    /// A sequence of encoded [`Count`]s, in ascending order.
+    counts: &'a [u8],
+}
+
+/// A [`period`], a class and a number of lines.
+type Count = (u8, u8, u32);
+
+#[derive(Debug, Encode, BorrowDecode)]
+struct Classes<'a> {
     /// The hashes of the names of structured metadata. A query that reads one of them needs its column.
     metadata_names: Vec<u32>,
     /// The hash of each column's name, and its value in each class.
     columns: Vec<(u64, Vec<Option<&'a str>>)>,
-    /// A [`period`], a class and a number of lines, in ascending order.
-    counts: Vec<(u8, u8, u32)>,
 }
 
 /// Counts from the first hour of a block. The first nanosecond of each hour has an even number, and its rest the next one.
@@ -48,6 +57,23 @@ fn period_range(period: u8, (first, last): (i64, i64)) -> (i64, i64) {
     let (start, end) = if period.is_multiple_of(2) { (0, 0) } else { (1, HOUR - 1) };
 
     (hour.saturating_add(start).max(first), hour.saturating_add(end).min(last))
+}
+
+/// Whether a window starts or ends inside an hour of a time range, so that summaries cannot count its lines.
+pub fn divides_an_hour(windows: &Windows, (first, last): (i64, i64)) -> bool {
+    let mut inside =
+        windows.boundaries()[windows.edges_before(first)..].iter().take_while(|edge| **edge < last);
+
+    // An edge is the last nanosecond before the division.
+    inside.any(|edge| (1..HOUR - 1).contains(&edge.rem_euclid(HOUR)))
+}
+
+fn decode<'a, T: BorrowDecode<'a, ()>>(bytes: &mut &'a [u8]) -> Option<T> {
+    let (value, length) =
+        bincode::borrow_decode_from_slice(bytes, standard().with_limit::<BYTES_MAX>()).ok()?;
+
+    *bytes = &bytes[length..];
+    Some(value)
 }
 
 fn name_hash(name: &str) -> u32 {
@@ -87,9 +113,7 @@ pub fn summarize<'n>(
         levels.iter().map(|(_, column)| Vec::from_iter(first_rows.iter().map(|row| text(column, row))));
     let texts = Vec::from_iter(texts);
 
-    let mut metadata_names = Vec::from_iter(metadata_names.map(name_hash));
-    metadata_names.sort_unstable();
-    metadata_names.dedup();
+    let metadata_names: BTreeSet<u32> = metadata_names.map(name_hash).collect();
     if metadata_names.len() > METADATA_NAMES_MAX
         || texts.iter().flatten().flatten().any(|text| text.len() > LEVEL_BYTES_MAX)
     {
@@ -98,8 +122,16 @@ pub fn summarize<'n>(
 
     let columns =
         levels.iter().zip(&texts).map(|((id, _), texts)| (*id, texts.iter().map(Option::as_deref).collect()));
-    let counts = counts.into_iter().map(|((period, class), lines)| (period, class, lines)).collect();
-    bincode::encode_to_vec(Summary { metadata_names, columns: columns.collect(), counts }, standard()).ok()
+    let classes =
+        Classes { metadata_names: metadata_names.into_iter().collect(), columns: columns.collect() };
+    let classes = bincode::encode_to_vec(classes, standard()).ok()?;
+
+    let mut encoded = Vec::new();
+    for ((period, class), lines) in counts {
+        let count: Count = (period, class, lines);
+        bincode::encode_into_std_write(count, &mut encoded, standard()).ok()?;
+    }
+    bincode::encode_to_vec(Summary { classes: &classes, counts: &encoded }, standard()).ok()
 }
 
 /// Whether summaries can spare a plan any columns.
@@ -122,6 +154,8 @@ pub struct LevelSeries {
     column: Option<u64>,
     metadata_names: Vec<u32>,
     known: Vec<(Option<String>, Fate)>,
+    /// The hash of a summary's classes, one class, and its fate.
+    known_classes: Vec<(u64, u8, Fate)>,
 }
 
 /// What becomes of the lines of one class.
@@ -143,6 +177,7 @@ impl LevelSeries {
             column: level_column(stream).map(|(_, id)| id),
             metadata_names: stream.sources().iter().filter_map(name).collect(),
             known: Vec::new(),
+            known_classes: Vec::new(),
         }
     }
 
@@ -160,28 +195,40 @@ impl LevelSeries {
     ) -> Result<Option<u64>, EvalError> {
         let mut started: Option<StreamColumns<'p>> = None;
 
-        count(blocks, into, |summary, class, into| {
-            let Some(level) = self.level(summary, class) else { return Ok(Fate::Undecided) };
-            if let Some((_, fate)) = self.known.iter().find(|(known, _)| known.as_deref() == level) {
+        count(blocks, into, |classes, class, into| {
+            let hash = xxh3_64(classes);
+            if let Some((.., fate)) =
+                self.known_classes.iter().find(|known| (known.0, known.1) == (hash, class))
+            {
                 return Ok(*fate);
             }
 
-            let fate = series_of_level(started.get_or_insert_with(&stream), level, outcomes, into)?;
-            if self.known.len() < CLASSES_MAX {
+            let Some(level) = self.level(classes, class) else { return Ok(Fate::Undecided) };
+            let known = self.known.iter().find(|(known, _)| known.as_deref() == level).map(|(_, fate)| *fate);
+            let fate = match known {
+                Some(fate) => fate,
+                None => series_of_level(started.get_or_insert_with(&stream), level, outcomes, into)?,
+            };
+
+            if known.is_none() && self.known.len() < CLASSES_MAX {
                 self.known.push((level.map(str::to_owned), fate));
+            }
+            if self.known_classes.len() < CLASSES_MAX {
+                self.known_classes.push((hash, class, fate));
             }
             Ok(fate)
         })
     }
 
     /// The value of the plan's level column in a class, unless the block has other values that the plan reads.
-    fn level<'a>(&self, summary: &Summary<'a>, class: usize) -> Option<Option<&'a str>> {
-        if self.metadata_names.iter().any(|name| summary.metadata_names.contains(name)) {
+    fn level<'a>(&self, mut classes: &'a [u8], class: u8) -> Option<Option<&'a str>> {
+        let classes: Classes<'a> = decode(&mut classes)?;
+        if self.metadata_names.iter().any(|name| classes.metadata_names.contains(name)) {
             return None;
         }
         let Some(wanted) = self.column else { return Some(None) };
 
-        summary.columns.iter().find(|(id, _)| *id == wanted)?.1.get(class).copied()
+        classes.columns.iter().find(|(id, _)| *id == wanted)?.1.get(usize::from(class)).copied()
     }
 }
 
@@ -200,48 +247,71 @@ pub fn count_all(
 fn count(
     blocks: &[SummarizedBlock<'_>],
     into: &mut Accumulator,
-    mut fate_of: impl FnMut(&Summary<'_>, usize, &mut Accumulator) -> Result<Fate, EvalError>,
+    mut fate_of: impl FnMut(&[u8], u8, &mut Accumulator) -> Result<Fate, EvalError>,
 ) -> Result<Option<u64>, EvalError> {
     if !into.counts_lines() {
         return Ok(None);
     }
 
-    let mut counted: Vec<(SeriesId, usize, u64)> = Vec::new();
+    let mut counted: Vec<(SeriesId, usize, u64)> = Vec::with_capacity(CLASSES_MAX);
+    let mut current = Interval::NONE;
     for block in blocks {
-        let decoded = bincode::borrow_decode_from_slice(block.summary, standard().with_limit::<BYTES_MAX>());
-        let Ok((summary, _)): Result<(Summary<'_>, usize), _> = decoded else { return Ok(None) };
+        let Some(Summary { classes, mut counts }) = decode(&mut { block.summary }) else { return Ok(None) };
         let mut fates: [Option<Fate>; CLASSES_MAX] = [None; CLASSES_MAX];
 
-        for of_period in summary.counts.chunk_by(|one, next| one.0 == next.0) {
-            let (first, last) = period_range(of_period[0].0, block.time_range);
-            let windows = into.windows();
-            let is_divided =
-                windows.boundaries().get(windows.edges_before(first)).is_some_and(|end| *end < last);
-            let interval = windows.interval_of(first);
-            if interval.is_none() && !is_divided {
+        while !counts.is_empty() {
+            let Some((period, class, lines)): Option<Count> = decode(&mut counts) else { return Ok(None) };
+            let (first, last) = period_range(period, block.time_range);
+            if first <= current.after || first > current.until {
+                current = Interval::at(first, into.windows());
+            }
+
+            let is_divided = last > current.until;
+            if current.number.is_none() && !is_divided {
                 continue;
             }
 
-            for (_, class, lines) in of_period {
-                let Some(known) = fates.get_mut(usize::from(*class)) else { return Ok(None) };
-                let fate = match *known {
-                    Some(fate) => fate,
-                    None => *known.insert(fate_of(&summary, usize::from(*class), into)?),
-                };
-
-                match (fate, interval.filter(|_| !is_divided)) {
-                    (Fate::Dropped, _) => {}
-                    (Fate::Counted(series), Some(interval)) => {
-                        add(&mut counted, (series, interval, u64::from(*lines)))
-                    }
-                    _ => return Ok(None),
+            let Some(known) = fates.get_mut(usize::from(class)) else { return Ok(None) };
+            let fate = match *known {
+                Some(fate) => fate,
+                None => *known.insert(fate_of(classes, class, into)?),
+            };
+            match (fate, current.number.filter(|_| !is_divided)) {
+                (Fate::Dropped, _) => {}
+                (Fate::Counted(series), Some(interval)) => {
+                    add(&mut counted, (series, interval, lines.into()))
                 }
+                _ => return Ok(None),
             }
         }
     }
 
     counted.iter().try_for_each(|(series, interval, lines)| into.add_count(*series, *interval, *lines))?;
     Ok(Some(counted.iter().map(|(.., lines)| lines).sum()))
+}
+
+/// The time between two edges of windows.
+struct Interval {
+    after: i64,
+    until: i64,
+    /// Its number as an elementary interval, if it is in a window.
+    number: Option<usize>,
+}
+
+impl Interval {
+    /// It contains no timestamp.
+    const NONE: Interval = Interval { after: i64::MAX, until: i64::MAX, number: None };
+
+    fn at(timestamp: i64, windows: &Windows) -> Self {
+        let edge = windows.edges_before(timestamp);
+        let previous = edge.checked_sub(1);
+
+        Interval {
+            after: previous.map_or(i64::MIN, |edge| windows.boundaries()[edge]),
+            until: windows.boundaries().get(edge).copied().unwrap_or(i64::MAX),
+            number: previous.filter(|interval| windows.is_covered(*interval)),
+        }
+    }
 }
 
 /// Intervals come in ascending order, and most have several hours.

@@ -25,6 +25,10 @@ use crate::select::scan_task::ScanTask;
 const CHUNK_BYTES_MIN: planted::Limit<u64> =
     planted::Limit { real: if cfg!(test) { 0 } else { 2 << 10 }, simulated: 0 };
 
+/// If the chunks of a pack average this size, its small ones add little work, and a query that parsed them would first have to
+/// prepare the log formats.
+const AVERAGE_CHUNK_BYTES_MIN: u64 = 32 << 10;
+
 /// The memory for the columns of unflushed blocks.
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 /// The number of packs that queries can request between two rounds of the background work.
@@ -33,6 +37,7 @@ const REQUESTED_MAX: usize = 1024;
 /// Whether it pays to cache anything that is derived from a chunk.
 pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
     (CHUNK_BYTES_MIN.get()..).contains(&(chunk.chunk.text_bytes + chunk.chunk.columns.length))
+        || chunk.record.text_bytes >= AVERAGE_CHUNK_BYTES_MIN * u64::from(chunk.record.chunks)
 }
 
 /// Whether a file has the summaries of a pack. They are small, and each chart of a long time range needs them.
@@ -74,11 +79,16 @@ impl ColumnCache {
 
     /// Has the common columns of a task's pack built in the background, unless that needs a download, which costs money.
     pub(super) fn request(&self, packs: &Packs, work: &ScanTask) {
+        work.chunk().into_iter().for_each(|chunk| self.request_pack_of(packs, chunk));
+    }
+
+    /// The same for the pack of a chunk.
+    pub(super) fn request_pack_of(&self, packs: &Packs, chunk: &PackedChunk) {
+        let is_wanted = self.accepts_chunk(chunk).is_ok() && !packs.is_remote_from(chunk.chunk.first_ts);
         let mut requested = lock(&self.requested);
 
-        if requested.len() < REQUESTED_MAX && self.accepts(work).is_ok() && !packs.is_remote_from(work.first)
-        {
-            requested.extend(work.chunk().map(|chunk| chunk.pack));
+        if is_wanted && requested.len() < REQUESTED_MAX {
+            requested.insert(chunk.pack);
         }
     }
 
@@ -90,11 +100,14 @@ impl ColumnCache {
 
     /// Checks whether new columns of a task would be stored.
     pub(super) fn accepts(&self, work: &ScanTask) -> Result<(), RowReason> {
-        match work.chunk() {
-            None => Ok(()),
-            Some(chunk) if !is_worth_caching(chunk) => Err(RowReason::SmallChunk),
-            Some(_) if self.room.load(Ordering::Relaxed) == 0 => Err(RowReason::NoSpace),
-            Some(_) => Ok(()),
+        work.chunk().map_or(Ok(()), |chunk| self.accepts_chunk(chunk))
+    }
+
+    fn accepts_chunk(&self, chunk: &PackedChunk) -> Result<(), RowReason> {
+        match self.room.load(Ordering::Relaxed) {
+            _ if !is_worth_caching(chunk) => Err(RowReason::SmallChunk),
+            0 => Err(RowReason::NoSpace),
+            _ => Ok(()),
         }
     }
 

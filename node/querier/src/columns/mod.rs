@@ -38,6 +38,7 @@ use self::lazy::LazyTask;
 use self::records::{BlockRecords, Needs};
 pub(crate) use self::report::ColumnReport;
 use self::report::RowReason;
+pub(crate) use self::summaries::PlainBlocks;
 pub(crate) use self::worker::ColumnWorker;
 use super::Querier;
 use super::request::pipeline_options::OptionsOf;

@@ -1,68 +1,78 @@
-//! Counts the lines of a task from the summaries of its blocks, which have their own small file for each pack.
+//! Counts the lines of a stream from the summaries of its blocks, which have their own small file for each pack.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use grapevine_logql::columns::StreamColumns;
 use grapevine_logql::columns::hourly::{self, LevelSeries, SummarizedBlock};
 use grapevine_logql::range::{Accumulator, SeriesId};
+use grapevine_storage::index::BlockRecord;
 use grapevine_storage::stream::StreamId;
 
 use super::records::SUMMARY;
 use super::{ColumnScan, ColumnWorker, ScanState};
 use crate::response::error::QueryError;
 use crate::response::result::Stats;
-use crate::select::scan_task::ScanTask;
+use crate::select::PackedChunk;
 
-/// The number of streams for which a worker remembers the series of each level. They take about a megabyte.
+/// The number of streams for which a worker remembers the series of each level. They take a few megabytes at most.
 const STREAMS_MAX: usize = 4096;
-
-const HOUR: i64 = 3_600_000_000_000;
 
 /// The series of the streams that one worker has counted, by stream and tenant. A stream has none once its summaries have
 /// not sufficed, because its other blocks usually need the same columns.
 #[derive(Debug, Default)]
 pub(super) struct KnownSeries(BTreeMap<(StreamId, Arc<str>), Option<LevelSeries>>);
 
-/// Whether a window starts or ends inside an hour of a task. An edge is the last nanosecond before the division.
-fn divides_an_hour(edges: &[i64], work: &ScanTask) -> bool {
-    let mut inside = edges[edges.partition_point(|edge| *edge < work.first)..]
-        .iter()
-        .take_while(|edge| **edge < work.last);
+/// Flushed blocks of one stream, in order. They overlap no others, and no delete request covers them.
+#[derive(Debug)]
+pub(crate) struct PlainBlocks<'a> {
+    pub(crate) tenant: &'a Arc<str>,
+    pub(crate) id: StreamId,
+    pub(crate) labels: &'a [(&'a str, &'a str)],
+    pub(crate) chunks: &'a [(&'a PackedChunk, Range<usize>)],
+}
 
-    inside.any(|edge| (1..HOUR - 1).contains(&edge.rem_euclid(HOUR)))
+impl PlainBlocks<'_> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = &BlockRecord> {
+        self.chunks.iter().flat_map(|(chunk, blocks)| &chunk.chunk.blocks[blocks.clone()])
+    }
 }
 
 impl ColumnScan {
-    /// Completes a task from summaries if the level of each line decides its series. Returns whether it has.
+    /// Whether [`Self::count_levels`] can count anything.
+    pub(crate) fn counts_levels(&self) -> bool {
+        self.plan.as_deref().is_ok_and(hourly::counts_levels)
+    }
+
+    /// Counts blocks from their summaries if the level of each line decides its series. Returns whether it has.
     ///
     /// # Errors
     /// The query has reached a limit.
     pub(crate) fn count_levels(
         &self,
-        work: &ScanTask,
+        plain: &PlainBlocks<'_>,
         state: &mut ScanState<'_>,
     ) -> Result<bool, QueryError> {
         let Some(plan) = self.plan.as_deref().ok().filter(|plan| hourly::counts_levels(plan)) else {
             return Ok(false);
         };
-        let key = (work.stream.id, work.stream.tenant.clone());
+        let key = (plain.id, plain.tenant.clone());
         if matches!(state.columns.series.0.get(&key), Some(None)) {
             return Ok(false);
         }
 
-        let stream =
-            || plan.stream(&Vec::from_iter(work.stream.labels.iter()), &self.options.of(&work.stream.tenant));
+        let stream = || plan.stream(plain.labels, &self.options.of(plain.tenant));
 
-        self.count_summaries(work, state, |blocks, worker, sums| {
+        self.count_summaries(plain, state, |blocks, worker, sums| {
             let ColumnWorker { series: KnownSeries(known), outcomes, .. } = worker;
             if known.len() >= STREAMS_MAX {
                 known.clear();
             }
 
-            // Starting on a stream costs more than counting a task, so it happens at most once.
+            // Starting on a stream costs more than counting its blocks, so it happens at most once.
             let started: Cell<Option<StreamColumns<'_>>> = Cell::new(None);
             let series = known.entry(key).or_insert_with(|| {
                 let stream = stream();
@@ -78,22 +88,22 @@ impl ColumnScan {
         })
     }
 
-    /// The same if all lines of the task belong to one series.
+    /// The same if all lines belong to one series.
     ///
     /// # Errors
     /// The query has reached a limit.
     pub(crate) fn count_all(
         &self,
-        work: &ScanTask,
+        plain: &PlainBlocks<'_>,
         series: SeriesId,
         state: &mut ScanState<'_>,
     ) -> Result<bool, QueryError> {
-        self.count_summaries(work, state, |blocks, _, sums| Ok(hourly::count_all(blocks, series, sums)?))
+        self.count_summaries(plain, state, |blocks, _, sums| Ok(hourly::count_all(blocks, series, sums)?))
     }
 
     fn count_summaries(
         &self,
-        work: &ScanTask,
+        plain: &PlainBlocks<'_>,
         state: &mut ScanState<'_>,
         count: impl FnOnce(
             &[SummarizedBlock<'_>],
@@ -101,33 +111,35 @@ impl ColumnScan {
             &mut Accumulator,
         ) -> Result<Option<u64>, QueryError>,
     ) -> Result<bool, QueryError> {
-        let is_plain = work.is_sealed_run() && !work.has_deletions();
-        let Some((chunk, range)) = work.chunk_blocks().filter(|_| is_plain) else { return Ok(false) };
         let Some(sums) = state.sums.as_deref_mut() else { return Ok(false) };
-        if divides_an_hour(sums.windows().boundaries(), work) {
+        let time_range = |block: &BlockRecord| (block.first_ts, block.last_ts);
+        if plain.records().any(|block| hourly::divides_an_hour(sums.windows(), time_range(block))) {
             return Ok(false);
         }
 
-        let Some(summaries): Option<Vec<Bytes>> =
-            state.columns.summaries(&self.cache, *SUMMARY, (chunk, range.clone()))
-        else {
-            // A query that reads no text must not cause the work of parsing it.
-            if self.plan.is_ok() {
-                self.cache.request(&self.packs, work);
-            }
-            return Ok(false);
-        };
+        let mut summaries: Vec<Bytes> = Vec::new();
+        for (chunk, blocks) in plain.chunks {
+            let Some(found) = state.columns.summaries(&self.cache, *SUMMARY, (chunk, blocks.clone())) else {
+                // A query that reads no text must not cause the work of parsing it.
+                if self.plan.is_ok() {
+                    self.cache.request_pack_of(&self.packs, chunk);
+                }
+                return Ok(false);
+            };
+            summaries.extend(found);
+        }
 
-        let blocks = summaries.iter().zip(&chunk.chunk.blocks[range]);
-        let blocks = blocks
-            .map(|(summary, block)| SummarizedBlock { summary, time_range: (block.first_ts, block.last_ts) });
+        let blocks = summaries.iter().zip(plain.records());
+        let blocks =
+            blocks.map(|(summary, block)| SummarizedBlock { summary, time_range: time_range(block) });
         let Some(lines_passed) = count(&Vec::from_iter(blocks), state.columns, sums)? else {
             return Ok(false);
         };
 
-        let blocks = work.block_count();
+        let blocks = summaries.len() as u64;
+        let lines = plain.records().map(|block| u64::from(block.entries)).sum();
         state.columns.report.summarized_blocks += blocks;
-        state.scanner.stats.merge(&Stats { blocks, lines: work.entries(), lines_passed, ..Stats::default() });
+        state.scanner.stats.merge(&Stats { blocks, lines, lines_passed, ..Stats::default() });
         Ok(true)
     }
 }

@@ -12,7 +12,7 @@ use grapevine_storage::scan::LineFilter;
 use super::disjoint::process_parts;
 use super::metric_query::{LeafJob, LeafLocal};
 use crate::columns::result_cache::{CachedResult, LeafResults};
-use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, ScanState};
+use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, PlainBlocks, ScanState};
 use crate::response::error::QueryError;
 use crate::scan::cancellation::is_cancelled;
 use crate::scan::executor::{Job, Reading, reserve_blocks};
@@ -71,31 +71,59 @@ impl MetricJob {
         self.results.as_ref().filter(|_| self.needs_text || !self.is_settled(work))
     }
 
-    /// Completes a task from the summaries of its blocks, if they suffice and save anything.
-    fn count_summaries(&self, work: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
-        if !self.is_settled(work) {
-            return self.columns.count_levels(work, &mut worker.state());
+    /// Whether [`Self::count_summaries`] can count anything.
+    pub(super) fn may_use_summaries(&self) -> bool {
+        !self.rows.reads_text || self.columns.counts_levels()
+    }
+
+    /// Counts blocks from their summaries, if those suffice and save anything. Returns whether it has.
+    pub(super) fn count_summaries(
+        &self,
+        plain: &PlainBlocks<'_>,
+        worker: &mut MetricWorker,
+    ) -> Result<bool, QueryError> {
+        if self.leaf.hit_filters.is_none() || !self.leaf.is_settled_by(plain.labels) {
+            return self.columns.count_levels(plain, &mut worker.state());
         }
 
         // The index has the number of lines in each block.
-        let Some((chunk, blocks)) = work.chunk_blocks().filter(|_| !self.rows.reads_text) else {
-            return Ok(false);
-        };
         let edges = Edges(&self.rows.edges);
-        if chunk.chunk.blocks[blocks].iter().all(|block| edges.only(block.first_ts, block.last_ts).is_some())
+        if self.rows.reads_text
+            || plain.records().all(|block| edges.only(block.first_ts, block.last_ts).is_some())
         {
             return Ok(false);
         }
 
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
         match self.rows.scan.settle(
-            &labels,
-            &self.rows.options.of(&work.stream.tenant),
+            plain.labels,
+            &self.rows.options.of(plain.tenant),
             &mut worker.rows.sums,
         )? {
-            Fate::Series(series) => self.columns.count_all(work, series, &mut worker.state()),
+            Fate::Series(series) => self.columns.count_all(plain, series, &mut worker.state()),
             Fate::Dropped | Fate::Lines => Ok(false),
         }
+    }
+
+    fn count_summaries_of_task(
+        &self,
+        work: &ScanTask,
+        worker: &mut MetricWorker,
+    ) -> Result<bool, QueryError> {
+        let Some(chunk) = work.chunk_blocks().filter(|_| self.may_use_summaries() && !work.has_deletions())
+        else {
+            return Ok(false);
+        };
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+
+        self.count_summaries(
+            &PlainBlocks {
+                tenant: &work.stream.tenant,
+                id: work.stream.id,
+                labels: &labels,
+                chunks: &[chunk],
+            },
+            worker,
+        )
     }
 
     /// Runs `scan`, and caches what it adds to the result if it reports that the task is complete and was not cancelled.
@@ -217,7 +245,7 @@ impl Job for MetricJob {
     }
 
     fn process_cached(&self, work: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
-        if self.count_summaries(work, worker)? {
+        if self.count_summaries_of_task(work, worker)? {
             return Ok(true);
         }
 

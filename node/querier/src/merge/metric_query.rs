@@ -12,13 +12,14 @@ use grapevine_logql::ast::{Expr, LogExpr, Matcher};
 use grapevine_logql::eval_error::EvalError;
 use grapevine_logql::leaf_scan::{Fate, LeafScan};
 use grapevine_logql::parse::parse;
-use grapevine_logql::pipeline::{Options, split_leading};
+use grapevine_logql::pipeline::split_leading;
 use grapevine_logql::plan::{Leaf, MetricPlan, PlanOptions};
 use grapevine_logql::range::{Accumulator, Part, SeriesId, Steps};
-use grapevine_storage::index::{BlockRecord, StreamRef, TimeRange};
+use grapevine_storage::index::TimeRange;
 use grapevine_storage::scan::LineFilter;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::counter::Counter;
 use super::metric_job::{MetricJob, MetricWorker};
 use crate::Querier;
 use crate::columns::ColumnScan;
@@ -29,12 +30,11 @@ use crate::request::memory::reserve_compiled;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::{QueryError, stage_error};
-use crate::scan::executor::{Job, Reading, Warnings, reserve_blocks};
+use crate::scan::executor::{Job, Reading, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::{Edges, Scanner, Span};
-use crate::select::PackedChunk;
-use crate::select::batches::{BATCHES_AT_ONCE, InPlace};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable, count_packed, local_or};
+use crate::select::batches::BATCHES_AT_ONCE;
+use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::sharing::SharedScan;
 use crate::sites::labels::SITE_LABEL;
 use crate::sites::site_label::SiteLabel;
@@ -161,7 +161,7 @@ impl LeafJob {
     }
 
     /// Runs a count and adds the results to a series.
-    fn count(
+    pub(super) fn count(
         &self,
         sums: &mut Accumulator,
         series: SeriesId,
@@ -201,71 +201,6 @@ impl LeafJob {
             Ok(ControlFlow::Continue(())) => Ok(Ok(())),
             Err(unreadable) => Ok(Err(unreadable)),
         }
-    }
-}
-
-/// The maximum number of blocks of a stream's day to count in place. More are worth spreading over threads.
-const BLOCKS_IN_PLACE_MAX: usize = 256;
-
-/// Counts the lines of streams whose labels determine their series, and whose chunks do not overlap.
-struct Counter {
-    job: Arc<LeafJob>,
-    packs: Arc<Packs>,
-    options: Options,
-    local: LeafLocal,
-    warnings: Warnings,
-    /// The error that ends the query, if any.
-    failed: Option<QueryError>,
-}
-
-impl Counter {
-    fn count(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> Result<bool, QueryError> {
-        let Counter { job, packs, local: LeafLocal { scanner, sums }, .. } = self;
-        let is_wanted = |block: &BlockRecord| job.span.overlaps(block.first_ts, block.last_ts);
-        let is_whole = |block: &BlockRecord| Edges(&job.edges).only(block.first_ts, block.last_ts).is_some();
-        let blocks = || chunks.iter().flat_map(|chunk| &chunk.chunk.blocks).filter(|block| is_wanted(block));
-        let is_simple = chunks.is_sorted_by(|one, next| one.chunk.last_ts < next.chunk.first_ts)
-            && (1..=BLOCKS_IN_PLACE_MAX).contains(&blocks().count())
-            && (!packs.is_remote_from(chunks[0].chunk.first_ts) || blocks().all(is_whole));
-        if !is_simple {
-            return Ok(false);
-        }
-        let Fate::Series(series) = job.scan.settle(stream.labels(), &self.options, sums)? else {
-            return Ok(false);
-        };
-        for chunk in chunks {
-            let blocks = &chunk.chunk.blocks;
-            let Some((first, last)) =
-                blocks.iter().position(is_wanted).zip(blocks.iter().rposition(is_wanted))
-            else {
-                continue;
-            };
-            scanner.stats.chunks += 1;
-            let counted = job.count(sums, series, scanner, |scanner, edges, add| {
-                count_packed(
-                    (stream.id, chunk),
-                    first..last + 1,
-                    || local_or(packs, chunk, None),
-                    scanner,
-                    edges,
-                    add,
-                )
-            });
-            if let Err(Unreadable(why)) = counted? {
-                packs.on_failure(chunk);
-                self.warnings.add(why);
-            }
-        }
-        Ok(true)
-    }
-}
-
-impl InPlace for Counter {
-    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> bool {
-        self.count(stream, chunks).unwrap_or_else(|error| {
-            self.failed = Some(error);
-            true
-        })
     }
 }
 
@@ -429,39 +364,40 @@ impl Subquery for MetricSubquery {
         });
         let workers = querier.workers(|| MetricWorker::new(local(), querier.column_worker()));
         let mut scan = SharedScan::new(querier, (self, piece), &scan_job, workers, None);
-        let counter = |tenant: &str| Counter {
-            job: job.clone(),
-            packs: querier.packs.clone(),
-            options: job.options.of(tenant),
-            local: local(),
-            warnings: Warnings::default(),
-            failed: None,
+        let counter = |tenant: &Arc<str>| {
+            let worker = MetricWorker::new(local(), querier.column_worker());
+            Counter::new(scan_job.clone(), querier.packs.clone(), tenant.clone(), worker)
         };
-        let mut counters = match &piece.asker.tenants[..] {
-            [tenant] if !leaf.reads_text => (0..BATCHES_AT_ONCE).map(|_| counter(tenant)).collect(),
+        let new_counters = || match &piece.asker.tenants[..] {
+            [tenant] if scan_job.may_use_summaries() => {
+                (0..BATCHES_AT_ONCE).map(|_| counter(tenant)).collect()
+            }
             _ => Vec::new(),
         };
+        let mut counters: Vec<Counter> = new_counters();
         let mut total = self.nothing(&piece.asker);
         if let Some(works) = querier.delegated_tasks(piece, &leaf.selector).await? {
             scan.run_locally(works, &mut notes.warnings).await?;
         } else {
             let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter, &job.parsed_labels)?;
             while let Some(works) = choice.next_reading(span, notes, &mut counters).await? {
+                if counters.iter().any(|counter| counter.is_discarded) {
+                    counters = new_counters();
+                }
                 counters.iter_mut().find_map(|counter| counter.failed.take()).map_or(Ok(()), Err)?;
                 scan.run(works, &choice, &mut notes.warnings, &mut |part| self.merge(part, &mut total))
                     .await?;
             }
         }
-        let workers = scan.finish(notes);
+        let mut workers = scan.finish(notes);
+        for Counter { worker, warnings, .. } in counters {
+            warnings.into_texts().into_iter().for_each(|text| notes.warnings.add(text));
+            workers.push(worker);
+        }
         if piece.asker.explain {
             notes.explain.extend(scan_job.explain(&workers));
         }
-        let mut locals: Vec<LeafLocal> = workers.into_iter().map(|worker| worker.rows).collect();
-        for Counter { local, warnings, .. } in counters {
-            warnings.into_texts().into_iter().for_each(|text| notes.warnings.add(text));
-            locals.push(local);
-        }
-        for local in locals {
+        for local in workers.into_iter().map(|worker| worker.rows) {
             notes.stats.merge(&local.scanner.stats);
             total.merge(local.sums)?;
         }

@@ -3,6 +3,7 @@
 //! Each block is opened as late as possible and released once it is exhausted, so only the blocks that
 //! overlap at the current timestamp are in memory.
 
+mod counter;
 mod disjoint;
 mod log_job;
 pub mod log_query;

@@ -100,19 +100,26 @@ enum SelectedStreams {
     Split(Vec<Batch>),
 }
 
-/// Reads streams during the index scan, if there are many. Creating tasks for a low-volume stream and passing them to
+/// Reads streams during the index scan. Creating tasks for a low-volume stream and passing them to
 /// another thread takes several times as long as counting its lines.
 pub(crate) trait InPlace: Send + 'static {
     /// Receives a stream with all its chunks of one day, sorted by first timestamp. None of its entries is in a head
     /// or hidden by a delete request. The tenant is not passed. Returns whether it has read the chunks.
-    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk]) -> bool;
+    ///
+    /// Many streams are selected in small batches on several threads. Only then may it read from packs.
+    fn read(&mut self, stream: &StreamRef<'_>, chunks: &[PackedChunk], is_one_of_many: bool) -> bool;
+
+    /// All streams that it has received will be selected again, in smaller batches.
+    fn discard(&mut self);
 }
 
 /// Reads nothing in place.
 impl InPlace for () {
-    fn read(&mut self, _: &StreamRef<'_>, _: &[PackedChunk]) -> bool {
+    fn read(&mut self, _: &StreamRef<'_>, _: &[PackedChunk], _: bool) -> bool {
         false
     }
+
+    fn discard(&mut self) {}
 }
 
 /// The state that all batches of a query share.
@@ -148,13 +155,16 @@ impl BatchSelector {
             }
         };
         let deletions = self.deletes.overlapping(&tenant, range);
-        let is_plain =
-            matches!(scope, Scope::Ids(_)) && deletions.is_empty() && self.view.for_hub().is_none();
+        let is_one_of_many = matches!(scope, Scope::Ids(_));
+        let is_plain = deletions.is_empty() && self.view.for_hub().is_none();
         let (mut in_place, mut read) = (in_place.filter(|_| is_plain), Vec::new());
         let mut shortcut = |stream: &StreamRef<'_>, chunks: &[PackedChunk]| {
             let is_copy = || stream.labels().iter().any(|(name, _)| *name == FORWARDED_LABEL);
-            let is_read =
-                in_place.as_mut().is_some_and(|in_place| !is_copy() && in_place.read(stream, chunks));
+            // Nothing can interrupt a batch, so one that is too large must be split.
+            let has_room = is_one_of_many || read.len() < STREAMS_MAX;
+            let is_read = in_place.as_mut().is_some_and(|in_place| {
+                has_room && !is_copy() && in_place.read(stream, chunks, is_one_of_many)
+            });
             read.extend(is_read.then_some(stream.id));
             is_read
         };
@@ -164,6 +174,7 @@ impl BatchSelector {
         let mut memory = SelectionMemory { reservation: budget::reservation(), exhausted: None };
         let selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
             Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
+                in_place.into_iter().for_each(|in_place| in_place.discard());
                 let ranges = id_ranges(self.streams_per_day(&tenant, span).div_ceil(BATCH_STREAMS));
                 return Ok(SelectedStreams::Split(
                     ranges.map(|ids| Batch { tenant: tenant.clone(), ids: Some(ids) }).collect(),

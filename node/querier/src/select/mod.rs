@@ -6,8 +6,8 @@ pub mod block_runs;
 pub mod scan_task;
 pub(crate) mod stored_blocks;
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -137,7 +137,7 @@ pub(crate) enum Scope {
     Ids(RangeInclusive<StreamId>),
 }
 
-/// A callback that receives a stream with all its chunks of one day, if none of its entries is in a head. It returns
+/// A callback that receives a stream with all its chunks of one day, if none of its entries of that day is in a head. It returns
 /// whether it has processed the chunks, in which case they are not selected.
 pub(crate) type Shortcut<'a> = dyn FnMut(&StreamRef<'_>, &[PackedChunk]) -> bool + 'a;
 
@@ -169,7 +169,8 @@ impl Search<'_> {
         let (mut selection, range) = (Selection::new(), self.range);
         let days = Day::of(range.first)..=Day::of(range.last);
         let ids = if let Scope::Ids(ids) = &self.scope { ids } else { &StreamId::ALL };
-        for (_, head) in heads.within(self.tenant, days.clone(), ids) {
+        let mut in_heads: BTreeSet<(Day, StreamId)> = BTreeSet::new();
+        for (key, head) in heads.within(self.tenant, days.clone(), ids) {
             if !self.share.holds(head.id)
                 || !matches(self.matchers, &head.labels)
                 || !self.visible.allows(&head.labels)
@@ -189,9 +190,13 @@ impl Search<'_> {
                 .ok_or(QueryError::TooManyStreams)?;
             parts.sealed.extend(snapshot.sealed);
             parts.open.extend(snapshot.open);
+            in_heads.insert((key.day, head.id));
         }
         for day in index.days()?.into_iter().filter(|day| days.contains(day)) {
-            let of_day = |day: &Snapshot<'_>| self.of_day(day, &mut selection, shortcut, memory);
+            let mut shortcut = |stream: &StreamRef<'_>, chunks: &[PackedChunk]| {
+                !in_heads.contains(&(day, stream.id)) && shortcut(stream, chunks)
+            };
+            let of_day = |day: &Snapshot<'_>| self.of_day(day, &mut selection, &mut shortcut, memory);
             match index.day(day).and_then(|open| open.map_or(Ok(()), |open| open.read(of_day))) {
                 // Opening the day again sets its index aside. Results omit the day, with a warning, until it is
                 // rebuilt.
@@ -237,7 +242,7 @@ impl Search<'_> {
                 };
                 packed.extend(record.clone().map(|record| PackedChunk { pack: chunk.pack, chunk, record }));
             }
-            if packed.is_empty() || !selection.contains_key(&stream.id) && shortcut(&stream, &packed) {
+            if packed.is_empty() || shortcut(&stream, &packed) {
                 return Ok(());
             }
             let blocks: usize = packed.iter().map(|chunk| chunk.chunk.blocks.len()).sum();

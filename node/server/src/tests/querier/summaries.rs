@@ -127,3 +127,20 @@ async fn a_missing_or_damaged_summary_is_built_again() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_later_day_with_many_streams_does_not_count_an_earlier_one_twice() {
+    let (bed, all) = filled(&[]).await;
+    let pods = Vec::from_iter((0..1100).map(|pod| pod.to_string()));
+    let labels = Vec::from_iter(pods.iter().map(|pod| [("app", "job"), ("pod", pod.as_str())]));
+    bed.push(&Vec::from_iter(labels.iter().map(|labels| (&labels[..], NOW, "done".to_owned(), Vec::new()))))
+        .await;
+    bed.flush().await;
+
+    let query = r#"sum(count_over_time({app=~".+"} | __search__="level>=error OR level:unknown OR level:info" [48h]))"#;
+    let params = [("query", query), ("time", &NOW.to_string()), ("explain", "true")];
+    let data = &bed.get("/loki/api/v1/query", &params).await["data"];
+
+    assert!(uses_summaries(&data["explain"].to_string()), "{data:#}");
+    assert_eq!(data["result"][0]["value"][1], (all.len() + pods.len()).to_string());
+}
