@@ -364,6 +364,29 @@ async fn evicted_columns_are_built_again_only_after_a_query_has_needed_one() {
 }
 
 #[tokio::test]
+async fn a_damaged_background_column_is_built_again() {
+    let (bed, all) = with_large_packs(&[], &[(0, 300)]).await;
+    for path in column_files(&bed) {
+        let mut bytes = std::fs::read(&path).unwrap();
+        let half = bytes.len() / 2;
+        bytes[half..].fill(0);
+        std::fs::write(path, bytes).unwrap();
+    }
+    let queries = [volume("bytes>1 user:u7 status:*"), volume("level:info shard:1"), BY_STATUS.to_owned()];
+
+    for _ in 0..2 {
+        for query in &queries {
+            check(&bed, &all, query).await;
+        }
+    }
+    bed.node.housekeeper.slice(0).await.unwrap();
+
+    for query in &queries {
+        assert!(!reads_text(&bed, query).await, "{query}");
+    }
+}
+
+#[tokio::test]
 async fn a_setting_turns_the_background_columns_off() {
     let (bed, _) = with_large_packs(&[("disk.background_columns", "false")], &[(0, 300)]).await;
 

@@ -1,5 +1,6 @@
 //! Tests of whole queries, on one node and on several.
 
+mod background_columns;
 mod cluster;
 mod columns;
 mod explain;

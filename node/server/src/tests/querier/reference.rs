@@ -259,11 +259,20 @@ fn points(value: &QueryValue) -> Vec<OneSeries<'_>> {
 }
 
 pub(crate) async fn check_numbers(bed: &Testbed, reference: &[MemoryStream], query: &str, steps: &Steps) {
+    check_numbers_of(&bed.node.querier, reference, query, steps).await;
+}
+
+pub(crate) async fn check_numbers_of(
+    querier: &Querier,
+    reference: &[MemoryStream],
+    query: &str,
+    steps: &Steps,
+) {
     let expr = Querier::parse(query).unwrap();
     let Expr::Sample(sample) = &expr else { panic!("{query} asks for numbers") };
     let plan = MetricPlan::new(sample, PlanOptions { discover_levels: true }).unwrap();
     let expected = metric_query(&plan, reference, steps, &LIMITS, &options());
-    let answer = bed.node.querier.numbers(&asker(), &expr, steps).await;
+    let answer = querier.numbers(&asker(), &expr, steps).await;
     let (expected, answer) = match (expected, answer) {
         (Ok(expected), Ok(answer)) => (expected, answer),
         (expected, answer) => {
