@@ -6,6 +6,8 @@ mod changes;
 pub mod conformance;
 /// Equal results before and after a flush, and packs that `zcat` can read.
 mod consistency;
+/// `grapevine errors` on a node, in a cluster and on a hub.
+mod errors;
 /// Custom log formats, and `grapevine formats`.
 mod formats;
 /// Grafana's alert rules, Alertmanager data source and volume chart.

@@ -57,6 +57,8 @@ pub(super) struct Layout {
     /// Clients also send metric queries and queries of single days. Every request changes what a seed does, so a site file
     /// has to ask for them.
     pub(super) varied_queries: bool,
+    /// All lines are failed requests, and `/errors` must count them at the end.
+    pub(super) error_lines: bool,
     /// What `doctor` must say after the steps: a kind of finding, `nothing`, or `heals`. It is not checked if empty.
     pub(super) diagnosis: String,
 }
@@ -77,6 +79,7 @@ impl Default for Layout {
             old_days: 1,
             agents: 0,
             varied_queries: false,
+            error_lines: false,
             diagnosis: String::new(),
         }
     }

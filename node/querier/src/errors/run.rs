@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::capabilities::lacks_current_formats;
@@ -148,7 +149,7 @@ impl<'a> Run<'a> {
         let (querier, context) = self.querier.route(&context, [&subquery.log.selector[..]])?;
         let result = Box::pin(querier.look_up(&context, subquery.range(), &subquery)).await?;
 
-        Ok((result.found, result.warnings))
+        Ok((result.found, if planted::is("hides-error-warnings") { Vec::new() } else { result.warnings }))
     }
 
     /// Adds a period of some services to the history. If that is too expensive, the rows are still worth returning.

@@ -124,7 +124,8 @@ impl Site {
             for stream in streams.clone().filter(|stream| stream % tenants == tenant) {
                 let id = self.model.lines.len();
                 let time = self.wall_time() - days_ago as i64 * DAY + id as i64;
-                let mut text = format!("line={id} n=1 ");
+                let mut text =
+                    format!("line={id} n=1 {}", if self.layout.error_lines { "status=500 " } else { "" });
                 while text.len() < padding {
                     let _ = write!(text, "{:016x}", self.random.next());
                 }

@@ -232,6 +232,35 @@ impl Site {
         }
         Ok(())
     }
+
+    /// Checks that the list of errors counts each line of the last weeks once, unless it says that it is incomplete.
+    pub(super) fn check_errors(&mut self, host: usize) -> Result<()> {
+        if !self.layout.error_lines {
+            return Ok(());
+        }
+
+        let period: Range<i64> = self.wall_time() - 20 * DAY..self.wall_time();
+        let request = format!("GET /errors?start={}&end={}", period.start, period.end);
+        let Ok(text) = self.response(self.send(host, &request, 0, String::new()))? else { return Ok(()) };
+
+        let data: &Value = &serde_json::from_str::<Value>(&text)?["data"];
+        let rows = data["errors"].as_array().into_iter().flatten();
+        let count = rows.filter_map(|row| row["count"].as_u64()).sum::<u64>() as usize;
+        let is_selected = |line: &&Line| line.tenant == 0 && period.contains(&line.time);
+        let pushed: usize = self.model.lines.iter().filter(is_selected).count();
+        let intact: usize =
+            self.model.lines_with(Loss::None).map(|id| &self.model.lines[id]).filter(is_selected).count();
+
+        if count > pushed {
+            self.violate(NoDuplicates, &format!("the list of errors counts {count} of {pushed} lines"));
+        } else if count < intact && data["history"]["complete"] == true {
+            self.violate(
+                Completeness,
+                &format!("a complete list of errors counts {count} of {intact} lines"),
+            );
+        }
+        Ok(())
+    }
 }
 
 /// The day of a time, without its last second.

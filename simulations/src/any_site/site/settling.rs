@@ -414,9 +414,11 @@ impl Site {
         self.await_no_problem(Self::health_problem)?;
 
         let members = self.members();
+        self.check_errors(members[0])?;
         self.check_comparison(members[0])?;
         members.iter().skip(1).take(1).for_each(|host| self.kill(*host, Some(REBOOT)));
-        self.check_comparison(members[0])
+        self.check_comparison(members[0])?;
+        self.check_errors(members[0])
     }
 
     fn unrest(&mut self) -> Result<Option<Problem>> {

@@ -14,6 +14,19 @@ fn a_comparison_is_not_called_exact_while_a_replica_is_missing() {
 }
 
 #[test]
+fn errors_are_counted_exactly_from_summaries_unless_a_replica_is_missing() {
+    let site = file(
+        "layout = { nodes = 2, old_days = 2, error_lines = true }
+         config = { 'cluster.replication_factor' = '1', 'cluster.write_acks' = '1', 'disk.background_columns' = 'true' }",
+    );
+
+    for bug in ["skips-first-error-of-summaries", "hides-error-warnings"] {
+        assert_detects(&search(site.path(), ""), 1..2, bug, "Completeness");
+    }
+    assert_holds(&search(site.path(), ""), 1..2);
+}
+
+#[test]
 fn results_warn_about_copies_that_wait_for_room() {
     let site = file(include_str!("../fixed_faults/waiting-copies.toml"));
     assert_detects(&search(site.path(), ""), 1..2, "hides-waiting-copies", "Completeness");

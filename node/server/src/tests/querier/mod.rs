@@ -3,6 +3,7 @@
 mod background_columns;
 mod cluster;
 mod columns;
+mod errors;
 mod explain;
 mod lookup;
 mod overlap;
