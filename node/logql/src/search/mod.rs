@@ -32,6 +32,7 @@ use std::collections::BTreeSet;
 pub use self::field::verbatim_part;
 pub(crate) use self::field::{FieldTerm, OPERATOR_BYTES, applies};
 pub(crate) use self::filter::{SearchFilter, StreamSearch};
+use self::lex::{Lexer, Token, Value};
 pub(crate) use self::parse::{Condition, Term, needs_version_2, parse};
 pub use self::required::{Required, required};
 #[doc(hidden)]
@@ -51,6 +52,38 @@ pub(crate) const SEARCH_LABEL_VERSION_2: &str = "__search2__";
 pub fn text_of(stage: &Stage) -> Option<&str> {
     let Stage::LabelFilter(LabelFilter::Text(matcher)) = stage else { return None };
     (matcher.name == SEARCH_LABEL && matcher.op == MatchOp::Equal).then_some(&matcher.value)
+}
+
+/// The negated terms that all lines of a search must satisfy, apart from those on the level. They hide lines that the user knows.
+#[doc(hidden)]
+pub fn exclusions(search: &str) -> Vec<&str> {
+    let mut terms: Vec<&str> = Vec::new();
+    let mut start: Option<usize> = None;
+    let mut depth: usize = 0;
+    let mut has_level: bool = false;
+
+    for (token, place) in Lexer::with_places(search) {
+        match &token {
+            Token::Term(None, word) if depth == 0 && matches!(word.source, "OR" | "||") => return Vec::new(),
+            Token::Term(None, Value { source: "NOT", .. }) | Token::Minus => {
+                start = start.or((depth == 0).then_some(place.start));
+                continue;
+            }
+            Token::Open(_) => depth += 1,
+            Token::Close => depth = depth.saturating_sub(1),
+            Token::Term(..) | Token::Range(..) => {}
+        }
+        if let Token::Term(Some(prefix), _) | Token::Open(Some(prefix)) = &token {
+            has_level |=
+                depth <= usize::from(matches!(token, Token::Open(_))) && prefix.name.ends_with("level");
+        }
+
+        if depth == 0 {
+            terms.extend(start.take().filter(|_| !has_level).map(|start| &search[start..place.end]));
+            has_level = false;
+        }
+    }
+    terms
 }
 
 /// The normalized names of the fields that a search tests.

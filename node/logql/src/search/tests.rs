@@ -426,3 +426,17 @@ proptest! {
         check(&format!("\"{escaped}\""), &[&text], &[&text[1..]]);
     }
 }
+
+#[test]
+fn the_exclusions_of_a_search_are_its_negated_terms_that_always_apply() {
+    for (search, expected) in [
+        (
+            r#"a -b NOT c="d e" (f OR -g) -(h level>=error) -level:info"#,
+            r#"-b|NOT c="d e"|-(h level>=error)"#,
+        ),
+        ("-a OR b", ""),
+        ("a -(b", ""),
+    ] {
+        assert_eq!(super::exclusions(search).join("|"), expected, "{search}");
+    }
+}

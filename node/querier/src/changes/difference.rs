@@ -1,5 +1,7 @@
 //! One difference between the periods, before it is judged.
 
+use grapevine_logql::message::Template;
+
 use super::counts::{Period, Series};
 use super::selection::{Scope, Subject};
 use super::vocabulary::Class;
@@ -42,11 +44,25 @@ pub(super) struct Background {
     pub(super) novelty: f64,
     /// The selected lines whose messages no other period has.
     pub(super) novel_lines: u64,
+    /// Whether there are far more such messages than any earlier period had, as after a restart.
+    pub(super) has_record_novelty: bool,
 }
 
 impl Finding {
     pub(super) fn new(scope: Scope, subject: Subject, series: Series, class: Class) -> Self {
         let background = Background::default();
         Finding { scope, subject, series, class, pause: None, background, estimate: 0.0, role: Role::Main }
+    }
+
+    /// Whether it is about the message of another finding, on some of the same hosts.
+    pub(super) fn covers(&self, other: &Finding) -> bool {
+        let (Subject::Message(own) | Subject::Errors(own), Subject::Message(text)) =
+            (&self.subject, &other.subject)
+        else {
+            return false;
+        };
+
+        self.scope.overlaps(&other.scope)
+            && (Template::new(own).matches(text) || Template::new(text).matches(own))
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the sources and messages of a service that differ between the periods.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_logql::message::ANY_WORD;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
@@ -13,7 +13,7 @@ use super::ranking::Judged;
 use super::selection::{HOSTS_MAX, Scope, Subject};
 use super::services::{Family, Service};
 use super::shortlist::Shortlist;
-use super::significance::{RATIO_MIN, SCORE_MIN, is_bursty, likelihood_ratio, pause, score};
+use super::significance::{RATIO_MIN, RECORD_RATIO, SCORE_MIN, is_bursty, likelihood_ratio, pause, score};
 use super::vocabulary::Class;
 
 /// The maximum numbers of findings of one service, and of all. Both exceed the rows that a result can have for them.
@@ -57,19 +57,27 @@ pub(super) fn find(
 }
 
 fn background<'a>(families: impl Iterator<Item = Family<'a>>, timeline: Timeline) -> Background {
-    let mut novel_periods = BTreeSet::new();
+    let mut novel_periods: BTreeMap<usize, u64> = BTreeMap::new();
+    let mut novel_messages = 0_u64;
     let mut novel_lines = 0_u64;
 
     for Family { total, .. } in families {
         match total.earlier_periods().count() {
-            0 => novel_lines = novel_lines.saturating_add(total.selected.lines),
-            1 if total.selected.lines == 0 => novel_periods.extend(total.earlier_periods()),
+            0 => {
+                novel_lines = novel_lines.saturating_add(total.selected.lines);
+                novel_messages += 1;
+            }
+            1 if total.selected.lines == 0 => {
+                total.earlier_periods().for_each(|period| *novel_periods.entry(period).or_default() += 1);
+            }
             _ => {}
         }
     }
 
     let novelty = novel_periods.len() as f64 / (timeline.known_periods().len() + 2) as f64;
-    Background { novelty, novel_lines, ..Background::default() }
+    let has_record_novelty: bool =
+        novel_messages / RECORD_RATIO >= novel_periods.into_values().max().unwrap_or(1);
+    Background { novelty, novel_lines, has_record_novelty, ..Background::default() }
 }
 
 struct Search<'a> {
@@ -204,7 +212,7 @@ impl<'a> Search<'a> {
 
         // A new host logs what its peers do, and a rare message reaches other hosts in each period.
         let is_new =
-            |series: &Series| may_be_new && series.is_new() && (total.is_new() || class >= Class::Restart);
+            |series: &Series| may_be_new && series.is_new() && (total.is_new() || class == Class::Error);
         let has_risen = |host: &str, series: &Series| !is_new_source(host) && self.has_risen(series);
 
         // A stray line elsewhere must not blur where and when a flood began.

@@ -3,18 +3,23 @@
 //! 1. One pass over each period counts the messages of each source exactly, and estimates the values of its fields.
 //! 2. One pass over the *history*, the time before the baseline, shows which differences are usual.
 //! 3. The few values and numbers that seem to have changed are counted with the queries of their rows.
-//! 4. The rows are grouped and ordered, and the first ones get a sample line.
+//! 4. A pass over the same time of earlier days sets aside what is routine (`daily`).
+//! 5. If changes remain, two passes without the search find the first-time messages before them (`leads`).
+//! 6. The rows are joined into events in the order of time, and the first ones get a sample line.
 //!
-//! Only this file, `coverage` and `subquery` do I/O.
+//! Only this file, `coverage`, `daily`, `leads` and `subquery` do I/O.
 
 mod by_host;
 mod counter;
 mod counts;
 mod coverage;
+mod daily;
 mod difference;
+mod events;
 pub(crate) mod families;
 mod fields;
 mod findings;
+mod leads;
 mod numbers;
 mod ranking;
 mod released;
@@ -35,6 +40,7 @@ use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_logql::ast::LogExpr;
+use grapevine_logql::line_summary::sentence;
 use grapevine_logql::message::SENTENCE_FIELDS;
 use grapevine_logql::parse::parse_log;
 use grapevine_logql::reservation::Reservation;
@@ -44,13 +50,16 @@ use tokio::time::Instant;
 use self::by_host::Host;
 use self::counts::{BUCKETS, HISTORY_PERIODS_MAX, Timeline};
 pub use self::counts::{Kind, Period};
+pub use self::daily::earlier_days;
 use self::difference::{Finding, Role};
 use self::fields::DETAILS_MAX;
+pub use self::leads::lead_period;
 use self::ranking::Judged;
 pub use self::ranking::Verdict;
 pub use self::released::{Change, ChangeQuery, Comparison, history_periods};
-use self::report::Groups;
 pub use self::report::{Assessment, Report, Row};
+use self::report::{Groups, Queries};
+pub use self::selection::wider_queries;
 use self::significance::RATIO_MIN;
 use self::subquery::{ChangeSubquery, Detail, Pass, TABLE_BYTES_MAX};
 use self::table::Table;
@@ -59,7 +68,9 @@ use crate::response::result::{LogLine, Value};
 use crate::subquery::Subquery;
 use crate::{LogQuery, Querier, QueryContext};
 
-const HOUR: i64 = 3_600_000_000_000;
+const SECOND: i64 = 1_000_000_000;
+const MINUTE: i64 = 60 * SECOND;
+const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 
 /// The history is shortened to about this many lines, but not below two periods.
@@ -79,8 +90,19 @@ pub fn lookback_periods(baseline: Period) -> [Period; 2] {
     })
 }
 
+/// What a comparison may read besides its two periods. The caller has checked it against the limits of queries.
+#[derive(Clone, Debug, Default)]
+pub struct Surroundings {
+    /// One of [`lookback_periods`].
+    pub lookback: Option<Period>,
+    /// How many of [`earlier_days`].
+    pub days: usize,
+    /// One of [`wider_queries`], in the [`lead_period`].
+    pub log: Option<LogExpr>,
+}
+
 impl Querier {
-    /// Compares two periods. It may read one of [`lookback_periods`] too. All passes together have one query timeout.
+    /// Compares two periods. All passes together have one query timeout.
     #[doc(hidden)]
     #[compile_once]
     pub async fn compare(
@@ -89,9 +111,10 @@ impl Querier {
         log: LogExpr,
         selected: Period,
         baseline: Period,
-        lookback: Option<Period>,
+        surroundings: Surroundings,
     ) -> Result<Report, QueryError> {
-        let mut run = Run::new(self, context, log);
+        let lookback: Option<Period> = surroundings.lookback;
+        let mut run = Run { surroundings, ..Run::new(self, context, log) };
         let pass = Pass { baseline_start: Some(baseline.start), ..run.pass(selected, Detail::Fields) };
         let now = run.read_required(run.log.clone(), pass).await?;
         let before = run.read_required(run.log.clone(), Pass { period: baseline, ..pass }).await?;
@@ -114,7 +137,15 @@ impl Querier {
         let mut judged = found.judged;
         judged.extend(run.count_nominations(found.nominations, timeline).await?);
 
-        run.finish(move |log, memory| report::changes(&ranking::rank(judged, timeline), log, memory)).await
+        run.set_daily_aside(&mut judged, &run.log.clone(), selected).await?;
+        run.add_leads(&mut judged, timeline).await?;
+
+        let wider: Option<LogExpr> = run.surroundings.log.take();
+        run.finish(move |own, memory| {
+            let queries = Queries { own, of_leads: wider.as_ref().unwrap_or(own) };
+            report::changes(&events::arrange(judged, timeline), queries, memory)
+        })
+        .await
     }
 
     /// Counts the messages of a period by service. The baseline is left out if it cannot be read whole.
@@ -154,6 +185,7 @@ struct Run<'a> {
     querier: &'a Querier,
     context: &'a QueryContext,
     log: LogExpr,
+    surroundings: Surroundings,
     deadline: Instant,
     /// The memory of the tables, and of what is derived from them.
     memory: Reservation,
@@ -165,7 +197,15 @@ impl<'a> Run<'a> {
         let deadline = Instant::now() + context.timeout;
         let log = selection::as_search(log);
 
-        Run { querier, context, log, deadline, memory: budget::reservation(), report: Report::default() }
+        Run {
+            querier,
+            context,
+            log,
+            surroundings: Surroundings::default(),
+            deadline,
+            memory: budget::reservation(),
+            report: Report::default(),
+        }
     }
 
     /// The context of the next step, with the remaining time.
@@ -321,7 +361,7 @@ impl<'a> Run<'a> {
 
         self.memory = memory;
         self.add_samples(&mut groups).await;
-        self.name_older_releases()?;
+        self.name_older_releases(&groups)?;
         Ok(Report { groups, is_truncated: is_truncated || self.report.is_truncated, ..self.report })
     }
 
@@ -344,8 +384,10 @@ impl<'a> Run<'a> {
             let Ok(found) = self.last_line(log, Period { start, end: start.saturating_add(1) }).await else {
                 break;
             };
-            let Some(LogLine { line, labels, .. }) = found else { continue };
+            let Some(found) = found else { continue };
 
+            row.summary = Some(self.summary(found.clone()).await);
+            let LogLine { line, labels, .. } = found;
             row.sample =
                 Some(String::from_utf8_lossy(&line[..line.len().min(SAMPLE_BYTES_MAX)]).into_owned());
             if has_name {
@@ -354,6 +396,22 @@ impl<'a> Run<'a> {
                 row.name = SENTENCE_FIELDS.iter().copied().find(has_field).unwrap_or_default().to_owned();
             }
         }
+    }
+
+    async fn summary(&self, LogLine { line, labels, .. }: LogLine) -> String {
+        let source = self.querier.formats.clone();
+        let tenant = self.context.tenants.first().filter(|_| self.context.tenants.len() == 1).cloned();
+
+        let summarize = move || {
+            let formats = source.zip(tenant).map(|(source, tenant)| source.with_summaries(&tenant));
+            let [stream, metadata] = [&labels.stream, &labels.metadata].map(|pairs| {
+                Vec::from_iter(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())))
+            });
+
+            let text: String = sentence(&formats.unwrap_or_default(), &stream, &line, &metadata);
+            text[..text.floor_char_boundary(SAMPLE_BYTES_MAX)].to_owned()
+        };
+        self.querier.env.exec.run(Lane::Scan, summarize).await
     }
 
     async fn last_line(

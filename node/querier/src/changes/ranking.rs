@@ -1,7 +1,4 @@
-//! Judges the findings, groups them by source, and orders the groups. It sets findings aside, but drops none.
-
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+//! Judges the findings. It sets some aside, but drops none.
 
 use super::counts::{BUCKETS, Timeline};
 use super::difference::{Finding, Role};
@@ -11,8 +8,6 @@ use super::vocabulary::Class;
 
 /// A service that has unique messages in this fraction of all periods is expected to have some in the selected one.
 const NOVELTY_MAX: f64 = 0.1;
-/// Changes that begin within this time, or within two intervals, belong to one incident.
-const INCIDENT_NANOSECONDS: u64 = 120_000_000_000;
 
 /// What a difference means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +30,10 @@ pub(super) struct Judged {
     /// The earliest and the latest time at which the change may have begun.
     pub(super) began: (i64, i64),
     pub(super) weight: f64,
+    /// Whether it is a first-time message before another change. Its lines need not match the search.
+    pub(super) is_lead: bool,
+    /// The values that have the same lines.
+    pub(super) related: Vec<Judged>,
 }
 
 impl Judged {
@@ -82,19 +81,35 @@ impl Judged {
             Class::Probe | Class::Plain => 1.0,
             Class::Presence if series.is_new() => 2.0,
             Class::Warning => 2.5,
-            Class::Presence | Class::Restart | Class::Error => 3.0,
+            Class::Presence | Class::Error => 3.0,
         };
         let doubt =
             1.0 + also_at.len() as f64 / 2.0 + if score < SCORE_MIN { 4.0 * background.novelty } else { 0.0 };
         let weight = importance * (3.0 + score.max(0.0).ln_1p()) / doubt;
 
-        Judged { began: began(&finding, timeline), finding, verdict, also_at, weight }
+        let began = began(&finding, timeline);
+
+        Judged { finding, verdict, also_at, began, weight, is_lead: false, related: Vec::new() }
     }
 
-    /// Whether it is always shown: a new error, a restart, a source that starts or stops, or a significant warning.
+    pub(super) fn lead(finding: Finding) -> Self {
+        let first: i64 = finding.series.selected.first;
+
+        Judged {
+            finding,
+            verdict: Verdict::Significant,
+            also_at: Vec::new(),
+            began: (first, first),
+            weight: f64::MAX,
+            is_lead: true,
+            related: Vec::new(),
+        }
+    }
+
+    /// Whether it is kept before others: a lead, a new error, a source that starts or stops, or a significant warning.
     pub(super) fn is_notable(&self) -> bool {
         let lowest = if self.verdict == Verdict::Significant { Class::Warning } else { Class::Presence };
-        self.finding.class >= lowest && self.finding.role == Role::Main
+        self.is_lead || self.finding.class >= lowest && self.finding.role == Role::Main
     }
 
     /// Whether a result that leaves it out must say so.
@@ -112,7 +127,9 @@ fn stands_out(finding: &Finding, score: f64) -> bool {
     let Finding { series, background, .. } = finding;
     let is_clear = score >= SCORE_MIN;
     let is_steady = series.baseline.buckets.iter().filter(|lines| **lines > 0).count() >= BUCKETS / 3;
-    let is_novel = series.is_new() && background.periods == 0 && background.novelty < NOVELTY_MAX;
+    let is_novel = series.is_new()
+        && background.periods == 0
+        && (background.novelty < NOVELTY_MAX || background.has_record_novelty);
 
     match finding.class {
         _ if finding.role == Role::Detail || finding.role == Role::Secondary && !is_clear => false,
@@ -133,7 +150,7 @@ fn stands_out(finding: &Finding, score: f64) -> bool {
         Class::Warning => {
             is_clear || is_novel || background.periods == 0 && series.is_new() && series.selected.lines >= 3
         }
-        Class::Restart | Class::Error => {
+        Class::Error => {
             is_clear
                 || series.is_new()
                     && background.periods < if background.novelty < NOVELTY_MAX { 3 } else { 1 }
@@ -154,84 +171,5 @@ fn began(Finding { series, pause, .. }: &Finding, Timeline { selected, .. }: Tim
             (series.selected.first, series.selected.first)
         }
         None => (start, end),
-    }
-}
-
-/// Returns the groups, the most important first. The first finding of each is its headline.
-pub(super) fn rank(mut judged: Vec<Judged>, timeline: Timeline) -> Vec<Vec<Judged>> {
-    judged.sort_by(|one, other| other.weight.total_cmp(&one.weight));
-    judged.sort_by_key(|one| {
-        (one.verdict != Verdict::Significant, !one.is_notable(), one.finding.role == Role::Secondary)
-    });
-
-    let (mut groups, ordinary): (Vec<_>, Vec<_>) =
-        by_source(judged).into_iter().partition(|group| group[0].verdict == Verdict::Significant);
-    let window = INCIDENT_NANOSECONDS.max(timeline.selected.length().unsigned_abs() / BUCKETS as u64 * 2);
-
-    for group in &mut groups {
-        let significant = group
-            .partition_point(|one| one.verdict == Verdict::Significant && one.finding.role == Role::Main);
-        let weight = group[0].weight;
-
-        order_incidents(&mut group[..significant], window, |one| one);
-        group[0].weight = weight;
-
-        // The many messages of a restart must not bury the reason why it failed.
-        if let Some(error @ 2..) =
-            group[..significant].iter().position(|one| one.finding.class == Class::Error)
-        {
-            group[1..=error].rotate_right(1);
-        }
-    }
-    order_incidents(&mut groups, window, |group| &group[0]);
-
-    groups.extend(ordinary);
-    groups
-}
-
-/// Significant findings must come first. The others join those of their source, or else those of their service.
-fn by_source(judged: Vec<Judged>) -> Vec<Vec<Judged>> {
-    let mut positions = BTreeMap::new();
-    let mut groups: Vec<Vec<Judged>> = Vec::new();
-
-    for one in judged {
-        let Finding { scope, subject, series, .. } = &one.finding;
-        let mut key = (scope.site.clone(), Some(scope.service.clone()), scope.hosts.clone());
-
-        if one.verdict != Verdict::Significant && !positions.contains_key(&key) {
-            key.2 = BTreeSet::new();
-        } else if *subject == Subject::Source && series.is_gone() && !scope.host_label.is_empty() {
-            // All services of a dead host are one change.
-            key.1 = None;
-        }
-
-        let position = *positions.entry(key).or_insert(groups.len());
-        if position == groups.len() {
-            groups.push(Vec::new());
-        }
-        groups[position].push(one);
-    }
-    groups
-}
-
-/// Takes items in the order of their weight. Each is joined by comparable ones of about the same time, the earliest first.
-fn order_incidents<T>(mut items: &mut [T], window: u64, judged: impl Fn(&T) -> &Judged) {
-    while let Some(first) = items.first() {
-        let Judged { began, weight, .. } = *judged(first);
-        let belongs = |item: &T| {
-            let other = judged(item);
-            let Finding { class, background, .. } = &other.finding;
-            let is_comparable = other.weight * 1.5 >= weight
-                || *class >= Class::Warning && background.novelty < 3.0 * NOVELTY_MAX;
-
-            is_comparable && other.began.1.abs_diff(began.1) <= window
-        };
-
-        items.sort_by_key(|item| !belongs(item));
-        let count = items.partition_point(belongs).max(1);
-        let (incident, rest) = items.split_at_mut(count);
-
-        incident.sort_by_key(|item| (judged(item).began.1, Reverse(judged(item).finding.class)));
-        items = rest;
     }
 }

@@ -3,7 +3,7 @@
 use grapevine_logql::ast::LogExpr;
 use grapevine_macros::compile_once;
 
-use super::{Kind, Period, Report, Row, Verdict};
+use super::{Kind, Period, Report, Row, Surroundings, Verdict};
 use crate::response::error::QueryError;
 use crate::{Querier, QueryContext};
 
@@ -67,7 +67,8 @@ impl Querier {
         context: &QueryContext,
         query: ChangeQuery,
     ) -> Result<Comparison, QueryError> {
-        let report = self.compare(context, query.log, query.selected, query.baseline, query.lookback).await?;
+        let surroundings = Surroundings { lookback: query.lookback, ..Surroundings::default() };
+        let report = self.compare(context, query.log, query.selected, query.baseline, surroundings).await?;
         let history: Vec<Period> = history_periods(&report);
         let mut changes = Vec::from_iter(report.groups.into_iter().flatten().map(change));
         changes.sort_by_key(|change| change.verdict != Verdict::Significant);

@@ -7,14 +7,14 @@ use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 
 use super::SAMPLE_BYTES_MAX;
 use super::counts::{BUCKETS, Kind, LEVELS, Period, Series};
+use super::events::GROUPS_MAX;
 use super::ranking::{Judged, Verdict};
 use super::selection::{HOSTS_MAX, Scope, Subject};
 use super::services::Service;
 use super::table::SERVICE_LABEL;
 use super::vocabulary::Class;
 
-/// The maximum numbers of groups, of changes in one group, and of patterns.
-const GROUPS_MAX: usize = 60;
+/// The maximum numbers of changes in one group, and of patterns.
 const GROUP_ROWS_MAX: usize = 20;
 const PATTERNS_MAX: usize = 500;
 /// The number of important rows by which all groups together may exceed their size.
@@ -27,7 +27,7 @@ const UNKNOWN_SERVICE: &str = "unknown_service";
 /// The changes or the patterns of a period.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The rows of each source, the most important first. No group is empty.
+    /// The rows of each event in the order of time, and then those of other sources. No group is empty.
     pub groups: Vec<Vec<Row>>,
     pub count: u64,
     pub baseline_count: u64,
@@ -63,6 +63,8 @@ pub struct Row {
     /// The timestamp of the last line, which is in the baseline if the selected period has none.
     pub last: i64,
     pub sample: Option<String>,
+    /// What the sample says, without its header and its other fields.
+    pub summary: Option<String>,
     /// The LogQL that selects the counted lines, in either period.
     pub query: String,
     pub terms: String,
@@ -76,7 +78,7 @@ pub struct Assessment {
     /// What has changed, in a few words.
     pub title: String,
     pub verdict: Verdict,
-    /// Whether the row should be shown even if it is not among the first.
+    /// Whether the row is kept even if its source has too many.
     pub is_notable: bool,
     pub is_error: bool,
     /// The approximate start of the change.
@@ -85,6 +87,10 @@ pub struct Assessment {
     pub also_at: Vec<i64>,
     /// A part of the selected period in which a source has no lines.
     pub pause: Option<Period>,
+    /// Whether it is a first-time message before another change. It may lie before the selected period, and outside the search.
+    pub is_lead: bool,
+    /// The values that have the same lines as the message.
+    pub related: Vec<Row>,
 }
 
 impl Row {
@@ -128,14 +134,15 @@ impl Row {
             first: (selected.lines > 0).then_some(selected.first),
             last: latest.last,
             sample: None,
+            summary: None,
             query: subject.query(scope, log),
             terms: subject.terms(scope),
             assessment: None,
         }
     }
 
-    fn of_change(judged: &Judged, log: &LogExpr) -> Self {
-        let Judged { finding, verdict, also_at, began, .. } = judged;
+    fn of_change(judged: &Judged, queries: Queries<'_>) -> Self {
+        let Judged { finding, verdict, also_at, began, is_lead, related, .. } = judged;
         let assessment = Assessment {
             title: title(&finding.subject),
             verdict: *verdict,
@@ -144,11 +151,17 @@ impl Row {
             since: began.0,
             also_at: also_at[also_at.len().saturating_sub(ALSO_AT_MAX)..].to_vec(),
             pause: finding.pause,
+            is_lead: *is_lead,
+            related: related.iter().map(|one| Row::of_change(one, queries)).collect(),
         };
 
+        let log: &LogExpr = if *is_lead { queries.of_leads } else { queries.own };
+        let row = Row::new(&finding.subject, &finding.scope, &finding.series, log);
+        // With a baseline of another day, neither period may have the lines of a lead.
         Row {
             assessment: Some(assessment),
-            ..Row::new(&finding.subject, &finding.scope, &finding.series, log)
+            last: if *is_lead { row.last.max(began.0) } else { row.last },
+            ..row
         }
     }
 
@@ -157,7 +170,7 @@ impl Row {
         let texts =
             [&self.query, &self.terms, &self.service, &self.site, &self.value].into_iter().chain(&self.hosts);
 
-        memory.grow(size_of::<Row>() + 2 * SAMPLE_BYTES_MAX + texts.map(String::capacity).sum::<usize>())?;
+        memory.grow(size_of::<Row>() + 3 * SAMPLE_BYTES_MAX + texts.map(String::capacity).sum::<usize>())?;
         Ok(self)
     }
 
@@ -167,6 +180,10 @@ impl Row {
 
     /// The timestamp of the line that says most: the first one of a rise, and the last one before a silence.
     pub(super) fn sample_time(&self) -> i64 {
+        if let Some(lead) = self.assessment.as_ref().filter(|one| one.is_lead) {
+            return lead.since;
+        }
+
         let is_first = |first: &i64| {
             self.assessment.as_ref().is_some_and(|one| one.pause.is_none() && one.since <= *first)
         };
@@ -190,8 +207,15 @@ fn title(subject: &Subject) -> String {
 /// The rows of each group, and whether any that matters is left out.
 pub(super) type Groups = Result<(Vec<Vec<Row>>, bool), MemoryExhausted>;
 
-/// Returns the rows of ranked groups.
-pub(super) fn changes(groups: &[Vec<Judged>], log: &LogExpr, memory: &mut Reservation) -> Groups {
+/// The query of a comparison, and the wider one in which it has searched for leads.
+#[derive(Clone, Copy)]
+pub(super) struct Queries<'a> {
+    pub(super) own: &'a LogExpr,
+    pub(super) of_leads: &'a LogExpr,
+}
+
+/// Returns the rows of arranged groups.
+pub(super) fn changes(groups: &[Vec<Judged>], queries: Queries<'_>, memory: &mut Reservation) -> Groups {
     let mut is_truncated = groups.iter().skip(GROUPS_MAX).flatten().any(Judged::is_important);
     let mut extra_rows = EXTRA_ROWS_MAX;
     let mut rows = Vec::new();
@@ -215,7 +239,7 @@ pub(super) fn changes(groups: &[Vec<Judged>], log: &LogExpr, memory: &mut Reserv
         kept.sort_unstable();
         rows.push(
             kept.into_iter()
-                .map(|at| Row::of_change(&group[at], log).reserved(memory))
+                .map(|at| Row::of_change(&group[at], queries).reserved(memory))
                 .collect::<Result<_, _>>()?,
         );
     }

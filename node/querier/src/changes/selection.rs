@@ -12,7 +12,8 @@ use grapevine_logql::search::{self, SEARCH_LABEL};
 
 use super::by_host::{ByHost, Host};
 use super::counts::Series;
-use super::table::SERVICE_LABEL;
+use super::table::{SERVICE_LABEL, Source};
+use super::vocabulary::names_program;
 use crate::sites::labels::SITE_LABEL;
 
 /// The maximum number of hosts that a query names.
@@ -51,6 +52,16 @@ impl Scope {
         !self.names_hosts || self.hosts.contains(host)
     }
 
+    pub(super) fn has_source(&self, Source { service, host }: &Source) -> bool {
+        (&service.name, &service.site, &service.host_label) == (&self.service, &self.site, &self.host_label)
+            && self.includes(host)
+    }
+
+    /// Whether both have lines of one service on one host.
+    pub(super) fn overlaps(&self, other: &Scope) -> bool {
+        (&self.service, &self.site) == (&other.service, &other.site) && !self.hosts.is_disjoint(&other.hosts)
+    }
+
     pub(super) fn sum(&self, hosts: &ByHost) -> Series {
         Series::sum(hosts.iter().filter(|(host, _)| self.includes(host)).map(|(_, series)| series))
     }
@@ -71,10 +82,7 @@ impl Scope {
             return Some(equal(&self.host_label, first));
         }
 
-        let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
-        let hosts =
-            Vec::from_iter(self.hosts.iter().map(|host| String::from_iter(host.chars().flat_map(escape))));
-        Some(Matcher { op: MatchOp::Regex, ..equal(&self.host_label, &hosts.join("|")) })
+        Some(one_of(&self.host_label, self.hosts.iter().map(|host| &**host)))
     }
 }
 
@@ -171,6 +179,22 @@ pub(crate) fn message_terms(template: &str, excludes_causes: bool) -> String {
     format!("{term} -log_pattern={}", phrase(&format!("{template}{ANY_END}")))
 }
 
+/// The queries in whose lines a cause can be found, the widest first: all programs of the query's hosts, or only its own streams.
+/// Of its filters they keep those that exclude something, so a hidden message stays hidden.
+pub fn wider_queries(log: &LogExpr) -> [LogExpr; 2] {
+    let terms = Vec::from_iter(log.stages.iter().filter_map(search::text_of).flat_map(search::exclusions));
+    let own = LogExpr { selector: log.selector.clone(), stages: vec![search_stage(&terms.join(" "))] };
+
+    let mut wide: LogExpr = own.clone();
+    wide.selector.retain(|matcher| {
+        !names_program(&matcher.name) || matches!(matcher.op, MatchOp::NotEqual | MatchOp::NotRegex)
+    });
+    if wide.selector.len() < own.selector.len() {
+        wide.selector.push(Matcher { op: MatchOp::Regex, ..equal(SERVICE_LABEL, ".+") });
+    }
+    [wide, own]
+}
+
 /// A query with the formats and levels of a search, which the queries of its rows have too.
 pub(crate) fn as_search(mut log: LogExpr) -> LogExpr {
     if log.stages.iter().all(|stage| search::text_of(stage).is_none()) {
@@ -185,6 +209,13 @@ pub(crate) fn search_stage(terms: &str) -> Stage {
 
 pub(crate) fn equal(name: &str, value: &str) -> Matcher {
     Matcher { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned() }
+}
+
+pub(super) fn one_of<'a>(name: &str, values: impl Iterator<Item = &'a str>) -> Matcher {
+    let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
+    let values = Vec::from_iter(values.map(|value| String::from_iter(value.chars().flat_map(escape))));
+
+    Matcher { op: MatchOp::Regex, ..equal(name, &values.join("|")) }
 }
 
 fn term(name: &str, value: &str) -> String {

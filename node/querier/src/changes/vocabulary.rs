@@ -1,4 +1,4 @@
-//! What the words of a message and the name of a field suggest. Many programs write no level, and none marks a restart.
+//! What the words of a message and the name of a field suggest. Many programs write no level.
 
 use grapevine_logql::host_labels::HOST_LABELS;
 use grapevine_logql::message::REQUEST_PREFIX;
@@ -10,13 +10,9 @@ use super::table::is_plain_name;
 const PROBES: &str = "[preauth]|invalid user|failed password|authentication failure|user unknown|kex_|banner exchange|\
     identification string|protocol version|protocol major|break-in|netfilter block|filterlog block|ignoring max retries|\
     connection closed by <_>|connection reset by <_>|received disconnect from";
-const RESTARTS: &str = "shutdown|shutting|shut down|restart|reboot|reload|reconfigur|stopping|stopped|exiting|terminating|\
-    starting|started|startup|listening on|ready to accept|ready for connections|resuming normal|sigterm|sighup|sigint|sigquit|\
-    received signal|linux version|deployed";
+/// What kernels and runtimes write without a level.
 const CRASHES: &str = "panic|fatal|segfault|segmentation fault|out of memory|oom-kill|killed|core dump|no space left|traceback|\
     by signal|on signal|is down|crash|corrupt";
-const PROBLEMS: &str = "fail|error|exception|cannot|can't|could not|couldn't|unable|denied|refus|reject|timeout|timed out|\
-    too many|exceed|exhaust|unreachable|unavailable|not allowed|not responding|invalid|lost|deferred|bounced|abort|throttl|bad ";
 
 /// The kind of a change, from the least to the most important.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +22,6 @@ pub(super) enum Class {
     Warning,
     /// A source starts or stops.
     Presence,
-    Restart,
     Error,
 }
 
@@ -45,9 +40,7 @@ impl Class {
             Class::Probe
         } else if counts.errors > counts.lines / 2 || counts.errors > 0 && counts.lines < 10 || has(CRASHES) {
             Class::Error
-        } else if has(RESTARTS) && !has("session|checkpoint|task|user") {
-            Class::Restart
-        } else if counts.levels >= WARN_BIT || has(PROBLEMS) {
+        } else if counts.levels >= WARN_BIT {
             Class::Warning
         } else {
             Class::Plain
@@ -56,9 +49,9 @@ impl Class {
 
     pub(super) fn of_value(name: &str, value: &str) -> Class {
         let status = ends_with(name, "status|code|statuscode").then(|| Class::of_status(value)).flatten();
-        status.unwrap_or_else(|| {
-            Class::of_message(value, &Counts::default()).clamp(Class::Plain, Class::Warning)
-        })
+        let is_failure: bool = is_any(value, "failure|failed|error|timeout");
+
+        status.unwrap_or(if is_failure { Class::Warning } else { Class::Plain })
     }
 
     fn of_status(status: &str) -> Option<Class> {
@@ -120,6 +113,11 @@ pub(super) fn is_duration(name: &str) -> bool {
 /// Whether a label or a field tells apart the senders within a source.
 pub(super) fn is_sender(name: &str) -> bool {
     HOST_LABELS.contains(&name) || is_any(name, "program|app|unit|container|job|filename")
+}
+
+/// Whether a label tells the programs of a host apart, or the levels of their lines.
+pub(super) fn names_program(label: &str) -> bool {
+    is_any(label, "service_name|service|app|application|program|unit|container|filename|level|detected_level")
 }
 
 /// Whether a field of a known format says nothing that the line's message does not.

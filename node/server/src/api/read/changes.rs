@@ -8,7 +8,8 @@ use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_logql::line_summary::has_built_in_format;
 use grapevine_querier::Querier;
 use grapevine_querier::changes::{
-    Assessment, Kind, Period, Report, Row, Verdict, history_periods, lookback_periods,
+    Assessment, Kind, Period, Report, Row, Surroundings, Verdict, earlier_days, history_periods, lead_period,
+    lookback_periods, wider_queries,
 };
 use serde_json::{Value, json};
 
@@ -35,15 +36,9 @@ pub(crate) async fn changes(
     check_period(&service, &tenants, &log, baseline).await?;
     check_period(&service, &tenants, &log, selected).await?;
 
-    let mut lookback = None;
-    for period in lookback_periods(baseline) {
-        if lookback.is_none() && check_period(&service, &tenants, &log, period).await.is_ok() {
-            lookback = Some(period);
-        }
-    }
-
+    let surroundings = Box::pin(surroundings(&service, &tenants, &headers, &log, selected, baseline)).await;
     let report =
-        service.querier.compare(&asker(&service, &tenants), log, selected, baseline, lookback).await?;
+        service.querier.compare(&asker(&service, &tenants), log, selected, baseline, surroundings).await?;
     let rows = |is_significant: bool| -> Value {
         let all = report
             .groups
@@ -60,6 +55,41 @@ pub(crate) async fn changes(
     body["data"]["changes"] = rows(true);
     body["data"]["ordinary"] = rows(false);
     Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &report.warnings)).await)
+}
+
+/// What the limits allow a comparison to read besides its two periods.
+async fn surroundings(
+    service: &QueryService,
+    tenants: &Tenants,
+    headers: &HeaderMap,
+    log: &LogExpr,
+    selected: Period,
+    baseline: Period,
+) -> Surroundings {
+    let mut allowed = Surroundings::default();
+
+    for period in lookback_periods(baseline) {
+        if allowed.lookback.is_none() && check_period(service, tenants, log, period).await.is_ok() {
+            allowed.lookback = Some(period);
+        }
+    }
+
+    for day in earlier_days(selected) {
+        if check_period(service, tenants, log, day).await.is_err() {
+            break;
+        }
+        allowed.days += 1;
+    }
+
+    for wider in wider_queries(log) {
+        if allowed.log.is_none()
+            && check_query(service, tenants, headers, &wider.to_string(), &Expr::Log(wider.clone())).is_ok()
+            && check_period(service, tenants, &wider, lead_period(selected)).await.is_ok()
+        {
+            allowed.log = Some(wider);
+        }
+    }
+    allowed
 }
 
 pub(crate) async fn messages(
@@ -108,10 +138,22 @@ fn checked_query(
         return Err(ApiError::bad("a metric query cannot be compared; use a log query or search terms"));
     };
 
-    let limits = strictest(service, tenants);
-    guard::check_query(&limits, &expr)?;
-    guard::check_blocked(&limits, &text, &expr, partial::tags(headers))?;
+    check_query(service, tenants, headers, &text, &expr)?;
     Ok(log.clone())
+}
+
+fn check_query(
+    service: &QueryService,
+    tenants: &Tenants,
+    headers: &HeaderMap,
+    text: &str,
+    expr: &Expr,
+) -> Result<(), ApiError> {
+    let limits = strictest(service, tenants);
+
+    guard::check_query(&limits, expr)?;
+    guard::check_blocked(&limits, text, expr, partial::tags(headers))?;
+    Ok(())
 }
 
 /// The selected period and its baseline. The future is cut off, because all sources would seem to be silent in it.
@@ -180,6 +222,7 @@ fn body(report: &Report, selected: Period) -> Result<Value, ApiError> {
         let texts = [&row.query, &row.terms, &row.value, &row.service, &row.site]
             .into_iter()
             .chain(&row.sample)
+            .chain(&row.summary)
             .chain(&row.hosts);
         hold_tree(100, texts.map(|text| json_bytes_of(text.as_bytes())).sum())?;
     }
@@ -218,6 +261,7 @@ fn row(row: &Row) -> Value {
         "first": row.first.map(|first| first.to_string()),
         "last": row.last.to_string(),
         "sample": row.sample,
+        "summary": row.summary,
         "query": row.query,
         "terms": row.terms,
     })
@@ -232,11 +276,12 @@ fn pattern(own: &Row) -> Value {
 }
 
 fn change(own: &Row, group: usize, is_exact: bool) -> Value {
-    let Assessment { title, verdict, is_notable, is_error, since, also_at, pause } =
+    let Assessment { title, verdict, is_notable, is_error, since, also_at, pause, is_lead, related } =
         own.assessment.as_ref().expect("a comparison assesses its rows");
 
     let direction = match (own.count, own.baseline_count) {
         _ if pause.is_some() => "silent",
+        (count, before) if *is_lead && (count == 0 || before > 0) => "just before",
         (_, 0) => "new",
         (0, _) if own.kind == Kind::Label => "silent",
         (0, _) => "gone",
@@ -259,7 +304,7 @@ fn change(own: &Row, group: usize, is_exact: bool) -> Value {
     value["alsoAt"] = also_at.iter().map(i64::to_string).collect();
     value["pause"] = json!(pause.map(period));
     value["group"] = json!(group);
-    // Each change has its own row, but programs for earlier releases read this list too.
-    value["related"] = json!([]);
+    value["lead"] = json!(is_lead);
+    value["related"] = related.iter().map(|row| change(row, group, is_exact)).collect();
     value
 }
