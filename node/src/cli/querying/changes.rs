@@ -1,8 +1,5 @@
 //! `grapevine changes`: shows how a time range differs from an earlier one.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use grapevine_base::runtime::env::{SystemClock, WallClock};
@@ -23,8 +20,6 @@ use crate::cli::output::{print, show_time_in, stdout_zone};
 use crate::cli::time::TimeArgs;
 
 const ALL_LINES: &str = r#"{service_name=~".+"} | __search__="""#;
-/// Without `--all`, so many rows of a group and so many ordinary groups are listed, besides the notable ones.
-const SHOWN_MIN: usize = 3;
 const SAMPLE_CHARACTERS_MAX: usize = 160;
 
 /// Arguments of `grapevine changes`.
@@ -39,7 +34,7 @@ pub(crate) struct ChangesArgs {
     /// Compare with the preceding period, or with the same time a day or a week before.
     #[arg(long, default_value = "previous", value_parser = ["previous", "day", "week"])]
     baseline: String,
-    /// List all recurring and rare differences. JSON always has them.
+    /// List all messages of each event, and the recurring and rare differences. JSON always has them.
     #[arg(long)]
     all: bool,
     /// Output format. JSON and CSV include the query for the lines of each row.
@@ -105,6 +100,8 @@ struct Change {
     pause: Option<Period>,
     sample: Option<String>,
     group: Option<usize>,
+    error: bool,
+    summary: Option<String>,
 }
 
 pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
@@ -128,7 +125,7 @@ pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
     let destination = Destination::stdout();
     let zone = args.time.timezone.unwrap_or_else(stdout_zone);
     print(match args.output {
-        Format::Table => comparison.summary(&zone) + &comparison.grouped().table(&zone, args.all),
+        Format::Table => comparison.summary(&zone) + &comparison.table(&zone, args.all),
         Format::Json => format!("{}\n", destination.json(&response.data.to_string())),
         Format::Csv => comparison.csv(destination, args.all),
     })?;
@@ -142,19 +139,11 @@ pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
 }
 
 impl Comparison {
-    /// Leaves the first row of each group in the lists, and moves the others to its `related`.
-    fn grouped(mut self) -> Self {
-        let mut groups: BTreeMap<usize, Change> = BTreeMap::new();
+    /// The significant rows of each event. Release 0.5.0 sends the further ones in `related`, and no `group`.
+    fn events(&self) -> Vec<Vec<&Change>> {
+        let events = self.changes.chunk_by(|one, next| one.group.is_some() && one.group == next.group);
 
-        for (position, row) in self.changes.drain(..).chain(self.ordinary.drain(..)).enumerate() {
-            match groups.entry(row.group.unwrap_or(position)) {
-                Entry::Occupied(first) => first.into_mut().related.push(row),
-                Entry::Vacant(place) => _ = place.insert(row),
-            }
-        }
-
-        (self.changes, self.ordinary) = groups.into_values().partition(Change::is_significant);
-        self
+        events.map(|rows| rows.iter().flat_map(Change::own_rows).collect()).collect()
     }
 
     fn show_count(&self, count: u64) -> String {
@@ -177,43 +166,40 @@ impl Comparison {
     }
 
     fn table(&self, zone: &TimeZone, shows_all: bool) -> String {
-        let mut hidden = 0;
-        let mut section = |groups: &[Change], is_ordinary: bool| {
-            let mut rows = vec![["SINCE", "CHANGE", "LINES", "BEFORE", "WHERE", "WHAT"].map(String::from)];
+        let mut rows: Vec<[String; 6]> = Vec::new();
+        for event in self.events() {
+            let first: &Change = event[0];
+            let is_shown = |at: usize| shows_all || at == 0 || event[at].error || event[at].kind != "message";
+            let folded: usize = (0..event.len()).filter(|at| !is_shown(*at)).count();
 
-            for (rank, group) in groups.iter().enumerate() {
-                for (at, change) in group.rows().enumerate() {
-                    let is_first = if is_ordinary { at == 0 && rank < SHOWN_MIN } else { at < SHOWN_MIN };
-                    if !(shows_all || is_first || change.notable) {
-                        hidden += 1;
-                        continue;
-                    }
-
-                    let source = Some(change.source()).filter(|source| at == 0 || *source != group.source());
-                    rows.push(self.cells(change, source.unwrap_or_default(), zone));
-                    rows.extend(
-                        change.sample.as_deref().filter(|_| at == 0 && !is_ordinary).map(sample_cells),
-                    );
+            for (at, change) in event.iter().enumerate().filter(|(at, _)| is_shown(*at)) {
+                let source = Some(change.source()).filter(|source| at == 0 || *source != first.source());
+                let mut cells = self.cells(change, source.unwrap_or_default(), zone);
+                if at == 0 && folded > 0 {
+                    cells[5] += &format!("  (and {folded} more)");
                 }
-            }
-            aligned(&Vec::from_iter(
-                rows.into_iter().map(|row| row.map(|cell| Destination::Terminal.row(&cell).into_owned())),
-            ))
-        };
 
-        let mut text = match (self.changes.is_empty(), self.exact) {
+                let sample = change.summary.as_deref().or(change.sample.as_deref());
+                rows.push(cells);
+                rows.extend(sample.filter(|sample| at == 0 && *sample != change.value).map(sample_cells));
+            }
+        }
+
+        let mut text = match (rows.is_empty(), self.exact) {
             (true, true) if self.count == 0 && self.baseline_count == 0 => {
                 "No lines match in either period. Check the search and the time range.\n".to_owned()
             }
             (true, true) => "Nothing stands out.\n".to_owned(),
             (true, false) => "Nothing stands out in the available lines.\n".to_owned(),
-            (false, _) => section(&self.changes, false),
+            (false, _) => with_header(rows),
         };
-        if !self.ordinary.is_empty() {
-            text += &format!("\nRecurring or rare:\n{}", section(&self.ordinary, true));
-        }
-        if hidden > 0 {
-            text += &format!("\nSmaller differences: {hidden}. Add --all to list them.\n");
+
+        let ordinary = Vec::from_iter(self.ordinary.iter().flat_map(Change::own_rows));
+        if shows_all && !ordinary.is_empty() {
+            let rows = ordinary.iter().map(|change| self.cells(change, change.source(), zone));
+            text += &format!("\nRecurring or rare:\n{}", with_header(rows.collect()));
+        } else if !ordinary.is_empty() {
+            text += &format!("\nRecurring or rare: {}. Add --all to list them.\n", ordinary.len());
         }
         text
     }
@@ -232,11 +218,11 @@ impl Comparison {
             }
         };
 
-        let mut what = change.title.clone().unwrap_or_else(|| match change.kind.as_str() {
-            "message" => change.value.clone(),
-            "total" => "all lines".to_owned(),
-            _ => format!("{}={}", change.name, change.value),
-        });
+        let mut what: String = change.title();
+        if change.group.is_some() && !change.related.is_empty() {
+            what +=
+                &format!("  (with {})", Vec::from_iter(change.related.iter().map(Change::title)).join(", "));
+        }
         if let Some(pause) = change.pause.as_ref().filter(|pause| pause.end != self.selected.end) {
             what += &format!("  (until {})", time(&pause.end, "hh:mm"));
         }
@@ -309,6 +295,19 @@ impl Change {
         [self].into_iter().chain(&self.related)
     }
 
+    /// Leaves out the values that have the same lines as this row.
+    fn own_rows(&self) -> impl Iterator<Item = &Change> {
+        self.rows().take(if self.group.is_some() { 1 } else { usize::MAX })
+    }
+
+    fn title(&self) -> String {
+        self.title.clone().unwrap_or_else(|| match self.kind.as_str() {
+            "message" => self.value.clone(),
+            "total" => "all lines".to_owned(),
+            _ => format!("{}={}", self.name, self.value),
+        })
+    }
+
     fn source(&self) -> String {
         source_text(&self.service, &self.hosts, self.host_count, &self.site)
     }
@@ -332,6 +331,13 @@ pub(super) fn source_text(service: &str, hosts: &[String], host_count: usize, si
     text
 }
 
+fn with_header(rows: Vec<[String; 6]>) -> String {
+    let header = ["SINCE", "CHANGE", "LINES", "BEFORE", "WHERE", "WHAT"].map(String::from);
+    let escaped = |row: [String; 6]| row.map(|cell| Destination::Terminal.row(&cell).into_owned());
+
+    aligned(&Vec::from_iter([header].into_iter().chain(rows).map(escaped)))
+}
+
 fn sample_cells(sample: &str) -> [String; 6] {
     let plain = decolorized(sample.as_bytes());
     let sample = String::from_utf8_lossy(plain.as_deref().unwrap_or(sample.as_bytes()));
@@ -346,7 +352,7 @@ fn sample_cells(sample: &str) -> [String; 6] {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{Change, Comparison, Destination};
+    use super::{Change, Comparison, Destination, TimeZone};
 
     fn comparison(changes: &Value, ordinary: &Value) -> Comparison {
         let period = json!({"start": "0", "end": "1"});
@@ -384,13 +390,34 @@ mod tests {
                 );
             }
 
-            let Comparison { changes, ordinary, .. } = comparison.grouped();
-            let values = |group: &Change| String::from_iter(group.rows().map(|row| row.value.as_str()));
-            assert_eq!(
-                [changes, ordinary].map(|groups| Vec::from_iter(groups.iter().map(values))),
-                [["abc"], ["d"]]
-            );
+            let events: Vec<Vec<&Change>> = comparison.events();
+            assert_eq!((events.len(), &*events[0][0].value, &*events[0][1].value), (1, "a", "b"));
         }
+    }
+
+    #[test]
+    fn an_event_is_one_row_with_its_errors_below_it() {
+        let row = |value: &str, is_error: bool| json!({"kind": "message", "value": value, "group": 0, "error": is_error});
+        let mut first: Value = row("stopping <_>", false);
+        first["summary"] = json!("stopping 7");
+        first["related"] = json!([{"title": "unit=db"}]);
+
+        let changes: Value = json!([first, row("saving", false), row("no space", true)]);
+        let comparison = comparison(&changes, &json!([row("rotated", false)]));
+        let [short, long] = [false, true].map(|shows_all| comparison.table(&TimeZone::UTC, shows_all));
+
+        for text in [
+            "stopping <_>  (with unit=db)  (and 1 more)",
+            "> stopping 7",
+            "no space",
+            "Recurring or rare: 1.",
+        ] {
+            assert!(short.contains(text), "{short}");
+        }
+        assert!(
+            ["saving", "rotated"].iter().all(|text| long.contains(text) && !short.contains(text)),
+            "{long}"
+        );
     }
 
     #[test]
