@@ -72,7 +72,7 @@ fn assert_incident(client: &Client, start: i64) {
     listed(changes).chain(&patterns(client, ALL, start)).for_each(|row| assert_counts(client, row, start));
 }
 
-fn patterns(client: &Client, query: &str, start: i64) -> Vec<Value> {
+pub(super) fn patterns(client: &Client, query: &str, start: i64) -> Vec<Value> {
     let [start, end] = [start, start + LENGTH].map(|time| time.to_string());
     let response =
         client.ask("/messages", &[("query", query), ("start", &start), ("end", &end)]).expect(200).json();
@@ -83,7 +83,7 @@ fn patterns(client: &Client, query: &str, start: i64) -> Vec<Value> {
     rows
 }
 
-fn count(client: &Client, query: &str, start: i64) -> u64 {
+pub(super) fn count(client: &Client, query: &str, start: i64) -> u64 {
     let query = format!("sum(count_over_time({query} [10m])) or vector(0)");
     let result =
         client.ask("/loki/api/v1/query", &[("query", &query), ("time", &(start + LENGTH - 1).to_string())]);
@@ -147,9 +147,10 @@ fn the_command_prints_an_incident_and_sets_an_hourly_job_aside() {
     let run = |flags: &[&str]| node.run(&[&["changes", &range[0], &range[1]], flags].concat());
     for (flags, expected) in [
         (&[][..], "db2    disk (<_>) is full"),
-        (&[""], "> Dec 10 00:00:00 ERROR disk"),
+        (&[""], "disk (  0) is full"),
         (&[" ", "misspelled"], "No lines match in either period."),
-        (&[], "batch  archived file <_>  (also at "),
+        (&[], "Recurring or rare: "),
+        (&["--all"], "batch  archived file <_>  (also at "),
         (&["--all", "-ocsv"], r#""new","recurring""#),
         (&["host:db2", "-disk"], "Nothing stands out."),
         (

@@ -16,3 +16,5 @@ mod grafana;
 mod incidents;
 /// Live tail over a WebSocket.
 mod live_tail;
+/// The order of the rows of "What changed", their causes, and what is routine.
+mod timeline;
