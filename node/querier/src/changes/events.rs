@@ -103,7 +103,7 @@ fn events(significant: Vec<Judged>, timeline: Timeline) -> Vec<Vec<Judged>> {
     let interval: i64 = timeline.selected.length() / BUCKETS as i64;
     let mut events: Vec<Vec<Judged>> = Vec::new();
     for mut findings in sources.into_values() {
-        findings.sort_by_key(|one| (one.began.1, one.finding.role, Reverse(one.finding.class)));
+        findings.sort_by_key(|one| (one.began.1, !one.is_lead, one.finding.role, Reverse(one.finding.class)));
 
         let mut last: Option<(i64, i64)> = None;
         for one in findings {

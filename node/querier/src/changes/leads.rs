@@ -48,6 +48,8 @@ pub fn lead_period(selected: Period) -> Period {
 struct Changes {
     /// The earliest and the latest time at which each may have begun.
     began: Vec<(i64, i64)>,
+    /// The changes that have risen. Their messages have a row already.
+    rises: Vec<Finding>,
     selected: Period,
     /// The period in which leads are searched.
     window: Period,
@@ -172,12 +174,15 @@ impl Changes {
         let end: i64 = began.iter().map(|began| began.1).max()?.saturating_add(1).min(selected.end);
         let window = Period { start: start.saturating_sub(LEAD_TIME).max(0), end };
 
-        Some(Changes { began, selected, window, history: 0 })
+        let rises =
+            significant().map(|one| &one.finding).filter(|one| one.series.is_rise()).cloned().collect();
+
+        Some(Changes { began, rises, selected, window, history: 0 })
     }
 
     /// The time from a line to the next change, if the line can be its lead.
     fn gap(&self, time: i64) -> Option<i64> {
-        let later = self.began.iter().filter(|began| time <= began.1 && *began != &(time, time));
+        let later = self.began.iter().filter(|began| time <= began.1);
         let gap: i64 = later.map(|began| (began.0 - time).max(0)).min()?;
 
         (gap <= LEAD_TIME || time < self.selected.start).then_some(gap)
@@ -193,13 +198,24 @@ impl Changes {
         let lacking = tables[2].sources.iter().filter(|(_, counts)| counts.lacks_messages);
         let lacking = BTreeSet::from_iter(lacking.map(|(source, _)| source.service.name.clone()));
 
+        let has_row = |finding: &Finding| self.rises.iter().any(|rise| rise.covers(finding));
         let mut events: Vec<Event> = Vec::new();
+        let mut early: Vec<Finding> = Vec::new();
+
         for service in services::join(tables).iter().filter(|one| !lacking.contains(&one.scope.service)) {
-            events.extend(self.events(service));
+            for event in self.events(service) {
+                if !event.findings.iter().all(has_row) {
+                    events.push(event);
+                } else if event.findings[0].series.selected.first < self.selected.start {
+                    // It only moves the start of its row.
+                    early.extend(event.findings);
+                }
+            }
+
             events.sort_by(|one, other| one.chance.total_cmp(&other.chance));
             events.truncate(EVENTS_MAX);
         }
-        events.into_iter().flat_map(|event| event.findings).collect()
+        events.into_iter().flat_map(|event| event.findings).chain(early).collect()
     }
 
     fn events(&self, service: &Service) -> Vec<Event> {
