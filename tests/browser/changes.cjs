@@ -11,7 +11,7 @@ const ERROR = "could not extend file \"<_>\": No space left on device";
 const button = (page, name) => page.getByRole("button", { name, exact: true });
 const between = (from, to) => `zone=UTC&from=${new Date(from).toISOString()}&to=${new Date(to).toISOString()}`;
 const rows = (page) => page.locator(".result > .changes tr.significant")
-  .evaluateAll((all) => all.map((row) => [...row.querySelectorAll("b, .count, .code")].map((cell) => cell.textContent).join(" ")));
+  .evaluateAll((all) => all.map((row) => ["b", ".count", ".code"].flatMap((part) => [...row.querySelectorAll(part)]).map((cell) => cell.textContent).join(" ")));
 
 async function fill(site) {
   const stream = (host, start, count, line) => [{ host }, Array.from({ length: count }, (_, at) => [start + Math.floor((at * LENGTH) / count), line(at)])];
@@ -41,13 +41,13 @@ void run({}, async ({ page, site }) => {
   await page.mouse.up();
   await button(page, "What changed").click();
   await becomes(() => rows(page), [`new 900 0 ${ERROR}`, "more 100 3 status=503", "silent 0 20 all lines"]);
-  assert.deepEqual(await page.locator(".changes tbody th").allTextContents(), ["db2", "web1", "ups"]);
-  await page.getByRole("row", { name: new RegExp(`^new 900 0 ${new Date(START).toISOString().slice(11, 19)} .*"base/0"`) }).waitFor();
+  assert.deepEqual(await page.locator(".changes .source").allTextContents(), ["db2", "web1", "ups"]);
+  await page.getByRole("row", { name: new RegExp(`^${new Date(START).toISOString().slice(11, 19)} db2 new .*"base/0".* 900 0`) }).waitFor();
 
   step("an hourly job is set aside, with a note");
   assert.equal(await page.locator(".ordinary").isVisible(), false);
   await page.getByText(/^Recurring or rare: \d+ change/).click();
-  await page.locator(".ordinary").getByRole("row", { name: /^new 40 0 .* archived file <_> batch · also at/ }).waitFor();
+  await page.locator(".ordinary").getByRole("row", { name: / batch new archived file <_> also at .* 40 0/ }).waitFor();
   await accessible(page, "changes");
   await page.setViewportSize(PHONE.viewport);
   await accessible(page, "changes on a phone");
@@ -71,7 +71,7 @@ void run({}, async ({ page, site }) => {
   step("the baseline is in the URL, and one without stored lines proves nothing");
   await page.getByLabel("Compare with").selectOption("day");
   await page.reload();
-  await page.getByRole("row", { name: /^silent 0 30 .* all lines/ }).waitFor();
+  await page.getByRole("row", { name: / silent all lines .*0 30/ }).waitFor();
   await page.getByLabel("Compare with").selectOption("week");
   await shows(page, "begin after the start of the baseline");
   assert.equal((await rows(page))[0], `possibly new 900+ 0+ ${ERROR}`);
@@ -79,6 +79,15 @@ void run({}, async ({ page, site }) => {
   step("an error is new if the search finds nothing in the baseline");
   await page.goto(`${site.url}#view=changes&q=level:error&${between(START, START + LENGTH)}`);
   await becomes(() => rows(page), [`new 900 0 ${ERROR}`]);
+
+  step("a first-time message before the range comes first, although the search does not match it");
+  const lead = { pid: 4, msg: "limit set", err: "volume 3 is small" };
+  await push(site, [[{ host: "db2", app: "quota" }, [[START - MINUTE, JSON.stringify(lead)]]]]);
+  await page.reload();
+  await becomes(() => rows(page), ["just before 0 1 limit set: volume <_> is small", `new 900 0 ${ERROR}`]);
+  await shows(page, "limit set: volume 3 is small");
+  await button(page, "limit set: volume <_> is small").click();
+  await becomes(() => text(page, ".head h1"), "1 line");
 
   step("nothing stands out in a quiet period");
   await page.goto(`${site.url}#view=changes&${between(START - LENGTH, START)}`);

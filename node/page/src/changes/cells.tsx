@@ -15,14 +15,23 @@ const BAR_WIDTH = 2;
 const needsQuery = (row: Row): boolean =>
   isLogQL(page.search.text) && row.kind === "field" && row.query.includes("| __fields__=");
 
+/** The term for a message also selects the lines that add a cause to it, unless those are excluded. */
+function hidingTerms({ kind, value, terms }: Row): string {
+  if (kind !== "message") return `-(${terms})`;
+
+  const term = `log_pattern=${phrase(value)}`;
+  const causes = `-log_pattern=${phrase(`${value}<**>`)}`;
+  return terms.includes(causes) ? `-(${term} ${causes})` : `-${term}`;
+}
+
 export function showLines(row: Row, range: Range): void {
-  if (needsQuery(row)) page.go({ text: row.query, kept: [], view: "lines", range });
+  if (needsQuery(row) || row.lead) page.go({ text: row.query, kept: [], view: "lines", range });
   else page.addTerms(row.terms, { range });
 }
 
 /** Removes the row's lines from the search, and stays in the view. A message is hidden in all sources. */
 export function Hide({ row }: { readonly row: Row }): JSX.Element | null {
-  const terms = row.kind === "message" ? `-log_pattern=${phrase(row.value)}` : `-(${row.terms})`;
+  const terms = hidingTerms(row);
   return needsQuery(row) || !row.terms ? null : <button type="button" class="do" onClick={() => page.addTerms(terms, { view: page.search.view })}>Hide</button>;
 }
 
@@ -35,8 +44,9 @@ export function Title({ row, text, range }: { readonly row: Row; readonly text: 
   return <button type="button" class="code" onClick={() => showLines(row, range)}>{parts}</button>;
 }
 
-export function Sample({ row: { sample, value } }: { readonly row: Row }): JSX.Element | null {
-  return sample && sample !== value ? <samp title={clean(sample)}>{clean(sample)}</samp> : null;
+export function Sample({ row: { sample, summary, value } }: { readonly row: Row }): JSX.Element | null {
+  const text = summary || sample;
+  return text && text !== value ? <samp title={clean(sample ?? "")}>{clean(text)}</samp> : null;
 }
 
 /** The baseline and then the selected period, on one scale. */

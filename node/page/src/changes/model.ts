@@ -27,6 +27,10 @@ export interface Row {
   readonly chart: readonly number[];
   readonly baselineChart: readonly number[];
   readonly sample: string | null;
+  /** What the sample says. A node of release 0.5.0 does not send it. */
+  readonly summary?: string | null;
+  /** Whether it is a first-time message before another change. Its lines can be before the range, and outside the search. */
+  readonly lead?: boolean;
   /** For a pattern with a sample, whether a built-in format already names its fields. */
   readonly builtInFormat?: boolean | null;
   readonly query: string;
@@ -42,8 +46,9 @@ export interface Change extends Row {
   readonly since: string;
   readonly alsoAt: readonly string[];
   readonly pause: Period | null;
-  /** A node of release 0.5.0 sends the other rows of the group in `related` instead. */
+  /** The event. A node of release 0.5.0 sends its other rows in `related` instead. */
   readonly group?: number;
+  /** The values that have the same lines. */
   readonly related: readonly Change[];
 }
 
@@ -66,15 +71,21 @@ export interface Messages extends Report {
   readonly groups: readonly (readonly [Row, ...Row[]])[];
 }
 
-/** The first row of each group, with the others in `related`. */
-export function groupsOf({ changes, ordinary }: Comparison): Change[] {
-  const groups: Change[] = [];
+export type Event = readonly [Change, ...Change[]];
 
-  for (const [at, row] of [...changes, ...ordinary].entries()) {
-    const first = groups[row.group ?? at];
-    groups[row.group ?? at] = first ? { ...first, related: [...first.related, row] } : row;
+export const ownRows = (row: Change): Change[] => (row.group === undefined ? [{ ...row, related: [] }, ...row.related] : [row]);
+
+/** The significant rows of each event, in the order of time. */
+export function eventsOf({ changes }: Comparison): Event[] {
+  const events: [Change, ...Change[]][] = [];
+
+  for (const row of changes) {
+    const [first = row, ...others] = ownRows(row);
+    const last = events.at(-1);
+    if (last && row.group !== undefined && last[0].group === row.group) last.push(row);
+    else events.push([first, ...others]);
   }
-  return groups;
+  return events;
 }
 
 const HOSTS_SHOWN = 3;

@@ -9,8 +9,8 @@ import { page } from "../page";
 import { offerTable } from "../save";
 import { OfferTable, TableDownload } from "../table-download";
 import { brief, zone, type Range } from "../when";
-import { BASELINES, csvRows, groupsOf, toMs, type Baseline, type Comparison, type Period } from "./model";
-import { ChangeTable, OrdinaryTable } from "./table";
+import { BASELINES, csvRows, eventsOf, ownRows, toMs, type Baseline, type Comparison, type Period } from "./model";
+import { OrdinaryTable, Timeline } from "./table";
 
 function NoChanges({ comparison: { exact, count, baselineCount } }: { readonly comparison: Comparison }): JSX.Element {
   return exact && count === 0 && baselineCount === 0
@@ -20,20 +20,19 @@ function NoChanges({ comparison: { exact, count, baselineCount } }: { readonly c
 
 async function loadChanges(fetcher: Fetcher, range: Range, baseline: Baseline): Promise<JSX.Element> {
   const { data } = await fetcher<{ data: Comparison }>("/changes", { query: page.query, ...bounds(range.from, range.to), baseline });
-  const groups = groupsOf(data);
-  const significant = groups.filter(({ verdict }) => verdict === "significant");
-  const ordinary = groups.filter(({ verdict }) => verdict !== "significant");
+  const events = eventsOf(data);
+  const ordinary = data.ordinary.flatMap(ownRows);
   const describe = (lines: number, { start, end }: Period): string =>
     `${data.exact ? "" : "at least "}${many(lines, "line")} from ${brief(toMs(start))} to ${brief(toMs(end))}`;
 
   return (
     <>
-      <p>Compared {describe(data.count, data.selected)} with {describe(data.baselineCount, data.baseline)}.</p>
       {data.truncated && <p>There are too many messages or changes to consider all. Narrow the search to see more.</p>}
-      {significant.length > 0
-        ? <ChangeTable groups={significant} comparison={data} />
+      {events.length > 0
+        ? <Timeline events={events} comparison={data} />
         : <NoChanges comparison={data} />}
-      {ordinary.length > 0 && <OrdinaryTable groups={ordinary} comparison={data} />}
+      {ordinary.length > 0 && <OrdinaryTable rows={ordinary} comparison={data} />}
+      <p class="compared">Compared {describe(data.count, data.selected)} with {describe(data.baselineCount, data.baseline)}.</p>
       <OfferTable.Provider value={offerTable}><TableDownload name="changes" time={range.from} rows={() => csvRows(data)} /></OfferTable.Provider>
     </>
   );
