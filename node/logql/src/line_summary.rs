@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::ast::Stage;
 use crate::formats::summary::shortened;
 use crate::formats::{Event, Formats};
+use crate::message::Definition;
 use crate::search::highlight::Highlighter;
 use crate::search::level::Level;
 use crate::stage::entry::EntryScratch;
@@ -142,7 +143,7 @@ pub fn sentence(
 ) -> String {
     let mut summarizer = Summarizer::new(&[]);
     let summary: LineSummary = summarizer.summarize(formats, labels, line, metadata);
-    let parts = summarizer.entry.read_parts(line, metadata);
+    let parts = summarizer.entry.read_parts(line, metadata, Definition::Current);
     let (field, cause) = parts.sentence();
 
     let whole = String::from_utf8_lossy(parts.line);

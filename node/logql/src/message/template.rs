@@ -23,6 +23,8 @@ pub struct Template {
     is_open: bool,
     /// Whether it may start with the pieces of a quoted path, which a current message omits like a header.
     starts_with_path: bool,
+    /// Whether it lists the names of fields, of which one now holds the message.
+    lists_added_field: bool,
 }
 
 impl Template {
@@ -39,6 +41,9 @@ impl Template {
             is_family: start.contains(ANY_WORD),
             is_open: start.len() < text.len(),
             starts_with_path,
+            lists_added_field: ["fields=<", "message=<", "body=<", "log=<"]
+                .iter()
+                .any(|key| start.contains(key)),
         }
     }
 
@@ -72,6 +77,7 @@ impl Template {
         let may_differ: bool = has_cause
             || common.match_indices(": ").any(is_command)
             || common.contains(QUOTES)
+            || self.lists_added_field
             || self.starts_with_path && !has_all;
 
         (!may_differ).then_some(false)

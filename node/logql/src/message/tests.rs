@@ -40,6 +40,7 @@ fn the_cause_of_a_structured_error_follows_its_message() {
     }
 
     check(r#"msg="job 7" err="10.0.0.1 is down""#, "job <_>: <_> is down", "job <_>");
+    check(r#"{"fields":{"message":"a","error":"b"}}"#, "a: b", "fields=<_> message=<_> error=<_>");
     check(r#"msg="failed:" err=EOF"#, "failed: EOF", "failed:");
     check(
         r#"{"id":1,"err":{"message":"gone"}}"#,
@@ -77,6 +78,7 @@ fn a_statement_keeps_its_command() {
 #[test]
 fn a_quoted_path_is_one_placeholder_but_a_quoted_sentence_is_not() {
     check(r#"stat "/a b(c)"d" failed"#, r#"stat "<_>" failed"#, r#"stat "<_> b(c)"d" failed"#);
+    check(r#"stat "/a";b: c" failed"#, r#"stat "<_>" failed"#, r#"stat "<_>";b: c" failed"#);
     check("no file './a,b'", "no file '<_>'", "no file '<_>,b'");
     check(r#"Get "http://a/b?c=d": EOF"#, r#"Get "<_>": EOF"#, r#"Get "http:<_>?c=d": EOF"#);
     check(r#""/a?b" is not found"#, "is not found", r#""<_>?b" is not found"#);

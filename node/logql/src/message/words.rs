@@ -87,13 +87,17 @@ fn quoted_path_end(text: &[u8], at: usize) -> Option<usize> {
     }
 
     // nginx does not escape a quote inside a path.
-    let is_closing = |end: &usize| rest.get(end + 1).is_none_or(|next| b" \t\r,:;.)]}".contains(next));
+    let is_closing = |end: &usize| {
+        let mut after = rest[end + 1..].iter().skip_while(|byte| b",:;.)]}".contains(byte));
+        after.next().is_none_or(|next| next.is_ascii_whitespace() || *next == text[at])
+    };
     let end: usize = memchr::memchr_iter(text[at], rest).find(is_closing)?;
 
     // The text of an error can start with a path too, as in `err="/srv is full"`.
     let path: &[u8] = &rest[..end];
-    let is_sentence: bool =
-        path.contains(&b' ') && (matches!(before, b'=' | b':') || path.windows(2).any(|pair| pair == b": "));
+    let has_clause: bool =
+        memchr::memmem::find(path, b": ").is_some_and(|colon| path[colon + 2..].contains(&b' '));
+    let is_sentence: bool = has_clause || path.contains(&b' ') && matches!(before, b'=' | b':');
     (!is_sentence).then_some(at + 1 + end)
 }
 

@@ -130,23 +130,30 @@ impl EntryScratch {
 
     /// Replaces the contents of `out` with the message of a line.
     pub(crate) fn read_message(&mut self, line: &[u8], metadata: &[(&str, &str)], out: &mut String) {
-        message::write(self.read_parts(line, metadata), Definition::Current, out);
+        message::write(self.read_parts(line, metadata, Definition::Current), Definition::Current, out);
     }
 
     /// The same with the definition of release 0.5.0.
     pub(crate) fn read_released_message(&mut self, line: &[u8], metadata: &[(&str, &str)], out: &mut String) {
-        message::write(self.read_parts(line, metadata), Definition::Released, out);
+        message::write(self.read_parts(line, metadata, Definition::Released), Definition::Released, out);
     }
 
     /// Makes a line the current one, and returns what its message is made of.
-    pub(crate) fn read_parts<'a>(&'a mut self, line: &'a [u8], metadata: &[(&str, &str)]) -> Parts<'a> {
+    pub(crate) fn read_parts<'a>(
+        &'a mut self,
+        line: &'a [u8],
+        metadata: &[(&str, &str)],
+        definition: Definition,
+    ) -> Parts<'a> {
         let mut best: MessageFields = std::mem::take(&mut self.message_fields);
         best.field.0 = None;
         best.cause.0 = None;
         best.seen_causes = 0;
 
         scan(line, metadata, self, &mut |field| {
-            best.add(field);
+            if definition == Definition::Current || !message::ADDED_FIELDS.contains(&field.name) {
+                best.add(field);
+            }
             Flow::Continue
         });
 
