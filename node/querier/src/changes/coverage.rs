@@ -9,7 +9,8 @@ use grapevine_storage::index::{Day, TimeRange};
 
 use super::counts::Period;
 use super::selection::equal;
-use super::{DAY, Kind, Row, Run};
+use super::surroundings::DAY;
+use super::{Kind, Row, Run};
 use crate::response::error::QueryError;
 use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL};
 

@@ -6,45 +6,23 @@ use grapevine_logql::ast::LogExpr;
 use grapevine_logql::message::Template;
 use grapevine_logql::parse::parse_log;
 
+use super::Run;
 use super::counts::{Counts, HISTORY_PERIODS_MAX, Period};
 use super::difference::Finding;
 use super::ranking::{Judged, Verdict};
 use super::selection::{Subject, one_of};
 use super::subquery::{Detail, Pass};
+use super::surroundings::{DAY, DRIFT, HISTORY_LINES, MINUTE, earlier_days};
 use super::table::{SERVICE_LABEL, Table};
 use super::vocabulary::Class;
-use super::{DAY, HISTORY_LINES, MINUTE, Run};
 use crate::response::error::QueryError;
 
-/// A change is routine if so many of so many earlier days had it.
+/// A change is routine if so many of the earlier days had it.
 const DAYS_MIN: usize = 2;
-const DAYS_MAX: i64 = 3;
-/// How far the time of a job may vary. It covers the accuracy of systemd's timers, and daylight saving time.
-pub(super) const DRIFT: i64 = 65 * MINUTE;
 /// Errors and silences must be more punctual, because a wrong guess would set an incident aside.
 const FAILURE_DRIFT: i64 = 10 * MINUTE;
 /// The maximum number of services that the queries name. With more, they read all.
 const SERVICES_MAX: usize = 20;
-
-/// The periods around the same time of the earlier days, the latest first. A range of a day has no time of day.
-pub fn earlier_days(selected: Period) -> Vec<Period> {
-    if selected.length() >= DAY {
-        return Vec::new();
-    }
-
-    let around = around(selected);
-    (1..=DAYS_MAX).map(|days| around.earlier_by(days * DAY)).filter(|day| day.start >= 0).collect()
-}
-
-/// It includes the time before the period, which shows whether a source had lines before its silence.
-fn around(Period { start, end }: Period) -> Period {
-    let before: i64 = (end - start).max(DRIFT);
-
-    Period {
-        start: start.saturating_sub(before),
-        end: end.saturating_add(DRIFT).min(start.saturating_add(DAY)),
-    }
-}
 
 impl Run<'_> {
     /// Gives the significant findings that earlier days had at the same time the verdict `Recurring`.

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::SECOND;
 use super::by_host::Host;
 use super::counts::{BUCKETS, Timeline};
 use super::difference::{Finding, Role};
 use super::ranking::{Judged, Verdict};
 use super::selection::Subject;
+use super::surroundings::SECOND;
 
 /// The maximum number of events and other groups in a result.
 pub(super) const GROUPS_MAX: usize = 60;

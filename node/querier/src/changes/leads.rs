@@ -9,24 +9,20 @@ use grapevine_base::runtime::exec::Lane;
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::parse::parse_log;
 
+use super::Run;
 use super::counts::{Counts, HISTORY_PERIODS_MAX, Period, Series, Timeline};
-use super::daily::DRIFT;
 use super::difference::Finding;
 use super::ranking::{Judged, Verdict};
 use super::selection::Subject;
 use super::services::{self, Family, Service};
 use super::subquery::{Detail, Pass};
+use super::surroundings::{DAY, DRIFT, HISTORY_LINES, HISTORY_MAX, HOUR, LEAD_TIME, MINUTE, SECOND};
 use super::table::Table;
 use super::vocabulary::Class;
-use super::{DAY, HISTORY_LINES, HOUR, MINUTE, Run, SECOND};
 use crate::response::error::QueryError;
 
-/// How long before a change, or before the selected period, a lead can be.
-const LEAD_TIME: i64 = 10 * MINUTE;
 /// Leads are searched at most so long before and after the most important change.
 const REACH: i64 = 3 * HOUR;
-/// A message is a first-time one if so much time before has no such line. The history includes the daily jobs of the day before.
-const HISTORY_MAX: i64 = DAY + 2 * HOUR;
 /// With fewer stored logs, nearly every message would be a first-time one.
 const HISTORY_MIN: i64 = 35 * MINUTE;
 /// The highest probability with which a service would have logged some first-time message so close to a change by chance.
@@ -38,11 +34,6 @@ const SEQUENCE_MIN: usize = 3;
 /// The maximum numbers of events, and of messages in each. Each message needs two small queries.
 const EVENTS_MAX: usize = 4;
 const EVENT_MESSAGES_MAX: usize = 3;
-
-/// All that the search for leads may read.
-pub fn lead_period(selected: Period) -> Period {
-    Period { start: selected.start.saturating_sub(LEAD_TIME + HISTORY_MAX).max(0), end: selected.end }
-}
 
 /// The changes that leads can precede.
 struct Changes {

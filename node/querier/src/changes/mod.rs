@@ -29,6 +29,7 @@ mod services;
 mod shortlist;
 mod significance;
 pub(crate) mod subquery;
+mod surroundings;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
@@ -50,10 +51,8 @@ use tokio::time::Instant;
 use self::by_host::Host;
 use self::counts::{BUCKETS, HISTORY_PERIODS_MAX, Timeline};
 pub use self::counts::{Kind, Period};
-pub use self::daily::earlier_days;
 use self::difference::{Finding, Role};
 use self::fields::DETAILS_MAX;
-pub use self::leads::lead_period;
 use self::ranking::Judged;
 pub use self::ranking::Verdict;
 pub use self::released::{Change, ChangeQuery, Comparison, history_periods};
@@ -62,44 +61,18 @@ use self::report::{Groups, Queries};
 pub use self::selection::wider_queries;
 use self::significance::RATIO_MIN;
 use self::subquery::{ChangeSubquery, Detail, Pass, TABLE_BYTES_MAX};
+use self::surroundings::HISTORY_LINES;
+pub use self::surroundings::{Surroundings, earlier_days, lead_period, lookback_periods};
 use self::table::Table;
 use crate::response::error::QueryError;
 use crate::response::result::{LogLine, Value};
 use crate::subquery::Subquery;
 use crate::{LogQuery, Querier, QueryContext};
 
-const SECOND: i64 = 1_000_000_000;
-const MINUTE: i64 = 60 * SECOND;
-const HOUR: i64 = 60 * MINUTE;
-const DAY: i64 = 24 * HOUR;
-
-/// The history is shortened to about this many lines, but not below two periods.
-const HISTORY_LINES: u64 = 3_000_000;
 /// The maximum number of sample lines, their size, and the time for all. Each needs a small query.
 const SAMPLES_MAX: usize = 64;
 const SAMPLE_BYTES_MAX: usize = 1000;
 const SAMPLES_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The choices for the history of a baseline, the longest first. That one includes the daily jobs of the day before.
-pub fn lookback_periods(baseline: Period) -> [Period; 2] {
-    let periods = ((DAY + 2 * HOUR) / baseline.length().max(1)).clamp(3, HISTORY_PERIODS_MAX as i64);
-
-    [periods, 2].map(|periods| {
-        let start = baseline.earlier_by(baseline.length().saturating_mul(periods)).start.max(0);
-        Period { start, end: baseline.start }
-    })
-}
-
-/// What a comparison may read besides its two periods. The caller has checked it against the limits of queries.
-#[derive(Clone, Debug, Default)]
-pub struct Surroundings {
-    /// One of [`lookback_periods`].
-    pub lookback: Option<Period>,
-    /// How many of [`earlier_days`].
-    pub days: usize,
-    /// One of [`wider_queries`], in the [`lead_period`].
-    pub log: Option<LogExpr>,
-}
 
 impl Querier {
     /// Compares two periods. All passes together have one query timeout.
