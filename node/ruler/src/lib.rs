@@ -14,6 +14,7 @@
 //! history    the records of alerts that have ended
 //! silence    silences and label matchers
 //! notify     which notifications are due: grouping, repeats, silences
+//! new_errors which new errors become alerts
 //! urgent     alerts that do not wait for `group_interval`
 //! queue      notifications that wait to be delivered
 //! backlog    alerts that wait for an unreachable Alertmanager
@@ -36,6 +37,7 @@ pub mod late;
 pub mod lww;
 pub mod message;
 pub mod monotone;
+pub mod new_errors;
 pub mod notify;
 pub mod promql;
 pub mod queue;

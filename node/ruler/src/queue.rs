@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 
 use crate::evaluate::{Alert, Alerts, Phase, Proof};
 use crate::facts::{Facts, Key, Told, What, alert_bytes};
+use crate::new_errors::FIRES_FOR;
 use crate::notify::{CLOCK_TOLERANCE, GroupLabels, Wish, is_hidden, is_unreported, message};
 use crate::state::{GroupState, RuleState};
-use crate::{Labels, SECOND};
+use crate::{Labels, SECOND, fingerprint};
 
 /// Precedes the destination in the key of a queue.
 const PREFIX: &str = "\0queue ";
@@ -25,6 +26,8 @@ const PARTS_MAX: usize = 10;
 const OPEN: u64 = 0;
 /// How long an alert that has disappeared may take to come back before it counts as resolved, ns.
 const MISSING_MAX: i64 = 30 * SECOND;
+/// The longest pause between two notifications of alerts that are sent once, ns. Each is about another service.
+const ONCE_INTERVAL_MAX: i64 = 60 * SECOND;
 
 /// Identifies a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -211,15 +214,48 @@ impl Planner<'_> {
         if let Some(due) = &due {
             let firing = due.firing.iter().map(|alert| alert.while_firing());
             let all: Vec<Alert> = firing.chain(due.resolved.iter().copied().cloned()).collect();
-            for part in all.chunks(self.alerts_max.max(all.len().div_ceil(PARTS_MAX)).max(1)) {
-                self.last_number = self.last_number.saturating_add(1).max(self.now.max(0).unsigned_abs());
-                entries.push(self.entry(self.last_number, part.iter().cloned()));
-            }
+            self.enqueue(&mut entries, &all);
         }
         if !open.is_empty() {
             entries.push(self.entry(OPEN, open.into_iter().map(|(alert, since)| open_record(alert, since))));
         }
         Some(id.facts(entries, Told { at: told.at.min(self.now), ..told.clone() }))
+    }
+
+    /// Like [`Self::plan`], for alerts that are sent once, and are neither repeated nor resolved. They need a queue of their own.
+    pub fn plan_once(
+        &mut self,
+        (id, queue): (QueueId<'_>, Queue<'_>),
+        live: &[&Alert],
+        before: &Told,
+    ) -> Option<[(Key, What); 2]> {
+        // Unlike the time of firing, the time of the lines is the same if two nodes have fired the alert.
+        let key = |alert: &Alert| fingerprint(&(&alert.labels, alert.proof.from));
+        let (sent, mut unsent): (Vec<&Alert>, Vec<&Alert>) =
+            live.iter().partition(|alert| before.firing.contains(&key(alert)));
+        unsent.retain(|alert| !is_hidden(alert, self.now, self.is_silenced));
+
+        let has_passed = |since: i64, wait: i64| self.now.abs_diff(since) >= wait.unsigned_abs();
+        let first: i64 = unsent.iter().map(|alert| alert.fired_at).min()?;
+        if !has_passed(first, self.wish.rhythm.group_wait.min(FIRES_FOR / 2))
+            || !has_passed(before.at, self.wish.rhythm.group_interval.min(ONCE_INTERVAL_MAX))
+        {
+            return None;
+        }
+
+        let mut entries: Vec<RuleState> = queue.0.to_vec();
+        self.enqueue(&mut entries, &Vec::from_iter(unsent.iter().map(|alert| alert.while_firing())));
+
+        let firing = sent.into_iter().chain(unsent).map(key).collect();
+        Some(id.facts(entries, Told { at: self.now, firing, ..Told::default() }))
+    }
+
+    /// Adds the notifications for these alerts to the entries of a queue.
+    fn enqueue(&mut self, entries: &mut Vec<RuleState>, alerts: &[Alert]) {
+        for part in alerts.chunks(self.alerts_max.max(alerts.len().div_ceil(PARTS_MAX)).max(1)) {
+            self.last_number = self.last_number.saturating_add(1).max(self.now.max(0).unsigned_abs());
+            entries.push(self.entry(self.last_number, part.iter().cloned()));
+        }
     }
 
     /// What becomes of a notified alert that is neither firing nor resolved in its group. Returns `None` if it fires outside
