@@ -6,5 +6,7 @@ mod bundled_alerts;
 mod delivery;
 /// The first receiver, without a restart.
 mod first_receiver;
+/// Notifications of new errors.
+mod new_errors;
 /// `amtool`, `config check`, and commands on a terminal.
 mod tools;

@@ -112,6 +112,23 @@ fn the_printed_commands_and_login_work_and_a_repetition_changes_nothing() {
 }
 
 #[test]
+fn only_a_new_server_without_the_setting_is_notified_of_new_errors() {
+    let [new, opted_out] = [Server::new(), Server::new()];
+    printed(&new.set_up(&[]));
+    let config = new.read("grapevine.toml");
+    assert!(config.contains("new_errors = true\n"), "{config}");
+
+    // An earlier release has set up the server.
+    std::fs::write(new.path("grapevine.toml"), config.replace("new_errors = true\n", "")).unwrap();
+    printed(&new.repeat(&[]));
+    assert!(!new.read("grapevine.toml").contains("new_errors"));
+
+    std::fs::write(opted_out.path("grapevine.toml"), "[rules]\nnew_errors = false\n").unwrap();
+    printed(&opted_out.set_up(&[]));
+    assert!(opted_out.read("grapevine.toml").contains("new_errors = false"));
+}
+
+#[test]
 fn the_first_ca_vouches_for_later_names_and_nodes_at_any_time() {
     let [server, second] = [Server::new(), Server::new()];
     printed(&server.set_up(&["--name", "Old.Example.net"]));

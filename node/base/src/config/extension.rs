@@ -55,6 +55,8 @@ table! {
         /// PEM file with CA or server certificates for receivers, Alertmanager and remote write. They are trusted in addition
         /// to the CAs of the system.
         ca_cert: PathBuf = PathBuf::new(),
+        /// Whether receivers are [notified of new errors](errors.md#get-notified). `grapevine setup` sets it on a new server.
+        new_errors: bool = false,
     }
 }
 
@@ -175,6 +177,7 @@ impl Extension {
         self.cold.after = new.cold.after;
         self.disk = new.disk.clone();
         self.hosts = new.hosts.clone();
+        self.rules.new_errors = new.rules.new_errors;
         self.cold_s3.reload(&new.cold_s3);
         self.previous_s3.reload(&new.previous_s3);
         self.backup_s3 = new.backup_s3.clone();

@@ -64,6 +64,7 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
         });
         working.spawn(node.ruler.clone().run());
         working.spawn(node.clone().watch_sources());
+        working.spawn(node.clone().watch_errors());
         if !node.env.exec.is_inline() {
             working.spawn(allocator::trim_periodically(node.env.exec.clone()));
         }

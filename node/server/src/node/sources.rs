@@ -1,4 +1,4 @@
-//! Watches the hosts and the sites, and turns their problems into alerts.
+//! Watches the hosts, the sites and the errors of services, and turns their problems into alerts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::Node;
 use crate::hosts::findings::Urgency;
 use crate::hosts::monitor::{INTERVAL, Monitor};
+use crate::ruler::new_errors::ErrorChecks;
 
 /// How long sites get to reconnect and to catch up after the node has started.
 const RECONNECT_TIME: Duration = Duration::from_secs(15 * 60);
@@ -17,6 +18,18 @@ impl Node {
     async fn await_expiring_certificate(&self) {
         while self.ruler.certificate_findings().is_empty() {
             sleep(INTERVAL).await;
+        }
+    }
+
+    /// Checks for new errors until the future is dropped.
+    pub(super) async fn watch_errors(self: Arc<Self>) {
+        let mut checks = ErrorChecks::default();
+
+        loop {
+            sleep(self.ruler.error_check_interval()).await;
+
+            let is_enabled: bool = Extension::of(&self.in_effect()).rules.new_errors;
+            Box::pin(self.ruler.check_new_errors(&mut checks, &self.ingester, is_enabled)).await;
         }
     }
 

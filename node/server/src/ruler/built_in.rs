@@ -20,6 +20,8 @@ use crate::metadata::rules::kept::{Groups, Kept, Name};
 
 /// The name of the group. Its namespace is empty, which that of a stored group never is.
 const GROUP: &str = "built-in";
+/// The name of the group for new errors. Older releases would resolve the alerts that they do not know in [`GROUP`].
+pub(super) const NEW_ERRORS: &str = "new-errors";
 /// How long an alert outlasts its problem, ns. The nodes do not see a change at the same moment.
 const KEEP_FIRING: i64 = 15 * SECOND;
 /// How often the texts of unchanged alerts are updated, ns.
@@ -31,37 +33,49 @@ const ALERTS_MAX: usize = 500;
 #[derive(Debug, Default)]
 pub(super) struct NotifiedGroups {
     stored: Arc<Groups>,
-    tenants: BTreeSet<String>,
+    built_in: Vec<Name>,
     all: Arc<Groups>,
 }
 
 /// The name of a tenant's built-in group.
-pub(crate) fn group_name(tenant: &str) -> Name {
-    Name { tenant: tenant.to_owned(), namespace: String::new(), group: GROUP.to_owned() }
+pub(super) fn group_name(tenant: &str) -> Name {
+    named(tenant, GROUP)
+}
+
+pub(super) fn named(tenant: &str, group: &str) -> Name {
+    Name { tenant: tenant.to_owned(), namespace: String::new(), group: group.to_owned() }
 }
 
 impl Ruler {
     /// The stored groups and the built-in ones.
     pub(super) fn notified_groups(&self) -> Arc<Groups> {
         let stored = self.parts.rules.known();
-        let tenants = self.tenants_with_built_in_state();
-        if tenants.is_empty() {
+        let built_in: Vec<Name> = self.parts.alerts.look(|facts| {
+            let own = facts.groups().filter(|([_, namespace, _], _)| namespace.is_empty());
+            own.map(|([tenant, _, group], _)| named(tenant, group)).collect()
+        });
+        if built_in.is_empty() {
             return stored;
         }
 
         let mut last = lock(&self.notified_groups);
-        if !Arc::ptr_eq(&last.stored, &stored) || last.tenants != tenants {
+        if !Arc::ptr_eq(&last.stored, &stored) || last.built_in != built_in {
             let mut all = (*stored).clone();
-            all.extend(tenants.iter().map(|tenant| (group_name(tenant), Kept { at: 0, group: None })));
-            *last = NotifiedGroups { stored, tenants, all: Arc::new(all) };
+            all.extend(built_in.iter().map(|name| (name.clone(), Kept { at: 0, group: None })));
+            *last = NotifiedGroups { stored, built_in, all: Arc::new(all) };
         }
         last.all.clone()
     }
 
     pub(crate) fn tenants_with_built_in_state(&self) -> BTreeSet<String> {
+        self.tenants_with_group(GROUP)
+    }
+
+    /// The tenants that have a state for the built-in group of this name.
+    pub(super) fn tenants_with_group(&self, name: &str) -> BTreeSet<String> {
         self.parts.alerts.look(|facts| {
             let own =
-                facts.groups().filter(|([_, namespace, group], _)| namespace.is_empty() && *group == GROUP);
+                facts.groups().filter(|([_, namespace, group], _)| namespace.is_empty() && *group == name);
             own.map(|([tenant, ..], _)| tenant.to_owned()).collect()
         })
     }

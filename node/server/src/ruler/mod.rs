@@ -7,6 +7,7 @@
 //! query         runs a rule's query, and finds the lines of its alerts
 //! late          repeats evaluations for lines that arrived late
 //! built_in      fires the alerts about hosts and sites
+//! new_errors    checks for new errors, and fires their alerts
 //! certificates  reports the certificates that are due for renewal
 //! ended         stores and finds the history of alerts
 //! identity      the keys of groups and rules
@@ -38,6 +39,7 @@ mod evaluation;
 mod health;
 pub mod identity;
 mod late;
+pub(crate) mod new_errors;
 pub mod notifications;
 mod query;
 mod recorded_gaps;

@@ -20,6 +20,7 @@ use tempfile::TempDir;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::new_errors::ErrorChecks;
 use super::notifications::outbox::{Mail, Outbox, Post, SendError};
 use crate::hosts::findings::Finding;
 use crate::testbed::sites::{Behavior, TestLinks};
@@ -170,6 +171,106 @@ async fn a_second_built_in_alert_is_sent_at_once_and_that_of_a_rule_after_the_in
     assert_eq!([count("CertificateExpiring"), count("Rule")], [2, 1]);
     site.go_to(NOW + 5 * MINUTE).await;
     assert_eq!([count("CertificateExpiring"), count("Rule")], [2, 2]);
+}
+
+impl Site {
+    /// A site with services that have logged one error for more than a week.
+    async fn with_history(services: &[&str]) -> Self {
+        let site =
+            Site::over(tempfile::tempdir().unwrap(), &[("limits.reject_old_samples", "false")], None).await;
+        for service in services {
+            site.error(service, -9 * 24 * 60, "the usual one").await;
+        }
+        site
+    }
+
+    async fn error(&self, service: &str, minute: i64, text: &str) {
+        let labels = [("service_name", service), ("host", "h")];
+        self.bed.push(&[(&labels, NOW + minute * MINUTE, format!("ERROR {text}"), Vec::new())]).await;
+    }
+
+    /// Checks for new errors in each of these minutes, starting with a sweep. Returns the titles of the notifications.
+    async fn check_errors(&self, minutes: impl IntoIterator<Item = i64>, is_enabled: bool) -> Vec<String> {
+        let mut checks = ErrorChecks::default();
+        for minute in minutes {
+            self.bed.set_clock(NOW + minute * MINUTE);
+            self.bed.node.ruler.check_new_errors(&mut checks, &self.bed.node.ingester, is_enabled).await;
+            self.send_notifications().await;
+        }
+
+        let bodies = std::mem::take(&mut *self.posts.bodies.lock().unwrap());
+        bodies.iter().map(|body| body["title"].as_str().unwrap().to_owned()).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_new_error_is_announced_once_across_restarts_and_late_lines_and_is_never_resolved() {
+    let site = Site::with_history(&["shop", "db"]).await;
+    site.error("shop", 0, "the usual one").await;
+    site.error("shop", 0, "the disk is full").await;
+    site.error("young", 0, "still being learned").await;
+    assert_eq!(site.check_errors([0], false).await, [""; 0]);
+
+    let titles = site.check_errors([1, 2], true).await;
+    assert!(
+        titles.len() == 1 && titles[0].contains("New error in shop") && titles[0].ends_with("is full"),
+        "{titles:?}"
+    );
+
+    let site = site.restart().await;
+    site.error("db", -180, "from a backlog").await;
+    let titles = site.check_errors((3..100).step_by(4).chain([300, 1500]), true).await;
+    assert!(titles.len() == 1 && titles[0].contains("New error in db"), "{titles:?}");
+
+    let history = site.bed.get("/alerts/history", &[("since", "48h")]).await;
+    let ended = history["data"]["alerts"].as_array().unwrap().iter();
+    let ended =
+        ended.map(|alert| (alert["state"].as_str().unwrap(), alert["lines"][0]["line"].as_str().unwrap()));
+    assert_eq!(
+        Vec::from_iter(ended),
+        [("resolved", "ERROR from a backlog"), ("resolved", "ERROR the disk is full")]
+    );
+}
+
+#[tokio::test]
+async fn a_noisy_service_gets_a_daily_summary_and_a_muted_one_nothing() {
+    let site = Site::with_history(&["form", "muted", "db"]).await;
+    let matchers = [("alertname", "NewError"), ("service", "muted")]
+        .map(|(name, value)| json!({"name": name, "value": value, "isRegex": false}));
+    let [start, end] = [NOW, NOW + 9000 * MINUTE].map(grapevine_ruler::rfc3339);
+    let silence = json!({"matchers": matchers, "startsAt": start, "endsAt": end});
+    site.bed.call("POST", "/alertmanager/api/v2/silences", Some(silence)).await;
+
+    let mut titles: Vec<String> = Vec::new();
+    for (nth, word) in "ant bee cat dog eel fox gnu hen ibis jay koi lynx".split(' ').enumerate() {
+        let minute = 3 * nth as i64;
+        site.bed.set_clock(NOW + minute * MINUTE);
+        for service in ["form", "muted"] {
+            site.error(service, minute, &format!("{word} ").repeat(nth + 1)).await;
+        }
+        titles.extend(site.check_errors([minute], true).await);
+    }
+    site.error("db", 34, "the disk is full").await;
+    titles.extend(site.check_errors([35, 600, 1439, 1440, 1450, 3000], true).await);
+
+    let expected = ["New error in form", "New error in db", "6 new errors in form"];
+    assert!(
+        titles.len() == 3 && titles.iter().zip(expected).all(|(title, part)| title.contains(part)),
+        "{titles:?}"
+    );
+}
+
+#[tokio::test]
+async fn an_error_with_an_incomplete_history_waits_and_is_then_called_possibly_new() {
+    let site = Site::with_history(&["shop"]).await;
+    site.error("shop", -3 * 24 * 60, "the disk is full").await;
+    site.bed.flush().await;
+    site.bed.lose_packs();
+    site.error("shop", 0, "the disk is full").await;
+
+    assert_eq!(site.check_errors(0..5, true).await, [""; 0]);
+    let titles = site.check_errors(5..30, true).await;
+    assert!(titles.len() == 1 && titles[0].contains("Possibly new error in shop"), "{titles:?}");
 }
 
 const FAILED: &str = "- alert: Failed\n  expr: 'sum by (app) (count_over_time({app=\"a\"} |= \"failed\" [5m])) > 0'\n  \

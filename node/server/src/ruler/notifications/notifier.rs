@@ -11,6 +11,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::Labels;
 use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::facts::{Facts, Key, What};
+use grapevine_ruler::new_errors::{NAME, is_new_error};
 use grapevine_ruler::notify::{groups, is_silenced};
 use grapevine_ruler::queue::{Planner, Queue, QueueId, add_open_groups};
 use grapevine_ruler::state::GroupState;
@@ -19,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::destination::Destination;
 use crate::metadata::rules::kept::{Groups, Name};
-use crate::ruler::built_in::group_name;
+use crate::ruler::built_in::{NEW_ERRORS, group_name};
 use crate::ruler::identity::{key_of, with_states};
 use crate::ruler::{PEERS_WAIT_MAX, Ruler, TICK};
 
@@ -107,7 +108,11 @@ impl Ruler {
         }
         let rules = self.notified_groups();
         let (mut tenants, mut queues) = (BTreeMap::<&str, Vec<Cow<'_, Alert>>>::new(), Queues::new());
-        for (name, alerts) in reportable(&rules, facts, now) {
+        let mut new_errors: BTreeMap<&str, Vec<Cow<'_, Alert>>> = BTreeMap::new();
+        for (name, mut alerts) in reportable(&rules, facts, now) {
+            if name.namespace.is_empty() && name.group == NEW_ERRORS {
+                new_errors.insert(&name.tenant, alerts.extract_if(.., |alert| is_new_error(alert)).collect());
+            }
             tenants.entry(&name.tenant).or_default().extend(alerts);
         }
         for (id, queue) in facts.queues() {
@@ -118,7 +123,8 @@ impl Ruler {
         for (tenant, alerts) in tenants.into_iter().filter(|(tenant, _)| self.is_notifier(tenant)) {
             for destination in destinations.iter().filter(|destination| destination.wants(tenant)) {
                 let queues = queues.get(&(destination.name.as_str(), tenant)).map_or(&[][..], Vec::as_slice);
-                changes.extend(self.plan_for((destination, tenant), &alerts, queues, facts, now));
+                let errors = new_errors.get(tenant).map_or(&[][..], Vec::as_slice);
+                changes.extend(self.plan_for((destination, tenant), (&alerts, errors), queues, facts, now));
             }
         }
         changes
@@ -127,13 +133,14 @@ impl Ruler {
     fn plan_for(
         &self,
         (destination, tenant): (&Destination<'_>, &str),
-        alerts: &[Cow<'_, Alert>],
+        (alerts, new_errors): (&[Cow<'_, Alert>], &[Cow<'_, Alert>]),
         queues: &[(QueueId<'_>, Queue<'_>)],
         facts: &Facts,
         now: i64,
     ) -> Vec<(Key, What)> {
         let (wish, external) = (&destination.receiver.wish, self.external_labels(tenant));
         let silences: Vec<_> = facts.silences(tenant).map(|(_, silence)| silence).collect();
+        let error_groups = groups(wish, new_errors.iter().map(|alert| &**alert), &external);
         let mut groups = groups(wish, alerts.iter().map(|alert| &**alert), &external);
         let is_silenced = &|alert: &Alert, time: i64| is_silenced(&silences, alert, &external, time);
         let phases = LazyCell::new(|| {
@@ -168,6 +175,14 @@ impl Ruler {
             let jumped = if planted::is(Bug::RepeatsAfterJumps) { 0 } else { jumped };
             let planned = planner.plan_with_urgent((id, id.queue(facts)), alerts, &told, jumped, is_built_in);
             changes.extend(planned.into_iter().flatten());
+        }
+
+        for (mut group, alerts) in error_groups {
+            // The extra label gives them a queue that no other alerts share, even those of a rule with the same name.
+            group.insert(0, ("alertname".to_owned(), NAME.to_owned()));
+            let id = QueueId { tenant, destination: &destination.name, group: &group };
+            let told = id.told(facts).cloned().unwrap_or_default();
+            changes.extend(planner.plan_once((id, id.queue(facts)), &alerts, &told).into_iter().flatten());
         }
         changes
     }

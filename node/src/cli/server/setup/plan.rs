@@ -52,6 +52,11 @@ impl Plan {
         }
         set_paths(&mut settings, &before, dir, &tls)?;
 
+        // A server that was set up before must not start to send other alerts.
+        if before.hub.urls.is_empty() && before.http.users.as_os_str().is_empty() {
+            settings.set_default("rules.new_errors", true)?;
+        }
+
         let link = &before.rules.external_url;
         if link.is_empty() || (before.hub.urls.contains(link) && !urls.contains(link)) {
             settings.set("rules.external_url", &url)?;

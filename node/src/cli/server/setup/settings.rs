@@ -30,13 +30,30 @@ impl Settings {
         Config::load(file, variables.clone(), flags.clone()).context("invalid configuration")
     }
 
+    /// Sets a value, unless the operator has chosen one.
+    pub(super) fn set_default(&mut self, key: &'static str, value: impl Into<Value>) -> Result<()> {
+        let document: DocumentMut = self.text().parse()?;
+        let in_file: Option<&Item> = key.split('.').try_fold(document.as_item(), |item, name| item.get(name));
+
+        if in_file.is_some() || self.is_overridden(key) { Ok(()) } else { self.set(key, value) }
+    }
+
+    fn is_overridden(&self, key: &str) -> bool {
+        let variable = variable_of(key);
+
+        self.sources
+            .variables
+            .iter()
+            .chain(&self.sources.flags)
+            .any(|(name, _)| name == key || *name == variable)
+    }
+
     /// Fails if the value would have no effect, because a variable or a flag overrides the file.
     pub(super) fn set(&mut self, key: &'static str, value: impl Into<Value>) -> Result<()> {
         let value: Value = value.into();
         let variable = variable_of(key);
-        let mut overrides = self.sources.variables.iter().chain(&self.sources.flags);
         ensure!(
-            !overrides.any(|(name, _)| name == key || *name == variable),
+            !self.is_overridden(key),
             "cannot set `{key}` to {value}, because the service overrides it with a flag or with {variable}; remove that \
              from /etc/grapevine/environment or from the files that `systemctl cat grapevine` shows"
         );
