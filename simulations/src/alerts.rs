@@ -6,6 +6,8 @@
 //!
 //! A *short alarm* has a window as long as its interval, and its line arrives late. It must be notified at least once.
 //! The *constant alarm* fires throughout, and must not be repeated. The receiver is unavailable from time to time.
+//!
+//! With `expect.new_errors`, an alarm is a new error of a service whose name is its number. The constant one is a usual error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +21,7 @@ use grapevine_server::ruler::notifications::outbox::{Mail, Outbox, Post, SendErr
 use serde::Deserialize;
 
 use crate::invariant::Invariant::{
-    AlertDelivery, AlertLatency, AlertNoDuplicates, AlertTimers, Coverage, RuleEvaluation,
+    AlertDelivery, AlertLatency, AlertNoDuplicates, AlertTimers, Coverage, NoFalseAlarm, RuleEvaluation,
 };
 use crate::member::Nodes;
 use crate::scenario::format::Expect;
@@ -181,7 +183,20 @@ impl Alerts {
 
     pub(crate) fn judge_by(&self, expect: &Expect) -> Vec<String> {
         let (known, mut wrong) = (self.known(), Vec::new());
+        if expect.new_errors && known.told.contains_key(&CONSTANT) {
+            wrong.push(format!("{NoFalseAlarm} a usual error was announced as new"));
+        }
+
         for (&alarm, &acknowledged) in &known.owed {
+            if expect.new_errors {
+                wrong.extend(known.judge(alarm, true, false));
+                let resolution = known.told.get(&alarm).into_iter().flatten().find(|telling| !telling.fires);
+                wrong.extend(
+                    resolution.map(|_| format!("{AlertDelivery} the new error {alarm} was resolved")),
+                );
+                continue;
+            }
+
             let may_repeat = alarm > CONSTANT || alarm < CONSTANT && expect.alarms_may_refire;
             wrong.extend(known.judge(alarm, true, may_repeat));
             wrong.extend(known.judge(alarm, false, may_repeat).filter(|_| alarm != CONSTANT));
@@ -234,7 +249,9 @@ impl Outbox for Remembers {
         let message: Message = serde_json::from_slice(&post.body).map_err(broken)?;
         let mut known = self.alerts.known();
         for Told { status, labels } in message.alerts {
-            if let Some(alarm) = labels.get("alarm").and_then(|alarm| alarm.parse().ok()) {
+            if let Some(alarm) =
+                labels.get("alarm").or(labels.get("service")).and_then(|alarm| alarm.parse().ok())
+            {
                 let (fires, is_late) = (status == "firing", labels.contains_key(LABEL));
                 let telling = Telling { node: self.node, at: det::elapsed(), fires, is_late };
                 known.told.entry(alarm).or_default().push(telling);

@@ -111,7 +111,8 @@ const ADDED: &[Shipped] = &shipped![
     "empty-disks",
     "moving-packs",
     "agent-follows-nodes",
-    "agent-at-sea"
+    "agent-at-sea",
+    "new-errors"
 ];
 
 /// All built-in scenarios.

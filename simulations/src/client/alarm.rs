@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use grapevine_ruler::SECOND;
 use tokio::time::sleep;
 
 use super::{AGAIN, Clients, Phase, server, told};
@@ -14,12 +15,20 @@ use crate::wire::Client;
 const PAUSE_MS: u64 = 4000;
 /// The longest delay of a short alarm's line, ms. Nodes note lines as late from 15 seconds on.
 const DELAY_MS_MAX: u64 = 25_000;
+/// The number of services that can log a new error.
+const SERVICES: u64 = 20;
+/// The error that is in the history of all of them.
+const USUAL_ERROR: &str = "ERROR a coupon has expired";
 
 impl Clients {
     /// Creates the rule groups, then pushes lines that trigger them for as long as there are faults.
     pub(super) async fn alarm_all(&self, client: &Client) {
         let Some(alerts) = self.alerts() else { return };
         let mut random = Random::of_part(self.lines.seed, "alarms");
+        if self.scenario.expect.new_errors {
+            return self.push_new_errors(client, &alerts, &mut random).await;
+        }
+
         for rules in [RULES, MORE_RULES] {
             self.must(client, &mut random, "/loki/api/v1/rules/simulation", rules.as_bytes(), 202).await;
         }
@@ -43,6 +52,36 @@ impl Clients {
             let body = serde_json::json!({"streams": streams}).to_string();
             self.must(client, &mut random, "/loki/api/v1/push", body.as_bytes(), 204).await;
             lines.into_iter().for_each(|(_, alarm, _)| alerts.owe(alarm));
+        }
+        alerts.set_receiver_down(false);
+    }
+
+    /// Gives services a history, then lets each log a new error on two hosts. Every third error arrives two hours late.
+    async fn push_new_errors(&self, client: &Client, alerts: &Alerts, random: &mut Random) {
+        let stream = |service: u64, host: &str, hours_ago: i64, line: &str| {
+            let at: i64 = det::wall_nanos(det::elapsed(), 0) - hours_ago * 3600 * SECOND;
+            serde_json::json!({"stream": {"service_name": service.to_string(), "host": host}, "values": [[at.to_string(), line]]})
+        };
+        let body =
+            |streams: &[serde_json::Value]| serde_json::json!({"streams": streams}).to_string().into_bytes();
+
+        let history =
+            (0..SERVICES).chain([CONSTANT]).map(|service| stream(service, "a", 9 * 24, USUAL_ERROR));
+        self.must(client, random, "/loki/api/v1/push", &body(&Vec::from_iter(history)), 204).await;
+
+        for service in 0..SERVICES {
+            sleep(Duration::from_millis(random.within(PAUSE_MS..=2 * PAUSE_MS))).await;
+            if self.phase() > Phase::Faults {
+                break;
+            }
+            alerts.set_receiver_down(random.permille(200));
+
+            let hours_ago: i64 = if service % 3 == 1 { 2 } else { 0 };
+            let [one, other] =
+                ["a", "b"].map(|host| stream(service, host, hours_ago, "ERROR the disk is read-only"));
+            let usual = stream(CONSTANT, "b", 0, USUAL_ERROR);
+            self.must(client, random, "/loki/api/v1/push", &body(&[one, other, usual]), 204).await;
+            alerts.owe(service);
         }
         alerts.set_receiver_down(false);
     }

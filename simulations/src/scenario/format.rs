@@ -492,6 +492,8 @@ pub struct Expect {
     /// Whether clients push alarms. Each must cause one firing and one resolved notification. Alarms last two minutes,
     /// so `quiet` must be longer.
     pub alerts: bool,
+    /// With `alerts`: whether the alarms are new errors, each of which must be announced once and never resolved.
+    pub(crate) new_errors: bool,
     /// How long it may take from an alarm's line to its notification. With this, the receiver has no outages.
     pub(crate) alerts_within: Option<Period>,
     /// With private stores: checks every deletion of a pack, and that each line is on exactly as many disks as it has
@@ -554,6 +556,7 @@ impl Default for Expect {
             expiry_within: None,
             tails: false,
             alerts: false,
+            new_errors: false,
             alerts_within: None,
             balanced_within: None,
             moves_within: None,

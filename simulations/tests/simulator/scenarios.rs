@@ -50,6 +50,7 @@ scenarios! {
     one_of_three_goes_and_comes: 10..11,
     five_are_cut_in_two: 10..11,
     alerts_as_members_die: 10..12,
+    new_errors: 10..14,
     alerts_without_a_node: 10..11,
     alerts_as_clocks_jump: 10..11,
     clean_stop_behind_a_partition: 10..11,
