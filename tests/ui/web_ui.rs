@@ -86,6 +86,11 @@ fn a_note_corrects_a_search_in_a_browser() {
 }
 
 #[test]
+fn the_first_page_shows_what_needs_attention_in_a_browser() {
+    run_script("attention.cjs");
+}
+
+#[test]
 fn a_person_finds_reads_narrows_and_follows_lines_in_firefox() {
     run_in("FIREFOX", FIREFOX, "page.cjs");
 }

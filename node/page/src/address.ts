@@ -72,6 +72,14 @@ export function blank(): Search {
   return { text: "", kept: [], range, view: "lines", columns: [], whole: false, fold: "repeats", isOldestFirst: false, sort: undefined, live: false, around: undefined, by: "", page: "", heading: "", params: {} };
 }
 
+/** Whether a search shows the lines of the default search. */
+export const isBlank = ({ text, kept, range, view, live, around }: Search): boolean =>
+  !text && !kept.length && range.words === DEFAULT_RANGE && view === "lines" && !live && !around;
+
+/** Whether a URL fragment has more than a tenant and a time zone. */
+export const hasState = (hash: string): boolean =>
+  [...new URLSearchParams(hash.replace(/^#/, "")).keys()].some((name) => name !== "tenant" && name !== "zone");
+
 /** The context of a line. On a hub, it starts with the line's own site. */
 export function contextOf(line: Line, id = identity(line)): Around {
   const site = siteOf(line);

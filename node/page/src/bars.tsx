@@ -1,7 +1,7 @@
 // The log volume histogram, stacked by level. Dragging over it zooms in.
 
 import { Component, type JSX } from "preact";
-import type { Counts } from "./counts";
+import type { Bar, Counts } from "./counts";
 import { grouped, many } from "./number";
 import { scaleLabel, scaleTop, ticks } from "./ticks";
 import { brief, lasted, zone } from "./when";
@@ -24,6 +24,11 @@ interface State {
 }
 
 const HEIGHT = 80;
+
+function problemsOf({ error, failed, warn }: Bar): string {
+  const counts = [[error - failed, "error"], [failed, "failed request"], [warn, "warning"]] as const;
+  return counts.filter(([count]) => count > 0).map(([count, noun]) => many(count, noun)).join(", ");
+}
 
 export class Bars extends Component<Props, State> {
   override state: State = { drag: undefined, over: -1, width: 0 };
@@ -114,7 +119,7 @@ export class Bars extends Component<Props, State> {
     const unread = counts.isDone || isLive ? 0 : place(counts.back);
     const pointed = bars[over];
     const count = pointed ? pointed.error + pointed.warn + pointed.other : 0;
-    const bad = pointed ? [pointed.error && many(pointed.error, "error"), pointed.warn && many(pointed.warn, "warning")].filter(Boolean).join(", ") : "";
+    const bad = pointed ? problemsOf(pointed) : "";
     const interval = lasted(step).replace(/^an? /, "");
     const says = pointed ? `${brief(Math.max(pointed.at, counts.from))}: ${grouped(count)}${bad && `, ${bad}`}` : `Lines per ${interval}`;
     const top = scaleTop(most);
@@ -126,7 +131,14 @@ export class Bars extends Component<Props, State> {
     });
     return (
       <div class="times">
-        <small class="caption">{says}</small>
+        <small class="caption">
+          {says}
+          {!pointed && (counts.failedRequests === "offered" || counts.failedRequests === "failed") && (
+            <button type="button" class="do" title="Count requests with a 5xx status as errors" onClick={() => void counts.countFailedRequests()}>
+              {counts.failedRequests === "failed" ? "Failed to count 5xx. Retry" : "Mark 5xx"}
+            </button>
+          )}
+        </small>
         <div class="scale" aria-hidden="true">{[top, top / 2, 0].map((count) => <span>{scaleLabel(count)}</span>)}</div>
         <svg ref={(svg) => void (this.svg = svg)} viewBox={`0 0 ${Math.max(1, bars.length)} ${HEIGHT + 3}`} preserveAspectRatio="none" role="img"
           aria-label={`Log volume by level, up to ${many(most, "line")} per ${interval}`}

@@ -1,11 +1,12 @@
 // Counts the results by time, level and label with metric queries, starting from the newest interval.
 
 import { ask, bounds, hub, instantBefore, isAborted, Refused, type NumbersAnswer, type Series } from "./api";
+import { FAILED_REQUESTS } from "./error-terms";
 import { findMixedLabels } from "./extraction";
 import { overRange, perInterval, type Span } from "./intervals";
-import { HOSTS, tone, type Tone } from "./line";
+import { HOSTS, levelOf, tone, type Line } from "./line";
 import { fetcherOf, messageOf, type Fetcher } from "./loader";
-import { LEVEL, SERVICE, SITE, type Source } from "./query";
+import { LEVEL, searchStage, SERVICE, SITE, type Source } from "./query";
 import { warningsOf, type Warning } from "./warnings";
 import { DAY, HOUR, MINUTE, SECOND } from "./when";
 
@@ -14,7 +15,11 @@ export interface Bar {
   error: number;
   warn: number;
   other: number;
+  /** How many of `error` are failed requests with a lower level. */
+  failed: number;
 }
+
+const emptyBar = (at: number): Bar => ({ at, error: 0, warn: 0, other: 0, failed: 0 });
 
 /** A value, and how many lines have it. */
 export type Valued = readonly [string, number];
@@ -46,6 +51,9 @@ const VALUES_MIN = 10;
 const LABELS = 6;
 /** Labels with more values are not useful for grouping. */
 const CARDINALITY_MAX = 500;
+/** Counting failed requests reads the fields of every line, so beyond these limits it waits for the user. */
+const FAILED_LINES_MAX = 200_000;
+const FAILED_RANGE_MAX = DAY;
 
 /** The width of the histogram's bars for a range, and the multiples of it that enclose the range. */
 export function inBars(from: number, to: number): { from: number; to: number; step: number } {
@@ -65,6 +73,8 @@ export class Counts {
   /** The warnings by their text. */
   readonly warnings = new Map<string, Warning>();
   problem = "";
+  /** Whether failed requests count as errors in the bars. With "offered" and "failed", the user can ask for it. */
+  failedRequests: "none" | "offered" | "counting" | "counted" | "failed" = "none";
   leftMs = 0;
   /** Incremented on each change. */
   changes = 0;
@@ -73,7 +83,7 @@ export class Counts {
 
   constructor(readonly query: string, readonly from: number, readonly to: number, readonly step: number, private readonly draw: () => void) {
     this.back = to;
-    for (let at = Math.floor(from / step) * step; at < to; at += step) this.bars.push({ at, error: 0, warn: 0, other: 0 });
+    for (let at = Math.floor(from / step) * step; at < to; at += step) this.bars.push(emptyBar(at));
   }
 
   private changed(): void {
@@ -105,7 +115,7 @@ export class Counts {
       }
       this.isDone = true;
       this.changed();
-      await this.values(sampleEnd, unfiltered);
+      await Promise.all([this.values(sampleEnd, unfiltered), this.offerFailedRequests()]);
       this.changed();
       await Promise.all([...unfiltered].map(([name, query]) => this.countAlternatives(name, query)));
     } catch (error) {
@@ -115,32 +125,65 @@ export class Counts {
     this.changed();
   }
 
+  /** Counts the lines of a log query by bar and level. */
+  private async byLevel(lines: string, range: Span): Promise<{ bar: Bar; kind: "error" | "warn" | "other"; count: number }[]> {
+    const query = (window: string): string => `sum by (${LEVEL}) (count_over_time(${lines} ${window}))`;
+    return (await perInterval(this.fetcher, query, range, this.step)).flatMap(({ metric, values = [] }) => values.flatMap(([at, count]) => {
+      const bar = this.bars[Math.round((at * SECOND) / this.step) - Math.floor(this.from / this.step) - 1];
+      return bar ? [{ bar, kind: tone(metric[LEVEL] ?? "") || "other", count: Number(count) } as const] : [];
+    }));
+  }
+
   private async part(from: number, to: number): Promise<void> {
-    const query = (window: string): string => `sum by (${LEVEL}) (count_over_time(${this.query} ${window}))`;
-    for (const { metric, values } of await perInterval(this.fetcher, query, { from, to }, this.step)) {
-      const kind = tone(metric[LEVEL] ?? "") || "other";
-      for (const [at, count] of values ?? []) {
-        const bar = this.bars[Math.round((at * SECOND) / this.step) - Math.floor(this.from / this.step) - 1];
-        if (!bar) continue;
-        bar[kind] += Number(count);
-        this.total += Number(count);
-      }
+    for (const { bar, kind, count } of await this.byLevel(this.query, { from, to })) {
+      bar[kind] += count;
+      this.total += count;
     }
   }
 
+  private async offerFailedRequests(): Promise<void> {
+    // In a query without a search, a search stage could change the levels.
+    if (!this.query.includes("| __search__=") || !this.bars.some(({ warn, other }) => warn + other > 0)) return;
+
+    this.failedRequests = "offered";
+    const isCheap = !hub.hasSites && this.total <= FAILED_LINES_MAX && this.to - this.from <= FAILED_RANGE_MAX;
+    if (isCheap) await this.countFailedRequests();
+  }
+
+  /** Moves the failed requests to the errors of their bars. It is a query of its own, because the node's hourly counts have no status. */
+  async countFailedRequests(): Promise<void> {
+    this.failedRequests = "counting";
+    this.changed();
+
+    const found = await this.byLevel(this.query + searchStage(FAILED_REQUESTS), this).catch(() => undefined);
+    for (const { bar, kind, count } of found ?? []) {
+      if (kind === "error") continue;
+
+      // Late lines may have arrived since the bars were counted.
+      const moved = Math.min(count, bar[kind]);
+      bar[kind] -= moved;
+      bar.error += moved;
+      bar.failed += moved;
+    }
+    this.failedRequests = found ? "counted" : "failed";
+    this.changed();
+  }
+
   /** Counts a tailed line, and drops the bars that have left the range. */
-  follow(ms: number, kind: Tone): void {
+  follow(line: Line): void {
+    const { ms } = line;
     this.changes++;
     const first = this.bars[0];
     if (!first) return;
     while (ms >= (this.bars.at(-1)?.at ?? ms) + this.step) {
       const gone = this.bars.shift();
       if (gone) this.total -= gone.error + gone.warn + gone.other;
-      this.bars.push({ at: (this.bars.at(-1)?.at ?? ms) + this.step, error: 0, warn: 0, other: 0 });
+      this.bars.push(emptyBar((this.bars.at(-1)?.at ?? ms) + this.step));
     }
     const bar = this.bars[Math.floor((ms - (this.bars[0]?.at ?? 0)) / this.step)];
     if (!bar) return;
-    bar[kind || "other"]++;
+    const kind = tone(levelOf(line)) || "other";
+    bar[/^5\d\d$/.test(line.summary?.status ?? "") ? "error" : kind]++;
     this.total++;
   }
 

@@ -4,6 +4,7 @@ import { render, type JSX } from "preact";
 import { aroundText, contextOf, isSearchView, write, type Search, type View } from "./address";
 import { AlertsView } from "./alerts/view";
 import { base, hub, needsLogin, tenant } from "./api";
+import { Attention } from "./attention/view";
 import { Bars } from "./bars";
 import { Box } from "./box";
 import { Changes } from "./changes/view";
@@ -34,7 +35,7 @@ import { marker, type Kept } from "./query";
 import { RangeButtons } from "./range-buttons";
 import { currentRows, type Row } from "./rows";
 import { SavedSearches } from "./saved";
-import { hasSession, isLoggedOut, loadSession, mayRead, syncSession } from "./session";
+import { hasSession, isLoggedOut, loadSession, may, mayRead, syncSession } from "./session";
 import { Facets, Fields, ThisLine } from "./side";
 import { SimilarButtons } from "./similar";
 import { SitesNotice } from "./sites/notice";
@@ -241,6 +242,8 @@ function Main(): JSX.Element {
   const isNothing = feed && !feed.lines.length && !feed.isReading && !error && !search.around && !search.live;
   return (
     <>
+      {page.isFirstPage && !error && (!hasSession() || may("read")) && <Attention key={tenant.name}
+        isPaused={!hasSession() || !(page.counts?.isDone || page.counts?.isSettled)} grown={(height) => list?.keepRowsInPlace(height)} />}
       <Head search={search} find={find} narrow={() => { isNarrowing = true; draw(); }} />
       <SitesNotice />
       {!search.around && <Timeline />}

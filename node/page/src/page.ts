@@ -1,11 +1,11 @@
 // The UI's state and the actions that change it. Components only render it.
 
-import { COLUMN_WIDTH, contextOf, isSearchView, read, write, type Around, type Search, type View } from "./address";
+import { COLUMN_WIDTH, contextOf, hasState, isBlank, isSearchView, read, write, type Around, type Search, type View } from "./address";
 import { ask, hub, Refused, SUMMARIES, timestamp, type StreamsAnswer } from "./api";
 import { countOf, Counts, inBars } from "./counts";
 import { Feed, fitting } from "./feed";
 import { fromTerms, PATTERN, withAlternative, withFilter } from "./filters";
-import { hostLabel, hostOf, identity, levelOf, linesOf, OTLP_HOST, tone, type Line } from "./line";
+import { hostLabel, hostOf, identity, linesOf, OTLP_HOST, type Line } from "./line";
 import { ColumnLoader, fetchLineFields, type Fetched } from "./line-fields";
 import { categorized, Live, type State } from "./live";
 import { fetchNotes, hasSearchTerms, type SearchNote } from "./notes/model";
@@ -91,18 +91,27 @@ class Page {
   private wasTyped = false;
   /** The turn of the last search that ran while typing. */
   private typedTurn = -1;
+  /** Whether the search was opened from a link, and has not been changed since. */
+  private isLinked: boolean;
 
   constructor() {
     const [entry] = performance.getEntriesByType("navigation") as PerformanceNavigationTiming[];
     this.search = read(location.hash, entry?.type === "reload");
+    this.isLinked = hasState(location.hash) && entry?.type !== "reload";
     addEventListener("hashchange", () => {
       if (location.hash.slice(1) === write(this.search)) return;
       const search = read(location.hash, false);
       // Only an entry of the history that was shown before has a state. Its URL may lack the times of a relative range.
       const shown = history.state as { range: Range } | null;
       this.search = { ...search, range: shown?.range ?? search.range };
+      this.isLinked = shown === null && hasState(location.hash);
       this.start(shown !== null);
     });
+  }
+
+  /** Whether this is the first page, which starts with what needs attention. A link shows only its search. */
+  get isFirstPage(): boolean {
+    return !this.isLinked && isBlank(this.search);
   }
 
   get query(): string {
@@ -174,6 +183,7 @@ class Page {
   private navigate(changes: Partial<Search>, isOnlyLooks: boolean): void {
     const { view = this.search.view } = changes;
     const isSameView = view === this.search.view;
+    if (!isOnlyLooks) this.isLinked = false;
     const keepsParams = isSameView || (isSearchView(view) && isSearchView(this.search.view));
     const next = { ...this.search, params: keepsParams ? this.search.params : {}, ...changes };
     const isSameMoment = "range" in changes || isOnlyLooks || next.around !== undefined;
@@ -454,7 +464,7 @@ class Page {
       clearTimeout(this.timer);
       this.error = feed.problem;
       if (this.error) return this.draw();
-      for (const one of feed.lines) if (one.ms >= from) counts.follow(one.ms, tone(levelOf(one)));
+      for (const one of feed.lines) if (one.ms >= from) counts.follow(one);
       // These lines stay incomplete when a site returns to the tail.
       feed.noteIncomplete(feed.lines[0]?.t ?? "", summarize(bySite(feed.warnings)));
       this.follow(feed, feed.lines, now);
@@ -484,7 +494,7 @@ class Page {
   }
 
   private hear(found: Line[]): void {
-    for (const one of found) this.counts?.follow(one.ms, tone(levelOf(one)));
+    for (const one of found) this.counts?.follow(one);
     if (this.isPaused) {
       this.came += found.length;
       this.waiting = found.concat(this.waiting);

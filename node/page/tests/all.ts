@@ -25,3 +25,4 @@ import "./ticks";
 import "./formats";
 import "./hosts";
 import "./notes";
+import "./attention";

@@ -37,16 +37,24 @@ export interface LogLine {
   line: string;
 }
 
-export interface Alert {
+export interface AlertFacts {
   labels: Labels;
   annotations: Labels;
-  state: "firing" | "pending";
   since: string;
   value: string;
-  silenced: boolean;
-  receivers: string[];
   lines: LogLine[];
   search: { query: string; from: string; to: string } | null;
+}
+
+export interface Alert extends AlertFacts {
+  state: "firing" | "pending";
+  silenced: boolean;
+  receivers: string[];
+}
+
+/** An alert of `GET /alerts/history`. `ended` is null if it still fires. */
+export interface PastAlert extends AlertFacts {
+  ended: string | null;
 }
 
 export interface Overview {

@@ -1,8 +1,9 @@
 // Hooks that load data from the node and send changes to it.
 
 import { useEffect, useState } from "preact/hooks";
-import { ask, Refused, tenant } from "../api";
+import { ask, Refused, tenant, type Params } from "../api";
 import { messageOf } from "../loader";
+import { session } from "../session";
 
 const POLL_MS = 5000;
 /** A preview is requested after this pause in typing. */
@@ -17,34 +18,65 @@ interface Loaded<T> {
 /** Reloads each resource that is being polled. */
 const reloaders = new Set<() => Promise<void>>();
 
+/** The last response of each route that is polled with `isCached`, and whose it is. */
+const cache = new Map<string, { readonly owner: string; readonly at: number; readonly data: unknown }>();
+
+export async function reloadPolled(): Promise<void> {
+  cache.clear();
+  await Promise.all([...reloaders].map((reload) => reload()));
+}
+
+export interface Polling {
+  /** They must not change. */
+  readonly params?: Params;
+  /** Whether to send no requests for now. */
+  readonly isPaused?: boolean;
+  /** Whether a response is reused for one interval if the user leaves the view and returns. */
+  readonly isCached?: boolean;
+}
+
 /** Waits for a change, and then reloads the polled data. A rejected change often means that the data was outdated. */
 export async function withReload(request: Promise<unknown>): Promise<void> {
-  await request.finally(() => Promise.all([...reloaders].map((reload) => reload())));
+  await request.finally(reloadPolled);
 }
 
 /** Loads a route periodically while the browser tab is visible, and after each change. */
-export function usePolled<T>(path: string, intervalMs = POLL_MS): Loaded<T> {
-  const [loaded, setLoaded] = useState<Loaded<T>>({});
+export function usePolled<T>(path: string, intervalMs = POLL_MS, { params, isPaused, isCached }: Polling = {}): Loaded<T> {
+  const owner = JSON.stringify([tenant.name, isCached && session.user]);
+  /** The cached response, and the time until it is outdated. */
+  function cached(): [Loaded<T>, number] {
+    const entry = isCached ? cache.get(path) : undefined;
+    const leftMs = entry?.owner === owner ? Math.min(intervalMs, entry.at + intervalMs - Date.now()) : 0;
+    return leftMs > 0 ? [{ data: entry?.data as T }, leftMs] : [{}, 0];
+  }
+
+  const [loaded, setLoaded] = useState<Loaded<T>>(() => cached()[0]);
   useEffect(() => {
+    const [initial, leftMs] = cached();
+    setLoaded(initial);
+    if (isPaused) return undefined;
+
     let [timer, latest] = [0, 0];
     const loadIfVisible = (): void => void (document.hidden || load());
     async function load(): Promise<void> {
       clearTimeout(timer);
       const turn = ++latest;
       try {
-        const data = await ask<T>(path);
+        const data = await ask<T>(path, params);
         if (turn !== latest) return;
+        if (isCached) cache.set(path, { owner, at: Date.now(), data });
         setLoaded({ data });
       } catch (error) {
         if (turn !== latest) return;
+        if (isCached) cache.delete(path);
         setLoaded((previous) => ({ ...previous, error: messageOf(error) }));
         // Each retry would count as a failed login.
         if (error instanceof Refused && error.status === 401) return;
       }
       timer = window.setTimeout(loadIfVisible, intervalMs);
     }
-    setLoaded({});
-    void load();
+    if (leftMs) timer = window.setTimeout(loadIfVisible, leftMs);
+    else void load();
     reloaders.add(load);
     document.addEventListener("visibilitychange", loadIfVisible);
     return () => {
@@ -53,7 +85,7 @@ export function usePolled<T>(path: string, intervalMs = POLL_MS): Loaded<T> {
       reloaders.delete(load);
       document.removeEventListener("visibilitychange", loadIfVisible);
     };
-  }, [path, intervalMs, tenant.name]);
+  }, [path, intervalMs, owner, isPaused]);
   return loaded;
 }
 

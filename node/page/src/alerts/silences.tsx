@@ -5,7 +5,7 @@ import { useState } from "preact/hooks";
 import { ask, change, type Labels } from "../api";
 import { FormDialog } from "../form-dialog";
 import { may, session } from "../session";
-import { DAY } from "../when";
+import { DAY, foreignZone, fromLocal, MINUTE } from "../when";
 import { durationMs } from "./condition";
 import { DURATION, Field, Pairs, toPairs, type Pair } from "./fields";
 import { matcherText, type Matcher, type Silence } from "./model";
@@ -23,22 +23,39 @@ function Matches({ matchers }: { matchers: readonly Matcher[] }): JSX.Element {
   return <p role="status" class={error ? "warn" : ""}>{error ?? (data ? `Matches ${plural(data.length, "firing alert")}.` : "Looking for matching alerts…")}</p>;
 }
 
+/** Returns the ID of the new silence. */
+export async function createSilence(matchers: readonly Matcher[], comment: string, from: number, length: number): Promise<string> {
+  const silence = { matchers, comment, startsAt: new Date(from), endsAt: new Date(from + length), createdBy: session.user ?? "" };
+  return (JSON.parse(await change("POST", `${API}/silences`, silence)) as { silenceID: string }).silenceID;
+}
+
+export const endSilence = (id: string): Promise<string> => change("DELETE", `${API}/silence/${encodeURIComponent(id)}`);
+
 /** `now` is the node's time. With the browser's clock, the silence could start late or have ended already. */
 export function SilenceDialog({ labels, now, close }: { labels: Labels; now: string; close(): void }): JSX.Element {
   const [pairs, setPairs] = useState<readonly Pair[]>(toPairs(labels));
+  const [start, setStart] = useState("");
   const [duration, setDuration] = useState("2h");
   const [comment, setComment] = useState("");
   const matchers = pairs.filter(({ name }) => name).map(toMatcher);
   async function send(): Promise<void> {
     const length = durationMs(duration);
     if (!length || length > DURATION_MAX) throw new Error("The duration must be more than zero, and at most 100 years.");
-    await withReload(change("POST", `${API}/silences`, { matchers, comment, startsAt: now, endsAt: new Date(Date.parse(now) + length), createdBy: session.user ?? "" }));
+    const from = start ? fromLocal(Date.parse(`${start}Z`)) : Date.parse(now);
+    if (!(from > Date.parse(now) - MINUTE)) throw new Error("The start is in the past. Leave it empty to start now.");
+    await withReload(createSilence(matchers, comment, from, length));
   }
   return (
     <FormDialog title="New silence" action="Create silence" submit={send} close={close}>
       <Pairs noun="Matcher" pairs={pairs} set={setPairs} />
       {matchers.length > 0 && <Matches matchers={matchers} />}
-      <Field label="Duration" required autofocus={Boolean(labels.alertname)} {...DURATION} value={duration} set={setDuration} />
+      <div class="alert-row silence-times">
+        <label class="alert-field">
+          <span>Start{foreignZone() && ` in ${foreignZone()}`} (empty for now)</span>
+          <input class="input" type="datetime-local" max="9999-12-31T23:59" value={start} onInput={(event) => setStart(event.currentTarget.value)} />
+        </label>
+        <Field label="Duration" required autofocus={Boolean(labels.alertname)} {...DURATION} value={duration} set={setDuration} />
+      </div>
       <Field label="Comment" placeholder="Why these alerts are silenced" value={comment} set={setComment} />
       <small>Silences do not apply to an external Alertmanager.</small>
     </FormDialog>
@@ -47,7 +64,7 @@ export function SilenceDialog({ labels, now, close }: { labels: Labels; now: str
 
 function SilenceItem({ silence: { id, status: { state }, matchers, startsAt, endsAt, createdBy, comment } }: { silence: Silence }): JSX.Element {
   const action = useAction();
-  const end = (): void => action.run(() => change("DELETE", `${API}/silence/${encodeURIComponent(id)}`));
+  const end = (): void => action.run(() => endSilence(id));
   const facts = [state === "pending" && `starts ${time(startsAt)}`, `${state === "expired" ? "ended" : "ends"} ${time(endsAt)}`, createdBy && `created by ${createdBy}`];
   return (
     <Item state={state} title={comment || "Silence"} facts={facts}

@@ -6,6 +6,7 @@ import { may } from "../session";
 import { TenantForm } from "../tenant-form";
 import { ActiveAlerts } from "./active";
 import { RuleEditor } from "./editor";
+import { EndedAlerts } from "./ended";
 import type { Overview, Receiver } from "./model";
 import { ErrorText } from "./parts";
 import { Receivers } from "./receivers";
@@ -13,7 +14,7 @@ import { usePolled } from "./requests";
 import { Rules } from "./rules";
 import { Silences } from "./silences";
 
-const TABS = ["Active", "Rules", "Silences", "Receivers"] as const;
+const TABS = ["Active", "Ended", "Rules", "Silences", "Receivers"] as const;
 
 export function AlertsView(): JSX.Element {
   const { params } = page.search;
@@ -28,6 +29,7 @@ export function AlertsView(): JSX.Element {
     const overview = rules.data;
     if (!overview) return undefined;
     if (tab === "Active") return <ActiveAlerts overview={overview} lacksReceivers={delivery.data?.receivers.length === 0} />;
+    if (tab === "Ended") return <EndedAlerts now={overview.now} />;
     if (tab === "Silences") return <Silences now={overview.now} />;
     return params.rule && may("write") ? <RuleEditor key={JSON.stringify(params)} overview={overview} /> : <Rules groups={overview.groups} />;
   }

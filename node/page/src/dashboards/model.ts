@@ -1,6 +1,7 @@
 // The definition of a dashboard, and the edits that the UI makes to it.
 
 import { describe, isMetricQuery, LINE_COUNT, type Measure } from "../charts/measure";
+import { ERRORS } from "../error-terms";
 import { SERVICE, type Kept } from "../query";
 
 export const PANEL_TYPES = { lines: "Log lines", number: "Number", top: "Top values", chart: "Chart", silent: "Silent hosts" } as const;
@@ -35,7 +36,6 @@ export interface Dashboard {
 export const NEW_PANEL: Panel = { title: "", type: "chart", query: "", filters: [], ...LINE_COUNT, wide: false };
 export const EMPTY: Definition = { range: "1h", refresh_seconds: 0, filters: [], panels: [] };
 
-const ERRORS = "level>=error";
 const OVERVIEW_PANELS: readonly Partial<Panel>[] = [
   { title: "Lines", type: "number" },
   { title: "Errors", type: "number", query: ERRORS },

@@ -2,6 +2,7 @@
 
 import type { Series } from "../api";
 import { rangeSeries } from "../charts/long-ranges";
+import { ERRORS } from "../error-terms";
 import { windowOf } from "../intervals";
 import { fetcherOf, messageOf } from "../loader";
 import { logql, selectorOf } from "../query";
@@ -13,7 +14,6 @@ import { keyOf, type Host } from "./model";
 export const PERIODS = { "1h": "Last hour", "24h": "Last 24 hours", "7d": "Last 7 days" } as const;
 export type Period = keyof typeof PERIODS;
 
-export const ERRORS = "level>=error";
 /** The number of bars in a trend. */
 export const INTERVALS = 24;
 

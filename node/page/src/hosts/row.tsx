@@ -2,12 +2,13 @@
 
 import type { JSX } from "preact";
 import { searchLink } from "../dashboards/links";
+import { ERRORS_FILTER } from "../error-terms";
 import { oneLine } from "../line";
 import { grouped, size } from "../number";
 import { may } from "../session";
 import { withCode } from "../warning";
 import { brief, last, shown } from "../when";
-import { ERRORS, INTERVALS, type Activity, type Count, type Period } from "./activity";
+import { INTERVALS, type Activity, type Count, type Period } from "./activity";
 import { ago, filtersOf, lastLinesRange, lastSeen, newestLineTime, notesOf, type Host } from "./model";
 
 const TONES: Readonly<Record<Host["state"], string>> = { healthy: "good", degraded: "warn", silent: "error", revoked: "" };
@@ -49,14 +50,15 @@ export function HostRow({ host, period, activity, isRequested, retire }: Props):
   const recent = last(period);
   const hasRecentLines = newestLineTime(host) > recent.from && activity?.bytes?.total !== 0;
 
-  function amount(count: Count | undefined, format: (value: number) => string, text: string): JSX.Element {
+  function amount(count: Count | undefined, format: (value: number) => string, isErrors: boolean): JSX.Element {
     if (!activity) return <span class="low">{isRequested ? "…" : "not loaded"}</span>;
     if (!count) return <span class="warn">unknown</span>;
 
     const { range } = activity;
     if (!count.total) return <span class="low" title={shown(range)}>{format(0)}</span>;
     return (
-      <a class={text ? "count error" : "count"} title={shown(range)} href={searchLink({ text, kept, range })}>
+      <a class={isErrors ? "count error" : "count"} title={shown(range)}
+        href={searchLink({ kept: isErrors ? [...kept, ERRORS_FILTER] : kept, range })}>
         {format(count.total)}{count.isPartial && "+"}
       </a>
     );
@@ -75,8 +77,8 @@ export function HostRow({ host, period, activity, isRequested, retire }: Props):
         <td data-label="seen" title={seen ? brief(seen) : undefined}>{ago(seen)}</td>
         {host.kind === "sender" ? <td><small>no agent</small></td>
           : <td data-label="version">{oneLine(host.version) || null}</td>}
-        <td data-label="volume" class="n">{amount(activity?.bytes, size, "")}</td>
-        <td data-label="errors" class="n">{amount(activity?.errors, grouped, ERRORS)}</td>
+        <td data-label="volume" class="n">{amount(activity?.bytes, size, false)}</td>
+        <td data-label="errors" class="n">{amount(activity?.errors, grouped, true)}</td>
         <td class="trend">{activity?.bytes && <Trend bytes={activity.bytes} errors={activity.errors} />}</td>
         <td class="retire">
           {may("admin") && !host.site && host.state !== "healthy" && host.last_seen

@@ -1,0 +1,73 @@
+// The buttons that mute a new error in one step, and the notice that can undo it.
+
+import type { JSX } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { may } from "../session";
+import { DAY } from "../when";
+import { type MuteTarget, matchersOf } from "./muting";
+import { ErrorText, shortened } from "./parts";
+import { useAction } from "./requests";
+import { createSilence, endSilence } from "./silences";
+
+const MUTED_FOR: number = 365 * DAY;
+
+export interface Muting {
+  mute(target: MuteTarget): void;
+  /** The outcome of the last action. It outlasts the row that was muted. */
+  readonly notice: JSX.Element;
+}
+
+const describe = ({ service, message }: MuteTarget): string =>
+  shortened(message === undefined ? `all new errors of ${service}` : `"${message}" of ${service}`);
+
+/** `now` is the node's time, if that is known. */
+export function useMuting(now: string | undefined): Muting {
+  const action = useAction();
+  const [muted, setMuted] = useState<{ readonly id: string; readonly target: MuteTarget }>();
+  const undoButton = useRef<HTMLButtonElement>(null);
+
+  // The button that had the focus disappears.
+  useLayoutEffect(() => undoButton.current?.focus(), [muted]);
+
+  const mute = (target: MuteTarget): void =>
+    action.run(async () => {
+      const from: number = now ? Date.parse(now) : Date.now();
+      setMuted({ id: await createSilence(matchersOf(target), `Muted ${describe(target)}`, from, MUTED_FOR), target });
+    });
+  const undo = (id: string): void =>
+    action.run(async () => {
+      await endSilence(id);
+      setMuted(undefined);
+    });
+
+  const notice: JSX.Element = (
+    <div class="mute-notice" role="status">
+      {muted && (
+        <p>
+          Muted {describe(muted.target)} for a year.{" "}
+          <button type="button" class="do" ref={undoButton} aria-disabled={action.isBusy} onClick={() => undo(muted.id)}>
+            Undo
+          </button>
+        </p>
+      )}
+      <ErrorText text={action.error} />
+    </div>
+  );
+  return { mute, notice };
+}
+
+export function MuteButtons({ service, message, mute }: MuteTarget & Pick<Muting, "mute">): JSX.Element | null {
+  if (!may("write")) return null;
+
+  const button = (text: string, target: MuteTarget): JSX.Element => (
+    <button type="button" class="do" title={`Mute ${describe(target)} for a year`} onClick={() => mute(target)}>
+      {text}
+    </button>
+  );
+  return (
+    <>
+      {message !== undefined && button("Mute", { service, message })}
+      {button("Mute service", { service })}
+    </>
+  );
+}
