@@ -80,15 +80,6 @@ void run({}, async ({ page, site }) => {
   await page.goto(`${site.url}#view=changes&q=level:error&${between(START, START + LENGTH)}`);
   await becomes(() => rows(page), [`new 900 0 ${ERROR}`]);
 
-  step("a first-time message before the range comes first, although the search does not match it");
-  const lead = { pid: 4, msg: "limit set", err: "volume 3 is small" };
-  await push(site, [[{ host: "db2", app: "quota" }, [[START - MINUTE, JSON.stringify(lead)]]]]);
-  await page.reload();
-  await becomes(() => rows(page), ["just before 0 1 limit set: volume <_> is small", `new 900 0 ${ERROR}`]);
-  await shows(page, "limit set: volume 3 is small");
-  await button(page, "limit set: volume <_> is small").click();
-  await becomes(() => text(page, ".head h1"), "1 line");
-
   step("nothing stands out in a quiet period");
   await page.goto(`${site.url}#view=changes&${between(START - LENGTH, START)}`);
   await shows(page, "Nothing stands out.");
@@ -96,4 +87,13 @@ void run({}, async ({ page, site }) => {
   step("a search without lines is not a quiet period");
   await page.goto(`${site.url}#view=changes&q=misspelled&${between(START, START + LENGTH)}`);
   await shows(page, "No lines match in either period.");
+
+  step("a first-time message before the range comes first, although the search does not match it");
+  const lead = { pid: 4, msg: "limit set", err: "volume 3 is small" };
+  await push(site, [[{ host: "db2", app: "quota" }, [[START - MINUTE, JSON.stringify(lead)]]]]);
+  await page.goto(`${site.url}#view=changes&q=level:error&${between(START, START + LENGTH)}`);
+  await becomes(() => rows(page), ["just before 0 1 limit set: volume <_> is small", `new 900 0 ${ERROR}`]);
+  await shows(page, "limit set: volume 3 is small");
+  await button(page, "limit set: volume <_> is small").click();
+  await becomes(() => text(page, ".head h1"), "1 line");
 });
