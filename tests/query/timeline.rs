@@ -91,6 +91,28 @@ fn a_first_time_message_before_a_spike_is_listed_whatever_the_search() {
 }
 
 #[test]
+fn a_second_restart_is_a_lead_and_a_repeated_message_stands_out_in_a_varied_service() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).start();
+    let host = Host::new(&node, "mail");
+
+    for time in [-5 * HOUR, -MINUTE] {
+        (0..).zip(["Ende", "Anfang", "Bereit jetzt"]).for_each(|(at, line)| host.once("db", time + at, line));
+    }
+    for age in 1..40 {
+        host.once("relay", -age * 20 * MINUTE, &"Wort ".repeat(age as usize));
+    }
+    host.once("relay", 5 * MINUTE, "einmal");
+    assert_eq!(host.timeline("{HOST}"), [""; 0]);
+
+    host.every("relay", MINUTE, 0..4 * MINUTE, "Zugang verweigert");
+    assert_eq!(
+        host.timeline("{HOST}"),
+        ["just before Ende", "just before Anfang", "just before Bereit jetzt", "new Zugang verweigert"]
+    );
+}
+
+#[test]
 fn what_happens_at_the_same_time_every_day_is_routine() {
     let dir = TempDir::new().unwrap();
     let node = Serve::on(dir.path()).start();

@@ -166,6 +166,11 @@ impl Series {
         self.selected.lines == 0 && self.baseline.lines > 0
     }
 
+    /// Whether the lines are spread over the baseline.
+    pub(super) fn was_steady(&self) -> bool {
+        self.baseline.buckets.iter().filter(|lines| **lines > 0).count() >= BUCKETS / 3
+    }
+
     /// The earlier periods that have lines. The baseline has the highest number.
     pub(super) fn earlier_periods(&self) -> impl Iterator<Item = usize> {
         let history = (0..self.history.buckets.len()).filter(|period| self.history.bucket(*period) > 0);

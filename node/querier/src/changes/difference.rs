@@ -6,6 +6,9 @@ use super::counts::{Period, Series};
 use super::selection::{Scope, Subject};
 use super::vocabulary::Class;
 
+/// A message with so many lines is more than a stray line.
+pub(super) const REPEATS_MIN: u64 = 3;
+
 /// A difference between the periods.
 #[derive(Clone, Debug)]
 pub(super) struct Finding {
@@ -42,6 +45,8 @@ pub(super) struct Background {
     pub(super) burst: u64,
     /// The fraction of the earlier periods that have a message which no other period has.
     pub(super) novelty: f64,
+    /// The same for messages with at least [`REPEATS_MIN`] lines.
+    pub(super) repeated_novelty: f64,
     /// The selected lines whose messages no other period has.
     pub(super) novel_lines: u64,
     /// Whether there are far more such messages than any earlier period had, as after a restart.

@@ -7,7 +7,7 @@ use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 
 use super::by_host::{ByHost, Host};
 use super::counts::{Series, Timeline};
-use super::difference::{Background, Finding};
+use super::difference::{Background, Finding, REPEATS_MIN};
 use super::fields::{NOMINATIONS_MAX, Nominations};
 use super::ranking::Judged;
 use super::selection::{HOSTS_MAX, Scope, Subject};
@@ -59,6 +59,7 @@ pub(super) fn find(
 fn background<'a>(families: impl Iterator<Item = Family<'a>>, timeline: Timeline) -> Background {
     let mut novel_periods: BTreeMap<usize, u64> = BTreeMap::new();
     let mut novel_messages = 0_u64;
+    let mut repeated_periods: BTreeSet<usize> = BTreeSet::new();
     let mut novel_lines = 0_u64;
 
     for Family { total, .. } in families {
@@ -67,17 +68,20 @@ fn background<'a>(families: impl Iterator<Item = Family<'a>>, timeline: Timeline
                 novel_lines = novel_lines.saturating_add(total.selected.lines);
                 novel_messages += 1;
             }
-            1 if total.selected.lines == 0 => {
+            // A message that was steady in the baseline has ended. It was not a novelty.
+            1 if total.selected.lines == 0 && !total.was_steady() => {
+                repeated_periods.extend(total.earlier_periods().filter(|_| total.peak() >= REPEATS_MIN));
                 total.earlier_periods().for_each(|period| *novel_periods.entry(period).or_default() += 1);
             }
             _ => {}
         }
     }
 
-    let novelty = novel_periods.len() as f64 / (timeline.known_periods().len() + 2) as f64;
+    let [novelty, repeated_novelty] = [novel_periods.len(), repeated_periods.len()]
+        .map(|periods| periods as f64 / (timeline.known_periods().len() + 2) as f64);
     let has_record_novelty: bool =
         novel_messages / RECORD_RATIO >= novel_periods.into_values().max().unwrap_or(1);
-    Background { novelty, novel_lines, has_record_novelty, ..Background::default() }
+    Background { novelty, repeated_novelty, novel_lines, has_record_novelty, ..Background::default() }
 }
 
 struct Search<'a> {

@@ -27,6 +27,8 @@ const REACH: i64 = 3 * HOUR;
 const HISTORY_MIN: i64 = 35 * MINUTE;
 /// The highest probability with which a service would have logged some first-time message so close to a change by chance.
 const CHANCE_MAX: f64 = 0.15;
+/// If a lead with at most this probability is found, the more doubtful ones are left out.
+const CLEAR_CHANCE_MAX: f64 = 0.05;
 /// The messages of a service that start within this time are one event, such as a restart.
 const EVENT_LENGTH: i64 = 30 * SECOND;
 /// An event with so many rare messages is a lead even if it has happened once before.
@@ -163,7 +165,7 @@ impl Changes {
         let first: i64 = began.first()?.0;
         let start: i64 = if first - selected.start <= LEAD_TIME { selected.start } else { first };
         let end: i64 = began.iter().map(|began| began.1).max()?.saturating_add(1).min(selected.end);
-        let window = Period { start: start.saturating_sub(LEAD_TIME).max(0), end };
+        let window = Period { start: start.saturating_sub(LEAD_TIME - 1).max(0), end };
 
         let rises =
             significant().map(|one| &one.finding).filter(|one| one.series.is_rise()).cloned().collect();
@@ -192,9 +194,12 @@ impl Changes {
         let has_row = |finding: &Finding| self.rises.iter().any(|rise| rise.covers(finding));
         let mut events: Vec<Event> = Vec::new();
         let mut early: Vec<Finding> = Vec::new();
+        let mut has_clear_lead: bool = false;
 
         for service in services::join(tables).iter().filter(|one| !lacking.contains(&one.scope.service)) {
             for event in self.events(service) {
+                has_clear_lead |= event.chance <= CLEAR_CHANCE_MAX && event.findings[0].class == Class::Plain;
+
                 if !event.findings.iter().all(has_row) {
                     events.push(event);
                 } else if event.findings[0].series.selected.first < self.selected.start {
@@ -206,31 +211,34 @@ impl Changes {
             events.sort_by(|one, other| one.chance.total_cmp(&other.chance));
             events.truncate(EVENTS_MAX);
         }
+
+        events.retain(|event| !has_clear_lead || event.chance <= CLEAR_CHANCE_MAX);
         events.into_iter().flat_map(|event| event.findings).chain(early).collect()
     }
 
     fn events(&self, service: &Service) -> Vec<Event> {
-        let mut novel_minutes: BTreeSet<i64> = BTreeSet::new();
+        let mut novel_times: BTreeSet<i64> = BTreeSet::new();
         let mut rare: Vec<(i64, bool, Vec<&str>)> = Vec::new();
 
         for members in service.families() {
             let Series { selected, history, .. } = service.family(&members).total;
             let was_once: bool = history.lines > 0 && history.last - history.first <= LEAD_TIME;
+            let has_ended: bool = history.last < self.window.start - LEAD_TIME;
             let was_yesterday: bool =
                 selected.first.abs_diff(history.first.saturating_add(DAY)) <= DRIFT as u64;
 
             if was_once && selected.lines == 0 {
-                novel_minutes.insert(history.first / MINUTE);
+                novel_times.insert(history.first / EVENT_LENGTH);
             }
-            if selected.lines > 0 && (history.lines == 0 || was_once && !was_yesterday) {
+            if selected.lines > 0 && (history.lines == 0 || was_once && has_ended && !was_yesterday) {
                 rare.push((selected.first, history.lines == 0, members));
             }
         }
         rare.sort();
 
-        let rate: f64 = (novel_minutes.len() as f64 + 0.5) / self.history as f64;
+        let rate: f64 = (novel_times.len() as f64 + 0.25) / self.history as f64;
         let event = |messages: &[(i64, bool, Vec<&str>)]| {
-            let is_sequence: bool = messages.len() >= SEQUENCE_MIN;
+            let is_sequence: bool = messages.iter().filter(|(_, is_new, _)| !is_new).count() >= SEQUENCE_MIN;
             let chance = |time: i64| Some(rate * (self.gap(time)? + SECOND) as f64);
             let mut messages = messages
                 .iter()

@@ -1,7 +1,7 @@
 //! Judges the findings. It sets some aside, but drops none.
 
 use super::counts::{BUCKETS, Timeline};
-use super::difference::{Finding, Role};
+use super::difference::{Finding, REPEATS_MIN, Role};
 use super::selection::Subject;
 use super::significance::{RECORD_RATIO, SCORE_MIN, onset, score, similar_periods};
 use super::vocabulary::Class;
@@ -126,10 +126,14 @@ fn silent_periods(finding: &Finding, timeline: Timeline) -> Vec<usize> {
 fn stands_out(finding: &Finding, score: f64) -> bool {
     let Finding { series, background, .. } = finding;
     let is_clear = score >= SCORE_MIN;
-    let is_steady = series.baseline.buckets.iter().filter(|lines| **lines > 0).count() >= BUCKETS / 3;
+    let is_steady = series.was_steady();
+    let is_repeated: bool =
+        series.selected.lines >= REPEATS_MIN && matches!(finding.subject, Subject::Message(_));
     let is_novel = series.is_new()
         && background.periods == 0
-        && (background.novelty < NOVELTY_MAX || background.has_record_novelty);
+        && (background.novelty < NOVELTY_MAX
+            || background.has_record_novelty
+            || is_repeated && background.repeated_novelty < NOVELTY_MAX);
 
     match finding.class {
         _ if finding.role == Role::Detail || finding.role == Role::Secondary && !is_clear => false,
@@ -146,9 +150,11 @@ fn stands_out(finding: &Finding, score: f64) -> bool {
             is_clear && series.selected.lines / RECORD_RATIO >= background.peak.max(series.peak()).max(10)
         }
         Class::Plain if !series.is_rise() => is_clear && is_steady,
-        Class::Plain => is_clear || is_novel && background.novel_lines >= 3,
+        Class::Plain => is_clear || is_novel && background.novel_lines >= REPEATS_MIN,
         Class::Warning => {
-            is_clear || is_novel || background.periods == 0 && series.is_new() && series.selected.lines >= 3
+            is_clear
+                || is_novel
+                || background.periods == 0 && series.is_new() && series.selected.lines >= REPEATS_MIN
         }
         Class::Error => {
             is_clear
