@@ -121,7 +121,8 @@ async function copying(page, site) {
 async function liveTail(page, site) {
   step("selecting text pauses a live tail, and a context returns to it");
   const say = (line) => push(site, [[{ app: "tail" }, [[Date.now(), line]]]]);
-  await push(site, [[{ app: "tail" }, [0, 1, 2].map((at) => [Date.now() - 1000 - at, order(at)])]]);
+  const now = Date.now();
+  await push(site, [[{ app: "tail" }, [0, 1, 2].map((at) => [now - 1000 - at, order(at)])]]);
   await open(page, site, "is=app:tail&live=1");
   await pointAt(page, 0);
   await page.mouse.down();
