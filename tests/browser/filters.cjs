@@ -119,7 +119,7 @@ async function topValues(page, site) {
 
 async function phone(page, site) {
   step("a phone shows the secondary controls on request");
-  await page.goto(site.url);
+  await page.goto(`${site.url}#t=1h`);
   await counts(page, "1,261");
   assert.ok((await page.locator(".results").boundingBox()).y < 0.3 * PHONE.viewport.height);
 
