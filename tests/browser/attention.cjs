@@ -124,7 +124,7 @@ async function problems(page, site) {
   await says(page, "1 firing alert, 1 host with a problem, 1 new error");
   const [silence] = await get(site, SILENCES);
   assert.deepEqual(silence.matchers.map(({ name }) => name).sort(), ["alertname", "message", "service"]);
-  await page.locator(".mute-notice button:focus[aria-disabled=false]").press("Enter");
+  await page.locator(".mute-notice button:focus").press("Enter");
   await says(page, "1 firing alert, 1 host with a problem, 2 new errors");
   await button(newError(page, "pool exhausted"), "Mute service").click();
   await says(page, "1 firing alert, 1 host with a problem");
@@ -159,16 +159,18 @@ async function laterAndEnded(page, site) {
 }
 
 async function reader(newPage) {
-  step("a user who may only read sees new errors, but cannot mute them");
+  step("a user who may only read sees a newly failing request, but cannot mute it");
   const site = await openSite(await startNode(binary, join(dir, "users"), [usersSetting({ reader: ["read"], writer: ["write"] })]));
   try {
-    const lines = [...daily("level=info msg=paid"), [Date.now() - MINUTE, "level=error msg=declined"]];
+    const lines = [...daily("msg=request status=200"), [Date.now() - MINUTE, "msg=request status=503"]];
     await push(site, [[SHOP, lines]], { Authorization: `Basic ${btoa(`writer:${PASSWORD}`)}` });
     const page = await newPage(DESKTOP, site);
     await page.goto(site.url);
     await submitLogin(page, "reader");
-    await link(newError(page, "declined"), "What changed").waitFor();
+    await shows(newError(page, "request"), "1 failed request on web-1");
     assert.equal(await summary(page).getByRole("button", { name: "Mute" }).count(), 0);
+    await link(summary(page), "shop request").click();
+    await finds(page, "1 line");
     await page.close();
   } finally {
     site.close();

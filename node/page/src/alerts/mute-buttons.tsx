@@ -2,11 +2,12 @@
 
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { messageOf } from "../loader";
 import { may } from "../session";
 import { DAY } from "../when";
 import { type MuteTarget, matchersOf } from "./muting";
 import { ErrorText, shortened } from "./parts";
-import { useAction } from "./requests";
+import { reloadPolled } from "./requests";
 import { createSilence, endSilence } from "./silences";
 
 const MUTED_FOR: number = 365 * DAY;
@@ -22,20 +23,28 @@ const describe = ({ service, message }: MuteTarget): string =>
 
 /** `now` is the node's time, if that is known. */
 export function useMuting(now: string | undefined): Muting {
-  const action = useAction();
+  const [error, setError] = useState<string>("");
   const [muted, setMuted] = useState<{ readonly id: string; readonly target: MuteTarget }>();
   const undoButton = useRef<HTMLButtonElement>(null);
 
   // The button that had the focus disappears.
   useLayoutEffect(() => undoButton.current?.focus(), [muted]);
 
+  function run(send: () => Promise<void>): void {
+    setError("");
+    // A silence changes only `alerts/` and `alertmanager/`. The list of errors would be expensive to reload.
+    void send()
+      .catch((failure: unknown) => setError(messageOf(failure)))
+      .then(() => reloadPolled("alert"));
+  }
+
   const mute = (target: MuteTarget): void =>
-    action.run(async () => {
+    run(async () => {
       const from: number = now ? Date.parse(now) : Date.now();
       setMuted({ id: await createSilence(matchersOf(target), `Muted ${describe(target)}`, from, MUTED_FOR), target });
     });
   const undo = (id: string): void =>
-    action.run(async () => {
+    run(async () => {
       await endSilence(id);
       setMuted(undefined);
     });
@@ -45,12 +54,12 @@ export function useMuting(now: string | undefined): Muting {
       {muted && (
         <p>
           Muted {describe(muted.target)} for a year.{" "}
-          <button type="button" class="do" ref={undoButton} aria-disabled={action.isBusy} onClick={() => undo(muted.id)}>
+          <button type="button" class="do" ref={undoButton} onClick={() => undo(muted.id)}>
             Undo
           </button>
         </p>
       )}
-      <ErrorText text={action.error} />
+      <ErrorText text={error} />
     </div>
   );
   return { mute, notice };
@@ -59,8 +68,14 @@ export function useMuting(now: string | undefined): Muting {
 export function MuteButtons({ service, message, mute }: MuteTarget & Pick<Muting, "mute">): JSX.Element | null {
   if (!may("write")) return null;
 
+  // The second click of a double click would hit the row that has moved up.
   const button = (text: string, target: MuteTarget): JSX.Element => (
-    <button type="button" class="do" title={`Mute ${describe(target)} for a year`} onClick={() => mute(target)}>
+    <button
+      type="button"
+      class="do"
+      title={`Mute ${describe(target)} for a year`}
+      onClick={({ detail }) => detail > 1 || mute(target)}
+    >
       {text}
     </button>
   );

@@ -15,15 +15,16 @@ interface Loaded<T> {
   readonly error?: string;
 }
 
-/** Reloads each resource that is being polled. */
-const reloaders = new Set<() => Promise<void>>();
+/** The function that reloads each resource that is being polled, with its path. */
+const reloaders = new Map<() => Promise<void>, string>();
 
 /** The last response of each route that is polled with `isCached`, and whose it is. */
 const cache = new Map<string, { readonly owner: string; readonly at: number; readonly data: unknown }>();
 
-export async function reloadPolled(): Promise<void> {
-  cache.clear();
-  await Promise.all([...reloaders].map((reload) => reload()));
+/** Reloads the resources whose path starts with `prefix`. */
+export async function reloadPolled(prefix = ""): Promise<void> {
+  for (const path of cache.keys()) if (path.startsWith(prefix)) cache.delete(path);
+  await Promise.all([...reloaders].filter(([, path]) => path.startsWith(prefix)).map(([reload]) => reload()));
 }
 
 export interface Polling {
@@ -77,7 +78,7 @@ export function usePolled<T>(path: string, intervalMs = POLL_MS, { params, isPau
     }
     if (leftMs) timer = window.setTimeout(loadIfVisible, leftMs);
     else void load();
-    reloaders.add(load);
+    reloaders.set(load, path);
     document.addEventListener("visibilitychange", loadIfVisible);
     return () => {
       latest++;

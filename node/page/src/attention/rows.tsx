@@ -26,6 +26,7 @@ const HOSTS_NAMED_MAX: number = 2;
 
 const short = (text: string): string => oneLine(shortened(text));
 const toMs = (ns: string): number => Number(ns.slice(0, -6));
+const ofService = (value: string): Kept => ({ name: SERVICE, value, not: false, source: "label" });
 
 export function AlertRow({ alert: { labels, annotations, search, since } }: { readonly alert: Alert }): JSX.Element {
   const href: string = searchLink(search ? { ...fromLogQL(search.query), range: rangeOf(search) } : { view: "alerts" });
@@ -68,14 +69,19 @@ export function NewErrorRow({ row, mute }: { readonly row: ErrorRow } & Pick<Mut
   const onset: Range = { ...all, to: Math.min(all.to, first + ONSET) };
   const where: string = hosts.length > HOSTS_NAMED_MAX ? many(hosts.length, "host") : short(hosts.join(", "));
 
+  // The term for the service would read all streams, because it also matches fields.
+  const terms: Kept[] = fromTerms(row.terms).filter(({ value }) => !value.startsWith("service="));
+  // The message of a failed request is often the same as that of a successful one.
+  const noun: string = terms.some(({ value }) => value === ERRORS_FILTER.value) ? "failed request" : "line";
+
   return (
     <li>
-      <a href={searchLink({ kept: fromTerms(row.terms), range: all })} title={short(row.sample ?? message)}>
+      <a href={searchLink({ kept: [ofService(service), ...terms], range: all })} title={short(row.sample ?? message)}>
         <b>{short(service)}</b> <code>{short(message)}</code>
       </a>
       <small>
         {!exact && "possibly new, at least "}
-        {many(count, "line")}
+        {many(count, noun)}
         {where && ` on ${where}`} since {brief(first - (first % MINUTE))}
       </small>
       <span class="actions">
@@ -95,11 +101,9 @@ interface ServiceProps {
 }
 
 export function ServiceCount({ errors: { service, count }, isPartial }: ServiceProps): JSX.Element {
-  const ofService: Kept = { name: SERVICE, value: service, not: false, source: "label" };
-
   return (
     <li>
-      <a href={searchLink({ kept: [ofService, ERRORS_FILTER], range: last(PERIOD) })}>
+      <a href={searchLink({ kept: [ofService(service), ERRORS_FILTER], range: last(PERIOD) })}>
         {short(service)} <b>{grouped(count) + (isPartial ? "+" : "")}</b>
       </a>
     </li>
