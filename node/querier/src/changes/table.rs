@@ -37,7 +37,7 @@ pub(crate) struct ServiceId {
     pub(crate) name: String,
     pub(super) site: String,
     /// The first of [`HOST_LABELS`] that the streams have.
-    pub(super) host_label: String,
+    pub(crate) host_label: String,
 }
 
 /// One service on one host.

@@ -115,7 +115,7 @@ impl Sums {
 #[derive(Debug, Default)]
 pub(super) struct Fingerprints(BTreeMap<(StreamId, Arc<str>), u64>);
 
-type Visit<'a> = dyn FnMut(&ErrorCount<'_>) -> Result<(), QueryError> + 'a;
+type Visit<'a> = dyn FnMut(&ErrorCount<'_>) + 'a;
 
 /// Whether every line passes these stages.
 pub(crate) fn selects_all_lines(stages: &[Stage]) -> bool {
@@ -175,15 +175,15 @@ impl ErrorScan {
         work: &ScanTask,
         worker: &mut ColumnWorker,
         visit: &mut Visit<'_>,
-    ) -> Result<bool, QueryError> {
-        let Some(records) = self.load(work, worker) else { return Ok(false) };
+    ) -> bool {
+        let Some(records) = self.load(work, worker) else { return false };
         let blocks = self.usable(&records, self.fingerprint(work, worker));
         let Some(blocks): Option<Vec<Vec<ErrorCount<'_>>>> = blocks.into_iter().collect() else {
-            return Ok(false);
+            return false;
         };
 
-        blocks.iter().flatten().try_for_each(visit)?;
-        Ok(true)
+        blocks.iter().flatten().for_each(visit);
+        true
     }
 
     /// Visits the errors of any task.
@@ -219,7 +219,7 @@ impl ErrorScan {
 
         for (counts, block) in self.usable(&records, fingerprint).into_iter().zip(blocks_of(work)) {
             if let Some(counts) = counts {
-                counts.iter().try_for_each(&mut *visit)?;
+                counts.iter().for_each(&mut *visit);
             } else if let Err(unreadable) =
                 self.selected
                     .read((packs, &block, fetched), scanner, worker, &mut |rows| count(rows, visit))?
@@ -359,7 +359,8 @@ fn by_code(rows: &Rows) -> BTreeMap<u32, ErrorCount<'static>> {
 fn count(rows: &Rows, visit: &mut Visit<'_>) -> Result<(), QueryError> {
     let mut buffer = String::new();
 
-    by_code(rows).into_iter().try_for_each(|(code, sum)| {
-        visit(&ErrorCount { message: rows.messages.text(code, &mut buffer), ..sum })
-    })
+    for (code, sum) in by_code(rows) {
+        visit(&ErrorCount { message: rows.messages.text(code, &mut buffer), ..sum });
+    }
+    Ok(())
 }

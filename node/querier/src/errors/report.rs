@@ -7,7 +7,7 @@ use std::sync::Arc;
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::message::REQUEST_PREFIX;
 
-use super::table::{HISTORY, LEARNING, Occurrences, Service, Table, Totals};
+use super::table::{HISTORY, LEARNING, Occurrences, Service, Sighting, Table, Totals};
 use crate::changes::selection::{Scope, Subject, equal, search_stage};
 use crate::changes::table::SERVICE_LABEL;
 use crate::changes::{Period, families};
@@ -149,8 +149,15 @@ impl<'a> Evidence<'a> {
         families::group(messages.into_iter()).into_iter().filter_map(family).collect()
     }
 
-    /// Returns a report without samples and warnings. `now` is the time for which it says whether a service is learned.
-    pub(super) fn report(self, log: &LogExpr, now: i64, only_new: bool, is_complete: bool) -> ErrorReport {
+    /// Returns a report without samples and warnings, and the sample that each row should get. `now` is the time for which it
+    /// says whether a service is learned.
+    pub(super) fn report(
+        self,
+        log: &LogExpr,
+        now: i64,
+        only_new: bool,
+        is_complete: bool,
+    ) -> (ErrorReport, Vec<Option<Sighting>>) {
         let mut names = Vec::from_iter(self.services());
         names.sort_by_key(|(_, service)| Reverse(service.totals.lines));
 
@@ -196,7 +203,12 @@ impl<'a> Evidence<'a> {
         listed.truncate(ROWS_MAX);
         listed.sort_by_key(|(service, rank, _, new_at)| (new_at.is_empty(), *service, *rank));
 
-        ErrorReport {
+        let samples = listed.iter().map(|(.., family, new_at)| {
+            family.selected.ends.as_ref().map(|ends| ends[usize::from(new_at.is_empty())].clone())
+        });
+        let samples: Vec<Option<Sighting>> = samples.collect();
+
+        let report = ErrorReport {
             is_truncated: services.iter().map(rows).sum::<usize>() > listed.len(),
             rows: listed
                 .into_iter()
@@ -208,7 +220,8 @@ impl<'a> Evidence<'a> {
             history_start: self.period.start.saturating_sub(HISTORY).max(0),
             is_complete,
             warnings: Vec::new(),
-        }
+        };
+        (report, samples)
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::report::{ErrorReport, ErrorRow, Evidence};
 use super::subquery::{Detail, ErrorSubquery, Pass, ReservedTable, TABLE_BYTES_MAX};
-use super::table::{DAY, HISTORY, LEARNING};
+use super::table::{DAY, HISTORY, LEARNING, Sighting};
 use crate::changes::Period;
 use crate::changes::selection::{as_search, equal};
 use crate::changes::table::SERVICE_LABEL;
@@ -86,7 +86,7 @@ impl<'a> Run<'a> {
         let is_complete: bool = warnings.is_empty();
         let log: LogExpr = self.log.clone();
         let now: i64 = self.period.end.min(self.querier.env.clock.now());
-        let mut report: ErrorReport =
+        let (mut report, samples) =
             self.decide(move |evidence| evidence.report(&log, now, only_new, is_complete)).await?;
 
         if !is_complete {
@@ -99,7 +99,7 @@ impl<'a> Run<'a> {
             )
         }));
 
-        self.add_samples(&mut report.rows).await;
+        self.add_samples(&mut report.rows, &samples).await;
         Ok(ErrorReport { history_start: report.history_start.max(earliest), warnings, ..report })
     }
 
@@ -256,17 +256,19 @@ impl<'a> Run<'a> {
     }
 
     /// New rows come first, and services take turns. The counts are valid without samples, so a failure only ends this step.
-    async fn add_samples(&mut self, rows: &mut [ErrorRow]) {
+    async fn add_samples(&mut self, rows: &mut [ErrorRow], samples: &[Option<Sighting>]) {
         self.deadline = Instant::now() + SAMPLES_TIMEOUT.min(self.context().timeout / 2);
-        let groups =
-            rows.chunk_by_mut(|one, next| one.service == next.service && one.is_new() == next.is_new());
-        let mut ranked: Vec<(usize, &mut ErrorRow)> =
-            groups.flat_map(|group| group.iter_mut().enumerate()).collect();
-        ranked.sort_by_key(|(rank, row)| (!row.is_new(), *rank));
+        let groups = rows.chunk_by(|one, next| one.service == next.service && one.is_new() == next.is_new());
+        let mut ranked: Vec<(usize, usize)> = groups.flat_map(|group| 0..group.len()).enumerate().collect();
+        ranked.sort_by_key(|(position, rank)| (!rows[*position].is_new(), *rank));
 
-        for (_, row) in ranked.into_iter().take(SAMPLES_MAX) {
-            let Ok(log) = parse_log(&row.query) else { continue };
-            let start: i64 = if row.is_new() { row.first } else { row.last };
+        for (position, _) in ranked.into_iter().take(SAMPLES_MAX) {
+            let row: &mut ErrorRow = &mut rows[position];
+            let (Ok(mut log), Some(sample)) = (parse_log(&row.query), &samples[position]) else { continue };
+            log.selector
+                .extend((!sample.host_label.is_empty()).then(|| equal(&sample.host_label, &sample.host)));
+
+            let start: i64 = sample.time;
             let query =
                 LogQuery { log, start, end: start.saturating_add(1), limit: 1, forward: true, interval: 0 };
             let Ok(result) = self.querier.lines(&self.context(), query).await else { break };

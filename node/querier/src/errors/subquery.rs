@@ -15,7 +15,7 @@ use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::scan::LineFilter;
 
-use super::table::{Part, Table, Totals};
+use super::table::{Part, ServiceWriter, Table};
 use crate::changes::Period;
 use crate::changes::table::Source;
 use crate::columns::ColumnWorker;
@@ -209,34 +209,26 @@ struct PassJob {
 }
 
 impl PassJob {
-    fn add(
-        &self,
-        source: &Source,
-        count: &ErrorCount<'_>,
-        into: &mut ReservedTable,
-    ) -> Result<(), QueryError> {
-        let mut writer = into.table.service(&source.service.name);
+    fn add(&self, source: &Source, count: &ErrorCount<'_>, writer: &mut ServiceWriter<'_>) {
         writer.service.totals.lines += count.lines;
 
         writer.message(count.message, |occurrences| {
             occurrences.lines += count.lines;
             occurrences.has_lower_levels |= count.has_lower_levels;
             occurrences.add_episode((count.first, count.last));
+
             if self.detail == Detail::Hosts {
                 occurrences.add_host(&source.host);
+                for time in [count.first, count.last] {
+                    occurrences.add_sighting(time, &source.service.host_label, &source.host);
+                }
             }
         });
-        Ok(into.reserve()?)
     }
 }
 
 fn source_of(task: &ScanTask) -> Source {
     Source::of(&Vec::from_iter(task.stream.labels.iter()))
-}
-
-fn add_age(source: &Source, oldest: Option<i64>, into: &mut ReservedTable) -> Result<(), MemoryExhausted> {
-    into.table.service(&source.service.name).service.totals.add(Totals { oldest, ..Totals::default() });
-    into.reserve()
 }
 
 impl Job for PassJob {
@@ -276,10 +268,13 @@ impl Job for PassJob {
         }
 
         let source: Source = source_of(task);
-        add_age(&source, Some(task.first), result)?;
+        let mut writer: ServiceWriter<'_> = result.table.service(&source.service.name);
+        writer.service.totals.add_line_time(Some(task.first));
 
-        Ok(self.detail == Detail::Age
-            || self.scan.read_summaries(task, columns, &mut |count| self.add(&source, count, result))?)
+        let is_done: bool = self.detail == Detail::Age
+            || self.scan.read_summaries(task, columns, &mut |count| self.add(&source, count, &mut writer));
+        result.reserve()?;
+        Ok(is_done)
     }
 
     fn process(
@@ -290,23 +285,26 @@ impl Job for PassJob {
         (scanner, columns, result): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let source: Source = source_of(task);
-        let oldest: Option<i64> = result.table.service(&source.service.name).service.totals.oldest;
+        let mut writer: ServiceWriter<'_> = result.table.service(&source.service.name);
 
         // The index also has the times of deleted lines.
-        if oldest.is_none_or(|oldest| task.first < oldest) {
+        if writer.service.totals.oldest.is_none_or(|oldest| task.first < oldest) {
             let _blocks: Reservation = reserve_blocks(task)?;
             let mut first = |line: StoredLine<'_>| ControlFlow::Break(line.timestamp);
 
             match task.lines(packs, fetched, scanner, self.filter(), self.span, &mut first) {
-                Ok(first) => add_age(&source, first.break_value(), result)?,
+                Ok(first) => writer.service.totals.add_line_time(first.break_value()),
                 Err(unreadable) => return Ok(Err(unreadable)),
             }
         }
-        if self.detail == Detail::Age {
-            return Ok(Ok(()));
-        }
 
-        self.scan
-            .read((packs, task, fetched), scanner, columns, &mut |count| self.add(&source, count, result))
+        let read: Result<(), Unreadable> = match self.detail {
+            Detail::Age => Ok(()),
+            _ => self.scan.read((packs, task, fetched), scanner, columns, &mut |count| {
+                self.add(&source, count, &mut writer)
+            })?,
+        };
+        result.reserve()?;
+        Ok(read)
     }
 }

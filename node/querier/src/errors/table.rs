@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
+use grapevine_logql::host_labels::HOST_LABELS;
 use grapevine_logql::message::MESSAGE_BYTES_MAX;
 
 use crate::changes::families;
@@ -25,8 +26,17 @@ pub(super) const HOSTS_MAX: usize = 256;
 
 /// The memory of a service, a message and a host without their texts, including spare capacity.
 const SERVICE_BYTES: usize = 256;
-const MESSAGE_BYTES: usize = 256;
-const HOST_BYTES: usize = 320;
+const MESSAGE_BYTES: usize = 400;
+const HOST_BYTES: usize = 400;
+
+/// When and where a line was logged. A query for it then reads the blocks of one host instead of all.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(super) struct Sighting {
+    pub(super) time: i64,
+    /// Empty if the stream has no host.
+    pub(super) host_label: String,
+    pub(super) host: String,
+}
 
 /// The lines of one message, or of a family.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -36,6 +46,8 @@ pub(crate) struct Occurrences {
     pub(super) episodes: Vec<(i64, i64)>,
     /// The first ones in alphabetical order.
     pub(super) hosts: BTreeSet<String>,
+    /// The first and the last line, if hosts are counted.
+    pub(super) ends: Option<[Sighting; 2]>,
     /// Whether a line is an error only because of its status.
     pub(super) has_lower_levels: bool,
 }
@@ -46,6 +58,19 @@ impl Occurrences {
         self.has_lower_levels |= other.has_lower_levels;
         other.episodes.iter().for_each(|episode| self.add_episode(*episode));
         other.hosts.iter().for_each(|host| self.add_host(host));
+        other.ends.iter().flatten().for_each(|end| self.add_sighting(end.time, &end.host_label, &end.host));
+    }
+
+    pub(super) fn add_sighting(&mut self, time: i64, host_label: &str, host: &str) {
+        let sighting = || Sighting { time, host_label: host_label.to_owned(), host: host.to_owned() };
+        let [first, last] = self.ends.get_or_insert_with(|| [sighting(), sighting()]);
+
+        if time <= first.time && sighting() < *first {
+            *first = sighting();
+        }
+        if time >= last.time && sighting() > *last {
+            *last = sighting();
+        }
     }
 
     pub(super) fn add_episode(&mut self, (first, last): (i64, i64)) {
@@ -94,8 +119,12 @@ pub(crate) struct Totals {
 impl Totals {
     pub(super) fn add(&mut self, other: Totals) {
         self.lines = self.lines.saturating_add(other.lines);
-        self.oldest = self.oldest.into_iter().chain(other.oldest).min();
+        self.add_line_time(other.oldest);
         self.is_truncated |= other.is_truncated;
+    }
+
+    pub(super) fn add_line_time(&mut self, time: Option<i64>) {
+        self.oldest = self.oldest.into_iter().chain(time).min();
     }
 }
 
@@ -152,9 +181,12 @@ pub(crate) enum Part {
 impl Part {
     /// Whether another node could have counted this.
     pub(super) fn is_valid(&self) -> bool {
-        let Part::Message(_, text, Occurrences { episodes, .. }) = self else { return true };
+        let Part::Message(_, text, Occurrences { episodes, ends, .. }) = self else { return true };
+        let has_host_label =
+            |end: &Sighting| end.host_label.is_empty() || HOST_LABELS.contains(&end.host_label.as_str());
 
         text.len() <= 3 * MESSAGE_BYTES_MAX
+            && ends.iter().flatten().all(has_host_label)
             && !episodes.is_empty()
             && episodes.iter().all(|(first, last)| first <= last)
     }

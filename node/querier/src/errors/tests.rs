@@ -28,7 +28,7 @@ fn report(errors: &[(&str, String, i64)], oldest: i64) -> ErrorReport {
     }
 
     let evidence = Evidence { period: PERIOD, selected: &selected, history: &history };
-    evidence.report(&parse_log(r#"{app="shop"}"#).unwrap(), PERIOD.end, false, true)
+    evidence.report(&parse_log(r#"{app="shop"}"#).unwrap(), PERIOD.end, false, true).0
 }
 
 fn new_at(times: &[i64], oldest: i64) -> Vec<i64> {
@@ -120,7 +120,7 @@ fn many_varied_services_and_hosts_take_limited_memory() {
     for service in 0..20 {
         (0..1000).for_each(|n| add(&mut table, &name(service), &unique(n), START));
     }
-    assert!(table.bytes() < 3 << 20, "{}", table.bytes());
+    assert!(table.bytes() < 4 << 20, "{}", table.bytes());
 
     let mut occurrences = Occurrences::default();
     (0..1000).for_each(|host| occurrences.add_host(&name(host)));
