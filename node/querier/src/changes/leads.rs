@@ -10,6 +10,7 @@ use grapevine_logql::ast::LogExpr;
 use grapevine_logql::parse::parse_log;
 
 use super::Run;
+use super::by_host::Host;
 use super::counts::{Counts, HISTORY_PERIODS_MAX, Period, Series, Timeline};
 use super::difference::Finding;
 use super::ranking::{Judged, Verdict};
@@ -25,6 +26,8 @@ use crate::response::error::QueryError;
 const REACH: i64 = 3 * HOUR;
 /// With fewer stored logs, nearly every message would be a first-time one.
 const HISTORY_MIN: i64 = 35 * MINUTE;
+/// In a shorter history, many quiet services have no lines. Such a service can only have a lead on a host that has changed.
+const QUIET_HISTORY_MIN: i64 = 6 * HOUR;
 /// The highest probability with which a service would have logged some first-time message so close to a change by chance.
 const CHANCE_MAX: f64 = 0.15;
 /// If a lead with at most this probability is found, the more doubtful ones are left out.
@@ -43,6 +46,7 @@ struct Changes {
     began: Vec<(i64, i64)>,
     /// The changes that have risen. Their messages have a row already.
     rises: Vec<Finding>,
+    hosts: BTreeSet<Host>,
     selected: Period,
     /// The period in which leads are searched.
     window: Period,
@@ -170,7 +174,9 @@ impl Changes {
         let rises =
             significant().map(|one| &one.finding).filter(|one| one.series.is_rise()).cloned().collect();
 
-        Some(Changes { began, rises, selected, window, history: 0 })
+        let hosts = significant().flat_map(|one| &one.finding.scope.hosts).filter(|host| !host.is_empty());
+
+        Some(Changes { began, rises, hosts: hosts.cloned().collect(), selected, window, history: 0 })
     }
 
     /// The time from a line to the next change, if the line can be its lead.
@@ -217,6 +223,12 @@ impl Changes {
     }
 
     fn events(&self, service: &Service) -> Vec<Event> {
+        let is_credible =
+            |(host, series): (&Host, &Series)| series.history.lines > 0 || self.hosts.contains(host);
+        if self.history < QUIET_HISTORY_MIN && !service.totals.iter().any(is_credible) {
+            return Vec::new();
+        }
+
         let mut novel_times: BTreeSet<i64> = BTreeSet::new();
         let mut rare: Vec<(i64, bool, Vec<&str>)> = Vec::new();
 
