@@ -190,9 +190,9 @@ async function names(page, site) {
   assert.match(await page.locator(".lines p").innerHTML(), /^errors ahead/);
 
   step("a field has the same name in the row, the sidebar and the details");
-  assert.match(await text(page, ".lines p"), /err_message=/);
+  assert.match(await text(page, ".lines p"), /err_stack=/);
   await page.locator(".lines p").click();
-  for (const name of ["err_message", "host (in the line)"]) {
+  for (const name of ["err_message", "err_stack", "host (in the line)"]) {
     await button(page.locator("aside"), name).waitFor();
     await page.locator(".details dt").getByText(name, { exact: true }).waitFor();
   }
