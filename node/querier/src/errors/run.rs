@@ -24,8 +24,14 @@ use crate::response::result::Value;
 use crate::subquery::Subquery;
 use crate::{LogQuery, Querier, QueryContext};
 
-/// How far before the period each pass of the history starts. Most errors have a predecessor in the first.
-const HISTORY_STEPS: [i64; 3] = [DAY / 24, DAY, HISTORY];
+/// How far before the period each pass of the history starts. Most errors have a predecessor in the first, which does not
+/// parse the unflushed lines.
+const HISTORY_STEPS: [(i64, Detail); 4] = [
+    (DAY, Detail::Summaries),
+    (DAY / 24, Detail::Messages),
+    (DAY, Detail::Messages),
+    (HISTORY, Detail::Messages),
+];
 /// With longer names in all, a pass reads all services instead of naming some.
 const NAMES_BYTES_MAX: usize = 4 << 10;
 /// The maximum number of sample lines, their size, and the time for all. Each needs a small query.
@@ -201,14 +207,16 @@ impl<'a> Run<'a> {
             self.log.selector.iter().all(is_whole) && selects_all_lines(&self.log.stages);
 
         let mut end: i64 = if has_whole_services { self.period.start } else { self.period.end };
-        for step in HISTORY_STEPS {
+        for (step, detail) in HISTORY_STEPS {
             let Some(first) = starts.values().min() else { break };
-            let start: i64 =
-                self.period.start.saturating_sub(step).max(first.saturating_sub(HISTORY)).max(earliest);
+            let needed: i64 = first.saturating_sub(HISTORY).min(self.period.start);
+            let start: i64 = self.period.start.saturating_sub(step).max(needed).max(earliest);
             let names = Vec::from_iter(starts.into_keys());
 
-            self.read_services(&names, Period { start, end }, Detail::Messages).await?;
-            end = end.min(start);
+            self.read_services(&names, Period { start, end }, detail).await?;
+            if detail == Detail::Messages {
+                end = end.min(start);
+            }
 
             let with_start =
                 |evidence: Evidence<'_>, name: String| evidence.first_start(&name).map(|start| (name, start));

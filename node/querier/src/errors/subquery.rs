@@ -42,6 +42,8 @@ pub(super) const TABLE_BYTES_MAX: usize = 32 << 20;
 pub(super) enum Detail {
     /// The time of its oldest line, which the index has.
     Age,
+    /// The messages that summaries have. Other blocks are skipped.
+    Summaries,
     Messages,
     Hosts,
 }
@@ -264,7 +266,7 @@ impl Job for PassJob {
         (_, columns, result): &mut Self::Local,
     ) -> Result<bool, QueryError> {
         if task.has_deletions() {
-            return Ok(false);
+            return Ok(self.detail == Detail::Summaries);
         }
 
         let source: Source = source_of(task);
@@ -274,7 +276,7 @@ impl Job for PassJob {
         let is_done: bool = self.detail == Detail::Age
             || self.scan.read_summaries(task, columns, &mut |count| self.add(&source, count, &mut writer));
         result.reserve()?;
-        Ok(is_done)
+        Ok(is_done || self.detail == Detail::Summaries)
     }
 
     fn process(
