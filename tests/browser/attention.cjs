@@ -97,6 +97,7 @@ async function problems(page, site) {
   for (const name of ["Alerts", "Hosts"]) await shows(group(page, name), MARKUP);
   assert.equal(await summary(page).locator("img").count(), 0);
   await accessible(page, "attention problems");
+  assert.deepEqual(await page.evaluate(async () => (await globalThis.axe.run(".attention")).violations.map(({ id }) => id)), []);
   await page.setViewportSize(PHONE.viewport);
   await accessible(page, "attention problems on a phone");
   await page.setViewportSize(DESKTOP.viewport);

@@ -4,6 +4,7 @@ import type { JSX } from "preact";
 import { withCode } from "../warning";
 import type { Range } from "../when";
 import type { AlertFacts } from "./model";
+import { NEW_ERROR } from "./muting";
 import { LogLines, labelTexts, SearchLink, shortened, Tags } from "./parts";
 
 /** The texts of an alert that a filter searches. */
@@ -32,11 +33,14 @@ export function LinesLink({ alert: { search } }: { readonly alert: AlertFacts })
 /** The summary of a built-in alert has names in backticks. */
 export function AlertDetails({ alert, isBuiltIn }: { readonly alert: AlertFacts; readonly isBuiltIn: boolean }): JSX.Element {
   const { summary, ...annotations } = alert.annotations;
+  // The other annotations of a new error are commands, for which the UI has buttons.
+  const isNewError: boolean = alert.labels.alertname === NEW_ERROR && "mute_service" in annotations;
 
   return (
     <>
       {summary && <p>{isBuiltIn ? withCode(shortened(summary)) : shortened(summary)}</p>}
-      {Object.entries(annotations).map(([name, text]) => (
+      {isNewError && annotations.hosts && <p>{shortened(annotations.hosts)}</p>}
+      {Object.entries(isNewError ? {} : annotations).map(([name, text]) => (
         <p key={name}>
           <small>{name}:</small> {shortened(text)}
         </p>
