@@ -14,7 +14,6 @@ use grapevine_logql::ast::Stage;
 use grapevine_logql::columns::ColumnPlan;
 use grapevine_logql::{formats, search};
 use grapevine_storage::scan::LineFilter;
-use grapevine_storage::stream::StreamId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::cache::ColumnCache;
@@ -110,10 +109,6 @@ impl Sums {
         bincode::encode_to_vec(summary, standard()).expect("a vector accepts all bytes").into()
     }
 }
-
-/// The fingerprints of the streams that one worker has read, by stream and tenant.
-#[derive(Debug, Default)]
-pub(super) struct Fingerprints(BTreeMap<(StreamId, Arc<str>), u64>);
 
 type Visit<'a> = dyn FnMut(&ErrorCount<'_>) + 'a;
 
@@ -313,7 +308,7 @@ impl ErrorScan {
 
     /// Starting on a stream costs more than reading the summaries of a task, so the worker remembers the result.
     fn fingerprint(&self, work: &ScanTask, worker: &mut ColumnWorker) -> u64 {
-        let Fingerprints(known) = &mut worker.fingerprints;
+        let known = &mut worker.fingerprints;
         if known.len() >= STREAMS_MAX {
             known.clear();
         }

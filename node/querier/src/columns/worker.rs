@@ -1,5 +1,6 @@
 //! Loads, builds and stores the columns of one scan task at a time.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,12 +11,12 @@ use grapevine_logql::columns::Outcomes;
 use grapevine_logql::level::LevelSources;
 use grapevine_storage::columns::{ColumnFile, ColumnKey, ColumnStore, load_whole};
 use grapevine_storage::index::PackId;
+use grapevine_storage::stream::StreamId;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::builder::BlockBuilder;
 use super::bundles::Bundles;
 use super::cache::{ColumnCache, is_worth_caching};
-use super::error_summaries::Fingerprints;
 use super::records::{BlockRecords, ERROR_SUMMARY, Needs, Records};
 use super::report::ColumnReport;
 use super::summaries::KnownSeries;
@@ -66,7 +67,8 @@ impl OpenPack {
 pub(crate) struct ColumnWorker {
     pub(super) outcomes: Outcomes,
     pub(super) series: KnownSeries,
-    pub(super) fingerprints: Fingerprints,
+    /// The fingerprint that the error summaries of each stream and tenant must have.
+    pub(super) fingerprints: BTreeMap<(StreamId, Arc<str>), u64>,
     pub(crate) report: ColumnReport,
     pack: Option<OpenPack>,
     summary_files: Cache<(PackId, u128), Option<Arc<ColumnFile>>>,
@@ -81,7 +83,7 @@ impl ColumnWorker {
         ColumnWorker {
             outcomes,
             series: KnownSeries::default(),
-            fingerprints: Fingerprints::default(),
+            fingerprints: BTreeMap::new(),
             report: ColumnReport::default(),
             pack: None,
             summary_files: Cache::new(SUMMARY_BYTES_MAX),
