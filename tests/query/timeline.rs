@@ -66,6 +66,7 @@ fn a_first_time_message_before_a_spike_is_listed_whatever_the_search() {
     let node = Serve::on(dir.path()).start();
     let host = Host::new(&node, "till");
 
+    host.every("cart", MINUTE, -HOUR..LENGTH, "Korb gefuellt");
     host.once("flags", -50 * MINUTE, "Schalter gelesen");
     host.once("flags", -3 * MINUTE, "Schalter 7 umgelegt");
     host.every("backup", 30 * MINUTE, -6 * HOUR - MINUTE..0, "Sicherung fertig");
