@@ -121,7 +121,13 @@ async fn adjacent_chunks_are_fetched_in_few_requests() {
         counting.gets.load(Ordering::Relaxed)
     };
     let all = (STREAMS * LINES).to_string();
-    let columns = requests(r#"sum(count_over_time({app=~".+"}[1h]))"#, &all).await;
+    assert_eq!(
+        requests(r#"sum(count_over_time({app=~".+"}[1h]))"#, &all).await,
+        0,
+        "the index has these counts"
+    );
+    let half = (STREAMS * (LINES / 2 - 1)).to_string();
+    let columns = requests(r#"sum(count_over_time({app=~".+"}[100s]))"#, &half).await;
     assert!((1..=2).contains(&columns), "the columns of all chunks: {columns} requests");
     // The Bloom filters are fetched, and then the one chunk that may match.
     let needle = requests(r#"sum(count_over_time({app=~".+"} |= "1999 of 7: the"[1h]))"#, "1").await;
