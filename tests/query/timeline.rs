@@ -103,6 +103,7 @@ fn a_second_restart_is_a_lead_and_a_repeated_message_stands_out_in_a_varied_serv
     for age in 1..40 {
         host.once("relay", -age * 20 * MINUTE, &"Wort ".repeat(age as usize));
     }
+    host.every("relay", MINUTE, -DAY..LENGTH, "zugestellt");
     host.once("relay", 5 * MINUTE, "einmal");
     assert_eq!(host.timeline("{HOST}"), [""; 0]);
 

@@ -32,7 +32,7 @@ pub(super) fn arrange(mut judged: Vec<Judged>, timeline: Timeline) -> Vec<Vec<Ju
     groups.sort_by(|one, other| weight(other).total_cmp(&weight(one)));
 
     let shown: usize = groups.len().min(GROUPS_MAX);
-    groups[..shown].sort_by_key(|event| event[0].began.1);
+    groups[..shown].sort_by_key(|event| (event[0].began.1, event[0].is_lead));
     align_starts(&mut groups[..shown]);
 
     // The other findings join the last event of their source, or else those of their service.
