@@ -10,6 +10,7 @@
 //! The memory is replicated together with the alerts, as the state of one rule, so any node can continue.
 
 mod alert;
+mod known;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,7 @@ use crate::state::RuleState;
 use crate::{SECOND, fingerprint};
 
 pub use self::alert::{Announcement, NAME, Texts, is_new_error};
+pub use self::known::KnownErrors;
 
 const MINUTE: i64 = 60 * SECOND;
 const DAY: i64 = 24 * 60 * MINUTE;

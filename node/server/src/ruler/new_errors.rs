@@ -1,7 +1,8 @@
 //! Checks each tenant for new errors, and fires the alert `NewError`.
 //!
-//! A *check* reads the last minutes. A *sweep* reads the last day, and so finds what checks have missed because lines arrived
-//! late, no node was running or the result was partial. No position has to be saved or handed over.
+//! A *check* lists the errors of the last minutes, and reads the history only for services with an error that it does not know.
+//! A *sweep* reads the last day, and so finds what checks have missed because lines arrived late, no node was running or the
+//! result was partial. No position has to be saved or handed over.
 //!
 //! The node that notifies a tenant's receivers also checks it. An older release in that role does neither, so no alert ends
 //! unsent; the sweep of its successor catches up.
@@ -18,14 +19,14 @@ use grapevine_ingest::tenant::{SINGLE_TENANT, check_name};
 use grapevine_logql::ast::{Expr, MatchOp, Matcher};
 use grapevine_logql::quote::quote;
 use grapevine_querier::changes::Period;
-use grapevine_querier::errors::{self, ERROR_TERMS, ErrorQuery, ErrorReport};
+use grapevine_querier::errors::{self, ERROR_TERMS, ErrorQuery, ErrorReport, ErrorRow};
 use grapevine_querier::response::error::QueryError;
 use grapevine_querier::response::result::Value;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_ruler::evaluate::{Alert, Line};
 use grapevine_ruler::facts::{Key, Told, What};
 use grapevine_ruler::new_errors::{
-    Announced, Announcement, NAME, NewError, ServiceErrors, Texts, end_alerts, muted_service,
+    Announced, Announcement, KnownErrors, NAME, NewError, ServiceErrors, Texts, end_alerts, muted_service,
 };
 use grapevine_ruler::notify::is_silenced;
 use grapevine_ruler::silence::Silence;
@@ -41,8 +42,12 @@ const DAY: i64 = 24 * 60 * MINUTE;
 
 /// The longest interval between two checks.
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// How far a check looks back, and how far ahead for hosts whose clocks are fast, ns.
+/// How far most checks look back, ns. Their CPU time is proportional to it.
+const SHORT_WINDOW: i64 = 2 * MINUTE;
+/// How far the other checks look back, and how far all look ahead for hosts whose clocks are fast, ns.
 const CHECK_WINDOW: i64 = 10 * MINUTE;
+/// One in this many checks has the longer window.
+const LONG_EVERY: u32 = 4;
 /// The number of intervals between two sweeps. A lower value finds late lines sooner, and takes more CPU time.
 const SWEEP_EVERY: u32 = 20;
 /// The same after a sweep has failed.
@@ -53,6 +58,8 @@ const SWEEP_WINDOW_MIN: i64 = 60 * MINUTE;
 const INCOMPLETE_WAIT: i64 = 5 * MINUTE;
 /// The number of tenants that are checked concurrently.
 const TENANTS_AT_ONCE: usize = 4;
+/// Maximum size of the expression that selects the services with unknown errors. Beyond it, all services are read.
+const NAMES_BYTES_MAX: usize = 8 << 10;
 /// Maximum size of the reason for a failure.
 const PROBLEM_BYTES_MAX: usize = 1000;
 /// The receiver in the key of the fact that says when a tenant last had unflushed lines on some node.
@@ -70,6 +77,7 @@ struct Progress {
     sweep_problem: Option<String>,
     /// Since when all results have been partial, ns.
     partial_since: Option<i64>,
+    known: KnownErrors,
 }
 
 /// The outcome of a check or a sweep.
@@ -157,11 +165,11 @@ impl Ruler {
         let is_sweep: bool = progress.until_sweep == 0 && !planted::is("skips-error-sweeps");
         progress.until_sweep = progress.until_sweep.saturating_sub(1);
 
-        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
         let query: ErrorQuery = self.error_query(tenant, is_sweep, now);
-        let querier: Querier = self.querier(&asker);
-        let result: Result<ErrorReport, QueryError> =
-            Client::Ruler.scope(Box::pin(errors::find(&querier, &asker, query))).await;
+        let result: Result<Option<ErrorReport>, QueryError> = match is_sweep {
+            true => self.error_report(tenant, query).await.map(Some),
+            false => self.unknown_errors(tenant, query, progress, now).await,
+        };
 
         let problem: Option<String> =
             result.as_ref().err().map(|error| cut(&error.to_string(), PROBLEM_BYTES_MAX));
@@ -170,7 +178,7 @@ impl Ruler {
             progress.sweep_problem.clone_from(&problem);
         }
         let problem: Option<String> = problem.or_else(|| progress.sweep_problem.clone());
-        let Ok(report) = result else { return Findings { problem, ..Findings::default() } };
+        let Ok(Some(report)) = result else { return Findings { problem, ..Findings::default() } };
 
         if !report.is_complete {
             progress.partial_since.get_or_insert(now);
@@ -181,6 +189,48 @@ impl Ruler {
             progress.partial_since.is_some_and(|since| now.abs_diff(since) < INCOMPLETE_WAIT.unsigned_abs());
 
         Findings { services: by_service(report, may_wait), is_conclusive: is_sweep && !may_wait, problem }
+    }
+
+    /// Runs the query of a check for the services that have an unknown error. Returns `None` if there are none.
+    async fn unknown_errors(
+        &self,
+        tenant: &str,
+        mut query: ErrorQuery,
+        progress: &mut Progress,
+        now: i64,
+    ) -> Result<Option<ErrorReport>, QueryError> {
+        let is_long: bool = progress.until_sweep.is_multiple_of(LONG_EVERY);
+        let start: i64 = if is_long { query.period.start } else { now.saturating_sub(SHORT_WINDOW) };
+        let period = Period { start, ..query.period };
+        let without_history = ErrorQuery { period, earliest: start, only_new: false, ..query.clone() };
+
+        let mut unknown: Vec<ErrorRow> = self.error_report(tenant, without_history).await?.rows;
+        progress.known.expire(now);
+        unknown.retain(|row| !progress.known.refresh(&row.service, &row.message, now));
+        if unknown.is_empty() {
+            return Ok(None);
+        }
+
+        let services: BTreeSet<&str> = unknown.iter().map(|row| row.service.as_str()).collect();
+        let escape =
+            |name: &str| String::from_iter(name.chars().map(|c| format!("\\x{{{:x}}}", u32::from(c))));
+        let value: String = Vec::from_iter(services.into_iter().map(escape)).join("|");
+        if value.len() <= NAMES_BYTES_MAX {
+            query.log.selector.push(Matcher { name: "service_name".into(), op: MatchOp::Regex, value });
+        }
+        let report: ErrorReport = self.error_report(tenant, query).await?;
+
+        // The history can give an error another template, so nothing is cached for a service with a new one.
+        unknown
+            .retain(|row| report.is_complete && report.services.iter().all(|new| new.service != row.service));
+        unknown.iter().for_each(|row| progress.known.insert(&row.service, &row.message, now));
+        Ok(Some(report))
+    }
+
+    async fn error_report(&self, tenant: &str, query: ErrorQuery) -> Result<ErrorReport, QueryError> {
+        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
+
+        Client::Ruler.scope(Box::pin(errors::find(&self.querier(&asker), &asker, query))).await
     }
 
     /// The query of a check or a sweep. Only a sweep includes the services whose wait is over.

@@ -233,6 +233,30 @@ async fn a_new_error_is_announced_once_across_restarts_and_late_lines_and_is_nev
 }
 
 #[tokio::test]
+async fn a_check_finds_a_new_error_beside_known_ones_and_one_that_is_minutes_late() {
+    let site = Site::with_history(&["shop (eu)", "db"]).await;
+    let mut checks = ErrorChecks::default();
+
+    for minute in 0..12 {
+        site.bed.set_clock(NOW + minute * MINUTE);
+        site.error("shop (eu)", minute, "the usual one").await;
+        match minute {
+            3 => site.error("shop (eu)", 3, "the disk is full").await,
+            7 => site.error("db", 2, "from a backlog").await,
+            _ => {}
+        }
+
+        site.bed.node.ruler.check_new_errors(&mut checks, &site.bed.node.ingester, true).await;
+        site.send_notifications().await;
+        assert_eq!(
+            site.posts.notified().len(),
+            usize::from(minute >= 3) + usize::from(minute >= 8),
+            "{minute}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_noisy_service_gets_a_daily_summary_and_a_muted_one_nothing() {
     let site = Site::with_history(&["form", "muted", "db"]).await;
     let matchers = [("alertname", "NewError"), ("service", "muted")]
@@ -251,7 +275,9 @@ async fn a_noisy_service_gets_a_daily_summary_and_a_muted_one_nothing() {
         titles.extend(site.check_errors([minute], true).await);
     }
     site.error("db", 34, "the disk is full").await;
-    titles.extend(site.check_errors([35, 600, 1439, 1440, 1450, 3000], true).await);
+    for minute in [35, 600, 1439, 1440, 1450, 3000] {
+        titles.extend(site.check_errors([minute], true).await);
+    }
 
     let expected = ["New error in form", "New error in db", "6 new errors in form"];
     assert!(
