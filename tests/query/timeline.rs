@@ -72,7 +72,7 @@ fn a_first_time_message_before_a_spike_is_listed_whatever_the_search() {
     host.every("backup", 30 * MINUTE, -6 * HOUR - MINUTE..0, "Sicherung fertig");
     assert_eq!(host.timeline("{HOST}"), [""; 0]);
 
-    host.once("clock", MINUTE + 3 * SECOND, "Uhr gestellt");
+    host.once("clock", MINUTE, "Uhr gestellt");
     host.every("cart", 5 * SECOND, MINUTE + 3 * SECOND..LENGTH, "ERROR keine Antwort");
     host.every("queue", 5 * SECOND, 4 * MINUTE..LENGTH, "Auftrag wartet");
     host.once("flags", 8 * MINUTE, "Schalter 7 geprueft");
