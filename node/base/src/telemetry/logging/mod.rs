@@ -91,7 +91,11 @@ pub fn start(log: &Log) -> anyhow::Result<()> {
         "info"
     };
     let filter = filter(level).with_context(|| invalid_level(level))?;
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // The report of a failed write would go to the same file, and panic if that is on a full disk.
+    let builder = tracing_subscriber::fmt()
+        .log_internal_errors(false)
+        .with_env_filter(filter)
+        .with_writer(std::io::stderr);
     match log.format {
         LogFormat::Text => {
             let builder = builder.with_ansi(std::io::stderr().is_terminal()).with_filter_reloading();
