@@ -93,7 +93,9 @@ pub(super) async fn measure(options: &Options) -> Result<()> {
         measure_searches(&node, &searches, dataset.period, &mut report).await?;
         measure_disk(&folder.join("grapevine"), &mut report)?;
         for (search, measurement) in searches.iter().zip(&mut report.searches) {
-            measure_cold(&mut node, &folder, search, dataset.period, measurement).await?;
+            if !measurement.cpu_ms.is_empty() {
+                measure_cold(&mut node, &folder, search, dataset.period, measurement).await?;
+            }
         }
         reports.push(report);
     }
@@ -136,6 +138,7 @@ async fn measure_searches(
     period: Period,
     report: &mut Report,
 ) -> Result<()> {
+    let is_current = report.name == "new";
     node.finish_background_work().await?;
     let start_ms = node.cpu_ms()?;
 
@@ -146,6 +149,7 @@ async fn measure_searches(
             let before_ms = node.cpu_ms()?;
             match total(node, search, period).await {
                 Ok(total) => measurement.totals.extend(total),
+                Err(error) if !is_current && is_unknown_route(&error) => break,
                 Err(error) => measurement.error = Some(format!("{error:#}")),
             }
             measurement.cpu_ms.push(node.cpu_ms()? - before_ms);
@@ -201,7 +205,7 @@ async fn total(node: &Node, search: &Search, period: Period) -> Result<Option<u6
     let mut totals = Vec::new();
     for (path, parameters) in search.requests(period) {
         let response = match node.server.target.get(path, &parameters).await {
-            Err(error) if path == "/messages" && format!("{error:#}").contains("404 Not Found") => {
+            Err(error) if path == "/messages" && is_unknown_route(&error) => {
                 node.server.target.get("/loki/api/v1/patterns", &parameters).await
             }
             response => response,
@@ -209,6 +213,10 @@ async fn total(node: &Node, search: &Search, period: Period) -> Result<Option<u6
         totals.push(search.total(&response?)?);
     }
     Ok(totals.into_iter().sum())
+}
+
+fn is_unknown_route(error: &anyhow::Error) -> bool {
+    format!("{error:#}").contains("404 Not Found")
 }
 
 fn measure_disk(data_dir: &Path, report: &mut Report) -> Result<()> {

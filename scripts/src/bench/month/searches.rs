@@ -20,6 +20,10 @@ enum View {
     Top(&'static str, &'static str),
     Changes,
     Patterns,
+    /// The errors of the last day, as on the first page, or of all days.
+    Errors {
+        is_one_day: bool,
+    },
 }
 
 /// One row of the table.
@@ -54,6 +58,8 @@ pub(super) fn searches(is_real: bool) -> Vec<Search> {
     all.extend(if is_real { of_loghub() } else { of_generated_lines() });
     all.push(search("What changed, one day", View::Changes, "", ""));
     all.push(search("Patterns, one day", View::Patterns, "", ""));
+    all.push(search("errors, one day", View::Errors { is_one_day: true }, "", ""));
+    all.push(search("errors, all days", View::Errors { is_one_day: false }, "", ""));
     all
 }
 
@@ -156,6 +162,10 @@ impl Search {
                 )]
             }
             View::Changes => vec![("/changes", of_day(&[("baseline", "previous".to_owned())]))],
+            View::Errors { is_one_day } => {
+                let start_s = if is_one_day { day.start_s } else { period.start_s };
+                vec![("/errors", vec![("start", nanoseconds(start_s)), ("end", nanoseconds(period.end_s))])]
+            }
             View::Patterns => {
                 // Only Loki's route, which release 0.4.0 uses instead, reads these parameters.
                 let step_s = day.seconds() / BARS_MAX;
@@ -196,6 +206,11 @@ impl Search {
         }
         if self.view == View::Changes {
             return Ok(Some(data["count"].as_u64().context("the response has no count")?));
+        }
+
+        if matches!(self.view, View::Errors { .. }) {
+            let services = data["services"].as_array().context("the response has no services")?;
+            return Ok(Some(services.iter().filter_map(|service| service["count"].as_u64()).sum()));
         }
 
         let mut total = 0;
