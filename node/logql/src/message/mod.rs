@@ -58,7 +58,7 @@ pub(crate) fn field_rank(name: &str) -> Option<usize> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Definition {
     Current,
-    /// That of release 0.5.0, which saved searches use. It has no causes and no SQL commands, and splits quoted paths.
+    /// That of release 0.5.0, which saved searches use. It has no causes and no SQL commands, and splits quoted paths and URLs.
     Released,
 }
 

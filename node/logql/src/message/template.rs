@@ -23,6 +23,8 @@ pub struct Template {
     is_open: bool,
     /// Whether it may start with the pieces of a quoted path, which a current message omits like a header.
     starts_with_path: bool,
+    /// Whether it may have the pieces of a URL's query or fragment.
+    has_query: bool,
     /// Whether it lists the names of fields, of which one now holds the message.
     lists_added_field: bool,
 }
@@ -41,6 +43,7 @@ impl Template {
             is_family: start.contains(ANY_WORD),
             is_open: start.len() < text.len(),
             starts_with_path,
+            has_query: start.contains(">?") || start.contains(">#"),
             lists_added_field: ["fields=<", "message=<", "body=<", "log=<"]
                 .iter()
                 .any(|key| start.contains(key)),
@@ -64,7 +67,7 @@ impl Template {
             return Some(is_match);
         }
 
-        // The two messages of a line agree up to its cause, its SQL command or its first quoted path.
+        // The two messages of a line agree up to its cause, its SQL command, or its first quoted path or query.
         let (length, has_all) = self.common_start(message);
         let (common, rest) = message.split_at(length);
         let has_cause: bool = rest.starts_with(": ") || common.ends_with(':') && rest.starts_with(' ');
@@ -77,6 +80,7 @@ impl Template {
         let may_differ: bool = has_cause
             || common.match_indices(": ").any(is_command)
             || common.contains(QUOTES)
+            || self.has_query
             || self.lists_added_field
             || self.starts_with_path && !has_all;
 

@@ -92,6 +92,20 @@ fn a_quoted_path_is_one_placeholder_but_a_quoted_sentence_is_not() {
 }
 
 #[test]
+fn the_query_and_the_fragment_of_a_url_belong_to_its_placeholder() {
+    check("no id in https://a.org/b?p=1&q=x", "no id in https:<_>", "no id in https:<_>?p=<_>&q=x");
+    check("no id in /b#top, again", "no id in <_>, again", "no id in <_>#top, again");
+    check("failed (/b?q=a(b):c): gone", "failed (<_>): gone", "failed (<_>?q=a(b):c): gone");
+    check(r#"msg=a err="GET /b?q=x failed""#, "a: GET <_> failed", "a");
+
+    for (line, expected) in
+        [("is it in /etc/a? no", "is it in <_>? no"), ("job 7#a failed", "job <_>#a failed")]
+    {
+        check(line, expected, expected);
+    }
+}
+
+#[test]
 fn the_message_decides_a_search_unless_it_may_have_changed() {
     for (template, message, expected) in [
         ("job failed", "job failed: gone", None),
@@ -169,7 +183,7 @@ proptest! {
     #[test]
     fn no_message_excludes_a_line_from_the_search_for_its_released_message(
         start in r#"(|msg="|LOG:  statement: |LOG:  execute a: )"#,
-        text in r#"(open|DROP| |: |7|\(|\?|word word word word word | "/[a-c7 ?|)]{0,5}" ){0,12}"#,
+        text in r#"(open|DROP| |: |7|\(|\?|/a\?[b7|]|/#b|word word word word word | "/[a-c7 ?|)]{0,5}" ){0,12}"#,
         end in r#"(|" err="[a-c7 :/]{0,9}")"#,
     ) {
         let line = format!("{start}{text}{end}");

@@ -50,7 +50,8 @@ pub(super) fn has_room(out: &str, bytes: usize) -> bool {
     out.len() + bytes <= FULL_BYTES
 }
 
-/// Like [`push_text`], with one placeholder for each quoted path. Visitors choose the characters of those.
+/// Like [`push_text`], with one placeholder for each quoted path, and for each path with its query. Visitors choose the
+/// characters of those.
 pub(super) fn push_sentence(text: &[u8], definition: Definition, out: &mut String) {
     let text: &[u8] = first_line(text);
     let mut start: usize = 0;
@@ -62,13 +63,13 @@ pub(super) fn push_sentence(text: &[u8], definition: Definition, out: &mut Strin
                 && has_room(out, 1)
                 && let Some(end) = quoted_path_end(text, quote)
             {
-                push_part(&text[start..=quote], out);
+                push_part(&text[start..=quote], definition, out);
                 push_placeholder(out);
                 start = end;
             }
         }
     }
-    push_part(&text[start..], out);
+    push_part(&text[start..], definition, out);
 }
 
 /// The position of the closing quote, if the quote at `at` opens a path or a URL.
@@ -103,10 +104,10 @@ fn quoted_path_end(text: &[u8], at: usize) -> Option<usize> {
 
 /// Appends the first line of a text, as far as the message has room.
 pub(super) fn push_text(text: &[u8], out: &mut String) {
-    push_part(first_line(text), out);
+    push_part(first_line(text), Definition::Released, out);
 }
 
-fn push_part(mut rest: &[u8], out: &mut String) {
+fn push_part(mut rest: &[u8], definition: Definition, out: &mut String) {
     while !rest.is_empty() && out.len() < FULL_BYTES {
         let length = match rest {
             [0..=b' ' | 0x7f, ..] => {
@@ -120,7 +121,15 @@ fn push_part(mut rest: &[u8], out: &mut String) {
                 3
             }
             [0x80..=0xff, ..] => push_non_ascii(rest, out),
-            _ if is_word_byte(rest[0]) => push_word(rest, out),
+            _ if is_word_byte(rest[0]) => {
+                let (word, after) = rest.split_at(push_word(rest, out));
+                let has_query: bool = matches!(after, [b'?' | b'#', next, ..] if is_word_byte(*next))
+                    && definition == Definition::Current
+                    && word.contains(&b'/')
+                    && out.ends_with(PLACEHOLDER);
+
+                word.len() + if has_query { query_length(after) } else { 0 }
+            }
             _ => {
                 out.push(char::from(rest[0]));
                 1
@@ -128,6 +137,14 @@ fn push_part(mut rest: &[u8], out: &mut String) {
         };
         rest = &rest[length..];
     }
+}
+
+/// The length of the query or the fragment at the start of a text, without the punctuation that follows it.
+fn query_length(text: &[u8]) -> usize {
+    let query = text.iter().take_while(|byte| **byte > b' ' && !b"\"'`<>|".contains(byte));
+    let query: &[u8] = &text[..query.count()];
+
+    query.len() - query.iter().rev().take_while(|byte| b",:;)]}".contains(byte)).count()
 }
 
 /// Appends the word at the start of a text, and returns its length.
