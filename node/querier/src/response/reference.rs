@@ -49,7 +49,8 @@ fn the_warning_reference_is_current() {
             lack their entries and include deleted ones. Reconnect them, or run `grapevine cluster forget NAME` for each \
             lost one.",
         Incomplete => "Stored logs have a [gap](#causes), a read has failed, a delete request is held, a node must be \
-            upgraded, the baseline of a comparison is not stored, or the result was truncated.",
+            upgraded, the baseline of a comparison is not stored, the history of [new errors](errors.md) cannot be read, or \
+            the result was truncated.",
         ReplicationLag => "Recent pushes may not have reached the replica that was read. Repeat the query.",
         DuplicateNode => "A node runs at two addresses. Stop the copy.",
         TailGap => "A live tail may have missed entries. Run a query of that time.",
