@@ -13,9 +13,13 @@ fn a_node_whose_log_cannot_be_written_serves_queries() {
     let dir = TempDir::new().unwrap();
     let port = free_port();
     let address = format!("127.0.0.1:{port}");
+    let with_warning = dir.path().join("grapevine.toml");
+    std::fs::write(&with_warning, "[s3]\nregion = '${REGION}'").unwrap();
+
     let mut command = Command::new("sh");
     command.args(["-c", r#"exec "$@" 2>/dev/full"#, "sh", env!("CARGO_BIN_EXE_grapevine"), "serve"]);
-    command.args(["--http-listen", &address, "--data-dir"]).arg(dir.path());
+    command.args(["--http-listen", &address, "--data-dir"]).arg(dir.path().join("data"));
+    command.arg("--config").arg(&with_warning);
 
     let _node = Daemon::start(&mut command, port);
     let client = Client::new(&address);

@@ -1,5 +1,6 @@
 //! The sources of a node's configuration: the file, environment variables, systemd credentials and flags.
 
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -150,7 +151,9 @@ fn read_configuration(path: &Path) -> Result<String> {
     match text.parse::<Table>() {
         Ok(table) => {
             for key in settings_with_variables(&table) {
-                eprintln!(
+                // A node also reads the file while it runs, so a log on a full disk must not end it.
+                let _ = writeln!(
+                    io::stderr(),
                     "warning: `{key}` contains `${{…}}`, which is not expanded; use the environment variable {}",
                     variable_of(&key)
                 );
