@@ -254,9 +254,14 @@ impl Node {
         until("the end of the process", || self.child.try_wait().unwrap())
     }
 
-    /// Suspends the node with SIGSTOP.
+    /// Suspends the node with SIGSTOP, and waits until all its threads have stopped.
     pub fn pause(&self) {
-        self.signal(rustix::process::Signal::STOP);
+        use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
+
+        self.signal(Signal::STOP);
+
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(&self.child)), options).unwrap();
     }
 
     /// SIGCONT.
