@@ -283,7 +283,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
         options.extra.extend(aged::SETTINGS.map(str::to_owned));
     }
     if options.month {
-        ensure!((1..=30).contains(&options.days), "--days must be between 1 and 30");
+        ensure!((1..=365).contains(&options.days), "--days must be between 1 and 365");
         ensure!(!options.s3, "--month cannot be combined with --s3");
         if !arguments.contains(&"--mb") {
             options.text_mb = month::DAY_MB * u64::from(options.days);

@@ -27,8 +27,12 @@ use searches::Search;
 /// The default number of days, and the default size of each.
 pub(super) const DAYS: u32 = 28;
 pub(super) const DAY_MB: u64 = 350;
-/// A repeated query must repeat its work, and a slow one must finish.
-pub(super) const SETTINGS: [&str; 2] = ["--set=memory.result_cache_size=0", "--set=limits.query_timeout=30m"];
+/// A repeated query must repeat its work, and a slow or long one must finish.
+pub(super) const SETTINGS: [&str; 3] = [
+    "--set=memory.result_cache_size=0",
+    "--set=limits.query_timeout=30m",
+    "--set=limits.max_query_length=0s",
+];
 
 /// The first use of a search and the later ones.
 const RUNS: usize = 4;

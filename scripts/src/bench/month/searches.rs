@@ -4,11 +4,13 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::generator::RARE_CLIENT;
-use super::{Period, SECOND_NS};
+use super::{DAY_S, Period, SECOND_NS};
 
 /// The histogram's steps for ranges of at least a day, and its maximum number of bars, as in `page/src/counts.ts`.
-const STEPS_S: [i64; 6] = [1800, 3600, 7200, 10_800, 21_600, 43_200];
+const STEPS_S: [i64; 9] = [1800, 3600, 7200, 10_800, 21_600, 43_200, DAY_S, 2 * DAY_S, 7 * DAY_S];
 const BARS_MAX: i64 = 60;
+/// The longest range of one request of the histogram.
+const REQUEST_MAX_S: i64 = 30 * DAY_S;
 /// The number of values that Top values requests.
 const TOP_VALUES: usize = 101;
 
@@ -107,14 +109,14 @@ fn step_s(period: Period) -> i64 {
     STEPS_S
         .into_iter()
         .find(|step_s| period.seconds() <= step_s * BARS_MAX)
-        .expect("a period has at most 30 days")
+        .expect("a period has at most a year")
 }
 
 fn nanoseconds(seconds: i64) -> String {
     (seconds * SECOND_NS).to_string()
 }
 
-/// The web UI requests the newest four bars first, and then three times as many each time.
+/// The web UI requests the newest four bars first, and then three times as many each time, up to a month.
 fn chart_requests(logs: &str, period: Period) -> Vec<Request> {
     let step_s = step_s(period);
     let query = format!("sum by (detected_level) (count_over_time({logs} [{step_s}s] offset 1ns))");
@@ -123,7 +125,8 @@ fn chart_requests(logs: &str, period: Period) -> Vec<Request> {
     let mut end_s = period.end_s;
     let mut bars = 4;
     while end_s > period.start_s {
-        let start_s = period.start_s.max(end_s - bars * step_s);
+        let remaining_bars: i64 = (end_s - period.start_s + step_s - 1) / step_s;
+        let start_s: i64 = end_s - bars.min(remaining_bars) * step_s;
         let parameters = vec![
             ("query", query.clone()),
             ("start", nanoseconds(start_s + step_s)),
@@ -133,7 +136,7 @@ fn chart_requests(logs: &str, period: Period) -> Vec<Request> {
 
         requests.push(("/loki/api/v1/query_range", parameters));
         end_s = start_s;
-        bars *= 3;
+        bars = (bars * 3).min(REQUEST_MAX_S / step_s);
     }
     requests
 }
@@ -236,6 +239,15 @@ mod tests {
         let bars: Vec<_> = requests.iter().map(|(_, given)| (bar(&given[1].1), bar(&given[2].1))).collect();
 
         assert_eq!(bars, [(53, 56), (41, 52), (5, 40), (1, 4)]);
+    }
+
+    #[test]
+    fn a_chart_of_a_year_requests_four_whole_weeks_at_a_time() {
+        let requests = chart_requests("", Period { start_s: 0, end_s: 365 * 86_400 });
+        let day = |time: &str| time.parse::<i64>().unwrap() / SECOND_NS / 86_400;
+        let ends: Vec<_> = requests.iter().map(|(_, given)| (day(&given[1].1), day(&given[2].1))).collect();
+
+        assert_eq!((ends.len(), ends[0], ends[1], ends[13]), (14, (344, 365), (316, 337), (1, 1)));
     }
 
     #[test]
