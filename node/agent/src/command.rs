@@ -18,7 +18,7 @@ use crate::flags::{self, Flags};
 use crate::run::reload::Reloads;
 use crate::run::{self, Env};
 use crate::send::push::Network;
-use crate::stdin;
+use crate::{stderr, stdin};
 
 /// How a command ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub enum Command {
 }
 
 fn wrong<T>(message: impl std::fmt::Display) -> ControlFlow<End, T> {
-    eprintln!("grapevine agent: {message}");
+    stderr::print_line(format_args!("grapevine agent: {message}"));
     Break(End::Usage)
 }
 
@@ -87,7 +87,7 @@ pub fn prepare(words: Vec<String>) -> Result<ControlFlow<End, (Setup, Flags)>> {
         return Ok(wrong("no configuration file given; use -config.file=FILE, or see -help"));
     };
     for name in flags.ignored() {
-        eprintln!("grapevine agent: the flag `-{name}` has no effect");
+        stderr::print_line(format_args!("grapevine agent: the flag `-{name}` has no effect"));
     }
     let setup = match Setup::load(&path, &flags) {
         Ok(setup) => setup,

@@ -36,6 +36,7 @@ pub mod send;
 pub mod stages;
 #[doc(hidden)]
 pub mod status;
+mod stderr;
 pub mod stdin;
 pub mod syslog;
 pub mod timestamp;

@@ -18,6 +18,7 @@ use crate::files::pattern::Pattern;
 use crate::flags::Flags;
 use crate::limits::CONFIG_BYTES_MAX;
 use crate::stages::lint;
+use crate::stderr;
 use crate::yaml::{self, Content, Node, Problem, Remarks, Section};
 
 /// A [`Config`] with the settings for which that released type has no fields.
@@ -77,10 +78,10 @@ impl Setup {
 
         let drop_ins = DropIns::of(path)?;
         for file in &drop_ins.skipped {
-            eprintln!(
+            stderr::print_line(format_args!(
                 "{}: skipped, because a drop-in must be a file whose name ends in `.yml` or `.yaml`",
                 file.display()
-            );
+            ));
         }
         for file in drop_ins.files {
             let added = parse_file(&file, flags, |text| Ok(((), setup.add_drop_in(text)?)));
@@ -184,12 +185,14 @@ fn parse_file<T>(
 
     let parsed = parse(&text);
     if parsed.is_err() && !flags.expand_env && text.contains("${") {
-        eprintln!("grapevine agent: environment variables are only expanded with -config.expand-env=true");
+        stderr::print_line(
+            "grapevine agent: environment variables are only expanded with -config.expand-env=true",
+        );
     }
     let (value, remarks) = parsed?;
     for remark in remarks {
         ensure!(!(flags.check_syntax && lint::fails_check(&remark)), "{remark}");
-        eprintln!("{}: {remark}", path.display());
+        stderr::print_line(format_args!("{}: {remark}", path.display()));
     }
     Ok(value)
 }
