@@ -22,7 +22,7 @@ mod findings;
 mod leads;
 mod numbers;
 mod ranking;
-mod released;
+pub mod released;
 mod report;
 pub(crate) mod selection;
 mod services;
@@ -55,8 +55,8 @@ use self::difference::{Finding, Role};
 use self::fields::DETAILS_MAX;
 use self::ranking::Judged;
 pub use self::ranking::Verdict;
-pub use self::released::{Change, ChangeQuery, Comparison, history_periods};
-pub use self::report::{Assessment, Report, Row};
+pub use self::released::{Change, ChangeQuery, Comparison};
+pub use self::report::{Assessment, Report, Row, history_periods};
 use self::report::{Groups, Queries};
 pub use self::selection::wider_queries;
 use self::significance::RATIO_MIN;
@@ -74,83 +74,84 @@ const SAMPLES_MAX: usize = 64;
 const SAMPLE_BYTES_MAX: usize = 1000;
 const SAMPLES_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Querier {
-    /// Compares two periods. All passes together have one query timeout.
-    #[doc(hidden)]
-    #[compile_once]
-    pub async fn compare(
-        &self,
-        context: &QueryContext,
-        log: LogExpr,
-        selected: Period,
-        baseline: Period,
-        surroundings: Surroundings,
-    ) -> Result<Report, QueryError> {
-        let lookback: Option<Period> = surroundings.lookback;
-        let mut run = Run { surroundings, ..Run::new(self, context, log) };
-        let pass = Pass { baseline_start: Some(baseline.start), ..run.pass(selected, Detail::Fields) };
-        let now = run.read_required(run.log.clone(), pass).await?;
-        let before = run.read_required(run.log.clone(), Pass { period: baseline, ..pass }).await?;
+/// Compares two periods. All passes together have one query timeout.
+///
+/// # Errors
+/// As for a query.
+#[compile_once]
+pub async fn compare(
+    querier: &Querier,
+    context: &QueryContext,
+    log: LogExpr,
+    selected: Period,
+    baseline: Period,
+    surroundings: Surroundings,
+) -> Result<Report, QueryError> {
+    let lookback: Option<Period> = surroundings.lookback;
+    let mut run = Run { surroundings, ..Run::new(querier, context, log) };
+    let pass = Pass { baseline_start: Some(baseline.start), ..run.pass(selected, Detail::Fields) };
+    let now = run.read_required(run.log.clone(), pass).await?;
+    let before = run.read_required(run.log.clone(), Pass { period: baseline, ..pass }).await?;
 
-        run.report.count = now.total().lines;
-        run.report.baseline_count = before.total().lines;
-        run.report.baseline = Some(baseline);
-        if run.report.count > 0 {
-            run.check_baseline(selected, baseline).await?;
-        }
-
-        let mut timeline = Timeline { selected, baseline, history_periods: 0, empty_periods: 0 };
-        let history = run.read_history(&mut timeline, lookback).await?;
-        let memory = budget::reservation();
-        let find = move || findings::find(services::join([now, before, history]), timeline, memory);
-        let found = self.env.exec.run(Lane::Scan, find).await?;
-        run.report.is_truncated |= found.is_truncated;
-        run.memory = found.memory;
-
-        let mut judged = found.judged;
-        judged.extend(run.count_nominations(found.nominations, timeline).await?);
-
-        run.set_daily_aside(&mut judged, &run.log.clone(), selected).await?;
-        run.add_leads(&mut judged, timeline).await?;
-
-        let wider: Option<LogExpr> = run.surroundings.log.take();
-        run.finish(move |own, memory| {
-            let queries = Queries { own, of_leads: wider.as_ref().unwrap_or(own) };
-            report::changes(&events::arrange(judged, timeline), queries, memory)
-        })
-        .await
+    run.report.count = now.total().lines;
+    run.report.baseline_count = before.total().lines;
+    run.report.baseline = Some(baseline);
+    if run.report.count > 0 {
+        run.check_baseline(selected, baseline).await?;
     }
 
-    /// Counts the messages of a period by service. The baseline is left out if it cannot be read whole.
-    #[doc(hidden)]
-    #[compile_once]
-    pub async fn messages(
-        &self,
-        context: &QueryContext,
-        log: LogExpr,
-        selected: Period,
-        baseline: Option<Period>,
-    ) -> Result<Report, QueryError> {
-        let mut run = Run::new(self, context, log);
-        let now = run.read_required(run.log.clone(), run.pass(selected, Detail::Messages)).await?;
+    let mut timeline = Timeline { selected, baseline, history_periods: 0, empty_periods: 0 };
+    let history = run.read_history(&mut timeline, lookback).await?;
+    let memory = budget::reservation();
+    let find = move || findings::find(services::join([now, before, history]), timeline, memory);
+    let found = querier.env.exec.run(Lane::Scan, find).await?;
+    run.report.is_truncated |= found.is_truncated;
+    run.memory = found.memory;
 
-        let mut before = Table::default();
-        if let Some(period) = baseline
-            && let Some(table) =
-                run.read_optional(run.log.clone(), run.pass(period, Detail::Messages)).await?
-            && table.sources.values().all(|source| !source.lacks_messages)
-        {
-            before = table;
-            run.report.baseline = baseline;
-        }
+    let mut judged = found.judged;
+    judged.extend(run.count_nominations(found.nominations, timeline).await?);
 
-        run.report.count = now.total().lines;
-        run.report.baseline_count = before.total().lines;
-        run.finish(move |log, memory| {
-            report::patterns(&services::join([now, before, Table::default()]), log, memory)
-        })
-        .await
+    run.set_daily_aside(&mut judged, &run.log.clone(), selected).await?;
+    run.add_leads(&mut judged, timeline).await?;
+
+    let wider: Option<LogExpr> = run.surroundings.log.take();
+    run.finish(move |own, memory| {
+        let queries = Queries { own, of_leads: wider.as_ref().unwrap_or(own) };
+        report::changes(&events::arrange(judged, timeline), queries, memory)
+    })
+    .await
+}
+
+/// Counts the messages of a period by service. The baseline is left out if it cannot be read whole.
+///
+/// # Errors
+/// As for a query.
+#[compile_once]
+pub async fn messages(
+    querier: &Querier,
+    context: &QueryContext,
+    log: LogExpr,
+    selected: Period,
+    baseline: Option<Period>,
+) -> Result<Report, QueryError> {
+    let mut run = Run::new(querier, context, log);
+    let now = run.read_required(run.log.clone(), run.pass(selected, Detail::Messages)).await?;
+
+    let mut before = Table::default();
+    if let Some(period) = baseline
+        && let Some(table) = run.read_optional(run.log.clone(), run.pass(period, Detail::Messages)).await?
+        && table.sources.values().all(|source| !source.lacks_messages)
+    {
+        before = table;
+        run.report.baseline = baseline;
     }
+
+    run.report.count = now.total().lines;
+    run.report.baseline_count = before.total().lines;
+    run.finish(move |log, memory| {
+        report::patterns(&services::join([now, before, Table::default()]), log, memory)
+    })
+    .await
 }
 
 /// A running comparison.

@@ -40,6 +40,14 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
+/// The history of a report in periods of the baseline's length, the latest first.
+pub fn history_periods(report: &Report) -> Vec<Period> {
+    let (Some(baseline), Some(history)) = (report.baseline, report.history) else { return Vec::new() };
+    let length: i64 = baseline.length().max(1);
+
+    (1..=history.length() / length).map(|periods| baseline.earlier_by(periods * length)).collect()
+}
+
 /// The lines of a service that have one message or value.
 #[derive(Clone, Debug)]
 pub struct Row {

@@ -8,8 +8,8 @@ use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_logql::line_summary::has_built_in_format;
 use grapevine_querier::Querier;
 use grapevine_querier::changes::{
-    Assessment, Kind, Period, Report, Row, Surroundings, Verdict, earlier_days, history_periods, lead_period,
-    lookback_periods, wider_queries,
+    self, Assessment, Kind, Period, Report, Row, Surroundings, Verdict, earlier_days, history_periods,
+    lead_period, lookback_periods, wider_queries,
 };
 use serde_json::{Value, json};
 
@@ -38,7 +38,8 @@ pub(crate) async fn changes(
 
     let surroundings = Box::pin(surroundings(&service, &tenants, &headers, &log, selected, baseline)).await;
     let report =
-        service.querier.compare(&asker(&service, &tenants), log, selected, baseline, surroundings).await?;
+        changes::compare(&service.querier, &asker(&service, &tenants), log, selected, baseline, surroundings)
+            .await?;
     let rows = |is_significant: bool| -> Value {
         let all = report
             .groups
@@ -110,9 +111,8 @@ pub(crate) async fn messages(
     let report = match selected.length() {
         ..=0 => Report::default(),
         _ => {
-            service
-                .querier
-                .messages(&asker(&service, &tenants), log, selected, is_allowed.then_some(baseline))
+            let context = asker(&service, &tenants);
+            changes::messages(&service.querier, &context, log, selected, is_allowed.then_some(baseline))
                 .await?
         }
     };
