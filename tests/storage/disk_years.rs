@@ -199,11 +199,11 @@ impl Run {
             self.resize_file(&other, total * other_percent / 100);
 
             // Lines that were waiting for a whole day may take it now. After the file's deletion, a minute's worth may.
+            // Days of a few lines free almost nothing, so several of them can be evicted in place of one.
             let is_first_file = day < FIRST_DAY + 30;
-            assert!(
-                !is_first_file || before.len() - self.stored_days(0).len() <= 1,
-                "another file has cost days"
-            );
+            let evicted = &before[..before.len() - self.stored_days(0).len()];
+            let large_days = evicted.iter().filter(|day| self.lines[day] >= INDEXED_LINES).count();
+            assert!(!is_first_file || large_days <= 1, "another file has cost the days {evicted:?}");
             self.check_history(0, &before, largest_day);
 
             let lines = [1, 40, 700, 900, 1100, 1300, 1500, 1700][self.random.below(8) as usize];
