@@ -117,12 +117,13 @@ fn nanoseconds(seconds: i64) -> String {
 }
 
 /// The web UI requests the newest four bars first, and then three times as many each time, up to a month.
+/// The bars end at multiples of the step. A node would widen other requests to those, so that they would overlap.
 fn chart_requests(logs: &str, period: Period) -> Vec<Request> {
     let step_s = step_s(period);
     let query = format!("sum by (detected_level) (count_over_time({logs} [{step_s}s] offset 1ns))");
 
     let mut requests = Vec::new();
-    let mut end_s = period.end_s;
+    let mut end_s = (period.end_s + step_s - 1) / step_s * step_s;
     let mut bars = 4;
     while end_s > period.start_s {
         let remaining_bars: i64 = (end_s - period.start_s + step_s - 1) / step_s;
@@ -247,7 +248,7 @@ mod tests {
         let day = |time: &str| time.parse::<i64>().unwrap() / SECOND_NS / 86_400;
         let ends: Vec<_> = requests.iter().map(|(_, given)| (day(&given[1].1), day(&given[2].1))).collect();
 
-        assert_eq!((ends.len(), ends[0], ends[1], ends[13]), (14, (344, 365), (316, 337), (1, 1)));
+        assert_eq!((ends.len(), ends[0], ends[1], ends[13]), (14, (350, 371), (322, 343), (7, 7)));
     }
 
     #[test]
