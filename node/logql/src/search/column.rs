@@ -52,6 +52,11 @@ pub(crate) fn push_operators(cell: &mut String, name: &Finder<'_>, text: &[u8]) 
 
 /// Whether a term accepts a value in a cell, or `None` if only the line can tell.
 pub(crate) fn has_match(term: &FieldTerm, cell: &str, folded: &mut Vec<u8>) -> Option<bool> {
+    // Nearly every cell is one value without escapes, and splitting it costs more than testing it.
+    if !cell.bytes().any(|byte| byte.is_ascii_control() || byte == b'\\') {
+        return Some(term.accepts(cell, folded));
+    }
+
     match cell.strip_prefix(MARKER) {
         None if cell.split(SEPARATOR).any(|value| term.accepts(value, folded)) => Some(true),
         None if cell.split(SEPARATOR).any(|value| term.may_accept_as_written(value, folded)) => None,
