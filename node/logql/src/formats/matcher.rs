@@ -81,8 +81,13 @@ impl Matcher {
         let build = |config: Config| {
             DFA::builder().configure(config.skip_cache_capacity_check(true)).build_from_nfa(nfa.clone()).ok()
         };
+
+        // A cache's capacity includes its scratch space, which grows with the patterns and is megabytes for the built-in ones.
+        let scratch_bytes = build(DFA::config())?.create_cache().memory_usage();
         let combined = build(
-            combined.cache_capacity(CACHE_BYTES_MAX).minimum_bytes_per_state(Some(BYTES_PER_STATE_MIN)),
+            combined
+                .cache_capacity(scratch_bytes + CACHE_BYTES_MAX)
+                .minimum_bytes_per_state(Some(BYTES_PER_STATE_MIN)),
         )?;
         let separate =
             build(DFA::config().cache_capacity(SEPARATE_CACHE_BYTES_MAX).starts_for_each_pattern(true))?;
@@ -134,6 +139,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
+    use regex_syntax::hir::Hir;
     use xxhash_rust::xxh3::xxh3_64;
 
     use super::{Matcher, ThreadCache};
@@ -219,6 +225,18 @@ mod tests {
             }
             assert!(matches!(*matcher.caches.get(), ThreadCache::Combined(_)), "{}", format.name());
         }
+    }
+
+    #[test]
+    fn many_patterns_leave_the_whole_cache_for_states() {
+        let text = |n: u64| format!("{:016x}", xxh3_64(&n.to_le_bytes())).repeat(6);
+        let literals: Vec<Hir> = (0..1600).map(|n| Hir::literal(text(n).into_bytes())).collect();
+        let matcher = Matcher::unlimited(literals.iter());
+
+        for n in 0..160 {
+            assert_eq!(matcher.find(text(n).as_bytes()), Some((n as usize, 96)));
+        }
+        assert!(matches!(&*matcher.caches.get(), ThreadCache::Combined(cache) if cache.clear_count() == 0));
     }
 
     #[test]
