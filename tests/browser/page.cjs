@@ -59,6 +59,9 @@ async function readLines(page, site) {
   await page.mouse.wheel(0, 3000);
   await page.locator(".lines li[data-at='150']").waitFor();
   await page.mouse.wheel(0, -5000);
+  await page.locator(".lines li[data-at='150']").waitFor({ state: "detached" });
+  // If the panel above the list grows during that scroll, the list compensates, and stops just before its top.
+  await page.mouse.wheel(0, -5000);
   await page.locator(".lines li[data-at='0']").waitFor();
   for (let isOver = false; !isOver;) {
     isOver = await page.getByText("No older lines").isVisible();
