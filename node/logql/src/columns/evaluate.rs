@@ -11,7 +11,7 @@ use super::classes::RowClasses;
 use super::extractor::Extractor;
 use super::matches::{BlockSearch, Matches, Truth};
 use super::plan::{ColumnPlan, Goal, Source};
-use super::shared::{CommonColumns, Layout, Origin, Resolver};
+use super::shared::{CommonColumns, Layout, LineKinds, Origin, Resolver};
 use crate::formats::Formats;
 use crate::labels::DUPLICATE_SUFFIX;
 use crate::level::{LEVEL_LABEL, LevelSources};
@@ -294,7 +294,7 @@ impl<'p> StreamColumns<'p> {
     /// Starts to read the common columns of a block with the formats of this stream.
     #[doc(hidden)]
     pub fn common_columns<'t>(&self, text: &'t [u8]) -> CommonColumns<'t> {
-        CommonColumns::with_formats(text, self.levels.as_deref(), &self.formats)
+        CommonColumns::with_formats(text, self.levels.as_deref(), &self.formats, LineKinds::default())
     }
 
     fn search<'b, B: LazyBlock>(&mut self, block: &'b B) -> Option<BlockSearch<'_, 'b, 'p, B>> {

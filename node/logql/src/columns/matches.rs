@@ -175,8 +175,12 @@ impl<'b, B: LazyBlock> BlockSearch<'_, 'b, '_, B> {
         matches
     }
 
+    fn index_of(&self, is_wanted: impl Fn(&Source) -> bool) -> Option<usize> {
+        self.sources.iter().position(|source| is_wanted(source))
+    }
+
     fn column(&self, is_wanted: impl Fn(&Source) -> bool) -> Option<&'b B::Column> {
-        self.block.column(self.sources.iter().position(|source| is_wanted(source))?)
+        self.block.column(self.index_of(is_wanted)?)
     }
 
     fn of_term(&mut self, term: &Term) -> Matches<'b, B::Column> {
@@ -209,8 +213,8 @@ impl<'b, B: LazyBlock> BlockSearch<'_, 'b, '_, B> {
             return Matches::All(Truth::Unknown);
         }
 
-        let is_own = |source: &&Source| matches!(source, Source::Search(name) if name == term.spelling());
-        let Some(index) = self.sources.iter().position(is_own) else { return Matches::All(Truth::Unknown) };
+        let is_own = |source: &Source| matches!(source, Source::Search(name) if name == term.spelling());
+        let Some(index) = self.index_of(is_own) else { return Matches::All(Truth::Unknown) };
         let places = term.only_word().map_or(WordPlaces::Anywhere, |word| self.block.find_word(index, word));
         if places == WordPlaces::Nowhere && !term.searches_text() {
             return Matches::All(Truth::No);

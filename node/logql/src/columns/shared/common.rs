@@ -73,18 +73,17 @@ pub struct CommonColumns<'t> {
     /// For each effect that this block has had, the indexes of its fields.
     field_indexes: Vec<Option<Vec<usize>>>,
     similar_row: Option<u32>,
-    level_sources: Option<LevelSources>,
 }
 
 impl<'t> CommonColumns<'t> {
     /// Starts on a block, with the built-in formats.
     pub fn new(text: &'t [u8], levels: Option<&LevelSources>) -> Self {
-        Self::with_formats(text, levels, &Formats::default())
+        Self::with_kinds(text, levels, LineKinds::default())
     }
 
     /// The same, with the kinds that [earlier blocks](Self::into_kinds) had.
     pub fn with_kinds(text: &'t [u8], levels: Option<&LevelSources>, kinds: LineKinds) -> Self {
-        CommonColumns { kinds: Some(kinds.start(levels)), ..Self::new(text, levels) }
+        Self::with_formats(text, levels, &Formats::default(), kinds)
     }
 
     /// Ends the block.
@@ -96,6 +95,7 @@ impl<'t> CommonColumns<'t> {
         text: &'t [u8],
         levels: Option<&LevelSources>,
         formats: &Formats,
+        kinds: LineKinds,
     ) -> Self {
         CommonColumns {
             fields: BlockFields {
@@ -106,11 +106,10 @@ impl<'t> CommonColumns<'t> {
             names: [Source::SearchLevel, Source::Message].map(|source| source.name(levels, formats)),
             level: String::new(),
             message: String::new(),
-            kinds: formats.custom().is_empty().then(|| LineKinds::default().start(levels)),
+            kinds: formats.custom().is_empty().then(|| kinds.start(levels)),
             first_rows: Vec::new(),
             field_indexes: Vec::new(),
             similar_row: None,
-            level_sources: levels.cloned(),
         }
     }
 
@@ -195,7 +194,7 @@ impl<'t> CommonColumns<'t> {
         let mut scanner = std::mem::replace(&mut self.fields.scanner, Scanner::new());
 
         self.parse(place, metadata, &[]);
-        if let Some(levels) = &self.level_sources {
+        if let Some(levels) = self.kinds.as_ref().and_then(LineKinds::levels) {
             levels.detect(&[], metadata, line.as_bytes(), &mut Vec::new());
         }
         std::mem::swap(&mut self.fields.table, &mut table);

@@ -62,16 +62,14 @@ impl Effect {
 
 impl FieldEffect {
     fn apply(&self, table: &mut Table<'_>) -> usize {
-        let unused: usize = table.fields.len();
-        let index: usize = table.field(&self.name, false).expect("the table has room for the name");
+        let index: Option<usize> = if self.is_scanned {
+            table.field_at(&self.name, self.path.as_deref())
+        } else {
+            table.field(&self.name, false)
+        };
+        let index: usize = index.expect("the table has room for the name");
 
         let field = &mut table.fields[index];
-        if self.is_scanned && index == unused {
-            field.path.clone_from(&self.path);
-        } else if self.is_scanned && field.path != self.path {
-            field.path = None;
-        }
-
         field.is_repeated |= self.is_repeated;
         field.differs |= self.differs;
         if !self.has_cells {

@@ -91,6 +91,10 @@ impl LineKinds {
         self
     }
 
+    pub(super) fn levels(&self) -> Option<&LevelSources> {
+        self.levels.as_ref()
+    }
+
     /// Makes an entry the current one.
     pub(super) fn plan(&mut self, line: &str, metadata: &[(&str, &str)]) -> Plan {
         let line: &[u8] = line.as_bytes();

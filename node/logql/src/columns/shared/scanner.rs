@@ -184,12 +184,8 @@ impl<'t> Scanner<'t> {
 
         if index == self.keys.len() {
             let path = self.keys[parent].path.join(key).filter(|_| index < KEYS_MAX)?;
-            let unused = table.fields.len();
-            let field = table.field(&path.name, false)?;
+            let field = table.field_at(&path.name, Some(&path.keys))?;
 
-            let known_path = &mut table.fields[field].path;
-            *known_path =
-                (field == unused || known_path.as_ref() == Some(&path.keys)).then(|| path.keys.clone());
             self.keys.push(Key { parent: Some(parent), text, path, field, next: JSON_ROOT });
             self.known.insert((parent, text), index);
         }

@@ -178,6 +178,20 @@ impl<'t> Table<'t> {
         Some(self.fields.len() - 1)
     }
 
+    /// Like [`Self::field`], for a field that these keys lead to. A field has a path only while all its keys are the same.
+    pub(super) fn field_at(&mut self, name: &str, path: Option<&str>) -> Option<usize> {
+        let unused: usize = self.fields.len();
+        let index: usize = self.field(name, false)?;
+
+        let known: &mut Option<String> = &mut self.fields[index].path;
+        if index == unused {
+            *known = path.map(str::to_owned);
+        } else if known.as_deref() != path {
+            *known = None;
+        }
+        Some(index)
+    }
+
     /// Adds a value of the current line, and returns whether it is the first of its field.
     #[inline]
     pub(super) fn add(&mut self, field: usize, value: Value<'t>) -> bool {
