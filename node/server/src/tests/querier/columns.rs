@@ -116,6 +116,37 @@ async fn a_lookup_of_another_value_reads_only_the_block_that_has_it() {
     assert_eq!(text_bytes(&lookup("nobody").await), 0);
 }
 
+/// The summary of a column and the search must agree on what a single word is.
+#[tokio::test]
+async fn a_value_with_any_punctuation_is_found_in_columns_as_in_lines() {
+    let bed = Testbed::new(NOW, &[]).await;
+    for mark in (' '..='~').filter(|mark| !mark.is_ascii_alphanumeric()) {
+        let name = u32::from(mark).to_string();
+        let labels = [("app", "api"), ("mark", name.as_str())];
+        let line = |n: i64| serde_json::json!({"user": format!("alice{mark}x{}", n % 40)}).to_string();
+
+        bed.push(&Vec::from_iter((0..LINES).map(|n| (&labels[..], START + n * SECOND, line(n), Vec::new()))))
+            .await;
+    }
+    let results = async |filter: &str| {
+        let mut all = Vec::new();
+        for search in ["user:alice", "user=alice"] {
+            let query = format!(
+                r#"sum by (mark) (count_over_time({{app="api"}} {filter} | __search__="{search}" [1m]))"#
+            );
+            all.push(run(&bed, &query, 0, "60").await["result"].take());
+        }
+        all
+    };
+
+    let of_lines = results(r#"|= "user""#).await;
+    bed.flush().await;
+    bed.node.housekeeper.slice(0).await.unwrap();
+
+    assert!(!of_lines[0].as_array().unwrap().is_empty());
+    assert_eq!(results("").await, of_lines);
+}
+
 #[tokio::test]
 async fn overlapping_packs_use_columns_unless_they_may_share_an_entry() {
     let (bed, all) = (Testbed::new(NOW, &[]).await, lines(0..LINES));
