@@ -52,7 +52,9 @@ impl UnflushedColumns {
 
         for (_, head) in builder.ingester.heads().all() {
             let size = head.size();
-            let bytes: u64 = size.open_bytes + size.sealed_bytes;
+            // The work depends on the text of a sealed block, not on its compressed size.
+            let text_bytes = || head.extents().iter().flatten().map(|block| block.text_bytes).sum();
+            let bytes: u64 = size.open_bytes.max(if size.sealed_bytes > 0 { text_bytes() } else { 0 });
 
             // A replica that defers its pushes is not the one that queries read.
             if size.parked_bytes == 0 && bytes >= HEAD_BYTES_MIN {

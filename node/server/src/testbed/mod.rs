@@ -203,6 +203,13 @@ impl Testbed {
         }
     }
 
+    /// Compresses the full blocks, which otherwise happens in the background at some time after a push.
+    pub(crate) fn seal_full_blocks(&self) {
+        for (_, head) in self.node.ingester.heads().all() {
+            with_sealer(Level::default(), |sealer| head.seal_waiting(sealer));
+        }
+    }
+
     /// Packs and ships everything.
     pub(crate) async fn flush(&self) {
         self.node.ingester.flush_all().await.unwrap();

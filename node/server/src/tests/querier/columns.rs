@@ -520,6 +520,7 @@ async fn the_first_query_finds_unflushed_lines_parsed_unless_the_setting_is_off(
             wide_lines().into_iter().zip(0..).map(|(line, n)| (n % 4, line.1, line.2, line.3)),
         );
         push(&bed, &all).await;
+        bed.seal_full_blocks();
         bed.node.housekeeper.slice(0).await.unwrap();
 
         let parsed = text_bytes(&run(&bed, &volume("status>=500"), 0, "60").await);
