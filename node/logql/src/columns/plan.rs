@@ -245,6 +245,13 @@ impl ColumnPlan {
         [1, 2].map(|count| Self::of_filters(&stages[..count]).expect("columns support a filter on the level"))
     }
 
+    /// A plan that is only for building the column of services. A stream with one service has no columns in it.
+    pub fn of_services() -> Self {
+        let plan = Self::of_filters(&[empty_filter(SERVICE_LABEL)]).expect("columns support this filter");
+
+        ColumnPlan { sources: vec![Source::Service], ..plan }
+    }
+
     /// Plans only the searches of a pipeline. The first two columns are the level and the message.
     #[doc(hidden)]
     pub fn of_messages(stages: &[Stage]) -> Self {

@@ -67,10 +67,12 @@ impl<'a> Summary<'a> {
 struct Sums(ErrorSums);
 
 impl Sums {
-    fn add(&mut self, rows: &Rows) {
+    /// It never fails, but has the type of a visitor.
+    fn add(&mut self, rows: &Rows) -> Result<(), QueryError> {
         if self.0.len() <= MESSAGES_MAX {
             self.0.add(rows);
         }
+        Ok(())
     }
 
     fn encode(&self, fingerprint: u64) -> Bytes {
@@ -247,10 +249,7 @@ impl ErrorScan {
 
         for block in blocks_of(work) {
             let mut sums = Sums::default();
-            let mut add = |rows: &Rows| {
-                sums.add(rows);
-                Ok(())
-            };
+            let mut add = |rows: &Rows| sums.add(rows);
             if let Err(unreadable) = self.all.read((packs, &block, fetched), scanner, worker, &mut add)? {
                 return Ok(Err(unreadable));
             }
@@ -272,7 +271,9 @@ impl ErrorScan {
         let fingerprint: u64 = self.fingerprint(work, worker);
         let summarize = |block: ScanTask| {
             let mut sums = Sums::default();
-            self.all.read_cached(packs, &block, scanner, worker)?.iter().for_each(|rows| sums.add(rows));
+            for rows in self.all.read_cached(packs, &block, scanner, worker)? {
+                rows.visit(&mut |rows| sums.add(rows)).ok()?;
+            }
             scanner.stats.lines += block.entries();
             Some(sums.encode(fingerprint))
         };

@@ -25,6 +25,14 @@ pub(super) static FORMER_BUNDLES: LazyLock<[ColumnKey; 2]> = LazyLock::new(|| {
     ["0.4.0\nbundle", "0.5.0\ncommon columns"].map(|name| ColumnKey(xxh3_128(name.as_bytes())))
 });
 
+static LEVEL_PLANS: LazyLock<[ColumnPlan; 2]> = LazyLock::new(ColumnPlan::of_levels);
+static SERVICE_PLAN: LazyLock<ColumnPlan> = LazyLock::new(ColumnPlan::of_services);
+
+/// The key of the column of services, if the bundles of a stream have one.
+pub(super) fn key_of_services(labels: &[(&str, &str)], options: &Options) -> Option<ColumnKey> {
+    SERVICE_PLAN.stream(labels, options).names().next().map(|name| key_of(&name))
+}
+
 /// The key of a column with this name.
 pub(super) fn key_of(name: &str) -> ColumnKey {
     ColumnKey(xxh3_128([RULES_VERSION, "\n", name].concat().as_bytes()))
@@ -55,11 +63,11 @@ impl<'p> Needs<'p> {
 
 impl Needs<'static> {
     /// The queries whose inputs each bundle has.
-    pub(super) fn of_bundle(work: &ScanTask, options: &Options, has_timestamps: bool) -> [Self; 2] {
-        static PLANS: LazyLock<[ColumnPlan; 2]> = LazyLock::new(ColumnPlan::of_levels);
+    pub(super) fn of_bundle(work: &ScanTask, options: &Options, has_timestamps: bool) -> [Self; 3] {
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
 
-        PLANS.each_ref().map(|plan| Needs::new(plan.stream(&labels, options), has_timestamps))
+        [&LEVEL_PLANS[0], &LEVEL_PLANS[1], &*SERVICE_PLAN]
+            .map(|plan| Needs::new(plan.stream(&labels, options), has_timestamps))
     }
 }
 

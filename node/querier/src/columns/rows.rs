@@ -24,7 +24,7 @@ use super::bundles::Bundles;
 use super::cache::ColumnCache;
 use super::lazy::LazyTask;
 use super::open_parts;
-use super::records::{LAYOUT, Needs, find, key_of};
+use super::records::{LAYOUT, Needs, find, key_of, key_of_services};
 use super::worker::ColumnWorker;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::{QueryError, stage_error};
@@ -55,6 +55,41 @@ pub(crate) struct Rows {
     pub(crate) crashes: Vec<usize>,
     /// Fields, structured metadata and the labels of parsers.
     pub(crate) fields: Vec<(String, Values)>,
+}
+
+/// The selected rows of each service. It is empty if the stream has only one.
+type RowsByService = BTreeMap<String, Vec<usize>>;
+
+/// The rows of one block or batch, which may belong to several services.
+#[derive(Debug)]
+pub(super) struct BlockRows {
+    rows: Rows,
+    services: RowsByService,
+}
+
+impl BlockRows {
+    /// Visits the rows of one service at a time.
+    pub(super) fn visit(self, visit: &mut Visit<'_>) -> Result<(), QueryError> {
+        let BlockRows { mut rows, services } = self;
+        if services.is_empty() {
+            return visit(&rows);
+        }
+
+        services.into_iter().try_for_each(|service| {
+            (rows.service, rows.selected) = service;
+            visit(&rows)
+        })
+    }
+}
+
+/// Divides some rows by their values in a column of services. Returns `None` if one has no value.
+fn by_service(column: &Values, selected: &[usize]) -> Option<RowsByService> {
+    let mut by_code: Vec<Vec<usize>> = vec![Vec::new(); column.distinct() as usize + 1];
+    selected.iter().for_each(|row| by_code[column.codes()[*row] as usize].push(*row));
+
+    let used = (0..).zip(by_code).filter(|(_, rows)| !rows.is_empty());
+    used.map(|(code, rows)| (code > 0).then(|| (column.text(code, &mut String::new()).to_owned(), rows)))
+        .collect()
 }
 
 /// The fields that [`Rows`] have.
@@ -88,8 +123,7 @@ struct Batch {
     timestamps: Vec<i64>,
     metadata: Metadata,
     labels: Metadata,
-    /// The rows of each service, if the lines decide it.
-    services: BTreeMap<String, Vec<usize>>,
+    services: RowsByService,
 }
 
 impl Batch {
@@ -99,7 +133,7 @@ impl Batch {
     }
 }
 
-type Visit<'a> = dyn FnMut(&Rows) -> Result<(), QueryError> + 'a;
+pub(super) type Visit<'a> = dyn FnMut(&Rows) -> Result<(), QueryError> + 'a;
 
 impl RowScan {
     pub(crate) fn new(
@@ -156,9 +190,9 @@ impl RowScan {
         if let Some(blocks) = self.of_bundles((packs, work, Some(fetched)), &mut needs, scanner, worker) {
             scanner.stats.blocks += work.block_count();
             scanner.stats.lines += work.entries();
-            for rows in blocks {
-                scanner.stats.lines_passed += rows.selected.len() as u64;
-                visit(&rows)?;
+            for block in blocks {
+                scanner.stats.lines_passed += block.rows.selected.len() as u64;
+                block.visit(visit)?;
             }
             return Ok(Ok(()));
         }
@@ -169,16 +203,9 @@ impl RowScan {
         let mut services = Some(StreamServices::new(&labels)).filter(StreamServices::depends_on_lines);
         let mut finish = |mut batch: Batch| {
             passed += batch.places.len() as u64;
-            let by_service = std::mem::take(&mut batch.services);
-            let mut rows: Rows = self.of_batch(batch, &mut needs, worker.builder());
-            if by_service.is_empty() {
-                return visit(&rows);
-            }
+            let services: RowsByService = std::mem::take(&mut batch.services);
 
-            by_service.into_iter().try_for_each(|service| {
-                (rows.service, rows.selected) = service;
-                visit(&rows)
-            })
+            BlockRows { rows: self.of_batch(batch, &mut needs, worker.builder()), services }.visit(visit)
         };
 
         scanner.words.clone_from(&self.words);
@@ -222,7 +249,7 @@ impl RowScan {
         work: &ScanTask,
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
-    ) -> Option<Vec<Rows>> {
+    ) -> Option<Vec<BlockRows>> {
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
         let options = self.options.of(&work.stream.tenant);
         let mut needs = Needs::new(self.plan.stream(&labels, &options), packs.is_remote());
@@ -237,14 +264,17 @@ impl RowScan {
         needs: &mut Needs<'_>,
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
-    ) -> Option<Vec<Rows>> {
+    ) -> Option<Vec<BlockRows>> {
         if !self.has_only_searches || !work.is_run() || needs.stream.has_own_formats() {
             return None;
         }
-        // Bundles have no column of services.
-        if StreamServices::new(&Vec::from_iter(work.stream.labels.iter())).depends_on_lines() {
-            return None;
-        }
+
+        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let services: Option<ColumnKey> = if StreamServices::new(&labels).depends_on_lines() {
+            Some(key_of_services(&labels, &self.options.of(&work.stream.tenant))?)
+        } else {
+            None
+        };
 
         // Only the stable parts of an open block can have a bundle, and they have no more rows than this.
         if !work.is_sealed_run() && work.entries() as usize > open_parts::ROWS_MAX {
@@ -274,7 +304,15 @@ impl RowScan {
             let timestamps = block.timestamps()?.to_vec();
             let record = |key: ColumnKey| block.records.get(key).or_else(|| block.records.bundled(key));
             selected.retain(|row| self.span.contains(timestamps[*row]));
-            all.push(self.decode(selected, timestamps, &record, needs, &mut codec)?);
+
+            let services: RowsByService = match services {
+                Some(key) => by_service(&codec.decode(&record(key)?, timestamps.len()).ok()??, &selected)?,
+                None => RowsByService::new(),
+            };
+            all.push(BlockRows {
+                rows: self.decode(selected, timestamps, &record, needs, &mut codec)?,
+                services,
+            });
         }
         Some(all)
     }

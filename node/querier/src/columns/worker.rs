@@ -37,15 +37,15 @@ const SUMMARY_BYTES_MAX: usize = 2 << 20;
 /// A larger file stays open, and is read in parts. It counts as having this size.
 const SUMMARY_FILE_BYTES_MAX: usize = 512 << 10;
 
-/// Identifies a compressed block. The flush does not change it.
-fn sealed_id(member: &[u8], column: &[u8]) -> u128 {
-    xxh3_128_with_seed(member, xxh3_64(column))
+/// Identifies a compressed block. The flush does not change it. The same lines can have other services in another stream.
+fn sealed_id(stream: StreamId, member: &[u8], column: &[u8]) -> u128 {
+    xxh3_128_with_seed(member, xxh3_64(column)) ^ stream.0
 }
 
 /// Identifies the block of a task that reads one unflushed block.
 fn unflushed_id(work: &ScanTask) -> Option<u128> {
     match &work.parts[..] {
-        [(Source::Sealed(block), _)] => Some(sealed_id(block.member(), block.column_bytes())),
+        [(Source::Sealed(block), _)] => Some(sealed_id(work.stream.id, block.member(), block.column_bytes())),
         [(Source::Open(block), _)] => Some(open_parts::hash(block) ^ work.stream.id.0),
         _ => None,
     }
@@ -207,7 +207,8 @@ impl ColumnWorker {
         let builder = self.builder();
 
         let built = blocks.iter().map(|block| -> Result<(Records, Records), FormatError> {
-            let id: Option<u128> = block.member.as_ref().map(|member| sealed_id(member, &block.column));
+            let id: Option<u128> =
+                block.member.as_ref().map(|member| sealed_id(work.stream.id, member, &block.column));
             let known: Option<Arc<Records>> = id.and_then(|id| cache.of_unflushed(id, *BUNDLES));
 
             let bundle =

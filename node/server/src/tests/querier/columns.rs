@@ -40,7 +40,7 @@ pub(super) async fn run(bed: &Testbed, query: &str, from: i64, step: &str) -> Va
     response["data"].take()
 }
 
-fn text_bytes(data: &Value) -> u64 {
+pub(super) fn text_bytes(data: &Value) -> u64 {
     let line = data["explain"]
         .as_array()
         .unwrap()

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::columns::text_bytes;
 use super::errors::rows;
 use super::reference::NOW;
 use crate::testbed::{SECOND, Testbed};
@@ -41,6 +42,13 @@ async fn log(bed: &Testbed, (label, value): (&str, &str), line: &str, times: imp
     bed.push(&Vec::from_iter(times.map(|time| (&labels[..], time, line.to_owned(), Vec::new())))).await;
 }
 
+/// A small pack gets its columns only once its day is over.
+async fn build_columns(bed: &Testbed) {
+    bed.set_clock(NOW + 48 * HOUR);
+    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.set_clock(NOW);
+}
+
 /// Runs a check on unflushed lines, on packs, and on packs with their columns and summaries.
 async fn in_every_state(check: impl AsyncFn(&Testbed)) {
     let bed = Testbed::new(NOW, &[]).await;
@@ -52,7 +60,7 @@ async fn in_every_state(check: impl AsyncFn(&Testbed)) {
     check(&bed).await;
     bed.flush().await;
     check(&bed).await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    build_columns(&bed).await;
     check(&bed).await;
 }
 
@@ -103,6 +111,36 @@ async fn a_query_groups_and_filters_by_the_detected_service() {
         }
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_services_of_lines_are_stored_in_the_background() {
+    let bed = Testbed::new(NOW, &[]).await;
+    for (at, (label, value, line, _)) in (0..).zip(LINES) {
+        log(&bed, (label, value), line, (1..=COPIES).map(|second| NOW - second * SECOND - at)).await;
+    }
+    bed.flush().await;
+    build_columns(&bed).await;
+
+    let query = format!("sum by (detected_service) (count_over_time({ALL} [1h]))");
+    let params = [("query", query.as_str()), ("time", &NOW.to_string()), ("explain", "true")];
+    let response: Value = bed.get("/loki/api/v1/query", &params).await;
+
+    assert_eq!(response["data"]["result"].as_array().unwrap().len(), expected_counts().len());
+    assert_eq!(text_bytes(&response["data"]), 0);
+}
+
+#[tokio::test]
+async fn equal_blocks_of_two_streams_have_their_own_services() {
+    let bed = Testbed::new(NOW, &[]).await;
+    for path in ["/var/log/syslog", "/var/log/messages"] {
+        log(&bed, ("filename", path), "no header", (1..=COPIES).map(|second| NOW - second * SECOND)).await;
+    }
+    bed.seal();
+
+    for service in ["syslog", "messages"] {
+        assert_eq!(count(&bed, &format!(r#"{ALL} | detected_service="{service}""#)).await, 1, "{service}");
+    }
 }
 
 #[tokio::test]
