@@ -47,6 +47,10 @@ impl Disk for AllowingDisk {
         self.disk.link(path)
     }
 
+    fn resolve(&self, path: &str) -> Option<String> {
+        self.disk.resolve(path)
+    }
+
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
         self.open_with(path, &Access::default())
     }

@@ -111,6 +111,11 @@ pub trait Disk: Debug + Send + Sync {
     /// Returns the final target of a path if it is a symbolic link.
     fn link(&self, path: &str) -> Option<String>;
 
+    /// Returns where a path leads if it has a symbolic link, in its last name or in a directory.
+    fn resolve(&self, path: &str) -> Option<String> {
+        self.link(path)
+    }
+
     /// Opens a file for reading.
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>>;
 
@@ -240,6 +245,12 @@ impl Disk for SystemDisk {
     fn link(&self, path: &str) -> Option<String> {
         let led_to = call(path, |path| path.read_link().and_then(|_| path.canonicalize()));
         Some(from_os(led_to.ok()?.as_os_str()))
+    }
+
+    fn resolve(&self, path: &str) -> Option<String> {
+        let real: String = from_os(call(path, Path::canonicalize).ok()?.as_os_str());
+
+        (real != path).then_some(real)
     }
 
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
@@ -393,6 +404,10 @@ impl Disk for ErrorCollector<'_> {
 
     fn link(&self, path: &str) -> Option<String> {
         self.disk.link(path)
+    }
+
+    fn resolve(&self, path: &str) -> Option<String> {
+        self.disk.resolve(path)
     }
 
     fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {

@@ -369,7 +369,7 @@ impl Tracker {
     ) -> Record {
         // Later scans look for files at this path, and the link may have changed since it was checked.
         let access = Access { is_link_target: true, is_known: true, ..found.access() };
-        let link = disk.link(&found.log).filter(|target| disk.check_links(target, &access).is_ok());
+        let link = disk.resolve(&found.log).filter(|target| disk.check_links(target, &access).is_ok());
         Record {
             job: self.job.clone(),
             log: found.log.clone(),

@@ -29,7 +29,7 @@ pub struct Record {
     pub path: String,
     /// The path under which the file was written, used for the `filename` label.
     pub log: String,
-    /// The target of that path, if it was a symbolic link.
+    /// Where that path led, if it had a symbolic link.
     pub link: Option<String>,
     /// Rotated files of this log are read only if they were modified after this time, in nanoseconds since the Unix
     /// epoch.

@@ -43,7 +43,7 @@ impl Watched {
 pub(super) struct Log<'a> {
     /// As [`Record::since`](super::positions::Record::since).
     pub(super) since: i64,
-    /// The targets that the path has had, if it is a symbolic link.
+    /// Where the path has led, if it has a symbolic link.
     pub(super) links: BTreeSet<&'a str>,
     pub(super) ids: BTreeSet<FileId>,
     /// The files that the last scan found and accepted, with their paths.
@@ -158,12 +158,16 @@ impl<'a> Survey<'a> {
             }
         }
         for (path, log) in logs {
+            // Removing a link to a directory ends the collection of its files.
+            let has_directory = || self.disk.stat(&format!("{}/", split(path).0)).is_ok();
+            let follows_links = !log.links.is_empty() && (named.contains_key(path) || has_directory());
+
             let would_name =
                 |target: &&Watched| log.is_recent && target.pattern.matches(path) && !target.excludes(path);
             for target in named.remove(path).unwrap_or_else(|| targets.iter().filter(would_name).collect()) {
                 let mut files = self.rotated(path);
                 let beside = files.len();
-                for link in &log.links {
+                for link in log.links.iter().filter(|_| follows_links) {
                     files.extend(file(self.disk, (*link).to_owned()));
                     files.extend(self.rotated(link));
                 }

@@ -109,7 +109,36 @@ fn lines_of_an_overwritten_file_that_were_never_delivered_are_a_loss_after_a_res
 }
 
 #[test]
-fn a_switched_link_is_a_loss_only_if_the_agent_has_not_seen_the_old_file_stay_idle() {
+fn a_file_is_read_to_its_end_if_a_link_to_its_directory_was_switched_during_a_stop() {
+    const PATTERN: &str = "current/a.log";
+    let mut site = Site::new(PATTERN);
+    site.switch_to("one");
+    site.check(&["a.log: one"]);
+
+    site.restart(PATTERN, |site| {
+        site.append("one/a.log", "stopping\n");
+        site.switch_to("two");
+    });
+    assert_eq!(site.pass(10), ["a.log: stopping", "a.log: two"]);
+
+    site.restart(PATTERN, |site| site.switch_to("one"));
+    assert_eq!((site.pass(10), site.reasons()), (vec!["a.log: one".to_owned()], Vec::new()));
+}
+
+#[test]
+fn removing_a_link_to_a_directory_ends_the_collection_of_its_files() {
+    let mut site = Site::new("current/a.log");
+    site.switch_to("one");
+    site.check(&["a.log: one"]);
+
+    fs::remove_file(site.path("current")).unwrap();
+    site.pass(70);
+    site.append("one/a.log", "private\n");
+    assert_eq!((site.pass(10), site.reasons()), (Vec::new(), Vec::new()));
+}
+
+#[test]
+fn a_removed_release_is_a_loss_only_if_the_agent_has_not_seen_its_file_stay_idle() {
     const PATTERN: &str = "current/a.log";
 
     for (before, after, expected) in [
@@ -124,6 +153,7 @@ fn a_switched_link_is_a_loss_only_if_the_agent_has_not_seen_the_old_file_stay_id
         site.switch_to("one");
         site.pass(1 + before);
         site.switch_to("two");
+        fs::remove_dir_all(site.path("one")).unwrap();
         site.pass(after);
 
         site.restart(PATTERN, |_| {});
@@ -136,12 +166,19 @@ fn a_switched_link_is_a_loss_only_if_the_agent_has_not_seen_the_old_file_stay_id
 fn a_file_that_has_come_back_is_no_longer_finished() {
     const PATTERN: &str = "current/a.log";
     let mut site = Site::new(PATTERN);
-    for release in ["one", "two", "one"] {
-        site.switch_to(release);
-        assert_eq!(site.pass(10), [format!("a.log: {release}")]);
-    }
+    site.switch_to("one");
+    assert_eq!(site.pass(10), ["a.log: one"]);
+    site.rename("one", "away");
+    site.switch_to("two");
+    assert_eq!(site.pass(10), ["a.log: two"]);
+    site.rename("away", "one");
+    site.switch_to("one");
+    assert_eq!(site.pass(10), ["a.log: one"]);
 
-    site.restart(PATTERN, |site| site.switch_to("three"));
+    site.restart(PATTERN, |site| {
+        site.switch_to("three");
+        site.rename("one", "away");
+    });
     site.pass(10);
     assert_eq!(site.reasons(), ["file_gone"]);
 }
