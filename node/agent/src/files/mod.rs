@@ -11,6 +11,7 @@ pub(crate) mod binary;
 mod copies;
 pub mod disk;
 pub(crate) mod finished;
+mod gap;
 pub(crate) mod history;
 mod idle;
 pub mod inflate;
@@ -39,6 +40,7 @@ use encoding_rs::Encoding;
 
 use self::copies::{CopyDetector, Decision, Pending};
 use self::disk::{Access, Disk, ErrorCollector, FileId, is_unresponsive};
+use self::gap::Gap;
 pub(crate) use self::known::COPY_ORIGIN;
 pub use self::known::Chunk;
 use self::known::{AWAY_WAIT, Known, SECOND};
@@ -80,6 +82,8 @@ pub struct Tracker {
     newest: i64,
     /// That number at the start, or `None` if the job had no files then.
     newest_at_start: Option<i64>,
+    last_scan: Option<i64>,
+    gap: Option<Gap>,
     /// Paths with this prefix are never read.
     own: Option<String>,
     /// Paths that were unreadable in the last scan, with their errors.
@@ -123,6 +127,8 @@ impl Tracker {
             copies,
             newest,
             newest_at_start,
+            last_scan: None,
+            gap: None,
             own: None,
             unreadable: BTreeMap::new(),
             special: BTreeSet::new(),
@@ -194,7 +200,7 @@ impl Tracker {
     pub fn look(&mut self, now: i64, disk: &dyn Disk) -> BTreeMap<String, io::Error> {
         let mut targets = std::mem::take(&mut self.targets);
         let scanned = ErrorCollector::new(disk);
-        let mut survey = Survey::of(&scanned);
+        let mut survey = Survey::of(&scanned, self.start_of_recent_gap(now));
         let found = survey.files(&targets, &self.logs(now), self.own.as_deref());
         let mut errors = scanned.take_errors();
         errors.retain(|path, _| !targets.iter().any(|target| target.excludes(path)));

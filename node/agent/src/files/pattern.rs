@@ -48,6 +48,17 @@ impl Pattern {
         found
     }
 
+    /// Returns all paths in the directories in which it can match.
+    pub(super) fn neighbors(&self, disk: &dyn Disk) -> BTreeSet<String> {
+        let any: Vec<Part> = parts("*").expect("the pattern is valid");
+        let mut found = Vec::new();
+
+        for (_, directory) in self.alternatives.iter().filter_map(|parts| parts.split_last()) {
+            walk(disk, String::new(), &[directory, &any].concat(), &mut found);
+        }
+        found.into_iter().collect()
+    }
+
     /// Whether a path matches.
     pub fn matches(&self, path: &str) -> bool {
         let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();

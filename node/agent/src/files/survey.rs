@@ -6,7 +6,7 @@ use std::io;
 use super::disk::{Access, Disk, FileId, OpenFile, Stat};
 use super::inflate;
 use super::pattern::Pattern;
-use super::rotation::{is_rotated_name, split};
+use super::rotation::{NameMatch, is_rotated_name, original_names, split};
 use crate::labels::Labels;
 
 /// A set of files to read, and their labels.
@@ -122,12 +122,14 @@ impl Refused {
 pub(super) struct Survey<'a> {
     disk: &'a dyn Disk,
     listed: BTreeMap<String, BTreeSet<String>>,
+    /// The start of a recent [gap](super::gap) between scans.
+    gap_start: Option<i64>,
     pub(super) refused: Refused,
 }
 
 impl<'a> Survey<'a> {
-    pub(super) fn of(disk: &'a dyn Disk) -> Self {
-        Survey { disk, listed: BTreeMap::new(), refused: Refused::default() }
+    pub(super) fn of(disk: &'a dyn Disk, gap_start: Option<i64>) -> Self {
+        Survey { disk, listed: BTreeMap::new(), gap_start, refused: Refused::default() }
     }
 
     /// Returns the files of all targets, once per target and oldest first. Paths that begin with `own` are excluded.
@@ -156,6 +158,7 @@ impl<'a> Survey<'a> {
                     is_known: known.is_some_and(|(_, log)| log.ids.contains(&stat.id)),
                 });
             }
+            all.extend(self.of_unseen_logs(target, logs, &is_wanted));
         }
         for (path, log) in logs {
             // Removing a link to a directory ends the collection of its files.
@@ -194,6 +197,44 @@ impl<'a> Survey<'a> {
         all
     }
 
+    /// After a gap, returns the rotated files from that time whose logs were never seen and no longer exist.
+    fn of_unseen_logs<'t>(
+        &self,
+        target: &'t Watched,
+        logs: &BTreeMap<&str, Log<'_>>,
+        is_wanted: &dyn Fn(&String) -> bool,
+    ) -> Vec<Found<'t>> {
+        let Some(since) = self.gap_start else { return Vec::new() };
+        // In another directory, a file with the name of a known log is probably its archive or a backup.
+        let known: BTreeSet<&str> = logs.keys().map(|path| split(path).1).collect();
+
+        let find = |path: String| {
+            let (directory, name) = split(&path);
+            let originals = original_names(name).into_iter();
+            let log: String = originals
+                .filter(|(log, how)| *how == NameMatch::Certain && is_rotated_name(name, log))
+                .map(|(log, _)| format!("{directory}/{log}"))
+                .find(|log| target.pattern.matches(log))?;
+            if target.pattern.matches(&path) || known.contains(split(&log).1) || !is_wanted(&log) {
+                return None;
+            }
+
+            let (path, stat) = file(self.disk, path).filter(|(_, stat)| stat.modified > since)?;
+            let is_gone: bool = self.disk.stat(&log).is_err();
+            is_gone.then_some(Found {
+                target,
+                path,
+                stat,
+                log,
+                since: Some(since),
+                is_link_target: false,
+                is_known: false,
+            })
+        };
+
+        target.pattern.neighbors(self.disk).into_iter().filter_map(find).collect()
+    }
+
     /// Checks the links of a file that is new at its path. Every open checks them again, so others need no check here.
     fn accepts(&mut self, found: &Found<'_>, logs: &BTreeMap<&str, Log<'_>>) -> bool {
         let file = (found.stat.id, found.path.as_str());
@@ -211,7 +252,8 @@ impl<'a> Survey<'a> {
     pub(super) fn since(&mut self, found: &Found<'_>, link: Option<&str>) -> i64 {
         let rotated = link.into_iter().chain([found.log.as_str()]).flat_map(|path| self.rotated(path));
         let latest = rotated.map(|(_, stat)| stat.modified).max().unwrap_or(0);
-        latest.min(found.target.looked.unwrap_or(i64::MAX))
+
+        [found.target.looked, self.gap_start].into_iter().flatten().fold(latest, i64::min)
     }
 
     /// Returns the files whose names are rotated forms of `path`.

@@ -16,6 +16,7 @@ use crate::metrics::INPUT_LOSSES;
 
 mod copies;
 mod finished;
+mod gaps;
 mod links;
 mod reading;
 mod skipped;

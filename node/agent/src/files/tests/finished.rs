@@ -11,7 +11,7 @@ const NONE: [&str; 0] = [];
 const IDLE_TIMES: [i64; 2] = [IDLE_MIN / SECOND + 1, 400];
 
 impl Site {
-    fn with_read_log(idle_seconds: i64) -> Site {
+    pub(super) fn with_read_log(idle_seconds: i64) -> Site {
         let mut site = Site::new("*.log");
         site.append("a.log", "first run\n");
         site.check(&["a.log: first run"]);
@@ -20,11 +20,11 @@ impl Site {
     }
 
     /// Scans and reads once a second, and returns the lines.
-    fn pass(&mut self, seconds: i64) -> Vec<String> {
+    pub(super) fn pass(&mut self, seconds: i64) -> Vec<String> {
         (0..seconds).flat_map(|_| self.read()).collect()
     }
 
-    fn overwrite(&self, text: &str) {
+    pub(super) fn overwrite(&self, text: &str) {
         fs::write(self.path("a.log"), text).unwrap();
     }
 
