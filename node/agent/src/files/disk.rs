@@ -152,6 +152,11 @@ pub trait OpenFile: Debug + Send {
         false
     }
 
+    /// Whether the last change of the modification time may have come from `touch`. Reading the file erases that sign.
+    fn may_be_touched(&self) -> bool {
+        true
+    }
+
     /// For a compressed file, the error that ended its text early, once reading has reached it.
     fn damage(&self) -> Option<&str> {
         None
@@ -298,6 +303,10 @@ impl OpenFile for CountedFile {
 
     fn is_linked(&self) -> bool {
         self.0.metadata().is_ok_and(|metadata| metadata.nlink() > 0)
+    }
+
+    fn may_be_touched(&self) -> bool {
+        self.0.metadata().map_or(true, |metadata| metadata.accessed().ok() == metadata.modified().ok())
     }
 }
 

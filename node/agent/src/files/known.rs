@@ -11,6 +11,7 @@ use super::disk::{Access, Disk, FileId, Stat};
 use super::idle::IdlePeriod;
 use super::name::display;
 use super::positions::Record;
+use super::rewrite::RewriteWatch;
 use super::rotation::{is_derived, is_rotated_path, uncompressed};
 use super::survey::Found;
 use super::tail::{Lines, Position, Print, Read, Tail};
@@ -86,6 +87,7 @@ pub(super) struct Known {
     /// How many of them were unread before the last read.
     pub(super) history_left: u64,
     waiting: Waiting,
+    rewrite: RewriteWatch,
 }
 
 #[derive(Debug)]
@@ -121,6 +123,10 @@ impl Open {
 
     fn is_last_line_due(&self, now: i64) -> bool {
         self.tail.has_unfinished_line() && self.idle_time(now) >= LAST_LINE_WAIT
+    }
+
+    fn is_rewritten(&self, watch: &RewriteWatch, now: i64) -> bool {
+        self.tail.end().is_some_and(|end| watch.is_confirmed(end, now))
     }
 
     fn read(&mut self, now: i64) -> io::Result<Read> {
@@ -165,6 +171,7 @@ impl Known {
             history_end: 0,
             history_left: 0,
             waiting: Waiting::default(),
+            rewrite: RewriteWatch::default(),
         }
     }
 
@@ -254,6 +261,16 @@ impl Known {
         match &self.open {
             Some(open) => (open.tail.head_for(open.tail.position()), open.tail.position()),
             None => (self.record.head, self.record.position),
+        }
+    }
+
+    /// Checks whether `found`, which has the same ID, was overwritten with as many bytes.
+    pub(super) fn watch_for_rewrite(&mut self, found: &Found<'_>, disk: &dyn Disk, now: i64) {
+        let may_be_touched =
+            || disk.open_with(&found.path, &found.access()).map_or(true, |file| file.may_be_touched());
+
+        if let Some(end) = self.end().filter(|end| end.0 == self.fingerprint().1.offset) {
+            self.rewrite.observe(end, found.stat, now, may_be_touched);
         }
     }
 
@@ -382,6 +399,12 @@ impl Known {
         open.idle.get_or_insert(now);
         if open.is_readable() {
             let start = open.tail.position().offset;
+            if let Some(end) = open.tail.end().filter(|end| RewriteWatch::applies_to(*end))
+                && let Ok(stat) = open.tail.stat()
+            {
+                self.rewrite.observe(end, stat, now, || open.tail.may_be_touched());
+            }
+
             match open.read(now) {
                 Ok(Read::Lines(mut lines)) => {
                     (open.idle, open.is_drained) = (None, false);
@@ -407,7 +430,18 @@ impl Known {
                     return Some(Chunk { path, labels, lines, offset: open.tail.position().offset, size });
                 }
                 Ok(Read::Nothing) if open.tail.must_reopen() => open.state = State::Failed,
-                Ok(Read::Nothing) => open.is_drained = true,
+                Ok(Read::Nothing) if self.missing.is_none() && open.is_rewritten(&self.rewrite, now) => {
+                    open.state = State::Emptied;
+                    // All of the earlier text was read.
+                    self.is_examined = true;
+                }
+                Ok(Read::Nothing) => {
+                    open.is_drained = true;
+                    // On a host with many files, scans are too rare to show a short idle period.
+                    if let Some(end) = open.tail.end().filter(|_| self.missing.is_none()) {
+                        self.idle_period = Some(IdlePeriod::extended(self.idle_period, end, now, now));
+                    }
+                }
                 Ok(Read::Emptied) => open.state = State::Emptied,
                 Err(error) => {
                     metrics.report(&losses::UNREADABLE, &display(&record.path), 1, &error);
@@ -428,6 +462,7 @@ impl Known {
         // A truncated file must be searched for, and reported if it is not found, before that state is dropped.
         let is_unresolved = open.state == State::Emptied && self.missing.is_none() && !is_away;
         if closes && !is_unresolved && open.tail.is_settled() {
+            self.is_overwritten |= open.state == State::Emptied;
             self.record = self.progress();
             self.open = None;
         }
@@ -535,10 +570,8 @@ impl Known {
         self.idle_period = end.map(|end| {
             // A closed file was read earlier, possibly by another process, and has not changed since.
             let start = if self.is_open() { now } else { now.min(end.1) };
-            let since =
-                self.idle_period.filter(|period| period.end == end).map_or(start, |period| period.since);
 
-            IdlePeriod { end, since, last_scan: now }
+            IdlePeriod::extended(self.idle_period, end, start, now)
         });
     }
 
@@ -604,8 +637,24 @@ impl Known {
                 && disk.stat(&record.path).is_ok();
             if is_gone && (is_unread || was_rotated) {
                 report(&losses::GONE);
+            } else if is_gone && record.path == record.log {
+                self.log_removal(disk);
             }
             self.is_examined = is_gone;
+        }
+    }
+
+    /// Explains the possible effects of the removal of a file that was read to its end. They are too uncertain for an alert.
+    fn log_removal(&self, disk: &dyn Disk) {
+        let path: String = display(&self.record.path);
+
+        if self.seen.is_none() {
+            tracing::warn!(
+                path,
+                "a file was removed while the agent was stopped; any lines from that time are missing"
+            );
+        } else if disk.stat(&self.record.path).is_ok() {
+            tracing::info!(path, "a file was replaced; any lines that the new one repeats are sent again");
         }
     }
 

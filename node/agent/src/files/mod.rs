@@ -23,6 +23,7 @@ pub mod pattern;
 mod permissions;
 pub mod positions;
 mod recognize;
+mod rewrite;
 pub mod rotation;
 pub(crate) mod shares;
 mod survey;

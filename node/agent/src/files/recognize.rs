@@ -79,6 +79,10 @@ impl<'a> Recognition<'a> {
         let mut sought = Vec::new();
         for (index, file) in known.iter_mut().enumerate() {
             let same = self.untaken(self.by_id.get(&file.record.id));
+            if let Some(at) = same.first().filter(|_| file.record.job == job) {
+                file.watch_for_rewrite(&self.found[*at], self.disk, now);
+            }
+
             match same.into_iter().find(|at| file.record.job == job && file.is_surely(&self.found[*at])) {
                 Some(at) => {
                     file.see(&self.found[at]);
@@ -99,7 +103,9 @@ impl<'a> Recognition<'a> {
             (file.record.job != job, file.is_copy(), Reverse(head.length.max(position.offset)))
         });
         for (index, file) in sought {
-            let mut candidates = self.untaken(self.by_id.get(&file.record.id).filter(|_| !file.is_emptied()));
+            // A later file with the same ID may have the same text too.
+            let has_other_text = file.is_emptied() || file.is_overwritten && file.is_superseded;
+            let mut candidates = self.untaken(self.by_id.get(&file.record.id).filter(|_| !has_other_text));
             // Without a creation time, a file under another name may be a copy that reuses the inode number.
             let may_be_reused = |at: &mut usize| {
                 file.record.job == job && file.record.id.born == 0 && self.found[*at].path != file.record.path

@@ -288,6 +288,10 @@ impl Tail {
         self.file.is_linked()
     }
 
+    pub(super) fn may_be_touched(&self) -> bool {
+        self.file.may_be_touched()
+    }
+
     /// Why the text of a compressed file ended early.
     pub(crate) fn damage(&self) -> Option<&str> {
         self.damage.as_deref()

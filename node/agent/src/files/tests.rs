@@ -19,6 +19,7 @@ mod finished;
 mod gaps;
 mod links;
 mod reading;
+mod rewrites;
 mod skipped;
 
 struct Site {

@@ -109,6 +109,18 @@ fn lines_of_an_overwritten_file_that_were_never_delivered_are_a_loss_after_a_res
 }
 
 #[test]
+fn reads_show_that_a_file_is_idle_if_scans_are_rare() {
+    let mut site = Site::with_read_log(0);
+    for _ in 0..=IDLE_MIN / SECOND {
+        site.now += SECOND;
+        assert!(site.tracker.read(site.now).is_none());
+    }
+
+    site.overwrite("2\n");
+    assert_eq!((site.pass(3), site.reasons()), (vec!["a.log: 2".to_owned()], Vec::new()));
+}
+
+#[test]
 fn a_file_is_read_to_its_end_if_a_link_to_its_directory_was_switched_during_a_stop() {
     const PATTERN: &str = "current/a.log";
     let mut site = Site::new(PATTERN);

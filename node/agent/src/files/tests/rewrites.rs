@@ -1,0 +1,78 @@
+//! Tests of files that are overwritten with the same text.
+
+use std::fs::{File, FileTimes};
+use std::time::{Duration, SystemTime};
+
+use super::Site;
+
+const TEXT: &str = "first run\n";
+const LINE: [&str; 1] = ["a.log: first run"];
+
+impl Site {
+    /// Gives the log a later modification time than it has, and the same access time if it is only touched.
+    fn advance_time(&self, seconds: u64, is_touch: bool) {
+        let time = SystemTime::now() + Duration::from_secs(seconds);
+        let times = FileTimes::new().set_modified(time);
+
+        let times = if is_touch { times.set_accessed(time) } else { times };
+        File::open(self.path("a.log")).unwrap().set_times(times).unwrap();
+    }
+}
+
+#[test]
+fn each_run_of_a_job_with_the_same_output_is_read_once() {
+    // The periods are around those after which an earlier file and an idle one are closed.
+    for period in [4, 30, 57, 58, 59, 60, 61, 62, 63, 400] {
+        let mut site = Site::with_read_log(period);
+
+        for run in 1..5 {
+            site.overwrite(TEXT);
+            site.advance_time(run, false);
+            assert_eq!(site.pass(period), LINE, "{period} {run}");
+        }
+        assert!(site.reasons().is_empty(), "{period}");
+
+        site.restart("*.log", |_| {});
+        assert_eq!((site.pass(10), site.reasons()), (Vec::new(), Vec::new()), "{period}");
+    }
+}
+
+#[test]
+fn the_same_output_during_a_stop_is_read_too() {
+    let mut site = Site::with_read_log(1);
+    site.restart("*.log", |site| {
+        site.overwrite(TEXT);
+        site.advance_time(1, false);
+    });
+
+    assert_eq!(site.pass(10), LINE);
+    assert!(site.reasons().is_empty());
+}
+
+#[test]
+fn a_touched_file_is_not_read_again() {
+    for (idle, is_read_first) in [(2, false), (2, true), (400, false)] {
+        let mut site = Site::with_read_log(idle);
+        site.advance_time(1, true);
+        assert!(!is_read_first || site.tracker.read(site.now).is_none());
+        assert!(site.pass(10).is_empty(), "{idle}");
+
+        site.restart("*.log", |site| site.advance_time(2, true));
+        assert_eq!((site.pass(10), site.reasons()), (Vec::new(), Vec::new()), "{idle}");
+    }
+}
+
+#[test]
+fn a_write_that_has_changed_only_the_time_so_far_repeats_nothing() {
+    let mut site = Site::with_read_log(10);
+    site.advance_time(1, false);
+    site.check(&[]);
+    site.append("a.log", "more\n");
+    assert_eq!(site.pass(10), ["a.log: more"]);
+
+    // On a full disk, the bytes never come.
+    site.append("a.log", &TEXT.repeat(200));
+    site.pass(10);
+    site.advance_time(2, false);
+    assert_eq!((site.pass(10), site.reasons()), (Vec::new(), Vec::new()));
+}
