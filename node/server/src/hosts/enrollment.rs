@@ -252,7 +252,8 @@ impl Hosts {
             self.unknown.record(tenant, name);
             self.first_host.notify_one();
         }
-        Err(HostError::Denied(format!("{text}; join again with a token from `grapevine host invite NAME`")))
+        let name: &str = if known.filter(is_own).is_some() { name } else { "NAME" };
+        Err(HostError::Denied(format!("{text}; join again with a token from `grapevine host invite {name}`")))
     }
 
     /// Invalidates a host's credential.

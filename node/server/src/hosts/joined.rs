@@ -15,7 +15,12 @@ pub fn proof(current: &str, new: &str) -> String {
 
 /// Whoever has read the hash in a backup can make a proof too. A proof therefore never yields a credential.
 pub(super) fn is_proven(credential: &Credential, new: &str, proof: &str) -> bool {
-    !credential.is_revoked && is_secret_of(&proven_text(&credential.secret_hash, new), proof)
+    !credential.is_revoked && is_proof_of(credential, new, proof)
+}
+
+/// The same for a credential that may be revoked.
+pub(super) fn is_proof_of(credential: &Credential, new: &str, proof: &str) -> bool {
+    is_secret_of(&proven_text(&credential.secret_hash, new), proof)
 }
 
 fn proven_text(secret_hash: &str, new: &str) -> String {

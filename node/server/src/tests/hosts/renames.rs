@@ -7,6 +7,7 @@ use super::{HOUR, NONE, NOW, Server};
 use crate::hosts::joined::proof;
 use crate::metadata::hosts::sighting::{Event, Now};
 use crate::replication::metadata::ReplicatedSet;
+use crate::sites::token::Token;
 use crate::testbed::SECOND;
 
 impl Server {
@@ -16,13 +17,17 @@ impl Server {
 
     /// Joins with a new token, on a machine that has this host name and the secret 0.
     async fn join_again(&self, host_name: &str) -> Value {
-        let (token, secret) = (self.invite(json!({})).await, "n".repeat(32));
+        self.join_again_with(&self.invite(json!({})).await, host_name).await.1
+    }
+
+    async fn join_again_with(&self, token: &Token, host_name: &str) -> (u16, Value) {
+        let secret = "n".repeat(32);
         let request = json!({
             "invitation": token.name, "invitation_secret": token.secret(), "default_name": host_name, "secret": secret,
             "proof": proof(&"0".repeat(32), &secret),
         });
 
-        self.call("", "POST /host/join", request).await.1
+        self.call("", "POST /host/join", request).await
     }
 }
 
@@ -143,6 +148,21 @@ async fn a_later_join_keeps_the_new_name_and_warns_a_machine_with_a_third_one() 
 
     let clone = server.join_again("clone").await;
     assert!(clone["name"] == "clone" && clone["warnings"][0].as_str().unwrap().contains("`new`"), "{clone}");
+}
+
+#[tokio::test]
+async fn a_revoked_host_does_not_return_under_its_former_name() {
+    let mut server = Server::new().await;
+    server.join("old").await;
+    server.rename("old", "new").await;
+    let earlier = server.invite(json!({"is_reusable": true})).await;
+    server.pass(1).await;
+    server.admin("POST /hosts/new/revoke", Value::Null).await;
+    server.pass(1).await;
+
+    assert_eq!(server.join_again_with(&earlier, "old").await.0, 409);
+    assert_eq!(server.join_again("old").await["name"], "new");
+    assert_eq!(server.list("admin").await, ["new healthy"]);
 }
 
 #[tokio::test]
