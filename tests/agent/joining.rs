@@ -340,6 +340,26 @@ fn a_renamed_host_keeps_sending_and_keeps_its_name_when_it_joins_again() {
     assert!(!printed(&node.run(&["host", "list"])).contains("machine"));
 }
 
+#[test]
+fn the_status_of_a_host_has_a_loss_until_it_is_acknowledged() {
+    let dir = TempDir::new().unwrap();
+    let node = serve(&dir).start();
+    let host = Host::new();
+    host.append("log/a.log", "first run\n");
+    let agent = host.join(&invite(&node, &[]), "");
+    assert_arrive(&node, r#"{host="machine"}"#, &["first run"]);
+    agent.stop();
+
+    fs::write(host.path("log/a.log"), "other\n").unwrap();
+    let _agent = host.start(0);
+    has_problem(&node, "machine", "losing_lines");
+    assert!(host.agent("status", 1).contains("lines were lost recently"));
+
+    printed(&node.run(&["host", "acknowledge", "machine"]));
+    until("the acknowledgement", || (!host.output_of("status").contains("lines were lost")).then_some(()));
+    assert!(host.agent("status", 0).contains("1 file_truncated"));
+}
+
 /// One test has all cases that wait for the agents' next reports.
 #[test]
 fn a_clone_an_unreadable_file_and_a_flood_are_reported_and_lose_no_line() {

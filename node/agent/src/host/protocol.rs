@@ -158,6 +158,12 @@ pub struct ExtendedResponse {
     /// Whether the node cannot reach most of its cluster, so that the agent should prefer another.
     #[serde(skip_serializing_if = "is_default")]
     pub is_isolated: bool,
+    /// The name of a joined host, if its credential has a former one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub new_name: Option<String>,
+    /// Whether an operator has acknowledged all losses in the report.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_loss_acknowledged: bool,
 }
 
 /// How hosts reach and verify the nodes of a server.

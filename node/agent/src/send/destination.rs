@@ -107,6 +107,8 @@ struct State {
     budget_warned: Option<Instant>,
     /// Whether the server has seen another agent with this identity.
     is_cloned: bool,
+    /// Whether an operator has acknowledged the losses in the last health report.
+    is_loss_acknowledged: bool,
     /// The lag in the last health report.
     lag: Duration,
 }
@@ -147,6 +149,7 @@ impl Destination {
                 budget: 0,
                 budget_warned: None,
                 is_cloned: false,
+                is_loss_acknowledged: false,
                 lag: Duration::ZERO,
             }),
         }
@@ -194,6 +197,7 @@ impl Destination {
         };
 
         self.set_budget(response.base.budget);
+        self.lock().is_loss_acknowledged = response.is_loss_acknowledged;
         if response.base.is_cloned && !std::mem::replace(&mut self.lock().is_cloned, true) {
             tracing::warn!(
                 host = self.host,
@@ -202,6 +206,10 @@ impl Destination {
             );
         }
         Ok(true)
+    }
+
+    pub(super) fn is_loss_acknowledged(&self) -> bool {
+        self.lock().is_loss_acknowledged
     }
 
     /// What the server alerts on, although lines are delivered.

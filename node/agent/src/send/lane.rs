@@ -184,6 +184,11 @@ impl Lane {
         self.destination.warnings()
     }
 
+    /// Whether an operator has acknowledged the losses that the destination has confirmed.
+    pub(crate) fn is_loss_acknowledged(&self) -> bool {
+        self.destination.is_loss_acknowledged()
+    }
+
     fn batcher(&self) -> MutexGuard<'_, Batcher> {
         self.batcher.lock().expect("no one panics with the batches locked")
     }

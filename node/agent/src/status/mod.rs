@@ -101,8 +101,9 @@ impl Status {
         let health = &metrics.health;
         let mut status = Status::default();
         let mut delay = health.reading_delay();
-        let mut has_lost =
+        let is_loss_recent: bool =
             health.with_losses(|losses| losses.latest).is_some_and(|time| time.elapsed() < LOSS_WARNING);
+        let mut has_lost: bool = is_loss_recent && !lanes.iter().any(|lane| lane.is_loss_acknowledged());
 
         for lanes in lanes.chunk_by(|one, next| one.name() == next.name()) {
             let client = lanes[0].name();

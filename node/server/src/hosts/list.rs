@@ -266,6 +266,8 @@ impl Hosts {
     ) -> Result<ExtendedResponse, HostError> {
         let name = host.map_or(&report.base.name, |host| &host.name);
         let is_isolated = self.replication.as_ref().is_some_and(|replication| replication.is_minority());
+        let acknowledged: Option<i64> =
+            Profiles(&self.profiles.store.known()).acknowledged(tenant, name).loss;
 
         self.with_table(|table, records, now| {
             if host.is_none()
@@ -291,12 +293,14 @@ impl Hosts {
             row.record_report(report, host.is_some(), now);
 
             let (has_new_loss, is_stopped) = (row.loss() != loss, row.seen.health.is_stopping);
+            let is_acknowledged: bool = acknowledged.is_some() && row.loss() <= acknowledged;
             let cloned_at = row.seen.stamp(Event::Clone).map(|stamp| stamp.listening);
             table.losses_recorded += u64::from(has_new_loss);
             table.has_unsaved_changes |= is_stopped != was_stopped;
 
             let mut response = ExtendedResponse::default();
             response.is_isolated = is_isolated;
+            response.is_loss_acknowledged = is_acknowledged && !report.base.losses.is_empty();
             response.base = ReportResponse {
                 budget: host.map_or(0, |_| self.budget(tenant, name, records)),
                 is_cloned: cloned_at.is_some_and(|at| now.listening.saturating_sub(at) <= CLONE_SECONDS),

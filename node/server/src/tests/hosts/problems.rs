@@ -93,6 +93,21 @@ async fn an_acknowledgement_ends_only_the_past_losses_of_the_named_host() {
 }
 
 #[tokio::test]
+async fn an_agent_learns_whether_all_its_losses_are_acknowledged() {
+    let server = Server::new().await;
+    let web = server.join("web").await;
+    let is_acknowledged = async |count: u64| {
+        let (_, response) =
+            server.call(&web, "POST /host/report", json!({"losses": {"file_gone": count}})).await;
+        response["is_loss_acknowledged"] == true
+    };
+
+    assert!(!is_acknowledged(1).await);
+    server.admin("POST /host/acknowledgements", json!({})).await;
+    assert_eq!([is_acknowledged(1).await, is_acknowledged(2).await], [true, false]);
+}
+
+#[tokio::test]
 async fn a_problem_that_begins_while_the_alert_fires_gets_its_own_until_it_ends() {
     let mut server = Server::new().await;
     let web = server.join("web").await;
