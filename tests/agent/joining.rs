@@ -333,6 +333,11 @@ fn a_renamed_host_keeps_sending_and_keeps_its_name_when_it_joins_again() {
     assert_arrive(&node, r#"{host="shop", role="web"}"#, &["after"]);
     assert_arrive(&node, r#"{host="machine"}"#, &["before"]);
 
+    let agent = host.start(0);
+    let has_new_name = |status: String| status.contains("Host:     shop") && !status.contains("the agent is");
+    until("the new name", || has_new_name(host.output_of("status")).then_some(()));
+    agent.stop();
+
     let _agent = host.join(&invite(&node, &[]), "");
     host.logs("Joined as the host `shop`");
     host.append("log/a.log", "joined again\n");

@@ -121,7 +121,7 @@ pub struct Http {
     user_agent: HeaderValue,
     login: Login,
     receipt: Receipt,
-    /// Whether the URL has come from an announcement.
+    /// Whether the URL must show that it leads to a node, as one from an announcement does.
     is_learned: bool,
     timeout: Duration,
     metrics: Metrics,

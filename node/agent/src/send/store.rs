@@ -89,7 +89,7 @@ pub trait Stores: Debug + Send + Sync {
 pub struct Joined {
     /// The changes to the certificates of the client.
     pub(super) trust: HostTrust,
-    /// Whether the URL is not in the configuration.
+    /// Whether the URL must show that it leads to a node, usually because it is not in the configuration.
     pub(super) is_learned: bool,
     pub(super) receipt: Receipt,
 }

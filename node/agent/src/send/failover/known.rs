@@ -35,6 +35,9 @@ pub(super) struct Known {
     former: Vec<String>,
     #[serde(flatten)]
     pub(super) trust: Trust,
+    /// The name of the host, if it was renamed after its join.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) new_name: Option<String>,
     /// The receipt of the last push before the last report.
     pub(super) receipt: Option<i64>,
 }
@@ -92,8 +95,17 @@ impl Known {
         is_current && self.trust.trusts_public_cas(&host_of(url), names)
     }
 
+    /// Whether no other known URL has the same host name.
+    pub(super) fn is_only_url_of_host(&self, url: &str, configured: &[Url]) -> bool {
+        let mut all = self.alternatives(configured).into_iter().chain([self.working.clone()]);
+
+        all.all(|other| other == url || host_of(&other) != host_of(url))
+    }
+
     pub(super) fn joined(&self, url: &str, configured: &[Url], names: &[String], receipt: Receipt) -> Joined {
-        let is_learned = configured.iter().all(|configured| configured.as_str() != url);
+        // While public CAs are trusted for every name, a configured URL can lead to another web server too.
+        let is_learned =
+            self.trust.is_inheriting() || configured.iter().all(|configured| configured.as_str() != url);
 
         Joined { trust: self.trust.for_connection(self.trusts_public_cas(url, names)), is_learned, receipt }
     }

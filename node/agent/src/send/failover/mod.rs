@@ -81,6 +81,11 @@ pub(super) fn describe_trust(client: &Client, setup: &Setup, certificates: &[Vec
     }
 }
 
+/// The name of a joined host, if its server has said that it was renamed.
+pub(super) fn new_name(client: &Client, setup: &Setup) -> Option<String> {
+    load(client, setup)?.1.new_name
+}
+
 /// Returns `None` for a client that does not learn. Learning needs a host credential and verified servers.
 fn load(client: &Client, setup: &Setup) -> Option<(KnownFile, Known)> {
     let is_verified = !client.tls.trusts_anyone
@@ -192,6 +197,15 @@ impl Failover {
             response.announcement.take().filter(|new| new.version != state.known.version)
         {
             state.known.learn(announcement, url, now);
+            state.connections.clear();
+        }
+
+        state.known.new_name = response.new_name.take();
+
+        if matches!(used, Some(Anchor::Certificate(_)))
+            && state.known.is_only_url_of_host(url, &self.client.urls)
+            && state.known.trust.end_inherited(&host_of(url))
+        {
             state.connections.clear();
         }
 

@@ -247,11 +247,20 @@ async fn after_an_upgrade_public_cas_stay_only_for_the_names_that_need_them() {
     host.cluster().public = ["https://a", "https://c", "https://d"].map(str::to_owned).into();
     let store = host.start("https://a", JOINED);
     assert_eq!(is_public(&store).await, [true; 4]);
+    assert!(host.cluster().opened["https://a"].is_learned, "the server must first show that it is a node");
 
     host.cluster().up = urls[..3].iter().cloned().collect();
     report(&store).await;
     assert_eq!(host.cluster().held, Some(0));
     assert_eq!(is_public(&host.start("https://a", JOINED)).await, [true, false, true, false]);
+    assert!(!host.cluster().opened["https://a"].is_learned);
+
+    // The real server returns with its private CA.
+    host.cluster().public.remove("https://a");
+    host.cluster().up = ["https://a".to_owned()].into();
+    let store = host.start("https://a", JOINED);
+    report(&store).await;
+    assert_eq!(is_public(&store).await, [false, false, true, false]);
 }
 
 #[tokio::test]

@@ -35,7 +35,8 @@ pub(super) struct Trust {
     /// The anchors that have ended, the oldest first.
     withdrawn: Vec<String>,
     /// Release 0.6.0 trusted public CAs everywhere, and did not record where it needed them. A file of that release lacks
-    /// this field, and keeps that trust until the first response of the server shows these names. They count as configured.
+    /// this field, and keeps that trust until the first response of the server shows these names. They count as configured
+    /// until a private CA vouches for them.
     inherited_names: Option<Vec<String>>,
 }
 
@@ -51,6 +52,11 @@ impl Trust {
 
     pub(super) fn inherit(&mut self, names: Vec<String>) {
         self.inherited_names = Some(first_distinct(names.into_iter(), NAMES_MAX));
+    }
+
+    /// Ends the inherited trust in public CAs for a name that needs none. Returns whether it had any.
+    pub(super) fn end_inherited(&mut self, name: &str) -> bool {
+        self.inherited_names.as_mut().is_some_and(|names| names.extract_if(.., |own| own == name).count() > 0)
     }
 
     /// Takes the anchors of an announcement. `now` is in Unix seconds.

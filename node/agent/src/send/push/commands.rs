@@ -79,6 +79,11 @@ pub fn trusted_cas(client: &Client, setup: &Setup) -> Result<Vec<String>> {
     Ok(lines)
 }
 
+/// The name of a joined host, if it was renamed after its join.
+pub fn new_name(client: &Client, setup: &Setup) -> Option<String> {
+    failover::new_name(client, setup)
+}
+
 /// The files in which the agent with this positions file keeps the URLs and CAs that it has learned.
 ///
 /// # Errors

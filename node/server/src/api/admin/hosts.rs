@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use grapevine_access::hash::new_token;
 use grapevine_access::principal::{Principal, Privilege};
 use grapevine_agent::host::protocol::{
-    ExtendedJoinRequest, ExtendedReport, ExtendedResponse, REQUEST_BYTES_MAX,
+    CREDENTIAL_PREFIX, ExtendedJoinRequest, ExtendedReport, ExtendedResponse, REQUEST_BYTES_MAX,
 };
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::policy;
@@ -124,6 +124,7 @@ pub(crate) async fn join(State(node): State<Arc<Node>>, request: Request) -> Res
 
 pub(crate) async fn report(State(node): State<Arc<Node>>, request: Request) -> Result<Response, ApiError> {
     let tenant = tenant_of(&node, request.headers())?;
+    let joined_name: Option<String> = name_in_credential(request.headers()).map(str::to_owned);
     let report: ExtendedReport = parse(request).await?;
 
     let policy = policy::of_request();
@@ -142,6 +143,7 @@ pub(crate) async fn report(State(node): State<Arc<Node>>, request: Request) -> R
 
     if let Some(host) = &policy.host {
         node.hub.record_host_version(&tenant, &host.name, report.announcement_version);
+        response.new_name = joined_name.filter(|name| *name != host.name).map(|_| host.name.clone());
     }
     if let Some(known) = report.announcement_version {
         response.announcement =
@@ -152,6 +154,13 @@ pub(crate) async fn report(State(node): State<Arc<Node>>, request: Request) -> R
         true => Ok(StatusCode::NO_CONTENT.into_response()),
         false => Ok(uncached(&node, &response).await),
     }
+}
+
+/// The name under which a host has joined.
+fn name_in_credential(headers: &HeaderMap) -> Option<&str> {
+    let (_, credential) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(CREDENTIAL_PREFIX)?;
+
+    credential.split('~').next()
 }
 
 pub(crate) async fn announce(State(node): State<Arc<Node>>, request: Request) -> Result<Response, ApiError> {

@@ -96,7 +96,8 @@ async fn only_a_joined_host_is_renamed_and_only_to_a_free_name() {
     server.admin("DELETE /hosts/db", Value::Null).await;
     assert_eq!(server.rename("web", "db").await, 200);
     assert_eq!(server.list("admin").await, ["db degraded failing", "switch healthy", "stolen revoked"]);
-    assert_eq!([server.report(&web, json!({})).await, server.report(&db, json!({})).await], [204, 401]);
+    assert_eq!([server.report(&web, json!({})).await, server.report(&db, json!({})).await], [200, 401]);
+    assert_eq!(server.call(&web, "POST /host/report", json!({})).await.1["new_name"], "db");
 }
 
 #[tokio::test]

@@ -36,7 +36,8 @@ impl Server {
         let headers =
             [("Authorization", &*format!("Bearer {credential}")), (RECEIPT_HEADER, &*receipt.to_string())];
 
-        assert_eq!(self.bed.call_with("POST", "/host/report", &headers, Some(json!({}))).await.0, 204);
+        let (status, body) = self.bed.call_with("POST", "/host/report", &headers, Some(json!({}))).await;
+        assert!(status == 204 || status == 200 && body.contains("new_name"), "{status} {body}");
     }
 }
 

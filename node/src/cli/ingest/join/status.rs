@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, anyhow};
 use clap::{Args, ValueEnum};
 use grapevine_agent::config::Setup;
-use grapevine_agent::send::push::commands::{probe, trusted_cas};
+use grapevine_agent::send::push::commands::{new_name, probe, trusted_cas};
 use grapevine_agent::status::{Status, socket};
 use grapevine_server::api::admin::ring::size;
 use serde::Serialize;
@@ -42,7 +42,7 @@ enum Format {
 
 #[derive(Debug, Default, Serialize)]
 struct Overview {
-    /// The name under which the host has joined.
+    /// The name that the server has given to the host.
     host: Option<String>,
     is_running: bool,
     /// Whether the service has failed, or is restarted again and again.
@@ -89,7 +89,8 @@ pub(super) async fn run(args: StatusArgs) -> Result<Exit> {
 
 /// Asks the running agent, or else reads its files.
 async fn ask(agent: &Installation, setup: Option<&Setup>) -> Overview {
-    let host = identity::name(&agent.layout);
+    let renamed = setup.and_then(|setup| new_name(agent.joined_client(setup).ok()?, setup));
+    let host = renamed.or_else(|| identity::name(&agent.layout));
     let crash = agent.is_service.then(service::crash).flatten();
     let is_crashing = crash.is_some();
 
