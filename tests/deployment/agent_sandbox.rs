@@ -187,6 +187,14 @@ fn a_reload_succeeds_only_if_it_is_applied_and_the_status_names_a_crash_loop() {
     machine.says("rm /etc/grapevine/agent.yml.d/port.yml; systemctl stop grapevine-agent; systemctl start grapevine-agent");
     machine.says("grapevine agent status");
     assert!(reloads());
+
+    machine.says("sed -i s,positions.yaml,other.yaml, /etc/grapevine/agent.yml");
+    assert!(!reloads() && status().contains("`positions`"), "{}", status());
+
+    machine.says("mkdir /run/systemd/system/grapevine-agent.service.d; cd /run/systemd/system/grapevine-agent.service.d
+        printf '[Service]\nRestart=no\n' > once.conf; systemctl daemon-reload; systemctl kill --signal=KILL grapevine-agent");
+    let text = until("the failure", || Some(status()).filter(|text| text.contains("has failed")));
+    assert!(text.contains("a signal has killed it") && !text.contains("last message"), "{text}");
 }
 
 #[test]

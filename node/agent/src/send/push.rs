@@ -99,9 +99,14 @@ fn configure_tls(builder: ClientBuilder, tls: &Tls, joined: Option<&Joined>) -> 
 }
 
 fn read_authorities(authorities: &Secret) -> Result<Vec<CertificateDer<'static>>> {
-    let text = authorities.read().context("failed to read the CA certificates in `tls_config`")?;
+    let place: String = match authorities {
+        Secret::File(path) => format!("`{}`, the `ca_file` of `tls_config`", path.display()),
+        Secret::Text(_) => "`tls_config`".to_owned(),
+    };
+    let text =
+        authorities.read().with_context(|| format!("failed to read the CA certificates in {place}"))?;
 
-    pem::parse_certificates(&text).context("failed to parse the CA certificates in `tls_config`")
+    pem::parse_certificates(&text).with_context(|| format!("failed to parse the CA certificates in {place}"))
 }
 
 /// A log server that is reached over HTTP.

@@ -123,8 +123,13 @@ pub(super) fn crash() -> Option<String> {
         _ => return None,
     };
 
-    let reason =
-        last_message().map(|message| format!("; its last message was: {message}")).unwrap_or_default();
+    let reason: String = match property("Result").as_deref() {
+        // The agent's own last message would be unrelated.
+        Ok("signal" | "core-dump") => "; a signal has killed it".to_owned(),
+        Ok("oom-kill") => "; it has run out of memory".to_owned(),
+        Ok("success") => String::new(),
+        _ => last_message().map(|message| format!("; its last message was: {message}")).unwrap_or_default(),
+    };
     Some(format!("{what}{reason}; see `journalctl -u {UNIT}`"))
 }
 

@@ -104,7 +104,9 @@ async fn ask(agent: &Installation, setup: Option<&Setup>) -> Overview {
         }
         _ if is_crashing => (false, crash.unwrap_or_default()),
         Ok(None) if agent.is_service && service::is_active() || agent.layout.is_locked() => {
-            (true, "the agent is starting, or is of an older release; if this lasts, restart it".to_owned())
+            let causes =
+                "the agent is starting, is of an older release, or has not applied a change of `positions`";
+            (true, format!("{causes}; if this lasts, restart it"))
         }
         Ok(None) => (false, format!("the agent is not running; {}", agent.start_advice())),
         Err(error) => (true, format!("{error:#}")),
