@@ -175,6 +175,28 @@ fn a_host_trusts_public_cas_only_after_its_server_has_announced_them_and_the_old
 }
 
 #[test]
+fn commands_trust_the_ca_of_a_company_until_the_certificate_is_from_a_public_one() {
+    let site = Site::new();
+    let files = ["company-ca.pem", "company.pem", "company-key.pem"].into_iter();
+    for (name, text) in files.zip(certificates_for(&["127.0.0.1"])) {
+        fs::write(site.path(name), text).unwrap();
+    }
+
+    for (name, flags) in
+        [("company", &["--ca-cert", "company-ca.pem"][..]), ("company", &[]), ("public", &[])]
+    {
+        site.edit(|config| {
+            config["http"]["tls_cert"] = site.path(&format!("{name}.pem")).to_str().unwrap().into();
+            config["http"]["tls_key"] = site.path(&format!("{name}-key.pem")).to_str().unwrap().into();
+        });
+        printed(&site.set_up(flags));
+
+        let saved = fs::read_to_string(site.path("data/config/client.toml")).unwrap();
+        assert_eq!(saved.contains("ca_cert"), name == "company", "{saved}");
+    }
+}
+
+#[test]
 fn a_join_discards_a_ca_whose_key_has_leaked() {
     let site = Site::new();
     let node = site.start(None);

@@ -260,7 +260,18 @@ impl Endpoint {
         let is_outdated = |path: &PathBuf| {
             CertificateInfo::read(path).is_ok_and(|ca| ca.is_from_setup() != certificate.is_from_setup())
         };
-        Ok(previous.filter(|path| !is_outdated(path)))
+
+        // The certificate may have moved from the site's own CA to a public one.
+        let chain = trust::read(&config.http.tls_cert)?;
+        let is_verified = |authorities: Vec<_>, is_public: bool| {
+            let mut names = certificate.names.iter().map(|name| name.replacen('*', "any", 1));
+            names.any(|name| trust::accepts(authorities.clone(), is_public, &chain, &name))
+        };
+        let is_replaced = |path: &PathBuf| {
+            !is_verified(trust::read(path).unwrap_or_default(), false) && is_verified(Vec::new(), true)
+        };
+
+        Ok(previous.filter(|path| !is_outdated(path) && !is_replaced(path)))
     }
 }
 
