@@ -133,6 +133,17 @@ fn a_node_and_an_agent_hide_the_tokens_in_their_arguments() {
 }
 
 #[test]
+fn the_rest_of_a_paste_does_not_reach_the_shell() {
+    let script = r#""$0" agent join --data-dir data; if read -t 0; then echo 'input: left'; else echo 'input: none'; fi"#;
+    let dir = TempDir::new().unwrap();
+    let mut typist = Command::new("python3");
+    typist.args(["-c", TYPIST, "\ngvhost1-secret", "/bin/bash", "-c", script, GRAPEVINE]).current_dir(&dir);
+
+    let shown = printed(&typist.output().unwrap());
+    assert!(shown.contains("no token was given") && shown.contains("input: none"), "{shown}");
+}
+
+#[test]
 fn a_cluster_is_joined_with_a_token_from_the_prompt_or_from_a_pipe() {
     let site = Site::new();
     let _first = site.serve(1).start();

@@ -40,6 +40,18 @@ pub(crate) fn secret(prompt: &str) -> io::Result<String> {
     secret
 }
 
+/// Like [`secret`], for one that is pasted. The rest of a paste with several lines is discarded, so that the shell neither
+/// runs it nor saves it in its history.
+pub(crate) fn pasted_secret(prompt: &str) -> io::Result<String> {
+    let secret = secret(prompt);
+
+    if let Some((terminal, _)) = TERMINAL.get() {
+        // SAFETY: the descriptor stays open.
+        unsafe { libc::tcflush(terminal.as_raw_fd(), libc::TCIFLUSH) };
+    }
+    secret
+}
+
 extern "C" fn restore_and_end(signal: libc::c_int) {
     // SAFETY: the descriptor stays open, and all three functions may be called in a signal handler. The rest of a partly
     // typed secret is discarded, so that the shell does not get it.

@@ -29,7 +29,7 @@ pub(crate) fn read_token(argument: Option<String>, source: &str) -> Result<Strin
     }
 
     let input = match io::stdin().is_terminal() {
-        true => prompt::secret("Token: "),
+        true => prompt::pasted_secret("Token: "),
         false => read_standard_input(),
     };
     let token = text::trim(&input.context("failed to read the token")?).to_owned();
