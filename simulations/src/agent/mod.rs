@@ -52,6 +52,7 @@ pub struct Machine {
     /// When the current fault ends and the next one begins.
     next_fault: Duration,
     start_at: Duration,
+    has_run: bool,
     /// When the current shutdown began.
     shutdown_at: Option<Duration>,
     conditions: Conditions,
@@ -83,6 +84,7 @@ impl Machine {
             next_step: never,
             next_fault: never,
             start_at: never,
+            has_run: false,
             shutdown_at: None,
             conditions: Conditions::new(seed),
             is_at_sea: false,
@@ -150,6 +152,10 @@ impl Machine {
         }
         if now >= self.start_at && !cluster.is_up(self.host) {
             self.tell("starts");
+            if !self.is_at_sea && self.has_run {
+                self.write_compressed_log(now);
+            }
+            self.has_run = true;
             self.note_losses(now);
             self.unsaved.clear();
             self.conditions.state().metrics = Metrics::default();
@@ -242,6 +248,13 @@ impl Machine {
 
         file.write(|bytes| bytes.extend(line));
         self.shutdown_at = Some(now);
+    }
+
+    /// A job has written a log of its own while the agent was down, and that is compressed already.
+    fn write_compressed_log(&self, now: Duration) {
+        let line = self.ledger.write(format!("<job at {now:?}>"));
+
+        self.folder.create(&format!("job-{}.log.gz", now.as_millis()), writer::compress(&line));
     }
 
     fn mend(&self, cluster: &Cluster) {

@@ -43,7 +43,7 @@ fn load(data_dir: &Path, conditions: &Conditions) -> Result<Setup> {
         "server: {{disable: true}}\npositions: {{filename: {}/agent/positions.yaml}}\nclients:\n\
          - {{{}, backoff_config: {{max_period: 2s}}, {}}}\n\
          scrape_configs:\n\
-         - {{{}, static_configs: [{{labels: {{job: agent, __path__: '{PATH}{{a.log,b.log*,old/*}}'}}}}]}}\n",
+         - {{{}, static_configs: [{{labels: {{job: agent, __path__: '{PATH}{{a.log,b.log*,job-*.log,old/*}}'}}}}]}}\n",
         data_dir.display(),
         if state.moves.is_some() { joined::CLIENT } else { "url: 'http://nodes/loki/api/v1/push'" },
         state.client,

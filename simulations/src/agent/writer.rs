@@ -62,6 +62,12 @@ enum Step {
     Compressed(File, Vec<u8>),
 }
 
+pub(super) fn compress(text: &[u8]) -> Vec<u8> {
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+
+    gzip.write_all(text).and_then(|()| gzip.finish()).expect("memory takes it")
+}
+
 impl Writer {
     /// Creates the log. The seed determines how it is rotated.
     pub(super) fn new(name: &'static str, folder: Folder, ledger: Ledger, seed: u64) -> Self {
@@ -131,9 +137,8 @@ impl Writer {
                 if self.compresses { Step::Compress } else { Step::Line }
             }
             Step::Compress => {
-                let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
-                let text = self.folder.file(&rotated).expect("it was rotated just now").bytes();
-                let mut gzip = gzip.write_all(&text).and_then(|()| gzip.finish()).expect("memory takes it");
+                let mut gzip =
+                    compress(&self.folder.file(&rotated).expect("it was rotated just now").bytes());
                 let rest = gzip.split_off(gzip.len() / 2);
                 Step::Compressed(self.folder.create(&format!("{rotated}.gz"), gzip), rest)
             }

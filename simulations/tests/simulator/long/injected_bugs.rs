@@ -79,6 +79,8 @@ injected_bugs! {
         in "agent-at-sea";
     agent_takes_all_files_as_finished: "takes-all-files-as-finished" violates AgentCompleteness
         in "agent-at-sea";
+    agent_skips_logs_of_downtime: "skips-logs-of-downtime" violates AgentCompleteness
+        in "agent-through-rotations";
     agent_stops_without_last_read: "stops-without-last-read" violates AgentCompleteness
         in "agent-through-rotations";
     agent_ignores_announced_urls: "ignores-announced-urls" violates AgentCompleteness
