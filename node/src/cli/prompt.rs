@@ -1,18 +1,51 @@
 //! Asks for a secret on the terminal, and turns the echo on again if a signal ends the program meanwhile.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::sync::OnceLock;
 
 const SIGNALS: [libc::c_int; 4] = [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM];
 
+/// A paste has ended after a pause of this many tenths of a second. A higher value delays every command that asks for a token.
+const PASTE_PAUSE_TENTHS: libc::cc_t = 3;
+/// The most that is discarded. It ends the wait on a terminal that never pauses.
+const PASTE_BYTES_MAX: u64 = 1 << 20;
+
 /// The terminal, and its settings before the first prompt.
 static TERMINAL: OnceLock<(File, libc::termios)> = OnceLock::new();
 
 /// Reads a line without showing it. No other part of the program may handle signals yet.
 pub(crate) fn secret(prompt: &str) -> io::Result<String> {
+    with_terminal(|_| rpassword::prompt_password(prompt))
+}
+
+/// Like [`secret`], for one that is pasted. The rest of a paste with several lines is discarded, so that the shell neither
+/// runs it nor saves it in its history.
+pub(crate) fn pasted_secret(prompt: &str) -> io::Result<String> {
+    with_terminal(|(terminal, settings)| {
+        let secret: String = rpassword::prompt_password(prompt)?;
+
+        // A read now returns whatever has arrived, or nothing after a pause.
+        let mut waiting: libc::termios = *settings;
+        waiting.c_lflag &= !(libc::ECHO | libc::ICANON);
+        waiting.c_cc[libc::VMIN] = 0;
+        waiting.c_cc[libc::VTIME] = PASTE_PAUSE_TENTHS;
+
+        // SAFETY: the descriptor stays open.
+        let apply = |when, settings| unsafe { libc::tcsetattr(terminal.as_raw_fd(), when, settings) } == 0;
+        if apply(libc::TCSANOW, &raw const waiting) {
+            // The secret is usable even if this fails.
+            let _ = io::copy(&mut terminal.take(PASTE_BYTES_MAX), &mut io::sink());
+            apply(libc::TCSAFLUSH, settings);
+        }
+        Ok(secret)
+    })
+}
+
+/// Calls a function that may change the settings of the terminal.
+fn with_terminal(read: impl FnOnce(&(File, libc::termios)) -> io::Result<String>) -> io::Result<String> {
     let terminal = File::open("/dev/tty")?;
     let mut settings = MaybeUninit::uninit();
     // SAFETY: the descriptor is open, and the call fills the structure if it succeeds.
@@ -22,7 +55,7 @@ pub(crate) fn secret(prompt: &str) -> io::Result<String> {
         }
         settings.assume_init()
     };
-    TERMINAL.get_or_init(|| (terminal, settings));
+    let terminal = TERMINAL.get_or_init(|| (terminal, settings));
 
     // SAFETY: the handler makes only calls that are safe in one.
     let previous = SIGNALS
@@ -35,20 +68,8 @@ pub(crate) fn secret(prompt: &str) -> io::Result<String> {
     };
 
     put_back(|action| action == libc::SIG_IGN);
-    let secret = rpassword::prompt_password(prompt);
+    let secret = read(terminal);
     put_back(|_| true);
-    secret
-}
-
-/// Like [`secret`], for one that is pasted. The rest of a paste with several lines is discarded, so that the shell neither
-/// runs it nor saves it in its history.
-pub(crate) fn pasted_secret(prompt: &str) -> io::Result<String> {
-    let secret = secret(prompt);
-
-    if let Some((terminal, _)) = TERMINAL.get() {
-        // SAFETY: the descriptor stays open.
-        unsafe { libc::tcflush(terminal.as_raw_fd(), libc::TCIFLUSH) };
-    }
     secret
 }
 
