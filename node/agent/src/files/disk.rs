@@ -180,6 +180,11 @@ pub fn read_full(file: &mut dyn OpenFile, buffer: &mut [u8], offset: u64) -> io:
     Ok(filled)
 }
 
+/// Whether the directory of a path exists.
+pub(crate) fn has_directory(disk: &dyn Disk, path: &str) -> bool {
+    disk.stat(&path[..path.rfind('/').map_or(0, |slash| slash + 1)]).is_ok()
+}
+
 /// Whether a path is on a share that does not respond.
 pub(crate) fn is_unresponsive(disk: &dyn Disk, path: &str) -> bool {
     disk.stat(path).is_err_and(|error| error.kind() == ErrorKind::TimedOut)

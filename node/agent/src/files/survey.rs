@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::disk::{Access, Disk, FileId, OpenFile, Stat};
+use super::disk::{Access, Disk, FileId, OpenFile, Stat, has_directory};
 use super::inflate;
 use super::pattern::Pattern;
 use super::rotation::{NameMatch, is_rotated_name, original_names, split};
@@ -162,8 +162,8 @@ impl<'a> Survey<'a> {
         }
         for (path, log) in logs {
             // Removing a link to a directory ends the collection of its files.
-            let has_directory = || self.disk.stat(&format!("{}/", split(path).0)).is_ok();
-            let follows_links = !log.links.is_empty() && (named.contains_key(path) || has_directory());
+            let follows_links =
+                !log.links.is_empty() && (named.contains_key(path) || has_directory(self.disk, path));
 
             let would_name =
                 |target: &&Watched| log.is_recent && target.pattern.matches(path) && !target.excludes(path);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::SourceStatus;
 use crate::config::{Files, Job, Source};
 use crate::discovery;
-use crate::files::disk::Disk;
+use crate::files::disk::{Disk, has_directory};
 use crate::files::pattern::Pattern;
 use crate::files::positions::{Positions, Record};
 use crate::files::rotation::uncompressed;
@@ -67,6 +67,11 @@ fn files(
         let Some(stat) = disk.stat(&record.path).ok().filter(|stat| stat.id.inode == record.id.inode) else {
             continue;
         };
+        // The link to its directory was removed.
+        if record.link.is_some() && !has_directory(disk, &record.log) {
+            continue;
+        }
+
         let file = files.entry(&record.path).or_default();
 
         job.clone_into(&mut file.job);
@@ -88,5 +93,43 @@ fn unread_bytes(record: &Record, size: u64) -> u64 {
         Some((end, _)) if end == size => 0,
         _ if uncompressed(&record.path).is_some() => size,
         _ => size.checked_sub(record.position.offset).unwrap_or(size),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::files;
+    use crate::files::disk::{Disk, SystemDisk};
+    use crate::files::positions::{Positions, Record};
+
+    #[test]
+    fn the_file_of_an_earlier_release_is_listed_until_the_link_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| format!("{}/{name}", dir.path().display());
+        for release in ["one", "two"] {
+            fs::create_dir(path(release)).unwrap();
+        }
+        fs::write(path("one/a.log"), "line\n").unwrap();
+        std::os::unix::fs::symlink("two", path("current")).unwrap();
+
+        let mut positions = Positions::default();
+        positions.clients.entry(String::new()).or_default().files.push(Record {
+            id: SystemDisk.stat(&path("one/a.log")).unwrap().id,
+            path: path("one/a.log"),
+            link: Some(path("one/a.log")),
+            log: path("current/a.log"),
+            ..Record::default()
+        });
+        let unread = || {
+            Vec::from_iter(
+                files("", &|_| false, &positions, &SystemDisk).iter().map(|file| file.unread_bytes),
+            )
+        };
+        assert_eq!(unread(), [5]);
+
+        fs::remove_file(path("current")).unwrap();
+        assert!(unread().is_empty());
     }
 }
