@@ -1,7 +1,7 @@
 //! Tests of files that are overwritten with the same text.
 
 use std::fs::{File, FileTimes};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use super::Site;
 
@@ -11,11 +11,12 @@ const LINE: [&str; 1] = ["a.log: first run"];
 impl Site {
     /// Gives the log a later modification time than it has, and the same access time if it is only touched.
     fn advance_time(&self, seconds: u64, is_touch: bool) {
-        let time = SystemTime::now() + Duration::from_secs(seconds);
+        let file = File::open(self.path("a.log")).unwrap();
+        let time = file.metadata().unwrap().modified().unwrap() + Duration::from_secs(seconds);
         let times = FileTimes::new().set_modified(time);
 
         let times = if is_touch { times.set_accessed(time) } else { times };
-        File::open(self.path("a.log")).unwrap().set_times(times).unwrap();
+        file.set_times(times).unwrap();
     }
 }
 
