@@ -147,14 +147,15 @@ async fn search(
     let mut stream = client.streaming_search(base, scope, filter, attributes).await.map_err(broken)?;
     let mut entries = Vec::new();
     while let Some(item) = stream.next().await.map_err(broken)? {
-        if entries.len() == limit {
+        // A server that obeys the size limit is read to the end, because `ldap3` logs a warning for an unread result.
+        if entries.len() > limit {
             return Ok(None);
         }
         entries.push(Entry::parse(item.0).context("the server sent a malformed entry")?);
     }
     let result = stream.finish().await;
     ensure!([SUCCESS, SIZE_LIMIT_EXCEEDED].contains(&result.rc), "{result}");
-    Ok((result.rc == SUCCESS).then_some(entries))
+    Ok((result.rc == SUCCESS && entries.len() <= limit).then_some(entries))
 }
 
 /// Drops the source of an error, which can hold the request and its password.
