@@ -6,6 +6,7 @@ const { binary, dir, run, step, text, shows, becomes, search, accessible, usersS
 
 const MINUTE = 60_000;
 const DAY = 1440 * MINUTE;
+const START = Date.now();
 const MARKUP = "<img src=x onerror=alert(1)>";
 const SILENCES = "alertmanager/api/v2/silences";
 const SHOP = { app: "shop", host: "web-1" };
@@ -29,8 +30,8 @@ async function send(site, method, path, body) {
   assert.ok(response.ok, `${path}: ${response.status} ${await response.text()}`);
 }
 
-/** The same lines on each of the last ten days. */
-const daily = (...lines) => Array.from({ length: 10 }, (_, day) => lines.map((line) => [Date.now() - day * DAY - 10 * MINUTE, line])).flat();
+/** The same lines on each of the last ten days. All lines of a day have one time, so they are in one bar of a histogram. */
+const daily = (...lines) => Array.from({ length: 10 }, (_, day) => lines.map((line) => [START - day * DAY - 10 * MINUTE, line])).flat();
 
 async function quiet(page, site) {
   step("all is well without errors");
