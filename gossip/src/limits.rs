@@ -60,7 +60,7 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The keep-alive interval of an idle connection. Three keep-alives fit into the idle timeout.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(3);
 
-/// How long a duplicate connection stays open, so that its calls can finish.
+/// How long a replaced connection stays open, so that its calls can finish. One that has lost a tie waits for all of them.
 pub const DUPLICATE_LINGER: Duration = Duration::from_secs(5);
 
 /// First wait after a failed connection.

@@ -59,6 +59,8 @@ pub(super) struct Adopted {
     pub(super) best: Connection,
     /// The one to close.
     pub(super) lesser: Option<Connection>,
+    /// Whether this node opened the lesser one while the same incarnation of the peer opened the other.
+    pub(super) is_tie: bool,
 }
 
 impl Links {
@@ -138,18 +140,19 @@ impl Links {
         let Some(older) = entry.link.take() else {
             let best = newer.connection.clone();
             entry.link = Some(newer);
-            return Some(Adopted { best, lesser: None });
+            return Some(Adopted { best, lesser: None, is_tie: false });
         };
         let newer_stays = newer_stays(older.facts(), newer.facts());
         let (stays, goes) = if newer_stays { (newer, older) } else { (older, newer) };
         let may_be_in_use = stays.begun_here && !goes.begun_here && stays.theirs == goes.theirs;
+        let is_tie = goes.begun_here && !stays.begun_here && stays.theirs == goes.theirs;
         let lesser =
             if may_be_in_use { entry.unused.replace(goes.connection) } else { Some(goes.connection) };
         let lesser = lesser.filter(|connection| connection.close_reason().is_none());
 
         let best = stays.connection.clone();
         entry.link = Some(stays);
-        Some(Adopted { best, lesser })
+        Some(Adopted { best, lesser, is_tie })
     }
 
     /// Handles a closed connection. A rejection right after the handshake counts as a failure: only then does a client

@@ -374,7 +374,10 @@ impl Shared {
         body: Bytes,
         deadline: Instant,
     ) -> Result<Call, CallError> {
-        rpc::open(&self.checked_connection(peer, deadline).await?, peer, method, body, deadline).await
+        let connection = self.checked_connection(peer, deadline).await?;
+        let in_use = lock(&self.served).begin_call(&connection);
+
+        rpc::open(&connection, in_use, peer, method, body, deadline).await
     }
 
     /// Like [`Self::connection`], but fails if another node than the expected one has the address.
@@ -469,9 +472,24 @@ impl Shared {
         tokio::spawn(Arc::clone(self).serve(connection, number));
         if let Some(lesser) = adopted.lesser {
             self.counters.count(Event::Duplicate);
-            tokio::spawn(close_later(lesser));
+            tokio::spawn(Arc::clone(self).close_later(lesser, adopted.is_tie));
         }
         adopted.best
+    }
+
+    /// Closes a connection that gets no new calls. If it has only lost a tie, it still works, and stays open for its calls.
+    async fn close_later(self: Arc<Self>, connection: Connection, is_tie: bool) {
+        let mut had_calls = false;
+        while timeout(DUPLICATE_LINGER, connection.closed()).await.is_err() {
+            // After the last call, one more period lets its response arrive.
+            let has_calls = is_tie && lock(&self.served).has_calls(&connection);
+            if !has_calls && !had_calls {
+                break;
+            }
+            had_calls = has_calls;
+        }
+
+        connection.close(DUPLICATE, b"another connection is used");
     }
 
     async fn serve(self: Arc<Self>, connection: Connection, number: u64) {
@@ -490,7 +508,11 @@ impl Shared {
                     let shared = Arc::clone(&self);
                     let advertised = name.as_ref().and_then(|name| lock(&self.links).advertised.get(name).copied());
                     let caller = rpc::Caller { peer: advertised.unwrap_or(peer), round_trip: connection.rtt() };
-                    work.spawn(async move { rpc::answer(&shared.serving, caller, answers, requests).await });
+                    let in_use = lock(&self.served).begin_call(&connection);
+                    work.spawn(async move {
+                        rpc::answer(&shared.serving, caller, answers, requests).await;
+                        drop(in_use);
+                    });
                 }
                 stream = connection.accept_uni() => {
                     let Ok(mut stream) = stream else { break };
@@ -533,9 +555,4 @@ fn failure(error: &ConnectionError) -> String {
         );
     }
     error.to_string()
-}
-
-async fn close_later(connection: Connection) {
-    let _ = timeout(DUPLICATE_LINGER, connection.closed()).await;
-    connection.close(DUPLICATE, b"another connection is used");
 }

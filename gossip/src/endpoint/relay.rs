@@ -11,7 +11,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes};
 use tokio::time::Instant;
 
-use super::Shared;
+use super::{Shared, lock};
 use crate::rpc::{self, Call, CallError, Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 
 /// The address in its envelope is that of the target.
@@ -65,7 +65,9 @@ pub(super) async fn open(
 
     let connection = shared.checked_connection(relay, deadline).await.map_err(failed)?;
     let envelope = Envelope { address: target, method, body }.encode();
-    let mut call = rpc::open(&connection, target, FORWARD, envelope, deadline).await.map_err(failed)?;
+    let in_use = lock(&shared.served).begin_call(&connection);
+    let mut call =
+        rpc::open(&connection, in_use, target, FORWARD, envelope, deadline).await.map_err(failed)?;
 
     call.next().await.map_err(failed)?;
     Ok(call)
@@ -93,7 +95,7 @@ impl Relay {
         let target = inner.address;
         let unavailable = |reason: &dyn ToString| Refusal::new(RefusalCode::Unavailable, reason.to_string());
         let shared = self.shared.upgrade().ok_or_else(|| unavailable(&"the node is stopping"))?;
-        if !super::lock(&shared.links).is_advertised(target) {
+        if !lock(&shared.links).is_advertised(target) {
             return Err(unavailable(&format!("no live node advertises {target}")));
         }
 

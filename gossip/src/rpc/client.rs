@@ -1,6 +1,6 @@
 //! The RPC client.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use quinn::{Connection, ReadExactError, RecvStream, SendStream, VarInt};
@@ -15,6 +15,9 @@ use crate::limits::MESSAGE_BYTES_MAX;
 /// The code with which a dropped call resets its stream.
 pub(super) const CANCELLED: VarInt = VarInt::from_u32(1);
 
+/// Each call on a connection holds a clone, so that a duplicate connection is not closed under it.
+pub(crate) type InUse = Arc<()>;
+
 /// A call in progress. Dropping it also cancels it on the peer.
 #[derive(Debug)]
 pub struct Call {
@@ -22,11 +25,13 @@ pub struct Call {
     deadline: Instant,
     answers: RecvStream,
     ended: bool,
+    _in_use: InUse,
 }
 
 /// Starts a call by sending the whole request.
 pub(crate) async fn open(
     connection: &Connection,
+    in_use: InUse,
     peer: SocketAddr,
     method: Method,
     body: Bytes,
@@ -41,7 +46,7 @@ pub(crate) async fn open(
         let header = RequestHeader { method, timeout, body: body.len() }.encode();
         let mut chunks = [Bytes::copy_from_slice(&header), body];
         write_request(requests, &mut chunks).await.map_err(|error| lost(peer, error))?;
-        Ok(Call { peer, deadline, answers, ended: false })
+        Ok(Call { peer, deadline, answers, ended: false, _in_use: in_use })
     };
     timeout_at(deadline, sending).await.unwrap_or(Err(CallError::DeadlinePassed { peer }))
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 pub use client::Call;
-pub(crate) use client::open;
+pub(crate) use client::{InUse, open};
 pub(crate) use server::{Caller, Serving, answer};
 pub use server::{Reply, Unsent};
 

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use grapevine_gossip::{
     endpoint::{Event, Peers},
-    limits::{BACKOFF_MAX, HANDSHAKE_TIMEOUT},
+    limits::{BACKOFF_MAX, DUPLICATE_LINGER, HANDSHAKE_TIMEOUT},
     membership::{Membership, Profile, Settings, Tuning, View},
     ring::Loads,
     rpc::{CallError, NoMethods},
@@ -13,7 +13,7 @@ use grapevine_gossip::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    methods::{ECHO, FAR, Methods},
+    methods::{ECHO, FAR, Methods, STALL},
     node::{Clock, NOW, identity, key},
     wire::Wire,
 };
@@ -72,6 +72,56 @@ async fn a_peer_that_cannot_be_reached_is_tried_less_and_less_and_found_when_it_
     let _back = open(&wire, 2);
     sleep(BACKOFF_MAX).await;
     assert_eq!(call().await.unwrap(), "x");
+}
+
+/// Makes a call that outlasts [`DUPLICATE_LINGER`], and asserts that only its deadline ends it.
+async fn long_call(caller: &Peers, index: u8) {
+    let deadline = Instant::now() + 10 * DUPLICATE_LINGER;
+    let error = caller.call(address(index), STALL, Bytes::new(), deadline).await.unwrap_err();
+
+    assert!(Instant::now() >= deadline, "{error}");
+}
+
+async fn assert_duplicate_is_closed(nodes: [&Peers; 2]) {
+    sleep(3 * DUPLICATE_LINGER).await;
+
+    assert_eq!(nodes.map(|node| node.counters().get(Event::Duplicate)).iter().sum::<u64>(), 1);
+    assert_eq!(nodes.map(Peers::held_by_quic), [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_calls_survive_when_two_nodes_connect_at_once() {
+    let wire = Wire::default();
+    let (first, second) = (open(&wire, 1), open(&wire, 2));
+
+    tokio::join!(long_call(&first, 2), long_call(&second, 1));
+
+    assert_duplicate_is_closed([&first, &second]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_call_to_a_restarted_node_survives_the_end_of_an_earlier_handshake() {
+    let identities = ["a", "b"].map(|name| identity(&key(), name));
+
+    // The order of the certificates decides which connection stays.
+    for [caller, restarted] in [[0, 1], [1, 0]].map(|order| order.map(|at| &identities[at])) {
+        let wire = Wire::default();
+        let open = |index, identity| {
+            let (clock, methods) = (Arc::new(Clock(NOW)), Arc::new(Methods::default()));
+            Peers::open(wire.socket(address(index)), identity, clock, methods).unwrap()
+        };
+        let soon = || Instant::now() + Duration::from_millis(100);
+
+        // This handshake goes on in the background.
+        let caller = open(1, caller);
+        caller.call(address(2), ECHO, Bytes::new(), soon()).await.unwrap_err();
+
+        let restarted = open(2, restarted);
+        restarted.call(address(1), ECHO, Bytes::new(), soon()).await.unwrap();
+        long_call(&caller, 2).await;
+
+        assert_duplicate_is_closed([&caller, &restarted]).await;
+    }
 }
 
 struct Node {
