@@ -129,5 +129,8 @@ fn run_in(variable: &str, browser: &str, name: &str) {
     command.env(variable, browser);
     let output = command.output().unwrap();
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-    assert!(output.status.success(), "{stdout}\n{stderr}");
+
+    // A summary of failures shows only the first lines of each.
+    let last_step = stdout.lines().last().unwrap_or_default();
+    assert!(output.status.success(), "{name} failed after {last_step}\n{stderr}\n{stdout}");
 }
