@@ -141,6 +141,9 @@ impl<'a> Survey<'a> {
     ) -> Vec<Found<'t>> {
         let mut all = Vec::new();
         let mut named: BTreeMap<&str, Vec<&Watched>> = BTreeMap::new();
+        let after_gap: Option<(i64, BTreeSet<&str>)> =
+            self.gap_start.map(|start| (start, logs.keys().map(|path| split(path).1).collect()));
+
         for target in targets {
             let is_wanted =
                 |path: &String| !target.excludes(path) && !own.is_some_and(|own| path.starts_with(own));
@@ -158,7 +161,9 @@ impl<'a> Survey<'a> {
                     is_known: known.is_some_and(|(_, log)| log.ids.contains(&stat.id)),
                 });
             }
-            all.extend(self.of_unseen_logs(target, logs, &is_wanted));
+            if let Some((start, known_names)) = &after_gap {
+                all.extend(self.of_unseen_logs(target, *start, known_names, &is_wanted));
+            }
         }
         for (path, log) in logs {
             // Removing a link to a directory ends the collection of its files.
@@ -197,17 +202,16 @@ impl<'a> Survey<'a> {
         all
     }
 
-    /// After a gap, returns the rotated files from that time whose logs were never seen and no longer exist.
+    /// Returns the rotated files from the time after `since` whose logs were never seen and no longer exist.
+    ///
+    /// `known` has the file names of the known logs. In another directory, a file with such a name is probably an archive or a backup.
     fn of_unseen_logs<'t>(
         &self,
         target: &'t Watched,
-        logs: &BTreeMap<&str, Log<'_>>,
+        since: i64,
+        known: &BTreeSet<&str>,
         is_wanted: &dyn Fn(&String) -> bool,
     ) -> Vec<Found<'t>> {
-        let Some(since) = self.gap_start else { return Vec::new() };
-        // In another directory, a file with the name of a known log is probably its archive or a backup.
-        let known: BTreeSet<&str> = logs.keys().map(|path| split(path).1).collect();
-
         let find = |path: String| {
             let (directory, name) = split(&path);
             let originals = original_names(name).into_iter();
