@@ -204,7 +204,8 @@ impl<'a> Survey<'a> {
 
     /// Returns the rotated files from the time after `since` whose logs were never seen and no longer exist.
     ///
-    /// `known` has the file names of the known logs. In another directory, a file with such a name is probably an archive or a backup.
+    /// `known` has the file names of the known logs. In another directory, a file with such a name is probably
+    /// an archive or a backup.
     fn of_unseen_logs<'t>(
         &self,
         target: &'t Watched,
