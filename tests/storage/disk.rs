@@ -206,7 +206,11 @@ fn a_disk_that_is_nine_tenths_full_is_relieved_by_a_new_node_and_keeps_accepting
     agreed(&nodes);
     nodes[1].run(&["workers", "resume", "merge"]);
     until("free space", || {
-        assert!(used() < (60 << 20) * 92 / 100, "{} bytes are in use", used());
+        // Splits go on near `disk.refuse_percent`, and each takes 1 % of this disk. Their files must reject no push.
+        assert!(used() < (60 << 20) * 94 / 100, "{} bytes are in use", used());
+        assert!(nodes[1].run(&["workers", "run", "disk"]).status.success());
+        assert!(nodes[1].metric("grapevine_disk_watermark") < 2.0, "pushes are rejected");
+
         (used() < (54 << 20) - (400 << 10)).then_some(())
     });
     let all = forward(r#"{app=~".+"}"#, 1_740_000_000_000_000_000, 1_740_000_001_000_000_000);
