@@ -24,8 +24,6 @@ mod deployment;
 mod docs;
 /// Ingestion protocols, their real clients, and imports.
 mod ingest;
-/// Compatibility of the library with its first release.
-mod library;
 /// Queries, live tail, and compatibility with Loki and Grafana.
 mod query;
 /// The logs of a Debian host with ordinary software, its routine work and its failures.

@@ -88,10 +88,6 @@ fn update(source: &Path, copy: &Path, files: &BTreeSet<PathBuf>) -> Result<()> {
         for affected in unchanged.extract_if(.., |other| other.starts_with(folder)) {
             File::open(copy.join(affected))?.set_modified(SystemTime::now())?;
         }
-        // The API check would read the documentation of a crate that no longer exists.
-        if folder == Path::new("") && copy.join("target/doc").exists() {
-            fs::remove_dir_all(copy.join("target/doc"))?;
-        }
     }
 
     for file in files.difference(&unchanged) {

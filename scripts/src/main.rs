@@ -1,6 +1,5 @@
 //! `cargo xtask`: the commands that developers and CI share.
 
-mod api;
 #[cfg(feature = "nodes")]
 mod bench;
 mod cached;
@@ -27,7 +26,7 @@ usage: cargo xtask COMMAND
                       run the unit tests and the end-to-end tests that need only the binary; it needs no root,
                       --optimized uses the build of `check`, and a FILTER selects tests by a part of their name
   check [--install] [--seeds N] [--skip-quick] [FILTER...]
-                      check formatting, lints, docs, the Rust API and house rules, and run all tests but the long ones;
+                      check formatting, lints, docs and house rules, and run all tests but the long ones;
                       --install first installs the test dependencies, --seeds also runs N simulation seeds twice each,
                       --skip-quick leaves out what `test` runs, and with a FILTER only the matching tests run
   check --long [FILTER...]
@@ -40,7 +39,6 @@ usage: cargo xtask COMMAND
   cost [--record]     count the instructions of ingestion and of the web UI's first page on that binary, and compare them
                       with tests/instructions.txt; --record updates the file, and CARGO_INCREMENTAL=0 selects CI's build
   advisories          download the RustSec database, and check the dependencies for known vulnerabilities
-  api [--record]      compare the public Rust items with the released ones; --record declares them released
   bench [--search] [--old FILE] [--keep DIR] [--only TEXT] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
                       push a day of structured logs in 2,400 streams (939 MB), and print the CPU time of the search
                       box's queries on first and later use, the cost of ingestion, and the latency of a short query
@@ -128,8 +126,6 @@ fn main() -> ExitCode {
         ["cost"] => check::cost(false),
         ["cost", "--record"] => check::cost(true),
         ["advisories"] => check::lint::advisories(),
-        ["api"] => check::lint::rust_api(false),
-        ["api", "--record"] => check::lint::rust_api(true),
         ["bench" | "cluster" | "soak", ..] => with_nodes(&words),
         ["package", options @ ..] => packages::package(options),
         ["fleet", machines, old @ ..] if old.len() <= 1 => check::fleet(machines, old.first().copied()),

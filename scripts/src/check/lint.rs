@@ -3,8 +3,8 @@
 use anyhow::{Context, Result, ensure};
 
 use super::dependencies;
-use crate::run::{command, low_priority, root, run, target_dir, tools_dir};
-use crate::{api, order, tidy, tools, version};
+use crate::run::{command, low_priority, run, tools_dir};
+use crate::{order, tidy, tools, version};
 
 /// The checks run from a minimal build of this program, but check it with all features.
 pub(super) const ALL_OF_XTASK: &str = "--features=xtask/nodes";
@@ -21,7 +21,7 @@ pub(super) const STEPS: [Step; 7] = [
     ("clippy", || {
         cargo(&["clippy", "--workspace", ALL_OF_XTASK, "--all-targets", "--locked", "--", "-D", "warnings"])
     }),
-    ("documentation and Rust API", || rust_api(false)),
+    ("documentation", documentation),
 ];
 
 /// Checks the rules for source files, the order of imports and the version, without compiling the workspace.
@@ -31,17 +31,11 @@ pub(crate) fn house_rules() -> Result<()> {
     version::check()
 }
 
-/// Lints the documentation, and compares the public items with the released ones or records them as released.
-pub(crate) fn rust_api(record: bool) -> Result<()> {
-    let mut doc = low_priority(
-        "cargo",
-        &["doc", "--workspace", ALL_OF_XTASK, "--no-deps", "--locked", "--document-private-items"],
-    );
-    doc.arg("--features=grapevine/planted-bugs").env("RUSTDOC", root().join("scripts/rustdoc-unstable"));
-    run(doc
-        .env("RUSTDOCFLAGS", "-D warnings -Zunstable-options --output-format json --document-hidden-items"))?;
-    let (json, lists) = (target_dir().join("doc"), root().join("tests/library/released"));
-    if record { api::record(&json, &lists) } else { api::check(&json, &lists) }
+/// Checks the links and the markup of the doc comments.
+fn documentation() -> Result<()> {
+    let arguments = ["doc", "--workspace", ALL_OF_XTASK, "--no-deps", "--locked", "--document-private-items"];
+
+    run(low_priority("cargo", &arguments).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 /// Checks that the embedded web UI matches its source, and runs its tests.

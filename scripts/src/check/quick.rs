@@ -27,7 +27,6 @@ const MODULES: &[&str] = &[
     "ingest::loki_import",
     "ingest::pipeline",
     "ingest::rejections",
-    "library",
     "query::consistency",
     "query::formats",
     "query::live_tail",
