@@ -6,9 +6,9 @@
 use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::BytesCount;
-use grapevine::limits::Limits;
-use grapevine::push::request::{Context, Endpoint, Headers, accept};
-use grapevine::push::stream_cache::StreamCache;
+use grapevine_base::config::limits::Limits;
+use grapevine_ingest::push::labeling::stream_cache::StreamCache;
+use grapevine_ingest::push::request::{Context, Endpoint, Headers, accept};
 
 const STREAMS: usize = 8;
 const STREAM_BYTES: usize = 128 * 1024;

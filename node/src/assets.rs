@@ -4,8 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use axum::{Extension, Router};
 use grapevine_server::api::server;
-use grapevine_server::api::state::ApiState;
-use grapevine_server::api::ui::page::{self, Assets};
+use grapevine_server::api::ui::page::Assets;
 use grapevine_server::node::Node;
 
 use crate::manual;
@@ -35,13 +34,8 @@ static ASSETS: LazyLock<Assets> =
     LazyLock::new(|| Assets::new(BUILT, manual::PAGES.iter().map(|(name, _)| *name).collect(), manual::text));
 
 /// All routes of a node, behind the auth middleware if users are configured.
-pub fn router(node: Arc<Node>) -> Router {
+pub(crate) fn router(node: Arc<Node>) -> Router {
     server::router(node).layer(Extension(&*ASSETS))
-}
-
-/// The routes of the web UI.
-pub fn routes() -> Router<ApiState> {
-    page::routes().layer(Extension(&*ASSETS))
 }
 
 #[cfg(test)]

@@ -7,9 +7,6 @@ compile_error!("the index is memory-mapped and needs a 64-bit address space; bui
 
 pub mod chunk_store;
 pub mod columns;
-#[deprecated(note = "use the current paths, which this module re-exports")]
-#[doc(hidden)]
-pub mod compat;
 pub mod durable;
 pub mod entry;
 #[doc(hidden)]
@@ -25,7 +22,3 @@ pub mod stream;
 #[cfg(any(test, feature = "testdata"))]
 pub mod testdata;
 pub mod wal;
-
-#[allow(deprecated, reason = "keeps released paths working")]
-#[doc(hidden)]
-pub use self::compat::atom;

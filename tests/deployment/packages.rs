@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use grapevine::access::hash::{of_token, token_text};
+use grapevine_access::hash::{of_token, token_text};
 use tempfile::TempDir;
 use xtask_package::contents::{File, Kind};
 use xtask_package::{About, deb, image, rpm, tarball};

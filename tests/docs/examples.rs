@@ -288,7 +288,7 @@ fn follow(page: &Page) -> String {
             }
             ("syntax", "sh") => drop(sandbox.shell(&["-n"], text)),
             ("syntax", "toml") => drop(text.parse::<toml::Table>().expect(text)),
-            ("config", "") => drop(grapevine::config::Config::load(text, [], []).expect(text)),
+            ("config", "") => drop(grapevine_base::config::Config::load(text, [], []).expect(text)),
             _ => assert!(mark.starts_with("not run: "), "unknown mark `{mark}`"),
         }
     }

@@ -302,7 +302,7 @@ fn the_translated_settings_are_a_valid_configuration_without_secrets() {
         0,
         &["never in force", "max_query_parallelism: queries are not split", "# memberlist"],
     );
-    let config = grapevine::config::Config::load(&text, [], []).unwrap();
+    let config = grapevine_base::config::Config::load(&text, [], []).unwrap();
     let limits = &config.limits;
     assert_eq!(
         (limits.ingestion_rate_mb, limits.max_line_size.0, limits.retention_period.nanos()),
@@ -351,7 +351,7 @@ limits_config:
             .unwrap(),
     );
     let limits =
-        grapevine::config::Config::load(&std::fs::read_to_string(file).unwrap(), [], []).unwrap().limits;
+        grapevine_base::config::Config::load(&std::fs::read_to_string(file).unwrap(), [], []).unwrap().limits;
     assert_eq!(
         (limits.reject_old_samples, limits.max_query_lookback.nanos(), limits.blocked_queries.len()),
         (true, DAY, 2)
@@ -413,6 +413,6 @@ fn the_encryption_and_the_storage_class_of_the_bucket_are_translated() {
         );
 
         assert!(text.contains(expected), "{text}");
-        grapevine::config::Config::load(&text, [], []).unwrap();
+        grapevine_base::config::Config::load(&text, [], []).unwrap();
     }
 }

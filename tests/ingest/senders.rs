@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 
-use grapevine::access::hash::{of_token, token_text};
+use grapevine_access::hash::{of_token, token_text};
 use tempfile::TempDir;
 
 use crate::harness::answers::Lines;

@@ -68,7 +68,7 @@ const APP: &str = "query=%7Bapp%3D%22a%22%7D";
 
 #[tokio::test]
 async fn a_tail_tells_each_line_once_while_pushes_go_on() {
-    grapevine::tls::install_crypto();
+    grapevine_base::tls::install_crypto();
     let node = Node::start(&[]);
     push(&node, "a", &numbered(0..10)).await;
     // The tail starts during the pushes, so some lines are already stored, some arrive live, and some are both.
@@ -91,7 +91,7 @@ async fn a_tail_tells_each_line_once_while_pushes_go_on() {
 
 #[tokio::test]
 async fn a_tail_that_cannot_be_is_ended_in_lokis_words() {
-    grapevine::tls::install_crypto();
+    grapevine_base::tls::install_crypto();
     let node = Node::start(&["limits.max_concurrent_tail_requests=1"]);
     let mut socket = tail(&node, "query=rate(%7Bapp%3D%22a%22%7D%5B1m%5D)").await.unwrap();
     assert_eq!(next(&mut socket).await.unwrap_err(), "1011 only log selector is supported");

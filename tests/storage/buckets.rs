@@ -1,6 +1,6 @@
 //! Buckets with one name at two real S3 servers, which have different secret keys.
 
-use grapevine::config::Config;
+use grapevine_base::config::Config;
 use tempfile::TempDir;
 
 use super::store_moves::run_move;

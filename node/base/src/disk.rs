@@ -60,16 +60,6 @@ impl Usage {
     }
 }
 
-/// The former name of [`Watermark`].
-#[deprecated(note = "is `Watermark` now")]
-pub type Rung = Watermark;
-
-/// The former name of [`watermark`].
-#[deprecated(note = "is `watermark` now")]
-pub fn rung(disk: &Disk, usage: Usage) -> Watermark {
-    watermark(disk, usage)
-}
-
 /// The highest watermark that a usage is above.
 pub fn watermark(disk: &Disk, usage: Usage) -> Watermark {
     let percent = usage.ratio() * 100.0;
@@ -101,12 +91,6 @@ impl DiskGate {
     /// Records the current watermark and its description.
     pub fn set(&self, watermark: Watermark, why: String) {
         *self.state.lock().expect("no one panics with the gate locked") = (watermark, why);
-    }
-
-    /// The former name of [`DiskGate::watermark`].
-    #[deprecated(note = "is `watermark` now")]
-    pub fn rung(&self) -> Watermark {
-        self.watermark()
     }
 
     /// The highest watermark that the disk is above.

@@ -499,12 +499,6 @@ impl Cluster {
         1 + (in_sight + unheard).max(usize::from(self.is_cut_off()))
     }
 
-    /// The former name of [`Cluster::unheard`].
-    #[deprecated(note = "is `unheard` now")]
-    pub fn awaited(&self) -> Vec<NodeId> {
-        self.unheard()
-    }
-
     /// Whether this node knew of other nodes when it started, or has found some through `cluster.peers`.
     pub fn knew_others(&self) -> bool {
         self.knew_others || self.discovery.is_some() && self.size() > 1

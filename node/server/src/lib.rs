@@ -6,7 +6,6 @@ pub mod api;
 pub(crate) mod audit;
 pub mod backup;
 pub mod compactor;
-pub mod compat;
 pub mod distributor;
 pub mod dry_run;
 pub mod hosts;

@@ -32,7 +32,7 @@ pub(crate) fn check() -> Result<()> {
     let document = std::fs::read_to_string(root().join("ARCHITECTURE.md")).context("read ARCHITECTURE.md")?;
     let mut complaints = Vec::new();
     for package in ORDERED.into_iter().chain(OTHERS) {
-        let arrows = without_compat(Map::read(&root().join(package).join("src"))?.arrows()?);
+        let arrows = Map::read(&root().join(package).join("src"))?.arrows()?;
         let mut found = circles(&arrows);
         if ORDERED.contains(&package) {
             let order = stated_order(&document, package)
@@ -47,14 +47,6 @@ pub(crate) fn check() -> Result<()> {
         complaints.join("\n")
     );
     Ok(())
-}
-
-/// Leaves out the `compat` module. It only re-exports items under their old paths, so it is no dependency.
-fn without_compat(mut arrows: Arrows) -> Arrows {
-    let is_kept = |file: &String| folder(file) != "compat";
-    arrows.retain(|from, _| is_kept(from));
-    arrows.values_mut().for_each(|imported| imported.retain(is_kept));
-    arrows
 }
 
 /// The top-level modules of a crate in the order of ARCHITECTURE.md. Each may import only later ones.

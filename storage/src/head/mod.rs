@@ -28,10 +28,6 @@ use crate::spare::Spare;
 use crate::stream::{Labels, StreamId};
 use crate::wal::{Mark, SegmentRef};
 
-#[allow(deprecated, reason = "keeps released paths working")]
-#[doc(hidden)]
-pub use crate::compat::head::*;
-
 /// The number of rounds in which deferred fragments are decoded without the head's lock. Each round handles only what
 /// arrived during the previous one. The remainder is decoded with the lock held.
 const UNLOCKED_ROUNDS: usize = 3;

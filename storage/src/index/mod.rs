@@ -87,9 +87,6 @@ pub use self::packs::{PackId, PackRecord, PackState};
 pub use self::snapshot::{Among, Snapshot};
 pub use self::streams::{StreamRecord, StreamRef};
 pub use self::walk::ChunkWalk;
-#[allow(deprecated, reason = "keeps released paths working")]
-#[doc(hidden)]
-pub use crate::compat::index::*;
 
 /// An inclusive time range in nanoseconds since 1970-01-01 UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,10 +18,6 @@ use super::sealed::BlockReader;
 use super::writer::{PackSummary, PackWriter, WriteError};
 use crate::stream::StreamId;
 
-#[allow(deprecated, reason = "keeps released paths working")]
-#[doc(hidden)]
-pub use crate::compat::pack::merge_anew;
-
 /// An error in merging packs.
 #[derive(Debug, Error)]
 pub enum MergeError {

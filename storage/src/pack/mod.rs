@@ -53,10 +53,6 @@ pub use text::{Append, BlockText, Lines};
 pub use verify::verify;
 pub use writer::{PackSummary, PackWriter};
 
-#[allow(deprecated, reason = "keeps released paths working")]
-#[doc(hidden)]
-pub use crate::compat::pack::*;
-
 #[cfg(test)]
 mod damage_test;
 #[cfg(test)]

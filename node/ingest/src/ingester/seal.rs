@@ -86,12 +86,6 @@ impl SealQueue {
         });
     }
 
-    /// Closes the open block of a head, which decodes its deferred pushes.
-    #[deprecated(note = "ask `prepare` for `Extent::Everything`, which seals it too")]
-    pub async fn close_open(&self, head: Arc<Head>) {
-        self.exec.run(Lane::Seal, move || head.close_open()).await;
-    }
-
     /// Seals the pending blocks of heads in one turn on the pool, and closes each head up to the extent to flush.
     pub async fn prepare(&self, heads: Vec<(Arc<Head>, Extent)>) {
         let (level, metrics) = (self.level, self.metrics.clone());

@@ -44,10 +44,6 @@ pub struct Pipeline {
     findings: Vec<(usize, Finding)>,
 }
 
-// These are part of the released API. A pipeline only reads the formats, so a panic cannot leave them half changed.
-impl std::panic::UnwindSafe for Pipeline {}
-impl std::panic::RefUnwindSafe for Pipeline {}
-
 impl Pipeline {
     /// Reads a pipeline file.
     pub fn load(path: &Path, tenancy: Tenancy) -> Result<Pipeline> {

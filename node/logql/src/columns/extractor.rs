@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use memchr::memmem::Finder;
 
-use super::cheap_fields;
 use super::plan::Source;
 use crate::formats::Formats;
 use crate::labels::{ERROR_LABEL, LabelSet};
@@ -110,24 +109,6 @@ impl<'p> Extractor<'p> {
         self.named.extend(other.named);
         self.services = self.services.or(other.services);
         self
-    }
-
-    /// Appends the columns of other small fields in these lines, if it parses them anyway and the column with that name
-    /// `is_missing`.
-    #[deprecated(note = "nodes extract the other fields in the background")]
-    pub fn add_cheap_fields<'l>(
-        &mut self,
-        lines: impl Iterator<Item = &'l [u8]>,
-        mut is_missing: impl FnMut(&str) -> bool,
-    ) {
-        let like =
-            self.slots.iter().find(|slot| matches!(slot.source, Source::Field(..) | Source::Search(_)));
-        let cheap = like.map(|like| cheap_fields::beside(&like.source, lines)).unwrap_or_default();
-        for source in cheap {
-            if is_missing(&source.name(None, &self.formats)) {
-                self.add(source);
-            }
-        }
     }
 
     /// The name of each column, in the order of [`Self::values`].

@@ -10,7 +10,6 @@
 
 mod aggregate;
 mod block;
-mod cheap_fields;
 mod classes;
 mod evaluate;
 mod extractor;

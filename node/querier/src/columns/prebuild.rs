@@ -51,10 +51,6 @@ pub struct PackColumns {
     error_tasks: Vec<ScanTask>,
 }
 
-// These are part of the released API. A panic can at most leave a pack without some columns, which queries build.
-impl std::panic::UnwindSafe for PackColumns {}
-impl std::panic::RefUnwindSafe for PackColumns {}
-
 impl ColumnPrebuilder {
     /// Lists the work for the chunks of a pack that this node serves.
     ///

@@ -30,12 +30,6 @@ pub trait ClusterView: Send + Sync + std::fmt::Debug {
     }
     /// The nodes that were members before this node started and have not been seen since.
     fn unheard(&self) -> Vec<NodeId> {
-        #[expect(deprecated, reason = "who wrote it against the first release has only that")]
-        self.awaited()
-    }
-    /// The former name of [`ClusterView::unheard`].
-    #[deprecated(note = "is `unheard` now")]
-    fn awaited(&self) -> Vec<NodeId> {
         Vec::new()
     }
     /// The liveness of the other nodes. With `None`, calls wait until their deadline.
@@ -74,10 +68,6 @@ impl ClusterView for Cluster {
     }
 
     fn unheard(&self) -> Vec<NodeId> {
-        Cluster::unheard(self)
-    }
-
-    fn awaited(&self) -> Vec<NodeId> {
         Cluster::unheard(self)
     }
 

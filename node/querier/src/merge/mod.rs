@@ -97,21 +97,6 @@ impl PartialEq for Item {
 
 impl Eq for Item {}
 
-/// Visits the entries of the span in order, without duplicates.
-///
-/// # Errors
-/// As [`merge_matching`].
-#[deprecated(note = "is `merge_matching` now, which takes a filter")]
-pub fn merge<B>(
-    blocks: Vec<MergeBlock>,
-    span: Span,
-    stats: &mut Stats,
-    visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
-) -> Result<ControlFlow<B>, FormatError> {
-    let all = LineFilter::new(&[]).expect("nothing is wrong with no predicate");
-    merge_matching(blocks, span, &all, stats, visit)
-}
-
 /// Visits the entries of the span that match the filter in order, without duplicates. `blocks` are in order of
 /// arrival.
 ///

@@ -360,19 +360,6 @@ impl Packs {
         })
     }
 
-    /// Returns a chunk's Bloom filter, if it has one, from the cache or from `source`.
-    ///
-    /// # Errors
-    /// As [`Self::filter_from`].
-    #[deprecated(note = "is `filter_from` now, which asks for the source only where it needs it")]
-    pub fn filter(
-        &self,
-        chunk: &PackedChunk,
-        source: Option<&ChunkSource>,
-    ) -> Result<Option<BloomFilter>, PackError> {
-        self.filter_from(chunk, || source.cloned())
-    }
-
     /// Returns a chunk's Bloom filter, if it has one. `source` is called only on a cache miss.
     ///
     /// # Errors

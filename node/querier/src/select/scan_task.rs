@@ -207,24 +207,6 @@ impl ScanTask {
         (before - self.parts.len()) as u64
     }
 
-    /// Whether the task has a single chunk whose Bloom filter excludes a match.
-    ///
-    /// # Errors
-    /// The chunk's filter cannot be read.
-    #[deprecated(note = "ask `leave_out`, which takes works of several chunks")]
-    pub fn is_ruled_out(
-        &self,
-        packs: &Packs,
-        filter: &LineFilter,
-        fetched: Option<&ChunkSource>,
-    ) -> Result<bool, Unreadable> {
-        let [(Source::Packed(chunk), _)] = &self.parts[..] else { return Ok(false) };
-        let local = || packs.local(chunk).map(ChunkSource::File);
-        let found = packs.filter_from(chunk, || fetched.cloned().or_else(local));
-        let found = found.map_err(|error| unreadable(chunk, with_causes(&error)))?;
-        Ok(found.is_some_and(|found| !filter.may_match(&found)))
-    }
-
     /// The chunks that the task reads.
     pub fn chunks(&self) -> impl Iterator<Item = &PackedChunk> {
         self.parts.iter().filter_map(|(source, _)| match source {

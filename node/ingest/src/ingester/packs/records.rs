@@ -1,7 +1,7 @@
 //! Builds the object key and the index records that make a written pack visible to queries.
 
 use grapevine_storage::head::Coverage;
-use grapevine_storage::index::{Cover, Day, FlushMark, Index, IndexError, NewPack, PackState};
+use grapevine_storage::index::{Cover, Day, FlushMark, NewPack, PackState};
 use grapevine_storage::pack::{PackSummary, StreamEntry};
 use grapevine_storage::stream::StreamId;
 
@@ -29,21 +29,6 @@ pub struct Covering {
 pub fn marks(log: &[(StreamId, Coverage)]) -> Vec<FlushMark> {
     let mark = |stream: StreamId| move |(wal_id, through)| FlushMark { wal_id, stream, through };
     log.iter().flat_map(|(stream, coverage)| coverage.iter().map(mark(*stream))).collect()
-}
-
-/// Makes a spooled pack visible and marks its WAL records as flushed, in one transaction.
-///
-/// # Errors
-/// The index cannot be written. The pack is then not visible.
-#[deprecated(note = "give `NewPack::of_summary` to `DayIndex::put_pack`, which keeps shared filters too")]
-pub fn commit(
-    index: &Index,
-    tenant: &str,
-    day: Day,
-    summary: &PackSummary,
-    covering: Covering,
-) -> Result<(), IndexError> {
-    index.day_or_create(day)?.add_pack(&spooled(tenant, day, summary, covering))
 }
 
 /// The index record of a pack that was just written to the spool.

@@ -10,17 +10,6 @@ use std::borrow::Cow;
 
 use grapevine_base::config::limits::generic_fields::is_metadata_name;
 
-use crate::push::error::PushError;
-
-/// Normalizes a metadata name for storage.
-///
-/// # Errors
-/// Never fails. A name that Loki's rule would reduce to nothing is transliterated to Latin letters.
-#[deprecated(note = "is `normal_name` now, which takes any name")]
-pub fn normalise_name(name: &str) -> Result<Cow<'_, str>, PushError> {
-    Ok(normal_name(name))
-}
-
 /// Normalizes a metadata name for storage. The result is borrowed if the name is unchanged.
 pub fn normal_name(name: &str) -> Cow<'_, str> {
     if is_metadata_name(name.as_bytes()) {

@@ -37,8 +37,6 @@ use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::{counted, print};
-#[doc(hidden)]
-pub use crate::compat::cli::demo::*;
 
 /// If the journal has fewer lines than this, files are read as well.
 const LINES_ENOUGH: usize = 1000;
