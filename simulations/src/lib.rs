@@ -6,7 +6,6 @@
 
 pub mod agent;
 pub mod alerts;
-#[doc(hidden)]
 pub mod any_site;
 mod backups;
 pub mod canary;
@@ -29,7 +28,6 @@ pub mod net;
 pub mod page;
 mod pods;
 pub mod random;
-#[doc(hidden)]
 pub mod rates;
 pub mod report;
 pub mod rot;

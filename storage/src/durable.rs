@@ -37,7 +37,6 @@ pub fn sync_dir(path: &Path) -> io::Result<()> {
 }
 
 /// Asks the kernel to start writing a file, so that a later sync has less to do. It may drop the file from the page cache.
-#[doc(hidden)]
 pub fn start_writeback(file: &File) {
     // The sync reports any error.
     let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);

@@ -9,7 +9,6 @@ pub mod chunk_store;
 pub mod columns;
 pub mod durable;
 pub mod entry;
-#[doc(hidden)]
 pub mod error_text;
 pub mod head;
 pub mod index;

@@ -20,10 +20,8 @@ pub(crate) use server::{Caller, Serving, answer};
 pub use server::{Reply, Unsent};
 
 /// A part of the message of [`CallError::BackingOff`], which identifies that error after it has been sent as text.
-#[doc(hidden)]
 pub const BACKING_OFF: &str = "is unreachable; retrying in";
 /// Likewise for [`CallError::DeadlinePassed`].
-#[doc(hidden)]
 pub const DEADLINE_PASSED: &str = "did not respond in time";
 
 /// An RPC method: a number that is never reused, and the version of its messages. A node serves versions N

@@ -99,7 +99,6 @@ impl Access {
     }
 
     /// Sets up the login methods of a configuration. Returns `None` if it has no users file.
-    #[doc(hidden)]
     pub fn configured(config: &Config, metrics: &Arc<Metrics>) -> anyhow::Result<Option<Self>> {
         let proxies = ProxySettings::parse(&config.http, Extension::of(config))
             .map_err(anyhow::Error::msg)?

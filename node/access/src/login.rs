@@ -48,7 +48,6 @@ pub enum Denial {
 
 impl Access {
     /// The address of the client that sent a request.
-    #[doc(hidden)]
     pub fn client_address(&self, attempt: Attempt<'_>) -> Option<IpAddr> {
         let peer = attempt.peer?;
         Some(self.proxies.as_ref().map_or(peer, |proxies| proxies.client_address(attempt.headers, peer)))

@@ -28,12 +28,10 @@ impl From<OidcError> for Denial {
 
 impl Access {
     /// Enables OpenID Connect, unless `oidc` is `None`.
-    #[doc(hidden)]
     pub fn with_oidc(self, oidc: Option<Oidc>) -> Self {
         Access { oidc: oidc.map(Box::new), ..self }
     }
 
-    #[doc(hidden)]
     pub fn oidc(&self) -> Option<&Oidc> {
         self.oidc.as_deref()
     }
@@ -66,7 +64,6 @@ impl Access {
     }
 
     /// The user with the grants that the users file now gives their groups. A local user with the same name is unrelated.
-    #[doc(hidden)]
     pub fn principal_of(&self, identity: &Identity) -> Result<Arc<Principal>, Denial> {
         let grants = self.grants_of_claimed(&identity.groups);
         if grants.is_empty() {
@@ -76,7 +73,6 @@ impl Access {
     }
 
     /// Makes an identity small enough for a session. If it is too large, it keeps only the groups of the users file.
-    #[doc(hidden)]
     pub fn fit_into_session(&self, mut identity: Identity) -> Result<Identity, Denial> {
         if identity.bytes() > IDENTITY_BYTES_MAX {
             let of_everyone = self.grants_of_claimed(&[]).len();

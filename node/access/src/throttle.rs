@@ -263,7 +263,6 @@ impl Throttle {
 
 impl Access {
     /// Like `Access::authenticate`, but rejects a client that has failed too often.
-    #[doc(hidden)]
     pub async fn authenticate_throttled(
         &self,
         exec: &Exec,
@@ -312,7 +311,6 @@ impl Access {
     }
 
     /// Whether a name is in the users file or has logged in with a password. Any other name may be a misplaced secret.
-    #[doc(hidden)]
     pub fn is_known_name(&self, name: &str) -> bool {
         if self.users.read().expect(POISON).grant_of_user(name).is_some() {
             return true;
@@ -324,7 +322,6 @@ impl Access {
     }
 
     /// A pseudonym for a name. It is the same until the node restarts, and does not reveal the name.
-    #[doc(hidden)]
     pub fn pseudonym(&self, name: &str) -> String {
         format!("{:016x}", u128::from_be_bytes(self.digest(name)) >> 64)
     }

@@ -166,7 +166,6 @@ impl Users {
     }
 
     /// Parses a users file in which credentials may be optional.
-    #[doc(hidden)]
     pub fn parse_with(text: &str, credentials: Credentials) -> Result<Self, String> {
         let written: RawUsersFile = toml::from_str(text).map_err(|error| {
             // The full error would quote the line, which may contain a password.

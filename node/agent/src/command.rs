@@ -58,7 +58,6 @@ pub fn read(words: Vec<String>) -> Result<Command> {
 ///
 /// # Errors
 /// As [`read`].
-#[doc(hidden)]
 pub fn prepare(words: Vec<String>) -> Result<ControlFlow<End, (Setup, Flags)>> {
     let is_check = words.first().is_some_and(|word| word == "check");
     let mut flags = match flags::read(words.into_iter().skip(usize::from(is_check))) {
@@ -138,7 +137,6 @@ pub async fn run(config: Config, flags: &Flags) -> Result<()> {
 ///
 /// # Errors
 /// As [`run()`].
-#[doc(hidden)]
 #[compile_once]
 pub async fn run_setup(setup: Setup, flags: &Flags, on_start: fn()) -> Result<()> {
     let env = system_env();
@@ -167,7 +165,6 @@ pub async fn run_setup(setup: Setup, flags: &Flags, on_start: fn()) -> Result<()
 ///
 /// # Errors
 /// As [`run()`].
-#[doc(hidden)]
 #[compile_once]
 pub async fn run_until(setup: Setup, end: Pin<Box<dyn Future<Output = ()> + Send>>) -> Result<()> {
     let reloads = Reloads::new(|| bail!("this agent cannot reload its configuration"));

@@ -149,7 +149,6 @@ impl Extracted {
     }
 
     /// Makes the metadata of an entry available as values, under their stored names.
-    #[doc(hidden)]
     pub fn of_record(metadata: impl Iterator<Item = (Arc<str>, String)>, document: Option<String>) -> Self {
         Extracted {
             labels: None,

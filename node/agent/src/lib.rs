@@ -13,13 +13,11 @@ pub mod discovery;
 pub mod distinct;
 pub mod docker;
 pub mod entry;
-#[doc(hidden)]
 pub mod events;
 pub mod exec;
 pub mod expand;
 pub mod files;
 pub mod flags;
-#[doc(hidden)]
 pub mod host;
 mod identity;
 pub mod journal;
@@ -34,7 +32,6 @@ mod response;
 pub mod run;
 pub mod send;
 pub mod stages;
-#[doc(hidden)]
 pub mod status;
 mod stderr;
 pub mod stdin;

@@ -33,7 +33,6 @@ static NAMED: std::sync::OnceLock<&'static str> = std::sync::OnceLock::new();
 
 /// Like [`plant`], for a bug in the simulator's list.
 #[cfg(feature = "planted-bugs")]
-#[doc(hidden)]
 pub fn inject(name: &'static str) {
     NAMED.get_or_init(|| name);
 }

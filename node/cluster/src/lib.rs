@@ -258,13 +258,11 @@ impl Cluster {
     }
 
     /// Whether the node had a place in the ring before this start.
-    #[doc(hidden)]
     pub fn had_tokens(&self) -> bool {
         !self.settings.profile.tokens.is_empty()
     }
 
     /// Whether the node was given no other node to join, as after `grapevine cluster init`.
-    #[doc(hidden)]
     pub fn is_founder(&self) -> bool {
         !self.knew_others && self.discovery.is_none()
     }
@@ -301,19 +299,16 @@ impl Cluster {
     }
 
     /// The nodes that dropped out of the ring without leaving, and that no operator has dismissed.
-    #[doc(hidden)]
     pub fn forgotten(&self) -> BTreeSet<NodeId> {
         self.forgotten.names()
     }
 
     /// The promises of nodes that have stopped cleanly.
-    #[doc(hidden)]
     pub fn stopped(&self) -> &Stopped {
         &self.stopped
     }
 
     /// The members and the forgotten nodes. It also includes a node that is just changing from one to the other.
-    #[doc(hidden)]
     pub fn roster(&self) -> BTreeSet<NodeId> {
         let (mut names, view) = (self.forgotten.roster(), self.view());
         names.extend(
@@ -326,20 +321,17 @@ impl Cluster {
     }
 
     /// Also reports these nodes, which dropped out before this one joined.
-    #[doc(hidden)]
     pub async fn adopt_forgotten(&self, names: Vec<NodeId>) -> Result<()> {
         self.forgotten.adopt(names).await
     }
 
     /// Stops expecting and reporting a node that is known to have left.
-    #[doc(hidden)]
     pub async fn drop_member(&self, name: &NodeId) -> Result<()> {
         self.unheard.dismiss(name);
         self.forgotten.drop_member(name).await
     }
 
     /// Stops reporting a forgotten node on all nodes. Returns whether any node reported it.
-    #[doc(hidden)]
     pub async fn dismiss(&self, name: &NodeId) -> Result<bool> {
         self.forgotten.dismiss(name, &self.peers, &self.view(), self.me()).await
     }
@@ -517,19 +509,16 @@ impl Cluster {
     }
 
     /// Whether the node stores packs in its data directory. A configured chunk store is assumed to be shared.
-    #[doc(hidden)]
     pub fn has_own_store(&self) -> bool {
         self.has_own_store
     }
 
     /// The token ranges whose packs the node had before it started.
-    #[doc(hidden)]
     pub fn stored_ranges_at_start(&self) -> &TokenRangeSet {
         &self.stored_ranges
     }
 
     /// Whether the node has restarted as active, and has not finished its first pack sync. It serves no subquery until then.
-    #[doc(hidden)]
     pub fn is_resuming(&self) -> bool {
         self.is_resuming.load(Ordering::Acquire)
     }

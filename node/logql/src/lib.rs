@@ -6,7 +6,6 @@
 pub mod any_value;
 pub mod ast;
 mod binary;
-#[doc(hidden)]
 pub mod cancellation;
 pub mod columns;
 pub mod compile_error;
@@ -17,9 +16,7 @@ pub mod eval_limits;
 mod evaluate;
 mod exception;
 pub mod field_sources;
-#[doc(hidden)]
 pub mod formats;
-#[doc(hidden)]
 pub mod host_labels;
 pub mod ip;
 mod label_replace;
@@ -28,14 +25,11 @@ pub mod leaf_scan;
 pub mod level;
 mod lex;
 pub mod limits;
-#[doc(hidden)]
 pub mod line_selector;
-#[doc(hidden)]
 pub mod line_summary;
 pub mod lines;
 pub mod log_select;
 pub mod memory;
-#[doc(hidden)]
 pub mod message;
 mod names;
 mod number;
@@ -55,15 +49,12 @@ mod regex_words;
 pub mod reservation;
 pub mod search;
 pub mod selector;
-#[doc(hidden)]
 pub mod selector_lint;
 pub mod series;
 pub mod service;
-#[doc(hidden)]
 pub mod severity;
 mod stage;
 pub mod template;
-#[doc(hidden)]
 pub mod timestamp;
 pub mod unwrap;
 pub mod value;

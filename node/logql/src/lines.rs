@@ -4,9 +4,7 @@ use jiff::tz::TimeZone;
 
 use crate::ast::Stage;
 use crate::compile_error::CompileError;
-#[doc(hidden)]
 pub use crate::formats::requests::{NAMES as ACCESS_LOG_FIELDS, places as access_log_places};
-#[doc(hidden)]
 pub use crate::stage::entry::colors::{is_word_byte, nested_color_length};
 use crate::stage::line_filter::LineFilter;
 use crate::stage::{decolorize, logfmt_pairs};

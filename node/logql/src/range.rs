@@ -18,6 +18,5 @@ mod windows;
 pub use accumulator::{Accumulator, SeriesId};
 pub use fragment::Fragment;
 pub use part::{Part, Parts, Unfit};
-#[doc(hidden)]
 pub use top::finish_for;
 pub use windows::{STEPS_MAX, Steps, Windows};

@@ -153,26 +153,22 @@ impl Querier {
     }
 
     /// Sets the gap that an interrupted restore has left on this node.
-    #[doc(hidden)]
     pub fn set_unfinished_restore(&self, gap: Option<Gap>) {
         *lock(&self.unfinished_restore) = gap;
     }
 
     /// Caches partial results in at most `bytes` of memory, or less if the memory budget is small.
-    #[doc(hidden)]
     pub fn with_result_cache(self, bytes: usize) -> Self {
         let results = Arc::new(ResultCache::new(bytes.min(self.env.exec.budget().cache_bytes())));
         Querier { results, ..self }
     }
 
     /// Sets the amount of text from which the replicas of a stream share its scan.
-    #[doc(hidden)]
     pub fn share_scans_from(&self, bytes: u64) {
         self.shared_bytes_min.store(bytes, Ordering::Relaxed);
     }
 
     /// Fills the column cache, which stores nothing until the compactor gives it room.
-    #[doc(hidden)]
     pub fn column_prebuilder(&self, limits: Arc<TenantLimits>) -> ColumnPrebuilder {
         ColumnPrebuilder {
             exec: self.env.exec.clone(),
@@ -205,43 +201,36 @@ impl Querier {
     }
 
     /// From now on, also sends queries to these sites.
-    #[doc(hidden)]
     pub fn federate(&self, sites: Arc<dyn SiteLinks>) {
         *lock(&self.sites) = Some(sites);
     }
 
     /// A querier that asks no sites.
-    #[doc(hidden)]
     pub fn local(&self) -> Querier {
         Querier { sites: Arc::default(), ..self.clone() }
     }
 
     /// A querier that reports the lines of a log query whenever a site has responded.
-    #[doc(hidden)]
     pub fn with_progress(&self, progress: watch::Sender<Progress>) -> Querier {
         Querier { progress: Some(progress), ..self.clone() }
     }
 
     /// A querier for one request, which supports [`Self::describe_warnings`].
-    #[doc(hidden)]
     pub fn with_site_warnings(&self) -> Querier {
         Querier { recorder: Recorder::enabled(), ..self.clone() }
     }
 
     /// Returns the site and kind for those of the latest warnings that are about sites.
-    #[doc(hidden)]
     pub fn take_site_warnings(&self, warnings: &[String]) -> Vec<SiteWarning> {
         self.describe_warnings(warnings).site_warnings
     }
 
     /// Returns those of the latest warnings that make a result partial for rules and for strict mode.
-    #[doc(hidden)]
     pub fn without_advisories(&self, warnings: &[String]) -> Vec<String> {
         warnings.iter().filter(|text| !self.recorder.is_advisory(text)).cloned().collect()
     }
 
     /// Returns the kinds and subjects of the latest warnings, and forgets them.
-    #[doc(hidden)]
     pub fn describe_warnings(&self, warnings: &[String]) -> WarningFields {
         self.recorder.take(warnings)
     }

@@ -102,7 +102,6 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
     }
 
     /// Like [`Self::unconfirmed`] or [`Self::unconfirmed_for`], with the kinds of the warnings.
-    #[doc(hidden)]
     async fn collect_unconfirmed(
         &self,
         tenants: &[Arc<str>],
@@ -132,7 +131,6 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
     ) -> Vec<String>;
 
     /// Like [`Self::catch_up`], but pack sync need only be complete for a time range.
-    #[doc(hidden)]
     async fn catch_up_within(
         &self,
         share: &TokenRangeSet,
@@ -144,7 +142,6 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
     }
 
     /// Waits for the seconds after a start in which this node can serve nothing, but not beyond the deadline.
-    #[doc(hidden)]
     async fn await_start(&self, _deadline: Instant) {}
 
     /// The nodes that have stopped cleanly, and hold no acknowledged entry that the others lack.
@@ -158,13 +155,11 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
     }
 
     /// The warning with which this node serves a shard that is [unreadable](Self::unreadable), if it may do that.
-    #[doc(hidden)]
     fn unsynced_warning(&self) -> Option<String> {
         None
     }
 
     /// The lines in a scope that the cluster or one of its nodes may lack. The default collects them from the older methods.
-    #[doc(hidden)]
     fn gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
         let all = TokenRangeSet::all();
         let mut gaps = Vec::new();
@@ -188,7 +183,6 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
     }
 
     /// The nodes that are fetching packs, each with the token ranges that it had before.
-    #[doc(hidden)]
     fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
         Vec::new()
     }
@@ -204,13 +198,11 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
     }
 
     /// The nodes that have no room for days of a time range, each with the token ranges that it lacks.
-    #[doc(hidden)]
     fn waiting_replicas(&self, _: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
         Vec::new()
     }
 
     /// The warning for a shard of which this node lacks days, because it has no room for them.
-    #[doc(hidden)]
     fn missing_copies(&self, _: &TokenRangeSet, _: TimeRange) -> Option<String> {
         None
     }

@@ -113,7 +113,6 @@ pub type Alerts = BTreeMap<Labels, Alert>;
 
 /// The circumstances of an evaluation.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Context<'a> {
     /// The value of `$externalURL` in templates.
     pub external_url: &'a str,

@@ -12,7 +12,6 @@ impl ChunkStore {
     ///
     /// # Errors
     /// A file cannot be stored. Others may have been stored, but not durably.
-    #[doc(hidden)]
     #[compile_once]
     pub async fn put_synced_files(&self, files: &[(String, PathBuf)]) -> Result<(), StoreError> {
         let Some((first, _)) = files.first() else { return Ok(()) };

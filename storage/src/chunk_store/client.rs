@@ -22,7 +22,6 @@ type KeySource = Arc<dyn Fn() -> Option<S3Options> + Send + Sync>;
 
 /// Options of the client for a bucket.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct S3Client {
     pub(super) tls: Option<rustls::ClientConfig>,
     keys: Option<KeySource>,
@@ -32,12 +31,13 @@ pub struct S3Client {
 }
 
 /// The headers of new objects. `None` leaves the choice to the bucket.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct UploadOptions {
     /// `AES256` or `aws:kms`.
     pub encryption: Option<String>,
+    /// The key for `aws:kms`.
     pub kms_key_id: Option<String>,
+    /// A class such as `STANDARD_IA`.
     pub storage_class: Option<String>,
 }
 
@@ -68,7 +68,6 @@ impl S3Client {
     }
 
     /// A client for one of a node's buckets. The store of any sibling can replace its key by `key_name`.
-    #[doc(hidden)]
     #[must_use]
     pub fn sibling(&self, key_name: &'static str, uploads: UploadOptions) -> Self {
         S3Client { assigned: self.assigned.clone(), key_name, uploads, ..S3Client::default() }
@@ -90,7 +89,6 @@ impl super::ChunkStore {
     }
 
     /// Replaces the access key of the buckets whose client is a sibling with this name.
-    #[doc(hidden)]
     pub fn set_named_access_key(&self, name: &'static str, key: S3Options) {
         self.assigned_key.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(name, key);
     }

@@ -25,7 +25,6 @@ pub(super) fn expose_header(response: &mut HttpResponse) {
 
 impl ChunkStore {
     /// Whether uploads request server-side encryption.
-    #[doc(hidden)]
     pub fn requests_encryption(&self) -> bool {
         self.requested_encryption().is_some()
     }
@@ -36,7 +35,6 @@ impl ChunkStore {
 
     /// Describes how an object that this client has uploaded lacks the requested encryption, if it does. The text has no
     /// subject, so that the caller can name the store.
-    #[doc(hidden)]
     #[compile_once]
     pub async fn encryption_problem(&self, key: &str) -> Result<Option<String>, StoreError> {
         let Some(requested) = self.requested_encryption() else { return Ok(None) };

@@ -64,13 +64,11 @@ pub struct TierUnavailable(pub(super) String);
 
 impl StoreError {
     /// Whether the provider has moved the object to a storage class from which it cannot be read.
-    #[doc(hidden)]
     pub fn is_archived(&self) -> bool {
         mentions(self.source.as_ref(), "InvalidObjectState")
     }
 
     /// The root cause and its remedy. It is the same for all requests that fail for one reason.
-    #[doc(hidden)]
     pub fn reason(&self) -> String {
         let source: &(dyn std::error::Error + 'static) = self.source.as_ref();
         let cause = match Answer::of(source) {

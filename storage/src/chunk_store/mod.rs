@@ -195,13 +195,11 @@ impl ChunkStore {
     }
 
     /// A directory in the simulator. `files` reads, lists and deletes below `root`. All work runs on the calling task.
-    #[doc(hidden)]
     pub fn simulated_directory(root: PathBuf, files: Arc<dyn ObjectStore>, options: StoreOptions) -> Self {
         Self::new(files, None, "", Some(Directory::Simulated(root)), options)
     }
 
     /// A network share in the simulator. It has as few threads as a real one.
-    #[doc(hidden)]
     pub fn simulated_share(store: Arc<dyn ObjectStore>, options: StoreOptions) -> Self {
         Self::from_object_store(Arc::new(Limited { store, threads: Threads::default() }), options)
     }
@@ -424,7 +422,6 @@ impl ChunkStore {
     }
 
     /// Like [`Self::folders`], for a prefix that may belong to another program. One that is unreadable has no folders.
-    #[doc(hidden)]
     #[compile_once]
     pub async fn readable_folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         let readable = move |store: ChunkStore| async move {

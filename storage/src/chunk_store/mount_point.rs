@@ -16,7 +16,6 @@ pub(super) struct EmptyStore;
 
 impl StoreError {
     /// Whether the store is unavailable because of [`ChunkStore::expect_marker`].
-    #[doc(hidden)]
     pub fn is_empty_store(&self) -> bool {
         self.source.is::<EmptyStore>()
     }
@@ -25,7 +24,6 @@ impl StoreError {
 impl ChunkStore {
     /// Makes the store unavailable while its root has neither this marker, nor another one, nor a folder. The names of
     /// markers start with `@`.
-    #[doc(hidden)]
     pub fn expect_marker(&self, marker: Option<&'static str>) {
         *self.inner.marker.lock().unwrap_or_else(PoisonError::into_inner) = marker;
     }

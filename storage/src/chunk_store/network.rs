@@ -25,14 +25,12 @@ pub(super) type LastCheck = Mutex<Option<(bool, Instant)>>;
 
 impl ChunkStore {
     /// Declares that the store is outside the data directory, so that the node must keep running while it hangs.
-    #[doc(hidden)]
     #[must_use]
     pub fn external(self) -> Self {
         ChunkStore { network: Some(Arc::default()), ..self }
     }
 
     /// Whether the store is an external directory on a network file system.
-    #[doc(hidden)]
     pub fn is_network_share(&self) -> bool {
         let (Some(last), Some(Directory::Real { root, .. })) = (&self.network, &self.inner.directory) else {
             return false;
@@ -48,7 +46,6 @@ impl ChunkStore {
     }
 
     /// Whether callers may open the store's files themselves.
-    #[doc(hidden)]
     pub fn has_local_files(&self) -> bool {
         self.is_directory() && !self.is_network_share()
     }
@@ -57,7 +54,6 @@ impl ChunkStore {
     ///
     /// # Errors
     /// The work fails, or the store does not respond.
-    #[doc(hidden)]
     pub async fn examine<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
@@ -74,7 +70,6 @@ impl ChunkStore {
     }
 
     /// Like [`Self::local_path`], but `None` if opening the file could hang.
-    #[doc(hidden)]
     pub fn local_file(&self, key: &str) -> Option<PathBuf> {
         if self.is_network_share() { None } else { self.local_path(key) }
     }

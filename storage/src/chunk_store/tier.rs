@@ -22,7 +22,6 @@ const SUSPENSION: Duration = Duration::from_secs(120);
 
 /// What a tier is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TierRole {
     /// The node's own disk, which held its packs before.
     PreviousOwn,
@@ -84,7 +83,6 @@ impl Tier {
     }
 
     /// A previous bucket to which no request is sent, because all configured credentials belong to other endpoints.
-    #[doc(hidden)]
     pub fn without_credentials(name: String) -> Self {
         const REASON: &str = "no credentials are configured for its endpoint; add them in `[previous_s3]`, or give \
                               a command the node's configuration";
@@ -217,7 +215,6 @@ impl ChunkStore {
     }
 
     /// Whether a day is known to belong in the cold store.
-    #[doc(hidden)]
     pub fn is_cold(&self, day: Day) -> bool {
         self.cold().is_some_and(|cold| cold.last_day() >= Some(day))
     }

@@ -34,7 +34,6 @@ pub struct ColumnKey(pub u128);
 
 impl ColumnKey {
     /// The file that holds pages of the pack itself, for the read cache.
-    #[doc(hidden)]
     pub const PAGES: ColumnKey = ColumnKey(0);
 }
 
@@ -130,13 +129,11 @@ impl ColumnStore {
     }
 
     /// The directory, whether or not it exists. Its times change whenever a column is opened for writing.
-    #[doc(hidden)]
     pub fn folder(&self) -> &Path {
         &self.0
     }
 
     /// Like [`Self::list`], but fails if the directory cannot be read.
-    #[doc(hidden)]
     pub fn try_list(&self) -> io::Result<Vec<StoredColumn>> {
         let stored = |entry: fs::DirEntry| {
             let (name, metadata) = (entry.file_name(), entry.metadata().ok()?);

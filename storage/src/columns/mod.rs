@@ -17,13 +17,10 @@ mod tests;
 mod timestamps;
 mod values;
 
-#[doc(hidden)]
 pub use self::bundle::{encode_bundle, find_in_bundle};
-#[doc(hidden)]
 pub use self::file::load_whole;
 pub use self::file::{ColumnFile, ColumnKey, ColumnStore, StoredColumn};
 pub(crate) use self::stripes::is_striped;
-#[doc(hidden)]
 pub use self::stripes::{BlockColumns, StripeReader, StripeWriter, StripedChunk, striped_key};
 pub use self::timestamps::{decode_timestamps, encode_timestamps};
 pub use self::values::{Codec, Values, ValuesBuilder};

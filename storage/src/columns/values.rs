@@ -96,13 +96,11 @@ impl ValuesBuilder {
     }
 
     /// The number of distinct values so far.
-    #[doc(hidden)]
     pub fn distinct(&self) -> usize {
         self.hashes.len()
     }
 
     /// The size of the distinct values so far.
-    #[doc(hidden)]
     pub fn value_bytes(&self) -> usize {
         self.values.text.len()
     }
@@ -137,13 +135,11 @@ impl Values {
     }
 
     /// The number of rows with each code, if the column has few values.
-    #[doc(hidden)]
     pub fn rows_by_code(&self) -> Option<&[u32]> {
         self.counts.as_deref()
     }
 
     /// The value as an address, if the column stores it as one.
-    #[doc(hidden)]
     #[inline]
     pub fn ipv4_address(&self, code: u32) -> Option<Ipv4Addr> {
         self.dictionary.address(code as usize - 1)
@@ -191,7 +187,6 @@ impl Codec {
     }
 
     /// Like [`Self::encode`]. A column in which nothing looks up whole values needs no summary.
-    #[doc(hidden)]
     pub fn encode_with_summary(&mut self, builder: &ValuesBuilder, has_summary: bool) -> Vec<u8> {
         if builder.is_unusable {
             return vec![UNUSABLE];

@@ -228,7 +228,6 @@ impl DayIndex {
     ///
     /// # Errors
     /// The same as for [`Self::add_pack`]. None of the packs is indexed then.
-    #[doc(hidden)]
     pub fn put_packs(&self, packs: &[PackUpdate<'_>], now: i64) -> Result<(), IndexError> {
         packs.iter().try_for_each(|(_, pack, _)| self.validate(pack))?;
         let columns: Vec<_> = packs.iter().map(|(replaced, ..)| self.source_columns(replaced)).collect();
@@ -382,7 +381,6 @@ impl DayIndex {
     }
 
     /// Like [`Self::mark_shipped`] for several packs, in one transaction.
-    #[doc(hidden)]
     pub fn mark_all_shipped(&self, ids: &[PackId]) -> Result<bool, IndexError> {
         self.set_state(ids, PackState::Shipped)
     }
@@ -443,14 +441,12 @@ impl DayIndex {
     }
 
     /// Records that a rebuild has indexed all packs but these, at a moment of the index. [`Self::set_incomplete`] undoes it.
-    #[doc(hidden)]
     pub fn set_unindexed(&self, keys: BTreeSet<String>, moment: u64) {
         assert!(!keys.is_empty(), "a day that lacks no pack is complete");
         *self.unindexed.lock().unwrap_or_else(PoisonError::into_inner) = Some((keys, moment));
     }
 
     /// The only packs that a read since a moment has missed, if they are known.
-    #[doc(hidden)]
     pub fn unindexed(&self, moment: u64) -> Option<BTreeSet<String>> {
         let (keys, since) = self.unindexed.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         (since < moment).then_some(keys)

@@ -64,7 +64,6 @@ pub struct Rebuilt {
 
 /// The result of [`Index::verify`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Verification {
     /// The size of the file, if it is intact.
     pub bytes: u64,
@@ -128,7 +127,6 @@ impl Index {
     }
 
     /// Injects a bug for the simulator to find: checksums are not compared.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_checksums_skipped(self, skipped: bool) -> Self {
         self.pool.skips_checksums.store(skipped, Ordering::Relaxed);

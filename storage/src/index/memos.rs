@@ -41,13 +41,11 @@ impl Memos {
 
 impl DayIndex {
     /// The value that was stored under this key since the day was last written. It does not open the day.
-    #[doc(hidden)]
     pub fn memo(&self, key: Key) -> Option<Arc<[u8]>> {
         self.env.memo(key)
     }
 
     /// Stores a value, unless the day has changed. `revision` must be from before the day was read.
-    #[doc(hidden)]
     pub fn put_memo(&self, revision: u64, key: Key, value: &[u8]) {
         self.env.put_memo(revision, key, value.into());
     }

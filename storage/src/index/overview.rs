@@ -12,7 +12,6 @@ use super::{IndexError, day};
 
 /// Summary counts for a day. Their size does not depend on the number of packs or streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq, bincode::Encode, bincode::Decode)]
-#[non_exhaustive]
 pub struct DayOverview {
     /// Number of packs.
     pub packs: u64,
@@ -39,13 +38,11 @@ pub struct DayOverview {
 
 impl DayOverview {
     /// Whether any object waits for its deletion.
-    #[doc(hidden)]
     pub fn has_marked_objects(&self) -> bool {
         self.has_given_up
     }
 
     /// An upper bound of the number of a tenant's streams.
-    #[doc(hidden)]
     pub fn streams_of(&self, tenant: &str) -> u64 {
         let position = self.tenants.binary_search_by(|other| (**other).cmp(tenant));
         position.ok().and_then(|at| self.chunks.get(at)).map_or(0, |chunks| self.streams.min(*chunks))

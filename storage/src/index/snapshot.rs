@@ -269,7 +269,6 @@ impl Snapshot<'_> {
 
     /// Pairs of packs, each with a stream in which a chunk of the first lies within the time of a chunk of the second. It
     /// reads all chunks.
-    #[doc(hidden)]
     pub fn packs_with_enclosed_chunks(&self) -> Result<Vec<([PackId; 2], StreamId)>, IndexError> {
         Ok(chunks::enclosed(self.tables.chunks, self.txn)?.into_iter().collect())
     }
@@ -292,7 +291,6 @@ impl Snapshot<'_> {
     }
 
     /// Visits the covers of all packs, without holding them in memory together.
-    #[doc(hidden)]
     pub fn each_cover(&self, on_cover: impl FnMut(KnownCover)) -> Result<(), IndexError> {
         covers::each(self.tables.covers, self.txn, None, on_cover)
     }

@@ -69,13 +69,11 @@ impl Metadata {
     }
 
     /// The names and values, in no particular order and without separators.
-    #[doc(hidden)]
     pub fn text(&self) -> &str {
         &self.text
     }
 
     /// For each entry, whether it has a value whose place in [`Self::text`] is wanted.
-    #[doc(hidden)]
     pub fn entries_with(&self, is_wanted: impl Fn(std::ops::Range<usize>) -> bool) -> Vec<bool> {
         let mut entries = Vec::with_capacity(self.entries());
         let mut first = 0;

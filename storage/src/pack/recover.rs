@@ -12,7 +12,6 @@ use super::gzip::MAGIC;
 
 impl Footer {
     /// Finds an intact directory in `end`, the bytes of a pack from the offset `start` on.
-    #[doc(hidden)]
     pub fn recover(end: &[u8], start: u64) -> Option<(Footer, Directory)> {
         let slice_at = |at: usize, number: u32| {
             Slice::parse(end.get(at..)?)
@@ -31,7 +30,6 @@ impl Footer {
     }
 
     /// Makes a pack's file end with this footer.
-    #[doc(hidden)]
     pub fn rewrite(self, pack: &File) -> io::Result<()> {
         pack.write_all_at(&self.to_bytes(), self.directory().end())?;
         pack.set_len(self.pack_bytes())

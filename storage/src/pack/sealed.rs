@@ -62,7 +62,6 @@ impl SealedBlock {
     ///
     /// # Errors
     /// The block would be too large.
-    #[doc(hidden)]
     pub fn padded(&self) -> Result<Self, FormatError> {
         const EMPTY_BLOCK: [u8; 5] = [0, 0, 0, 0xFF, 0xFF];
 

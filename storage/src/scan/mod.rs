@@ -21,7 +21,6 @@ use thiserror::Error;
 pub use self::count::{LineNumbers, line_offsets, window_lines};
 use self::required_literals::RequiredLiterals;
 use self::search::Conjunction;
-#[doc(hidden)]
 pub use self::stepping::CancellationScope;
 use crate::pack::{PackError, ReadAt};
 use crate::skip_index::bit_sliced::BitSlicedFilters;

@@ -31,7 +31,6 @@ thread_local! {
 /// Applies a cancellation flag to the line filters on the current thread until it is dropped.
 ///
 /// Once the flag is set, regular expressions stop matching, so the caller must discard the results.
-#[doc(hidden)]
 #[derive(Debug)]
 #[must_use]
 pub struct CancellationScope {

@@ -16,7 +16,6 @@ use crate::stream::Labels;
 
 /// Where a query accepts a value from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ValueOrigin {
     /// The stream label or the structured metadata with the label's name.
     Stored,

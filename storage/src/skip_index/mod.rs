@@ -26,7 +26,6 @@ pub mod bloom;
 pub mod escapes;
 pub(crate) mod grams;
 pub mod group_bloom;
-#[doc(hidden)]
 pub mod hidden_words;
 mod label_lookup;
 pub mod metadata_names;

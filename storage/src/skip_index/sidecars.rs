@@ -187,13 +187,11 @@ impl SidecarDirectory {
     }
 
     /// The directory, whether or not it exists.
-    #[doc(hidden)]
     pub fn folder(&self) -> &Path {
         &self.0
     }
 
     /// Like [`Self::list`], but fails if the directory cannot be read.
-    #[doc(hidden)]
     pub fn try_list(&self) -> io::Result<BTreeMap<PackId, u64>> {
         let pack = |entry: fs::DirEntry| {
             let id = u128::from_str_radix(entry.file_name().to_str()?, 16).ok()?;

@@ -11,7 +11,6 @@ pub(super) const SECTOR_BYTES: u64 = 512;
 
 /// Acknowledged records of one segment that replay could not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Loss {
     /// The segment.
     pub segment: SegmentNumber,

@@ -266,7 +266,6 @@ impl Writer {
     }
 
     /// The segments that may have entries of an inclusive time range. That is assumed of all those of earlier writers.
-    #[doc(hidden)]
     pub fn segments_within(&self, first: i64, last: i64) -> BTreeSet<SegmentNumber> {
         let sealed = self.sealed.iter().map(|segment| segment.guard.number());
         let overlaps = |number: &SegmentNumber| {

@@ -19,7 +19,6 @@ use std::time::Duration;
 pub(crate) use client::ClientLimits;
 pub use client::{Backoff, Client, Login, Secret, Tls};
 pub use job::{Job, Source};
-#[doc(hidden)]
 pub use setup::Setup;
 pub use source::{Docker, FileDiscovery, Files, Journal, Kubernetes, Syslog, read_targets};
 

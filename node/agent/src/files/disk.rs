@@ -77,7 +77,6 @@ pub struct Access {
 
 /// What an entry of a directory is to `**` in a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EntryKind {
     /// A directory that is not a link.
     Directory,

@@ -12,7 +12,6 @@ use crate::files::links::ADVICE;
 use crate::metrics::Metrics;
 
 /// Describes the links that an agent refuses at the moment, for a node that runs the agent itself.
-#[doc(hidden)]
 pub fn refused_links(metrics: &Metrics) -> Vec<String> {
     metrics.health.problems().into_iter().filter(|problem| problem.ends_with(ADVICE)).collect()
 }

@@ -119,7 +119,6 @@ pub struct ReportResponse {
 /// A [`JoinRequest`] with the fields that were added after 0.5.0. All are in one JSON object.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 #[expect(missing_debug_implementations, reason = "it contains secrets")]
 pub struct ExtendedJoinRequest {
     /// The fields of 0.5.0.
@@ -134,7 +133,6 @@ pub struct ExtendedJoinRequest {
 /// A [`Report`] with the fields that were added after 0.5.0. All are in one JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ExtendedReport {
     /// The fields of 0.5.0.
     #[serde(flatten)]
@@ -147,7 +145,6 @@ pub struct ExtendedReport {
 /// A [`ReportResponse`] with the fields that were added after 0.5.0. All are in one JSON object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ExtendedResponse {
     /// The fields of 0.5.0.
     #[serde(flatten)]
@@ -169,7 +166,6 @@ pub struct ExtendedResponse {
 /// How hosts reach and verify the nodes of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Announcement {
     /// A hash of the other fields, which is never 0.
     pub version: u32,

@@ -6,7 +6,6 @@ mod clients;
 mod files;
 mod jobs;
 mod pages;
-#[doc(hidden)]
 pub mod reload;
 mod status;
 pub mod worker;
@@ -59,7 +58,6 @@ pub async fn run(config: Config, env: Env, prints: bool, end: impl Future<Output
 ///
 /// # Errors
 /// As [`run`].
-#[doc(hidden)]
 pub async fn run_with_reloads(
     setup: Setup,
     env: Env,

@@ -13,7 +13,6 @@ pub mod encoding;
 pub(crate) mod failover;
 mod holds;
 mod lane;
-#[doc(hidden)]
 pub mod link;
 mod offset;
 pub mod outbox;
@@ -33,7 +32,6 @@ pub use self::lane::Lane;
 pub use self::retry::Retry;
 pub use self::store::{Joined, Store, Stores};
 pub use self::verdict::Answer;
-#[doc(hidden)]
 pub use self::verdict::Response;
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The HTTP client for the push API of Loki, VictoriaLogs and Grapevine.
 
-#[doc(hidden)]
 pub mod commands;
 
 use std::collections::BTreeMap;

@@ -21,19 +21,16 @@ pub trait Store: Debug + Send + Sync {
     async fn push(&self, tenant: Option<&str>, body: Bytes) -> Answer;
 
     /// Like [`Self::push`], with a timeout for the request, and with the details of the response.
-    #[doc(hidden)]
     async fn exchange(&self, tenant: Option<&str>, body: Bytes, _timeout: Duration) -> Response {
         Response::new(self.push(tenant, body).await, None)
     }
 
     /// Asks the server to state its time, in nanoseconds since the Unix epoch. Only a node does.
-    #[doc(hidden)]
     async fn time(&self) -> Option<i64> {
         None
     }
 
     /// Sends a health report. Returns `None` if the server takes none, and an error if the report did not arrive.
-    #[doc(hidden)]
     async fn report(
         &self,
         _tenant: Option<&str>,

@@ -12,7 +12,6 @@ mod format_source;
 mod join;
 mod json;
 mod label;
-#[doc(hidden)]
 pub mod lint;
 mod log_format;
 mod mask;
@@ -31,7 +30,6 @@ use std::sync::Arc;
 
 use grapevine_logql::formats::Formats;
 
-#[doc(hidden)]
 pub use self::format_source::TenantFormats;
 pub use self::json::push_text;
 use self::ordered_times::OrderedTimes;

@@ -29,7 +29,6 @@ pub struct SharedPipeline {
 
 /// Why a line was dropped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Dropped {
     /// The line of the configuration on which the outermost stage begins.
     pub line: usize,
@@ -62,7 +61,6 @@ impl SharedPipeline {
     }
 
     /// Whether a stage at any depth has one of these names.
-    #[doc(hidden)]
     pub fn has_stage(&self, is_wanted: fn(&str) -> bool) -> bool {
         fn search(list: &Node, is_wanted: fn(&str) -> bool) -> bool {
             list.items().iter().any(|item| {
@@ -151,7 +149,6 @@ pub struct Run<'p> {
 
 impl Run<'_> {
     /// Makes masks and searches find the fields of custom formats in a request of `tenant`.
-    #[doc(hidden)]
     pub fn set_formats(&mut self, source: &Arc<dyn TenantFormats>, tenant: &str) {
         self.pipeline.set_formats(source, tenant);
     }

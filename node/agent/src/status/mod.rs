@@ -32,7 +32,6 @@ const LOSS_WARNING: Duration = Duration::from_secs(24 * 3600);
 /// What an agent reads, and what it has not delivered.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Status {
     /// The sources that are read or skipped.
     pub sources: Vec<SourceStatus>,
@@ -59,7 +58,6 @@ pub struct Status {
 /// A file, a journal, a container daemon or a listener.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SourceStatus {
     /// The name of its job.
     pub job: String,

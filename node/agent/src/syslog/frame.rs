@@ -13,7 +13,6 @@ const COUNT_DIGITS_MAX: usize = 9;
 
 /// A message, or a part of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Frame {
     /// The content, without the octet count or delimiter.
     pub bytes: Bytes,

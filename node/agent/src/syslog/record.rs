@@ -40,7 +40,6 @@ const NOT_UTF8: Loss = Loss {
 
 /// A parsed frame.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Record {
     /// The header and the text. A continuation has the header of the message that it continues.
     pub message: Message,

@@ -23,7 +23,6 @@ pub fn acceptor(certificate: &str, key: &str, authorities: Option<&str>) -> Resu
 ///
 /// # Errors
 /// A certificate or the key is unreadable or invalid, or they do not match.
-#[doc(hidden)]
 pub fn reloading_acceptor(
     certificate: &Secret,
     key: &Secret,

@@ -20,7 +20,6 @@ use regex::bytes::{Captures, Regex};
 use serde_json::value::RawValue;
 
 pub(crate) use self::header::is_indented;
-#[doc(hidden)]
 pub use self::value::{FIELDS, of_text, of_value};
 use self::years::Years;
 use crate::distinct::DistinctTimes;
@@ -115,7 +114,6 @@ impl LineClock {
     }
 
     /// Prepares for importing a whole file, whose lines may be far out of order.
-    #[doc(hidden)]
     pub fn for_import(self, format: Option<TimeFormat>) -> Self {
         LineClock { format, times: DistinctTimes::with_capacity(IMPORT_TIMES_MAX), ..self }
     }
@@ -126,19 +124,16 @@ impl LineClock {
     }
 
     /// How many anniversaries of the file's modification time the dates without a year have passed, if there were such dates.
-    #[doc(hidden)]
     pub fn anniversaries(&self) -> Option<u8> {
         self.years.total()
     }
 
     /// Takes the result of [`Self::anniversaries`] from an earlier pass over the file.
-    #[doc(hidden)]
     pub fn set_anniversaries(&mut self, count: u8) {
         self.anniversaries = count;
     }
 
     /// Accepts timestamps up to the current time, whatever the file's modification time is.
-    #[doc(hidden)]
     pub fn set_now(&mut self, now: i64) {
         self.now = Some(now);
     }
@@ -154,13 +149,11 @@ impl LineClock {
     }
 
     /// Like [`Self::time_of`], and also returns what the line itself says.
-    #[doc(hidden)]
     pub fn read(&mut self, line: &str) -> (i64, Timestamp) {
         self.read_event(line.as_bytes(), &Event::default())
     }
 
     /// Like [`Self::read`], for a line whose log formats are known.
-    #[doc(hidden)]
     pub fn read_event(&mut self, line: &[u8], event: &Event) -> (i64, Timestamp) {
         let timestamp = self.timestamp(line, event);
         let time = match timestamp {

@@ -134,7 +134,6 @@ macro_rules! sections {
     ($($name:ident: $raw:ident => $section:ident,)+) => {
         /// The settings that are not fields of `Config`.
         #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-        #[non_exhaustive]
         pub struct Extension {
             $(#[doc = concat!("Settings of `[", stringify!($name), "]`.")] pub $name: $section,)+
         }

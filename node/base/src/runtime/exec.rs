@@ -97,7 +97,6 @@ impl Exec {
     }
 
     /// Lets a simulator set the used and the total bytes of the disk while the node runs.
-    #[doc(hidden)]
     pub fn with_disk_usage(self, usage: Arc<Mutex<(u64, u64)>>) -> Self {
         Exec { disk_usage: Some(usage), ..self }
     }
@@ -119,13 +118,11 @@ impl Exec {
     }
 
     /// Sets the node's memory budget.
-    #[doc(hidden)]
     pub fn with_budget(self, budget: Budget) -> Self {
         Exec { budget: Arc::new(budget), ..self }
     }
 
     /// The memory budget that work draws from.
-    #[doc(hidden)]
     pub fn budget(&self) -> &Arc<Budget> {
         &self.budget
     }
@@ -141,7 +138,6 @@ impl Exec {
     }
 
     /// Like [`Self::run`] for one turn of a scan of a tenant's data, in the order that `scan_queue` decides.
-    #[doc(hidden)]
     pub async fn run_scan<R: Send + 'static>(
         &self,
         tenant: &str,

@@ -1,10 +1,8 @@
 //! What the node reports about itself: metrics, problems, its own log and its version.
 
-#[doc(hidden)]
 pub mod error_text;
 pub mod logging;
 pub mod metrics;
-#[doc(hidden)]
 pub mod problem_kinds;
 pub mod problems;
 pub mod version;

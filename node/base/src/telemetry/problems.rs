@@ -23,7 +23,6 @@ pub const INCOMPLETE_RESTORE: &str = "incomplete_restore";
 pub const DATA_DIR_LOST: &str = "data_dir_lost";
 
 /// The kind of information about a pack whose loss an operator has acknowledged.
-#[doc(hidden)]
 pub const ACCEPTED_LOSS: &str = "accepted_loss";
 
 /// Labels of the metric `grapevine_problems`.

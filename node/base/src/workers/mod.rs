@@ -3,7 +3,6 @@
 //! Each worker has a name, reports its state and errors, and can be paused, run on demand and rate-limited. A component with
 //! background work adds its worker here.
 
-#[doc(hidden)]
 pub mod failure;
 pub mod pace;
 pub mod worker;

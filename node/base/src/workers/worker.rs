@@ -136,7 +136,6 @@ impl Worker {
     }
 
     /// Whether its failures are normal while other nodes come and go.
-    #[doc(hidden)]
     pub fn tolerates_failures(&self) -> bool {
         self.forgiving
     }
@@ -177,7 +176,6 @@ impl Worker {
     }
 
     /// Whether an operator requested the current round.
-    #[doc(hidden)]
     pub fn is_requested(&self) -> bool {
         self.is_requested.load(Ordering::Relaxed)
     }
@@ -213,7 +211,6 @@ impl Worker {
     }
 
     /// Like [`Self::wake`], but also ends the wait after a failure, whose cause may be gone.
-    #[doc(hidden)]
     pub fn retry(&self) {
         self.retried.notify_one();
     }

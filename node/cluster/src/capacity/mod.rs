@@ -99,7 +99,6 @@ pub trait Grows: Send + Sync + std::fmt::Debug {
     fn growth(&self) -> BoxFuture<'_, anyhow::Result<Growth>>;
 
     /// Measures the cold store, if there is one.
-    #[doc(hidden)]
     fn cold_store(&self) -> BoxFuture<'_, Option<ColdStore>> {
         Box::pin(async { None })
     }

@@ -3,9 +3,7 @@
 //!
 //! [`findings`] evaluates the facts; the rest of the module collects them.
 
-#[doc(hidden)]
 pub mod causes;
-#[doc(hidden)]
 pub mod certificate;
 pub mod checkup;
 mod encryption;
@@ -13,7 +11,6 @@ pub mod facts;
 pub mod outage;
 #[cfg(test)]
 mod reference;
-#[doc(hidden)]
 pub mod survey;
 
 use std::sync::Arc;
@@ -63,7 +60,6 @@ pub struct Finding {
 }
 
 impl Finding {
-    #[doc(hidden)]
     pub fn new(node: &str, problem: impl Into<String>, fix: impl Into<String>) -> Self {
         Finding { node: node.to_owned(), problem: problem.into(), mend: fix.into() }
     }
@@ -109,7 +105,6 @@ impl Doctor {
     }
 
     /// Like [`Self::examine`], with the kind of each problem.
-    #[doc(hidden)]
     #[compile_once]
     pub async fn observations(&self, cluster: Option<&Cluster>) -> Vec<Observation> {
         let probe = match self.config.server.chunk_store.is_empty() {
@@ -237,7 +232,6 @@ fn network_advice(address: &str) -> String {
 }
 
 /// The name of a standalone node in findings.
-#[doc(hidden)]
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
@@ -344,7 +338,6 @@ fn unusable_stores(members: &[Seen], probe: &Result<String, String>) -> Vec<Obse
 }
 
 /// The command that helps with a store that cannot be used.
-#[doc(hidden)]
 pub fn store_advice(store: &str) -> String {
     let path = store.trim_start_matches("file://");
 

@@ -148,7 +148,6 @@ impl Liveness {
     }
 
     /// Whether a node is unresponsive. If a probe is overdue, this waits for its outcome.
-    #[doc(hidden)]
     pub async fn proves_unresponsive(self: &Arc<Self>, peer: SocketAddr) -> bool {
         self.is_silent(peer) || self.is_doubtful(peer) && self.run_probe(peer).await.is_some()
     }

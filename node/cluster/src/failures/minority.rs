@@ -24,7 +24,6 @@ fn is_minority(remaining: usize, dropped: usize) -> bool {
 
 impl Cluster {
     /// The members that are neither in a view nor still expected. [`Cluster::forgotten`] follows a few seconds later.
-    #[doc(hidden)]
     pub fn dropped(&self, view: &View, unheard: &[NodeId]) -> BTreeSet<NodeId> {
         let mut names = self.forgotten.roster();
 
@@ -34,7 +33,6 @@ impl Cluster {
 
     /// The warning for a query that uses `view`, if at least half of the nodes have dropped out.
     /// `unheard` must have been read before the view.
-    #[doc(hidden)]
     pub fn minority_warning(&self, view: &View, unheard: &[NodeId]) -> Option<String> {
         let dropped = self.dropped(view, unheard);
         if dropped.is_empty() || planted::is("hides-minority") {
@@ -62,7 +60,6 @@ impl Cluster {
     }
 
     /// Whether a node that has seen no other since its start serves all token ranges, as it would without the restart.
-    #[doc(hidden)]
     pub fn has_taken_over(&self) -> bool {
         if !self.unheard().is_empty() {
             return false;

@@ -360,7 +360,6 @@ pub fn seeds(data_dir: &Path) -> Vec<String> {
 }
 
 /// The address that the node of a data directory advertised at its last start.
-#[doc(hidden)]
 pub fn last_address(data_dir: &Path) -> Option<String> {
     read_addresses(&addresses_path(&data_dir.join("cluster"))).into_iter().next()
 }
@@ -410,7 +409,6 @@ pub fn join(data_dir: &Path, token: &JoinToken, name: Option<(NodeId, u64)>) -> 
 }
 
 /// Whether the node of a data directory knows the address of the node that issued a token, or is that node.
-#[doc(hidden)]
 pub fn knows_issuer(data_dir: &Path, token: &JoinToken) -> bool {
     let own = read_addresses(&addresses_path(&data_dir.join("cluster")));
 
@@ -418,7 +416,6 @@ pub fn knows_issuer(data_dir: &Path, token: &JoinToken) -> bool {
 }
 
 /// Adds the addresses in a token to those at which the node of a data directory looks for its cluster.
-#[doc(hidden)]
 pub fn add_seeds(data_dir: &Path, token: &JoinToken) -> Result<(), NodeStateError> {
     let addresses = bounded(token.seeds.iter().cloned().chain(seeds(data_dir)));
 

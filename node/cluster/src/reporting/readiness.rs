@@ -20,14 +20,12 @@ const STABLE_FOR: Duration = Duration::from_secs(3);
 
 impl Cluster {
     /// Why a push fails without waiting for a quorum.
-    #[doc(hidden)]
     pub fn push_rejection(&self) -> Option<String> {
         self.key_rejection()
             .or_else(|| (self.discovery.is_some() && self.is_stranger()).then(|| self.waiting())?)
     }
 
     /// Why the node is not ready, or `None` if it is.
-    #[doc(hidden)]
     pub fn not_ready(&self) -> Option<String> {
         self.key_rejection().or_else(|| self.waiting()).or_else(|| {
             let view = self.view();

@@ -55,7 +55,6 @@ pub struct Rotation {
 
 /// Why a rotation did not complete.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum RotationError {
     /// The rotation cannot begin.
     #[error("{0}; nothing was changed")]
@@ -116,7 +115,6 @@ impl Cluster {
     }
 
     /// Why this node is locked out, once another node has proved that the key was rotated without it.
-    #[doc(hidden)]
     pub fn key_rejection(&self) -> Option<String> {
         let remedy = match self.discovery {
             Some(_) => "restarts with the output of `grapevine cluster token` from another node as its key",

@@ -151,40 +151,28 @@ pub const DELETED_PACKS: Method = first(108);
 /// The predecessor of [`COUNT_MESSAGES`] in release 0.4.0, which had other messages. It is rejected with an explanation.
 pub const COUNT_CHANGES: Method = first(109);
 /// Returns a digest of the entries of each stream in a pack.
-#[doc(hidden)]
 pub const STREAM_DIGESTS: Method = first(110);
 /// Like [`PACK`], but reads only the spool.
-#[doc(hidden)]
 pub const SPOOLED_PACK: Method = first(111);
 /// Records the timestamps of the lines of a request with an idempotency key, and returns those of its first attempt.
-#[doc(hidden)]
 pub const FIRST_TIMES: Method = first(112);
 /// Syncs the registry of hosts.
-#[doc(hidden)]
 pub const HOSTS: Method = first(113);
 /// Syncs what the nodes have seen of hosts.
-#[doc(hidden)]
 pub const HOST_SIGHTINGS: Method = first(114);
 /// Counts the messages, labels and fields of each source in one period.
-#[doc(hidden)]
 pub const COUNT_MESSAGES: Method = first(115);
 /// Syncs the labels and the lifetimes of hosts.
-#[doc(hidden)]
 pub const HOST_PROFILES: Method = first(116);
 /// Syncs the names in unknown host credentials.
-#[doc(hidden)]
 pub const UNKNOWN_HOSTS: Method = first(117);
 /// Counts the errors of each service by message in one period.
-#[doc(hidden)]
 pub const COUNT_ERRORS: Method = first(118);
 /// Returns the open problems of a node, without running any check.
-#[doc(hidden)]
 pub const OPEN_PROBLEMS: Method = first(119);
 /// Like [`UNCONFIRMED_TIMED`], with a digest in place of the readers and their token ranges.
-#[doc(hidden)]
 pub const UNCONFIRMED_BY_DIGEST: Method = first(120);
 /// Returns the first line of each of several log queries.
-#[doc(hidden)]
 pub const READ_SAMPLES: Method = first(121);
 /// Returns whether the node still counts the caller as a member, whether present or forgotten.
 pub(crate) const IS_MEMBER: Method = first(122);

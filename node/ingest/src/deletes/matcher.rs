@@ -64,7 +64,6 @@ impl Deletion {
     }
 
     /// Selects all lines in an inclusive time range.
-    #[doc(hidden)]
     pub fn of_range((first, last): (i64, i64)) -> Self {
         let stages =
             Arc::new(Pipeline::compile(&[], &Wanted::Only([].into())).expect("an empty pipeline compiles"));
@@ -82,13 +81,11 @@ impl Deletion {
     }
 
     /// The same deletion for one stream that a query shows under other labels than these.
-    #[doc(hidden)]
     pub fn with_stored_labels(&self, labels: &Labels) -> Self {
         Deletion { stored_labels: Some(labels.clone()), ..self.clone() }
     }
 
     /// The query and the time range, which determine the deleted lines.
-    #[doc(hidden)]
     pub fn identity(&self) -> (&str, i64, i64) {
         (&self.query, self.first, self.last)
     }

@@ -146,7 +146,6 @@ const POISON: &str = "no one panics with the delete requests locked";
 
 impl Deletes {
     /// The retention rules in effect.
-    #[doc(hidden)]
     pub fn retention(&self) -> &Retention {
         &self.retention
     }
@@ -188,7 +187,6 @@ impl Deletes {
     }
 
     /// Brings the stored requests up to date when the node starts. A full disk only postpones that.
-    #[doc(hidden)]
     pub async fn review(&self) {
         self.load_arrival().await;
 
@@ -205,7 +203,6 @@ impl Deletes {
     }
 
     /// Records the days of which the node has data. They may be older than what the other nodes know of this one.
-    #[doc(hidden)]
     pub fn begin_with(&self, days: Vec<Day>) {
         self.days_at_start.get_or_init(|| days);
     }
@@ -302,7 +299,6 @@ impl Deletes {
     }
 
     /// Whether all nodes have confirmed a request, and this one must look for its lines once more.
-    #[doc(hidden)]
     pub fn needs_verification(&self, request: &DeleteRequest) -> bool {
         let state = self.state.get();
 
@@ -315,7 +311,6 @@ impl Deletes {
     ///
     /// # Errors
     /// The file cannot be written.
-    #[doc(hidden)]
     pub async fn mark_verified(&self, request: &DeleteRequest) -> Result<(), DeleteError> {
         let mut verified = request.clone();
         verified.verify(&self.me, self.env.clock.now());
@@ -328,7 +323,6 @@ impl Deletes {
     }
 
     /// Whether a request still deletes lines, by this node's latest record.
-    #[doc(hidden)]
     pub fn applies(&self, name: &Name) -> bool {
         let state = self.state.get();
 
@@ -339,7 +333,6 @@ impl Deletes {
     }
 
     /// Calls `on_change` after each change of the requests. It never returns.
-    #[doc(hidden)]
     pub async fn watch(&self, on_change: &(dyn Fn() + Sync)) {
         let mut states = self.state.subscribe();
 
@@ -352,7 +345,6 @@ impl Deletes {
     ///
     /// # Errors
     /// The file cannot be written.
-    #[doc(hidden)]
     pub async fn reopen_for(&self, days: &[Day]) -> Result<(), DeleteError> {
         let now = self.env.clock.now();
         let confirmed = self.confirmed.lock().expect(POISON).clone();
@@ -496,13 +488,11 @@ impl Deletes {
     }
 
     /// The processed requests that cover a tenant's day. They apply to a pack that turns up from outside.
-    #[doc(hidden)]
     pub fn processed(&self, tenant: &str, day: Day) -> Result<Vec<Arc<Deletion>>, String> {
         Ok(self.processed_by_name(tenant, day)?.into_values().collect())
     }
 
     /// Like [`Self::processed`], with the names of the requests.
-    #[doc(hidden)]
     pub fn processed_by_name(&self, tenant: &str, day: Day) -> Result<BTreeMap<Name, Arc<Deletion>>, String> {
         let applies = |request: &&DeleteRequest| {
             request.tenant == tenant
@@ -584,7 +574,6 @@ impl Deletes {
     }
 
     /// The progress in the whole cluster. A node that has not finished counts as not having begun, except for this one.
-    #[doc(hidden)]
     pub fn cluster_progress(&self, request: &DeleteRequest) -> u8 {
         let state = self.state.get();
         let others = state.members.names.iter().filter(|member| **member != self.me);

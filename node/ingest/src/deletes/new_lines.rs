@@ -39,7 +39,6 @@ impl Watched {
 
 impl Deletes {
     /// The processed requests in whose time range a push has lines. There are usually none.
-    #[doc(hidden)]
     pub fn reached_by(&self, tenant: &str, batch: &PushBatch) -> Vec<Arc<Watched>> {
         let state = self.state.get();
         let Some(watched) = state.watched.get(tenant) else { return Vec::new() };
@@ -52,7 +51,6 @@ impl Deletes {
     }
 
     /// Those of these requests that match a line of the push. It blocks.
-    #[doc(hidden)]
     pub fn matching(&self, watched: &[Arc<Watched>], batch: &PushBatch) -> Vec<Name> {
         let matches = |one: &&Arc<Watched>| {
             let deletion = one.deletion.get_or_init(|| self.compile(&one.request).ok());
@@ -66,7 +64,6 @@ impl Deletes {
     ///
     /// # Errors
     /// The file cannot be written.
-    #[doc(hidden)]
     pub async fn note_new_lines(&self, names: &[Name]) -> Result<(), DeleteError> {
         if planted::is("deletes-new-lines") {
             return Ok(());
@@ -87,7 +84,6 @@ impl Deletes {
     ///
     /// # Errors
     /// The file cannot be written.
-    #[doc(hidden)]
     pub async fn reopen_for_pack(&self, names: &[Name], knows_all: bool) -> Result<(), DeleteError> {
         let now = self.env.clock.now();
 
@@ -108,7 +104,6 @@ impl Deletes {
     ///
     /// # Errors
     /// The node has a request that is not processed, or a file cannot be written.
-    #[doc(hidden)]
     pub async fn enter_cluster(&self, is_founder: bool) -> anyhow::Result<()> {
         let now = self.env.clock.now();
         let is_over = |request: &DeleteRequest| request.is_cancelled() || request.confirmed_at("").is_some();
@@ -192,7 +187,6 @@ impl Deletes {
     }
 
     /// Describes the requests that wait for an operator. `scope` limits them to some tenants and a time range.
-    #[doc(hidden)]
     pub fn held(&self, scope: impl Fn(&str, TimeRange) -> bool) -> Vec<String> {
         let state = self.state.get();
         let held =
@@ -212,7 +206,6 @@ impl Deletes {
     ///
     /// # Errors
     /// The file cannot be written.
-    #[doc(hidden)]
     pub async fn give_up_held(&self) -> Result<Vec<Name>, DeleteError> {
         let now = self.env.clock.now();
 

@@ -64,7 +64,6 @@ impl DeleteRequest {
     }
 
     /// When a node finished the current round.
-    #[doc(hidden)]
     pub fn confirmed_at(&self, member: &str) -> Option<i64> {
         self.processed.get(&self.confirmation_key(member)).copied()
     }

@@ -61,7 +61,6 @@ impl DeleteRequest {
     }
 
     /// Whether the current round no longer waits for a node.
-    #[doc(hidden)]
     pub fn is_finished_by(&self, member: &str) -> bool {
         self.confirmed_at(member).is_some()
             && (self.has_member_fact(VERIFIED, member) || !self.has_member_fact(WILL_VERIFY, member))
@@ -77,13 +76,11 @@ impl DeleteRequest {
     }
 
     /// Whether any round was finished.
-    #[doc(hidden)]
     pub fn was_finished(&self) -> bool {
         self.processed.keys().any(|key| key.starts_with(FINISHED))
     }
 
     /// Whether matching lines have arrived since it was processed.
-    #[doc(hidden)]
     pub fn has_new_lines(&self) -> bool {
         self.processed.contains_key(HAS_NEW_LINES)
     }
@@ -117,7 +114,6 @@ impl DeleteRequest {
     }
 
     /// Prepares a request for restored packs. `are_clean` says that they have none of its deleted lines.
-    #[doc(hidden)]
     pub fn on_restore(&mut self, are_clean: bool, now: i64) {
         if self.processed.is_empty() || self.is_cancelled() || self.is_held() {
             return;
@@ -132,7 +128,6 @@ impl DeleteRequest {
     }
 
     /// Holds a request from a backup, because the store has matching lines that were written after the snapshot.
-    #[doc(hidden)]
     pub fn on_later_lines(&mut self, now: i64) {
         self.note_new_lines(now);
         if self.finished_at().is_some() {

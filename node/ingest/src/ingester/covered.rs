@@ -133,7 +133,6 @@ impl Covered {
     }
 
     /// Shortens how long pushes are remembered. Delete requests rely on [`MEMORY`] as the upper limit.
-    #[doc(hidden)]
     pub fn set_window(&self, window: Duration) {
         lock(&self.ages).window = Some(window.clamp(WINDOW_MIN, MEMORY));
     }
@@ -197,7 +196,6 @@ impl Covered {
     }
 
     /// Starts a new turn without an addition, so that readers notice another change of the heads.
-    #[doc(hidden)]
     pub fn advance_turn(&self) {
         self.turns().now += 1;
     }

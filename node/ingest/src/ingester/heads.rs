@@ -197,7 +197,6 @@ impl Heads {
     }
 
     /// Returns a tenant's heads within a range of days and a range of stream IDs, in key order.
-    #[doc(hidden)]
     pub fn within(
         &self,
         tenant: &str,
@@ -240,7 +239,6 @@ impl Heads {
     }
 
     /// A tenant's active streams, unless they certainly stay within `most` with those of a batch.
-    #[doc(hidden)]
     pub fn active_near(&self, batch: &PushBatch, tenant: &str, most: usize) -> Option<BTreeSet<StreamId>> {
         (most < usize::MAX && self.len().saturating_add(batch.streams().len()) > most).then(|| {
             self.of_tenant(tenant, Day(i32::MIN), Day(i32::MAX)).iter().map(|head| head.id).collect()

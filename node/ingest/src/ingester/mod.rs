@@ -245,7 +245,6 @@ impl Ingester {
     }
 
     /// The number of lines of each day that this node has flushed since the last call. Copies from other nodes do not count.
-    #[doc(hidden)]
     pub fn take_flushed_lines(&self) -> BTreeMap<Day, u64> {
         std::mem::take(&mut lock(&self.flusher.flushed_lines))
     }
@@ -265,21 +264,18 @@ impl Ingester {
     }
 
     /// The acknowledged records that the replay of the WAL could not read.
-    #[doc(hidden)]
     pub async fn wal_losses(&self) -> Vec<wal::Loss> {
         let log = self.log.clone();
         self.env.exec.run(Lane::Log, move || lock(&log).losses()).await
     }
 
     /// Records that a push that was just written has no copy on another node, which then cannot make up for its loss.
-    #[doc(hidden)]
     pub async fn mark_sole_copy(&self) {
         let log = self.log.clone();
         self.env.exec.run(Lane::Log, move || lock(&log).mark_sole_copy()).await;
     }
 
     /// The numbers of the WAL segments that may have entries of an inclusive time range, flushed or not, oldest first.
-    #[doc(hidden)]
     pub async fn wal_segments_within(&self, first: i64, last: i64) -> Vec<u64> {
         let log = self.log.clone();
         self.env.exec.run(Lane::Log, move || lock(&log).segments_within(first, last)).await
@@ -315,7 +311,6 @@ impl Ingester {
     ///
     /// # Errors
     /// As [`Self::flush_all`].
-    #[doc(hidden)]
     #[compile_once]
     pub async fn flush_heads(
         &self,

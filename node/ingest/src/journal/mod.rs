@@ -84,7 +84,6 @@ impl Gathered {
     }
 
     /// Returns and resets the counts of dropped and altered entries, each with a host that sent one.
-    #[doc(hidden)]
     pub fn take_losses(&mut self) -> BTreeMap<Loss, (String, u64)> {
         std::mem::take(&mut self.losses)
     }

@@ -83,7 +83,6 @@ impl Pipeline {
     }
 
     /// Like [`Self::apply`], and collects the streams of rejected entries for the log.
-    #[doc(hidden)]
     pub fn apply_with_streams(
         &self,
         batch: &PushBatch,

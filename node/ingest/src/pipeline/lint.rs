@@ -19,7 +19,6 @@ const FIX: &str = "grapevine config check";
 
 /// A warning that the stored labels can refute.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Guess {
     /// The label that no stream is assumed to have.
     pub label: String,

@@ -95,7 +95,6 @@ impl Pipeline {
     }
 
     /// The mistakes in the selectors of the stages, with their line numbers.
-    #[doc(hidden)]
     pub fn findings(&self) -> &[(usize, Finding)] {
         &self.findings
     }
@@ -106,7 +105,6 @@ impl Pipeline {
     }
 
     /// Like [`Self::set_formats`], and makes searches read levels and metadata as the queries of a node with these limits do.
-    #[doc(hidden)]
     pub fn set_search_settings(&self, formats: Arc<dyn TenantFormats>, limits: Arc<TenantLimits>) {
         self.set_formats(Arc::new(SearchSettings { formats, limits }));
     }

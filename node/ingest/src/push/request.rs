@@ -62,7 +62,6 @@ impl<'a> Context<'a> {
     }
 
     /// How the tenant's streams are named.
-    #[doc(hidden)]
     pub fn naming(&self) -> Naming<'a> {
         Naming { tenant: self.tenant, service_name_sources: &self.limits.discover_service_name }
     }

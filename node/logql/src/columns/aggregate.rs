@@ -58,7 +58,6 @@ impl<'p> StreamColumns<'p> {
     }
 
     /// Like [`Self::aggregate`]. It also returns `None` if a part of a block is needed but not available.
-    #[doc(hidden)]
     pub fn aggregate_lazily(
         &mut self,
         blocks: &[impl LazyBlock],

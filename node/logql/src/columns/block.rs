@@ -14,19 +14,16 @@ pub trait Column {
     fn number(&self, code: u32) -> Option<f64>;
 
     /// The value with this code as an address, if that is known without parsing it.
-    #[doc(hidden)]
     fn ipv4_address(&self, _code: u32) -> Option<Ipv4Addr> {
         None
     }
 
     /// The number of rows with each code, if that is known without reading the codes.
-    #[doc(hidden)]
     fn rows_by_code(&self) -> Option<&[u32]> {
         None
     }
 
     /// Whether a row without a value may have a search term with the column's name as text.
-    #[doc(hidden)]
     fn may_be_spelled(&self) -> bool {
         false
     }
@@ -56,7 +53,6 @@ pub type LineTest<'a> = dyn FnMut(&[u8], &[(&str, &str)]) -> bool + 'a;
 
 /// The rows of a block that a term such as `user=alice` may match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WordPlaces {
     Anywhere,
     /// All values are other words, but a row without a value [may have the term as text](Column::may_be_spelled).

@@ -162,13 +162,11 @@ impl<'p> StreamColumns<'p> {
     }
 
     /// The origin of each column in a block with this layout.
-    #[doc(hidden)]
     pub fn origins(&self, layout: Option<&[u8]>) -> Vec<Origin> {
         self.origins_with_shapes(layout, false)
     }
 
     /// The same for a block that may have [shapes](LazyBlock::shapes), with which fewer searches need columns of their own.
-    #[doc(hidden)]
     pub fn origins_with_shapes(&self, layout: Option<&[u8]>, has_shapes: bool) -> Vec<Origin> {
         let layout = layout.and_then(Layout::decode);
         let resolver = layout.as_ref().map(|layout| Resolver {
@@ -187,7 +185,6 @@ impl<'p> StreamColumns<'p> {
     }
 
     /// The fields from which the columns with these indexes may be derived, or `None` if a layout helps with none of them.
-    #[doc(hidden)]
     pub fn shared_fields(&self, columns: &[usize]) -> Option<Vec<String>> {
         let named = |parser: &FieldParser| self.plan.goal.pipeline().named_parser(*parser);
         let fields_of = |column: &usize| match self.sources[*column] {
@@ -238,7 +235,6 @@ impl<'p> StreamColumns<'p> {
     }
 
     /// Like [`Self::select`]. Returns `None` if a column is needed but not available.
-    #[doc(hidden)]
     pub fn select_lazily(&mut self, block: &impl LazyBlock, outcomes: &mut Outcomes) -> Option<Vec<usize>> {
         assert!(!self.plan.aggregates(), "the plan must select rows");
         let matches = self.search(block).map_or(Matches::All(Truth::Yes), |mut search| search.by_columns());
@@ -267,7 +263,6 @@ impl<'p> StreamColumns<'p> {
     }
 
     /// The rows that the searches accept, or `None` if lines are needed but not available.
-    #[doc(hidden)]
     pub fn matching_rows(&mut self, block: &impl LazyBlock) -> Option<Vec<usize>> {
         let truths = self.exact_matches(block)?.into_rows(block.rows());
 
@@ -275,7 +270,6 @@ impl<'p> StreamColumns<'p> {
     }
 
     /// The `detected_level` for a value in the column of levels, if the plan has a search.
-    #[doc(hidden)]
     pub fn level_name(&mut self, cell: &str) -> Option<&'static str> {
         Some(self.pipeline.search()?.level_of_cell(cell).name())
     }
@@ -286,13 +280,11 @@ impl<'p> StreamColumns<'p> {
     }
 
     /// Whether custom formats or labels can give the lines other fields than the shared columns have.
-    #[doc(hidden)]
     pub fn has_own_formats(&self) -> bool {
         Source::Message.custom_formats(&self.formats).is_some()
     }
 
     /// Starts to read the common columns of a block with the formats of this stream.
-    #[doc(hidden)]
     pub fn common_columns<'t>(&self, text: &'t [u8]) -> CommonColumns<'t> {
         CommonColumns::with_formats(text, self.levels.as_deref(), &self.formats, LineKinds::default())
     }

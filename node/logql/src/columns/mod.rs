@@ -13,7 +13,6 @@ mod block;
 mod classes;
 mod evaluate;
 mod extractor;
-#[doc(hidden)]
 pub mod hourly;
 #[cfg(test)]
 mod hourly_tests;
@@ -26,15 +25,12 @@ mod shared;
 mod tests;
 
 pub use self::block::{Block, Column, WordPlaces};
-#[doc(hidden)]
 pub use self::block::{LazyBlock, LineTest};
 pub use self::evaluate::{Outcomes, StreamColumns};
 pub use self::extractor::{Extracted, Extractor};
 pub use self::plan::{ColumnPlan, RowsNeeded};
 pub use self::shared::LineKinds;
-#[doc(hidden)]
 pub use self::shared::{
     BlockFields, Cells, CommonColumns, ListedField, Origin, RULES_VERSION, View, is_structured, listed_fields,
 };
-#[doc(hidden)]
 pub use crate::search::shape::ShapeReader;

@@ -253,7 +253,6 @@ impl ColumnPlan {
     }
 
     /// Plans only the searches of a pipeline. The first two columns are the level and the message.
-    #[doc(hidden)]
     pub fn of_messages(stages: &[Stage]) -> Self {
         let kept = stages.iter().filter(|stage| search::text_of(stage).is_some() || formats::is_stage(stage));
         let kept: Vec<Stage> = kept.cloned().chain([empty_filter(search::SEARCH_LABEL)]).collect();

@@ -157,7 +157,6 @@ impl Format {
     }
 
     /// Whether release 0.4.0 rejects the definition.
-    #[doc(hidden)]
     pub fn needs_release_0_5(&self) -> bool {
         let Definition { time_layout, program, selector, tabs, messages, summary, samples, .. } =
             &self.definition;
@@ -178,7 +177,6 @@ impl Format {
     }
 
     /// The layout of its timestamps, unless they are detected.
-    #[doc(hidden)]
     pub fn time_layout(&self) -> Option<&TimeFormat> {
         self.time_layout.as_ref()
     }

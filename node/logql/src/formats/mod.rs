@@ -61,7 +61,6 @@ mod visitor_tests;
 
 pub use self::built_in::built_in;
 pub use self::definition::FormatError;
-#[doc(hidden)]
 pub(crate) use self::derived::FORMAT_FIELD;
 pub use self::derived::is_generated;
 pub(crate) use self::derived::{FAILURE_FIELD, may_be_generated};

@@ -209,7 +209,6 @@ impl Formats {
     }
 
     /// The formats of a pipeline. The query parser has rejected invalid ones.
-    #[doc(hidden)]
     pub fn of_stages(stages: &[Stage]) -> Self {
         stages.iter().find_map(|stage| Self::of_stage(stage)?.ok()).unwrap_or_default()
     }
@@ -257,7 +256,6 @@ impl Formats {
     }
 
     /// Whether a custom format can give a field or a label with this name a value that is not in the entry.
-    #[doc(hidden)]
     pub fn has_constant(&self, name: &str) -> bool {
         let mut constants = self.custom().iter().flat_map(|format| format.constant_fields());
 

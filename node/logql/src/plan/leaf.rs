@@ -165,7 +165,6 @@ impl Leaf {
     }
 
     /// An equivalent leaf without empty searches, if it does not use the level that they define. It may need no text.
-    #[doc(hidden)]
     #[must_use]
     pub fn simplified(&self, options: PlanOptions) -> Self {
         let mut leaf = self.clone();

@@ -14,7 +14,6 @@ pub(crate) mod level;
 mod lex;
 #[cfg(test)]
 mod meaning_tests;
-#[doc(hidden)]
 pub mod notes;
 mod parse;
 #[cfg(test)]
@@ -29,16 +28,13 @@ mod visitor_fields;
 
 use std::collections::BTreeSet;
 
-#[doc(hidden)]
 pub use self::field::verbatim_part;
 pub(crate) use self::field::{FieldTerm, OPERATOR_BYTES, applies};
 pub(crate) use self::filter::{SearchFilter, StreamSearch};
 use self::lex::{Lexer, Token, Value};
 pub(crate) use self::parse::{Condition, Term, needs_version_2, parse};
 pub use self::required::{Required, required};
-#[doc(hidden)]
 pub use self::required::{RequiredValue, required_values, required_with};
-#[doc(hidden)]
 pub use self::strict::validate;
 pub(crate) use self::text::{FoldedLine, fold};
 use crate::ast::{LabelFilter, MatchOp, Stage};
@@ -56,7 +52,6 @@ pub fn text_of(stage: &Stage) -> Option<&str> {
 }
 
 /// The negated terms that all lines of a search must satisfy, apart from those on the level. They hide lines that the user knows.
-#[doc(hidden)]
 pub fn exclusions(search: &str) -> Vec<&str> {
     let mut terms: Vec<&str> = Vec::new();
     let mut start: Option<usize> = None;
@@ -88,7 +83,6 @@ pub fn exclusions(search: &str) -> Vec<&str> {
 }
 
 /// The normalized names of the fields that a search tests.
-#[doc(hidden)]
 pub fn field_names(search: &str) -> Vec<String> {
     let mut names = BTreeSet::new();
 

@@ -147,7 +147,6 @@ fn assessment(current: super::Assessment) -> Assessment {
 
 impl Querier {
     /// Like [`super::compare`], without reading earlier days or lines outside the query.
-    #[doc(hidden)]
     #[compile_once]
     pub async fn compare(
         &self,
@@ -163,7 +162,6 @@ impl Querier {
     }
 
     /// Like [`super::messages`].
-    #[doc(hidden)]
     #[compile_once]
     pub async fn messages(
         &self,
@@ -176,7 +174,6 @@ impl Querier {
     }
 
     /// Like [`Self::compare`].
-    #[doc(hidden)]
     #[compile_once]
     pub async fn changes(
         &self,

@@ -43,7 +43,6 @@ pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
 }
 
 /// Whether a file has the summaries of a pack. They are small, and each chart of a long time range needs them.
-#[doc(hidden)]
 pub fn is_summary(file: &StoredColumn) -> bool {
     file.has_key(*SUMMARY) || file.has_key(*ERROR_SUMMARY)
 }
@@ -120,7 +119,6 @@ impl ColumnCache {
     }
 
     /// Removes and returns the packs in which queries had to extract fields.
-    #[doc(hidden)]
     pub fn take_requested(&self) -> BTreeSet<PackId> {
         std::mem::take(&mut lock(&self.requested))
     }

@@ -83,7 +83,6 @@ struct ExportJob<C> {
 
 impl Querier {
     /// Runs an export subquery on this node's ring.
-    #[doc(hidden)]
     pub fn export<'a, Q: Subquery>(
         &'a self,
         context: &'a QueryContext,

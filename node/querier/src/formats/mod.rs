@@ -4,7 +4,6 @@
 
 pub mod older_releases;
 pub(crate) mod rewrite;
-#[doc(hidden)]
 pub mod summaries;
 
 use std::sync::Arc;
@@ -25,7 +24,6 @@ pub trait FormatSource: Send + Sync + std::fmt::Debug {
     fn stage<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, FormatStage>;
 
     /// The same formats with their summaries, which the stage lacks. This may compile them, so it must not run on the runtime.
-    #[doc(hidden)]
     fn with_summaries(&self, _tenant: &str) -> Formats {
         Formats::default()
     }
@@ -33,13 +31,11 @@ pub trait FormatSource: Send + Sync + std::fmt::Debug {
 
 impl Querier {
     /// A querier that applies custom formats.
-    #[doc(hidden)]
     pub fn with_formats(self, formats: Arc<dyn FormatSource>) -> Self {
         Querier { formats: Some(formats), ..self }
     }
 
     /// The query of a live tail with the tenant's formats. If they cannot be used, the query for its history warns.
-    #[doc(hidden)]
     pub async fn tail_query(&self, tenant: &Arc<str>, log: &LogExpr) -> LogExpr {
         let mut parts = self.add_formats(std::slice::from_ref(tenant), log, &mut Warnings::default()).await;
 

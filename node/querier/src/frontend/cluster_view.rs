@@ -24,7 +24,6 @@ pub trait ClusterView: Send + Sync + std::fmt::Debug {
     /// Whether the cluster has other nodes, none of which has been seen yet.
     fn is_cut_off(&self) -> bool;
     /// The warning for a query with this view, if at least half of the cluster has dropped out of the ring.
-    #[doc(hidden)]
     fn minority_warning(&self, _view: &View, _unheard: &[NodeId]) -> Option<String> {
         None
     }

@@ -246,7 +246,6 @@ impl ShardAssigner {
     }
 
     /// Whether each token range has a running replica, even if `unheard` nodes outside the ring were among its replicas.
-    #[doc(hidden)]
     pub fn has_replica_of_each_range(&self, unheard: usize) -> bool {
         let is_running = |node: &NodeId| self.is_live(node) || self.lagging.contains_key(node);
         let is_read = self

@@ -45,7 +45,6 @@ pub(crate) fn narrow(mut filter: StreamFilter, conditions: &[Vec<String>]) -> Re
 
 impl Querier {
     /// A querier over the same data that behaves as if only the streams of a policy existed.
-    #[doc(hidden)]
     pub fn restricted(&self, policy: Arc<Policy>) -> Querier {
         Querier { policy: Some(policy), ..self.clone() }
     }

@@ -73,7 +73,6 @@ impl QueryResult {
     }
 
     /// The result of an instant query without series.
-    #[doc(hidden)]
     pub fn empty_vector() -> Self {
         QueryResult { value: Value::Numbers(QueryValue::Vector(Vec::new())), ..Self::nothing() }
     }

@@ -95,7 +95,6 @@ impl Warnings {
         self.push(Warning::new(Kind::Incomplete, text));
     }
 
-    #[doc(hidden)]
     pub fn add_gaps(&mut self, gaps: impl IntoIterator<Item = Gap>) {
         for gap in gaps {
             self.push(Warning {
@@ -107,12 +106,10 @@ impl Warnings {
         }
     }
 
-    #[doc(hidden)]
     pub fn add_unreachable(&mut self, node: &NodeId) {
         self.push(Warning::about(Kind::NodeUnreachable, node.as_str(), unreached(node)));
     }
 
-    #[doc(hidden)]
     pub fn add_replication_lag(&mut self, text: &str) {
         self.push(Warning::new(Kind::ReplicationLag, text));
     }

@@ -145,33 +145,28 @@ impl Packs {
     }
 
     /// Reports unreadable packs to a node's registry, and reads them from `replicas` until they are repaired.
-    #[doc(hidden)]
     pub fn with_damage(self, damage: Arc<Damage>, replicas: Option<Arc<dyn Replicas>>, exec: Exec) -> Self {
         let fallback = replicas.map(|replicas| Fallback::new(damage.clone(), replicas, exec));
         Packs { damage, fallback, ..self }
     }
 
     /// Caches remote data on the local disk.
-    #[doc(hidden)]
     pub fn with_read_cache(self, cache: ReadCache) -> Self {
         Packs { read_cache: Some(Arc::new(cache)), ..self }
     }
 
     /// The read cache, if there is one.
-    #[doc(hidden)]
     pub fn read_cache(&self) -> Option<Arc<ReadCache>> {
         self.read_cache.clone()
     }
 
     /// Closes the file of a pack that was deleted, which frees its disk space.
-    #[doc(hidden)]
     pub fn close(&self, pack: PackId) {
         lock(&self.files).remove(&pack);
     }
 
     /// Closes all files that no query is reading. A deleted file keeps its disk space for as long as it is open, and any
     /// worker or node may have deleted one. It blocks.
-    #[doc(hidden)]
     pub fn close_all(&self) {
         let files = lock(&self.files).take();
 
@@ -217,7 +212,6 @@ impl Packs {
     }
 
     /// Limits the filter cache to `bytes`, if that is less than its usual size.
-    #[doc(hidden)]
     pub fn with_filter_cache(self, bytes: usize) -> Self {
         Packs { filters: Mutex::new(Cache::new(bytes.min(FILTER_CACHE_BYTES))), ..self }
     }

@@ -69,7 +69,6 @@ struct Responder<'a> {
 
 impl Querier {
     /// Runs a hub's request on this node's ring, and sends the response to `reply`.
-    #[doc(hidden)]
     #[compile_once]
     pub async fn answer_hub(
         &self,

@@ -18,7 +18,6 @@ use crate::scan::Span;
 
 impl Querier {
     /// The sites that have a line which `log` selects in a range, or that cannot rule it out.
-    #[doc(hidden)]
     #[compile_once]
     pub async fn sites_with_lines(
         &self,

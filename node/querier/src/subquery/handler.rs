@@ -58,7 +58,6 @@ impl SubqueryHandler {
         [methods::READ_LINES, methods::READ_LEAF, methods::CATALOGUE, methods::TAIL];
 
     /// The further methods that it handles, which are not part of the public interface.
-    #[doc(hidden)]
     pub const INTERNAL_METHODS: [Method; 7] = [
         methods::WITH_CLIENT,
         methods::RESTRICTED,
@@ -70,7 +69,6 @@ impl SubqueryHandler {
     ];
 
     /// The methods that were added later. The lengths of the two arrays are part of the released API.
-    #[doc(hidden)]
     pub const ADDED_METHODS: &[Method] =
         &[methods::COUNT_CHANGES, methods::COUNT_MESSAGES, methods::COUNT_ERRORS, methods::READ_SAMPLES];
 

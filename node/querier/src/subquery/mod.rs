@@ -66,7 +66,6 @@ pub trait Subquery: Clone + Send + Sync + 'static {
     const METHOD: Method;
 
     /// Whether [`Self::merge_overlapping`] counts data once that both results have.
-    #[doc(hidden)]
     const MAY_OVERLAP: bool = false;
 
     /// The wire format of the subquery.
@@ -83,13 +82,11 @@ pub trait Subquery: Clone + Send + Sync + 'static {
     fn range(&self) -> TimeRange;
 
     /// Its selector and pipeline, if it has a pipeline.
-    #[doc(hidden)]
     fn log(&self) -> Option<LogExpr> {
         None
     }
 
     /// The same subquery with another [`Self::log`]. Their results can be merged.
-    #[doc(hidden)]
     fn with_log(&self, _log: LogExpr) -> Result<Self, QueryError> {
         Ok(self.clone())
     }
@@ -121,7 +118,6 @@ pub trait Subquery: Clone + Send + Sync + 'static {
     fn merge(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError>;
 
     /// Merges another node's result for token ranges that have been read already.
-    #[doc(hidden)]
     fn merge_overlapping(&self, part: Self::Found, into: &mut Self::Found) -> Result<(), QueryError> {
         self.merge(part, into)
     }

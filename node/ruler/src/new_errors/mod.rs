@@ -87,7 +87,6 @@ pub struct ServiceErrors {
 
 /// The errors that a check has found for one service, and how urgent they are.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Candidate {
     /// The new errors, and the known ones that surge. The first line of the latter is the start of the surge.
     pub found: ServiceErrors,

@@ -218,7 +218,6 @@ async fn read_list(place: &ChunkStore, node: &str, number: u64) -> Result<Manife
 
 /// A snapshot, as `grapevine backup list` shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct ListedSnapshot {
     /// The node's name and the snapshot's number, as in `web-1/7`.
     pub id: String,

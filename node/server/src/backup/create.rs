@@ -46,7 +46,6 @@ const RECORDED_MAX: usize = 100;
 
 /// How to take a snapshot.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct BackupOptions {
     /// The name of the host. A node that is not in a cluster is named after it.
     pub host: String,
@@ -59,7 +58,6 @@ pub struct BackupOptions {
     /// The node's cluster.
     pub cluster: Option<ClusterInfo>,
     /// The last snapshot that the node wrote to this destination. The run fails if the node has none there any more.
-    #[doc(hidden)]
     pub last_snapshot: Option<LastSnapshot>,
 }
 
@@ -79,7 +77,6 @@ impl BackupOptions {
 
 /// The result of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BackupReport {
     /// The name of the new snapshot, as in `web-1/7`.
     pub snapshot: String,
@@ -106,7 +103,6 @@ pub struct BackupReport {
     /// Why expired snapshots could not be deleted.
     pub prune_error: Option<String>,
     /// Set if the destination does not confirm the requested server-side encryption.
-    #[doc(hidden)]
     pub encryption_error: Option<String>,
     /// What ends the first entry of `missing`.
     pub(super) remedy: Remedy,
@@ -142,7 +138,6 @@ impl BackupReport {
 
 impl Status {
     /// The status that a run leaves.
-    #[doc(hidden)]
     pub fn of_run(outcome: &Result<BackupReport>, place: &str) -> Self {
         let place = place.to_owned();
         match outcome {

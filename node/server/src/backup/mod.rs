@@ -18,7 +18,6 @@ mod chunks;
 mod comparison;
 mod copy;
 mod create;
-#[doc(hidden)]
 pub mod destinations;
 mod erase;
 mod history;

@@ -185,13 +185,11 @@ fn choose(node: &str, entries: &[Entry], at: &At) -> Option<usize> {
 
 impl RestorePlan {
     /// Declares that all nodes of the cluster are stopped, and that each is restored before any starts.
-    #[doc(hidden)]
     pub fn for_whole_cluster(&mut self) {
         self.is_whole_cluster = true;
     }
 
     /// Leaves out the packs of other tenants and days, and all state except delete requests.
-    #[doc(hidden)]
     pub fn limit(&mut self, tenant: Option<&str>, days: RangeInclusive<Day>) -> Result<()> {
         let is_wanted = |of: &str, day: Day| tenant.is_none_or(|tenant| tenant == of) && days.contains(&day);
         let is_wanted_pack =

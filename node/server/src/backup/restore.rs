@@ -50,7 +50,6 @@ const NOT_THE_OWNER: &str = "another node has used the configured stores, so thi
 
 /// The result of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RestoreReport {
     /// The number of packs in the plan.
     pub packs: usize,

@@ -53,7 +53,6 @@ pub trait RunningNode: Sync {
 
 /// The packs that a node's index knows, by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Inventory {
     /// The packs that queries read.
     pub packs: BTreeSet<String>,
@@ -121,7 +120,6 @@ fn keys_within(day: &DayIndex, share: &TokenRangeSet) -> Result<Vec<String>, Ind
 
 /// A node's cluster, from which a restore determines whether the snapshots cover all streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ClusterInfo {
     /// The node's name in the cluster.
     pub name: String,
@@ -151,7 +149,6 @@ impl ClusterInfo {
     }
 
     /// The same for a node that cannot be reached, from its data directory.
-    #[doc(hidden)]
     pub fn on_disk(config: &Config) -> Option<Self> {
         #[derive(Deserialize)]
         struct Member {

@@ -15,7 +15,6 @@ use super::state::{self, FILE_NAMES};
 
 /// The result of a verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct VerifyReport {
     /// The number of snapshots that were checked.
     pub snapshots: usize,

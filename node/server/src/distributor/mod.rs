@@ -225,7 +225,6 @@ impl Distributor {
     }
 
     /// The ingest pipeline, if one is configured.
-    #[doc(hidden)]
     pub fn pipeline(&self) -> Option<&PipelineFile> {
         self.pipeline.as_ref()
     }

@@ -141,7 +141,6 @@ pub struct Node {
     /// Executes queries.
     pub querier: Arc<Querier>,
     /// The sites that connect to this node.
-    #[doc(hidden)]
     pub hub: Arc<Hub>,
     /// The hosts that send logs.
     pub(crate) hosts: Arc<Hosts>,
@@ -175,7 +174,6 @@ grapevine_base::thread_safe! {
 
 impl Node {
     /// The parts that adapt the lines of syslog and similar senders to the limits.
-    #[doc(hidden)]
     pub fn intake_parts(&self) -> NodeParts {
         NodeParts {
             limits: self.limits.clone(),
@@ -185,7 +183,6 @@ impl Node {
     }
 
     /// Stores the lines of such senders for one tenant.
-    #[doc(hidden)]
     pub fn intake(&self, tenant: String) -> Intake {
         Intake::new(self.distributor.clone(), self.env.clock.clone(), Some(self.intake_parts()), tenant)
     }

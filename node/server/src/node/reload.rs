@@ -24,7 +24,6 @@ impl Node {
     ///
     /// # Errors
     /// The file is invalid. The current pipeline then stays in effect.
-    #[doc(hidden)]
     pub fn reload_pipeline(&self) -> anyhow::Result<()> {
         self.distributor.pipeline().map_or(Ok(()), |pipeline| pipeline.reload(&self.metrics))?;
         self.report_selectors();

@@ -27,13 +27,11 @@ pub trait Ownership: Send + Sync + fmt::Debug {
     }
 
     /// Like [`Self::tends`], for a caller that knows the pack's indexed streams.
-    #[doc(hidden)]
     fn role(&self, object_key: &str, _: &[StreamId]) -> PackRole {
         PackRole { is_primary: self.tends(object_key), group: Some(0) }
     }
 
     /// Whether this node is in a cluster and has a chunk store to itself, so that no other node maintains its files.
-    #[doc(hidden)]
     fn has_own_store(&self) -> bool {
         false
     }
@@ -68,25 +66,21 @@ pub trait Ownership: Send + Sync + fmt::Debug {
     }
 
     /// Identifies the packs that one node compacts together while all nodes are up.
-    #[doc(hidden)]
     fn steady_group(&self, _object_key: &str, _: &[StreamId]) -> Option<u64> {
         Some(0)
     }
 
     /// A number that changes whenever [`Self::steady_group`] may change.
-    #[doc(hidden)]
     fn steady_version(&self) -> Option<u64> {
         self.version()
     }
 
     /// Whether another node has seen a marker in the store with this name, or `None` while that is unknown.
-    #[doc(hidden)]
     fn is_marked_for_others(&self, _store: &str) -> Option<bool> {
         Some(false)
     }
 
     /// Whether a node is unreachable or forgotten, so that it may change a shared store without announcing it.
-    #[doc(hidden)]
     fn has_absent_nodes(&self) -> bool {
         false
     }
@@ -95,13 +89,11 @@ pub trait Ownership: Send + Sync + fmt::Debug {
     fn on_replaced(&self, day: Day, by: PackId);
 
     /// Whether this node has written a pack, and has not tried to announce it yet.
-    #[doc(hidden)]
     fn is_unannounced(&self, _: Day, _: PackId) -> bool {
         false
     }
 
     /// Called when a delete request has left nothing of a pack.
-    #[doc(hidden)]
     fn on_deleted(&self, _: Day, _: PackId) {}
 
     /// Called when this node is waiting for another to announce or change packs of this day, for example to replace

@@ -319,7 +319,6 @@ impl Replication {
     }
 
     /// Why the decommission failed, if it did.
-    #[doc(hidden)]
     pub fn decommission_error(&self) -> Option<String> {
         self.departure.outcome.borrow().clone()?.err()
     }

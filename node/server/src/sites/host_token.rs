@@ -14,7 +14,6 @@ pub struct HostToken {
 /// The fields that were added after release 0.6.0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TokenOptions {
     /// The names for which the host trusts public CAs besides the token's certificates. Without certificates, it trusts them
     /// for every name. An older node does not know them.

@@ -4,7 +4,6 @@ pub(crate) mod buckets;
 mod cold;
 mod destination;
 mod known;
-#[doc(hidden)]
 pub mod mount_points;
 pub(crate) mod mover;
 pub mod open;

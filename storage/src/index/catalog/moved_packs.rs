@@ -22,7 +22,6 @@ type Parts = [(NewPack, Vec<GroupBloomFilter>)];
 
 /// Where a node has the lines of a pack.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Whereabouts {
     /// In this pack, which is the pack itself or one that replaced it.
     In(PackId, PackRecord),
@@ -49,7 +48,6 @@ impl DayIndex {
     }
 
     /// Like [`Self::split_pack`] for several packs, in one transaction.
-    #[doc(hidden)]
     pub fn split_packs(&self, splits: &[(PackId, &Parts)], now: i64) -> Result<(), IndexError> {
         splits.iter().flat_map(|(_, parts)| *parts).try_for_each(|(part, _)| self.validate(part))?;
         let columns: Vec<_> = splits.iter().map(|(source, _)| self.source_columns(&[*source])).collect();
@@ -78,7 +76,6 @@ impl DayIndex {
 
     /// Records that a known pack has replaced others. Does nothing if that pack has moved since the caller looked it up,
     /// because its parts can be identical to the packs that it replaced.
-    #[doc(hidden)]
     pub fn set_replaced(&self, old: &[PackId], by: PackId, now: i64) -> Result<(), IndexError> {
         self.env.write(|tables, txn| {
             if packs::get(tables.packs, txn, by)?.is_none() && !tombstones::is_noted(tables, txn, by)? {
@@ -94,7 +91,6 @@ impl DayIndex {
     ///
     /// # Errors
     /// The index cannot be read or written.
-    #[doc(hidden)]
     pub fn forget_pack(&self, id: PackId) -> Result<(), IndexError> {
         self.env.write(|tables, txn| {
             group_filters::forget(tables, txn, id)?;

@@ -19,7 +19,6 @@ const REASON_CHARS_MAX: usize = 300;
 
 /// What one URL of a client has responded.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Contact {
     /// The scheme, host and port.
     pub url: String,

@@ -114,20 +114,17 @@ impl Retention {
     }
 
     /// Also keeps whatever these other nodes keep. Settings that this release cannot compile keep everything.
-    #[doc(hidden)]
     pub fn set_others(&self, others: &[RetentionSettings]) {
         let compiled = others.iter().map(|settings| settings.compile().unwrap_or_default()).collect();
         *self.others.write().unwrap_or_else(PoisonError::into_inner) = compiled;
     }
 
     /// Lets nothing expire that has not expired by the confirmed time of `clock`.
-    #[doc(hidden)]
     pub fn confirmed_by(self, clock: Arc<dyn WallClock>) -> Self {
         Retention { clock: Some(clock), ..self }
     }
 
     /// Whether any logs ever expire. The audit trail does not count, because every node has a period for it.
-    #[doc(hidden)]
     pub fn is_configured(&self) -> bool {
         let is_limited = |(tenant, rules): (&String, &Rules)| tenant != AUDIT_TENANT && rules.is_limited();
         self.by_tenant.everyone.is_limited() || self.by_tenant.own.iter().any(is_limited)
@@ -173,7 +170,6 @@ impl Retention {
     }
 
     /// A hash that changes whenever other streams of a tenant's day may have expired, or `None` if none has.
-    #[doc(hidden)]
     pub fn expiry_version(&self, tenant: &str, day: Day, now: i64) -> Option<u64> {
         let passed = self.periods_passed(tenant, day, now);
         if passed == 0 || !self.is_limited(tenant) {

@@ -80,7 +80,6 @@ impl Http {
     }
 
     /// The same for the address in any setting.
-    #[doc(hidden)]
     pub fn check_exposure_of(&self, key: &str, address: SocketAddr) -> Result<(), String> {
         let is_open = self.users.as_os_str().is_empty() && self.without_auth != WITHOUT_AUTH;
         match is_open && !address.ip().is_loopback() {

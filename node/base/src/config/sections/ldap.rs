@@ -97,19 +97,16 @@ impl Endpoint {
 
 impl Ldap {
     /// Whether a directory is configured.
-    #[doc(hidden)]
     pub fn is_enabled(&self) -> bool {
         !self.urls.is_empty()
     }
 
     /// The servers, in the configured order.
-    #[doc(hidden)]
     pub fn endpoints(&self) -> Result<Vec<Endpoint>, String> {
         self.urls.iter().map(|url| Endpoint::parse(url)).collect()
     }
 
     /// Whether `user_bind` is the template of a DN, and not of a name such as `ada@corp.example`.
-    #[doc(hidden)]
     pub fn binds_by_dn(&self) -> bool {
         self.user_bind.contains('=')
     }

@@ -43,7 +43,6 @@ table! {
 
 impl Oidc {
     /// Whether OpenID Connect is configured.
-    #[doc(hidden)]
     pub fn is_enabled(&self) -> bool {
         !self.issuer.is_empty()
     }

@@ -67,7 +67,6 @@ impl Rules {
     }
 
     /// The time zone of messages.
-    #[doc(hidden)]
     pub fn zone(&self) -> TimeZone {
         TimeZone::get(&self.time_zone).unwrap_or(TimeZone::UTC)
     }

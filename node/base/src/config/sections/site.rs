@@ -56,7 +56,6 @@ pub enum PerTenant {
 
 impl PerTenant {
     /// The list of one tenant.
-    #[doc(hidden)]
     pub fn of(&self, tenant: &str) -> &[String] {
         match self {
             PerTenant::Same(list) => list,
@@ -65,7 +64,6 @@ impl PerTenant {
     }
 
     /// All lists, each with its tenant if it has one.
-    #[doc(hidden)]
     pub fn lists(&self) -> Vec<(Option<&str>, &[String])> {
         match self {
             PerTenant::Same(list) => vec![(None, &list[..])],

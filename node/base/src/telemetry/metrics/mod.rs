@@ -83,7 +83,6 @@ pub struct Tenant {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct SiteLabel {
     /// The site's name.
-    #[doc(hidden)]
     pub site: String,
 }
 
@@ -221,18 +220,14 @@ fn seconds() -> Histogram {
 /// Labels of the number of hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct HostStateLabel {
-    #[doc(hidden)]
     pub state: &'static str,
 }
 
 /// Labels of a host's problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
 pub struct HostProblemLabel {
-    #[doc(hidden)]
     pub host: String,
-    #[doc(hidden)]
     pub kind: &'static str,
-    #[doc(hidden)]
     pub tenant: String,
 }
 
@@ -247,7 +242,6 @@ macro_rules! metrics {
             /// Lets one line about refusals into the log a second.
             pub discard_log: LogGate,
             /// The problems that need an operator.
-            #[doc(hidden)]
             pub problems: Problems,
             $($(#[doc = $doc])+ pub $field: $kind,)+
         }

@@ -140,7 +140,6 @@ impl Damage {
         self.wal_losses(range).iter().map(WalLoss::description).collect()
     }
 
-    #[doc(hidden)]
     pub fn wal_losses(&self, range: TimeRange) -> Vec<WalLoss> {
         lock(&self.wal).values().filter(|loss| loss.affects(range)).cloned().collect()
     }

@@ -28,7 +28,6 @@ pub trait Replicas: Send + Sync + fmt::Debug {
     fn sources(&self) -> Vec<SocketAddr>;
 
     /// Finds a node that can read a pack while this one cannot reach its store.
-    #[doc(hidden)]
     async fn find_reader(&self, _key: &str) -> Option<SocketAddr> {
         None
     }

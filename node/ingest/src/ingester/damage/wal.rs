@@ -15,10 +15,8 @@ pub struct WalLoss {
     /// The number of lost bytes, if it is known.
     pub(crate) bytes: Option<u64>,
     /// The earliest timestamp that a lost entry can have, in nanoseconds, if there is a limit.
-    #[doc(hidden)]
     pub first: Option<i64>,
     /// The latest timestamp that a lost entry can have, in nanoseconds.
-    #[doc(hidden)]
     pub last: i64,
     /// Whether a lost record may have had no copy on another node.
     pub(crate) has_sole_copy: bool,

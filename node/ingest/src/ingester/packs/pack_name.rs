@@ -30,7 +30,6 @@ impl<'a> PackName<'a> {
     }
 
     /// Whether a key is exactly one that a node would give a pack. No other object in a store may be deleted.
-    #[doc(hidden)]
     pub fn is_own(object_key: &str) -> bool {
         let Some(PackName { tenant, day, ends: Some((first, last)), content_hash }) =
             PackName::parse(object_key)

@@ -101,7 +101,6 @@ impl Spool {
     }
 
     /// A handle whose new packs become durable and visible to other handles together, with [`Self::sync`].
-    #[doc(hidden)]
     #[must_use]
     pub fn for_batch(&self) -> Self {
         Spool { batch: Some(Arc::default()), ..self.clone() }
@@ -214,7 +213,6 @@ impl Spool {
     ///
     /// # Errors
     /// As [`Self::merge`].
-    #[doc(hidden)]
     pub fn extract(
         &self,
         tenant: &str,
@@ -239,7 +237,6 @@ impl Spool {
     ///
     /// # Errors
     /// As [`Self::merge`].
-    #[doc(hidden)]
     pub fn pad(&self, tenant: &str, day: Day, source: &PackReader<File>) -> Result<PackSummary, SpoolError> {
         let unreadable = |source| MergeError::Read { number: 0, source };
 
@@ -332,7 +329,6 @@ impl Spool {
     ///
     /// # Errors
     /// The file cannot be written.
-    #[doc(hidden)]
     pub fn store(&self, object_key: &str, content: &[u8]) -> io::Result<()> {
         let temporary = self.temporary();
         let write = || {
@@ -360,7 +356,6 @@ impl Spool {
     ///
     /// # Errors
     /// A file or the directory cannot be synced. No pack of the batch may be indexed then.
-    #[doc(hidden)]
     pub fn sync(&self) -> io::Result<()> {
         if let Some(batch) = &self.batch {
             std::mem::take(&mut *lock(batch)).rename_all()?;

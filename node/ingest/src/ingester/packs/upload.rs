@@ -97,7 +97,6 @@ impl Uploader {
     }
 
     /// Reports damaged packs in the spool to a node's registry.
-    #[doc(hidden)]
     pub fn with_damage(self, damage: Arc<Damage>) -> Self {
         Uploader { damage, ..self }
     }

@@ -155,7 +155,6 @@ pub struct PushBatch {
     pub(super) times_are_exact: bool,
     /// The client's compressed body, if decoding it again yields this batch. See [`super::wal`].
     pub(super) replayable: Option<ClientBody>,
-    #[doc(hidden)]
     pub origin: Box<Origin>,
 }
 

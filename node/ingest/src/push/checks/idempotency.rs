@@ -43,7 +43,6 @@ impl Stored {
     }
 
     /// The number of lines of this push, if it is known to be stored.
-    #[doc(hidden)]
     pub fn lines(&self, name: Name) -> Option<u32> {
         let (lines, at) = lock(&self.0).iter().find_map(|names| names.get(&name).copied())?;
 
@@ -56,7 +55,6 @@ impl Stored {
     }
 
     /// Like [`Self::note`], with the number of its lines.
-    #[doc(hidden)]
     pub fn note_lines(&self, name: Name, lines: u32) {
         let [latest, before] = &mut *lock(&self.0);
         if latest.len() >= REMEMBERED_MIN {

@@ -195,7 +195,6 @@ impl Event {
     }
 
     /// Whether the innermost message has a format, and not only its envelopes.
-    #[doc(hidden)]
     pub fn is_whole(&self) -> bool {
         self.named.is_some() || self.layers.last().is_some_and(|layer| layer.text == self.message)
     }

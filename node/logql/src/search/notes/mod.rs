@@ -32,7 +32,6 @@ const CHECKS_MAX: usize = 8;
 
 /// What is suspicious about a search.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Note {
     /// The search that it is about.
     pub search: String,
@@ -70,7 +69,6 @@ pub trait Evidence: Sync {
 
 /// Which terms are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Checks {
     /// All of them.
     All,

@@ -65,7 +65,6 @@ pub fn translate(config: &Config, check: Check<'_>) -> String {
 }
 
 /// Like [`translate`], but also returns the differences from Loki that the user has to act on.
-#[doc(hidden)]
 pub fn translate_with_warnings(config: &Config, check: Check<'_>) -> (String, Vec<String>) {
     let mut translation = Translation {
         config,

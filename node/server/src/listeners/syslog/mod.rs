@@ -56,7 +56,6 @@ impl Sockets {
     }
 
     /// Lets the tasks use the node's limits and metrics. When `stop` becomes true, they store what has arrived and end.
-    #[doc(hidden)]
     pub fn within(self, node: NodeParts, stop: watch::Receiver<bool>) -> Sockets {
         Sockets { node: Some(node), stop: Some(stop), ..self }
     }

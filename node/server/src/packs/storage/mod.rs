@@ -44,15 +44,10 @@ pub(crate) struct DamagedInput {
 /// The storage that all maintenance workers operate on.
 #[derive(Debug)]
 pub struct Storage {
-    #[doc(hidden)]
     pub env: Env,
-    #[doc(hidden)]
     pub index: Arc<Index>,
-    #[doc(hidden)]
     pub store: ChunkStore,
-    #[doc(hidden)]
     pub spool: Spool,
-    #[doc(hidden)]
     pub ownership: Arc<dyn Ownership>,
     /// Where damaged packs are reported.
     pub(crate) damage: Arc<Damage>,

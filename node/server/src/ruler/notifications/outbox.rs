@@ -53,7 +53,6 @@ impl SendError {
 
 /// A [`SendError`] with what the server said about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Failure {
     /// The error.
     pub error: SendError,

@@ -90,7 +90,6 @@ pub enum SiteState {
 /// The body of `POST /host/announcement`: what a node will use after its next restart.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct PlannedChange {
     /// Base URLs.
     pub urls: Vec<String>,
@@ -103,7 +102,6 @@ pub struct PlannedChange {
 /// The joined hosts that depend on a node, and have not confirmed its announcement.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct UninformedHosts {
     pub names: Vec<String>,
     /// Whether some of them should confirm it within two reports.

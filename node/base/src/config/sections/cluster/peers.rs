@@ -41,13 +41,11 @@ impl From<TextOrList> for PeerList {
 }
 
 impl PeerList {
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.entries().next().is_none()
     }
 
     /// The entries as `host:port`, with `port` for those that have none.
-    #[doc(hidden)]
     pub fn with_port(&self, port: u16) -> Result<BTreeSet<String>, String> {
         if self.entries().count() > ENTRIES_MAX {
             return Err(format!("more than {ENTRIES_MAX} entries; use one name with several addresses"));

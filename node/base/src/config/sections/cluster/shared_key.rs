@@ -13,13 +13,11 @@ const SECRET_BYTES_MAX: usize = 64 << 10;
 
 impl Cluster {
     /// Whether `key` or `key_file` is set.
-    #[doc(hidden)]
     pub fn has_shared_key(&self) -> bool {
         !self.key.reveal().is_empty() || !self.key_file.as_os_str().is_empty()
     }
 
     /// The configured key, if there is one. Errors never contain it.
-    #[doc(hidden)]
     pub fn shared_key(&self) -> Result<Option<ClusterKey>> {
         if !self.has_shared_key() {
             return Ok(None);

@@ -304,7 +304,6 @@ impl Complaints {
     }
 
     /// The streams that lost entries for a reason.
-    #[doc(hidden)]
     pub fn streams(&self, reason: Reason) -> impl Iterator<Item = &NamedStream> {
         self.streams.get(&reason).into_iter().flatten().map(Arc::as_ref)
     }
