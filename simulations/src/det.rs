@@ -58,7 +58,7 @@ impl Clock {
 /// Makes this thread's randomness and time deterministic until the guard is dropped. Tokio and hash maps keep seeds in
 /// thread-local state, so use a new thread for each simulation.
 pub fn enter(seed: u64) -> Entered {
-    grapevine_base::planted::lower_limits();
+    injected::lower_limits();
 
     ENTROPY.set(Some(Random::of_part(seed, "entropy").next()));
     set_clock(Duration::ZERO, None, 0);

@@ -8,7 +8,6 @@ pub mod agent;
 pub mod alerts;
 pub mod any_site;
 mod backups;
-pub mod canary;
 pub mod check;
 pub mod client;
 mod copies;

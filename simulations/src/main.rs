@@ -1,6 +1,6 @@
 //! `grapevine-sim`: runs, explains and replays simulations, and searches seeds for failures.
 
-mod injection;
+mod canary;
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_simulations::any_site::{self, Search, Source};
 use grapevine_simulations::host::watch_panics;
@@ -21,7 +20,7 @@ use grapevine_simulations::logs::Listener;
 use grapevine_simulations::rates::{EXIT_FAILED, Rates};
 use grapevine_simulations::report::Outcome;
 use grapevine_simulations::scenario::format::Kind;
-use grapevine_simulations::scenario::{Options, Scenario, built_in, text_of};
+use grapevine_simulations::scenario::{Options, SCENARIOS, Scenario, text_of};
 use grapevine_simulations::{det, host, page, run, scale};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
@@ -29,8 +28,6 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
-
-use self::injection::Injection;
 
 /// Deterministic simulator: runs real Grapevine nodes in one process and injects faults.
 #[derive(Debug, Parser)]
@@ -168,8 +165,8 @@ struct What {
     #[arg(long)]
     dies_at: Option<u64>,
     /// A bug to inject, which the run must detect.
-    #[arg(long, hide = true)]
-    canary: Option<Injection>,
+    #[arg(long, hide = true, value_parser = canary::parse)]
+    canary: Option<&'static str>,
 }
 
 impl What {
@@ -209,7 +206,7 @@ impl What {
         option("--faults", self.faults.as_ref().map(names));
         option("--events", self.events.map(|events| events.to_string()));
         option("--dies-at", self.dies_at.map(|operations| operations.to_string()));
-        option("--canary", self.canary.map(|canary| canary.to_string()));
+        option("--canary", self.canary.map(str::to_owned));
         arguments.extend(self.swarm.then(|| "--swarm".to_owned()));
         arguments.into_iter().map(OsString::from).collect()
     }
@@ -225,7 +222,6 @@ impl What {
             events: self.events,
             skip: skip.to_vec(),
             dies_at: self.dies_at,
-            canary: self.canary.and_then(Injection::canary),
         })
     }
 
@@ -272,7 +268,7 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
                 one.skip.is_empty(),
                 "--skip does not apply to sites; edit the output of `list any-site`"
             );
-            Box::new(move || any_site::run(&source.plan(one.seed), one.seed, options.canary, trace))
+            Box::new(move || any_site::run(&source.plan(one.seed), one.seed, trace))
         }
         None => {
             let scenario = Scenario::load(one.what.scenario(), &options)?;
@@ -286,9 +282,8 @@ fn run_one(one: &One) -> Result<(Outcome, ExitCode)> {
     let shown = shown.map(|filter| layer.with_filter(filter));
     tracing_subscriber::registry().with(shown).with(Listener.with_filter(LevelFilter::WARN)).init();
     watch_panics();
-    if let Some(Injection::Named(name)) = one.what.canary {
-        planted::inject(name);
-        grapevine_agent::planted::inject(name);
+    if let Some(name) = one.what.canary {
+        injected::inject(name);
     }
     let outcome = simulate()?;
     let held = outcome.violations.is_empty();
@@ -338,7 +333,7 @@ fn list(scenario: Option<&str>, seed: u64) -> Result<ExitCode> {
     }
 
     print_text(&format!("{:34} {}\n", any_site::NAME, any_site::ABOUT))?;
-    for shipped in built_in() {
+    for shipped in SCENARIOS {
         let scenario = Scenario::load(shipped.name, &Options::default())?;
         print_text(&format!("{:34} {}\n", shipped.name, scenario.about))?;
     }

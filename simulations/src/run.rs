@@ -21,12 +21,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use grapevine_base::planted;
 
 use crate::agent::Machine;
 use crate::alerts::Alerts;
 use crate::backups::Backups;
-use crate::canary::Canary;
 use crate::client::{Clients, Phase};
 use crate::copies::Copies;
 use crate::effects::Effects;
@@ -161,7 +159,6 @@ struct Run {
     /// The measured storage amplification.
     weight: Option<f64>,
     /// Whether a bug is injected. If so, the run ends at the first violation.
-    is_canary: bool,
     /// When to sample the primaries and the nodes' resource usage next.
     look_at: Duration,
     watch: Watch,
@@ -275,12 +272,11 @@ impl Run {
         let cluster = Cluster::new(seed, root, network, programs)?;
         for node in 0..count {
             cluster.disk(node).set(|faults| {
-                faults.syncs_lie = options.canary == Some(Canary::SyncsLie);
-                faults.folder_syncs_lie = options.canary == Some(Canary::FolderSyncsLie);
+                faults.syncs_lie = injected::is("syncs-lie");
+                faults.folder_syncs_lie = injected::is("folder-syncs-lie");
             });
         }
-        options.canary.into_iter().for_each(Canary::plant);
-        let effects = Effects::new(stores.clone(), good_store(&scenario, options), scenario.store.kind);
+        let effects = Effects::new(stores.clone(), good_store(&scenario), scenario.store.kind);
         let member = |node: usize| Member { belongs: !scenario.nodes[node].spare, ..Member::default() };
         let mut members: Vec<Member> = (0..count).map(member).collect();
         if let Some(operations) = options.dies_at {
@@ -307,7 +303,6 @@ impl Run {
             due,
             members,
             weight: None,
-            is_canary: options.canary.is_some() || planted::is_any(),
             look_at,
             watch,
             copies: Copies::default(),
@@ -448,7 +443,7 @@ impl Run {
     }
 
     fn step(&mut self) -> Result<()> {
-        ensure!(!self.is_canary || self.clients.violations().is_empty(), "the injected bug was found");
+        ensure!(!injected::is_any() || self.clients.violations().is_empty(), "the injected bug was found");
         self.effects.end_due(&self.cluster);
         self.do_due()?;
         self.retry_rotations();
@@ -672,14 +667,14 @@ fn state(node: Option<usize>, text: &str) {
 }
 
 /// The baseline behavior of the chunk store, without scheduled faults.
-fn good_store(scenario: &Scenario, options: &Options) -> StoreFaults {
+fn good_store(scenario: &Scenario) -> StoreFaults {
     let half = (scenario.store.failures * 500.0) as u64;
     StoreFaults {
         latency: scenario.store.latency.0,
         jitter: scenario.store.jitter.0,
         fail_before_permille: half,
         fail_after_permille: half,
-        puts_lie: options.canary == Some(Canary::PutsLie),
+        puts_lie: injected::is("puts-lie"),
         ..StoreFaults::default()
     }
 }

@@ -1,6 +1,6 @@
 //! Scenarios: the cluster, its faults and its invariants.
 //!
-//! A scenario is a file ([`mod@format`]). It is either built in ([`built_in`]) or given by its path.
+//! A scenario is a file ([`mod@format`]). It is either built in ([`SCENARIOS`]) or given by its path.
 
 pub mod format;
 mod read;
@@ -15,7 +15,6 @@ use grapevine_base::config::units::Period;
 
 use self::format::{Expect, File, Generator, Kind, Store, Workload};
 pub(crate) use self::sites::SitePlan;
-use crate::canary::Canary;
 use crate::net::Weather;
 use crate::schedule::{self, Actors, Event, Fault};
 
@@ -38,8 +37,6 @@ pub struct Options {
     pub skip: Vec<usize>,
     /// Cuts the first node's power after this many disk operations, counted from its start.
     pub dies_at: Option<u64>,
-    /// A bug to inject.
-    pub canary: Option<Canary>,
 }
 
 /// A built-in scenario.
@@ -58,7 +55,7 @@ macro_rules! shipped {
 }
 
 /// All built-in scenarios.
-pub const SCENARIOS: [Shipped; 42] = shipped![
+pub const SCENARIOS: &[Shipped] = &shipped![
     "lone-node",
     "three-nodes",
     "five-nodes-two-zones",
@@ -101,10 +98,6 @@ pub const SCENARIOS: [Shipped; 42] = shipped![
     "month-offline",
     "fifty-slow-sites",
     "forwarding-cost",
-];
-
-/// The length of [`SCENARIOS`] is part of the released API, so new scenarios go here.
-const ADDED: &[Shipped] = &shipped![
     "scale-out",
     "differing-retention",
     "unequal-disks",
@@ -115,11 +108,6 @@ const ADDED: &[Shipped] = &shipped![
     "new-errors",
     "node-problems"
 ];
-
-/// All built-in scenarios.
-pub fn built_in() -> impl Iterator<Item = Shipped> {
-    SCENARIOS.iter().chain(ADDED).copied()
-}
 
 /// A node of a scenario.
 #[derive(Clone, Debug, PartialEq)]
@@ -238,7 +226,7 @@ impl Scenario {
 /// # Errors
 /// Fails if the name is unknown or the file cannot be read.
 pub fn text_of(name: &str) -> Result<String> {
-    if let Some(shipped) = built_in().find(|shipped| shipped.name == name) {
+    if let Some(shipped) = SCENARIOS.iter().find(|shipped| shipped.name == name) {
         return Ok(shipped.text.to_owned());
     }
     if !name.contains(['/', '.']) {

@@ -25,7 +25,6 @@ pub mod labels;
 pub mod limits;
 pub mod loss;
 pub mod metrics;
-pub mod planted;
 pub mod receipt;
 pub mod relabel;
 mod response;

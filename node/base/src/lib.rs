@@ -5,7 +5,6 @@
 pub mod clock;
 pub mod config;
 pub mod disk;
-pub mod planted;
 pub mod policy;
 pub mod pushdown;
 pub mod runtime;

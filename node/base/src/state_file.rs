@@ -17,7 +17,6 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OwnedMutexGuard;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::planted::{self, Bug};
 use crate::runtime::env::Env;
 use crate::runtime::exec::{Lane, lock};
 
@@ -242,7 +241,7 @@ fn unseal(mut bytes: Vec<u8>) -> Unsealed {
     if !bits.iter().all(|bit| matches!(bit, b' ' | b'\t')) {
         return Unsealed::WithoutChecksum(bytes);
     }
-    if *last != trailer(content) && !planted::is(Bug::SkipsStateChecksum) {
+    if *last != trailer(content) && !injected::is("skips-state-checksum") {
         return Unsealed::Mismatch;
     }
     bytes.truncate(bytes.len() - TRAILER_BYTES);

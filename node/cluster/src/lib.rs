@@ -33,7 +33,6 @@ use anyhow::{Context, Result, bail};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::cluster::Meant;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::{CertificateTime, Env};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_gossip::endpoint::Peers;
@@ -212,7 +211,7 @@ impl Cluster {
         tracing::info!(cluster = settings.cluster, name = %settings.id, %advertise, "started as a cluster node");
         let dir = env.data_dir.clone();
         let last_ring = env.exec.run(Lane::Disk, move || LastRing::load(dir)).await;
-        let keeps_absent = !home.tokens().is_empty() && !planted::is("drops-absent-nodes");
+        let keeps_absent = !home.tokens().is_empty() && !injected::is("drops-absent-nodes");
         let absent =
             last_ring.peers().filter(|peer| keeps_absent && home.others().contains(&peer.id)).collect();
 
@@ -358,7 +357,7 @@ impl Cluster {
         let others = view.peers().values().filter(|peer| peer.live && peer.id != *self.me());
         self.pulse.take_leave(others.map(|peer| peer.address)).await;
         self.peers.close().await;
-        while planted::is("closes-without-timeout") && self.peers.held_by_quic() > 0 {
+        while injected::is("closes-without-timeout") && self.peers.held_by_quic() > 0 {
             self.peers.close().await;
         }
     }

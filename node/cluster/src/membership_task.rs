@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::membership::{Membership, Peer, Settings, State, View};
@@ -113,7 +112,7 @@ pub(super) async fn run(
             None => return,
         };
 
-        let changed = match is_saved || planted::is("saves-cluster-state-once") {
+        let changed = match is_saved || injected::is("saves-cluster-state-once") {
             true => views.changed().await,
             false => timeout(SAVE_RETRY_DELAY, views.changed()).await.unwrap_or(Ok(())),
         };
@@ -147,7 +146,7 @@ impl Cluster {
         // Save tokens immediately, or a restarted node would pick new ones. A node that has left discards its tokens,
         // or on its return it would accept pushes before the other nodes know of it.
         let tokens = match me.state {
-            State::Left if !planted::is("keeps-tokens-after-leaving") => Some(Vec::new()),
+            State::Left if !injected::is("keeps-tokens-after-leaving") => Some(Vec::new()),
             _ => Some(me.tokens).filter(|tokens| !tokens.is_empty()),
         };
         let saved = self.save_state(tokens, others, there, left).await;
@@ -175,14 +174,14 @@ impl Cluster {
 
         lock(&self.running).changed = Some(Instant::now());
         self.views.send_replace(Arc::clone(&view));
-        if !planted::is("identifies-by-source-address") {
+        if !injected::is("identifies-by-source-address") {
             // The name of a node that runs twice does not say which of the two is calling.
             let is_unique = |peer: &&Peer| peer.live && view.clones().iter().all(|clone| clone.id != peer.id);
             let unique = view.peers().values().filter(is_unique);
 
             self.peers.set_addresses(unique.map(|peer| (peer.id.clone(), peer.address)).collect());
         }
-        if self.discovery.is_some() && !planted::is(Bug::TrustsAddresses) {
+        if self.discovery.is_some() && !injected::is("trusts-addresses") {
             self.peers
                 .expect_names(view.peers().values().map(|peer| (peer.address, peer.id.clone())).collect());
         }

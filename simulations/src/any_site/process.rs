@@ -10,7 +10,6 @@ use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use futures_util::future::OptionFuture;
 use grapevine_base::config::Config;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_server::api::server::router;
@@ -125,7 +124,7 @@ impl Process {
                 let mount =
                     share_of(&address.bucket).and_then(|share| lock(&self.mounts).get(share).cloned());
                 let share = Arc::new(mount.context("unknown share")?);
-                match planted::is("unlimited-store-threads") {
+                match injected::is("unlimited-store-threads") {
                     true => ChunkStore::from_object_store(share, options),
                     false => ChunkStore::simulated_share(share, options),
                 }

@@ -392,7 +392,7 @@ mod tests {
     use std::time::Duration;
 
     use super::super::format::{File, Kind};
-    use super::super::{Options, Scenario, built_in};
+    use super::super::{Options, SCENARIOS, Scenario};
     use crate::schedule::Fault;
 
     fn read(text: &str, options: &Options) -> anyhow::Result<Scenario> {
@@ -401,7 +401,7 @@ mod tests {
 
     #[test]
     fn every_scenario_that_comes_along_can_be_read() {
-        for shipped in built_in() {
+        for shipped in SCENARIOS {
             let scenario = Scenario::load(shipped.name, &Options::default()).unwrap();
             assert!(!scenario.about.is_empty() && !scenario.nodes.is_empty(), "{}", shipped.name);
         }

@@ -10,9 +10,7 @@ fn names_below(folder: &Path, names: &mut BTreeSet<String>) {
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = std::fs::read_to_string(&path).unwrap();
             let code = String::from_iter(text.lines().filter(|line| !line.starts_with("//")).map(str::trim));
-            let calls = ["planted::is(\"", "planted::is_named(\""]
-                .into_iter()
-                .flat_map(|call| code.split(call).skip(1));
+            let calls = code.split("injected::is(\"").skip(1);
 
             names.extend(calls.map(|rest| rest.split_once('"').unwrap().0.to_owned()));
         }

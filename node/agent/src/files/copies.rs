@@ -16,7 +16,6 @@ use super::recognize::Recognition;
 use super::rotation::{NameMatch, is_below, is_numbered, original_names, rsync_target, split, uncompressed};
 use super::survey::Found;
 use super::tail::{Likeness, Position, Print, compare, end_of, head_of};
-use crate::planted::{self, Bug};
 
 /// How long a file must stay unchanged before it is assumed to be completely written.
 pub(super) const COPY_WAIT: i64 = 10 * SECOND;
@@ -190,7 +189,7 @@ impl<'a> CopyDetector<'a> {
                 None => *end.insert(end_of(&mut *text, is_compressed)?),
             };
             let is_prefix =
-                planted::is(Bug::ComparesCopiesByHead) || compare(&mut *whole, head, end)? == Likeness::Same;
+                injected::is("compares-copies-by-head") || compare(&mut *whole, head, end)? == Likeness::Same;
             // A program may write the same text into every file. An original would have grown, or not changed at all.
             let is_rewritten = candidate.may_be_rotated
                 && original.stat.size == end.offset

@@ -5,7 +5,6 @@
 
 use super::Tracker;
 use super::known::AWAY_WAIT;
-use crate::planted;
 
 /// A time without scans, which has just ended.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +20,7 @@ impl Tracker {
     pub(super) fn start_of_recent_gap(&mut self, now: i64) -> Option<i64> {
         let start: Option<i64> = match self.last_scan.replace(now) {
             Some(last) => Some(last).filter(|last| now - last > AWAY_WAIT),
-            None => self.last_activity(now).filter(|_| !planted::is_named("skips-logs-of-downtime")),
+            None => self.last_activity(now).filter(|_| !injected::is("skips-logs-of-downtime")),
         };
 
         self.gap = start.map(|start| Gap { start, end: now }).or(self.gap);

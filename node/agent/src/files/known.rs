@@ -20,7 +20,6 @@ use super::{binary, losses};
 pub(super) use crate::clock::SECOND;
 use crate::labels::{FILENAME, Labels};
 use crate::metrics::Metrics;
-use crate::planted;
 use crate::receipt::Origin;
 
 /// How long a renamed or deleted file is watched after its last line, since a writer may be slow to reopen its log.
@@ -582,7 +581,7 @@ impl Known {
 
     /// The final offset, if the file is gone and the next process has no loss to report for it.
     pub(super) fn finished_offset(&mut self) -> Option<u64> {
-        if planted::is_named("takes-all-files-as-finished") {
+        if injected::is("takes-all-files-as-finished") {
             return Some(self.progress().position.offset);
         }
 

@@ -19,7 +19,6 @@ use super::rotation::{
 };
 use super::survey::Found;
 use super::tail::{Likeness, Position, compare, continues_at, end_of, head_of};
-use crate::planted::{self, Bug};
 
 /// A file that replaces an identical one below this size is read again: a program may write the same message every time.
 const IDENTICAL_BYTES_MIN: u64 = 128;
@@ -231,7 +230,7 @@ impl<'a> Recognition<'a> {
 
     fn likeness(&self, file: &Known, found: &Found<'_>) -> io::Result<Likeness> {
         let ((head, position), (mut text, _)) = (file.fingerprint(), found.open(self.disk)?);
-        if planted::is(Bug::KnowsFilesByInode) && found.stat.id == file.record.id {
+        if injected::is("knows-files-by-inode") && found.stat.id == file.record.id {
             return Ok(Likeness::Same);
         }
         let likeness = compare(&mut *text, head, position)?;

@@ -17,7 +17,6 @@ use super::disk::{OpenFile, Stat, read_full};
 use super::{binary, inflate, losses};
 use crate::limits::{LINE_BYTES_MAX, READ_BYTES};
 use crate::metrics::Metrics;
-use crate::planted::{self, Bug};
 use crate::receipt::{Ledger, Origin, Receipts};
 
 /// Number of leading bytes in a file's fingerprint.
@@ -389,7 +388,7 @@ impl Tail {
         if let Some(position) = self.ledger.settled() {
             self.settled = position;
         }
-        if planted::is(Bug::MovesPositionsEarly) { self.next } else { self.settled }
+        if injected::is("moves-positions-early") { self.next } else { self.settled }
     }
 
     /// The size and modification time of the file, if it was read to its end.

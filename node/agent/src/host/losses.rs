@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use crate::loss::{Effect, Loss};
-use crate::planted;
 
 /// The prefix of the reasons in the `numbers` of a client's checkpoint. Earlier releases keep these entries without using them.
 const PREFIX: &str = "lost:";
@@ -76,7 +75,7 @@ impl Losses {
 
     /// Takes over the losses in the checkpoint of an earlier process.
     pub(crate) fn restore(&mut self, name: &str, numbers: &BTreeMap<String, u64>) {
-        if !planted::is_named("forgets-losses-at-restarts") {
+        if !injected::is("forgets-losses-at-restarts") {
             self.client(name).restored = saved(numbers);
         }
     }

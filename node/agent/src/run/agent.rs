@@ -17,12 +17,12 @@ use super::jobs::{PreparedJob, RunningJob, Surroundings};
 use super::pages::Shown;
 use super::worker::{Shared, Sink};
 use crate::config::{Job, Setup, Source};
+use crate::discovery;
 use crate::files::pattern::Pattern;
 use crate::limits::END_WAIT;
 use crate::metrics::{BUFFER_BYTES, CLOCK_OFFSET, FILES_ACTIVE, OLDEST_UNSENT, TARGETS_ACTIVE};
 use crate::send::{Connection, failover};
 use crate::syslog::port::Port;
-use crate::{discovery, planted};
 
 /// The running parts of an agent.
 #[derive(Debug)]
@@ -288,7 +288,7 @@ fn take_predecessor(stopped: &mut Vec<RunningJob>, job: &Job, setup: &Setup) -> 
 
 /// Returns whether no line that was read has to be read again.
 async fn detach_all(clients: &[RunningClient]) -> bool {
-    if planted::is_named("reloads-without-saving") {
+    if injected::is("reloads-without-saving") {
         return true;
     }
 

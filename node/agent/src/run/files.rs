@@ -24,7 +24,6 @@ use crate::host::health::BacklogGauge;
 use crate::host::lag::{Backlog, age};
 use crate::journal::copies::JournalCopies;
 use crate::metrics::{DROPPED_LINES, FILE_BYTES, FILES_ACTIVE, READ_BYTES, READ_LINES, TARGETS_ACTIVE};
-use crate::planted;
 use crate::send::HoldWatch;
 
 /// How often open files are polled for new data.
@@ -101,7 +100,7 @@ impl FileReader {
             }
         }
 
-        if self.is_shutdown.load(Ordering::Acquire) && !planted::is_named("stops-without-last-read") {
+        if self.is_shutdown.load(Ordering::Acquire) && !injected::is("stops-without-last-read") {
             self.read_last().await;
         } else {
             self.look(is_behind);
@@ -137,8 +136,7 @@ impl FileReader {
 
     /// Reads what the destination has room for. Returns whether lines may be left.
     async fn read_until(&mut self, deadline: Instant, caught_up: &mut Instant) -> bool {
-        let patience =
-            Duration::from_secs(if planted::is_named("stops-scanning-in-outages") { 3600 } else { 0 });
+        let patience = Duration::from_secs(if injected::is("stops-scanning-in-outages") { 3600 } else { 0 });
 
         loop {
             if timeout_at(deadline + patience, self.worker.room()).await.is_err() {

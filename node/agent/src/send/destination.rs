@@ -24,7 +24,6 @@ use crate::host::name::reported_name;
 use crate::host::protocol::ExtendedReport;
 use crate::loss::{Effect, Loss};
 use crate::metrics::{BATCH_RETRIES, CLOCK_OFFSET, DROPPED_BYTES, DROPPED_ENTRIES, Metrics};
-use crate::planted;
 use crate::stages::sets_tenants;
 
 /// How long the first lines wait for the server's time. It allows for a TLS handshake over a satellite.
@@ -286,7 +285,7 @@ impl Destination {
         }
 
         let connection = self.connection();
-        let timed_bytes = if planted::is_named("times-out-slow-requests") { 0 } else { bytes };
+        let timed_bytes = if injected::is("times-out-slow-requests") { 0 } else { bytes };
         let patience = self.lock().link.timeout(connection.client.timeout, timed_bytes);
         let start = Instant::now();
         let response = connection.store.exchange(tenant, packed, patience).await;
@@ -381,7 +380,7 @@ impl Destination {
         lines: &mut Vec<Line>,
         learn: Option<LimitUpdate<'_>>,
     ) -> Option<u64> {
-        let clock = self.clock.as_ref().filter(|_| !planted::is_named("drops-rejected-timestamps"))?;
+        let clock = self.clock.as_ref().filter(|_| !injected::is("drops-rejected-timestamps"))?;
         let tenant = tenant.map(str::to_owned);
         let mut state = self.lock();
         let time = state.server_clock.time_for_rejected(clock.now());

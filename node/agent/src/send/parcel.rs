@@ -12,7 +12,6 @@ use bytes::Bytes;
 use super::encoding::{Encoding, unpack};
 use super::outbox::{Addressing, Manifest, Outbox};
 use super::returning::Returning;
-use crate::planted;
 use crate::receipt::Receipts;
 
 /// The lines of a batch that are not delivered yet.
@@ -172,7 +171,7 @@ impl State {
         let Contents { manifest, packed, addressing } = contents;
 
         let saved = match self.file {
-            Some(_) if planted::is_named("sends-unsaved-changes") => return,
+            Some(_) if injected::is("sends-unsaved-changes") => return,
             Some((file, _)) => outbox.replace(file, manifest, addressing.as_ref(), packed).map(|()| file),
             None => outbox.add(manifest, addressing.as_ref(), &self.receipts, packed),
         };

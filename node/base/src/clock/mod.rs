@@ -13,7 +13,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::confirmation::Confirmation;
-use crate::planted::{self, Bug};
 use crate::runtime::env::{Env, WallClock};
 use crate::runtime::exec::{Exec, Lane, lock};
 use crate::state_file::StateFile;
@@ -45,7 +44,7 @@ impl GuardedClock {
             exec: env.exec.clone(),
             data_dir: env.data_dir.clone(),
             state: Mutex::new(stored.map(|state| (state, Instant::now()))),
-            is_trusted: AtomicBool::new(planted::is(Bug::TrustsTheClock)),
+            is_trusted: AtomicBool::new(injected::is("trusts-the-clock")),
             saving: tokio::sync::Mutex::default(),
         });
         env.clock = clock.clone();

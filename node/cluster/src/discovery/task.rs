@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::lock;
 use grapevine_gossip::membership::View;
 use tokio::sync::watch;
@@ -49,7 +48,7 @@ impl Discovery {
             if cluster.view().ring().members().is_empty() {
                 waiting = founding.obstacle(Instant::now(), &census);
                 waiting = cluster.key_rejection().or(waiting).or_else(|| missing_members(&cluster));
-                may_found.send_replace(waiting.is_none() || planted::is(Bug::FoundsRingAlone));
+                may_found.send_replace(waiting.is_none() || injected::is("founds-ring-alone"));
             }
             if let Some(reason) = waiting.as_ref().filter(|_| warned.elapsed() >= WARNING_INTERVAL) {
                 tracing::warn!("{reason}");
@@ -116,11 +115,11 @@ async fn publish_views(cluster: &Weak<Cluster>, mut views: watch::Receiver<Arc<V
     loop {
         let Some(cluster) = cluster.upgrade() else { return };
         let mut view = Arc::clone(&views.borrow_and_update());
-        if !planted::is(Bug::TrustsAddresses) {
+        if !injected::is("trusts-addresses") {
             let connection = |address| Some((cluster.peers.name_at(address)?, cluster.peers.heard(address)?));
             view = corrector.correct(view, cluster.me(), connection);
         }
-        if view != cluster.view() || !is_saved && !planted::is("saves-cluster-state-once") {
+        if view != cluster.view() || !is_saved && !injected::is("saves-cluster-state-once") {
             is_saved = cluster.on_view(view).await;
         }
         drop(cluster);

@@ -3,7 +3,6 @@
 #[cfg(test)]
 mod tests;
 
-use grapevine_base::planted;
 use grapevine_base::telemetry::error_text as text;
 use grapevine_base::telemetry::problem_kinds::{KINDS, Kind, Per, Risk, is_information};
 use grapevine_gossip::rpc::{BACKING_OFF, DEADLINE_PASSED};
@@ -211,7 +210,7 @@ pub fn group(mut observations: Vec<Observation>) -> Vec<Observation> {
 
 /// The first rule that applies decides.
 fn explaining_group(groups: &[Vec<Observation>], one: &Observation) -> Option<usize> {
-    if planted::is("reports-effects-as-causes") {
+    if injected::is("reports-effects-as-causes") {
         return None;
     }
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use grapevine_base::planted;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::limits::KEEP_ALIVE;
@@ -136,7 +135,7 @@ pub(crate) async fn watch(cluster: Weak<Cluster>) {
         let quiet = lock(&cluster.links).update(live, Instant::now());
 
         join_all(quiet.into_iter().map(|target| check(&cluster, target))).await;
-        if !planted::is("never-relays") {
+        if !injected::is("never-relays") {
             cluster.peers.set_relays(lock(&cluster.links).relays());
         }
     }

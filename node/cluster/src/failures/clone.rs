@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use futures_util::future::join_all;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::membership::{Peer, Settings, View};
@@ -49,7 +48,7 @@ pub(crate) async fn ensure_not_running(peers: &Peers, me: &NodeId, addresses: &[
         (IDENTIFY.call(peers, *address, &(), deadline).await.ok()? == me.as_str()).then_some(*address)
     };
     match join_all(addresses.iter().map(is_me)).await.into_iter().flatten().next() {
-        Some(address) if !planted::is(Bug::IgnoresClones) => {
+        Some(address) if !injected::is("ignores-clones") => {
             bail!("node `{me}` is already running at {address}: {ADVICE}")
         }
         _ => Ok(()),
@@ -72,7 +71,7 @@ impl CloneWatch {
         while views.changed().await.is_ok() {
             let view = Arc::clone(&views.borrow_and_update());
             if let Some(other) = view.peer(&self.me.id).filter(|peer| (peer.incarnation, peer.address) != own)
-                && !planted::is(Bug::IgnoresClones)
+                && !injected::is("ignores-clones")
             {
                 return self.step_down(other).await;
             }

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::lock;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::limits::CONNECTIONS_MAX;
@@ -104,7 +103,7 @@ impl Liveness {
             loop {
                 sleep(PROBE_INTERVAL).await;
                 if let Some(silence) =
-                    self.probe_with_peers(peer).await.filter(|_| !planted::is(Bug::WaitsForTheDead))
+                    self.probe_with_peers(peer).await.filter(|_| !injected::is("waits-for-the-dead"))
                 {
                     return silence;
                 }
@@ -121,7 +120,7 @@ impl Liveness {
     pub fn is_silent(self: &Arc<Self>, peer: SocketAddr) -> bool {
         let peer_state = self.peer_state(peer);
         let last = lock(&peer_state.last).clone();
-        let Some(ProbeResult { at, silence: Some(_) }) = last.filter(|_| !planted::is(Bug::WaitsForTheDead))
+        let Some(ProbeResult { at, silence: Some(_) }) = last.filter(|_| !injected::is("waits-for-the-dead"))
         else {
             return false;
         };
@@ -144,7 +143,7 @@ impl Liveness {
         let peer_state = self.peer_state(peer);
         let is_overdue =
             lock(&peer_state.probed_at).is_some_and(|probed_at| probed_at.elapsed() >= PROBE_INTERVAL);
-        is_overdue && peer_state.asking.try_lock().is_err() && !planted::is(Bug::WaitsForTheDead)
+        is_overdue && peer_state.asking.try_lock().is_err() && !injected::is("waits-for-the-dead")
     }
 
     /// Whether a node is unresponsive. If a probe is overdue, this waits for its outcome.

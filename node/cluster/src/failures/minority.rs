@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_base::planted;
 use grapevine_base::telemetry::error_text::CUT_OFF;
 use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::NodeId;
@@ -17,9 +16,9 @@ const NAMED_MAX: usize = 5;
 
 /// Exactly half counts too, so that at most one side of a partition returns results without a warning.
 fn is_minority(remaining: usize, dropped: usize) -> bool {
-    let is_hidden = dropped == remaining && planted::is("hides-half");
+    let is_hidden = dropped == remaining && injected::is("hides-half");
 
-    (dropped >= remaining && !is_hidden) || planted::is("warns-in-majority")
+    (dropped >= remaining && !is_hidden) || injected::is("warns-in-majority")
 }
 
 impl Cluster {
@@ -35,7 +34,7 @@ impl Cluster {
     /// `unheard` must have been read before the view.
     pub fn minority_warning(&self, view: &View, unheard: &[NodeId]) -> Option<String> {
         let dropped = self.dropped(view, unheard);
-        if dropped.is_empty() || planted::is("hides-minority") {
+        if dropped.is_empty() || injected::is("hides-minority") {
             return None;
         }
 

@@ -8,7 +8,6 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_ok};
-use grapevine_base::planted;
 use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
@@ -47,7 +46,7 @@ pub(crate) async fn keep_trying(cluster: Weak<Cluster>) {
     loop {
         sleep(ATTEMPT_INTERVAL).await;
         let Some(cluster) = cluster.upgrade() else { return };
-        if cluster.forgotten().is_empty() || planted::is("gives-up-on-forgotten-nodes") {
+        if cluster.forgotten().is_empty() || injected::is("gives-up-on-forgotten-nodes") {
             continue;
         }
 

@@ -3,7 +3,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use grapevine_base::planted;
 use grapevine_base::state_file::{self, StateError};
 use grapevine_storage::durable;
 use serde::Serialize;
@@ -56,7 +55,7 @@ pub(super) fn unless_disk_is_full(written: Result<(), FileError>) -> Result<(), 
     match written {
         Err(FileError::Io { path, source, .. })
             if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-                && !planted::is("needs-space-to-start") =>
+                && !injected::is("needs-space-to-start") =>
         {
             tracing::warn!(path = %path.display(), "failed to save the cluster state, because the disk is full");
             Ok(())

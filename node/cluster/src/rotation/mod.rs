@@ -11,7 +11,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::lock;
 use grapevine_gossip::membership::{State, View};
 use grapevine_gossip::ring::NodeId;
@@ -103,7 +102,7 @@ impl Cluster {
         let view = self.view();
         let mut nodes = recipients(&view, self.me(), excluded)?;
         nodes.insert(self.me().to_string(), self.address());
-        if planted::is(Bug::RotatesWithoutDeadNodes) {
+        if injected::is("rotates-without-dead-nodes") {
             nodes.retain(|name, _| view.peers().values().any(|peer| peer.live && peer.id.as_str() == name));
         }
         let coordinator = Coordinator { cluster: self, nodes, excluded };
@@ -247,7 +246,7 @@ impl Coordinator<'_> {
     /// The members that some node knows, but that neither take part nor are excluded.
     fn overlooked(&self, reports: &[NodeReport]) -> BTreeMap<String, String> {
         let members = reports.iter().flat_map(|report| &report.members);
-        let members = members.filter(|_| !planted::is(Bug::RotatesWithoutDeadNodes));
+        let members = members.filter(|_| !injected::is("rotates-without-dead-nodes"));
         let missing = members.filter(|name| !self.nodes.contains_key(*name) && !self.excluded.contains(name));
         missing
             .map(|name| (name.clone(), format!("it is not in the ring of `{}`", self.cluster.me())))

@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 
 use anyhow::Result;
 use bincode::{Decode, Encode};
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_gossip::identity::{ClusterKey, KeySet, Superseded};
 use grapevine_gossip::membership::{State, View};
@@ -83,7 +82,7 @@ impl Cluster {
                 addresses.into_iter().for_each(|address| self.peers.reconnect(address));
                 Ok(())
             }
-            Step::Retire { .. } if planted::is(Bug::TrustsRetiredKeys) => Ok(()),
+            Step::Retire { .. } if injected::is("trusts-retired-keys") => Ok(()),
             Step::Retire { key } => self.change_keys(&key, KeySet::retire_others).await,
             Step::Evict { node } => self.evict(node.parse()?).await,
         }

@@ -17,7 +17,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use anyhow::Context;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::limits::{DeletionMode, TenantLimits};
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file::StateFile;
@@ -470,7 +469,7 @@ impl Deletes {
     /// Has all nodes process those requests again that this node confirmed with a disk that it no longer has. Its packs may
     /// have the deleted lines, and the other nodes will fetch them.
     fn reopen_after_revert(&self, requests: &mut Requests, own: &Requests) {
-        let Some(days) = self.days_at_start.get().filter(|_| !planted::is("trusts-own-confirmation")) else {
+        let Some(days) = self.days_at_start.get().filter(|_| !injected::is("trusts-own-confirmation")) else {
             return;
         };
         let now = self.env.clock.now();
@@ -547,7 +546,7 @@ impl Deletes {
     /// the time for which this process has known it is certain.
     fn age(&self, request: &DeleteRequest, now: i64) -> i64 {
         let mut postdated = self.postdated.lock().expect(POISON);
-        if request.created_at > self.env.clock.now() && !planted::is("awaits-postdated-requests") {
+        if request.created_at > self.env.clock.now() && !injected::is("awaits-postdated-requests") {
             postdated.entry(request.name()).or_insert_with(Instant::now);
         }
 

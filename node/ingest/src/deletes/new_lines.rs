@@ -4,7 +4,6 @@
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, ensure};
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file::StateFile;
 use grapevine_storage::index::{Day, TimeRange};
@@ -65,7 +64,7 @@ impl Deletes {
     /// # Errors
     /// The file cannot be written.
     pub async fn note_new_lines(&self, names: &[Name]) -> Result<(), DeleteError> {
-        if planted::is("deletes-new-lines") {
+        if injected::is("deletes-new-lines") {
             return Ok(());
         }
 
@@ -120,7 +119,7 @@ impl Deletes {
             };
             return Ok(self.change(adopt).await?);
         }
-        if self.arrival.get().is_some() || planted::is("mixes-requests-at-join") {
+        if self.arrival.get().is_some() || injected::is("mixes-requests-at-join") {
             return Ok(());
         }
 

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_storage::head::{Appended, Head, PushFragment, Source};
 use grapevine_storage::index::Day;
 use grapevine_storage::push_id::PushId;
@@ -264,7 +263,7 @@ impl Heads {
     pub(super) fn retire(&self, keys: &[HeadKey]) {
         for key in keys {
             let mut heads = self.heads.write().expect(POISON);
-            if heads.get(key).is_some_and(|head| head.retire_if_empty()) || planted::is(Bug::RetiresFullHeads)
+            if heads.get(key).is_some_and(|head| head.retire_if_empty()) || injected::is("retires-full-heads")
             {
                 heads.remove(key);
             }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_storage::head::Head;
 use grapevine_storage::push_id::PushId;
@@ -152,7 +151,7 @@ impl Log {
                 Err(error) => respond(pending.done, Err(self.report_failure(&error))),
             }
         }
-        let is_synced = match planted::is(Bug::AnswersUnsynced) {
+        let is_synced = match injected::is("answers-unsynced") {
             true => Ok(()),
             false => self.writer.sync(),
         };

@@ -27,7 +27,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::{StreamExt, stream};
-use grapevine_base::planted;
 use grapevine_base::runtime::allocator;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
@@ -68,7 +67,7 @@ const POLICY_PAUSE_FACTOR: u32 = 9;
 const SEALED_TOGETHER: usize = 16;
 /// The maximum number of streams in one pack. A flush holds about a kilobyte for each while it writes and indexes
 /// them.
-const PACK_STREAMS_MAX: planted::Limit<usize> = planted::Limit { real: 4 << 10, simulated: 24 };
+const PACK_STREAMS_MAX: injected::Limit<usize> = injected::Limit { real: 4 << 10, simulated: 24 };
 /// The number of packs that one flush works on concurrently: one is compressed, one is indexed, and one waits for the
 /// disk.
 const PACKS_AT_ONCE: usize = 3;

@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use grapevine_base::planted;
-
 /// When to seal and flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FlushLimits {
@@ -81,8 +79,8 @@ const NON_PRIMARY_FACTOR: u32 = 2;
 
 /// Even an almost empty head takes a kilobyte. One head is allowed for this many bytes of the budget for open text,
 /// and at least `HEADS_ALLOWED_MIN` in total. A lower limit would split active streams into tiny chunks.
-const OPEN_BYTES_PER_HEAD: planted::Limit<u64> = planted::Limit { real: 256, simulated: 16 << 10 };
-const HEADS_ALLOWED_MIN: planted::Limit<usize> = planted::Limit { real: 1 << 16, simulated: 64 };
+const OPEN_BYTES_PER_HEAD: injected::Limit<u64> = injected::Limit { real: 256, simulated: 16 << 10 };
+const HEADS_ALLOWED_MIN: injected::Limit<usize> = injected::Limit { real: 1 << 16, simulated: 64 };
 
 /// Decides what to seal and flush. `wal_bytes` is the size of the WAL, and `newest_segment` is the one being written.
 pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_segment: u64) -> Decision {

@@ -38,7 +38,6 @@ mod vocabulary;
 
 use std::time::Duration;
 
-use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_logql::ast::LogExpr;
@@ -196,7 +195,7 @@ impl<'a> Run<'a> {
 
     fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
         for warning in warnings {
-            if !self.report.warnings.contains(&warning) && !planted::is("hides-comparison-warnings") {
+            if !self.report.warnings.contains(&warning) && !injected::is("hides-comparison-warnings") {
                 self.report.warnings.push(warning);
             }
         }

@@ -1,7 +1,6 @@
 //! Builds the columns of one block: those that a query lacks, or all that are cheap to store.
 
 use bytes::Bytes;
-use grapevine_base::planted;
 use grapevine_logql::columns::{BlockFields, CommonColumns, Extracted, Extractor, LineKinds, hourly};
 use grapevine_logql::level::LevelSources;
 use grapevine_storage::columns::{Codec, ValuesBuilder, encode_timestamps};
@@ -102,7 +101,7 @@ impl BlockBuilder {
 
         let metadata = &self.lines.metadata;
         let names = (0..rows).flat_map(|row| metadata.pairs(row)).map(|(name, _)| name);
-        let counted = rows - usize::from(rows > 1 && planted::is("skips-last-line-of-summaries"));
+        let counted = rows - usize::from(rows > 1 && injected::is("skips-last-line-of-summaries"));
         hourly::summarize(&timestamps[..counted], &levels, names)
     }
 
@@ -118,7 +117,7 @@ impl BlockBuilder {
         for (row, place) in lines.places.iter().enumerate() {
             pairs.clear();
             pairs.extend(lines.metadata.pairs(row));
-            let is_skipped = row == 0 && planted::is("skips-first-line-of-columns");
+            let is_skipped = row == 0 && injected::is("skips-first-line-of-columns");
             self.common.read(&mut columns, if is_skipped { 0..0 } else { place.clone() }, &pairs, &[]);
         }
 

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_storage::columns::{ColumnKey, ColumnStore, StoredColumn};
 use grapevine_storage::index::{Day, Index, PackId};
@@ -22,8 +21,8 @@ use crate::select::PackedChunk;
 use crate::select::scan_task::ScanTask;
 
 /// A chunk with less data is parsed about as fast as its columns and cached results are looked up.
-const CHUNK_BYTES_MIN: planted::Limit<u64> =
-    planted::Limit { real: if cfg!(test) { 0 } else { 2 << 10 }, simulated: 0 };
+const CHUNK_BYTES_MIN: injected::Limit<u64> =
+    injected::Limit { real: if cfg!(test) { 0 } else { 2 << 10 }, simulated: 0 };
 
 /// If the chunks of a pack average this size, its small ones add little work, and a query that parsed them would first have to
 /// prepare the log formats.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bincode::config::standard;
 use bincode::{BorrowDecode, Encode};
 use bytes::Bytes;
-use grapevine_base::planted;
 use grapevine_logql::ast::Stage;
 use grapevine_logql::columns::ColumnPlan;
 use grapevine_logql::{formats, search};
@@ -76,7 +75,7 @@ impl Sums {
     }
 
     fn encode(&self, fingerprint: u64) -> Bytes {
-        let counts = self.0.counts().skip(usize::from(planted::is("skips-first-error-of-summaries")));
+        let counts = self.0.counts().skip(usize::from(injected::is("skips-first-error-of-summaries")));
         let summary =
             Summary { fingerprint, counts: (self.0.len() <= MESSAGES_MAX).then(|| counts.collect()) };
 

@@ -25,7 +25,6 @@ mod worker;
 use std::ops::Range;
 use std::sync::Arc;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::budget;
 use grapevine_logql::ast::Stage;
 use grapevine_logql::columns::{ColumnPlan, RowsNeeded};
@@ -152,7 +151,7 @@ impl ColumnScan {
 
         let Ok((_, mut needs)) = self.start(work) else { return Ok(false) };
         let records = state.columns.load(&self.cache, &self.bundles, work, &needs);
-        if planted::is(Bug::TrustsMissingColumns) && !records.iter().all(|block| block.is_complete(&needs)) {
+        if injected::is("trusts-missing-columns") && !records.iter().all(|block| block.is_complete(&needs)) {
             return Ok(true);
         }
 

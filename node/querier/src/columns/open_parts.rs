@@ -6,14 +6,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use grapevine_base::planted;
 use grapevine_storage::pack::{Append, BlockText};
 
 use crate::scan::Span;
 use crate::select::scan_task::{ScanTask, Source};
 
 /// Fewer rows than this are parsed by each query. A lower value means more parts, each with its own overhead.
-const ROWS_MIN: planted::Limit<usize> = planted::Limit { real: 16, simulated: 2 };
+const ROWS_MIN: injected::Limit<usize> = injected::Limit { real: 16, simulated: 2 };
 /// A line is parsed again whenever its part doubles. A higher value means fewer parts, and more such work.
 pub(super) const ROWS_MAX: usize = 256;
 

@@ -8,7 +8,6 @@
 use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::lock;
 use grapevine_logql::ast::{LabelFormatSource, Stage};
 use grapevine_logql::plan::Leaf;
@@ -86,12 +85,12 @@ impl LeafResults {
         // The labels depend on the view.
         work.stream.labels.hash(&mut hash);
         let place = [chunk.chunk.number as usize, blocks.start, blocks.end].map(|number| number as u128);
-        let is_planted = planted::is(Bug::CachesAcrossPacks);
-        let pack = if is_planted { 0 } else { chunk.pack.0 };
+        let is_injected = injected::is("caches-across-packs");
+        let pack = if is_injected { 0 } else { chunk.pack.0 };
         [self.query, pack].iter().chain(&place).for_each(|number| hash.update(&number.to_le_bytes()));
         // Hashing many small pieces is slow, and a quiet stream spans many windows.
         let mut edges: Vec<u8> = Vec::with_capacity(1024);
-        for (end, is_covered) in windows.division(work.first, work.last).filter(|_| !is_planted) {
+        for (end, is_covered) in windows.division(work.first, work.last).filter(|_| !is_injected) {
             edges.extend(end.to_le_bytes());
             edges.push(u8::from(is_covered));
         }

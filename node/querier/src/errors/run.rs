@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::capabilities::lacks_current_formats;
@@ -184,7 +183,7 @@ impl<'a> Run<'a> {
         let (querier, context) = self.querier.route(&context, [&subquery.log.selector[..]])?;
         let result = Box::pin(querier.look_up(&context, subquery.range(), &subquery)).await?;
 
-        Ok((result.found, if planted::is("hides-error-warnings") { Vec::new() } else { result.warnings }))
+        Ok((result.found, if injected::is("hides-error-warnings") { Vec::new() } else { result.warnings }))
     }
 
     /// Adds a period of some services to the history.
@@ -302,7 +301,7 @@ impl<'a> Run<'a> {
     /// A matcher for each label with which the errors of some services name their hosts.
     fn streams_of_hosts(&self, names: &[String]) -> Vec<Matcher> {
         let hosts = BTreeSet::from_iter(names.iter().flat_map(|name| self.evidence().hosts(name)).cloned());
-        if hosts.is_empty() || self.naming == Naming::Stored || planted::is("ignores-ages-of-hosts") {
+        if hosts.is_empty() || self.naming == Naming::Stored || injected::is("ignores-ages-of-hosts") {
             return Vec::new();
         }
 
@@ -350,7 +349,7 @@ impl<'a> Run<'a> {
         let baseline = std::mem::replace(&mut self.history, history);
 
         let mut surges = Surges::new();
-        for name in names.into_iter().filter(|_| !planted::is("ignores-surges")) {
+        for name in names.into_iter().filter(|_| !injected::is("ignores-surges")) {
             let Some(surge) = self.surge_of(&name, &baseline.table) else { continue };
             let period =
                 Period { start: surge.start.max(self.period.start), end: surge.end.min(self.period.end) };

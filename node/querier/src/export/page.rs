@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bincode::{Decode, Encode};
-use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::Method;
@@ -24,7 +23,7 @@ use crate::response::result::Pairs;
 use crate::subquery::{Subquery, SubqueryContext, Taken};
 
 /// The maximum weight of a page with several lines. Each page selects its streams in the index again.
-const PAGE_BYTES_MAX: planted::Limit<usize> = planted::Limit { real: 4 << 20, simulated: 64 << 10 };
+const PAGE_BYTES_MAX: injected::Limit<usize> = injected::Limit { real: 4 << 20, simulated: 64 << 10 };
 /// The maximum weight of a line that can be forwarded. It must fit in one message.
 pub const LINE_BYTES_MAX: usize = 4 << 20;
 /// The weight of a line or a pair, besides its text. It is a constant because both sides of a link must agree on it.

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use grapevine_base::planted;
 use grapevine_base::runtime::budget;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::State;
@@ -159,7 +158,7 @@ impl<'q> FanOut<'q> {
 
                 // A joining node is not on the ring yet, but has new pushes and the packs that it has synced.
                 let is_joining = view.peer(&me).is_some_and(|own| own.profile.state == State::Joining);
-                if is_joining && spread.is_live(&me) && !planted::is("waits-for-copies") {
+                if is_joining && spread.is_live(&me) && !injected::is("waits-for-copies") {
                     readers.push((me.clone(), orphaned));
                 }
             }
@@ -228,7 +227,7 @@ impl<'q> FanOut<'q> {
 
         // Fallback replicas and former ones may have what a reader lacks. The result has a warning already, so their failures
         // add nothing, and they get only half of the remaining time.
-        if Q::MAY_OVERLAP && !partial.is_empty() && !planted::is("reads-only-replicas") {
+        if Q::MAY_OVERLAP && !partial.is_empty() && !injected::is("reads-only-replicas") {
             let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             for (node, share) in spread.assign_to_others(&partial) {
                 let address = address(&node).filter(|_| node != me);

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use grapevine_base::planted;
 use grapevine_cluster::failures::transitions::Transitions;
 use grapevine_gossip::ring::NodeId;
 use tokio::time::{Instant, sleep};
@@ -60,7 +59,7 @@ impl Attempts {
 /// Whether a snapshot that is newer than the one from `taken` may avoid some of these warnings. Reports to `transitions` if they
 /// show that the nodes disagree.
 pub(super) fn are_transient(warnings: &Warnings, transitions: &Transitions, taken: Instant) -> bool {
-    if warnings.is_empty() || planted::is("warns-during-transitions") {
+    if warnings.is_empty() || injected::is("warns-during-transitions") {
         return false;
     }
 
@@ -72,7 +71,7 @@ pub(super) fn are_transient(warnings: &Warnings, transitions: &Transitions, take
     let is_planned = |absence: &Warning| {
         let node: Option<NodeId> = absence.subject.as_ref().and_then(|name| name.parse().ok());
         node.is_some_and(|node| transitions.explains_absence(&node, taken))
-            || planted::is("awaits-failed-nodes")
+            || injected::is("awaits-failed-nodes")
     };
 
     if absences.iter().any(|absence| absence.kind == Kind::RangesUnavailable && !is_planned(absence)) {

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::{NodeId, Ring, TokenRange};
@@ -188,7 +187,7 @@ impl ShardAssigner {
                 let mut order = self.ring.preference(range.last, self.replicas);
                 order.find(|member| self.is_live(&member.id))
             };
-            if planted::is(Bug::ReadsTwice)
+            if injected::is("reads-twice")
                 && let Some(second) = owners.iter().nth(1)
             {
                 of_reader.entry(&second.id).or_default().push(range);

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_cluster::failures::liveness::Liveness;
 use grapevine_cluster::failures::transitions::Transitions;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -77,7 +76,7 @@ impl ClusterSnapshot {
         if let Some(text) = neighbours.minority_warning(&view, &unheard) {
             warnings.push(Warning::about(Kind::Minority, neighbours.me().as_str(), text));
         }
-        for clone in view.clones().iter().filter(|_| !planted::is(Bug::IgnoresClones)) {
+        for clone in view.clones().iter().filter(|_| !injected::is("ignores-clones")) {
             let name = &clone.id;
             let text = format!("node `{name}` runs at two addresses; results may be missing recent entries");
             warnings.push(Warning::about(Kind::DuplicateNode, name.as_str(), text));
@@ -112,7 +111,7 @@ impl ClusterSnapshot {
     pub(super) fn warnings_with(&self, of_shards: Warnings) -> Warnings {
         let mut warnings = self.warnings.clone();
         warnings.merge(of_shards);
-        if planted::is(Bug::KeepsSilent) {
+        if injected::is("keeps-silent") {
             return warnings;
         }
 

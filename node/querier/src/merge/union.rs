@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_storage::stream::StreamId;
 
 use crate::response::result::{LineLabels, LogLine};
@@ -30,7 +29,7 @@ fn unite(mut sides: [Vec<LogLine>; 2]) -> Vec<LogLine> {
     sides
         .sort_by(|a, b| a.len().cmp(&b.len()).then_with(|| a.iter().map(content).cmp(b.iter().map(content))));
     let [shorter, mut longer] = sides;
-    if shorter.is_empty() || planted::is(Bug::CountsCopiesTwice) {
+    if shorter.is_empty() || injected::is("counts-copies-twice") {
         longer.extend(shorter);
         return longer;
     }

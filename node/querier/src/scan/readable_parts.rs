@@ -1,7 +1,5 @@
 //! Removes the unreadable parts of a task, so that a missing pack does not hide the intact data that overlaps it.
 
-use grapevine_base::planted;
-
 use super::packs::{ChunkSource, Packs, Wanted};
 use crate::select::PackedChunk;
 use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable, load, unfetched};
@@ -20,7 +18,7 @@ pub(super) async fn fetch(packs: &Packs, task: &mut ScanTask, text: bool) -> (Fe
                 Ok(mut sources) => data = sources.pop(),
                 Err(error) => {
                     warnings.push(unfetched(packs, chunk, &error));
-                    if planted::is("fails-whole-merges") {
+                    if injected::is("fails-whole-merges") {
                         task.parts.clear();
                         return (Fetched::new(), warnings);
                     }
@@ -39,7 +37,7 @@ pub(super) async fn fetch(packs: &Packs, task: &mut ScanTask, text: bool) -> (Fe
 pub(super) fn retain(packs: &Packs, task: &mut ScanTask, fetched: &mut Fetched) -> Vec<Unreadable> {
     assert_eq!(task.parts.len(), fetched.len(), "each part has an entry");
     let mut warnings = Vec::new();
-    if task.parts.len() < 2 || planted::is("fails-whole-merges") {
+    if task.parts.len() < 2 || injected::is("fails-whole-merges") {
         return warnings;
     }
 

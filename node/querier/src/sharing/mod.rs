@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use grapevine_base::planted;
 use grapevine_cluster::rpc::message::encode;
 use grapevine_cluster::rpc::methods;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -40,8 +39,8 @@ use crate::subquery::{Subquery, SubqueryContext};
 use crate::{Querier, QueryContext};
 
 /// Less text than this is scanned locally, because a call would save little time.
-pub(crate) const SHARED_BYTES_MIN: planted::Limit<u64> =
-    planted::Limit { real: 32 << 20, simulated: 1 << 10 };
+pub(crate) const SHARED_BYTES_MIN: injected::Limit<u64> =
+    injected::Limit { real: 32 << 20, simulated: 1 << 10 };
 /// The maximum number of tasks in a shared round, which limits the size of a request.
 const ROUND_TASKS_MAX: usize = 16_384;
 /// A round of a log query covers at most this multiple of all earlier rounds.
@@ -187,7 +186,7 @@ impl<'a, Q: Subquery, J: Job> SharedScan<'a, Q, J> {
         }
         drop(calls);
         for (node, found, stats) in responses {
-            if !planted::is("scans-shared-chunks-twice") {
+            if !injected::is("scans-shared-chunks-twice") {
                 assignments.remove(&node);
             }
             self.helped.entry(node).or_default().merge(&stats);

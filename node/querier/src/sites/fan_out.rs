@@ -9,7 +9,6 @@ use std::sync::Arc;
 use futures_util::future::try_join;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use grapevine_base::planted::{self, Bug};
 use grapevine_storage::index::TimeRange;
 use tokio::time::Instant;
 
@@ -194,7 +193,7 @@ impl<'q> SiteFanOut<'q> {
                 Err(failure) => self.reports.on_failure(&call.target, failure),
             }
         }
-        let view = if planted::is(Bug::CountsCopiesTwice) { View::Stored } else { View::Uncounted(counted) };
+        let view = if injected::is("counts-copies-twice") { View::Stored } else { View::Uncounted(counted) };
         let uncounted = self.querier.with_view(view);
         if !losses.is_empty() {
             let in_gaps = Copies::count(&mut self.ring, &uncounted, selector, range).await?;
@@ -210,7 +209,7 @@ impl<'q> SiteFanOut<'q> {
     /// Returns the final diagnostics.
     pub(crate) fn finish(self) -> QueryDiagnostics {
         let mut notes = self.ring.finish();
-        let absent = self.reports.absent.into_values().filter(|_| !planted::is(Bug::HidesAbsentSites));
+        let absent = self.reports.absent.into_values().filter(|_| !injected::is("hides-absent-sites"));
         let warnings = absent.chain(self.reports.warnings.into_values().flatten());
         notes.warnings.add_all(warnings.map(|warning| self.querier.recorder.record_site(warning)));
         notes

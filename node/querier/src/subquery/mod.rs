@@ -16,7 +16,6 @@ use std::future::Future;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::rpc::Method;
@@ -174,7 +173,7 @@ impl Querier {
 
     fn reported_gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
         let me = self.neighbours.get().map(|cluster| cluster.me());
-        let is_hidden = |gap: &Gap| gap.cause == Cause::NoRoom && planted::is("hides-waiting-copies");
+        let is_hidden = |gap: &Gap| gap.cause == Cause::NoRoom && injected::is("hides-waiting-copies");
 
         let mut gaps = self.freshness().gaps(scope);
         gaps.retain(|gap| me.as_ref().is_none_or(|me| gap.is_reported_by(me)) && !is_hidden(gap));

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::Day;
@@ -36,7 +35,7 @@ impl Querier {
             reads += 1;
             // This includes failures of concurrent queries, which cost an unnecessary read at worst.
             let mut keys = damage.query_failures_since(failures);
-            if planted::is(Bug::HidesDamagedPacks) && !keys.is_empty() {
+            if injected::is("hides-damaged-packs") && !keys.is_empty() {
                 return Ok(found);
             }
             let has_failed = !keys.is_empty() && !attempt.warnings.is_empty();

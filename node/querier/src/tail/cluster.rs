@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use grapevine_base::planted;
 use grapevine_base::policy::selects_audit;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::exec::lock;
@@ -391,7 +390,7 @@ impl PeerTails {
 
     /// Finds out which nodes are stopped cleanly. It calls other nodes only while this one holds a stop promise.
     async fn review_stopped_nodes(&self) {
-        let Some(read_repair) = self.read_repair.as_ref().filter(|_| !planted::is("warns-of-clean-stops"))
+        let Some(read_repair) = self.read_repair.as_ref().filter(|_| !injected::is("warns-of-clean-stops"))
         else {
             return;
         };

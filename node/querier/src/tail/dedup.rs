@@ -9,7 +9,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_ingest::ingester::subscribers::Missed;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -86,7 +85,7 @@ impl SentLines {
         let looks_new = !by_content || self.add(content_hash(line));
         // Both are recorded, because the next node may send only one of them.
         let is_new = name == 0 || self.add(name as u64);
-        looks_new && is_new || planted::is(Bug::TellsWhatWasTold)
+        looks_new && is_new || injected::is("tells-what-was-told")
     }
 
     /// Whether lines were omitted that may not have been sent. It is true at most once for each generation.

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_gossip::ring::NodeId;
 use tokio::time::Instant;
 
@@ -128,7 +127,7 @@ impl Gaps {
             .chain(of_older_nodes)
             .chain(left_out)
             .chain(of_sites)
-            .filter(|_| !planted::is(Bug::HidesGaps));
+            .filter(|_| !injected::is("hides-gaps"));
         untold.map(|warning| self.recorder.record(warning)).collect()
     }
 }

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use grapevine_base::planted;
 use grapevine_gossip::ring::NodeId;
 use tokio::time::Instant;
 
@@ -30,7 +29,7 @@ impl StoppedNodes {
     /// Takes the nodes whose promises are confirmed now. Returns those whose entries the tail may miss from now on.
     pub(super) fn update(&mut self, confirmed: &[NodeId], now: Instant) -> Vec<NodeId> {
         self.0.extend(confirmed.iter().map(|node| (node.clone(), now)));
-        if planted::is("trusts-ended-stop-promise") {
+        if injected::is("trusts-ended-stop-promise") {
             return Vec::new();
         }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Result;
 use bytes::Bytes;
 use grapevine_base::config::limits::retention::{self, RetentionSettings};
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::error_text::{COPIES_MISSING, NO_GOOD_COPY};
@@ -596,7 +595,7 @@ impl Run<'_> {
                     self.report.warnings.push(text);
                 }
             }
-            if planted::is(Bug::SkipsPackInBackup) {
+            if injected::is("skips-pack-in-backup") {
                 packs.pop_last();
             }
             return Ok(Manifest { packs, lost_packs: absent, ..Manifest::default() });

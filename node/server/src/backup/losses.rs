@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file::StateFile;
@@ -40,7 +39,7 @@ impl Losses {
     ) -> Self {
         let mut history = snapshots(entries);
         let mut suspects = named_holds(&history);
-        if !planted::is("overlooks-reverts") {
+        if !injected::is("overlooks-reverts") {
             suspects.extend(forgotten(comparison.env, &history, last).await);
         }
 
@@ -68,7 +67,7 @@ impl Losses {
         };
 
         match is_lost.await {
-            Ok(is_lost) => is_lost || planted::is("holds-without-loss"),
+            Ok(is_lost) => is_lost || injected::is("holds-without-loss"),
             Err(error) => {
                 self.errors
                     .push(format!("failed to compare with snapshot {}: {error:#}", entry.snapshot.id()));

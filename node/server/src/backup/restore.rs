@@ -8,7 +8,6 @@ use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::disk::DiskGate;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
@@ -128,14 +127,14 @@ pub async fn restore(
     if !is_owner {
         report.warnings.push(NOT_THE_OWNER.to_owned());
     }
-    let cold = match store.cold().filter(|_| share.is_some() && is_owner && !planted::is("keeps-cold-copies"))
-    {
-        Some(tier) => Some((
-            tier.available().await?,
-            Day::of(env.clock.now().saturating_sub(Extension::of(config).cold.after.nanos())),
-        )),
-        None => None,
-    };
+    let cold =
+        match store.cold().filter(|_| share.is_some() && is_owner && !injected::is("keeps-cold-copies")) {
+            Some(tier) => Some((
+                tier.available().await?,
+                Day::of(env.clock.now().saturating_sub(Extension::of(config).cold.after.nanos())),
+            )),
+            None => None,
+        };
     let erasure = Erasure::new(config, &to_apply)?;
     let lost =
         Box::pin(restore_packs(env, config, (store, cold), (place, &erasure), &plan, share, &mut report))
@@ -191,7 +190,7 @@ async fn inherit_stores(env: &Env, config: &Config, store: &ChunkStore) -> Resul
     if let Some(cold) = store.cold() {
         stores.push(cold.available().await?);
     }
-    Ok(!planted::is("ignores-store-owner") && inherit_if_used(env, &stores).await?)
+    Ok(!injected::is("ignores-store-owner") && inherit_if_used(env, &stores).await?)
 }
 
 /// Stops using the previous stores that are unreachable, because their loss is a common reason for a restore.
@@ -387,10 +386,10 @@ async fn index_packs(
         let unreadable = keeper.rebuild_day(day).await?.unreadable.into_iter();
         let unreadable = unreadable.filter(|(key, _)| lost.binary_search(key).is_err());
         report.missing.extend(unreadable.map(|(key, why)| format!("pack `{key}` cannot be indexed: {why}")));
-        if !tombstones.is_empty() && !planted::is("evicts-for-copies") {
+        if !tombstones.is_empty() && !injected::is("evicts-for-copies") {
             Box::pin(replace_again(env, store, index.clone(), day, tombstones.clone())).await?;
         }
-        if keeps_tombstones && !planted::is("restore-drops-tombstones") {
+        if keeps_tombstones && !injected::is("restore-drops-tombstones") {
             let rebuilt = index.clone();
             let planned = planned.clone();
             let now = env.clock.now();

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use grapevine_base::config::sections::server::Disk;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -126,8 +125,8 @@ impl<'a> Trimmer<'a> {
 
     async fn stored_lines(&mut self, folder: &str) -> Arc<StoredLines> {
         if self.current.0 != folder
-            && !planted::is("evicts-for-copies")
-            && !planted::is("restores-stored-lines")
+            && !injected::is("evicts-for-copies")
+            && !injected::is("restores-stored-lines")
         {
             let keys: Vec<String> = self
                 .existing

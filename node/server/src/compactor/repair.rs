@@ -8,7 +8,6 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::{Rhythm, Worker};
@@ -110,7 +109,7 @@ impl Repairer {
             || is_accepted
             || !ownership.has_absent_nodes()
             || !scanned.insert(day)
-            || planted::is("ignores-unknown-replacements")
+            || injected::is("ignores-unknown-replacements")
         {
             return;
         }
@@ -201,7 +200,7 @@ impl Repairer {
         }
         let condition = if stored == Condition::Missing { spooled } else { stored };
         let fetched = match (replicas, &record) {
-            (Some(replicas), Some(record)) if !planted::is(Bug::RepairsNothing) => {
+            (Some(replicas), Some(record)) if !injected::is("repairs-nothing") => {
                 replicas.fetch(key, record.bytes, &self.worker).await
             }
             _ => Fetch::NoCopy,
@@ -217,7 +216,7 @@ impl Repairer {
             return Ok(self.on_intact(id));
         }
         if let Some(record) =
-            record.filter(|_| condition == Condition::Corrupted && !planted::is("needs-intact-footers"))
+            record.filter(|_| condition == Condition::Corrupted && !injected::is("needs-intact-footers"))
             && matches!(Box::pin(repair_footer(&self.storage, id, &record)).await, Ok(true))
         {
             self.schedule_upload(key, day, id).await?;

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_cluster::Cluster;
 use grapevine_cluster::rpc::methods;
@@ -73,7 +72,7 @@ impl LocalLedger {
         claims: &[(StreamId, Claim)],
         now: i64,
     ) -> Vec<u32> {
-        let placement = replication.filter(|_| !planted::is("claims-locally")).map(Replication::placement);
+        let placement = replication.filter(|_| !injected::is("claims-locally")).map(Replication::placement);
         let (mut by_node, mut start): (BTreeMap<Option<&NodeId>, Vec<usize>>, usize) = (BTreeMap::new(), 0);
         for of_stream in claims.chunk_by(|one, other| one.0 == other.0) {
             let other = placement

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_cluster::Cluster;
@@ -87,7 +86,7 @@ impl LocalKeys {
         let mut nodes: Vec<&Peer> =
             view.peers().values().filter(|peer| peer.live && peer.profile.state != State::Left).collect();
         nodes.sort_by_key(|peer| xxh3_64_with_seed(peer.id.as_str().as_bytes(), seed));
-        nodes.truncate(if planted::is("keeps-one-history") { 1 } else { COPIES });
+        nodes.truncate(if injected::is("keeps-one-history") { 1 } else { COPIES });
 
         for node in nodes {
             if let Some(lines) =

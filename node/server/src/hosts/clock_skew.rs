@@ -3,7 +3,6 @@
 //! Both make the time in a report seem old. A clock is behind by the same amount in the next report, and a delay is not.
 
 use grapevine_agent::host::protocol::REPORT_INTERVAL;
-use grapevine_base::planted;
 
 use super::findings::CLOCK_SKEW_MAX;
 
@@ -30,7 +29,7 @@ impl SkewFilter {
                 if is_behind(measured)
                     && !is_behind(known)
                     && !is_confirmed
-                    && !planted::is("counts-delay-as-skew") =>
+                    && !injected::is("counts-delay-as-skew") =>
             {
                 self.unconfirmed = Some((measured, now));
                 known

@@ -6,7 +6,6 @@ use grapevine_agent::host::protocol::REPORT_INTERVAL;
 use grapevine_base::clock::rfc3339;
 use grapevine_base::config::extension::Hosts as Defaults;
 use grapevine_base::config::units::ByteSize;
-use grapevine_base::planted;
 use grapevine_ruler::{Labels, SECOND};
 
 use super::absent_nodes::AbsentNodes;
@@ -114,7 +113,7 @@ impl<'a> Host<'a> {
     }
 
     fn age(&self, stamp: Stamp) -> i64 {
-        match planted::is("counts-outages-as-silence") {
+        match injected::is("counts-outages-as-silence") {
             true => self.now.wall / SECOND - stamp.time,
             false => self.now.listening.saturating_sub(stamp.listening),
         }
@@ -187,7 +186,7 @@ impl<'a> Host<'a> {
     fn open(&self, loss: Event) -> Option<Stamp> {
         let loss = self.recent(loss, LOSS_SECONDS)?;
 
-        (Some(loss.order) > self.acknowledged().loss || planted::is("ignores-acknowledgements"))
+        (Some(loss.order) > self.acknowledged().loss || injected::is("ignores-acknowledgements"))
             .then_some(loss)
     }
 

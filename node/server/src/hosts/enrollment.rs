@@ -6,7 +6,6 @@
 use grapevine_access::hash::{of_token, token_text};
 use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, ExtendedJoinRequest, JoinRequest, JoinResponse};
 use grapevine_base::clock::rfc3339;
-use grapevine_base::planted;
 use grapevine_base::policy::HostIdentity;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::SECOND;
@@ -233,7 +232,7 @@ impl Hosts {
 
         let known = Records(&entries).credential(tenant, name);
         let text = match known.filter(is_own) {
-            Some(known) if !known.is_revoked || planted::is("admits-revoked-hosts") => {
+            Some(known) if !known.is_revoked || injected::is("admits-revoked-hosts") => {
                 return Ok(HostIdentity {
                     tenant: tenant.to_owned(),
                     name: name.to_owned(),

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use grapevine_agent::host::protocol::REPORT_INTERVAL;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::{HostProblemLabel, HostStateLabel, Metrics};
 use grapevine_ingest::tenant::SINGLE_TENANT;
@@ -109,7 +108,7 @@ impl Monitor {
 
         let is_starting = self.hosts.is_starting.load(Ordering::Relaxed);
         let is_listening = !is_starting && !(1..MINORITY_SECONDS).contains(&self.in_minority);
-        let replication = self.hosts.replication.as_deref().filter(|_| !planted::is("ignores-absent-nodes"));
+        let replication = self.hosts.replication.as_deref().filter(|_| !injected::is("ignores-absent-nodes"));
         let absent = replication.map(unreachable).unwrap_or_default();
         self.hosts.with_table(|table, records, _| {
             table.listening += if is_listening { seconds as i64 } else { 0 };

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::rpc::methods::HOST_SIGHTINGS;
 use grapevine_gossip::rpc::Method;
@@ -85,7 +84,7 @@ impl ReplicatedSet for Hosts {
     }
 
     async fn learn(&self, theirs: Vec<Update>) -> anyhow::Result<()> {
-        if planted::is("ignores-hosts-of-peers") {
+        if injected::is("ignores-hosts-of-peers") {
             return Ok(());
         }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use grapevine_agent::host::protocol::{ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, TEXT_BYTES_MAX};
-use grapevine_base::planted;
 use grapevine_ruler::SECOND;
 
 use super::absent_nodes::AbsentNodes;
@@ -310,7 +309,7 @@ impl Row {
 
 /// The new name of the host that a sighting belongs to. One without a join is of a sender that has taken the former name.
 fn new_name<'a>(tenant: &str, name: &str, seen: &Sighting, records: Records<'a>) -> Option<&'a str> {
-    let has_joined = seen.stamp(Event::Joined).is_some() && !planted::is("forgets-renamed-hosts");
+    let has_joined = seen.stamp(Event::Joined).is_some() && !injected::is("forgets-renamed-hosts");
 
     has_joined.then(|| records.renamed_to(tenant, name))?
 }

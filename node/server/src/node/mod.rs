@@ -515,9 +515,7 @@ async fn open_index_and_spool(env: &Env) -> anyhow::Result<(Arc<Index>, Spool)> 
     let has_memory_files = !env.exec.is_inline();
     let open = move || {
         let index = Index::open(&index_dir, IndexOptions::default())?.with_locks_in_memory(has_memory_files);
-        let index = Arc::new(index.with_checksums_skipped(grapevine_base::planted::is(
-            grapevine_base::planted::Bug::SkipsIndexChecksum,
-        )));
+        let index = Arc::new(index.with_checksums_skipped(injected::is("skips-index-checksum")));
         let spool = Spool::open(&spool_dir)?;
         rebuild::settle_spool(&index, &spool)?;
         Ok((index, spool))

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::disk::Gate;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::SettingLabel;
 use grapevine_base::telemetry::problems::Problem;
@@ -173,7 +172,7 @@ impl Node {
             Box::pin(self.housekeeper.expiry().storage.adopt_stamps(marked)).await;
 
             let retention = match members.is_complete && *is_synced.borrow_and_update() {
-                _ if planted::is("follows-own-retention") => Vec::new(),
+                _ if injected::is("follows-own-retention") => Vec::new(),
                 true => members.of_others(cluster.me(), |record| &record.settings.retention),
                 false => vec![RetentionSettings::default()],
             };

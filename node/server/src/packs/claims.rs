@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::state_file::StateFile;
@@ -176,7 +175,7 @@ impl Claims {
     /// Makes a store unavailable while it is empty, if this node or another one has seen a marker in it.
     pub(super) fn guard(&self, name: &str, store: &ChunkStore, is_marked_for_others: bool) {
         if (is_marked_for_others || lock(&self.recorded).marked.contains(name))
-            && !planted::is("writes-to-mount-point")
+            && !injected::is("writes-to-mount-point")
         {
             store.expect_marker(Some(if self.cluster.is_some() { CLUSTER_MARKER } else { NODE_MARKER }));
         }
@@ -203,7 +202,7 @@ impl Claims {
 
         let verdict = self.judge(name, &owner);
         let is_stamped = self.cluster.is_some()
-            || planted::is("keeps-one-stamp")
+            || injected::is("keeps-one-stamp")
             || lock(&self.stamped_at).get(name).is_some_and(|at| is_within(RESTAMP_INTERVAL, *at));
         if verdict.is_ok() && (owner != self.me() || !is_stamped) && is_marked_for_others.is_some() {
             match self.write_marker(name, store, &owner).await {
@@ -234,7 +233,7 @@ impl Claims {
         }
 
         let is_own = match &owner {
-            _ if is_known || planted::is("trusts-owner-name") => true,
+            _ if is_known || injected::is("trusts-owner-name") => true,
             Owner::Node(id) if *id == lock(&self.recorded).id => stamp.is_none(),
             Owner::Cluster(_) if owner == self.me() => {
                 self.is_vouched_for(name, stamp, others, waits).await?
@@ -311,7 +310,7 @@ impl Claims {
 
     fn judge(&self, name: &str, owner: &Owner) -> Result<()> {
         let reason = match owner {
-            _ if planted::is("ignores-store-owner") => return Ok(()),
+            _ if injected::is("ignores-store-owner") => return Ok(()),
             Owner::Cluster(other) if Some(other) != self.cluster.as_ref() => {
                 format!("belongs to the cluster {other:?}")
             }

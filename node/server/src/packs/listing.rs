@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_ingest::tenant::{AUDIT_TENANT, SINGLE_TENANT, check_stored_name};
 use grapevine_macros::compile_once;
@@ -94,8 +93,8 @@ pub(crate) async fn candidates(store: &ChunkStore) -> Result<Vec<String>, StoreE
 /// Whether a folder is a tenant's whatever it holds, so that it is an error if it cannot be read.
 fn is_built_in(folder: &str) -> bool {
     [SINGLE_TENANT, AUDIT_TENANT].contains(&folder)
-        || planted::is("lists-foreign-folders")
-        || planted::is("deletes-foreign-files")
+        || injected::is("lists-foreign-folders")
+        || injected::is("deletes-foreign-files")
 }
 
 /// The days in a folder, or none if it is not a tenant's.

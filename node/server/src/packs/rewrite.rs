@@ -9,7 +9,6 @@
 use std::fs::File;
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_ingest::ingester::packs::records::object_key;
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_storage::index::{DayIndex, PackId};
@@ -27,7 +26,7 @@ pub(crate) fn with_unused_id(
 ) -> Result<PackSummary> {
     let is_used = |id: PackId| index.is_gone(id).map(|is_gone| is_gone || avoided.contains(&id));
 
-    while is_used(PackId(written.content_hash))? && !planted::is("reuses-pack-ids") {
+    while is_used(PackId(written.content_hash))? && !injected::is("reuses-pack-ids") {
         let key = object_key(tenant, index.day(), &written);
         let source = PackReader::open(File::open(spool.path(&key))?)?;
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use grapevine_base::planted;
 use grapevine_base::telemetry::error_text::REPLICAS_NOT_REPAIRED;
 use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::methods::{FLUSH, SETTLE};
@@ -75,7 +74,7 @@ impl Flusher {
         if !is_repaired || !are_streams_covered || !announced.await {
             return first_error(failed);
         }
-        if planted::is("ignores-failed-flushes") {
+        if injected::is("ignores-failed-flushes") {
             return Ok(());
         }
 

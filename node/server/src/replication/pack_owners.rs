@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use grapevine_base::planted;
 use grapevine_gossip::ring::NodeId;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{Day, PackId, TokenRanges};
@@ -47,7 +46,7 @@ pub(crate) fn pack_primary<'a>(placement: &'a Placement, object_key: &str) -> Op
 fn inherited_group(placement: &Placement, object_key: &str) -> Option<u64> {
     let stream = first_stream(object_key)?;
     let first = placement.owners(stream).next()?;
-    let is_inherited = placement.primary(stream) != Some(first) && !planted::is("compacts-inherited-packs");
+    let is_inherited = placement.primary(stream) != Some(first) && !injected::is("compacts-inherited-packs");
 
     is_inherited.then(|| fingerprint(first.as_str()))
 }
@@ -112,8 +111,8 @@ impl Ownership for PackOwners {
     /// Never: the current size of the cluster says nothing about its size when a pack was indexed. A node
     /// that has just started has seen few others, and would consider packs of their streams empty.
     fn sees_all(&self) -> bool {
-        planted::is("assumes-full-index")
-            || planted::is("assumes-full-index-at-start") && self.placement.now().ring().members().len() <= 1
+        injected::is("assumes-full-index")
+            || injected::is("assumes-full-index-at-start") && self.placement.now().ring().members().len() <= 1
     }
 
     /// The other nodes must have been seen, too. Alone in its ring, a node would consider every pack its own.
@@ -124,7 +123,7 @@ impl Ownership for PackOwners {
     }
 
     fn is_informed(&self) -> bool {
-        self.is_settled() && (self.placement.is_up_to_date() || planted::is("reports-missing-packs-early"))
+        self.is_settled() && (self.placement.is_up_to_date() || injected::is("reports-missing-packs-early"))
     }
 
     fn reach(&self) -> Option<TokenRanges> {
@@ -163,7 +162,7 @@ impl Ownership for PackOwners {
         }
 
         let first = placement.owners(first_stream(object_key)?).next()?;
-        Some(if planted::is("compacts-inherited-packs") { 0 } else { fingerprint(first.as_str()) })
+        Some(if injected::is("compacts-inherited-packs") { 0 } else { fingerprint(first.as_str()) })
     }
 
     fn steady_version(&self) -> Option<u64> {
@@ -196,7 +195,7 @@ impl Ownership for PackOwners {
     }
 
     fn on_deleted(&self, day: Day, pack: PackId) {
-        if !planted::is("hides-deleted-packs") {
+        if !injected::is("hides-deleted-packs") {
             self.announcing.on_deleted(day, pack);
         }
     }

@@ -7,7 +7,6 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_cluster::rpc::capabilities::divides_packs;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State, View};
@@ -192,7 +191,7 @@ impl Placement {
     /// The node at an address. Gossip may also remember a node that had the address before.
     pub fn peer_at(&self, address: SocketAddr) -> Option<&Peer> {
         let mut peers = self.view.peers().values().filter(|peer| peer.address == address);
-        if planted::is(Bug::TrustsAddresses) {
+        if injected::is("trusts-addresses") {
             return peers.next();
         }
         peers.max_by_key(|peer| (peer.live, peer.profile.state != State::Left))

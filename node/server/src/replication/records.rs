@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::rpc::capabilities::publishes_record;
@@ -84,7 +83,7 @@ impl NodeRecords {
         }
 
         let is_repaired =
-            |day: i32| restored.repairs(me.as_str(), &before, day) || planted::is("restore-clears-losses");
+            |day: i32| restored.repairs(me.as_str(), &before, day) || injected::is("restore-clears-losses");
         let await_others = |record: &mut NodeRecord| {
             let others = members.records.iter().filter(|(node, _)| *node != me && !is_late);
             record.awaited_restores =
@@ -109,7 +108,7 @@ impl NodeRecords {
             matches!(
                 gap.cause,
                 Cause::LostDisks | Cause::UnrestoredNodes | Cause::ForgottenNodes | Cause::AbsentNodes
-            ) && !planted::is("hides-loss-in-backup")
+            ) && !injected::is("hides-loss-in-backup")
         };
 
         self.placements()
@@ -224,7 +223,7 @@ impl NodeRecords {
     pub(crate) async fn dismiss_departed(&self) {
         let cluster = &self.replication.owners.cluster;
         // Without another node, a record may predate the return of its node.
-        if !lock(&self.placements().synced).has_metadata || planted::is("reports-departed-nodes") {
+        if !lock(&self.placements().synced).has_metadata || injected::is("reports-departed-nodes") {
             return;
         }
 
@@ -248,7 +247,7 @@ impl NodeRecords {
             has_asked_all: placements.is_up_to_date()
                 && !placement.is_any_away()
                 && !placements.awaits_nodes(),
-            is_any_leaving: placement.is_any_leaving() && !planted::is("ignores-leaving-copies"),
+            is_any_leaving: placement.is_any_leaving() && !injected::is("ignores-leaving-copies"),
         };
         lock(&placements.holding).describe_ranges(record, members, ring);
 

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::evaluate::{Alert, Phase, RESOLVED_FOR, Sample, evaluate};
 use grapevine_ruler::facts::What;
@@ -202,7 +201,7 @@ impl<'a> RecentAlerts<'a> {
 
         let mut count = recent.len() - 1;
         let mut summary = &finding.description;
-        for part in finding.parts.iter().filter(|_| !planted::is("hides-second-problems")) {
+        for part in finding.parts.iter().filter(|_| !injected::is("hides-second-problems")) {
             let mut own = series.clone();
             own.insert(PART_LABEL.to_owned(), part.subject.clone());
 

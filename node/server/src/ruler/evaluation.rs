@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use grapevine_base::clock::nanos;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::RuleGroupLabel;
 use grapevine_logql::ast::Expr;
@@ -69,7 +68,7 @@ impl Ruler {
         let key = key_of(name);
         let (before, based_on) =
             self.parts.alerts.look(|facts| (facts.group(&key).cloned(), facts.get(&key).map(version)));
-        let is_known = |state: &GroupState| !planted::is(Bug::BeginsAlertsAnew) || state.by == by;
+        let is_known = |state: &GroupState| !injected::is("begins-alerts-anew") || state.by == by;
         let mut before = before.filter(is_known).unwrap_or_default();
         if before.evaluated_at > at {
             tracing::info!(

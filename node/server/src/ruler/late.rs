@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_base::clock::nanos;
-use grapevine_base::planted::{self, Bug};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_logql::ast::Expr;
 use grapevine_querier::QueryContext;
@@ -147,7 +146,7 @@ impl Ruler {
             let is_short = state.health != Health::Bad && has_short_window(&expr, interval, offset);
             let since = unsettled.saturating_sub(rule.hold).max(created).saturating_sub(offset);
             let recent = evaluations_since(since, asked_at, interval)
-                .filter(|_| is_short && back > 0 && !planted::is(Bug::MissesDelayedLines));
+                .filter(|_| is_short && back > 0 && !injected::is("misses-delayed-lines"));
             for range in missed(&expr, rule.hold, &late, asked_at, interval).into_iter().chain(recent) {
                 has_repeated = true;
                 match self.repeat(name, (group, rule, &expr), state, range, asked_at).await {

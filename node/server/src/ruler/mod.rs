@@ -66,7 +66,6 @@ use std::time::Duration;
 use grapevine_base::config::latest::{Latest, TooOften};
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::sections::rules::Rules as RulesConfig;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
@@ -357,7 +356,7 @@ impl Ruler {
         if !placements.knows_others() {
             return false;
         }
-        if planted::is(Bug::AlertsWithOthers) {
+        if injected::is("alerts-with-others") {
             return true;
         }
         let placement = placements.now();
@@ -383,7 +382,7 @@ impl Ruler {
         let is_minority = self.parts.placements.as_ref()?.is_minority();
         let mut since = lock(&self.minority_since);
         *since = is_minority.then(|| since.unwrap_or_else(Instant::now));
-        since.map(|since| if planted::is("silences-minority") { Duration::ZERO } else { since.elapsed() })
+        since.map(|since| if injected::is("silences-minority") { Duration::ZERO } else { since.elapsed() })
     }
 
     async fn keep_saving(&self) {

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use grapevine_base::planted;
 use grapevine_base::runtime::scan_queue::Client;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::tenant::{SINGLE_TENANT, check_name};
@@ -184,7 +183,7 @@ impl Ruler {
     }
 
     async fn find_errors(&self, tenant: &str, progress: &mut Progress, now: i64) -> Findings {
-        let is_sweep: bool = progress.until_sweep == 0 && !planted::is("skips-error-sweeps");
+        let is_sweep: bool = progress.until_sweep == 0 && !injected::is("skips-error-sweeps");
         progress.until_sweep = progress.until_sweep.saturating_sub(1);
 
         let (query, held) = self.error_query(tenant, is_sweep, now);

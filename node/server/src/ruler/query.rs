@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::policy::{self, Policy};
 use grapevine_base::runtime::scan_queue::Client;
@@ -60,7 +59,7 @@ impl EvaluationError {
 
 /// Whether an alert with this expression may fire on a partial result.
 pub(super) fn fires_on_partial(expr: &Expr) -> bool {
-    is_monotone(expr) && !planted::is(Bug::WaitsForCompleteResults)
+    is_monotone(expr) && !injected::is("waits-for-complete-results")
 }
 
 impl Ruler {

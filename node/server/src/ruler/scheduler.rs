@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::state::GroupState;
 use grapevine_ruler::{fingerprint, schedule};
@@ -86,7 +85,7 @@ impl Ruler {
             let group = kept.group.as_ref().filter(|group| !group.rules.is_empty())?;
             let (last, interval) = (state.map_or(0, |state| state.evaluated_at), self.interval(group));
             let at = if last == 0 { now } else { schedule::due(fingerprint(name), interval, last, now)? };
-            let at = Some(at).filter(|at| *at > last || !planted::is(Bug::StallsAfterSetBack))?;
+            let at = Some(at).filter(|at| *at > last || !injected::is("stalls-after-set-back"))?;
             let missed = schedule::missed(interval, last, at);
             let is_taken_over = missed > 0 || state.is_none_or(|state| state.by != me || state.is_partial());
             Some(Due { name: name.clone(), at, missed, is_taken_over })

@@ -10,7 +10,6 @@ use std::sync::Mutex;
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::{ANOTHER_COLD_STORE, DAMAGE_LISTED};
 use grapevine_gossip::ring::NodeId;
@@ -68,7 +67,7 @@ async fn mark_if_new(tier: &Tier, store: &ChunkStore, transfers: &Transfers) -> 
     let known = transfers.record(|_| {}).await?;
     ensure!(known.marked != tier.name(), MARKER_GONE);
 
-    if !planted::is("marks-store-before-joining") {
+    if !injected::is("marks-store-before-joining") {
         let is_known = storage.guard_when_known(Place::Behind(tier), store).await;
         ensure!(is_known, OwnerUnknown(tier.name().to_owned()));
         let witness = node_with_marker(tier, &known, transfers);
@@ -128,7 +127,7 @@ impl ColdDays {
             .values()
             .filter_map(|record| record.stores.cold.as_ref())
             .any(|(other, _)| *other != id)
-            && !planted::is("moves-outdated-packs")
+            && !injected::is("moves-outdated-packs")
     }
 
     /// Whether this process has found the store without a marker, although another node knows one.
@@ -265,7 +264,7 @@ impl ColdDays {
                 }
 
                 // This node gets no announcements about the packs that it had not released yet when the day became cold.
-                if storage.ownership.has_own_store() && !planted::is("moves-outdated-packs") {
+                if storage.ownership.has_own_store() && !injected::is("moves-outdated-packs") {
                     storage.ownership.on_awaited(day);
                 }
                 tracing::info!(

@@ -1,7 +1,6 @@
 //! Another store of the same node as the destination of a [`handoff`](crate::packs::handoff).
 
 use anyhow::{Result, ensure};
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::ingester::damage::verify::{Condition, verify_object};
@@ -99,7 +98,7 @@ impl Destination for OtherStore<'_> {
 
     async fn verify(&mut self, batch: &mut Vec<IndexedPack>) -> Result<()> {
         for pack in batch.iter() {
-            if !self.uploaded.contains(&pack.id) || planted::is("deletes-before-verifying") {
+            if !self.uploaded.contains(&pack.id) || injected::is("deletes-before-verifying") {
                 continue;
             }
             let key = &pack.record.object_key;

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::error_text::{DAMAGE_LISTED, TOO_FULL};
 use grapevine_storage::chunk_store::{ChunkStore, Tier, TierRole};
@@ -71,7 +70,7 @@ impl Drain<'_> {
         let name = self.tier.name();
         if storage.ownership.is_marked_for_others(name) != Some(true)
             || storage.marked_stores().contains(name)
-            || planted::is("drops-unseen-stores")
+            || injected::is("drops-unseen-stores")
         {
             return Ok(());
         }
@@ -146,7 +145,7 @@ impl Drain<'_> {
         let ids = |packs: &[IndexedPack]| packs.iter().map(|pack| pack.id).collect::<BTreeSet<_>>();
         let own = ids(own);
         let (mut packs, _) = self.indexed(true).await?;
-        packs.retain(|pack| !own.contains(&pack.id) && !planted::is("leaves-previous-store"));
+        packs.retain(|pack| !own.contains(&pack.id) && !injected::is("leaves-previous-store"));
 
         if !packs.is_empty() {
             let lacking = ids(&self.without_copy(&packs).await?);
@@ -182,7 +181,7 @@ impl Drain<'_> {
             .any(|record| record.stores.draining.contains(self.tier.name()));
 
         (has_begun || placements.has_served_previous_store.load(Ordering::Relaxed))
-            && !planted::is("leaves-previous-store")
+            && !injected::is("leaves-previous-store")
     }
 
     /// Fails if days to which `disk.size_max` did not apply, in a bucket or in the cold store, would be evicted after the move.
@@ -191,7 +190,7 @@ impl Drain<'_> {
         let was_limited =
             source.is_directory() && self.transfers.record(|_| {}).await?.marked != self.tier.name();
         let is_limited = store.is_directory() && store.cold().is_none();
-        if was_limited || !is_limited || planted::is("evicts-for-copies") {
+        if was_limited || !is_limited || injected::is("evicts-for-copies") {
             return Ok(());
         }
 
@@ -259,7 +258,7 @@ impl Drain<'_> {
             // An expired pack has no indexed streams. If it stayed behind, retention would never delete it.
             let is_expired = |tenant: &str| {
                 self.rebuilder.retention.is_day_expired(tenant, day, storage.env.clock.now())
-                    && !planted::is("leaves-expired-packs")
+                    && !injected::is("leaves-expired-packs")
             };
             packs.extend(all.into_iter().filter(|IndexedPack { record, .. }| {
                 with_foreign || own.contains(&record.object_key) || is_expired(&record.tenant)
@@ -313,7 +312,7 @@ impl Drain<'_> {
                     // A file system may count the last copies late. A move within one disk frees as much as it takes.
                     let measured = self.transfers.room(self.config).await?;
                     let left = if deletes { measured } else { room.min(measured) };
-                    let needed = if planted::is("moves-packs-without-room") { 1 } else { pack.record.bytes };
+                    let needed = if injected::is("moves-packs-without-room") { 1 } else { pack.record.bytes };
                     room = left.checked_sub(needed).with_context(|| {
                         format!("the remaining packs wait for room, because the disk of the chunk store {TOO_FULL}")
                     })?;

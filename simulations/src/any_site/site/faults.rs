@@ -12,7 +12,6 @@ use crate::any_site::census::{LineId, Place};
 use crate::any_site::model::{DAY, Loss, Situation};
 use crate::any_site::plan::{Action, Step};
 use crate::any_site::process::{Command, share_of};
-use crate::canary::Canary;
 use crate::det;
 use crate::effects::Effect;
 use crate::invariant::Invariant::ForeignFiles;
@@ -340,7 +339,7 @@ impl Site {
     fn apply_store_faults(&self) {
         for (number, host) in self.hosts.iter().enumerate() {
             for (share, store) in lock(&host.process.mounts).iter().enumerate() {
-                let puts_lie = self.canary == Some(Canary::PutsLie);
+                let puts_lie = injected::is("puts-lie");
                 let mut faults =
                     StoreFaults { latency: Duration::from_millis(2), puts_lie, ..StoreFaults::default() };
                 let mut mount = Mount::Working;

@@ -33,7 +33,6 @@ use super::model::Model;
 use super::plan::{Action, Layout, Plan, Step};
 use super::process::Process;
 use super::settings::Settings;
-use crate::canary::Canary;
 use crate::effects::Effects;
 use crate::host::Cluster;
 use crate::invariant::Invariant::{self, Durability, NoCrashes};
@@ -55,10 +54,10 @@ const TICK: Duration = Duration::from_millis(100);
 ///
 /// # Errors
 /// Fails if the simulator itself fails. Violations by the nodes are reported in the outcome.
-pub fn run(plan: &Plan, seed: u64, canary: Option<Canary>, trace: Option<&Path>) -> Result<Outcome> {
+pub fn run(plan: &Plan, seed: u64, trace: Option<&Path>) -> Result<Outcome> {
     crate::run::isolated(seed, trace, || {
         timeline::begin();
-        let mut site = Site::new(plan, seed, canary)?;
+        let mut site = Site::new(plan, seed)?;
 
         match site.run(&plan.steps) {
             Err(error) if !error.is::<Abandoned>() => Err(error),
@@ -75,7 +74,6 @@ struct Abandoned;
 struct Site {
     layout: Layout,
     seed: u64,
-    canary: Option<Canary>,
     random: Random,
     cluster: Cluster,
     hosts: Vec<Host>,
@@ -118,7 +116,7 @@ struct Site {
 }
 
 impl Site {
-    fn new(plan: &Plan, seed: u64, canary: Option<Canary>) -> Result<Self> {
+    fn new(plan: &Plan, seed: u64) -> Result<Self> {
         let backups = FaultyStore::new(seed);
         let agents = Agents::default();
         let receiver =
@@ -135,18 +133,16 @@ impl Site {
         // Nodes record absolute paths, which must be the same in every run.
         let cluster = Cluster::new(seed, Path::new("/proc/self/cwd"), network, programs)?;
 
-        canary.into_iter().for_each(Canary::plant);
         for host in 0..HOSTS {
             cluster.disk(host).set(|faults| {
-                faults.syncs_lie = canary == Some(Canary::SyncsLie);
-                faults.folder_syncs_lie = canary == Some(Canary::FolderSyncsLie);
+                faults.syncs_lie = injected::is("syncs-lie");
+                faults.folder_syncs_lie = injected::is("folder-syncs-lie");
             });
         }
 
         Ok(Site {
             layout: plan.layout.clone(),
             seed,
-            canary,
             random: Random::of_part(seed, "site"),
             cluster,
             hosts,

@@ -14,7 +14,6 @@ use super::trust::Trust;
 use crate::config::Client;
 use crate::files::positions;
 use crate::host::protocol::{Announcement, PUSH_PATH};
-use crate::planted;
 use crate::send::store::{Joined, Receipt};
 
 /// The number of announced URLs, and of former URLs, that are kept.
@@ -75,7 +74,7 @@ impl Known {
 
     /// The URLs besides the working one, in the order in which they are tried.
     pub(super) fn alternatives(&self, configured: &[Url]) -> Vec<String> {
-        let announced = self.announced.iter().filter(|_| !planted::is_named("ignores-announced-urls"));
+        let announced = self.announced.iter().filter(|_| !injected::is("ignores-announced-urls"));
         let all = announced.map(String::as_str).chain(configured.iter().map(Url::as_str));
 
         let mut urls: Vec<String> = Vec::new();

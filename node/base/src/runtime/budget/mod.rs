@@ -29,7 +29,6 @@ pub use self::account::release_held;
 pub use self::account::reservation;
 pub use self::account::reserve;
 use self::ledger::{Claim, Ledger, Ticket};
-use crate::planted::{self, Bug};
 
 /// The budget of a simulated node unless one is configured: a run must not depend on the host.
 pub(crate) const SIMULATED_BYTES: usize = u32::MAX as usize;
@@ -181,7 +180,7 @@ impl Budget {
         loop {
             let account = Account::admit(self, ticket, claim, admission.deadline).await;
             let account = account.ok_or_else(|| self.reject())?;
-            let mut leak = Leak(planted::is(Bug::LeaksCancelledQueries).then(|| account.clone()));
+            let mut leak = Leak(injected::is("leaks-cancelled-queries").then(|| account.clone()));
             let result = account.scope(Box::pin(attempt())).await;
             leak.0 = None;
             let Some(shortage) = account.shortage() else { return Ok((result, account)) };
@@ -230,7 +229,7 @@ impl Drop for BackgroundGrant<'_> {
     }
 }
 
-/// Implements [`Bug::LeaksCancelledQueries`]: an account that is still in here on drop is never released.
+/// Implements the injected bug `leaks-cancelled-queries`: an account that is still in here on drop is never released.
 struct Leak(Option<Arc<Account>>);
 
 impl Drop for Leak {

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::state_file::StateFile;
@@ -113,7 +112,7 @@ impl Damage {
     /// Records what the replay of the WAL lost. Call it once, before any segment can be deleted.
     pub async fn add_wal_losses(&self, losses: &[Loss]) {
         let Some((env, metrics)) = &self.node else { return };
-        let found = losses.iter().filter(|_| !planted::is(Bug::HidesWalLoss));
+        let found = losses.iter().filter(|_| !injected::is("hides-wal-loss"));
         let found: BTreeMap<_, _> = found.map(|loss| WalLoss::of(loss, env.clock.now())).collect();
         {
             let mut wal = lock(&self.wal);

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_storage::index::Day;
 use grapevine_storage::pack::merge::MergeError;
@@ -359,7 +358,7 @@ impl Spool {
     pub fn sync(&self) -> io::Result<()> {
         if let Some(batch) = &self.batch {
             std::mem::take(&mut *lock(batch)).rename_all()?;
-            if planted::is("indexes-unsynced-batch") {
+            if injected::is("indexes-unsynced-batch") {
                 return Ok(());
             }
         }

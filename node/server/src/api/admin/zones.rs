@@ -2,7 +2,6 @@
 //!
 //! Each zone gets a copy of every line before any gets a second one, and all nodes without a zone count as one.
 
-use grapevine_base::planted;
 use grapevine_cluster::doctor::Finding;
 use grapevine_cluster::reporting::report::Report;
 
@@ -16,7 +15,7 @@ const IMBALANCE_MAX: f64 = 1.2;
 pub(super) fn findings(ring: &Report, reports: &StorageReports) -> Vec<Finding> {
     let members = || ring.members.iter().filter(|member| member.owned > 0.0);
     let has_several_zones = members().zip(members().skip(1)).any(|(one, next)| one.zone != next.zone);
-    if !has_several_zones || planted::is("hides-zone-imbalance") {
+    if !has_several_zones || injected::is("hides-zone-imbalance") {
         return Vec::new();
     }
 

@@ -23,7 +23,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::TOO_FULL;
 use grapevine_base::telemetry::metrics::Metrics;
@@ -201,7 +200,7 @@ impl Deleter {
 
         // A request that becomes due during the exchange waits for the next one.
         let names: BTreeSet<_> = due.iter().map(DeleteRequest::name).collect();
-        let is_informed = cluster.sync_with_majority().await || planted::is("deletes-without-majority");
+        let is_informed = cluster.sync_with_majority().await || injected::is("deletes-without-majority");
 
         if !is_informed {
             tracing::info!("new delete requests wait until more than half of the nodes are reachable");
@@ -309,7 +308,7 @@ impl Deleter {
         let in_heads = batch.in_heads(ingester);
         let is_cluster = !self.storage.ownership.sees_all();
         let mut needs_flush = !in_heads.is_empty();
-        if planted::is("keeps-deleted-lines-in-wal") {
+        if injected::is("keeps-deleted-lines-in-wal") {
             return needs_flush;
         }
 

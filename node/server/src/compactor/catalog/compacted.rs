@@ -9,7 +9,6 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_storage::entry::{Digest, EntryHash};
 use grapevine_storage::index::{
@@ -39,7 +38,7 @@ impl Reconciler {
         // Two nodes with their own stores could each replace the pack that only the other one has.
         if missing.is_empty()
             || self.storage.ownership.has_own_store()
-            || planted::is("reports-missing-packs-early")
+            || injected::is("reports-missing-packs-early")
         {
             return Ok(missing);
         }

@@ -9,7 +9,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_base::planted;
 use grapevine_storage::index::{Cover, Day, DayIndex, IndexError, KnownCover, PackId, PackState, holds};
 use grapevine_storage::push_id::PushSet;
 use grapevine_storage::stream::StreamId;
@@ -34,7 +33,7 @@ impl PackCompaction {
     ) -> Vec<Batch> {
         // A cold pack is never split, so duplicates of different replica sets would stay. Their primaries take turns, because
         // concurrent results would be duplicates again. The one with the last stream of all never waits.
-        if self.storage.store.is_cold(day) && !planted::is("keeps-cold-copies") {
+        if self.storage.store.is_cold(day) && !injected::is("keeps-cold-copies") {
             let usable: Pairs =
                 pairs.into_iter().filter(|(pair, _)| pair.iter().all(|id| roles.contains_key(id))).collect();
             let ours = batches(packs, usable.clone().into_iter(), |last| self.storage.ownership.packs(last));
@@ -69,7 +68,7 @@ impl PackCompaction {
         pairs.retain(|_, stream| holds(&reach, stream.token()));
         self.overdue.observe(day, (!pairs.is_empty()).then(|| fingerprint((&pairs, ownership.version()))));
 
-        let is_due = self.overdue.is_due(day) == Some(true) && !planted::is("leaves-duplicates-to-primary");
+        let is_due = self.overdue.is_due(day) == Some(true) && !injected::is("leaves-duplicates-to-primary");
         if is_due { pairs } else { Pairs::new() }
     }
 }

@@ -15,7 +15,6 @@ use std::sync::{Arc, Mutex};
 use anyhow::Context;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::disk::{DiskGate, Watermark};
-use grapevine_base::planted;
 use grapevine_base::runtime::budget::Background;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -128,7 +127,7 @@ fn without_large_packs(mut packs: Vec<Candidate>) -> Vec<Candidate> {
 /// Leaves out each tenant's packs that a few late lines are no reason to rewrite. A cold pack, which must be downloaded and
 /// uploaded, waits until the smaller ones are half as large together.
 pub(super) fn without_finished(mut packs: Vec<Candidate>, is_cold: bool) -> Vec<Candidate> {
-    let (bytes_min, factor) = match is_cold && !planted::is("rewrites-cold-days") {
+    let (bytes_min, factor) = match is_cold && !injected::is("rewrites-cold-days") {
         true => (0, 2),
         false => (FINISHED_BYTES_MIN, FINISHED_FACTOR),
     };
@@ -279,7 +278,7 @@ impl PackCompaction {
                 drop(turn);
                 match merged {
                     // The next round retries.
-                    Err(error) if is_retryable(&error) && !planted::is("abandons-compactions") => {
+                    Err(error) if is_retryable(&error) && !injected::is("abandons-compactions") => {
                         return Err(error);
                     }
                     Err(error) => {
@@ -376,7 +375,7 @@ impl PackCompaction {
             Ok::<_, IndexError>((packs, pairs, excluded))
         };
         let (mut packs, pairs, excluded) = self.storage.env.exec.run(Lane::Disk, read).await?;
-        if !sees_all && !planted::is("allows-replacement-cycles") {
+        if !sees_all && !injected::is("allows-replacement-cycles") {
             // Each node learned of the packs in its own order, but the same packs must produce the same result on
             // every node. Otherwise two packs with the same entries would each replace the other.
             packs.iter_mut().for_each(|pack| pack.record.arrival = 0);
@@ -441,7 +440,7 @@ impl PackCompaction {
             // The result is a source that another node has replaced meanwhile. Its file is already marked for deletion.
             let is_outdated =
                 old.contains(&pack.id) && index.read(|snapshot| snapshot.pack(pack.id))?.is_none();
-            if is_outdated && !planted::is("reuses-pack-ids") {
+            if is_outdated && !injected::is("reuses-pack-ids") {
                 return Ok(false);
             }
 

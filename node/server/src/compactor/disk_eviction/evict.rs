@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::Usage;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::problems::DATA_DIR_LOST;
@@ -304,7 +303,7 @@ impl DiskSpace {
         let mut sizes = std::mem::take(&mut state.index_sizes);
         let measure = move || {
             let usage = room::store_usage(&storage.env, &storage.store)?;
-            let is_over = usage.used > percent_of(usage.total, percent) && !planted::is("evicts-for-copies");
+            let is_over = usage.used > percent_of(usage.total, percent) && !injected::is("evicts-for-copies");
             let transient = if is_over { room::transient_bytes(&storage)? } else { 0 };
 
             let has_data_dir = room::is_beside_packs(&storage, &storage.env.data_dir);
@@ -345,8 +344,8 @@ impl DiskSpace {
         }
 
         let bytes_to_evict = match () {
-            () if planted::is("evicts-without-plan") => levels.excess(),
-            () if planted::is("stops-after-eviction") && state.allowance.saved.last_day > 0 => 0,
+            () if injected::is("evicts-without-plan") => levels.excess(),
+            () if injected::is("stops-after-eviction") && state.allowance.saved.last_day > 0 => 0,
             () => holdings.bytes_to_evict(has_new_lines),
         };
         Ok(Measurement { holdings, usage, has_data_dir, bytes_to_evict })
@@ -386,7 +385,7 @@ impl DiskSpace {
         let levels = disk.map(|disk| disk.holdings.levels);
         let excess = levels.map_or(0, Levels::excess).max(over_size);
         let planned = disk.map_or(0, |disk| disk.bytes_to_evict).max(over_size);
-        if excess == 0 || planted::is("evicts-for-copies") {
+        if excess == 0 || injected::is("evicts-for-copies") {
             return Ok(planned > 0);
         }
 

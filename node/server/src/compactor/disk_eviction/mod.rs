@@ -19,7 +19,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::disk::{DiskGate, Usage, Watermark, watermark};
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::error_text::PUSHES_REJECTED;
 use grapevine_base::telemetry::metrics::Metrics;
@@ -74,7 +73,7 @@ impl DiskSpace {
         let open_packs = self.open_packs.clone();
         let (storage, limits) = (self.storage.clone(), Disk::clone(&self.budget.limits));
         let measure = move || {
-            if let Some(packs) = open_packs.filter(|_| !planted::is("keeps-deleted-packs-open")) {
+            if let Some(packs) = open_packs.filter(|_| !injected::is("keeps-deleted-packs-open")) {
                 packs.close_all();
             }
             let usage = Usage::of(&exec, &dir, spool)?;

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use grapevine_base::config::sections::server::Housekeeping;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::error_text::DAMAGE_LISTED;
@@ -224,7 +223,7 @@ impl Scrubber {
             PackState::Shipped => return Ok(false),
         };
         let is_suspect = condition != Condition::Intact || damage.damaged_pack(key).is_some();
-        Ok(is_suspect && !planted::is(Bug::ScrubsNothing))
+        Ok(is_suspect && !injected::is("scrubs-nothing"))
     }
 
     async fn verify_sidecars(&self, day: Day, id: PackId) -> anyhow::Result<()> {

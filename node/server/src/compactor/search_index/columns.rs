@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_base::config::Config;
 use grapevine_base::config::extension::Extension;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
 use grapevine_querier::columns::prebuild::ColumnPrebuilder;
@@ -18,10 +17,10 @@ use crate::packs::handoff::IndexedPack;
 const RECENT: i64 = 24 * 3600 * 1_000_000_000;
 
 /// A pack with less text is parsed in a few milliseconds, and is usually compacted soon.
-const TEXT_BYTES_MIN: planted::Limit<u64> = planted::Limit { real: 1 << 20, simulated: 0 };
+const TEXT_BYTES_MIN: injected::Limit<u64> = injected::Limit { real: 1 << 20, simulated: 0 };
 /// The same once its day is over. Such packs stay, and a long time range has hundreds of them.
-pub(super) const LASTING_TEXT_BYTES_MIN: planted::Limit<u64> =
-    planted::Limit { real: 64 << 10, simulated: 0 };
+pub(super) const LASTING_TEXT_BYTES_MIN: injected::Limit<u64> =
+    injected::Limit { real: 64 << 10, simulated: 0 };
 
 pub(super) fn is_worth_columns(record: &PackRecord, is_day_over: bool) -> bool {
     record.text_bytes >= if is_day_over { LASTING_TEXT_BYTES_MIN } else { TEXT_BYTES_MIN }.get()

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::workers::worker::Worker;
 use grapevine_ingest::ingester::packs::group_bloom::LOW_VOLUME_CHUNKS_MIN;
@@ -80,7 +79,7 @@ impl PlannedSidecar {
             Some(filter) => footer.filters().file_range_of(filter),
             None => takes_quiet.then(|| chunk.file_range()),
         };
-        let first = u32::from(planted::is(Bug::MisnumbersChunks));
+        let first = u32::from(injected::is("misnumbers-chunks"));
         let placed = (first..)
             .zip(directory.chunks())
             .filter_map(|(n, chunk)| Some((place(chunk)?, (n, chunk.clone()))));

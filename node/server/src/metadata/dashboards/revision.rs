@@ -1,7 +1,6 @@
 //! One version of a dashboard, and the merge that preserves concurrent edits.
 
 use bincode::{Decode, Encode};
-use grapevine_base::planted::{self, Bug};
 use grapevine_cluster::rpc::methods::DASHBOARDS;
 use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::{self, Deletable};
@@ -106,7 +105,7 @@ impl Entry for Revision {
         for (name, theirs) in entries {
             if let Some((loser, winner)) = map.get(&name).map(|ours| (ours.min(&theirs), ours.max(&theirs)))
                 && loser.conflicts_with(winner)
-                && !planted::is(Bug::DropsConflictingEdits)
+                && !injected::is("drops-conflicting-edits")
             {
                 let copy = loser.conflict_copy(&name);
                 lww::merge(map, [copy]);

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
@@ -147,7 +146,7 @@ impl Members {
             let counted = nodes.iter().filter(|node| !record.stands_in_for.contains(node.as_str())).count();
 
             record.shortfall.is_none()
-                && !planted::is("assumes-full-replication")
+                && !injected::is("assumes-full-replication")
                 && !record.stored_days.is_empty()
                 && record.copies.is_some_and(|copies| counted >= copies)
         })

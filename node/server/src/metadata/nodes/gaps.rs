@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_base::planted;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_querier::gaps::{Cause, Days, Gap, Scope};
@@ -29,7 +28,7 @@ pub(crate) struct Evidence<'a> {
 pub(crate) fn gaps(evidence: &Evidence<'_>, scope: &Scope<'_>) -> Vec<Gap> {
     let members = evidence.members;
     let mut gaps = missing_copies(evidence);
-    if !planted::is("ignores-evictions") {
+    if !injected::is("ignores-evictions") {
         gaps.extend(evictions(members));
     }
 
@@ -39,14 +38,14 @@ pub(crate) fn gaps(evidence: &Evidence<'_>, scope: &Scope<'_>) -> Vec<Gap> {
     if awaits_copies || has_only_full_replicas(evidence) {
         gaps.push(Gap::new(Cause::AbsentNodes, Days::ALL));
     } else if members.unconfirmed.iter().any(|node| node != evidence.me)
-        && !planted::is("trusts-empty-replicas")
+        && !injected::is("trusts-empty-replicas")
     {
         gaps.push(unreachable_copies(members, scope));
     }
     if evidence.awaits_records {
         gaps.push(Gap::new(Cause::UnknownMembers, Days::ALL));
     }
-    if planted::is("ignores-awaited-nodes") {
+    if injected::is("ignores-awaited-nodes") {
         gaps.retain(|gap| !matches!(gap.cause, Cause::AbsentNodes | Cause::UnknownMembers));
     }
 
@@ -114,7 +113,7 @@ fn lost_disks(members: &Members, scope: &Scope<'_>) -> Option<Gap> {
     days.extend(
         members.all().flat_map(|(_, record)| &record.lost_days).filter(|day| scope.days().contains(*day)),
     );
-    days.retain(|day: &i32| !members.is_replicated(*day) && !planted::is("ignores-lost-disks"));
+    days.retain(|day: &i32| !members.is_replicated(*day) && !injected::is("ignores-lost-disks"));
 
     let nodes: BTreeSet<NodeId> = days.iter().flat_map(|day| members.lacking(*day).into_keys()).collect();
     scope.overlap(Gap::new(Cause::LostDisks, Days::Listed(days)).naming(nodes))
@@ -165,7 +164,7 @@ fn forgotten_nodes(Evidence { members, forgotten, has_own_store, .. }: &Evidence
     // During a move to a shared store, nodes still have packs on their own disks.
     let mut nodes = forgotten.clone();
     nodes.retain(|node| *has_own_store || last_stored(node).is_some());
-    let is_counted = planted::is("counts-forgotten-nodes") && nodes.len() >= members.replication_factor;
+    let is_counted = injected::is("counts-forgotten-nodes") && nodes.len() >= members.replication_factor;
     if nodes.is_empty() || !(members.depends_on(&nodes) || is_counted) {
         return None;
     }

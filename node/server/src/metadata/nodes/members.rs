@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_base::planted;
 use grapevine_gossip::ring::NodeId;
 
 use super::NodeRecord;
@@ -101,7 +100,7 @@ impl Members {
         let others = || self.current().filter(|(other, _)| *other != node);
         let is_still_stored = |day: &i32| {
             let storing = others().filter(|(_, record)| record.stored_days.contains(day)).count();
-            2 * storing >= others().count() || planted::is("blames-zones-for-evictions")
+            2 * storing >= others().count() || injected::is("blames-zones-for-evictions")
         };
 
         self.records.get(node).is_some_and(|record| record.evicted_days.iter().any(is_still_stored))

@@ -18,7 +18,6 @@ use std::time::Duration;
 use anyhow::Context;
 use futures_util::future::join_all;
 use grapevine_base::config::limits::retention::Retention;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
@@ -112,7 +111,7 @@ impl Rebuilder {
     /// Rebuilds the days whose index was found corrupt or is incomplete, and closes idle days.
     pub(crate) async fn rebuild_indexes(&self) -> anyhow::Result<()> {
         let changed = self.storage.scans.take_changed();
-        if !changed.is_empty() && !planted::is("ignores-late-mounts") {
+        if !changed.is_empty() && !injected::is("ignores-late-mounts") {
             self.on_changed_store(&changed).await?;
         }
 
@@ -290,7 +289,7 @@ impl Rebuilder {
     pub(crate) async fn recheck_empty_store(&self) -> anyhow::Result<()> {
         let is_due = self.found_nothing.swap(false, Ordering::Relaxed)
             && self.is_store_shared()
-            && !planted::is("trusts-empty-mount-point");
+            && !injected::is("trusts-empty-mount-point");
 
         if !is_due {
             return Ok(());
@@ -444,7 +443,7 @@ impl Rebuilder {
                 };
                 let is_damaged = summary.is_err();
                 if let Some(bytes) =
-                    stored.bytes.filter(|_| is_damaged && !planted::is("needs-intact-footers"))
+                    stored.bytes.filter(|_| is_damaged && !injected::is("needs-intact-footers"))
                     && let Ok(Some(recovered)) =
                         self.storage.footer_reader().recover(&stored.key, bytes).await
                 {
@@ -462,7 +461,7 @@ impl Rebuilder {
                         Err(error)
                             if error.downcast_ref().is_some_and(is_caused_by_pack)
                                 || error.is::<DamagedInput>()
-                                || planted::is("blames-packs-for-index-errors") =>
+                                || injected::is("blames-packs-for-index-errors") =>
                         {
                             found.unreadable.push((stored.key, format!("{error:#}")));
                         }
@@ -678,7 +677,7 @@ impl Rebuilder {
     /// streams have moved to other nodes are left out, because this node is not notified when they are replaced.
     pub(crate) async fn uploaded_keys(&self, day: Day) -> anyhow::Result<BTreeSet<String>> {
         let Some(index) = self.storage.open(day).await? else { return Ok(BTreeSet::new()) };
-        let reach = self.storage.ownership.reach().filter(|_| !planted::is("expects-moved-packs"));
+        let reach = self.storage.ownership.reach().filter(|_| !injected::is("expects-moved-packs"));
         let is_ours = move |stream: StreamId| reach.as_ref().is_none_or(|arcs| holds(arcs, stream.token()));
         let look = move || {
             index.read(|snapshot| {
@@ -742,7 +741,7 @@ impl Rebuilder {
     fn indexes_foreign(&self, tenant: &str, day: Day) -> bool {
         (self.storage.ownership.has_own_store() && !self.storage.store.may_be_in_tier(day))
             || (self.retention.is_day_expired(tenant, day, self.storage.env.clock.now())
-                && !planted::is("ignores-expired-packs"))
+                && !injected::is("ignores-expired-packs"))
     }
 
     /// The keys of the packs in the spool.

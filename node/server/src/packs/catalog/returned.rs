@@ -8,7 +8,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ingest::deletes::Deletes;
 use grapevine_ingest::deletes::matcher::{Deletion, Eraser};
@@ -40,7 +39,7 @@ pub(super) async fn index_without_deleted_lines(
     let ownership = &storage.ownership;
     let is_sole_writer =
         ownership.sees_all() || (ownership.has_own_store() && !storage.store.may_be_in_tier(day));
-    if deletions.is_empty() || (!is_sole_writer && planted::is("trusts-returned-packs")) {
+    if deletions.is_empty() || (!is_sole_writer && injected::is("trusts-returned-packs")) {
         return Ok(false);
     }
 

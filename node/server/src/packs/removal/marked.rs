@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
 use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, PackState, Whereabouts};
@@ -68,7 +67,7 @@ impl Remover<'_> {
         let spool = self.storage.spool.clone();
         let forget = move || {
             // A power failure could otherwise bring back a file in the spool that is no longer marked.
-            if !planted::is("skips-spool-sync") {
+            if !injected::is("skips-spool-sync") {
                 spool.sync().context("failed to sync the spool")?;
             }
             index.forget_given_up(&done)?;

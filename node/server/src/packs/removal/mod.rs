@@ -12,7 +12,6 @@ pub(crate) mod removed_days;
 mod stale_packs;
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::RemovalLabel;
 use grapevine_ingest::ingester::packs::pack_name::PackName;
@@ -144,7 +143,7 @@ impl<'a> Remover<'a> {
                     let is_deleted = self.delete(pack, place, reason).await? == Decision::Delete;
                     bytes += if is_deleted { object.bytes } else { 0 };
                 }
-                None if planted::is("deletes-foreign-files") => store.delete(&object.key).await?,
+                None if injected::is("deletes-foreign-files") => store.delete(&object.key).await?,
                 _ => {}
             }
         }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::BoxFuture;
-use grapevine_base::planted;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_ingest::ingester::packs::upload::MountGuard;
 use grapevine_storage::chunk_store::{ChunkStore, StoreError, Tier, TierRole};
@@ -36,7 +35,7 @@ impl MountGuard for Storage {
     fn before_upload(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
             let unmarked = self.shared_name.as_ref().filter(|name| !self.marked_stores().contains(*name));
-            let Some(name) = unmarked.filter(|_| !planted::is("uploads-before-records")) else {
+            let Some(name) = unmarked.filter(|_| !injected::is("uploads-before-records")) else {
                 return Ok(());
             };
 

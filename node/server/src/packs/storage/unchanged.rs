@@ -8,7 +8,6 @@ use std::hash::{Hash, Hasher};
 
 use bincode::config::standard;
 use bincode::{Decode, Encode};
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_storage::index::{Day, DayIndex, DayOverview, IndexError};
 use xxhash_rust::xxh3::Xxh3;
@@ -91,7 +90,7 @@ impl Memo {
     }
 
     fn key(self, inputs: impl Hash) -> (u8, u64) {
-        let inputs = (!planted::is("ignores-memo-inputs")).then_some(inputs);
+        let inputs = (!injected::is("ignores-memo-inputs")).then_some(inputs);
         (self as u8, fingerprint((env!("CARGO_PKG_VERSION"), inputs)))
     }
 }

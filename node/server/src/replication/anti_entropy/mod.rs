@@ -17,7 +17,6 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -247,7 +246,7 @@ impl AntiEntropy {
             for ((push, key), fragment_status) in page.iter().zip(fates) {
                 match fragment_status {
                     ReplicaStatus::Held => {}
-                    ReplicaStatus::Missing if planted::is(Bug::ForgetsRepairs) => {}
+                    ReplicaStatus::Missing if injected::is("forgets-repairs") => {}
                     ReplicaStatus::Packed => packed.entry(key.clone()).or_default().insert(*push),
                     ReplicaStatus::Missing => drop(missing.entry(*push).or_default().insert(key.clone())),
                 }

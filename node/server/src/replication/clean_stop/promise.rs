@@ -14,7 +14,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use bincode::{Decode, Encode};
 use futures_util::future::join_all;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::state_file::StateFile;
 use grapevine_base::telemetry::metrics::Metrics;
@@ -186,7 +185,7 @@ impl Promises {
             }
         };
         if let Some(saved) = saved {
-            if cluster.stopped().period().is_some() && !planted::is(Bug::BreaksStopPromise) {
+            if cluster.stopped().period().is_some() && !injected::is("breaks-stop-promise") {
                 self.await_withdrawal(saved).await;
             }
             // If this fails, the next start only withdraws the promise again.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use grapevine_base::config::sections::server::Disk;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::capabilities::lacks_method;
@@ -115,7 +114,7 @@ impl Admission {
 
     /// The bytes that copies may still take.
     pub(crate) async fn room(self: &Arc<Self>) -> Result<u64> {
-        if planted::is("evicts-for-copies") {
+        if injected::is("evicts-for-copies") {
             return Ok(u64::MAX);
         }
         if let Some((room, _)) = lock(&self.room).filter(|(_, at)| at.elapsed() < MEASUREMENT_INTERVAL) {
@@ -164,7 +163,7 @@ impl Admission {
         if is_own {
             // Only lines that the node lacks are worth an eviction.
             let differing = self.digests.differing(day, pack, from).await?;
-            let Some(mut streams) = differing.filter(|_| !planted::is("fetches-own-parts")) else {
+            let Some(mut streams) = differing.filter(|_| !injected::is("fetches-own-parts")) else {
                 return Ok(true);
             };
 
@@ -205,7 +204,7 @@ impl Admission {
     pub(super) async fn is_for_absent_node(&self, day: Day, pack: PackId, from: SocketAddr) -> bool {
         let placement = self.owners.placement();
         let may_be = placement.is_any_away() && self.owners.placements.divides_packs(&placement);
-        if !may_be || planted::is("copies-rewrites-to-fallbacks") {
+        if !may_be || injected::is("copies-rewrites-to-fallbacks") {
             return false;
         }
 

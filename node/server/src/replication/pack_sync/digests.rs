@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::capabilities::lacks_method;
@@ -59,7 +58,7 @@ impl DayDigests {
         let own = self.of_days(ranges, days).await?;
         let equal = own
             .into_iter()
-            .filter(|digest| theirs.binary_search(digest).is_ok() || planted::is("trusts-any-digest"));
+            .filter(|digest| theirs.binary_search(digest).is_ok() || injected::is("trusts-any-digest"));
         Ok(equal.map(|(day, _)| Day(day)).collect())
     }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use grapevine_base::planted::{self, Bug};
 use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::ingester::packs::records::marks;
 use grapevine_ingest::ingester::packs::spool::Spool;
@@ -52,7 +51,7 @@ impl AnnouncedPack {
         let mut wins_cycle = false;
         if let Some(day) = day
             && status == PackStatus::Replaced
-            && !planted::is("allows-replacement-cycles")
+            && !injected::is("allows-replacement-cycles")
         {
             (self.replaces, wins_cycle) =
                 break_cycle(&day.gone()?, self.id, std::mem::take(&mut self.replaces));
@@ -140,7 +139,7 @@ impl Indexer {
 
         let updates: Vec<_> =
             batch.iter().map(|(announced, pack)| (&announced.replaces[..], pack, &[][..])).collect();
-        let written = match planted::is(Bug::LetsGoUnindexed) {
+        let written = match injected::is("lets-go-unindexed") {
             true => {
                 batch.iter().try_for_each(|(announced, pack)| day.raise_marks(&announced.tenant, &pack.marks))
             }

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::state_file::StateFile;
@@ -68,7 +67,7 @@ impl LastHolders {
     /// scanned. If too many are gone, queries warn until that scan has finished.
     pub(crate) async fn on_synced(&self, placement: &Placement) -> Result<()> {
         if self.owners.cluster.is_cut_off()
-            && (self.owners.placements.awaits_nodes() || planted::is("survivor-skips-scan"))
+            && (self.owners.placements.awaits_nodes() || injected::is("survivor-skips-scan"))
         {
             // A node that has just started has seen no other node yet, and its queries warn until it stops waiting.
             return Ok(());
@@ -82,7 +81,7 @@ impl LastHolders {
         // In a smaller ring, this node has all streams, and the others stop serving reads at every restart.
         let members = describe(placement);
         let with_new_disks =
-            placement.has_several_replica_sets() && !planted::is("ignores-new-disks-of-peers");
+            placement.has_several_replica_sets() && !injected::is("ignores-new-disks-of-peers");
         let gone = count_gone(&former, &members, with_new_disks);
 
         // Nodes that fail together are forgotten one after the other, and those that are down took no part in the sync.

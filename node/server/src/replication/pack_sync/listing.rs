@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::{MEMBERSHIP_DIFFERS, UNKNOWN_ADDRESS};
 use grapevine_cluster::rpc::message::{decode, encode};
@@ -102,7 +101,7 @@ impl PackSync {
         let sources: BTreeMap<PackId, PackId> =
             parts.iter().flat_map(|(source, parts)| parts.iter().map(|part| (*part, *source))).collect();
         let (own_parts, mut listed, mut missing) = (caller.own_parts(&parts), Vec::new(), None);
-        let is_cold = self.locator.store.is_cold(day) && !planted::is("withholds-cold-packs");
+        let is_cold = self.locator.store.is_cold(day) && !injected::is("withholds-cold-packs");
 
         for item in items {
             let name =

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::COLD_STORE_NOT_REACHED;
@@ -133,7 +132,7 @@ impl PackLocator {
             Ok(self.stored(store, object_key).await?.map(|summary| (summary, PackState::Shipped)))
         });
         let Some(from) =
-            from.filter(|_| !self.owners.cluster.has_own_store() && !planted::is("waits-for-hung-store"))
+            from.filter(|_| !self.owners.cluster.has_own_store() && !injected::is("waits-for-hung-store"))
         else {
             return lookup.await;
         };
@@ -170,7 +169,7 @@ impl PackLocator {
 
     async fn is_cold_store_down(&self) -> bool {
         match self.store.cold() {
-            Some(cold) => cold.available().await.is_err() && !planted::is("downloads-cold-days"),
+            Some(cold) => cold.available().await.is_err() && !injected::is("downloads-cold-days"),
             None => false,
         }
     }
@@ -179,7 +178,7 @@ impl PackLocator {
     pub(super) fn old_day(&self, object_key: &str) -> Option<Day> {
         let yesterday = Day(Day::of(self.env.clock.now()).0 - 1);
         // This node's clock may be behind.
-        let is_cold = |day: Day| self.store.is_cold(day) && !planted::is("downloads-cold-days");
+        let is_cold = |day: Day| self.store.is_cold(day) && !injected::is("downloads-cold-days");
 
         PackName::parse(object_key).map(|name| name.day).filter(|day| *day < yesterday || is_cold(*day))
     }
@@ -188,7 +187,7 @@ impl PackLocator {
     pub(super) fn awaits_cold_store(&self, object_key: &str, has_responded: bool) -> bool {
         let cluster = &self.owners.cluster;
         let is_new = !self.owners.placement().is_active(cluster.me()) && !cluster.is_resuming();
-        if !is_new || self.store.cold().is_none() || planted::is("downloads-cold-days") {
+        if !is_new || self.store.cold().is_none() || injected::is("downloads-cold-days") {
             return false;
         }
 
@@ -210,7 +209,7 @@ impl PackLocator {
         let theirs = placement.peer_at(address).and_then(|peer| cold_of(&peer.id));
 
         cold_of(placement.me()).zip(theirs).is_some_and(|((own, _), (id, last))| own != id && day.0 <= *last)
-            && !planted::is("downloads-cold-days")
+            && !injected::is("downloads-cold-days")
     }
 
     /// The summary of a pack in the chunk store, or `None` if the object is missing or invalid.

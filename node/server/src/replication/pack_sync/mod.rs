@@ -28,8 +28,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use grapevine_base::planted;
-use grapevine_base::planted::Bug;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::DAY_NOT_SYNCED;
@@ -149,7 +147,7 @@ impl PackSync {
     /// Runs one check; `last` is the time of the last complete sync.
     async fn sync_once(&self, last: &Mutex<Instant>) -> Result<()> {
         // A pack that no node has may have been replaced, which only a sync reveals.
-        let lacks_pack = !self.locator.fetch_missing().await? && !planted::is("moves-outdated-packs");
+        let lacks_pack = !self.locator.fetch_missing().await? && !injected::is("moves-outdated-packs");
         let placement = self.owners.placement();
         let is_placed = placement.ring().member(placement.me()).is_some_and(|me| !me.tokens.is_empty());
         // A node that has just started is alone in its ring, and would reindex every pack for all streams.
@@ -247,7 +245,7 @@ impl PackSync {
         asked: &BTreeSet<Day>,
         steps: &mut RoundProgress<'_>,
     ) -> Result<()> {
-        if planted::is(Bug::ReadsUnlearnt) {
+        if injected::is("reads-unlearnt") {
             lock(&self.owners.placements.synced).peers.insert(peer.id.clone(), peer.incarnation);
             return Ok(());
         }
@@ -291,7 +289,7 @@ impl PackSync {
             .days_of(peer)
             .await
             .with_context(|| format!("failed to list the days of node `{}`", peer.id))?;
-        let forgotten = usize::from(planted::is(Bug::ForgetsADay));
+        let forgotten = usize::from(injected::is("forgets-a-day"));
         Ok(theirs.into_iter().rev().skip(forgotten).collect())
     }
 
@@ -352,7 +350,7 @@ impl PackSync {
     pub(crate) async fn sync_packs(&self, peer: &Peer, day: Day) -> Result<()> {
         // Right after a start, the ring is too small, and this node would copy the packs of others.
         ensure!(
-            self.owners.placements.knows_others() || planted::is("syncs-in-partial-ring"),
+            self.owners.placements.knows_others() || injected::is("syncs-in-partial-ring"),
             "this node has not seen all nodes since it started"
         );
 

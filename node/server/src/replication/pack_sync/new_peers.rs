@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use anyhow::{Context, Result};
-use grapevine_base::planted;
-use grapevine_base::planted::Bug;
 use grapevine_base::runtime::exec::lock;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
@@ -34,8 +32,8 @@ impl PackSync {
         days: RangeInclusive<Day>,
     ) -> Result<()> {
         if self.unsynced_peers(unconfirmed, &days)?.is_empty()
-            || planted::is("reads-before-pack-sync")
-            || planted::is(Bug::ReadsUnlearnt)
+            || injected::is("reads-before-pack-sync")
+            || injected::is("reads-unlearnt")
         {
             return Ok(());
         }
@@ -66,7 +64,7 @@ impl PackSync {
             unconfirmed.iter().filter(|doubt| doubt.holder != *placement.me())
         {
             if let UnconfirmedItem::Before(Moment { life, .. }) = *doubt
-                && !planted::is("ignores-restarts")
+                && !injected::is("ignores-restarts")
             {
                 let latest = lives.entry(holder).or_insert_with(|| known(holder));
                 *latest = life.max(*latest);

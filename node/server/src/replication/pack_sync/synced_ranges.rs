@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use grapevine_base::planted;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::limits::CALL_TIMEOUT_MAX;
 use grapevine_gossip::membership::Peer;
@@ -117,7 +116,7 @@ impl SyncedRanges {
     pub(super) fn on_uptime(&mut self, awake_for: Duration) {
         let since_check = std::mem::replace(&mut self.checked_at, Instant::now()).elapsed();
 
-        if since_check.saturating_sub(awake_for) >= PAUSE_MIN && !planted::is("skips-sync-after-pause") {
+        if since_check.saturating_sub(awake_for) >= PAUSE_MIN && !injected::is("skips-sync-after-pause") {
             self.retain_peers(|_, _| false);
         }
     }

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use futures_util::stream::try_unfold;
 use futures_util::{StreamExt, TryStreamExt};
 use grapevine_base::disk::Gate;
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::DAY_NOT_SYNCED;
@@ -134,7 +133,7 @@ impl CatchUp {
                     lock(&self.owners.caught_up).advance_to(&one.holder, moment);
                     moments.insert(&one.holder, moment);
                 }
-                UnconfirmedItem::Packs(_) if planted::is("ignores-unannounced-packs") => {}
+                UnconfirmedItem::Packs(_) if injected::is("ignores-unannounced-packs") => {}
                 UnconfirmedItem::Packs(day) => {
                     if let Err(error) = with_deadline(synced_by, self.sync_day_with(&one.holder, day)).await {
                         let holder = &one.holder;

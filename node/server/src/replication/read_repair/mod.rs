@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::capabilities::{is_before_release_0_7, lacks_method};
@@ -141,7 +140,7 @@ impl ReadRepair for ClusterReadRepair {
                 let readers = spread.assign(&TokenRangeSet::all()).readers;
                 let is_alone = self.0.owners.placement().live_or_unplaced_peers().next().is_none()
                     && readers.iter().all(|(reader, _)| reader == self.0.owners.cluster.me());
-                if is_alone || planted::is(Bug::DoubtsNothing) {
+                if is_alone || injected::is("doubts-nothing") {
                     return None;
                 }
                 readers
@@ -196,7 +195,7 @@ impl ReadRepair for ClusterReadRepair {
 
     fn unsynced_warning(&self) -> Option<String> {
         let me = self.0.owners.cluster.me();
-        let may_serve = self.0.owners.placements.knows_delete_requests() && !planted::is("waits-for-copies");
+        let may_serve = self.0.owners.placements.knows_delete_requests() && !injected::is("waits-for-copies");
 
         may_serve.then(|| Gap::new(Cause::Unsynced, Days::ALL).on(me, TokenRangeSet::all()).to_string())
     }
@@ -294,7 +293,7 @@ impl UnconfirmedCollector {
 
         // After a power cut, gossip has only the nodes that have booted. A new disk learns of the others from the records.
         let mut warnings = Warnings::default();
-        if !planted::is("ignores-awaited-nodes") {
+        if !injected::is("ignores-awaited-nodes") {
             self.owners
                 .placements
                 .members()
@@ -340,7 +339,7 @@ impl UnconfirmedCollector {
         }
         let packs =
             packs.into_iter().map(|(holder, day)| Unconfirmed { doubt: UnconfirmedItem::Packs(day), holder });
-        if planted::is("asks-one-holder") {
+        if injected::is("asks-one-holder") {
             known = BTreeMap::from_iter(known).into_iter().collect();
         }
         let pushes = known.into_iter().map(|(doubt, holder)| Unconfirmed { doubt, holder });
@@ -364,7 +363,7 @@ impl UnconfirmedCollector {
         // Without tenants no heads are searched.
         request.tenants.clear();
         for _ in 0..EXTRA_ROUNDS_MAX {
-            if !has_handoff || planted::is(Bug::AsksReplicasOnce) {
+            if !has_handoff || injected::is("asks-replicas-once") {
                 return (own, theirs);
             }
             let peers = theirs.iter().filter(|(_, list)| list.is_ok()).map(|(peer, _)| *peer).collect();

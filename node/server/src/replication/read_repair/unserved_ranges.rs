@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
@@ -58,7 +57,7 @@ impl UnservedRanges {
         let wanted = placement.unserved().without(placement.kept());
         if wanted.and(share).is_empty()
             || !owners.placements.is_up_to_date()
-            || planted::is("ignores-unserved-ranges")
+            || injected::is("ignores-unserved-ranges")
         {
             return;
         }

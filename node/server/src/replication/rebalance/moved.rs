@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_cluster::rpc::methods::MOVED_PACKS;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
@@ -139,7 +138,7 @@ fn dispensable(day: &DayIndex, damaged: &[PackId], placement: &Placement) -> Res
         // A delete request makes the parts smaller than their source.
         if has_parts
             || (placement.is_mixed(&streams) && day.was_erased(&tenant)?)
-            || planted::is("drops-packs-without-parts")
+            || injected::is("drops-packs-without-parts")
         {
             found.push(id);
         }

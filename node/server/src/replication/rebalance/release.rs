@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
 use grapevine_gossip::ring::NodeId;
@@ -49,7 +48,7 @@ impl Releaser {
         placement: &Placement,
     ) -> Result<u64> {
         // A node that is not in the ring keeps its files, in case its decommission is abandoned.
-        if !placement.is_active(placement.me()) || planted::is("never-releases") {
+        if !placement.is_active(placement.me()) || injected::is("never-releases") {
             return Ok(0);
         }
         self.sync.record_ranges(placement).await?;
@@ -139,7 +138,7 @@ impl<'a> OtherNodes<'a> {
     /// Removes the packs from a batch that one of their replicas does not confirm.
     async fn keep_confirmed(&mut self, batch: &mut Vec<IndexedPack>, verify: bool) {
         let Self { releaser, placement, owners, failure, .. } = self;
-        if planted::is("releases-early") {
+        if injected::is("releases-early") {
             return;
         }
         batch.retain(|pack| {

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
@@ -122,7 +121,7 @@ impl Recovery {
         if incoming.bytes == 0 {
             return Ok(Download::Nothing);
         }
-        if incoming.hash.digest128() != expected && !planted::is(Bug::AcceptsDamagedCopies) {
+        if incoming.hash.digest128() != expected && !injected::is("accepts-damaged-copies") {
             return Ok(Download::Damaged);
         }
         let (spool, key) = (self.spool.clone(), request.key.to_owned());

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use grapevine_base::planted;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::NO_QUORUM;
@@ -204,7 +203,7 @@ impl Delivery {
         for member in sends.keys() {
             let turn = self.turns.entry(member.clone()).or_default();
             turn.open += 1;
-            if !std::mem::replace(&mut turn.begun, true) || planted::is("trusts-fallback-writes") {
+            if !std::mem::replace(&mut turn.begun, true) || injected::is("trusts-fallback-writes") {
                 beginners.insert(member.clone());
             }
         }

@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_gossip::ring::NodeId;
 use grapevine_storage::stream::StreamId;
 
@@ -113,7 +112,7 @@ impl Quorum {
 
     /// Requires `write_acks` copies however few nodes are alive.
     pub(crate) fn make_strict(&mut self) {
-        self.is_strict = !planted::is(Bug::IgnoresStrictQuorum);
+        self.is_strict = !injected::is("ignores-strict-quorum");
     }
 
     /// The number of live candidates, if the quorum is strict and they are too few to reach it.
@@ -135,7 +134,7 @@ impl Quorum {
 
     /// Whether the push can be acknowledged: every group is on the required number of live nodes.
     pub fn is_safe(&self) -> bool {
-        if planted::is(Bug::AnswersUnheld) {
+        if injected::is("answers-unheld") {
             return true;
         }
         self.groups.iter().all(|group| group.held.len() >= self.wanted(group))

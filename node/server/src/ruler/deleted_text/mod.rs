@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Result;
-use grapevine_base::planted;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::deletes::request::Name;
 use grapevine_ingest::deletes::{DeleteRequest, Deletes};
@@ -50,7 +49,7 @@ struct Progress {
 #[async_trait::async_trait]
 impl AlertCopies for AlertEraser {
     async fn erase(&self, request: &DeleteRequest, is_last: bool) -> Result<bool> {
-        if planted::is("keeps-deleted-text-in-alerts") {
+        if injected::is("keeps-deleted-text-in-alerts") {
             return Ok(true);
         }
 

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use grapevine_base::planted;
 use grapevine_base::telemetry::problem_kinds::{Kind, Per, Risk};
 use grapevine_cluster::doctor::causes::{Observation, group};
 use grapevine_cluster::doctor::survey::Survey;
@@ -86,7 +85,7 @@ impl Tracker {
             let node = alert.series.get("node").map_or("", String::as_str);
             let is_about_absence = alert.labels.get("finding").is_some_and(|kind| kind == NODE_DOWN);
             let may_be_hidden = unanswered.contains(node) || starting.contains(node) && !is_about_absence;
-            let is_unknown = may_be_hidden && !planted::is("resolves-unasked-findings");
+            let is_unknown = may_be_hidden && !injected::is("resolves-unasked-findings");
 
             if !is_unknown && !self.present.contains_key(&alert.labels) {
                 gone_since.insert(alert.labels.clone(), *self.gone_since.get(&alert.labels).unwrap_or(&now));
@@ -170,7 +169,7 @@ pub(crate) fn wait_for(finding: &Observation) -> Option<Duration> {
 
     match finding.risk {
         Risk::Intended | Risk::None => None,
-        _ if planted::is("announces-restarts") => Some(Duration::ZERO),
+        _ if injected::is("announces-restarts") => Some(Duration::ZERO),
         Risk::Unknown => Some(WAIT_IF_UNKNOWN),
         _ if URGENT.contains(&kind) => Some(WAIT_IF_URGENT),
         _ => Some(WAIT),

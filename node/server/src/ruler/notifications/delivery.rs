@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::ReceiverLabel;
 use grapevine_ruler::evaluate::{Alert, Phase};
@@ -79,7 +78,7 @@ impl Ruler {
                     tracing::warn!(receiver = name, %error, "failed to send a notification; retrying");
                 }
                 if !sending.on_failure(name, &failure, Instant::now())
-                    && !planted::is(Bug::DropsFailedNotifications)
+                    && !injected::is("drops-failed-notifications")
                 {
                     return false;
                 }

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_ruler::SECOND;
 use grapevine_ruler::facts::{Key, Told, What};
 
@@ -43,7 +42,7 @@ impl Ruler {
     pub(crate) fn has_lease(&self, tenant: &str, since: i64) -> bool {
         // The clock may have been set back.
         let is_old = |at: i64| since.abs_diff(at) >= HANDOVER.unsigned_abs();
-        let needs_none = self.parts.replication.is_none() || planted::is(Bug::AlertsWithOthers);
+        let needs_none = self.parts.replication.is_none() || injected::is("alerts-with-others");
         needs_none || self.claimed_at(tenant).is_some_and(is_old)
     }
 

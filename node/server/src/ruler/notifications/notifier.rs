@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::Labels;
 use grapevine_ruler::evaluate::{Alert, Phase};
@@ -173,7 +172,7 @@ impl Ruler {
             let of_receiver = QueueId { destination: destination.receiver_name, ..id };
             let told = id.told(facts).or_else(|| of_receiver.told(facts)).cloned().unwrap_or_default();
             let jumped = lock(&self.jumps).since(told.at).max(unconfirmed);
-            let jumped = if planted::is(Bug::RepeatsAfterJumps) { 0 } else { jumped };
+            let jumped = if injected::is("repeats-after-jumps") { 0 } else { jumped };
             let planned = planner.plan_with_urgent((id, id.queue(facts)), alerts, &told, jumped, is_built_in);
             changes.extend(planned.into_iter().flatten());
         }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
-use grapevine_base::planted::{self, Bug};
 use grapevine_querier::export::summary::{Digest, Summaries};
 use grapevine_querier::export::window::{Key, Window};
 
@@ -76,7 +75,7 @@ impl Cursor {
             };
             let mark = self.marks.entry(stream).or_default();
             if before.map(|before| before.stored).unwrap_or_default() != mark.done
-                && !planted::is(Bug::SkipsLateLines)
+                && !injected::is("skips-late-lines")
             {
                 plan.late.push(stream);
             }

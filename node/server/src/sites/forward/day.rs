@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use grapevine_base::planted::{self, Bug};
 use grapevine_querier::export::summary::{Summaries, Summary};
 use grapevine_querier::export::window::{Key, Window};
 use grapevine_storage::index::Day;
@@ -131,7 +130,7 @@ async fn deliver(
         |window: &Window| -> Summary { summaries.get(&window.start()).copied().unwrap_or_default() };
     let mut are_all_done = true;
     for group in windows.chunks(DIGESTS_MAX) {
-        if planted::is(Bug::AdvancesCursorEarly) {
+        if injected::is("advances-cursor-early") {
             group.iter().for_each(|window| cursor.advance(*window, Some(summary_of(window).stored)));
         }
         let matching: Vec<Window> =
@@ -151,7 +150,7 @@ async fn deliver(
             are_all_done &= is_done;
             cursor.advance(
                 *window,
-                (is_done && !planted::is(Bug::AdvancesCursorEarly)).then_some(summary.stored),
+                (is_done && !injected::is("advances-cursor-early")).then_some(summary.stored),
             );
             if window.first > Key::MIN {
                 cursor.unsent = cursor.unsent.saturating_sub(summary.matching.lines);
