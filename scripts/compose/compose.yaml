@@ -3,7 +3,7 @@ name: grapevine
 
 services:
   grapevine:
-    image: ${IMAGE:-localhost/grapevine:0.7.0}
+    image: ${IMAGE:-localhost/grapevine:0.8.0}
     command: [serve, --agent]
     environment:
       GRAPEVINE_AGENT_CONFIG_FILE: /agent.yml

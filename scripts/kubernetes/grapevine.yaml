@@ -86,7 +86,7 @@ spec:
                 labelSelector: {matchLabels: {app.kubernetes.io/name: grapevine, app.kubernetes.io/instance: grapevine}}
       containers:
         - name: grapevine
-          image: localhost/grapevine:0.7.0
+          image: localhost/grapevine:0.8.0
           args: [serve]
           env:
             - {name: GRAPEVINE_CONFIG, value: /etc/grapevine/config/grapevine.toml}
@@ -192,7 +192,7 @@ spec:
       securityContext: {runAsUser: 0, runAsGroup: 0, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: agent
-          image: localhost/grapevine:0.7.0
+          image: localhost/grapevine:0.8.0
           args: [agent, -config.file=/etc/grapevine/config/agent.yml]
           env: [{name: HOSTNAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
           ports: [{name: http, containerPort: 9080}]

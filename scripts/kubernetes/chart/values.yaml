@@ -1,5 +1,5 @@
 # The image of the nodes and the agents. The default is the name in the archive that `cargo xtask package` builds.
-image: localhost/grapevine:0.7.0
+image: localhost/grapevine:0.8.0
 imagePullSecrets: []
 
 # The existing Secret with the entry `cluster-key`. The default is the name of the release.
