@@ -26,7 +26,6 @@ use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::proxy::ProxySettings;
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -100,9 +99,7 @@ impl Access {
 
     /// Sets up the login methods of a configuration. Returns `None` if it has no users file.
     pub fn configured(config: &Config, metrics: &Arc<Metrics>) -> anyhow::Result<Option<Self>> {
-        let proxies = ProxySettings::parse(&config.http, Extension::of(config))
-            .map_err(anyhow::Error::msg)?
-            .map(Proxies);
+        let proxies = ProxySettings::parse(&config.http).map_err(anyhow::Error::msg)?.map(Proxies);
         let ldap = Some(&config.ldap).filter(|ldap| ldap.is_enabled());
         if config.http.users.as_os_str().is_empty() {
             for (key, is_set) in

@@ -83,7 +83,6 @@ mod tests {
 
     use axum::http::{HeaderMap, HeaderValue};
     use grapevine_base::config::Config;
-    use grapevine_base::config::extension::Extension;
     use grapevine_base::config::sections::proxy::ProxySettings;
     use grapevine_base::runtime::exec::Exec;
     use grapevine_base::telemetry::metrics::Metrics;
@@ -238,8 +237,7 @@ mod tests {
             let settings =
                 format!("{}groups_separator = '{separator}'", SETTINGS.replace("X-Groups", header));
             let config = Config::load(&settings, [], []).unwrap();
-            let proxies =
-                Proxies(ProxySettings::parse(&config.http, Extension::of(&config)).unwrap().unwrap());
+            let proxies = Proxies(ProxySettings::parse(&config.http).unwrap().unwrap());
             let user = proxies.user(&headers(&[("x-user", b"ada"), (header, b"a,b|c;d")])).unwrap();
             assert_eq!(user.groups, expected);
         }
@@ -249,7 +247,7 @@ mod tests {
         #[test]
         fn a_client_cannot_change_the_address_that_the_proxy_appended(forged in "[0-9a-f.:, \\[\\]é]{0,40}") {
             let config = Config::load(SETTINGS, [], []).unwrap();
-            let proxies = Proxies(ProxySettings::parse(&config.http, Extension::of(&config)).unwrap().unwrap());
+            let proxies = Proxies(ProxySettings::parse(&config.http).unwrap().unwrap());
             let sent = headers(&[("x-forwarded-for", format!("{forged}, {STRANGER}").as_bytes())]);
             let client = proxies.client_address(&sent, PROXY.parse().unwrap());
             assert_eq!(client, STRANGER.parse::<IpAddr>().unwrap());

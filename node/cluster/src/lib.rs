@@ -31,7 +31,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::cluster::Meant;
 use grapevine_base::runtime::env::{CertificateTime, Env};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
@@ -161,8 +160,7 @@ impl Cluster {
         let peers = Peers::open(socket, &identity, Arc::new(time.clone()), methods.clone())?;
         let local = peers.local_addr()?;
         let names = config.cluster.peers.with_port(local.port()).map_err(anyhow::Error::msg)?;
-        let discovery =
-            Discovery::new(env.net.clone(), names, local, Extension::of(config).cluster.expected_nodes);
+        let discovery = Discovery::new(env.net.clone(), names, local, config.cluster.expected_nodes);
         let mut routes = seeds.clone();
         if let Some(discovery) =
             discovery.as_ref().filter(|_| meant.advertise.is_none() && local.ip().is_unspecified())

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 
 use super::plan::Plan;
 use crate::scenario::format::flattened;
@@ -98,7 +97,7 @@ impl OwnConfig {
     }
 
     pub(super) fn has_cold_store(&self) -> bool {
-        !Extension::of(&self.config).cold.store.is_empty()
+        !self.config.cold.store.is_empty()
     }
 }
 

@@ -15,7 +15,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::{HeaderMap, header};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::oidc::Oidc as Settings;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
@@ -81,7 +80,7 @@ impl Oidc {
 
     /// Loads the sessions, and starts fetching the provider's keys in the background. Returns `None` if OpenID Connect is off.
     pub async fn open(env: &Env, config: &Config) -> anyhow::Result<Option<Self>> {
-        let (settings, discovery_url) = (&config.oidc, &Extension::of(config).oidc.discovery_url);
+        let (settings, discovery_url) = (&config.oidc, &config.oidc.discovery_url);
         if !settings.is_enabled() {
             return Ok(None);
         }

@@ -44,7 +44,7 @@ pub(crate) fn doc(lines: &[&str]) -> String {
 macro_rules! table {
     (
         $(#[doc = $about:literal])+
-        $path:literal: $written:ident => $meant:ident {
+        $written:ident => $meant:ident {
             $( $(#[doc = $doc:literal])+ $name:ident: $kind:ty = $default:expr, )*
         }
     ) => {
@@ -76,11 +76,11 @@ macro_rules! table {
 
         impl $meant {
             /// The documentation of the table and its keys.
-            pub fn table() -> $crate::config::keys::Table {
+            pub(crate) fn table(path: &'static str) -> $crate::config::keys::Table {
                 let defaults = $crate::config::keys::values(&$meant::default());
                 let default = |name: &str| defaults.get(name).map(ToString::to_string).unwrap_or_default();
                 $crate::config::keys::Table {
-                    path: $path,
+                    path,
                     doc: $crate::config::keys::doc(&[$($about),+]),
                     keys: vec![ $( $crate::config::keys::Key {
                         name: stringify!($name),

@@ -3,9 +3,7 @@
 //! The sources are merged before validation, so all three accept the same values. An unknown setting is an error that suggests
 //! the closest name. The rest of the node receives a [`Config`], in which every setting has a value.
 
-mod carriers;
 pub mod check;
-pub mod extension;
 pub(crate) mod keys;
 pub mod latest;
 pub mod limits;
@@ -13,7 +11,6 @@ pub mod reference;
 pub mod reload;
 pub mod scope;
 pub mod sections;
-mod serialize;
 mod sources;
 pub mod suggest;
 pub mod units;
@@ -23,11 +20,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use self::extension::Extension;
 use self::keys::Table as KeyTable;
 use self::sections::audit::{AUDIT_TENANT, Audit, AuditWritten};
+use self::sections::bucket::{Bucket, BucketWritten, validate_uploads};
 use self::sections::cluster::{Cluster, ClusterWritten};
+use self::sections::cold::{Cold, ColdWritten};
 use self::sections::collecting::{Agent, AgentWritten, Syslog, SyslogWritten};
+use self::sections::hosts::{Hosts, HostsWritten};
 use self::sections::http::{Http, HttpWritten};
 use self::sections::hub::{Hub, HubWritten};
 use self::sections::ingest::{Ingest, IngestWritten};
@@ -54,57 +53,80 @@ pub const FILE_BYTES_MAX: u64 = 4 << 20;
 /// Tenants with limits of their own.
 const TENANTS_MAX: usize = 10_000;
 
-/// The configuration that is meant.
-#[derive(Clone, Debug, Default)]
-pub struct Config {
-    /// The node itself.
-    pub server: Server,
-    /// The cluster.
-    pub cluster: Cluster,
-    /// Who reaches the HTTP API.
-    pub http: Http,
-    /// Logins against a directory.
-    pub ldap: Ldap,
-    /// Access to S3.
-    pub s3: S3,
-    /// Login with OpenID Connect.
-    pub oidc: Oidc,
-    /// The write-ahead log.
-    pub wal: Wal,
-    /// The heads.
-    pub head: Head,
-    /// The memory budget.
-    pub memory: Memory,
-    /// The disk.
-    pub disk: Disk,
-    /// What is done with packs when no one asks.
-    pub housekeeping: Housekeeping,
-    /// Rules and alerts.
-    pub rules: Rules,
-    /// The ingest pipeline.
-    pub ingest: Ingest,
-    /// Syslog from devices.
-    pub syslog: Syslog,
-    /// The GELF port.
-    pub gelf: Gelf,
-    /// The gRPC port.
-    pub grpc: Grpc,
-    /// The agent within the node.
-    pub agent: Agent,
-    /// The audit trail.
-    pub audit: Audit,
-    /// The link to a hub.
-    pub site: Site,
-    /// The sites that connect to this node.
-    pub hub: Hub,
-    /// The web UI.
-    pub ui: Ui,
-    /// The node's own log.
-    pub log: Log,
-    /// Limits of every tenant.
-    pub limits: Limits,
-    /// Tenants with limits of their own.
-    pub tenants: BTreeMap<String, Tenant>,
+/// Declares [`Config`] with a field for each section, and the code that parses and documents the sections.
+macro_rules! sections {
+    ($($name:ident: $written:ident => $section:ident,)+) => {
+        /// The configuration, in which every setting has a value.
+        #[derive(Clone, Debug, Default, PartialEq, Serialize)]
+        pub struct Config {
+            /// The settings at the top of the file.
+            #[serde(flatten)]
+            pub server: Server,
+            $(#[doc = concat!("The settings of `[", stringify!($name), "]`.")] pub $name: $section,)+
+            /// Tenants with limits of their own.
+            #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+            pub tenants: BTreeMap<String, Tenant>,
+        }
+
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct RawConfig {
+            #[serde(flatten)]
+            server: ServerWritten,
+            $($name: $written,)+
+            tenants: BTreeMap<String, RawTenant>,
+        }
+
+        impl RawConfig {
+            /// Fills in the defaults. A tenant inherits the limits that it does not set.
+            fn resolve(self) -> Config {
+                let server = self.server.over(&Server::default());
+                let defaults = Config { limits: Limits::default_for(server.tenancy), ..Config::default() };
+                let mut config = Config { server, $($name: self.$name.over(&defaults.$name),)+ tenants: BTreeMap::new() };
+
+                for (name, tenant) in self.tenants {
+                    config.tenants.insert(name, Tenant { limits: tenant.limits.over(&config.limits) });
+                }
+                config
+            }
+        }
+
+        /// Every table of keys, in the order of the reference page.
+        pub fn tables() -> Vec<KeyTable> {
+            vec![Server::table(""), $($section::table(stringify!($name))),+]
+        }
+    };
+}
+
+sections! {
+    cluster: ClusterWritten => Cluster,
+    http: HttpWritten => Http,
+    ldap: LdapWritten => Ldap,
+    oidc: OidcWritten => Oidc,
+    s3: S3Written => S3,
+    wal: WalWritten => Wal,
+    head: HeadWritten => Head,
+    memory: MemoryWritten => Memory,
+    disk: DiskWritten => Disk,
+    housekeeping: HousekeepingWritten => Housekeeping,
+    rules: RulesWritten => Rules,
+    ingest: IngestWritten => Ingest,
+    syslog: SyslogWritten => Syslog,
+    gelf: GelfWritten => Gelf,
+    grpc: GrpcWritten => Grpc,
+    agent: AgentWritten => Agent,
+    site: SiteWritten => Site,
+    hub: HubWritten => Hub,
+    ui: UiWritten => Ui,
+    log: LogWritten => Log,
+    limits: LimitsWritten => Limits,
+    // It comes after `[limits]`, so that a misplaced `retention_period` is taken to mean the logs.
+    audit: AuditWritten => Audit,
+    cold: ColdWritten => Cold,
+    cold_s3: BucketWritten => Bucket,
+    previous_s3: BucketWritten => Bucket,
+    backup_s3: BucketWritten => Bucket,
+    hosts: HostsWritten => Hosts,
 }
 
 /// What is configured for one tenant.
@@ -112,36 +134,6 @@ pub struct Config {
 pub struct Tenant {
     /// Its limits, those of everyone where it has none of its own.
     pub limits: Limits,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct RawConfig {
-    #[serde(flatten)]
-    server: ServerWritten,
-    cluster: ClusterWritten,
-    http: HttpWritten,
-    ldap: LdapWritten,
-    s3: S3Written,
-    oidc: OidcWritten,
-    wal: WalWritten,
-    head: HeadWritten,
-    memory: MemoryWritten,
-    disk: DiskWritten,
-    housekeeping: HousekeepingWritten,
-    rules: RulesWritten,
-    ingest: IngestWritten,
-    syslog: SyslogWritten,
-    gelf: GelfWritten,
-    grpc: GrpcWritten,
-    agent: AgentWritten,
-    audit: AuditWritten,
-    site: SiteWritten,
-    hub: HubWritten,
-    ui: UiWritten,
-    log: LogWritten,
-    limits: LimitsWritten,
-    tenants: BTreeMap<String, RawTenant>,
 }
 
 #[derive(Default, Deserialize)]
@@ -189,36 +181,6 @@ fn hint(nearest: &Option<String>) -> String {
     nearest.as_ref().map(|name| format!("; did you mean `{name}`?")).unwrap_or_default()
 }
 
-/// Every table of keys, in the order of the reference page.
-pub fn tables() -> Vec<KeyTable> {
-    Extension::add_to(vec![
-        Server::table(),
-        Cluster::table(),
-        Http::table(),
-        Ldap::table(),
-        Oidc::table(),
-        S3::table(),
-        Wal::table(),
-        Head::table(),
-        Memory::table(),
-        Disk::table(),
-        Housekeeping::table(),
-        Rules::table(),
-        Ingest::table(),
-        Syslog::table(),
-        Gelf::table(),
-        Grpc::table(),
-        Agent::table(),
-        Site::table(),
-        Hub::table(),
-        Ui::table(),
-        Log::table(),
-        Limits::table(),
-        // It comes after `[limits]`, so that a misplaced `retention_period` is taken to mean the logs.
-        Audit::table(),
-    ])
-}
-
 impl Config {
     /// Puts the configuration together.
     ///
@@ -252,15 +214,9 @@ impl Config {
         variables: impl IntoIterator<Item = (String, String)>,
         flags: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        let mut table = sources::merged(file, variables, flags)?;
+        let table = sources::merged(file, variables, flags)?;
         let invalid = |error: toml::de::Error| ConfigError::Value(error.to_string().trim_end().to_owned());
-        let extension = Extension::extract(&mut table).map_err(invalid)?;
-        Self::meant(Value::Table(table).try_into().map_err(invalid)?, extension)
-    }
-
-    fn meant(written: RawConfig, extension: Extension) -> Result<Self, ConfigError> {
-        let server = written.server.over(&Server::default());
-        let limits = written.limits.over(&Limits::default_for(server.tenancy));
+        let written: RawConfig = Value::Table(table).try_into().map_err(invalid)?;
         if written.tenants.len() > TENANTS_MAX {
             let text = format!(
                 "too many tenants with their own limits: {}, limit {TENANTS_MAX}",
@@ -268,36 +224,8 @@ impl Config {
             );
             return Err(ConfigError::Value(text));
         }
-        let tenants = written.tenants.into_iter();
-        let mut config = Config {
-            server,
-            cluster: written.cluster.over(&Cluster::default()),
-            http: written.http.over(&Http::default()),
-            ldap: written.ldap.over(&Ldap::default()),
-            s3: written.s3.over(&S3::default()),
-            oidc: written.oidc.over(&Oidc::default()),
-            wal: written.wal.over(&Wal::default()),
-            head: written.head.over(&Head::default()),
-            memory: written.memory.over(&Memory::default()),
-            disk: written.disk.over(&Disk::default()),
-            housekeeping: written.housekeeping.over(&Housekeeping::default()),
-            rules: written.rules.over(&Rules::default()),
-            ingest: written.ingest.over(&Ingest::default()),
-            syslog: written.syslog.over(&Syslog::default()),
-            gelf: written.gelf.over(&Gelf::default()),
-            grpc: written.grpc.over(&Grpc::default()),
-            agent: written.agent.over(&Agent::default()),
-            audit: written.audit.over(&Audit::default()),
-            site: written.site.over(&Site::default()),
-            hub: written.hub.over(&Hub::default()),
-            ui: written.ui.over(&Ui::default()),
-            log: written.log.over(&Log::default()),
-            tenants: tenants
-                .map(|(name, tenant)| (name, Tenant { limits: tenant.limits.over(&limits) }))
-                .collect(),
-            limits,
-        };
-        extension.store_in(&mut config);
+
+        let config = written.resolve();
         config.validate()?;
         Ok(config)
     }
@@ -306,7 +234,7 @@ impl Config {
     fn validate(&self) -> Result<(), ConfigError> {
         let value = |text: String| Err(ConfigError::Value(text));
         self.chunk_store()?;
-        Extension::of(self).validate_buckets().map_err(ConfigError::Value)?;
+        self.validate_buckets().map_err(ConfigError::Value)?;
         self.cluster.meant()?;
         let listen = &self.server.http_listen;
         if server::listen_address(listen).is_none() {
@@ -315,12 +243,10 @@ impl Config {
             ));
         }
         self.http.validate().map_err(ConfigError::Value)?;
-        ProxySettings::parse(&self.http, Extension::of(self)).map_err(ConfigError::Value)?;
+        ProxySettings::parse(&self.http).map_err(ConfigError::Value)?;
         self.ldap.validate().map_err(ConfigError::Value)?;
         self.rules.validate().map_err(ConfigError::Value)?;
-        self.oidc
-            .validate(&self.http, &Extension::of(self).oidc.discovery_url)
-            .map_err(ConfigError::Value)?;
+        self.oidc.validate(&self.http).map_err(ConfigError::Value)?;
         self.syslog.validate().map_err(ConfigError::Value)?;
         self.gelf.validate().map_err(ConfigError::Value)?;
         self.grpc.validate().map_err(ConfigError::Value)?;
@@ -364,6 +290,11 @@ impl Config {
         })
     }
 
+    fn validate_buckets(&self) -> Result<(), String> {
+        validate_uploads("s3", &self.s3.sse, &self.s3.sse_kms_key_id, &self.s3.storage_class)?;
+        self.buckets().into_iter().try_for_each(|(name, bucket)| bucket.validate(name))
+    }
+
     /// What comes in without a header that names its tenant must have one named here.
     fn check_input_tenants(&self) -> Result<(), String> {
         let sources = [
@@ -385,6 +316,11 @@ impl Config {
     /// None, once the configuration has been loaded.
     pub fn chunk_store(&self) -> Result<ChunkStore, ConfigError> {
         self.server.chunk_store().map_err(|error| ConfigError::Value(error.to_string()))
+    }
+
+    /// The sections of single buckets, with their names.
+    pub fn buckets(&self) -> [(&'static str, &Bucket); 3] {
+        [("cold_s3", &self.cold_s3), ("previous_s3", &self.previous_s3), ("backup_s3", &self.backup_s3)]
     }
 
     /// Everyone's limits.
@@ -549,6 +485,12 @@ mod tests {
         let mut again = load(&text, &[], &[]).unwrap();
         again.s3.secret_access_key = config.s3.secret_access_key.clone();
         assert_eq!(again, config);
+    }
+
+    #[test]
+    fn the_differences_omit_settings_that_have_their_defaults() {
+        let config = load("[cluster]\nweight = 100\nrebalance_rate_max = '1MB'", &[], &[]).unwrap();
+        assert_eq!(config.differences_to_toml(), "[cluster]\nrebalance_rate_max = \"1MB\"\n");
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use toml::{Table, Value};
 
 use super::Config;
-use super::extension::Extension;
 use super::sections::rules::Rules;
 
 /// The result of applying a new configuration to a running node.
@@ -41,10 +40,12 @@ impl Config {
             config.s3.session_token = new.s3.session_token.clone();
         }
         config.housekeeping = new.housekeeping.clone();
-
-        let mut extension = Extension::of(self).clone();
-        extension.reload(Extension::of(new));
-        extension.store_in(&mut config);
+        config.cluster.rebalance_rate_max = new.cluster.rebalance_rate_max;
+        config.cold.after = new.cold.after;
+        config.hosts = new.hosts.clone();
+        config.cold_s3.reload(&new.cold_s3);
+        config.previous_s3.reload(&new.previous_s3);
+        config.backup_s3 = new.backup_s3.clone();
 
         let rules = new.rules.clone();
         config.rules = Rules {
@@ -57,6 +58,8 @@ impl Config {
             external_url: rules.external_url,
             external_labels: rules.external_labels,
             time_zone: rules.time_zone,
+            new_errors: rules.new_errors,
+            doctor_alerts: rules.doctor_alerts,
             ..config.rules
         };
         Change { taken: differing(self, &config), restart: differing(&config, new), config }
@@ -81,9 +84,7 @@ fn differing(one: &Config, other: &Config) -> Vec<String> {
     ] {
         names.extend(differs.then(|| name.to_owned()));
     }
-    for ((section, one), (_, other)) in
-        Extension::of(one).buckets().into_iter().zip(Extension::of(other).buckets())
-    {
+    for ((section, one), (_, other)) in one.buckets().into_iter().zip(other.buckets()) {
         if one.secret_access_key != other.secret_access_key {
             names.push(format!("{section}.secret_access_key"));
         }
@@ -167,6 +168,19 @@ mod tests {
             "[s3]\nsecret_access_key = 'b'\n[disk]\nrefuse_percent = 90",
             &["disk.refuse_percent"],
             &["s3.secret_access_key"],
+        );
+        check(
+            "",
+            "cluster = { peers = 'a', rebalance_rate_max = '1MB' }\ncold = { store = '/cold', after = '1d' }\n\
+             hosts.alerts = false\nrules = { new_errors = true, doctor_alerts = false, ca_cert = 'ca.pem' }",
+            &[
+                "cluster.rebalance_rate_max",
+                "cold.after",
+                "hosts.alerts",
+                "rules.doctor_alerts",
+                "rules.new_errors",
+            ],
+            &["cluster.peers", "cold.store", "rules.ca_cert"],
         );
     }
 

@@ -125,6 +125,56 @@ mod tests {
         }
     }
 
+    /// The expected values are from `nodes.json` of a node of 0.7.0 with these settings.
+    #[test]
+    fn the_hashes_equal_those_of_the_previous_release() {
+        let file = "
+            chunk_store = '/packs'
+            cluster = { forget_after = '1h', rebalance_rate_max = '1MB', expected_nodes = 3, push_id_window = '1h' }
+            http.groups_separator = ';'
+            hub = { alert_after = '2h', public_ca_names = ['logs.test'] }
+            rules = { new_errors = true, doctor_alerts = false, external_labels = { b = '2', a = '1' } }
+            cold = { store = '/cold', after = '3d' }
+            s3.storage_class = 'STANDARD_IA'
+            cold_s3.region = 'north'
+            disk = { size_max = '1GB', search_index_percent = 1, read_cache_percent = 1, background_columns = false }
+            limits.retention_period = '30d'
+            tenants.a.limits.max_query_series = 7
+            [hosts]
+            alerts = false
+            agent_silent_after = '5m'
+            sender_silent_after = '2d'
+            steady_sender_silent_after = '2h'
+            lag_after = '10m'
+            budget = '1MB'
+        ";
+        let expected = [
+            ("chunk_store", 1),
+            ("cluster.forget_after", 0x73e3_ebf3_57d2_c54d),
+            ("cold.after", 0x3e7d_9611_5cb3_08f9),
+            ("cold.store", 1),
+            ("disk.size_max", 0xdd53_7c71_86b0_b61b),
+            ("hosts.agent_silent_after", 0x0d3a_781a_22d6_955c),
+            ("hosts.alerts", 0x43e7_1bbe_0316_e682),
+            ("hosts.budget", 0x1b3a_5b8f_785b_8a1c),
+            ("hosts.lag_after", 0x8b17_c78a_c66b_4496),
+            ("hosts.sender_silent_after", 0x41d8_5040_ceb3_4d77),
+            ("hosts.steady_sender_silent_after", 0x2cfb_0ca6_80c6_198f),
+            ("hub.alert_after", 0x2cfb_0ca6_80c6_198f),
+            ("limits.ingestion_rate_mb", 0xa3c3_6f7c_33fe_7a7e),
+            ("limits.max_global_streams_per_user", 0x1982_e3a7_bb24_1055),
+            ("limits.per_stream_rate_limit", 0x6c8c_1559_4a8d_750a),
+            ("limits.retention_period", 0xbeaa_11ea_9d2e_7811),
+            ("rules.doctor_alerts", 0x43e7_1bbe_0316_e682),
+            ("rules.external_labels", 0xf1ef_865a_b320_b7c5),
+            ("rules.new_errors", 0x40bb_d512_750b_7629),
+            ("tenants", 0x25ab_8aaf_c151_9a54),
+        ];
+
+        let hashes = cluster_wide_hashes(&Config::load(file, [], []).unwrap());
+        assert_eq!(Vec::from_iter(hashes), expected.map(|(name, hash)| (name.to_owned(), hash)));
+    }
+
     #[test]
     fn only_differences_in_cluster_wide_settings_change_the_hashes() {
         let hashes = |file: &str| cluster_wide_hashes(&Config::load(file, [], []).unwrap());

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::tls::pem;
@@ -90,7 +89,7 @@ fn certificate_expiry(chain: &Path, now: i64) -> Option<i64> {
 async fn unknown_names(env: &Env, config: &Config) -> Vec<(String, String)> {
     let mut urls = vec![
         ("s3.endpoint", config.s3.endpoint.clone()),
-        ("cold_s3.endpoint", Extension::of(config).cold_s3.endpoint.clone()),
+        ("cold_s3.endpoint", config.cold_s3.endpoint.clone()),
     ];
     urls.extend(
         config.rules.alertmanager_url.split(',').map(|url| ("rules.alertmanager_url", url.trim().to_owned())),

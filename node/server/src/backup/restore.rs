@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::disk::DiskGate;
 use grapevine_base::runtime::env::Env;
@@ -131,7 +130,7 @@ pub async fn restore(
         match store.cold().filter(|_| share.is_some() && is_owner && !injected::is("keeps-cold-copies")) {
             Some(tier) => Some((
                 tier.available().await?,
-                Day::of(env.clock.now().saturating_sub(Extension::of(config).cold.after.nanos())),
+                Day::of(env.clock.now().saturating_sub(config.cold.after.nanos())),
             )),
             None => None,
         };

@@ -10,7 +10,6 @@ use anyhow::Result;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
@@ -209,9 +208,9 @@ impl Settings {
             allow_http: config.s3.allow_http,
             virtual_hosted_style: config.s3.virtual_hosted_style,
             checksums: config.s3.checksums,
-            sse: Extension::of(config).s3.sse.clone(),
-            sse_kms_key_id: Extension::of(config).s3.sse_kms_key_id.clone(),
-            storage_class: Extension::of(config).s3.storage_class.clone(),
+            sse: config.s3.sse.clone(),
+            sse_kms_key_id: config.s3.sse_kms_key_id.clone(),
+            storage_class: config.s3.storage_class.clone(),
         }
     }
 
@@ -263,15 +262,13 @@ impl Settings {
             return;
         }
 
-        let mut extension = Extension::of(config).clone();
-        if extension.s3.sse.is_empty() {
-            extension.s3.sse.clone_from(&self.sse);
-            extension.s3.sse_kms_key_id.clone_from(&self.sse_kms_key_id);
+        if s3.sse.is_empty() {
+            s3.sse.clone_from(&self.sse);
+            s3.sse_kms_key_id.clone_from(&self.sse_kms_key_id);
         }
-        if extension.s3.storage_class.is_empty() {
-            extension.s3.storage_class.clone_from(&self.storage_class);
+        if s3.storage_class.is_empty() {
+            s3.storage_class.clone_from(&self.storage_class);
         }
-        extension.store_in(config);
     }
 }
 

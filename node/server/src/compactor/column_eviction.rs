@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_querier::columns::cache::{ColumnCache, is_summary};
 use grapevine_querier::scan::read_cache::{PAGES, ReadCache};
@@ -52,7 +51,7 @@ impl ColumnEviction {
         pages: Option<Arc<ReadCache>>,
         config: &Config,
     ) -> Self {
-        let pages_percent = Extension::of(config).disk.read_cache_percent;
+        let pages_percent = config.disk.read_cache_percent;
         let disk = budget.measure();
         let room = |percent: u8| {
             disk.as_ref().map_or(0, |disk| disk.cache_bytes_max(0, percent) / 100 * FREE_PERCENT)
@@ -64,7 +63,7 @@ impl ColumnEviction {
     }
 
     pub(crate) fn reload(&self, config: &Config) {
-        self.pages_percent.store(Extension::of(config).disk.read_cache_percent, Ordering::Relaxed);
+        self.pages_percent.store(config.disk.read_cache_percent, Ordering::Relaxed);
     }
 
     /// Runs one round.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use grapevine_agent::host::protocol::REPORT_INTERVAL;
 use grapevine_base::clock::rfc3339;
-use grapevine_base::config::extension::Hosts as Defaults;
+use grapevine_base::config::sections::hosts::Hosts as Defaults;
 use grapevine_base::config::units::ByteSize;
 use grapevine_ruler::{Labels, SECOND};
 

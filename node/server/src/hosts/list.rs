@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use grapevine_agent::host::protocol::{BUDGET_MARKER, ExtendedReport, ExtendedResponse, ReportResponse};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::{Extension, Hosts as Defaults};
+use grapevine_base::config::sections::hosts::Hosts as Defaults;
 use grapevine_base::policy::HostIdentity;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::env::Env;
@@ -89,7 +89,7 @@ impl Hosts {
             names: NameLimit::new(config),
             is_starting: AtomicBool::new(table.len > 0),
             table: Mutex::new(table),
-            defaults: Mutex::new(Extension::of(config).hosts.clone()),
+            defaults: Mutex::new(config.hosts.clone()),
             first_host: Notify::new(),
             joining: tokio::sync::Mutex::default(),
             saving: tokio::sync::Mutex::default(),
@@ -97,7 +97,7 @@ impl Hosts {
     }
 
     pub(crate) fn reload(&self, config: &Config) {
-        *lock(&self.defaults) = Extension::of(config).hosts.clone();
+        *lock(&self.defaults) = config.hosts.clone();
     }
 
     /// Waits for the first host or invitation.

@@ -6,7 +6,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::problem_kinds::Risk;
 use grapevine_cluster::doctor::causes::Observation;
@@ -87,7 +86,7 @@ impl Node {
     }
 
     fn has_doctor_alerts(&self) -> bool {
-        Extension::of(&self.in_effect()).rules.doctor_alerts
+        self.in_effect().rules.doctor_alerts
     }
 
     fn needs_surveys(&self) -> bool {

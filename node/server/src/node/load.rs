@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::disk::Usage;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::Cluster;
@@ -69,7 +68,7 @@ impl Grows for Node {
                 days.iter().map(|(day, footprint)| (*day, footprint.bytes)).collect();
             let today = Day::of(self.env.clock.now());
             let growth = Growth::new(room, &sizes, today, self.limits.everyone());
-            let days = Extension::of(&self.in_effect()).cold.after.0.as_secs() / 86_400 + 1;
+            let days = self.in_effect().cold.after.0.as_secs() / 86_400 + 1;
             let local_days = cold.and(u32::try_from(days).ok());
             // Days move earlier if the disk fills.
             let unmoved_days =

@@ -20,7 +20,6 @@ use grapevine_access::Access;
 use grapevine_access::oidc::Oidc;
 use grapevine_base::clock::GuardedClock;
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
 use grapevine_base::config::sections::server::{Head, Tenancy};
@@ -229,7 +228,7 @@ impl Node {
             duty,
         )
         .await?;
-        ingester.covered().set_window(Extension::of(&config).cluster.push_id_window.0);
+        ingester.covered().set_window(config.cluster.push_id_window.0);
         damage.add_wal_losses(&ingester.wal_losses().await).await;
         let me = cluster.as_ref().map(|cluster| cluster.me().as_str());
         let retention = Arc::new(Retention::new(&limits)?.confirmed_by(env.clock.clone()));
@@ -343,7 +342,7 @@ impl Node {
             replication: replication.clone(),
             metrics: metrics.clone(),
         };
-        let network = SystemOutbox::open(&env.exec, &Extension::of(&config).rules.ca_cert).await?;
+        let network = SystemOutbox::open(&env.exec, &config.rules.ca_cert).await?;
         let ruler = Ruler::open_with(ruler, network).await?;
         ruler.note_replayed(&ingester);
         let ownership = ownership(placements.as_ref(), &announcing, &config);

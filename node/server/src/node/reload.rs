@@ -3,7 +3,6 @@
 use std::sync::{Arc, PoisonError};
 
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::reload::Change;
 use grapevine_base::workers::Workers;
@@ -76,7 +75,7 @@ impl Node {
 /// Applies `cluster.rebalance_rate_max`, if the node has workers that move packs.
 pub(super) fn set_rebalance_rate(workers: &Workers, config: &Config) {
     for worker in ["rebalance", "move"].into_iter().filter_map(|name| workers.get(name)) {
-        worker.set_rate(Some(Extension::of(config).cluster.rebalance_rate_max.0));
+        worker.set_rate(Some(config.cluster.rebalance_rate_max.0));
     }
 }
 

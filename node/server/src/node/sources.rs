@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use grapevine_base::config::extension::Extension;
 use tokio::time::{Instant, sleep};
 
 use super::Node;
@@ -28,7 +27,7 @@ impl Node {
         loop {
             sleep(self.ruler.error_check_interval()).await;
 
-            let is_enabled: bool = Extension::of(&self.in_effect()).rules.new_errors;
+            let is_enabled: bool = self.in_effect().rules.new_errors;
             Box::pin(self.ruler.check_new_errors(&mut checks, &self.ingester, is_enabled)).await;
         }
     }
@@ -53,7 +52,7 @@ impl Node {
 
             let is_early = restarted.is_some_and(|at| at.elapsed() < RECONNECT_TIME);
             findings.extend(self.hub.findings(if is_early { Urgency::Warning } else { Urgency::Alert }));
-            if !Extension::of(&self.in_effect()).hosts.alerts {
+            if !self.in_effect().hosts.alerts {
                 findings.clear();
             }
             findings.extend(self.ruler.certificate_findings());

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::bucket::Bucket;
 use grapevine_base::config::{Config, ConfigError};
 use grapevine_base::tls::trust;
@@ -29,7 +28,6 @@ impl Access {
     /// The settings of `[s3]`.
     pub(super) fn main(config: &Config) -> Self {
         let s3 = config.s3.clone();
-        let more = Extension::of(config).s3.clone();
         let settings = Bucket {
             endpoint: s3.endpoint,
             region: s3.region,
@@ -38,10 +36,10 @@ impl Access {
             session_token: s3.session_token,
             virtual_hosted_style: s3.virtual_hosted_style,
             checksums: s3.checksums,
-            ca_cert: more.ca_cert,
-            sse: more.sse,
-            sse_kms_key_id: more.sse_kms_key_id,
-            storage_class: more.storage_class,
+            ca_cert: s3.ca_cert,
+            sse: s3.sse,
+            sse_kms_key_id: s3.sse_kms_key_id,
+            storage_class: s3.storage_class,
             ..Bucket::default()
         };
 
@@ -49,11 +47,11 @@ impl Access {
     }
 
     pub(super) fn cold(config: &Config) -> Self {
-        Self::main(config).overridden("cold_s3", &Extension::of(config).cold_s3)
+        Self::main(config).overridden("cold_s3", &config.cold_s3)
     }
 
     pub(super) fn backup(config: &Config) -> Self {
-        Self::main(config).overridden("backup_s3", &Extension::of(config).backup_s3)
+        Self::main(config).overridden("backup_s3", &config.backup_s3)
     }
 
     /// The settings for a previous bucket at `endpoint`, if any are meant for it.
@@ -63,7 +61,7 @@ impl Access {
         was_cold: bool,
         variable: Variables<'_>,
     ) -> Result<Option<Self>, ConfigError> {
-        let Extension { previous_s3, s3, .. } = Extension::of(config);
+        let Config { previous_s3, s3, .. } = config;
         if !previous_s3.endpoint.is_empty() && service(Some(&previous_s3.endpoint)) == service(endpoint) {
             return Ok(Some(Self::own("previous_s3", previous_s3.clone())));
         }
@@ -194,9 +192,7 @@ pub(crate) fn rotate_keys(store: &ChunkStore, old: &Config, new: &Config) {
         store.set_access_key(Access::main(new).explicit());
     }
 
-    for ((section, new), (_, old)) in
-        Extension::of(new).buckets().into_iter().zip(Extension::of(old).buckets())
-    {
+    for ((section, new), (_, old)) in new.buckets().into_iter().zip(old.buckets()) {
         if old != new {
             store.set_named_access_key(section, Access::own(section, new.clone()).explicit());
         }

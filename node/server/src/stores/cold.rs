@@ -9,7 +9,6 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, bail, ensure};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::{ANOTHER_COLD_STORE, DAMAGE_LISTED};
 use grapevine_gossip::ring::NodeId;
@@ -171,8 +170,7 @@ impl ColdDays {
     pub(super) fn advance(&self, tier: &Tier, transfers: &Transfers, config: &Config) {
         let Some((id, _)) = self.describe(tier) else { return };
         let clock = &transfers.storage.env.clock;
-        let limit =
-            clock.now().min(clock.confirmed()).saturating_sub(Extension::of(config).cold.after.nanos());
+        let limit = clock.now().min(clock.confirmed()).saturating_sub(config.cold.after.nanos());
         tier.extend_to(Day(Day::of(limit).0 - 1));
         if let Some(members) = transfers.placements.as_ref().map(|placements| placements.members()) {
             let theirs = members.records.values().filter_map(|record| record.stores.cold.as_ref());

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_macros::compile_once;
@@ -37,8 +36,7 @@ pub struct StoreDirectory {
 impl StoreDirectory {
     /// The configured stores that are directories outside the data directory.
     pub fn configured(config: &Config, variable: Variables<'_>) -> Result<Vec<Self>> {
-        let is_set =
-            [&config.server.chunk_store, &Extension::of(config).cold.store].map(|store| !store.is_empty());
+        let is_set = [&config.server.chunk_store, &config.cold.store].map(|store| !store.is_empty());
         let locations = all_locations(config, variable)?.into_iter().zip(is_set).enumerate();
 
         let directories = locations.filter_map(|(position, location)| match location {

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::server::ChunkStore as StoreConfig;
 use grapevine_base::config::{Config, ConfigError};
 use grapevine_storage::chunk_store::{
@@ -190,7 +189,7 @@ fn record_stores_of(identity: Identity, config: &Config, variable: Variables<'_>
 
 /// The recorded stores, after a change to those of `config`.
 fn known_stores(config: &Config, variable: Variables<'_>) -> Result<KnownStores> {
-    let (dir, cold) = (&config.server.data_dir, &Extension::of(config).cold.store);
+    let (dir, cold) = (&config.server.data_dir, &config.cold.store);
     let address = |config: &Config| match config.server.chunk_store.is_empty() {
         true => Ok(Address::Own),
         false => location(config, &Access::main(config), variable).map(Address::of),

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::server::ChunkStore as Location;
 use grapevine_base::runtime::env::Env;
 use grapevine_server::backup::source::Settings;
@@ -203,7 +202,7 @@ async fn restore(
         ),
         Location::S3 { .. } => (None, node.config.server.chunk_store.clone()),
     };
-    let cold = &Extension::of(&node.config).cold.store;
+    let cold = &node.config.cold.store;
     let _cold_owner = Owner::of(Path::new(cold.strip_prefix("file://").unwrap_or(cold)));
 
     // An empty bucket cannot be a mount point, so the restore continues, with a client that does not expect a marker.

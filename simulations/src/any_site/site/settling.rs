@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_cluster::doctor::Finding;
 
 use super::hosts::{TIMEOUT, name};
@@ -382,7 +381,7 @@ impl Site {
         // Duplicates in one place may wait for the compaction at the end of the day.
         let count = if is_today { distinct.len() } else { places.len() };
 
-        let cold_before = (self.wall_time() - Extension::of(self.config()).cold.after.nanos()) / DAY * DAY;
+        let cold_before = (self.wall_time() - self.config().cold.after.nanos()) / DAY * DAY;
         let cold = self.cold_share().filter(|cold| time < cold_before || distinct.contains(cold));
         let (found, expected) = match cold.or(share_of(&self.config().server.chunk_store).map(Place::Share)) {
             Some(share) => (usize::from(distinct.contains(&share)), 1),

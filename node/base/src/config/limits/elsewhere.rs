@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn limits_listed_as_unsupported_are_not_settings() {
-        let keys = Limits::table().keys;
+        let keys = Limits::table("limits").keys;
         for name in REASONS.iter().flat_map(|(_, names)| *names) {
             assert!(keys.iter().all(|key| key.name != *name), "{name}");
         }

@@ -32,7 +32,7 @@ const RETENTION_STREAMS_MAX: usize = 256;
 table! {
     /// Ingestion, query and retention limits for each tenant. `[tenants.<id>.limits]` accepts the same settings and
     /// overrides them for one tenant.
-    "limits": LimitsWritten => Limits {
+    LimitsWritten => Limits {
         /// Maximum average ingest rate of a tenant, in MB (2^20 bytes) per second. A push above the rate is rejected as a
         /// whole with 429. 0 means no limit, and is the default if `tenancy` is `single`.
         ingestion_rate_mb: f64 = 4.0,
@@ -437,7 +437,7 @@ mod tests {
 
     #[test]
     fn every_key_is_documented_with_its_default() {
-        let table = Limits::table();
+        let table = Limits::table("limits");
         assert!(!table.keys.is_empty());
         for key in &table.keys {
             assert!(key.doc.len() > 15 && !key.default.is_empty(), "{}", key.name);

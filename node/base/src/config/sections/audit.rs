@@ -13,7 +13,7 @@ pub const OTHER_TENANT: &str = "<other>";
 
 table! {
     /// The audit trail, which a node records if users are configured.
-    "audit": AuditWritten => Audit {
+    AuditWritten => Audit {
         /// How long audit records are kept, regardless of `limits.retention_period` and `limits.retention_stream`. The
         /// default covers a quarterly review without keeping personal data much longer. The minimum is `1d`. With 0 they
         /// are kept indefinitely.

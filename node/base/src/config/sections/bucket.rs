@@ -10,7 +10,7 @@ use crate::config::keys::table;
 table! {
     /// Access to the bucket of the cold store (`[cold_s3]`), of a store that packs are moving out of (`[previous_s3]`), or of
     /// backups (`[backup_s3]`). See [Several buckets](storage.md#several-buckets).
-    "": RawBucket => Bucket {
+    BucketWritten => Bucket {
         /// URL of the service. If set, the section needs its own credentials and inherits nothing. Otherwise the credentials
         /// and all empty settings come from `[s3]`.
         endpoint: String = String::new(),

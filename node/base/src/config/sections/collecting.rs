@@ -11,7 +11,7 @@ use crate::config::units::{ByteSize, Period};
 table! {
     /// The syslog receiver (RFC 5424 and RFC 3164). Anyone who can reach its address can write, unless `tls_client_ca` is
     /// set and UDP is off.
-    "syslog": SyslogWritten => Syslog {
+    SyslogWritten => Syslog {
         /// Address and port to listen on, such as `0.0.0.0:514` or `127.0.0.1:5514`. If empty, the receiver is off.
         listen_address: String = String::new(),
         /// Transport protocol: `both`, `udp` or `tcp`. UDP messages are lost while the node is down, whereas TCP senders
@@ -45,7 +45,7 @@ table! {
 
 table! {
     /// The embedded agent, which collects the logs of the node's own host.
-    "agent": AgentWritten => Agent {
+    AgentWritten => Agent {
         /// Runs the embedded agent, as `grapevine serve --agent` does.
         enabled: bool = false,
         /// Agent configuration in Promtail's format, without `clients`. If empty, the agent reads the journal and the text

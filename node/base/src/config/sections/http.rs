@@ -10,7 +10,7 @@ pub const WITHOUT_AUTH: &str = "anyone who reaches it may read and write";
 
 table! {
     /// TLS and authentication for clients of the HTTP API. Traffic between nodes always uses mutual TLS.
-    "http": HttpWritten => Http {
+    HttpWritten => Http {
         /// PEM file with the server certificate, followed by any intermediate certificates. If it is set, the API accepts
         /// only HTTPS. The file is reloaded when it changes.
         tls_cert: PathBuf = PathBuf::new(),
@@ -41,6 +41,8 @@ table! {
         names: Vec<String> = Vec::new(),
         /// Maximum number of `systemd-journal-upload` requests that are open at once. Each can hold several MiB of memory.
         max_journal_uploads: usize = 500,
+        /// Text between the names in `groups_header`. If empty, it is `|` for `X-authentik-groups`, and otherwise a comma.
+        groups_separator: String = String::new(),
     }
 }
 

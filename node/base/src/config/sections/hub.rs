@@ -5,7 +5,7 @@ use crate::config::units::Period;
 
 table! {
     /// Settings of a node that [sites](sites.md) connect to. They have no effect until a site is invited.
-    "hub": HubWritten => Hub {
+    HubWritten => Hub {
         /// How long a query waits for a site from which nothing arrives. The result then has a warning. A site that scans
         /// for a long time or transfers slowly is not silent.
         site_timeout: Period = Period(std::time::Duration::from_secs(10)),
@@ -16,6 +16,9 @@ table! {
         /// nodes, and use another one if a node fails. If empty, a cluster node derives its URL from `http_listen` and
         /// `http.tls_cert`. Set it if the node is behind its own reverse proxy or NAT.
         urls: Vec<String> = Vec::new(),
+        /// Names for which joined hosts accept certificates from public CAs, such as that of a reverse proxy in `hub.urls`.
+        /// `grapevine setup` adds those that it finds. The names in this node's own public certificate need not be listed.
+        public_ca_names: Vec<String> = Vec::new(),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::config::units::ByteSize;
 table! {
     /// The GELF receiver, for UDP, TCP and HTTP. Anyone who can reach its address can write. `POST /gelf` on the HTTP API
     /// needs none of these settings, and is authenticated like a push.
-    "gelf": GelfWritten => Gelf {
+    GelfWritten => Gelf {
         /// Address and port to listen on, such as `0.0.0.0:12201`. If empty, the receiver is off.
         listen_address: String = String::new(),
         /// Transport protocol: `both`, `udp` or `tcp`. The TCP port also accepts HTTP.
@@ -24,7 +24,7 @@ table! {
 
 table! {
     /// gRPC pushes: OTLP and Loki's `Pusher` service. `http_listen` always accepts them.
-    "grpc": GrpcWritten => Grpc {
+    GrpcWritten => Grpc {
         /// An additional address for them, such as `0.0.0.0:4317`. It has the same TLS settings and users as `http_listen`,
         /// and accepts only pushes. If empty, there is none.
         listen_address: String = String::new(),

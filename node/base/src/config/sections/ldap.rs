@@ -18,7 +18,7 @@ const SERVERS_MAX: usize = 8;
 table! {
     /// Logins with the passwords of an LDAP directory or Active Directory. The `[groups.NAME]` tables of the file in
     /// `http.users` say what these users may do.
-    "ldap": LdapWritten => Ldap {
+    LdapWritten => Ldap {
         /// Servers, such as `ldaps://dc1.corp.example`, in the order in which they are tried. `ldap://` always uses StartTLS.
         /// If the list is empty, LDAP is off.
         urls: Vec<String> = Vec::new(),

@@ -3,7 +3,9 @@
 pub mod audit;
 pub mod bucket;
 pub mod cluster;
+pub mod cold;
 pub mod collecting;
+pub mod hosts;
 pub mod http;
 pub mod hub;
 pub mod ingest;

@@ -12,7 +12,7 @@ use crate::config::units::Period;
 table! {
     /// Login with an OpenID Connect provider, for the web UI and for bearer tokens. It needs `issuer`, `client_id` and
     /// `client_secret`, and a users file that grants permissions to groups. Use the same settings on all nodes.
-    "oidc": OidcWritten => Oidc {
+    OidcWritten => Oidc {
         /// URL of the provider, such as `https://sso.example.com/realms/main`. If empty, OpenID Connect is off.
         issuer: String = String::new(),
         /// ID of the client that is registered for Grapevine at the provider.
@@ -38,6 +38,9 @@ table! {
         /// How long a login to the web UI lasts. Changes at the provider, such as a disabled account, apply at the next
         /// login.
         session_lifetime: Period = Period::hours(12),
+        /// URL at which this node reaches the provider if it cannot use `issuer`, such as `http://keycloak:8080/realms/main`.
+        /// It may end with `/.well-known/openid-configuration`. Requests for keys, tokens and userinfo also go there.
+        discovery_url: String = String::new(),
     }
 }
 
@@ -48,7 +51,7 @@ impl Oidc {
     }
 
     /// Checks the values, and that the settings which depend on each other are all set.
-    pub(crate) fn validate(&self, http: &Http, discovery_url: &str) -> Result<(), String> {
+    pub(crate) fn validate(&self, http: &Http) -> Result<(), String> {
         let missing = [self.issuer.as_str(), &self.client_id, self.client_secret.reveal()].map(str::is_empty);
         if missing == [true; 3] {
             return Ok(());
@@ -68,7 +71,7 @@ impl Oidc {
         }
         for (key, url) in [
             ("issuer", self.issuer.as_str()),
-            ("discovery_url", discovery_url),
+            ("discovery_url", self.discovery_url.as_str()),
             ("external_url", self.external_url.as_str()),
         ] {
             // The value is not quoted, because it may contain a password.

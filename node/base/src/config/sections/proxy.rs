@@ -6,7 +6,6 @@ use axum::http::{HeaderName, header};
 use ipnet::{IpNet, Ipv4Net};
 
 use super::http::Http;
-use crate::config::extension::Extension;
 
 /// The prefix length of `::ffff:0:0/96`, the range of IPv4-mapped IPv6 addresses.
 const MAPPED_PREFIX: u8 = 96;
@@ -23,7 +22,7 @@ pub struct ProxySettings {
 
 impl ProxySettings {
     /// Returns `None` if no proxy is configured.
-    pub fn parse(http: &Http, extension: &Extension) -> Result<Option<Self>, String> {
+    pub fn parse(http: &Http) -> Result<Option<Self>, String> {
         let user_header = header_name("user_header", &http.user_header)?;
         let groups_header = header_name("groups_header", &http.groups_header)?;
         if user_header.is_some() && http.trusted_proxies.is_empty() {
@@ -38,7 +37,7 @@ impl ProxySettings {
         if http.trusted_proxies.is_empty() {
             return Ok(None);
         }
-        let separator = match extension.http.groups_separator.as_str() {
+        let separator = match http.groups_separator.as_str() {
             "" if http.groups_header.eq_ignore_ascii_case("x-authentik-groups") => "|",
             "" => ",",
             separator => separator,

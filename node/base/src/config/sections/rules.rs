@@ -11,7 +11,7 @@ use crate::config::units::Period;
 
 table! {
     /// The ruler: rule files, rule evaluation and alert notifications.
-    "rules": RulesWritten => Rules {
+    RulesWritten => Rules {
         /// Directory of rule files, with one subdirectory per tenant. A single-tenant node also reads the files at the top
         /// level. The groups are stored like those created through the API, with the file name as the namespace. Changes
         /// are loaded within 10 seconds.
@@ -44,6 +44,13 @@ table! {
         remote_write_url: String = String::new(),
         /// File with the value of the `Authorization` header for remote write.
         remote_write_authorization_file: PathBuf = PathBuf::new(),
+        /// PEM file with CA or server certificates for receivers, Alertmanager and remote write. They are trusted in addition
+        /// to the CAs of the system.
+        ca_cert: PathBuf = PathBuf::new(),
+        /// Whether receivers are [notified of new errors](errors.md#get-notified). `grapevine setup` sets it on a new server.
+        new_errors: bool = false,
+        /// Whether receivers are [notified of the findings of `doctor`](alerts.md#built-in-alerts) that put lines at risk.
+        doctor_alerts: bool = true,
     }
 }
 

@@ -7,13 +7,12 @@ use std::sync::Arc;
 use axum::extract::FromRef;
 use serde::{Deserialize, Serialize};
 
-use crate::config::extension::Extension;
 use crate::config::keys::table;
 use crate::config::units::{ByteSize, Period};
 
 table! {
     /// General settings, which go at the top of the file.
-    "": ServerWritten => Server {
+    ServerWritten => Server {
         /// Directory for the WAL, the index, the spool and, unless `chunk_store` is set, the packs. Each node needs its own
         /// directory on a local disk: the index does not work on a network file system.
         data_dir: PathBuf = PathBuf::from("./data"),
@@ -35,7 +34,7 @@ table! {
 
 table! {
     /// Access to S3 or an S3-compatible service. These settings apply to the chunk store, and are the default for other buckets.
-    "s3": S3Written => S3 {
+    S3Written => S3 {
         /// URL of the service, such as `http://minio:9000`. If empty, `AWS_ENDPOINT_URL` is used, or else the Amazon S3
         /// endpoint of the region.
         endpoint: String = String::new(),
@@ -56,12 +55,23 @@ table! {
         virtual_hosted_style: bool = false,
         /// Sends a checksum with each uploaded object. Buckets with Object Lock require it, and some services reject it.
         checksums: bool = false,
+        /// PEM file with the server's CA certificates or its own certificate, trusted in addition to the system's CAs.
+        ca_cert: PathBuf = PathBuf::new(),
+        /// The profile in the AWS credentials file for a bucket that packs are moving out of, if it needs another key.
+        /// Unlike `previous_s3.profile`, it applies to any endpoint.
+        previous_profile: String = String::new(),
+        /// Server-side encryption of new objects: `SSE-S3` or `SSE-KMS`. If empty or `none`, the bucket's default applies.
+        sse: String = String::new(),
+        /// ID or ARN of the key for `SSE-KMS`. If empty, the provider's default key is used.
+        sse_kms_key_id: String = String::new(),
+        /// Storage class of new objects, such as `STANDARD_IA`. Archive classes are rejected, because they cannot be read.
+        storage_class: String = String::new(),
     }
 }
 
 table! {
     /// The write-ahead log (WAL), which keeps acknowledged entries safe across a crash until they are flushed.
-    "wal": WalWritten => Wal {
+    WalWritten => Wal {
         /// Size at which a WAL segment is closed and a new one is started. Smaller segments are deleted sooner, but there
         /// are more files.
         segment_size: ByteSize = ByteSize::mib(64),
@@ -73,7 +83,7 @@ table! {
 
 table! {
     /// Heads hold the entries that are in memory and have not been flushed to a pack yet.
-    "head": HeadWritten => Head {
+    HeadWritten => Head {
         /// Maximum size of the uncompressed blocks in memory. Above it, the largest blocks are compressed before they are
         /// full. A higher value gives fuller blocks when there are many streams. It also limits the streams in memory to
         /// one per 256 bytes (262,144 by default); above that, the older half of them is flushed.
@@ -91,7 +101,7 @@ table! {
 
 table! {
     /// The memory limit of the node.
-    "memory": MemoryWritten => Memory {
+    MemoryWritten => Memory {
         /// Memory budget that queries, pushes, heads, caches and compactions share. With 0 it is the lowest of the cgroup
         /// limit, `RLIMIT_DATA`, half of `RLIMIT_AS` and three quarters of the RAM. One query may use three eighths of it.
         /// A budget below 2GB also lowers the sizes in `[head]` that are left at their defaults.
@@ -104,7 +114,7 @@ table! {
 
 table! {
     /// Disk usage thresholds. A node with a full disk still starts and serves queries.
-    "disk": DiskWritten => Disk {
+    DiskWritten => Disk {
         /// File system usage, in percent, above which the oldest days are evicted one by one, before their retention period
         /// ends. 0 turns eviction off, so a full disk leads to rejected pushes and never to deleted data.
         /// Eviction applies only to a chunk store that is a directory.
@@ -130,12 +140,18 @@ table! {
         /// extracted from packs. The columns of the oldest days are deleted first, and the cache shrinks when the disk fills
         /// up. 0 turns it off.
         columns_percent: u8 = 5,
+        /// Maximum percentage of the disk for data that queries have read from a bucket or the cold store. 0 disables
+        /// this cache. It is evicted before the disk reaches any other limit.
+        read_cache_percent: u8 = 5,
+        /// Whether the levels and fields of new lines are extracted into columns in the background. Without that, ingestion
+        /// takes less CPU time and disk space, and the first query on each field reads the lines.
+        background_columns: bool = true,
     }
 }
 
 table! {
     /// Background maintenance: compaction, retention and scrubbing.
-    "housekeeping": HousekeepingWritten => Housekeeping {
+    HousekeepingWritten => Housekeeping {
         /// Maximum number of bytes that compaction reads per second. 0 means no limit. A lower value leaves more disk and
         /// network bandwidth to pushes and queries, and small packs stay uncompacted for longer.
         merge_rate_max: ByteSize = ByteSize(0),
@@ -162,7 +178,7 @@ table! {
 
 table! {
     /// The node's own log, which is written to standard error.
-    "log": LogWritten => Log {
+    LogWritten => Log {
         /// Log format: `text` or `json`.
         format: LogFormat = LogFormat::Text,
         /// Log level: `error`, `warn`, `info`, `debug` or `trace`. It can be set per module, as in
@@ -205,22 +221,11 @@ pub enum LogFormat {
 }
 
 /// A text that is never printed.
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Secret {
     text: String,
-    /// Unrelated to the text; the module `carriers` explains why it is stored here.
-    #[serde(skip)]
-    pub(in crate::config) extension: Option<Arc<Extension>>,
 }
-
-impl PartialEq for Secret {
-    fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
-    }
-}
-
-impl Eq for Secret {}
 
 impl Secret {
     /// The text itself.
@@ -352,7 +357,7 @@ mod tests {
 
     #[test]
     fn a_secret_is_never_printed() {
-        let secret = Secret { text: "hush".to_owned(), extension: None };
+        let secret = Secret { text: "hush".to_owned() };
         assert_eq!((format!("{secret:?}"), secret.reveal()), ("\"<secret>\"".to_owned(), "hush"));
         assert_eq!(serde_json::to_string(&secret).unwrap(), "\"<secret>\"");
     }

@@ -15,7 +15,7 @@ pub const ALL: &str = "*";
 table! {
     /// This node as a site of a hub. Give all nodes of a site the same settings. A reload applies changes at once. See
     /// `grapevine help sites`.
-    "site": SiteWritten => Site {
+    SiteWritten => Site {
         /// The token that `grapevine site invite` printed on the hub. It takes precedence over a token that `grapevine
         /// site join` has stored.
         join: Secret = Secret::default(),

@@ -7,7 +7,7 @@ use crate::config::keys::table;
 
 table! {
     /// The web UI.
-    "ui": UiWritten => Ui {
+    UiWritten => Ui {
         /// Links from a line to traces and metrics. Each has a `name`, a `url` with placeholders, and optionally the
         /// `field` whose value replaces `${value}`. See `grapevine help traces`.
         links: Vec<Link> = Vec::new(),

@@ -5,7 +5,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::workers::worker::Worker;
 use grapevine_querier::columns::prebuild::ColumnPrebuilder;
@@ -38,13 +37,13 @@ impl NewPackColumns {
     pub(crate) fn new(builder: ColumnPrebuilder, config: &Config) -> Self {
         NewPackColumns {
             builder,
-            is_enabled: Extension::of(config).disk.background_columns.into(),
+            is_enabled: config.disk.background_columns.into(),
             visited: Mutex::default(),
         }
     }
 
     pub(crate) fn reload(&self, config: &Config) {
-        self.is_enabled.store(Extension::of(config).disk.background_columns, Ordering::Relaxed);
+        self.is_enabled.store(config.disk.background_columns, Ordering::Relaxed);
     }
 
     /// The builder, unless the setting is off.

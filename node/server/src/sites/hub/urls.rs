@@ -5,7 +5,6 @@ use std::sync::{Mutex, OnceLock};
 
 use anyhow::{Context, Result, ensure};
 use grapevine_base::config::Config;
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::sections::http::Http;
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_base::tls::trust;
@@ -72,7 +71,7 @@ impl OwnUrls {
             member: cluster.map(|cluster| (cluster.me().to_string(), cluster.address().ip())),
             listener: OnceLock::new(),
             derived: OnceCell::new(),
-            proxy_names: Extension::of(config).hub.public_ca_names.clone(),
+            proxy_names: config.hub.public_ca_names.clone(),
             trust: Mutex::default(),
         })
     }

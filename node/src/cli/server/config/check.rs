@@ -8,7 +8,6 @@ use clap::Args;
 use grapevine_access::Access;
 use grapevine_access::oidc::Oidc;
 use grapevine_base::config::check::{Fault, faults, line_of};
-use grapevine_base::config::extension::Extension;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::sections::server::listen_address;
 use grapevine_base::config::{Config, paths};
@@ -107,9 +106,9 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
         }
         Err(error) => check("ingest.pipeline_file", Err(error)),
     }
-    check("rules.ca_cert", trust::read_if_set(&Extension::of(config).rules.ca_cert).map(drop));
-    check("s3.ca_cert", trust::read_if_set(&Extension::of(config).s3.ca_cert).map(drop));
-    for (section, bucket) in Extension::of(config).buckets() {
+    check("rules.ca_cert", trust::read_if_set(&config.rules.ca_cert).map(drop));
+    check("s3.ca_cert", trust::read_if_set(&config.s3.ca_cert).map(drop));
+    for (section, bucket) in config.buckets() {
         check(&format!("{section}.ca_cert"), trust::read_if_set(&bucket.ca_cert).map(drop));
     }
     check("rules.receivers", Receivers::read(&config.rules.receivers).map(drop));

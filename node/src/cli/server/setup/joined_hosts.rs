@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use grapevine_base::config::extension::Extension;
 use grapevine_base::tls::{host, trust};
 use grapevine_server::hosts::joined;
 use grapevine_server::sites::hub::json::{PlannedChange, UninformedHosts};
@@ -26,7 +25,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Adds the reverse proxies that have a certificate from a public CA to the plan's settings.
 pub(super) async fn find_public_proxies(plan: &mut Plan) -> Result<()> {
-    let mut names = Extension::of(&plan.after).hub.public_ca_names.clone();
+    let mut names = plan.after.hub.public_ca_names.clone();
     let unknown = public_cas::unknown_urls(&plan.after.hub.urls, &names, Some(plan.listen.port()));
     let private: Vec<Vec<u8>> = authorities(&plan.connection).iter().map(|der| der.to_vec()).collect();
 
@@ -147,7 +146,7 @@ async fn announce(plan: &Plan, saved: Option<&SavedConnection>) -> Result<Vec<St
     change.certificates = private.iter().map(|der| der.to_vec()).collect();
     change.public_ca_names =
         host::public_names(&private, &trust::read(&plan.after.http.tls_cert).unwrap_or_default());
-    change.public_ca_names.extend_from_slice(&Extension::of(&plan.after).hub.public_ca_names);
+    change.public_ca_names.extend_from_slice(&plan.after.hub.public_ca_names);
     let body = serde_json::to_string(&change)?;
 
     let client = Client::new(&saved.context("the node has not been set up before")?.to_args())?;

@@ -21,7 +21,7 @@ use crate::config::units::{ByteSize, Period};
 table! {
     /// Clustering. A node is part of a cluster if it has a join token, a shared key, or a cluster key from
     /// `grapevine cluster init` in its data directory. Otherwise it runs standalone and does not open the peer port.
-    "cluster": ClusterWritten => Cluster {
+    ClusterWritten => Cluster {
         /// UDP address and port for all traffic between nodes: gossip, writes and reads. The traffic is encrypted, and only
         /// nodes with the cluster key can connect.
         peer_listen: String = "0.0.0.0:3101".to_owned(),
@@ -81,6 +81,17 @@ table! {
         /// Whether the node exits after `grapevine leave`. With `false` it keeps running outside the ring, and is not ready,
         /// until it is stopped. Use that where an exited process is always restarted and would rejoin, as on Kubernetes.
         exit_after_leave: bool = true,
+        /// Maximum number of bytes per second at which the node splits and releases packs after the ring has changed,
+        /// and moves packs between stores. 0 means no limit.
+        /// A lower value leaves more disk bandwidth to pushes and queries, but frees disk space later.
+        rebalance_rate_max: ByteSize = ByteSize::mib(64),
+        /// Number of nodes that must have found each other through `cluster.peers` before they create a new ring. Set it to
+        /// the size of the cluster, so that new nodes which cannot reach the others never form a second ring. 0 relies on
+        /// DNS alone. It does not affect joining or restarting.
+        expected_nodes: usize = 0,
+        /// How long the node remembers the IDs of flushed pushes, limited to between 1m and 6h. A lower value saves memory.
+        /// A replica that was down for longer may resend lines, which take disk space twice until they are compacted.
+        push_id_window: Period = Period::seconds(6 * 60 * 60),
     }
 }
 
