@@ -23,7 +23,7 @@ const NOT_SIMULATED: &str = "Limits of the simulation: the copies have the same 
 
 /// Lets sidecars use nearly the whole disk, because the packs, which would be six times as large, are only hard links.
 pub(super) const SETTINGS: [&str; 3] =
-    ["disk.sliced_filters_percent=90", "disk.refuse_percent=98", "disk.read_only_percent=99"];
+    ["disk.search_index_percent=90", "disk.refuse_percent=98", "disk.read_only_percent=99"];
 
 /// Stops the server, multiplies its data, and restarts it. Then pushes one line with all search terms at `at_ns`, and
 /// builds the search index.

@@ -156,6 +156,14 @@ pub enum ConfigError {
         /// The nearest one that exists.
         nearest: Option<String>,
     },
+    /// The former name of a setting or of its variable.
+    #[error("`{former}` was renamed; use `{present}`")]
+    Renamed {
+        /// The name that was given.
+        former: String,
+        /// The name to use.
+        present: String,
+    },
     /// A limit that Loki has and that has no meaning here.
     #[error("`{key}` is not supported: {reason}")]
     Elsewhere {
@@ -421,14 +429,13 @@ mod tests {
     }
 
     #[test]
-    fn the_search_index_limit_has_two_names_in_every_source() {
-        let percent = |config: Result<Config, ConfigError>| config.unwrap().disk.sliced_filters_percent;
-        let (new, old) = ("[disk]\nsearch_index_percent = 1", "[disk]\nsliced_filters_percent = 2");
-        assert_eq!((percent(load(new, &[], &[])), percent(load(old, &[], &[]))), (1, 2));
-        assert_eq!(percent(load(old, &[("GRAPEVINE_DISK_SEARCH_INDEX_PERCENT", "3")], &[])), 3);
-        assert_eq!(percent(load(old, &[], &[("disk.search_index_percent", "4")])), 4);
-        assert_eq!(percent(load(new, &[], &[("disk.sliced_filters_percent", "5")])), 5);
-        check_error(&format!("{new}\nsliced_filters_percent = 2"), &[], &[], "are the same setting");
+    fn a_former_name_is_rejected_with_the_present_one_in_every_source() {
+        let error = "`disk.sliced_filters_percent` was renamed; use `disk.search_index_percent`";
+        check_error("[disk]\nsliced_filters_percent = 2", &[], &[], error);
+        check_error("", &[], &[("disk.sliced_filters_percent", "2")], error);
+
+        let variable = ("GRAPEVINE_DISK_SLICED_FILTERS_PERCENT", "2");
+        check_error("", &[variable], &[], "was renamed; use `GRAPEVINE_DISK_SEARCH_INDEX_PERCENT`");
     }
 
     fn check_error(file: &str, variables: &[(&str, &str)], flags: &[(&str, &str)], part: &str) {

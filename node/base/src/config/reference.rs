@@ -4,7 +4,6 @@ use std::fmt::Write;
 
 use super::keys::Table;
 use super::scope::Scope;
-use super::sources::ALIASES;
 use super::{Key, tables, variable_of};
 
 const INTRODUCTION: &str = "# Settings reference
@@ -55,33 +54,19 @@ pub fn markdown() -> String {
     page
 }
 
-/// Describes a key once for all of its paths. Scripts read the names of the settings from the headings, so each name has
-/// one, even an older name.
+/// Describes a key once for all of its paths. Scripts read the names of the settings from the headings, so each path has one.
 fn write_key(page: &mut String, paths: &[String], key: &Key) {
-    let scope = Scope::of(&paths[0]).map_or("", Scope::description);
-    let mut write_entry = |names: &[String], doc: &str| {
-        for name in names {
-            let _ = write!(page, "\n### `{name}`\n");
-        }
-
-        let variables = Vec::from_iter(names.iter().map(|name| format!("`{}`", variable_of(name))));
-        let (kind, default, variable) = (type_name(key.kind), &key.default, variables.join(", "));
-        let _ = writeln!(
-            page,
-            "\n{doc}\n\nType: {kind}. Default: `{default}`. Environment variable: {variable}. Scope: {scope}."
-        );
-    };
-
-    match ALIASES.iter().find(|(_, declared)| *declared == paths[0]) {
-        None => write_entry(paths, &key.doc),
-        Some((alias, _)) => {
-            write_entry(&[(*alias).to_owned()], &key.doc);
-            write_entry(
-                paths,
-                &format!("The older name of `{alias}`. `/config` shows the setting under this name."),
-            );
-        }
+    for path in paths {
+        let _ = write!(page, "\n### `{path}`\n");
     }
+
+    let scope = Scope::of(&paths[0]).map_or("", Scope::description);
+    let variables = Vec::from_iter(paths.iter().map(|path| format!("`{}`", variable_of(path))));
+    let (doc, kind, default, variable) = (&key.doc, type_name(key.kind), &key.default, variables.join(", "));
+    let _ = writeln!(
+        page,
+        "\n{doc}\n\nType: {kind}. Default: `{default}`. Environment variable: {variable}. Scope: {scope}."
+    );
 }
 
 /// The name that users know for a Rust type.
@@ -118,7 +103,7 @@ mod tests {
     #[test]
     fn every_key_has_an_entry_with_its_default() {
         let page = markdown();
-        for path in paths().into_iter().chain(["disk.search_index_percent".to_owned()]) {
+        for path in paths() {
             assert!(page.contains(&format!("\n### `{path}`\n\n")), "{path}");
         }
         assert!(!page.contains("Default: ``"), "{page}");

@@ -37,8 +37,8 @@ const SECRETS: [&str; 10] = [
     "site.proxy",
 ];
 
-/// Pairs of a setting's preferred name and the name under which it is declared. Both are in the same table.
-pub(super) const ALIASES: [(&str, &str); 1] = [("disk.search_index_percent", "disk.sliced_filters_percent")];
+/// The former and the present names of settings. A former name is an error that gives the present one.
+const RENAMED: [(&str, &str); 1] = [("disk.sliced_filters_percent", "disk.search_index_percent")];
 
 /// Merges the file, the environment variables and the flags, in rising precedence. The result has only declared settings.
 ///
@@ -49,10 +49,8 @@ pub(super) fn merged(
     variables: impl IntoIterator<Item = (String, String)>,
     flags: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Table, ConfigError> {
-    resolve_aliases(&mut table)?;
     check_keys(&table)?;
-    let mut keys = paths();
-    keys.extend(ALIASES.map(|(alias, _)| alias.to_owned()));
+    let keys = paths();
     for (variable, text) in variables {
         if !variable.starts_with(VARIABLE) || OTHER_VARIABLES.contains(&variable.as_str()) {
             continue;
@@ -67,23 +65,6 @@ pub(super) fn merged(
         put(&mut table, &key, &text);
     }
     Ok(table)
-}
-
-/// Renames the settings that the file gives under an alias.
-fn resolve_aliases(file: &mut Table) -> Result<(), ConfigError> {
-    for (alias, declared) in ALIASES {
-        let Some(((table, from), (_, to))) = alias.split_once('.').zip(declared.split_once('.')) else {
-            continue;
-        };
-        if let Some(Value::Table(table)) = file.get_mut(table)
-            && let Some(value) = table.remove(from)
-            && table.insert(to.to_owned(), value).is_some()
-        {
-            let text = format!("`{alias}` and `{declared}` are the same setting; remove one of them");
-            return Err(ConfigError::Value(text));
-        }
-    }
-    Ok(())
 }
 
 /// The keys of all tables with their tables, as flags name them.
@@ -107,6 +88,10 @@ pub fn variable_of(path: &str) -> String {
 }
 
 fn unknown_variable(variable: &str, keys: &[String]) -> ConfigError {
+    if let Some((_, present)) = RENAMED.iter().find(|(former, _)| variable_of(former) == variable) {
+        return ConfigError::Renamed { former: variable.to_owned(), present: variable_of(present) };
+    }
+
     let names: Vec<String> = keys.iter().map(|key| variable_of(key)).collect();
     let nearest = suggest::nearest(variable, names.iter().map(String::as_str)).map(str::to_owned);
     ConfigError::UnknownVariable { variable: variable.to_owned(), nearest }
@@ -114,6 +99,10 @@ fn unknown_variable(variable: &str, keys: &[String]) -> ConfigError {
 
 /// What to say of a key, given how it was written (with its tables or without) and what it could have been.
 fn unknown_key<'a>(key: String, written: &str, known: impl Iterator<Item = &'a str>) -> ConfigError {
+    if let Some((_, present)) = RENAMED.iter().find(|(former, _)| *former == key) {
+        return ConfigError::Renamed { former: key, present: (*present).to_owned() };
+    }
+
     let limit = key.rsplit_once('.').filter(|(table, _)| *table == "limits" || table.ends_with(".limits"));
     match limit.and_then(|(_, name)| elsewhere::reason(name)) {
         Some(reason) => ConfigError::Elsewhere { key, reason },
@@ -132,7 +121,6 @@ fn in_another_table(written: &str) -> Option<String> {
 /// Puts a value at a path of at most two names. A text that is a TOML value is that value (`5`, `true`,
 /// `["a"]`), any other is a string; so is a secret, even one of digits alone.
 fn put(table: &mut Table, path: &str, text: &str) {
-    let path = ALIASES.iter().find(|(alias, _)| *alias == path).map_or(path, |(_, declared)| *declared);
     // `cold_s3.access_key_id` ends with `s3.access_key_id`.
     if SECRETS.iter().any(|secret| path.ends_with(secret)) {
         let quoted = Value::String(text.to_owned());

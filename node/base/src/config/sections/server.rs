@@ -135,7 +135,7 @@ table! {
         /// words, numbers and metadata values, and a copy of its Bloom filters. The newest packs are indexed
         /// first. The search index takes 4 to 13 % of the size of the packs, plus the copy of the Bloom
         /// filters, and shrinks when the disk fills up. 0 turns it off.
-        sliced_filters_percent: u8 = 10,
+        search_index_percent: u8 = 10,
         /// Maximum share of the disk, in percent, for the column cache: the levels, fields and metadata that were
         /// extracted from packs. The columns of the oldest days are deleted first, and the cache shrinks when the disk fills
         /// up. 0 turns it off.

@@ -120,7 +120,7 @@ impl SearchIndexer {
         let plan = move || {
             let (all, packs) = candidates(&storage, now)?;
             anyhow::Ok((
-                make_room(all, budget.measure()?, budget.limits.sliced_filters_percent, least)?,
+                make_room(all, budget.measure()?, budget.limits.search_index_percent, least)?,
                 packs,
                 builder.and_then(UnflushedColumns::plan),
             ))
