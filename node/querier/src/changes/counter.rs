@@ -4,7 +4,7 @@ use grapevine_logql::value::parse_duration;
 use grapevine_storage::columns::Values;
 
 use super::counts::{Counts, WARN_BIT};
-use super::naming::{Naming, StreamSources};
+use super::naming::StreamSources;
 use super::numbers::{RANGES, range_of};
 use super::subquery::{Detail, Pass};
 use super::table::{SERVICE_LABEL, Scale, Source, SourceWriter, Table, VALUE_BYTES_MAX};
@@ -35,8 +35,8 @@ pub(super) struct Counter<'a> {
 }
 
 impl<'a> Counter<'a> {
-    pub(super) fn new(pass: Pass, labels: &'a [(&'a str, &'a str)], naming: Naming) -> Self {
-        let sources = StreamSources::new(labels, naming);
+    pub(super) fn new(pass: Pass, labels: &'a [(&'a str, &'a str)]) -> Self {
+        let sources = StreamSources::new(labels);
 
         Counter {
             pass,

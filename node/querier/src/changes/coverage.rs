@@ -1,54 +1,18 @@
-//! Warns if the baseline is not stored, or if a node or a site cannot count it.
+//! Warns if the baseline is not stored.
 
 use std::collections::BTreeSet;
 
-use grapevine_cluster::rpc::capabilities::{is_before_release_0_5, lacks_current_formats};
-use grapevine_gossip::membership::State;
 use grapevine_logql::ast::{LogExpr, Matcher};
 use grapevine_storage::index::{Day, TimeRange};
 
+use super::Run;
 use super::counts::Period;
 use super::selection::equal;
 use super::surroundings::DAY;
-use super::{Kind, Row, Run};
 use crate::response::error::QueryError;
 use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL};
 
 impl Run<'_> {
-    /// A node without the subquery is reported as unreachable, which would mislead the operator. One of release 0.5.0 gives some
-    /// lines another message, which could seem to be a change.
-    pub(super) fn name_older_releases(&mut self, groups: &[Vec<Row>]) -> Result<(), QueryError> {
-        if !self.report.warnings.is_empty() {
-            self.warn_about(is_before_release_0_5, "runs a release that cannot count messages; upgrade it")?;
-        }
-
-        let may_differ = |row: &Row| row.kind == Kind::Message && row.value.contains([':', '"', '\'']);
-        if groups.iter().flatten().any(may_differ) {
-            self.warn_about(
-                |version| lacks_current_formats(version) && !is_before_release_0_5(version),
-                "runs a release that leaves the causes of errors out of messages; upgrade it",
-            )?;
-        }
-        Ok(())
-    }
-
-    /// Warns about each site and node whose version passes a test.
-    fn warn_about(&mut self, is_older: fn(&str) -> bool, text: &str) -> Result<(), QueryError> {
-        let sites = self.querier.targets(&self.context.tenants, std::slice::from_ref(&self.log.selector))?;
-        let sites = sites.iter().filter(|target| is_older(&target.links.version(&target.site)));
-        let mut places = Vec::from_iter(sites.map(|target| format!("site `{}`", target.site)));
-
-        if let Some(cluster) = self.querier.neighbours.get() {
-            let view = cluster.view();
-            let members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
-            let older = members.filter(|peer| is_older(&peer.profile.build));
-            places.extend(older.map(|peer| format!("node `{}`", peer.id)));
-        }
-
-        self.warn(places.iter().map(|place| format!("{place} {text}")));
-        Ok(())
-    }
-
     async fn has_lines(&self, selector: &[Matcher], period: Period) -> Result<bool, QueryError> {
         Ok(self.last_line(all_lines(selector), period).await?.is_some())
     }

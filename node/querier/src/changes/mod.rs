@@ -52,7 +52,6 @@ use self::counts::{BUCKETS, HISTORY_PERIODS_MAX, Timeline};
 pub use self::counts::{Kind, Period};
 use self::difference::{Finding, Role};
 use self::fields::DETAILS_MAX;
-use self::naming::Naming;
 use self::ranking::Judged;
 pub use self::ranking::Verdict;
 pub use self::released::{Change, ChangeQuery, Comparison};
@@ -160,7 +159,6 @@ struct Run<'a> {
     querier: &'a Querier,
     context: &'a QueryContext,
     log: LogExpr,
-    naming: Naming,
     surroundings: Surroundings,
     deadline: Instant,
     /// The memory of the tables, and of what is derived from them.
@@ -177,7 +175,6 @@ impl<'a> Run<'a> {
             querier,
             context,
             log,
-            naming: Naming::of_cluster(querier),
             surroundings: Surroundings::default(),
             deadline,
             memory: budget::reservation(),
@@ -220,8 +217,7 @@ impl<'a> Run<'a> {
 
     /// Reads counts that the result contains.
     async fn read_required(&mut self, log: LogExpr, pass: Pass) -> Result<Table, QueryError> {
-        let (table, warnings) =
-            self.read(self.context(), ChangeSubquery { log, pass, naming: self.naming }).await?;
+        let (table, warnings) = self.read(self.context(), ChangeSubquery { log, pass }).await?;
         self.warn(warnings);
 
         if table.sources.values().any(|source| source.lacks_messages) {
@@ -237,7 +233,7 @@ impl<'a> Run<'a> {
         let mut context = self.context();
         context.timeout /= 3;
 
-        match self.read(context, ChangeSubquery { log, pass, naming: self.naming }).await {
+        match self.read(context, ChangeSubquery { log, pass }).await {
             Ok((table, warnings)) => {
                 Ok(warnings.iter().all(|text| self.report.warnings.contains(text)).then_some(table))
             }
@@ -339,7 +335,6 @@ impl<'a> Run<'a> {
 
         self.memory = memory;
         self.add_samples(&mut groups).await;
-        self.name_older_releases(&groups)?;
         Ok(Report { groups, is_truncated: is_truncated || self.report.is_truncated, ..self.report })
     }
 

@@ -14,7 +14,7 @@ use grapevine_storage::scan::{LineFilter, ParsedLabel};
 
 use super::counter::Counter;
 use super::counts::{HISTORY_PERIODS_MAX, Period};
-use super::naming::Naming;
+use super::naming::{marked, unmarked};
 use super::table::{Source, SourceCounts, Table};
 use crate::columns::ColumnWorker;
 use crate::columns::rows::{RowScan, WantedFields};
@@ -35,7 +35,7 @@ use crate::{Querier, QueryContext};
 /// The memory of one table, which is enough for about 100,000 pairs of a source and a message.
 pub(super) const TABLE_BYTES_MAX: usize = 40 << 20;
 
-/// Between nodes, this precedes the name of a derived service. Only a node that has asked for those receives it.
+/// Between nodes, this precedes the name of a derived service.
 const DERIVED: char = '\0';
 
 /// What a pass counts for each source. Each includes the previous ones.
@@ -62,7 +62,6 @@ pub(crate) struct Pass {
 pub(crate) struct ChangeSubquery {
     pub(super) log: LogExpr,
     pub(super) pass: Pass,
-    pub(super) naming: Naming,
 }
 
 /// The result of a pass.
@@ -104,8 +103,7 @@ impl ChangeSubquery {
         }
 
         pass.table_bytes = pass.table_bytes.min(TABLE_BYTES_MAX);
-        let mut log: LogExpr = log_of(&query)?;
-        Ok(ChangeSubquery { naming: Naming::take(&mut log), log, pass })
+        Ok(ChangeSubquery { log: unmarked(log_of(&query)?)?, pass })
     }
 
     fn span(&self) -> Span {
@@ -122,7 +120,7 @@ impl ChangeSubquery {
             if self.pass.detail == Detail::Fields { WantedFields::All } else { WantedFields::Only(&[]) },
         )?;
 
-        Ok(PassJob { scan, pass: self.pass, naming: self.naming, _memory: memory })
+        Ok(PassJob { scan, pass: self.pass, _memory: memory })
     }
 
     /// Only the node that stores a stream knows its retention, which can differ between streams and between sites.
@@ -142,7 +140,7 @@ impl Subquery for ChangeSubquery {
     type Item = Vec<(Source, SourceCounts)>;
 
     fn wire(&self) -> Self::Wire {
-        (self.naming.write(&self.log), self.pass)
+        (marked(&self.log), self.pass)
     }
 
     fn range(&self) -> TimeRange {
@@ -155,7 +153,7 @@ impl Subquery for ChangeSubquery {
 
     fn with_log(&self, log: LogExpr) -> Result<Self, QueryError> {
         checked_text(&Expr::Log(log.clone()))?;
-        Ok(ChangeSubquery { log, ..*self })
+        Ok(ChangeSubquery { log, pass: self.pass })
     }
 
     fn nothing(&self, _: &QueryContext) -> PassResult {
@@ -219,7 +217,7 @@ impl Subquery for ChangeSubquery {
         }
 
         for name in item.iter_mut().map(|(source, _)| &mut source.service.name) {
-            if self.naming == Naming::Derived && name.starts_with(DERIVED) {
+            if name.starts_with(DERIVED) {
                 name.remove(0);
                 into.table.derived.insert(name.clone());
             }
@@ -253,7 +251,6 @@ impl SiteSubquery for ChangeSubquery {
 struct PassJob {
     scan: RowScan,
     pass: Pass,
-    naming: Naming,
     _memory: Reservation,
 }
 
@@ -292,7 +289,7 @@ impl Job for PassJob {
         (scanner, columns, result): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
-        let mut counter = Counter::new(self.pass, &labels, self.naming);
+        let mut counter = Counter::new(self.pass, &labels);
 
         self.scan.read((packs, task, fetched), scanner, columns, &mut |rows| {
             counter.add(rows, &mut result.table);

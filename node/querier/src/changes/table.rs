@@ -16,7 +16,7 @@ use crate::sites::labels::SITE_LABEL;
 use crate::subquery::runs;
 
 pub(crate) const SERVICE_LABEL: &str = "service_name";
-/// Nodes and hubs of release 0.5.0 reject a table with this host label, so it is accepted but not yet used.
+/// It is accepted but not used: release 0.7.0 does not use it, and all replicas must name the same host for a stream.
 const UNSENT_HOST_LABEL: &str = "k8s_node_name";
 /// A longer value is text, and not something to group by.
 pub(super) const VALUE_BYTES_MAX: usize = 200;

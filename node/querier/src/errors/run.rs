@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_cluster::rpc::capabilities::lacks_current_formats;
-use grapevine_gossip::membership::State;
 use grapevine_logql::ast::{LogExpr, MatchOp, Matcher};
 use tokio::time::Instant;
 
@@ -18,7 +16,6 @@ use super::surge::{self, Surge};
 use super::table::{CLIENT_ERROR, DAY, HISTORY, LEARNING, Sighting, Table};
 use super::{ErrorQuery, samples};
 use crate::changes::Period;
-use crate::changes::naming::Naming;
 use crate::changes::selection::{all_services, as_search, equal, parse_row_query};
 use crate::changes::table::SERVICE_LABEL;
 use crate::columns::error_summaries::selects_all_lines;
@@ -47,7 +44,6 @@ pub(super) struct Run<'a> {
     context: &'a QueryContext,
     log: LogExpr,
     period: Period,
-    naming: Naming,
     deadline: Instant,
     selected: ReservedTable,
     history: ReservedTable,
@@ -63,7 +59,6 @@ impl<'a> Run<'a> {
             context,
             log: as_search(log),
             period,
-            naming: Naming::of_cluster(querier),
             deadline: Instant::now() + context.timeout,
             selected: ReservedTable::new(0),
             history: ReservedTable::new(table_bytes(querier)),
@@ -110,9 +105,6 @@ impl<'a> Run<'a> {
         let (mut report, sightings) =
             self.decide(move |evidence| evidence.report(&log, now, only_unusual, is_complete)).await?;
 
-        if !is_complete {
-            warnings.extend(self.older_releases()?);
-        }
         warnings.extend(report.services.iter().filter(|service| service.is_truncated).map(|service| {
             format!(
                 "service `{}` has too many different error messages to count all; its rarest errors may be missing or seem new",
@@ -179,7 +171,7 @@ impl<'a> Run<'a> {
         detail: Detail,
     ) -> Result<(ReservedTable, Vec<String>), QueryError> {
         let pass = Pass { period, detail, table_bytes: table_bytes(self.querier) };
-        let subquery = ErrorSubquery { log, pass, naming: self.naming };
+        let subquery = ErrorSubquery { log, pass };
         let (querier, context) = self.querier.route(&context, [&subquery.log.selector[..]])?;
         let result = Box::pin(querier.look_up(&context, subquery.range(), &subquery)).await?;
 
@@ -301,7 +293,7 @@ impl<'a> Run<'a> {
     /// A matcher for each label with which the errors of some services name their hosts.
     fn streams_of_hosts(&self, names: &[String]) -> Vec<Matcher> {
         let hosts = BTreeSet::from_iter(names.iter().flat_map(|name| self.evidence().hosts(name)).cloned());
-        if hosts.is_empty() || self.naming == Naming::Stored || injected::is("ignores-ages-of-hosts") {
+        if hosts.is_empty() || injected::is("ignores-ages-of-hosts") {
             return Vec::new();
         }
 
@@ -367,25 +359,6 @@ impl<'a> Run<'a> {
         }
         self.surges = Arc::new(surges);
         Ok(())
-    }
-
-    /// A node without the subquery is reported as unreachable, which would mislead the operator.
-    fn older_releases(&self) -> Result<Vec<String>, QueryError> {
-        let selector: Vec<Matcher> = vec![streams_of(&[], false)];
-        let sites = self.querier.targets(&self.context.tenants, &[selector])?;
-        let sites = sites.iter().filter(|target| lacks_current_formats(&target.links.version(&target.site)));
-        let mut places = Vec::from_iter(sites.map(|target| format!("site `{}`", target.site)));
-
-        if let Some(cluster) = self.querier.neighbours.get() {
-            let view = cluster.view();
-            let members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
-            let older = members.filter(|peer| lacks_current_formats(&peer.profile.build));
-            places.extend(older.map(|peer| format!("node `{}`", peer.id)));
-        }
-        Ok(places
-            .iter()
-            .map(|place| format!("{place} runs a release that cannot list errors; upgrade it"))
-            .collect())
     }
 
     /// Unusual rows come first, in their order, and then services take turns. The counts are valid without samples, so a

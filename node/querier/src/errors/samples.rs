@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use grapevine_cluster::rpc::capabilities::is_before_release_0_7;
 use grapevine_cluster::rpc::methods;
-use grapevine_gossip::membership::State;
 use grapevine_gossip::rpc::{Method, Refusal};
 use grapevine_logql::ast::{LogExpr, Matcher};
 use grapevine_storage::index::TimeRange;
@@ -32,7 +30,7 @@ pub(super) async fn read(
     context: &QueryContext,
     wanted: &[(LogExpr, i64)],
 ) -> Vec<Option<LogLine>> {
-    let mut lines = match has_subquery(querier, context, wanted) {
+    let mut lines = match needs_no_site(querier, context, wanted) {
         true => read_together(querier, context, wanted).await.unwrap_or_default(),
         false => read_in_turn(querier, context, wanted).await,
     };
@@ -41,17 +39,11 @@ pub(super) async fn read(
     lines
 }
 
-/// Whether the queries need neither a site nor a node of release 0.6.0.
-fn has_subquery(querier: &Querier, context: &QueryContext, wanted: &[(LogExpr, i64)]) -> bool {
+/// Sites cannot run the subquery for all rows.
+fn needs_no_site(querier: &Querier, context: &QueryContext, wanted: &[(LogExpr, i64)]) -> bool {
     let selectors: Vec<Vec<Matcher>> = wanted.iter().map(|(log, _)| log.selector.clone()).collect();
-    let has_older_node: bool = querier.neighbours.get().is_some_and(|cluster| {
-        let view = cluster.view();
-        let mut members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
 
-        members.any(|peer| is_before_release_0_7(&peer.profile.build))
-    });
-
-    !has_older_node && querier.targets(&context.tenants, &selectors).is_ok_and(|sites| sites.is_empty())
+    querier.targets(&context.tenants, &selectors).is_ok_and(|sites| sites.is_empty())
 }
 
 async fn read_in_turn(

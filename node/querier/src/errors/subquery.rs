@@ -17,7 +17,7 @@ use grapevine_storage::scan::LineFilter;
 use super::surge::{HOUR, LOOKBACK};
 use super::table::{CLIENT_ERROR, Part, Table};
 use crate::changes::Period;
-use crate::changes::naming::{Naming, StreamSources};
+use crate::changes::naming::{StreamSources, marked, unmarked};
 use crate::changes::table::Source;
 use crate::columns::ColumnWorker;
 use crate::columns::error_counts::ErrorCount;
@@ -42,7 +42,7 @@ pub(super) const TABLE_BYTES_MAX: usize = 32 << 20;
 /// What a pass finds out about each service. Each includes the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Detail {
-    /// The time of its oldest line, which the index has. With derived names, each host gets that too.
+    /// The time of its oldest line, which the index has. Each host gets that too.
     Age,
     /// The messages that summaries have. Other blocks are skipped.
     Summaries,
@@ -63,7 +63,6 @@ pub(crate) struct ErrorSubquery {
     /// The errors among its lines are counted.
     pub(super) log: LogExpr,
     pub(super) pass: Pass,
-    pub(super) naming: Naming,
 }
 
 /// A table and its memory.
@@ -95,8 +94,8 @@ impl ErrorSubquery {
     pub(crate) fn of_wire((query, mut pass): (String, Pass)) -> Result<Self, Refusal> {
         pass.table_bytes = pass.table_bytes.min(TABLE_BYTES_MAX);
 
-        let mut log: LogExpr = parse_any_log(&query).map_err(|error| invalid(&error))?;
-        Ok(ErrorSubquery { naming: Naming::take(&mut log), log, pass })
+        let log = parse_any_log(&query).map_err(|error| invalid(&error))?;
+        Ok(ErrorSubquery { log: unmarked(log)?, pass })
     }
 
     fn span(&self) -> Span {
@@ -107,13 +106,7 @@ impl ErrorSubquery {
         let memory: Reservation = reserve_compiled(&self.log.to_string())?;
         let scan = ErrorScan::new(&self.log.stages, self.span(), &querier.columns, options)?;
 
-        Ok(PassJob {
-            scan,
-            span: self.span(),
-            detail: self.pass.detail,
-            naming: self.naming,
-            _memory: memory,
-        })
+        Ok(PassJob { scan, span: self.span(), detail: self.pass.detail, _memory: memory })
     }
 }
 
@@ -124,7 +117,7 @@ impl Subquery for ErrorSubquery {
     type Item = Vec<Part>;
 
     fn wire(&self) -> Self::Wire {
-        (self.naming.write(&self.log), self.pass)
+        (marked(&self.log), self.pass)
     }
 
     fn range(&self) -> TimeRange {
@@ -137,7 +130,7 @@ impl Subquery for ErrorSubquery {
 
     fn with_log(&self, log: LogExpr) -> Result<Self, QueryError> {
         checked_text(&Expr::Log(log.clone()))?;
-        Ok(ErrorSubquery { log, ..*self })
+        Ok(ErrorSubquery { log, pass: self.pass })
     }
 
     fn nothing(&self, _: &QueryContext) -> ReservedTable {
@@ -217,20 +210,13 @@ struct PassJob {
     scan: ErrorScan,
     span: Span,
     detail: Detail,
-    naming: Naming,
     _memory: Reservation,
 }
 
 impl PassJob {
-    fn sources(&self, task: &ScanTask) -> StreamSources {
-        StreamSources::new(&Vec::from_iter(task.stream.labels.iter()), self.naming)
-    }
-
     /// The host whose age a stream's lines tell, if this pass reads that.
     fn aged_host<'s>(&self, sources: &'s StreamSources) -> Option<&'s str> {
-        let is_read: bool = self.detail == Detail::Age && self.naming == Naming::Derived;
-
-        Some(sources.stored().host.as_str()).filter(|host| is_read && !host.is_empty())
+        Some(sources.stored().host.as_str()).filter(|host| self.detail == Detail::Age && !host.is_empty())
     }
 
     /// Whether a line at this time would be the oldest of its service or its host.
@@ -257,12 +243,9 @@ impl PassJob {
         writer.service.totals.lines += count.lines;
         writer.service.totals.add_line_time(Some(count.first));
 
-        // A node of release 0.6.0 knows none of these.
-        let has_kinds: bool = self.naming == Naming::Derived;
-        let marked: Option<String> =
-            (has_kinds && count.is_client_error).then(|| format!("{CLIENT_ERROR}{}", count.message));
+        let prefixed = count.is_client_error.then(|| format!("{CLIENT_ERROR}{}", count.message));
         match self.detail {
-            _ if !has_kinds || count.is_client_error => {}
+            _ if count.is_client_error => {}
             Detail::Hosts => {
                 let start: i64 = self.span.last.saturating_sub(LOOKBACK);
                 writer.add_activity(count.minutes().filter(|(minute, _)| *minute >= start));
@@ -278,7 +261,7 @@ impl PassJob {
             Detail::Age | Detail::Summaries => {}
         }
 
-        writer.message(marked.as_deref().unwrap_or(count.message), |occurrences| {
+        writer.message(prefixed.as_deref().unwrap_or(count.message), |occurrences| {
             occurrences.lines += count.lines;
             occurrences.has_lower_levels |= count.has_lower_levels;
             occurrences.add_episode((count.first, count.last));
@@ -329,7 +312,7 @@ impl Job for PassJob {
             return Ok(self.detail == Detail::Summaries);
         }
 
-        let sources: StreamSources = self.sources(task);
+        let sources = StreamSources::new(&Vec::from_iter(task.stream.labels.iter()));
         self.add_line_time(&sources, task.first, &mut result.table);
 
         let is_done: bool = self.detail == Detail::Age
@@ -347,7 +330,7 @@ impl Job for PassJob {
         fetched: &Fetched,
         (scanner, columns, result): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let sources: StreamSources = self.sources(task);
+        let sources = StreamSources::new(&Vec::from_iter(task.stream.labels.iter()));
 
         // The index also has the times of deleted lines.
         if self.is_oldest(&sources, task.first, &mut result.table) {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::gaps::Cause;
 use crate::response::warnings::{Kind, Warning, Warnings};
 
-/// How the warnings of a failed read repair begin. Replicas of all releases send them without a cause, so they must not change.
+/// How the warnings of a failed read repair begin. Replicas send them without a cause, so they must not change.
 pub const UNSYNCED_NODE: &str = "results may be missing entries from a node that rejoined";
 pub const UNSYNCED_PACKS: &str = "results may be missing packs of";
 pub const UNFETCHED_PUSHES: &str = "results may be missing recent entries that node";
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_warnings_of_a_released_replica_are_recognized() {
+    async fn the_warnings_of_a_failed_read_repair_are_recognized() {
         let rejoined = "results may be missing entries from a node that rejoined";
 
         assert_eq!(retries(&text(&format!("{rejoined}: node `a` has just joined or left"))), [true, true]);

@@ -19,14 +19,12 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::Querier;
-use crate::formats::older_releases::{OlderRelease, node_warning};
 use crate::read_repair::{Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, UnconfirmedItem};
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::warnings::Warnings;
-use crate::subquery::client;
 use crate::subquery::wire::{Frame, Message};
-use crate::subquery::{Subquery, SubqueryContext, Taken, failure};
+use crate::subquery::{Subquery, SubqueryContext, Taken, client, failure};
 
 /// A node that takes longer than this is logged as slow.
 const SLOW: Duration = Duration::from_secs(1);
@@ -157,20 +155,10 @@ impl ShardReader {
         piece: &SubqueryContext,
         receiving: &Semaphore,
     ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
-        let older =
-            querier.neighbours.get().and_then(|cluster| OlderRelease::of_node(&cluster.view(), &self.node));
-        let changed = older.map_or(Ok(None), |release| release.subquery(question))?;
-        let question = changed.as_ref().unwrap_or(question);
+        let body = encode(&Message::new(piece, question.wire()))
+            .map_err(|error| ShardError::Reader(error.to_string()))?;
 
-        let reader = |error: &dyn ToString| ShardError::Reader(error.to_string());
-        let body = encode(&Message::new(piece, question.wire())).map_err(|error| reader(&error))?;
-        let (found, mut notes) =
-            self.exchange(querier, address, (Q::METHOD, body), question, piece, receiving).await?;
-
-        if older.is_some_and(|release| question.log().is_some_and(|log| release.affects(&log))) {
-            notes.warnings.push(node_warning(&self.node));
-        }
-        Ok((found, notes))
+        self.exchange(querier, address, (Q::METHOD, body), question, piece, receiving).await
     }
 
     /// Sends an encoded subquery with the querier's view and restriction, and receives its result.
@@ -183,10 +171,7 @@ impl ShardReader {
         piece: &SubqueryContext,
         receiving: &Semaphore,
     ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
-        let view = querier.neighbours.get().map(|cluster| cluster.view());
-        let request = querier
-            .restrict_request(&piece.asker.tenants, method, body)
-            .and_then(|request| client::wrap(view.as_deref(), address, request));
+        let request = querier.restrict_request(&piece.asker.tenants, method, body).and_then(client::wrap);
         let (method, body) = request.map_err(|error| ShardError::Reader(error.to_string()))?;
         let call = self.peers.stream(address, method, body, self.deadline).await;
         let mut call = call.map_err(ShardError::from)?;

@@ -23,8 +23,7 @@ use super::counter::Counter;
 use super::metric_job::{MetricJob, MetricWorker};
 use crate::Querier;
 use crate::columns::ColumnScan;
-use crate::formats::older_releases::OlderRelease;
-use crate::formats::rewrite::{checked_text, replace_log};
+use crate::formats::rewrite::{checked_text, replace_log, without_formats};
 use crate::request::context::QueryContext;
 use crate::request::memory::reserve_compiled;
 use crate::request::pipeline_options::OptionsOf;
@@ -429,9 +428,11 @@ impl SiteSubquery for MetricSubquery {
     }
 
     fn text(&self) -> String {
-        let without_formats = OlderRelease::WithoutFormats.subquery(self).ok().flatten();
+        let log = without_formats(&log_of_leaf(&self.leaf));
+        let has_formats = log.stages.len() < self.leaf.stages.len();
+        let plain = has_formats.then(|| self.with_log(log).ok()).flatten();
 
-        without_formats.as_ref().unwrap_or(self).query.to_string()
+        plain.as_ref().unwrap_or(self).query.to_string()
     }
 
     fn is_from(&self, site: &str, found: &Accumulator) -> bool {

@@ -47,15 +47,11 @@ impl QueryDiagnostics {
     }
 
     /// The messages for another node or a hub. If there are warnings, an extra first message has their kinds and gaps in
-    /// `explain`. Older releases reject new types of message, but take the texts from the last one. A hub of release 0.4.0
-    /// reads the kinds from `warnings` of the first, and fails Grafana's alerts on an unknown one.
+    /// `explain`.
     pub(crate) fn into_sent_with_kinds(self) -> impl Iterator<Item = WireDiagnostics> {
-        let encode = |Warning { kind, gap, .. }: Warning| {
-            let released = if kind == Kind::Minority { Kind::NodeUnreachable } else { kind };
-            (json!(released).to_string(), json!((kind, gap)).to_string())
-        };
-        let (warnings, explain) = self.warnings.clone().into_details().map(encode).unzip();
-        let kinds = WireDiagnostics { stats: Stats::default(), warnings, explain };
+        let encode = |Warning { kind, gap, .. }: Warning| json!((kind, gap)).to_string();
+        let explain = self.warnings.clone().into_details().map(encode).collect();
+        let kinds = WireDiagnostics { stats: Stats::default(), warnings: Vec::new(), explain };
 
         let skipped = usize::from(self.warnings.is_empty());
         [kinds, self.into_sent()].into_iter().skip(skipped)
@@ -63,16 +59,15 @@ impl QueryDiagnostics {
 
     /// The inverse of [`Self::into_sent_with_kinds`]. A missing or unknown kind means that the result is incomplete.
     pub(crate) fn received(kinds: Option<WireDiagnostics>, sent: WireDiagnostics) -> Self {
-        let (kinds, gaps) = kinds.map(|first| (first.warnings, first.explain)).unwrap_or_default();
+        let kinds = kinds.map(|first| first.explain).unwrap_or_default();
         let mut warnings = Warnings::default();
         for (position, text) in sent.warnings.into_iter().enumerate() {
-            let kind = kinds.get(position).and_then(|json| serde_json::from_str(json).ok());
-            let gap = gaps.get(position).filter(|json| json.len() <= GAP_BYTES_MAX);
+            let details = kinds.get(position).filter(|json| json.len() <= GAP_BYTES_MAX);
 
-            match gap.and_then(|json| serde_json::from_str(json).ok()) {
+            match details.and_then(|json| serde_json::from_str(json).ok()) {
                 Some((_, Some(gap))) => warnings.add_gaps([gap]),
                 Some((kind, None)) => warnings.push(Warning::new(kind, text)),
-                None => warnings.push(Warning::new(kind.unwrap_or(Kind::Incomplete), text)),
+                None => warnings.push(Warning::new(Kind::Incomplete, text)),
             }
         }
 
@@ -99,7 +94,7 @@ mod tests {
         let mut notes = QueryDiagnostics::default();
         notes.warnings.add_gaps([gap.clone()]);
         let [mut first, mut last] = <[_; 2]>::try_from(Vec::from_iter(notes.into_sent_with_kinds())).unwrap();
-        assert_eq!(last.warnings, [gap.to_string()], "for older releases");
+        assert_eq!(last.warnings, [gap.to_string()]);
 
         last.warnings = vec!["reworded".to_owned()];
         let receive = |first| {
@@ -116,14 +111,6 @@ mod tests {
     }
 
     #[test]
-    fn a_hub_that_does_not_know_minorities_sees_an_unreachable_node() {
-        let mut notes = QueryDiagnostics::default();
-        notes.warnings.push(Warning::new(Kind::Minority, "cut off"));
-
-        assert_eq!(notes.into_sent_with_kinds().next().unwrap().warnings, [r#""node_unreachable""#]);
-    }
-
-    #[test]
     fn kinds_reach_the_hub_and_the_last_message_alone_has_the_texts() {
         let mut notes = QueryDiagnostics::default();
         notes.warnings.push(Warning::new(Kind::NodeUnreachable, "reworded"));
@@ -133,7 +120,6 @@ mod tests {
 
         assert_eq!(receive(Some(kinds.clone())), [Warning::new(Kind::NodeUnreachable, "reworded")]);
 
-        kinds.warnings = vec![r#""of_a_later_release""#.to_owned()];
         kinds.explain = vec![r#"["of_a_later_release",null]"#.to_owned()];
         for kinds in [None, Some(kinds)] {
             assert_eq!(receive(kinds), [Warning::new(Kind::Incomplete, "reworded")]);

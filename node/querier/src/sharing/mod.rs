@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use grapevine_cluster::rpc::capabilities::is_earlier_release;
 use grapevine_cluster::rpc::message::encode;
 use grapevine_cluster::rpc::methods;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -25,7 +26,6 @@ use tokio::time::{Instant, timeout_at};
 
 use self::assignment::{Assignment, assign, large_streams, text_bytes};
 use self::named_task::{NamedTask, ScanRequest};
-use crate::formats::older_releases::OlderRelease;
 use crate::frontend::cluster_view::ClusterView;
 use crate::frontend::shard_reader::ShardReader;
 use crate::response::diagnostics::QueryDiagnostics;
@@ -224,7 +224,8 @@ async fn call<Q: Subquery>(
     node: NodeId,
     assignment: &Assignment,
 ) -> Option<(NodeId, Q::Found, Stats)> {
-    let is_older = OlderRelease::of_node(&cluster.view(), &node).is_some();
+    // The previous release gives some lines other fields, and a stream must not mix them.
+    let is_older = cluster.view().peer(&node).is_some_and(|peer| is_earlier_release(&peer.profile.build));
     if is_older && subquery.log().is_some_and(|log| are_used_by(&log.stages)) {
         return None;
     }

@@ -13,8 +13,6 @@ use tokio::time::{Instant, timeout_at};
 use super::links::{SiteError, SiteResponse};
 use super::subquery::SiteSubquery;
 use super::target::Target;
-use super::warnings::SiteWarning;
-use crate::formats::older_releases::for_site;
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
@@ -58,8 +56,6 @@ pub(super) struct SiteCall<'a> {
 pub(super) struct Response {
     messages: Vec<Bytes>,
     memory: Reservation,
-    /// Set if the release of the site cannot find all lines.
-    pub(super) warning: Option<SiteWarning>,
 }
 
 impl<'a> SiteCall<'a> {
@@ -77,10 +73,6 @@ impl<'a> SiteCall<'a> {
 
     /// Sends a subquery and waits for the whole response.
     pub(super) async fn fetch<Q: SiteSubquery>(&self, subquery: &Q) -> Result<Response, Failure> {
-        let (log, warning) = subquery.log().map(|log| for_site(&self.target, &log)).unwrap_or_default();
-        let changed = log.map(|log| subquery.with_log(log)).transpose()?;
-        let subquery = changed.as_ref().unwrap_or(subquery);
-
         let send =
             || self.target.call(Q::METHOD, &Message::new(&self.context, subquery.wire()), self.deadline);
         let attempts = async {
@@ -91,16 +83,14 @@ impl<'a> SiteCall<'a> {
             }
         };
         let too_slow = || SiteError::Failed("it did not respond within `query_timeout`".to_owned());
-        let response =
-            timeout_at(self.deadline, attempts).await.unwrap_or_else(|_| Err(Failure::Site(too_slow())))?;
 
-        Ok(Response { warning, ..response })
+        timeout_at(self.deadline, attempts).await.unwrap_or_else(|_| Err(Failure::Site(too_slow())))
     }
 
     async fn receive(&self, mut messages: SiteResponse) -> Result<Response, Failure> {
         let limit = self.exec.budget().query_bytes_max() / RESPONSE_SHARE;
         let (mut response, mut bytes) =
-            (Response { messages: Vec::new(), memory: budget::reservation(), warning: None }, 0_usize);
+            (Response { messages: Vec::new(), memory: budget::reservation() }, 0_usize);
         while let Some(message) = messages.next().await.transpose().map_err(Failure::Site)? {
             bytes = bytes.saturating_add(plain_length(&message)).saturating_add(MESSAGE_BYTES);
             if bytes > limit {

@@ -12,7 +12,7 @@ use futures_util::{FutureExt, StreamExt};
 use grapevine_storage::index::TimeRange;
 use tokio::time::Instant;
 
-use super::call::{Failure, Response, SiteCall};
+use super::call::{Failure, SiteCall};
 use super::copies::Copies;
 use super::links::SiteError;
 use super::progress::Progress;
@@ -123,9 +123,7 @@ impl<'q> SiteFanOut<'q> {
         for call in calls {
             responses.push(async move { (call, call.fetch(subquery).await) });
         }
-        // With any view, a node whose release cannot recognize copies fails instead of returning them as other streams.
-        let with_copies = self.querier.with_view(View::Uncounted(Counted::default()));
-        let (mut own, mut has_own) = (Box::pin(self.ring.run_through(&with_copies, subquery)), false);
+        let (mut own, mut has_own) = (Box::pin(self.ring.run_through(self.querier, subquery)), false);
         loop {
             let (call, response) = tokio::select! {
                 biased;
@@ -138,7 +136,6 @@ impl<'q> SiteFanOut<'q> {
                 }
                 else => return Ok(()),
             };
-            response.iter().for_each(|response| self.reports.on_fetched(response));
             match async { call.open(subquery, response?).await }.await {
                 Ok((part, notes)) => {
                     subquery.unite(part, found)?;
@@ -169,7 +166,6 @@ impl<'q> SiteFanOut<'q> {
         let mut counted = Counted::default();
         let mut losses: Vec<(&Target, u64)> = Vec::new();
         while let Some((call, response)) = responses.next().await {
-            response.iter().for_each(|(response, _)| self.reports.on_fetched(response));
             let opened = async {
                 let (response, gaps) = response?;
                 Ok::<_, Failure>((call.open(subquery, response).await?, gaps))
@@ -226,12 +222,6 @@ fn report_progress<Q: SiteSubquery>(querier: &Querier, found: &Q::Found, pending
 }
 
 impl Reports {
-    fn on_fetched(&mut self, response: &Response) {
-        if let Some(warning) = &response.warning {
-            self.warnings.entry(warning.site.as_str().into()).or_default().insert(warning.clone());
-        }
-    }
-
     fn on_response(&mut self, Target { site, .. }: &Target, notes: QueryDiagnostics) {
         self.stats.merge(&notes.stats);
         self.explain.extend(notes.explain.iter().take(EXPLAIN_LINES_MAX).map(|line| attributed(site, line)));

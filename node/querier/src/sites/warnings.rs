@@ -79,11 +79,6 @@ impl SiteWarning {
         Self::new(site, Kind::Partial, detail)
     }
 
-    /// The site has responded, but may have omitted lines.
-    pub(crate) fn partial(site: &str, detail: &str) -> Self {
-        Self::new(site, Kind::Partial, detail)
-    }
-
     /// Whether the warning says more than that one of the site's nodes is unreachable.
     pub(crate) fn is_gap(&self) -> bool {
         self.is_gap

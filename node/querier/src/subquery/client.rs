@@ -1,26 +1,17 @@
 //! Passes the client of a query on to other nodes, so that their scan queues also prefer rules and let users take turns.
 
-use std::net::SocketAddr;
-
 use bytes::Bytes;
 use grapevine_base::runtime::scan_queue::Client;
-use grapevine_cluster::rpc::capabilities::schedules_by_client;
 use grapevine_cluster::rpc::message::{MessageError, decode, encode};
 use grapevine_cluster::rpc::methods::WITH_CLIENT;
-use grapevine_gossip::membership::View;
 use grapevine_gossip::rpc::{Method, Request};
 
 /// The client, and the ID, version and body of the inner request.
 type Wrapped = (Client, u16, u16, Vec<u8>);
 
-/// Adds the client of the current task to a request, if the node at `address` supports that.
-pub(crate) fn wrap(
-    view: Option<&View>,
-    address: SocketAddr,
-    (method, body): (Method, Bytes),
-) -> Result<(Method, Bytes), MessageError> {
-    let peer = view.and_then(|view| view.peers().values().find(|peer| peer.live && peer.address == address));
-    if Client::current() == Client::Internal || !peer.is_some_and(schedules_by_client) {
+/// Adds the client of the current task to a request.
+pub(crate) fn wrap((method, body): (Method, Bytes)) -> Result<(Method, Bytes), MessageError> {
+    if Client::current() == Client::Internal {
         return Ok((method, body));
     }
     let wrapped: Wrapped = (Client::current(), method.id, method.version, body.into());

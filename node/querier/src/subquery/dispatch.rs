@@ -58,10 +58,6 @@ pub(crate) async fn dispatch(
             let (request, context) = open(body, timeout)?;
             runner.run(StreamRanges::of_wire(request)?, context).await
         }
-        methods::COUNT_CHANGES => Err(Refusal::new(
-            RefusalCode::UnknownMethod,
-            "release 0.4.0 cannot compare the lines of a newer one; upgrade the node that received the query",
-        )),
         methods::COUNT_MESSAGES => {
             let (request, context) = open(body, timeout)?;
             runner.run(ChangeSubquery::of_wire(request)?, context).await

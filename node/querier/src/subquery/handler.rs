@@ -54,11 +54,11 @@ pub struct SubqueryHandler {
 
 impl SubqueryHandler {
     /// The methods that it handles.
-    pub const METHODS: [Method; 4] =
-        [methods::READ_LINES, methods::READ_LEAF, methods::CATALOGUE, methods::TAIL];
-
-    /// The further methods that it handles, which are not part of the public interface.
-    pub const INTERNAL_METHODS: [Method; 7] = [
+    pub const METHODS: &[Method] = &[
+        methods::READ_LINES,
+        methods::READ_LEAF,
+        methods::CATALOGUE,
+        methods::TAIL,
         methods::WITH_CLIENT,
         methods::RESTRICTED,
         methods::VIEWED,
@@ -66,11 +66,10 @@ impl SubqueryHandler {
         methods::STREAM_RANGES,
         methods::EXPORT,
         methods::SCAN_CHUNKS,
+        methods::COUNT_MESSAGES,
+        methods::COUNT_ERRORS,
+        methods::READ_SAMPLES,
     ];
-
-    /// The methods that were added later. The lengths of the two arrays are part of the released API.
-    pub const ADDED_METHODS: &[Method] =
-        &[methods::COUNT_CHANGES, methods::COUNT_MESSAGES, methods::COUNT_ERRORS, methods::READ_SAMPLES];
 
     /// Creates a handler that uses this querier.
     pub fn new(querier: &Arc<Querier>) -> Self {

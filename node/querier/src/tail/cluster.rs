@@ -7,7 +7,6 @@
 //! that node was stopped cleanly.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,7 +15,6 @@ use futures_util::future::join_all;
 use grapevine_base::policy::selects_audit;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::exec::lock;
-use grapevine_cluster::rpc::capabilities::sends_tail_entry_ids;
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods;
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -41,7 +39,6 @@ use super::sites::SiteTail;
 use super::wire::{Batch, CALL_TIMEOUT, MISSED_MAX};
 pub use super::wire::{TailRequest, TailResponse};
 use crate::Querier;
-use crate::formats::older_releases::OlderRelease;
 use crate::frontend::cluster_view::ClusterView;
 use crate::read_repair::ReadRepair;
 use crate::response::error::QueryError;
@@ -93,11 +90,8 @@ impl ClusterTail {
     async fn next(&mut self) -> Option<TailEvent> {
         loop {
             let Batch { mut lines, mut missed, is_deduplicated } = self.incoming.recv().await?;
-            lines.retain(|(name, line)| is_deduplicated || self.sent_lines.is_new(*name, line));
+            lines.retain(|(id, _)| is_deduplicated || self.sent_lines.is_new(*id));
             missed.retain(|missed| self.sent_lines.is_newly_missed(missed));
-            if self.sent_lines.take_omitted() {
-                lock(&self.gaps).on_omitted();
-            }
             if !lines.is_empty() || !missed.is_empty() {
                 return Some(TailEvent::Lines(lines.into_iter().map(|(_, line)| line).collect(), missed));
             }
@@ -196,21 +190,12 @@ impl Querier {
             tail.tasks.spawn(site.run(confirmation()));
         }
         if let Some(neighbours) = neighbours {
-            let request_for = |release: OlderRelease| {
-                self.tail_request(tenant, release.query(log).as_ref().unwrap_or(log), &options)
-            };
             let peers = PeerTails {
                 views: neighbours.changes(),
                 neighbours,
                 read_repair: self.freshness.get().cloned(),
                 request: self.tail_request(tenant, log, &options)?,
-                request_without_formats: request_for(OlderRelease::WithoutFormats)?,
-                request_with_fewer_formats: request_for(OlderRelease::WithFewerFormats)?,
-                affecting_releases: Vec::from_iter(
-                    OlderRelease::ALL.into_iter().filter(|release| release.affects(log)),
-                ),
                 sender,
-                by_content: tail.sent_lines.by_content(),
                 gaps: tail.gaps.clone(),
                 ears: BTreeMap::new(),
                 calls: JoinSet::new(),
@@ -331,15 +316,8 @@ struct PeerTails {
     read_repair: Option<Arc<dyn ReadRepair>>,
     /// The method and the body of a subscription call.
     request: (Method, Bytes),
-    /// The same for nodes of older releases.
-    request_without_formats: (Method, Bytes),
-    request_with_fewer_formats: (Method, Bytes),
-    /// The releases whose log formats may give the query other results.
-    affecting_releases: Vec<OlderRelease>,
     sender: mpsc::Sender<Batch>,
     views: watch::Receiver<Arc<View>>,
-    /// Set once there is a subscription to a node that sends no entry IDs.
-    by_content: Arc<AtomicBool>,
     gaps: Arc<Mutex<Gaps>>,
     /// The current subscriptions, each with the incarnation of its node.
     ears: BTreeMap<NodeId, (AbortHandle, u64)>,
@@ -408,10 +386,6 @@ impl PeerTails {
         let mut listening = Vec::new();
         self.neighbours.unheard().iter().for_each(|member| lock(&self.gaps).on_lost(member));
         for peer in view.peers().values().filter(|peer| peer.id != me) {
-            // Set this before subscribing, because the node will repeat entries that others send in the meantime.
-            if peer.profile.state != State::Left && !sends_tail_entry_ids(peer) {
-                self.by_content.store(true, Ordering::Relaxed);
-            }
             // A call that was made while the node was stopped could take until its timeout.
             if let Some((call, incarnation)) = self.ears.get(&peer.id)
                 && *incarnation < peer.incarnation
@@ -428,20 +402,10 @@ impl PeerTails {
                 continue;
             }
 
-            let older = OlderRelease::of_node(&view, &peer.id);
-            if older.is_some_and(|release| self.affecting_releases.contains(&release)) {
-                lock(&self.gaps).on_older_node(&peer.id);
-            }
-
-            let request = match older {
-                Some(OlderRelease::WithoutFormats) => self.request_without_formats.clone(),
-                Some(OlderRelease::WithFewerFormats) => self.request_with_fewer_formats.clone(),
-                Some(OlderRelease::WithSameSyntax) | None => self.request.clone(),
-            };
+            let request = self.request.clone();
             let (ready, listens) = oneshot::channel();
             let (neighbours, sender) = (self.neighbours.clone(), self.sender.clone());
-            let ear =
-                PeerTail { neighbours, sender, by_content: self.by_content.clone(), gaps: self.gaps.clone() };
+            let ear = PeerTail { neighbours, sender, gaps: self.gaps.clone() };
             let (address, called) = (peer.address, peer.id.clone());
             let call = self.calls.spawn(async move {
                 if let Err(why) = ear.listen(&called, address, request, ready).await {
@@ -464,7 +428,6 @@ fn is_member(view: &View, node: &NodeId) -> bool {
 struct PeerTail {
     neighbours: Arc<dyn ClusterView>,
     sender: mpsc::Sender<Batch>,
-    by_content: Arc<AtomicBool>,
     gaps: Arc<Mutex<Gaps>>,
 }
 
@@ -483,7 +446,6 @@ impl PeerTail {
         while let Some(bytes) = call.next().await.map_err(|error| error.to_string())? {
             let told = decode::<TailResponse>(&bytes).map_err(|error| error.to_string())?;
             if let Some(ready) = ready.take() {
-                self.by_content.fetch_or(!told.has_entry_ids(), Ordering::Relaxed);
                 lock(&self.gaps).on_subscribed(member);
                 let _ = ready.send(());
                 continue;
@@ -493,40 +455,5 @@ impl PeerTail {
             }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-
-    use std::sync::Arc;
-
-    use tokio::sync::mpsc;
-
-    use super::{Batch, ClusterTail, SentLines, TailEvent, TailSubscription};
-    use crate::response::result::{LineLabels, LogLine};
-
-    #[tokio::test]
-    async fn a_tail_warns_when_it_omits_possible_duplicates() {
-        let (sender, incoming) = mpsc::channel(3);
-        let labels = Arc::new(LineLabels { stream: Vec::new(), metadata: Vec::new(), parsed: Vec::new() });
-        for (name, timestamp) in [(1, 5), (0, 5), (0, 6)] {
-            let line = LogLine { timestamp, line: b"text".into(), labels: labels.clone() };
-            sender
-                .send(Batch { is_deduplicated: false, lines: vec![(name, line)], missed: Vec::new() })
-                .await
-                .unwrap();
-        }
-
-        let mut tail = TailSubscription::Shared(ClusterTail {
-            incoming,
-            sent_lines: SentLines::default(),
-            gaps: Arc::default(),
-            tasks: Default::default(),
-        });
-        for (timestamp, warnings) in [(5, 0), (6, 1)] {
-            let Some(TailEvent::Lines(lines, _)) = tail.next().await else { panic!("a member hears lines") };
-            assert_eq!((lines[0].timestamp, tail.take_warnings().len()), (timestamp, warnings));
-        }
     }
 }

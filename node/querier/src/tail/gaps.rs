@@ -7,13 +7,9 @@ use grapevine_gossip::ring::NodeId;
 use tokio::time::Instant;
 
 use super::stopped_nodes::StoppedNodes;
-use crate::formats::older_releases::node_warning;
 use crate::response::recorder::Recorder;
 use crate::response::warnings::{Kind, Warning};
 use crate::sites::warnings::SiteWarning;
-
-const LEFT_OUT: &str = "omitted older entries from a node that runs release 0.1.0, because they look like repaired entries; if \
-     any were pushed late, run a query to see them";
 
 /// The nodes and sites that a tail cannot reach, and the warnings that its client has not received yet.
 #[derive(Debug, Default)]
@@ -21,13 +17,10 @@ pub(crate) struct Gaps {
     unheard: BTreeSet<NodeId>,
     stopped: StoppedNodes,
     untold: BTreeMap<NodeId, String>,
-    /// The nodes without the current log formats, each with whether the client has been warned.
-    older_nodes: BTreeMap<NodeId, bool>,
     absent_sites: BTreeSet<String>,
     /// The latest warning about each site.
     site_warnings: BTreeMap<String, SiteWarning>,
     recorder: Recorder,
-    has_left_out: bool,
 }
 
 impl Gaps {
@@ -82,11 +75,6 @@ impl Gaps {
         }
     }
 
-    /// Records that a node lacks the current log formats, although the query needs them.
-    pub(crate) fn on_older_node(&mut self, node: &NodeId) {
-        self.older_nodes.entry(node.clone()).or_default();
-    }
-
     /// Records that there is no subscription to a site. The client gets the warning if that is new.
     pub(crate) fn on_site_lost(&mut self, warning: SiteWarning) {
         if self.absent_sites.insert(warning.site.clone()) {
@@ -105,29 +93,16 @@ impl Gaps {
         self.site_warnings.insert(warning.site.clone(), warning);
     }
 
-    /// Records that lines without entry IDs were omitted because they were too old to deduplicate.
-    pub(crate) fn on_omitted(&mut self) {
-        self.has_left_out = true;
-    }
-
     /// Takes the warnings since the last call.
     pub(crate) fn take_warnings(&mut self) -> Vec<String> {
-        let left_out = std::mem::take(&mut self.has_left_out).then(|| Warning::new(Kind::TailGap, LEFT_OUT));
         let of_sites = std::mem::take(&mut self.site_warnings)
             .into_values()
             .map(|warning| self.recorder.record_site(warning));
         let of_nodes = std::mem::take(&mut self.untold)
             .into_iter()
             .map(|(node, text)| Warning::about(Kind::TailGap, node.as_str(), text));
-        let of_older_nodes = self.older_nodes.iter_mut().filter_map(|(node, is_reported)| {
-            (!std::mem::replace(is_reported, true)).then(|| node_warning(node))
-        });
 
-        let untold = of_nodes
-            .chain(of_older_nodes)
-            .chain(left_out)
-            .chain(of_sites)
-            .filter(|_| !injected::is("hides-gaps"));
+        let untold = of_nodes.chain(of_sites).filter(|_| !injected::is("hides-gaps"));
         untold.map(|warning| self.recorder.record(warning)).collect()
     }
 }

@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::gaps::Gaps;
 use super::wire::{Batch, CALL_TIMEOUT, SiteTailMessage, TailRequest, TailResponse};
-use crate::formats::older_releases::for_site;
 use crate::sites::links::SiteError;
 use crate::sites::site_label::SiteLabel;
 use crate::sites::target::Target;
@@ -64,9 +63,7 @@ impl SiteTail {
     /// Runs one subscription. It returns without an error when the tail has ended.
     async fn listen(&self, ready: &mut Option<oneshot::Sender<()>>) -> Result<(), SiteError> {
         let Target { links, site, .. } = &self.target;
-        let (changed, mut warning) = for_site(&self.target, &self.log);
-        let request =
-            TailRequest::new(&self.target.tenant, changed.as_ref().unwrap_or(&self.log), &self.options);
+        let request = TailRequest::new(&self.target.tenant, &self.log, &self.options);
 
         let mut messages = self.target.call(methods::TAIL, &request, Instant::now() + CALL_TIMEOUT);
         let mut next = match timeout(links.timeout(), messages.next()).await {
@@ -93,9 +90,6 @@ impl SiteTail {
                 SiteTailMessage::Subscribed => {
                     drop((room, ready.take()));
                     lock(&self.gaps).on_site_subscribed(site);
-                    if let Some(warning) = warning.take() {
-                        lock(&self.gaps).on_site_warning(warning);
-                    }
                 }
             }
             next = messages.next().await;

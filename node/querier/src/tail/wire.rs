@@ -50,7 +50,7 @@ pub(crate) enum SiteTailMessage {
 /// The decoded entries of one message.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    /// The lines, each with its entry ID. The ID is zero if the sender is a site, or its release has no entry IDs.
+    /// The lines, each with its entry ID. The ID is zero if the sender is a site.
     pub(crate) lines: Vec<(u128, LogLine)>,
     pub(crate) missed: Vec<Missed>,
     /// Whether the sender has removed the duplicates from its replicas, as a site does.
@@ -78,14 +78,9 @@ impl TailRequest {
 }
 
 impl TailResponse {
-    /// The first message of a node that sends entry IDs. It signals this with a dropped entry without labels, which
-    /// earlier releases never send, and ignore in a first message.
+    /// The first message. Without the dropped entry, release 0.7.0 would take the sender for one without entry IDs.
     pub(super) fn first() -> Self {
         TailResponse { lines: FoundLines::default(), missed: vec![(Pairs::new(), 0)] }
-    }
-
-    pub(super) fn has_entry_ids(&self) -> bool {
-        !self.missed.is_empty()
     }
 
     pub(super) fn into_batch(self) -> Result<Batch, String> {

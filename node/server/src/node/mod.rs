@@ -466,9 +466,7 @@ impl Node {
             cluster.methods().register(&[methods::STORAGE_REPORT], Arc::new(reporter));
         }
         let subqueries = Arc::new(SubqueryHandler::new(&self.querier));
-        cluster.methods().register(&SubqueryHandler::METHODS, subqueries.clone());
-        cluster.methods().register(SubqueryHandler::ADDED_METHODS, subqueries.clone());
-        cluster.methods().register(&SubqueryHandler::INTERNAL_METHODS, subqueries);
+        cluster.methods().register(SubqueryHandler::METHODS, subqueries);
         cluster.methods().register(&[methods::KEY], Arc::new(InvitationHandler(Arc::downgrade(cluster))));
         cluster.methods().register(&[methods::ROTATE_KEY], Arc::new(StepHandler(Arc::downgrade(cluster))));
         let grows: Arc<dyn Grows> = self.clone();

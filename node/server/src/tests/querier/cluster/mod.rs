@@ -133,8 +133,7 @@ impl TestCluster {
             let identity = Identity::mint(&key, &id(n), time.current_time().unwrap()).unwrap();
             let methods = Arc::new(Dispatch::default());
             let handler = Arc::new(SubqueryHandler::new(&bed.node.querier));
-            methods.register(&SubqueryHandler::METHODS, handler.clone());
-            methods.register(&SubqueryHandler::INTERNAL_METHODS, handler);
+            methods.register(SubqueryHandler::METHODS, handler);
             let socket = bind_udp(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
             let peers = Peers::open(socket, &identity, time, methods).unwrap();
             let told = TestView { me: id(n), view: view.clone(), replicas, peers: peers.clone() };
@@ -528,22 +527,14 @@ impl ReadRepair for ClientReporter {
 }
 
 #[tokio::test]
-async fn subqueries_keep_their_client_except_on_an_older_release() {
+async fn subqueries_keep_their_client() {
     let tokens: Vec<Vec<u64>> = (0..3).map(|n| vec![n * (u64::MAX / 3)]).collect();
     let cluster =
         TestCluster::with(&tokens, 3, |n| -> Arc<dyn ReadRepair> { Arc::new(ClientReporter(n)) }).await;
-    cluster.see(|peer| {
-        if peer.id == id(2) {
-            peer.profile.build = "0.1.1".into();
-        }
-    });
     for client in [Client::Ruler, Client::user("reader")] {
         let mut result =
             client.scope(cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 5))).await.unwrap();
         result.warnings.sort();
-        assert_eq!(
-            result.warnings,
-            [format!("0 {client:?}"), format!("1 {client:?}"), "2 Internal".to_owned()]
-        );
+        assert_eq!(result.warnings, [0, 1, 2].map(|node| format!("{node} {client:?}")));
     }
 }

@@ -1,4 +1,4 @@
-//! Tests queries while some nodes run an earlier release.
+//! Tests queries while some nodes run the previous release.
 
 use grapevine_querier::formats::older_releases::upgrade_note;
 
@@ -12,7 +12,7 @@ async fn a_search_by_level_gets_a_note_instead_of_a_warning_until_the_upgrade_is
     let query = |search: &str| everything(&format!(r#"{{app=~".+"}} | __search__="{search}""#), 100);
     let note = |search: &str| upgrade_note(cluster.querier(0), &asker().tenants, &query(search).log);
 
-    for (build, has_note) in [("0.5.0", true), ("0.6.0", true), (env!("CARGO_PKG_VERSION"), false)] {
+    for (build, has_note) in [("0.7.0", true), (env!("CARGO_PKG_VERSION"), false)] {
         cluster.see(|peer| {
             if peer.id == id(1) {
                 peer.profile.build = build.to_owned();
