@@ -84,8 +84,7 @@ impl Warnings {
 mod tests {
     use tokio::time::Instant;
 
-    use super::{Effect, Loss, SOURCES_MAX, WARNING_INTERVAL, Warnings};
-    use crate::metrics::Metrics;
+    use super::{SOURCES_MAX, WARNING_INTERVAL, Warnings};
 
     #[test]
     fn each_source_is_named_once_per_interval() {
@@ -102,15 +101,5 @@ mod tests {
         let (warnings, now) = (Warnings::default(), Instant::now());
         let logged = (0..1000).filter(|sender| warnings.is_due("too_long", &sender.to_string(), now)).count();
         assert_eq!(logged, SOURCES_MAX);
-    }
-
-    #[test]
-    fn every_case_is_counted_even_if_it_is_not_logged() {
-        let loss = Loss { effect: Effect::Dropped, reason: "too_long", message: "dropped a long line" };
-        let metrics = Metrics::default();
-        metrics.report(&loss, "a.log", 2, &"");
-        metrics.report(&loss, "a.log", 1, &"");
-        let labels = [("effect", "dropped"), ("reason", "too_long")];
-        assert_eq!(metrics.value("grapevine_input_losses_total", &labels), Some(3.0));
     }
 }

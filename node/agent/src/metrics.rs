@@ -10,18 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use grapevine_logql::quote::quote;
 
 use crate::host::health::Health;
+use crate::labels::Labels;
 use crate::loss::{Loss, Warnings};
-
-/// The type of a metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// A value that only increases.
-    Counter,
-    /// A value that can increase and decrease.
-    Gauge,
-    /// Observations counted in cumulative buckets.
-    Histogram,
-}
+use crate::stages::recorder::{BUCKETS, Change, Kind, Named, Recorder};
 
 /// A built-in metric.
 #[derive(Debug)]
@@ -90,35 +81,6 @@ known! {
     RELOADS = Counter "promtail_config_reload_success_total" [] "Number of successful reloads of the configuration.";
     RELOAD_FAILURES = Counter "promtail_config_reload_fail_total" [] "Number of failed reloads of the configuration.";
     BUILD_INFO = Gauge "promtail_build_info" [version] "The agent's version, in the `version` label.";
-}
-
-/// The default bucket bounds, as in the Prometheus client libraries.
-pub const BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-
-/// How a value changes a metric.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Change {
-    /// Adds; may be negative for gauges.
-    Add(f64),
-    /// Replaces the value.
-    Set(f64),
-    /// Counts in the buckets of a histogram.
-    Observe(f64),
-}
-
-/// A metric that is defined in the configuration.
-#[derive(Clone, Debug)]
-pub struct Named {
-    /// Its name, prefix included.
-    pub name: String,
-    /// The help text.
-    pub help: String,
-    /// The metric type.
-    pub kind: Kind,
-    /// Upper bounds of a histogram's buckets.
-    pub buckets: Vec<f64>,
-    /// How long an unchanged series is kept, in nanoseconds.
-    pub idle: i64,
 }
 
 #[derive(Debug)]
@@ -197,26 +159,6 @@ impl Metrics {
         }
     }
 
-    /// Updates a metric that is defined in the configuration. `now` is in nanoseconds.
-    pub fn change<'l>(
-        &self,
-        named: &Named,
-        labels: impl Iterator<Item = (&'l str, &'l str)>,
-        change: Change,
-        now: i64,
-    ) {
-        let mut families = self.lock();
-        if !families.contains_key(&named.name) {
-            let (help, buckets) = (named.help.clone(), named.buckets.clone());
-            let family =
-                Family { kind: named.kind, help, buckets, idle: named.idle, series: BTreeMap::new() };
-            families.insert(named.name.clone(), family);
-        }
-        if let Some(family) = families.get_mut(&named.name) {
-            family.change(written(labels), change, now);
-        }
-    }
-
     /// The value of a series, for tests and endpoints. For a histogram, this is the sum.
     pub fn value(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
         let families = self.lock();
@@ -257,6 +199,31 @@ impl Metrics {
             }
         }
         out
+    }
+}
+
+impl Recorder for Metrics {
+    fn record_loss(&self, loss: &Loss, source: &str, detail: &dyn Display) {
+        self.report(loss, source, 1, detail);
+    }
+
+    fn record_drop(&self, reason: &str) {
+        self.add(&DROPPED_LINES, &[("reason", reason)], 1.0);
+    }
+
+    fn record_metric(&self, named: &Named, labels: &Labels, change: Change, now: i64) {
+        let mut families = self.lock();
+        if !families.contains_key(&named.name) {
+            let (help, buckets) = (named.help.clone(), named.buckets.clone());
+            let family =
+                Family { kind: named.kind, help, buckets, idle: named.idle, series: BTreeMap::new() };
+            families.insert(named.name.clone(), family);
+        }
+
+        if let Some(family) = families.get_mut(&named.name) {
+            let visible = labels.iter().filter(|(name, _)| !name.starts_with("__"));
+            family.change(written(visible.map(|(name, value)| (name.as_str(), value.as_str()))), change, now);
+        }
     }
 }
 
@@ -306,7 +273,10 @@ fn written<'l>(labels: impl Iterator<Item = (&'l str, &'l str)>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Change, Kind, Metrics, Named, SENT_ENTRIES};
+    use super::{Metrics, SENT_ENTRIES};
+    use crate::labels::Labels;
+    use crate::loss::{Effect, Loss};
+    use crate::stages::recorder::{Change, Kind, Named, Recorder};
 
     #[test]
     fn metrics_are_written_as_prometheus_reads_them() {
@@ -329,13 +299,24 @@ mod tests {
             buckets: vec![1.0, 2.5],
             idle: 10,
         };
+        let labels = Labels::from([("a".into(), "b".into()), ("__internal".into(), "c".into())]);
         for value in [1.0, 2.0, 9.0] {
-            metrics.change(&named, [("a", "b")].into_iter(), Change::Observe(value), 5);
+            metrics.record_metric(&named, &labels, Change::Observe(value), 5);
         }
         let expected = "# HELP h x\\ny\n# TYPE h histogram\n\
                         h_bucket{a=\"b\",le=\"1\"} 1\nh_bucket{a=\"b\",le=\"2.5\"} 2\nh_bucket{a=\"b\",le=\"+Inf\"} 3\n\
                         h_sum{a=\"b\"} 12\nh_count{a=\"b\"} 3\n";
         assert_eq!(metrics.render(14), expected);
         assert_eq!(metrics.render(15), "");
+    }
+
+    #[test]
+    fn every_case_is_counted_even_if_it_is_not_logged() {
+        let loss = Loss { effect: Effect::Dropped, reason: "too_long", message: "dropped a long line" };
+        let metrics = Metrics::default();
+        metrics.report(&loss, "a.log", 2, &"");
+        metrics.report(&loss, "a.log", 1, &"");
+        let labels = [("effect", "dropped"), ("reason", "too_long")];
+        assert_eq!(metrics.value("grapevine_input_losses_total", &labels), Some(3.0));
     }
 }

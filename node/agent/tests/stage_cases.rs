@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use grapevine_agent::entry::Entry;
 use grapevine_agent::labels::Labels;
-use grapevine_agent::metrics::Metrics;
 use grapevine_agent::stages::{Now, Pipeline};
 use grapevine_agent::yaml::{Remarks, read};
 use serde::Deserialize;
@@ -40,7 +39,7 @@ fn run(case: &Case) -> Result<Vec<Line>, String> {
     let document = read(&case.config).map_err(|error| error.to_string())?;
     let mut pipeline =
         Pipeline::read(Some(&document), &Remarks::default()).map_err(|error| error.to_string())?;
-    let (labels, metrics, mut out) = (Arc::new(case.labels.clone()), Metrics::default(), Vec::new());
+    let (labels, mut out) = (Arc::new(case.labels.clone()), Vec::new());
     let mut keep = |entry: Entry| {
         out.push(Line {
             line: String::from_utf8_lossy(&entry.line).into_owned(),
@@ -53,10 +52,10 @@ fn run(case: &Case) -> Result<Vec<Line>, String> {
     for line in &case.lines {
         let line = Bytes::copy_from_slice(line.as_bytes());
         let entry = Entry { labels: labels.clone(), timestamp: time, line, ..Entry::default() };
-        pipeline.process(entry, &Now::new(time, &metrics), &mut keep);
+        pipeline.process(entry, &Now::silent(time), &mut keep);
         time += 1_000_000_000;
     }
-    pipeline.release(true, &Now::new(time, &metrics), &mut keep);
+    pipeline.release(true, &Now::silent(time), &mut keep);
     Ok(out)
 }
 

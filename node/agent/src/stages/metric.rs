@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use grapevine_logql::value::{parse_duration, parse_number};
 
+use super::recorder::{BUCKETS, Change as MetricChange, Kind, Named};
 use super::stage::{Change, Now};
 use crate::entry::Entry;
-use crate::metrics::{BUCKETS, Change as MetricChange, Kind, Named};
 use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,9 +147,7 @@ impl Change for Count {
     fn change(&mut self, entry: &mut Entry, now: &Now<'_>) {
         for metric in &self.metrics {
             let Some(change) = metric.change_of(entry) else { continue };
-            let labels = entry.labels.iter().filter(|(name, _)| !name.starts_with("__"));
-            let labels = labels.map(|(name, value)| (name.as_str(), value.as_str()));
-            now.metrics.change(&metric.named, labels, change, now.time);
+            now.change_metric(&metric.named, entry, change);
         }
     }
 }

@@ -18,6 +18,7 @@ mod mask;
 mod metric;
 mod ordered_times;
 mod pieces;
+pub mod recorder;
 mod selection;
 mod shared;
 mod stage;
@@ -38,7 +39,6 @@ pub use self::stage::Now;
 use self::stage::Stage;
 use crate::entry::Entry;
 use crate::labels::TENANT;
-use crate::metrics::Metrics;
 use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
 
 /// A sequence of stages.
@@ -153,9 +153,8 @@ impl Pipeline {
         let Some(repeats) = self.repeats.as_deref_mut().filter(|_| !entries.is_empty()) else { return };
         let Repeats { times, config, replayer } = repeats;
         let build = || Pipeline::read_nested(Some(&*config), &Remarks::default()).unwrap_or_default();
-        let (replayer, metrics) = (replayer.get_or_insert_with(build), Metrics::default());
-        let mut now = Now::new(time, &metrics);
-        now.is_replay = true;
+        let replayer = replayer.get_or_insert_with(build);
+        let now = Now::silent(time);
         let mut note = |mut entry: Entry| times.assign(&mut entry);
         for entry in entries {
             replayer.process(entry, &now, &mut note);

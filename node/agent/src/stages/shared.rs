@@ -12,7 +12,6 @@ use super::format_source::TenantFormats;
 use super::stage::Now;
 use crate::entry::Entry;
 use crate::loss::Loss;
-use crate::metrics::Metrics;
 use crate::yaml::{Content, Node, Problem, Remarks, Section};
 
 /// A list of stages that several threads can run.
@@ -23,8 +22,6 @@ pub struct SharedPipeline {
     limits: Vec<Buckets>,
     /// Instances that are not in use. There are at most as many as threads have run the pipeline at once.
     idle: Mutex<Vec<Pipeline>>,
-    /// Stages require it, but count nothing in it.
-    metrics: Metrics,
 }
 
 /// Why a line was dropped.
@@ -57,7 +54,7 @@ impl SharedPipeline {
         let mut limits = Vec::new();
         first.visit_limits(&mut |buckets| limits.push(buckets.clone()));
         let idle = Mutex::new(vec![first]);
-        Ok(SharedPipeline { config: list.clone(), limits, idle, metrics: Metrics::default() })
+        Ok(SharedPipeline { config: list.clone(), limits, idle })
     }
 
     /// Whether a stage at any depth has one of these names.
@@ -80,7 +77,7 @@ impl SharedPipeline {
     pub fn start(&self, time: i64) -> Run<'_> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let pipeline = idle.unwrap_or_else(|| self.build());
-        Run { shared: self, pipeline, now: Now::silent(time, &self.metrics) }
+        Run { shared: self, pipeline, now: Now::silent(time) }
     }
 
     fn build(&self) -> Pipeline {

@@ -10,10 +10,10 @@ use grapevine_logql::formats::Formats;
 
 use super::buckets::Buckets;
 use super::format_source::TenantFormats;
+use super::recorder::{self, Named, Recorder};
 use crate::entry::Entry;
 use crate::labels::{FILENAME, to_selector};
 use crate::loss::Loss;
-use crate::metrics::{DROPPED_LINES, Metrics};
 use crate::yaml::{Problem, Section};
 
 /// The context passed to stages in each call.
@@ -21,15 +21,12 @@ use crate::yaml::{Problem, Section};
 pub struct Now<'n> {
     /// The wall clock, ns since the Unix epoch.
     pub time: i64,
-    /// Where drops and the metrics of the configuration are counted.
-    pub metrics: &'n Metrics,
+    /// Where losses, drops and the metrics of the configuration are counted. A silent context has none.
+    recorder: Option<&'n dyn Recorder>,
     /// How long the caller must wait before passing the next line.
     pub(super) pause: Cell<Duration>,
-    /// Set for lines that were already processed before a restart.
-    pub(super) is_replay: bool,
     drops: Cell<u64>,
-    /// If present, drops and losses are recorded here, and neither counted nor logged.
-    record: Option<RefCell<Record>>,
+    record: RefCell<Record>,
 }
 
 /// What stages have reported to a silent context.
@@ -41,33 +38,29 @@ struct Record {
 
 impl<'n> Now<'n> {
     /// Creates a context for a call at `time`.
-    pub fn new(time: i64, metrics: &'n Metrics) -> Self {
-        Now {
-            time,
-            metrics,
-            pause: Cell::new(Duration::ZERO),
-            is_replay: false,
-            drops: Cell::new(0),
-            record: None,
-        }
+    pub fn new(time: i64, recorder: &'n dyn Recorder) -> Self {
+        Now { recorder: Some(recorder), ..Now::silent(time) }
     }
 
     /// Creates a context that leaves counting and logging to the caller.
-    pub(super) fn silent(time: i64, metrics: &'n Metrics) -> Self {
-        Now { record: Some(RefCell::default()), ..Now::new(time, metrics) }
+    pub fn silent(time: i64) -> Self {
+        Now {
+            time,
+            recorder: None,
+            pause: Cell::new(Duration::ZERO),
+            drops: Cell::new(0),
+            record: RefCell::default(),
+        }
     }
 
     /// The reason of the latest drop in a silent context.
     pub(super) fn take_drop_reason(&self) -> String {
-        self.record
-            .as_ref()
-            .map(|record| std::mem::take(&mut record.borrow_mut().drop_reason))
-            .unwrap_or_default()
+        std::mem::take(&mut self.record.borrow_mut().drop_reason)
     }
 
     /// The losses in a silent context since the previous call.
     pub(super) fn take_losses(&self) -> BTreeMap<Loss, u64> {
-        self.record.as_ref().map(|record| std::mem::take(&mut record.borrow_mut().losses)).unwrap_or_default()
+        std::mem::take(&mut self.record.borrow_mut().losses)
     }
 
     /// How long to wait before the next line, as requested by a `limit` stage that does not drop lines.
@@ -82,28 +75,33 @@ impl<'n> Now<'n> {
 
     /// Reports that a line was dropped or altered. The warning names its file, or else its stream.
     pub(super) fn report(&self, loss: &Loss, entry: &Entry, detail: &dyn Display) {
-        if self.is_replay {
+        let Some(recorder) = self.recorder else {
+            *self.record.borrow_mut().losses.entry(*loss).or_default() += 1;
             return;
-        }
-        if let Some(record) = &self.record {
-            *record.borrow_mut().losses.entry(*loss).or_default() += 1;
-            return;
-        }
+        };
+
         // The extracted values keep the name even if a stage has removed the label.
         match entry.extracted.text(FILENAME) {
-            Some(file) => self.metrics.report(loss, file, 1, detail),
-            None => self.metrics.report(loss, &to_selector(&entry.labels), 1, detail),
+            Some(file) => recorder.record_loss(loss, file, detail),
+            None => recorder.record_loss(loss, &to_selector(&entry.labels), detail),
         }
     }
 
     /// Drops a line and counts it under `reason`.
     pub(super) fn dropped(&self, entry: Entry, reason: &str) {
         self.drops.set(self.drops.get() + 1);
-        match &self.record {
-            Some(record) => reason.clone_into(&mut record.borrow_mut().drop_reason),
-            None => self.metrics.add(&DROPPED_LINES, &[("reason", reason)], 1.0),
+        match self.recorder {
+            Some(recorder) => recorder.record_drop(reason),
+            None => reason.clone_into(&mut self.record.borrow_mut().drop_reason),
         }
         entry.receipts.settle();
+    }
+
+    /// Updates the series of a line's stream in a metric of the configuration.
+    pub(super) fn change_metric(&self, named: &Named, entry: &Entry, change: recorder::Change) {
+        if let Some(recorder) = self.recorder {
+            recorder.record_metric(named, &entry.labels, change, self.time);
+        }
     }
 }
 

@@ -1,25 +1,42 @@
 //! Stages keep the user's data where Promtail's lose it, and report what they alter.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use proptest::prelude::proptest;
 
 use super::pieces::PIECE_WAIT;
+use super::recorder::{Change, Named, Recorder};
 use super::{Now, Pipeline};
 use crate::entry::Entry;
 use crate::labels::Labels;
 use crate::limits::LINE_BYTES_MAX;
-use crate::metrics::{INPUT_LOSSES, Metrics};
+use crate::loss::Loss;
 use crate::yaml::{Problem, Remarks, read};
 
 const TIME: &str = "2024-01-01T00:00:00Z";
 const NANOS: i64 = 1_704_067_200_000_000_000;
 const TIMESTAMP: &str = r"[regex: {expression: '^(?P<t>\S+) '}, timestamp: {source: t, format: RFC3339}]";
 
+/// The effects and reasons that were reported.
+#[derive(Debug, Default)]
+struct Losses(Mutex<BTreeSet<(&'static str, &'static str)>>);
+
+impl Recorder for Losses {
+    fn record_loss(&self, loss: &Loss, _: &str, _: &dyn Display) {
+        self.0.lock().unwrap().insert((loss.effect.name(), loss.reason));
+    }
+
+    fn record_drop(&self, _: &str) {}
+
+    fn record_metric(&self, _: &Named, _: &Labels, _: Change, _: i64) {}
+}
+
 struct Run {
     pipeline: Pipeline,
-    metrics: Metrics,
+    losses: Losses,
     time: i64,
 }
 
@@ -48,11 +65,11 @@ fn docker(text: &str, stream: &str) -> String {
 
 impl Run {
     fn new(stages: &str) -> Run {
-        Run { pipeline: build(stages).unwrap().0, metrics: Metrics::default(), time: NANOS }
+        Run { pipeline: build(stages).unwrap().0, losses: Losses::default(), time: NANOS }
     }
 
     fn give(&mut self, lines: &[impl AsRef<str>]) -> Vec<Entry> {
-        let (now, mut out) = (Now::new(self.time, &self.metrics), Vec::new());
+        let (now, mut out) = (Now::new(self.time, &self.losses), Vec::new());
         for line in lines {
             self.pipeline.process(entry(line.as_ref()), &now, &mut |entry| out.push(entry));
         }
@@ -63,14 +80,13 @@ impl Run {
         self.time += nanos;
         let mut out = Vec::new();
         if self.pipeline.due().is_some_and(|due| due <= self.time) {
-            self.pipeline.release(false, &Now::new(self.time, &self.metrics), &mut |entry| out.push(entry));
+            self.pipeline.release(false, &Now::new(self.time, &self.losses), &mut |entry| out.push(entry));
         }
         out
     }
 
     fn reasons(&self) -> Vec<String> {
-        let series = self.metrics.series(&INPUT_LOSSES).into_iter();
-        series.map(|(labels, _)| labels.split('"').nth(3).unwrap().to_owned()).collect()
+        self.losses.0.lock().unwrap().iter().map(|(_, reason)| (*reason).to_owned()).collect()
     }
 }
 
@@ -293,7 +309,7 @@ fn the_lines_of_a_burst_stay_in_order_if_the_later_ones_are_delayed() {
         let mut line = Entry { timestamp: read, ..entry("no time") };
         line.extracted.modified = written.try_into().ok();
 
-        let now = Now::new(read, &run.metrics);
+        let now = Now::new(read, &run.losses);
         run.pipeline.process(line, &now, &mut |line| seconds.push((line.timestamp - NANOS) / 1_000_000_000));
     }
     assert_eq!(seconds, [1, 60, 100]);
@@ -312,7 +328,7 @@ fn ages(stages: &str, idle_days: i64, history: &[&str], later: &[&str]) -> Vec<(
         let mut line = Entry { timestamp: NANOS, ..entry(text) };
         line.extracted.modified = (NANOS - idle_days * DAY).try_into().ok();
         line.extracted.is_history = at < history.len();
-        run.pipeline.process(line, &Now::new(NANOS, &run.metrics), &mut |event| events.push(event));
+        run.pipeline.process(line, &Now::new(NANOS, &run.losses), &mut |event| events.push(event));
     }
     events.extend(run.wait(PIECE_WAIT));
 

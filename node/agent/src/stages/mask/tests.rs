@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use super::MATCHES_MAX;
 use crate::entry::Entry;
 use crate::labels::Labels;
-use crate::metrics::{INPUT_LOSSES, Metrics};
 use crate::stages::{Now, Pipeline};
 use crate::yaml::{Problem, Remarks, read};
 
@@ -21,9 +20,9 @@ fn build(stages: &str) -> Result<Pipeline, Problem> {
     Pipeline::read(Some(&read(stages).unwrap()), &Remarks::default())
 }
 
-fn process(stages: &str, entry: Entry, metrics: &Metrics) -> Entry {
+fn process(stages: &str, entry: Entry, now: &Now<'_>) -> Entry {
     let mut out = None;
-    build(stages).unwrap().process(entry, &Now::new(0, metrics), &mut |entry| out = Some(entry));
+    build(stages).unwrap().process(entry, now, &mut |entry| out = Some(entry));
     out.unwrap()
 }
 
@@ -32,7 +31,7 @@ fn line(text: impl AsRef<[u8]>) -> Entry {
 }
 
 pub(super) fn masked(stages: &str, text: &str) -> String {
-    String::from_utf8(process(stages, line(text), &Metrics::default()).line.to_vec()).unwrap()
+    String::from_utf8(process(stages, line(text), &Now::silent(0)).line.to_vec()).unwrap()
 }
 
 /// Each case marks the parts that must be masked with `«` and `»`.
@@ -110,9 +109,9 @@ fn bearer_tokens_are_masked_and_prose_is_not() {
 fn an_expression_masks_its_groups_or_else_its_match() {
     let stages = r#"[mask: {expressions: ['password=("[^"]*"|\S+)', 'DE\d{4}', 'x*']}]"#;
     check(stages, &[r#"password=«abc» iban=«DE1234» password="«a b»" ok"#]);
-    let binary = process(stages, line(b"password=a\xFFb \xFE"), &Metrics::default());
+    let binary = process(stages, line(b"password=a\xFFb \xFE"), &Now::silent(0));
     assert_eq!(binary.line, "password=[masked] \u{FFFD}");
-    assert_eq!(process(stages, line(b"\xFE"), &Metrics::default()).line, &b"\xFE"[..]);
+    assert_eq!(process(stages, line(b"\xFE"), &Now::silent(0)).line, &b"\xFE"[..]);
 }
 
 #[test]
@@ -130,7 +129,7 @@ fn labels_metadata_and_extracted_values_are_masked_unless_the_scope_excludes_the
         let labels = Arc::new(Labels::from([("user".to_owned(), "a@b.de".to_owned())]));
         let metadata =
             [("to", "c@d.de"), ("pin", "12"), ("e@f.de", "1")].map(|(n, v)| (n.into(), v.into())).into();
-        let entry = process(&stages, Entry { labels, metadata, ..line("g@h.de") }, &Metrics::default());
+        let entry = process(&stages, Entry { labels, metadata, ..line("g@h.de") }, &Now::silent(0));
         let pairs = entry.labels.iter().chain(entry.metadata.iter().map(|(name, value)| (name, value)));
         let pairs: String = pairs.map(|(name, value)| format!("{name}={value} ")).collect();
         (pairs + std::str::from_utf8(&entry.line).unwrap()).replace("[masked]", "#")
@@ -142,11 +141,11 @@ fn labels_metadata_and_extracted_values_are_masked_unless_the_scope_excludes_the
 
 #[test]
 fn a_line_with_too_many_matches_is_masked_as_a_whole_and_reported() {
-    let metrics = Metrics::default();
-    assert_eq!(process(ALL, line("a@b.de ".repeat(MATCHES_MAX + 2)), &metrics).line, "[masked]");
+    let now = Now::silent(0);
+    assert_eq!(process(ALL, line("a@b.de ".repeat(MATCHES_MAX + 2)), &now).line, "[masked]");
     let long = format!("[mask: {{expressions: '.+', replacement: {}}}]", "x".repeat(64));
-    assert_eq!(process(&long, line("a\"".repeat(100_000)), &metrics).line.len(), 64);
-    assert_eq!(metrics.total(&INPUT_LOSSES), 2.0);
+    assert_eq!(process(&long, line("a\"".repeat(100_000)), &now).line.len(), 64);
+    assert_eq!(now.take_losses().values().sum::<u64>(), 2);
 }
 
 /// With quadratic time, each of these would take minutes.
@@ -252,7 +251,7 @@ fn an_expression_covers_a_whole_value_and_no_later_field() {
     );
     let metadata =
         ["password", "user.pin", "note"].map(|name| (name.to_owned(), "a \"b\" c".to_owned())).into();
-    let masked = process(stages, Entry { metadata, ..line("") }, &Metrics::default()).metadata;
+    let masked = process(stages, Entry { metadata, ..line("") }, &Now::silent(0)).metadata;
     assert_eq!(
         Vec::from_iter(masked.iter().map(|(_, value)| value.as_str())),
         ["[masked]", "[masked]", "a \"b\" c"]
