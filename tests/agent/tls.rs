@@ -1,8 +1,9 @@
 //! The agent's `tls_config`, with nginx as a server that requires a client certificate.
 
-use grapevine_agent::config::{Secret, Tls};
+use grapevine_agent::config::Tls;
 use grapevine_agent::send::push::{client_builder, with_tls};
 use grapevine_agent::syslog::tls::reloading_acceptor;
+use grapevine_base::tls::secret::Secret;
 use tempfile::TempDir;
 
 use crate::harness::proxies::nginx;

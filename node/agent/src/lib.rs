@@ -19,7 +19,6 @@ pub mod expand;
 pub mod files;
 pub mod flags;
 pub mod host;
-mod identity;
 pub mod journal;
 pub mod labels;
 pub mod limits;

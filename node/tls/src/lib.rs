@@ -4,7 +4,9 @@
 
 pub mod advice;
 pub mod host;
+pub mod identity;
 pub mod pem;
+pub mod secret;
 #[cfg(test)]
 mod tests;
 pub mod text;

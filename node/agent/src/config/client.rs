@@ -1,12 +1,11 @@
 //! Parses the destinations: `client`, `clients` and the `-client.*` flags.
 
-use std::fmt;
 use std::io;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use grapevine_tls::secret::Secret;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -16,43 +15,6 @@ use crate::host::protocol::CREDENTIAL_PREFIX;
 use crate::labels::Labels;
 use crate::limits::SPOOL_BYTES_MAX;
 use crate::yaml::{Node, Problem, Section, Unknown};
-
-/// A secret value, given inline or in a file that may change. It is hidden in debug output.
-#[derive(Clone, PartialEq, Eq)]
-pub enum Secret {
-    /// The text itself.
-    Text(String),
-    /// The path of the file that contains it.
-    File(PathBuf),
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Secret::Text(_) => f.write_str("secret"),
-            Secret::File(path) => write!(f, "secret in {}", path.display()),
-        }
-    }
-}
-
-impl Secret {
-    /// Returns the current value.
-    ///
-    /// # Errors
-    /// The file cannot be read.
-    pub fn read(&self) -> io::Result<String> {
-        match self {
-            Secret::Text(text) => Ok(text.clone()),
-            Secret::File(path) => Ok(grapevine_tls::text::read(path)?.trim().to_owned()),
-        }
-    }
-
-    fn read_password(&self) -> io::Result<String> {
-        let Secret::File(path) = self else { return self.read() };
-
-        Ok(grapevine_tls::text::decode_password(&std::fs::read(path)?)?.trim().to_owned())
-    }
-}
 
 /// The credentials for a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -402,7 +364,9 @@ pub(super) fn tls(section: Section<'_>) -> Result<Tls, Problem> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Login, Secret};
+    use grapevine_tls::secret::Secret;
+
+    use super::Login;
     use crate::config::read;
     use crate::flags::Flags;
 

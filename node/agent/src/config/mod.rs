@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(crate) use client::ClientLimits;
-pub use client::{Backoff, Client, Login, Secret, Tls};
+pub use client::{Backoff, Client, Login, Tls};
 pub use job::{Job, Source};
 pub use setup::Setup;
 pub use source::{Docker, FileDiscovery, Files, Journal, Kubernetes, Syslog, read_targets};

@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use grapevine_tls::secret::Secret;
 use reqwest::header::AUTHORIZATION;
 use reqwest::{Client, Proxy, Response, StatusCode};
 
-use crate::config::{Kubernetes, Login, Secret, Tls};
+use crate::config::{Kubernetes, Login, Tls};
 use crate::response;
 use crate::send::push::{USER_AGENT, with_tls};
 use crate::yaml::{self, Content, Node};
@@ -179,8 +180,10 @@ fn text<'n>(node: &'n Node, name: &str) -> Option<&'n str> {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_tls::secret::Secret;
+
     use super::{Access, kubeconfig};
-    use crate::config::{Login, Secret, Tls};
+    use crate::config::{Login, Tls};
 
     #[test]
     fn a_kubeconfig_gives_the_cluster_and_user_of_its_current_context() {

@@ -11,6 +11,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use grapevine_tls::host::HostTrust;
+use grapevine_tls::identity::Identity;
+use grapevine_tls::secret::Secret;
 use grapevine_tls::{advice, pem, trust};
 use reqwest::header::{
     self, ACCEPT_ENCODING, AGE, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, DATE, HeaderMap, HeaderName,
@@ -27,13 +29,12 @@ use super::offset::ResponseTime;
 use super::store::{Joined, Receipt, Store, Stores};
 use super::verdict::{Answer, Reply, Response};
 use crate::clock::SECOND;
-use crate::config::{Client, Login, Secret, Tls};
+use crate::config::{Client, Login, Tls};
 use crate::exec::Exec;
 use crate::host::protocol::{
     CREDENTIAL_PREFIX, ExtendedReport, ExtendedResponse, PUSH_PATH, RECEIPT_HEADER, REPORT_PATH, Report,
     ReportResponse, SUPPORT_HEADER, TIME_HEADER,
 };
-use crate::identity::Identity;
 use crate::metrics::{Metrics, REQUEST_DURATION};
 use crate::response::{beginning, excerpt};
 
@@ -514,9 +515,10 @@ mod tests {
     use axum::response::{Html, IntoResponse};
     use axum::routing::any;
     use bytes::Bytes;
+    use grapevine_tls::secret::Secret;
 
     use super::{Http, Joined, Receipt, ResponseTime, SECOND, TIME_HEADER, response_time};
-    use crate::config::{Client, Login, Secret};
+    use crate::config::{Client, Login};
     use crate::host::protocol::{Report, SUPPORT_HEADER};
     use crate::metrics::Metrics;
     use crate::send::encoding::Encoding;

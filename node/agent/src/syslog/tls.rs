@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use grapevine_tls::identity::Identity;
+use grapevine_tls::secret::Secret;
 use grapevine_tls::{install_crypto, pem};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
-
-use crate::config::Secret;
-use crate::identity::Identity;
 
 /// Builds an acceptor from PEM texts. With `authorities`, senders must present a certificate that one of them signed.
 ///

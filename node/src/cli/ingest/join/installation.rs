@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use grapevine_agent::config::{Client, Login, Secret, Setup};
+use grapevine_agent::config::{Client, Login, Setup};
 use grapevine_agent::expand::expand;
 use grapevine_agent::flags::{self, Flags};
+use grapevine_base::tls::secret::Secret;
 
 use super::layout::{self, Layout};
 use super::service::{self, Service};

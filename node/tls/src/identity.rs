@@ -3,17 +3,18 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
-use grapevine_tls::trust;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::config::Secret;
+use crate::secret::Secret;
+use crate::trust;
 
+/// The certificate that a client or a server presents.
 #[derive(Debug)]
-pub(crate) struct Identity {
+pub struct Identity {
     certificate: Secret,
     key: Secret,
     loaded: Mutex<Loaded>,
@@ -28,7 +29,8 @@ struct Loaded {
 }
 
 impl Identity {
-    pub(crate) fn load(certificate: &Secret, key: &Secret) -> Result<Arc<Self>> {
+    /// Reads the certificate and the key for the first time.
+    pub fn load(certificate: &Secret, key: &Secret) -> Result<Arc<Self>> {
         let texts = read(certificate, key)?;
         let pair = Arc::new(trust::identity(&texts[0], &texts[1])?);
         let loaded = Mutex::new(Loaded { hashes: Some(hash(&texts)), pair });
@@ -45,6 +47,7 @@ impl Identity {
             match texts.and_then(|[certificate, key]| trust::identity(&certificate, &key)) {
                 Ok(pair) => loaded.pair = Arc::new(pair),
                 Err(error) => tracing::warn!(
+                    target: "grapevine_agent::identity",
                     certificate = ?self.certificate,
                     error = format!("{error:#}"),
                     "failed to reload a TLS certificate; keeping the previous one"
