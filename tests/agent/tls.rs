@@ -2,8 +2,8 @@
 
 use grapevine_agent::config::Tls;
 use grapevine_agent::send::push::{client_builder, with_tls};
-use grapevine_agent::syslog::tls::reloading_acceptor;
 use grapevine_base::tls::secret::Secret;
+use grapevine_pipeline::syslog::tls::reloading_acceptor;
 use tempfile::TempDir;
 
 use crate::harness::proxies::nginx;

@@ -179,7 +179,7 @@ fn each_configuration_has_retries_and_an_address_and_login_that_the_node_accepts
     for recipe in &RECIPES {
         let text: String = commands("shippers", recipe.name);
         match recipe.language {
-            "yaml" => assert!(grapevine_agent::yaml::read(&text).is_ok(), "{text}"),
+            "yaml" => assert!(grapevine_pipeline::yaml::read(&text).is_ok(), "{text}"),
             "json" => assert!(serde_json::from_str::<Value>(&text).is_ok(), "{text}"),
             _ => assert_eq!(text.matches(['{', '[']).count(), text.matches(['}', ']']).count(), "{text}"),
         }

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8};
+use grapevine_pipeline::clock::{Clock, Stamps};
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::{FILENAME, Labels, TENANT, to_selector, visible};
+use grapevine_pipeline::stages::Now;
 
-use crate::clock::{Clock, Stamps};
 use crate::config::{Config, Job, Limits, Source};
 use crate::discovery::{host_name, to_targets};
-use crate::entry::Entry;
 use crate::files::disk::{OpenFile, Stat};
 use crate::files::tail::{Position, Read, Tail};
 use crate::files::{inflate, losses};
-use crate::labels::{FILENAME, Labels, TENANT, to_selector, visible};
 use crate::metrics::{INPUT_LOSSES, Metrics};
 use crate::run::worker::shown;
-use crate::stages::Now;
 
 /// Maximum size of the input, before and after decompression. The report is built in memory.
 pub(crate) const INPUT_BYTES_MAX: u64 = 16 << 20;
@@ -206,8 +206,9 @@ fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<Strin
 
 #[cfg(test)]
 mod tests {
+    use grapevine_pipeline::clock::Clock;
+
     use super::{explain, explain_file};
-    use crate::clock::Clock;
     use crate::config::read;
     use crate::flags::Flags;
 

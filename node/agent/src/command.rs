@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use grapevine_macros::compile_once;
+use grapevine_pipeline::clock::SystemClock;
 
 use crate::check;
-use crate::clock::SystemClock;
 use crate::config::{Config, Setup};
 use crate::exec::Exec;
 use crate::files::disk::SystemDisk;

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use grapevine_logql::{quantity, value};
-
-use crate::labels::Labels;
+use grapevine_pipeline::labels::Labels;
 
 pub(crate) const RUNTIME_RELOAD: &str = "server.enable-runtime-reload";
 pub(crate) const IGNORE_INVALID_YAML: &str = "positions.ignore-invalid-yaml";

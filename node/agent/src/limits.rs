@@ -8,9 +8,6 @@ pub const CONFIG_BYTES_MAX: u64 = 16 << 20;
 /// Bytes read from a file at once. A lower value needs more system calls, and a higher one more memory per file.
 pub const READ_BYTES: usize = 256 << 10;
 
-/// Maximum size of a line. Longer lines are sent in pieces. Servers reject far shorter ones (Loki at 256 KiB).
-pub const LINE_BYTES_MAX: usize = 4 << 20;
-
 /// Maximum size of the lines in a batch, regardless of `batchsize`. The whole batch is in memory while it is encoded.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
 
@@ -25,10 +22,6 @@ pub const BATCHES_SENT_AT_ONCE: usize = 2;
 /// and datagrams are lost. A lower value loses them sooner, and a higher one can fill the disk that holds the
 /// positions.
 pub const SPOOL_BYTES_MAX: u64 = 1 << 30;
-
-/// Maximum number of streams for which a stage keeps state, such as the last timestamp or an unfinished line. Beyond
-/// it, state is evicted.
-pub const STREAMS_KEPT_MAX: usize = 10_000;
 
 /// The shutdown timeout. Lines that are not sent by then are read again after the next start.
 pub const END_WAIT: Duration = Duration::from_secs(3);

@@ -8,11 +8,11 @@ use std::fmt::{Display, Write as _};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use grapevine_logql::quote::quote;
+use grapevine_pipeline::labels::Labels;
+use grapevine_pipeline::loss::{Loss, Warnings};
+use grapevine_pipeline::stages::recorder::{BUCKETS, Change, Kind, Named, Recorder};
 
 use crate::host::health::Health;
-use crate::labels::Labels;
-use crate::loss::{Loss, Warnings};
-use crate::stages::recorder::{BUCKETS, Change, Kind, Named, Recorder};
 
 /// A built-in metric.
 #[derive(Debug)]
@@ -273,10 +273,11 @@ fn written<'l>(labels: impl Iterator<Item = (&'l str, &'l str)>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_pipeline::labels::Labels;
+    use grapevine_pipeline::loss::{Effect, Loss};
+    use grapevine_pipeline::stages::recorder::{Change, Kind, Named, Recorder};
+
     use super::{Metrics, SENT_ENTRIES};
-    use crate::labels::Labels;
-    use crate::loss::{Effect, Loss};
-    use crate::stages::recorder::{Change, Kind, Named, Recorder};
 
     #[test]
     fn metrics_are_written_as_prometheus_reads_them() {

@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use grapevine_pipeline::clock::{Clock, Stamps};
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::{Labels, visible};
+use grapevine_pipeline::limits::LINE_BYTES_MAX;
+use grapevine_pipeline::relabel::relabel;
+use grapevine_pipeline::stages::Pipeline;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use crate::clock::{Clock, Stamps};
 use crate::config::{Config, Setup, Source};
 use crate::discovery::host_name;
-use crate::entry::Entry;
 use crate::exec::Exec;
 use crate::files::losses;
 use crate::files::tail::incomplete_utf8;
-use crate::labels::{Labels, visible};
-use crate::limits::LINE_BYTES_MAX;
 use crate::metrics::{DROPPED_ENTRIES, Metrics};
-use crate::relabel::relabel;
 use crate::run::worker::{Shared, Sink, Worker};
 use crate::send::push::Network;
 use crate::send::{Connection, Destination, Lane, Stores, failover};
-use crate::stages::Pipeline;
 
 /// Maximum number of lines in a batch, and of queued batches.
 const LINES_MAX: usize = 1000;
@@ -154,10 +154,10 @@ fn read_lines(input: impl Read, lots: &mpsc::Sender<Vec<Bytes>>, metrics: &Metri
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use grapevine_pipeline::limits::LINE_BYTES_MAX;
     use tokio::sync::mpsc;
 
     use super::read_lines;
-    use crate::limits::LINE_BYTES_MAX;
     use crate::metrics::{INPUT_LOSSES, Metrics};
 
     fn read(input: &[u8]) -> (Vec<Bytes>, f64) {

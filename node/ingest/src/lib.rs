@@ -8,5 +8,3 @@ pub mod journal;
 pub mod pipeline;
 pub mod push;
 pub mod tenant;
-
-pub use grapevine_agent::timestamp;

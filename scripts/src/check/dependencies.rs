@@ -7,8 +7,12 @@ use anyhow::{Result, ensure};
 use crate::run::{command, output};
 
 /// Packages with the dependencies that they must not have. Cargo rejects those that would form a cycle.
-const FORBIDDEN: [(&str, &[&str]); 6] = [
+const FORBIDDEN: [(&str, &[&str]); 10] = [
     ("grapevine-agent", &["grapevine-gossip", "grapevine-storage"]),
+    ("grapevine-pipeline", &["grapevine-gossip", "grapevine-storage"]),
+    ("grapevine-ingest", &["grapevine-agent"]),
+    ("grapevine-server", &["grapevine-agent"]),
+    ("grapevine-loki", &["grapevine-agent"]),
     ("grapevine-gossip", &["grapevine-storage", "grapevine-logql"]),
     ("grapevine-storage", &["grapevine-gossip", "grapevine-logql"]),
     ("grapevine-logql", &["grapevine-storage", "grapevine-gossip", "tokio"]),

@@ -21,8 +21,16 @@ const CIRCLE_MAX: usize = 3;
 /// The crates whose top-level modules ARCHITECTURE.md puts in order.
 const ORDERED: [&str; 3] = ["node/base", "node/ingest", "node/server"];
 /// The further crates to which the cycle limit applies.
-const OTHERS: [&str; 7] =
-    ["node", "node/access", "node/agent", "node/cluster", "node/loki", "node/querier", "node/ruler"];
+const OTHERS: [&str; 8] = [
+    "node",
+    "node/access",
+    "node/agent",
+    "node/cluster",
+    "node/loki",
+    "node/pipeline",
+    "node/querier",
+    "node/ruler",
+];
 
 /// The import graph: each source file, by relative path, with the files that it imports.
 type Arrows = BTreeMap<String, BTreeSet<String>>;

@@ -4,10 +4,10 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use grapevine_agent::clock::{Clock, SystemClock};
 use grapevine_agent::files::disk::{Disk, OpenFile, Stat};
 use grapevine_agent::metrics::Metrics;
 use grapevine_base::runtime::exec::lock;
+use grapevine_pipeline::clock::{Clock, SystemClock};
 
 use super::folder::Folder;
 use super::joined::Moves;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use grapevine_agent::config::Client;
-use grapevine_agent::host::protocol::{ExtendedReport, ExtendedResponse, REPORT_PATH};
 use grapevine_agent::metrics::Metrics;
 use grapevine_agent::send::{Answer, Store, Stores};
 use grapevine_base::runtime::exec::lock;
+use grapevine_pipeline::host_protocol::{ExtendedReport, ExtendedResponse, REPORT_PATH};
 
 use super::push::push;
 use crate::client::server;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use grapevine_agent::host::protocol::Report;
 use grapevine_base::runtime::exec::lock;
+use grapevine_pipeline::host_protocol::Report;
 
 /// The record of all written lines. It survives crashes and is cheap to clone.
 #[derive(Clone, Debug, Default)]

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use grapevine_agent::clock::{Clock, SystemClock};
 use grapevine_agent::config::{Client, Setup};
 use grapevine_agent::exec::Exec;
 use grapevine_agent::flags::Flags;
-use grapevine_agent::host::protocol::{Report, ReportResponse};
 use grapevine_agent::metrics::Metrics;
 use grapevine_agent::run::reload::{Reloads, Trigger};
 use grapevine_agent::run::{Env, run_with_reloads};
 use grapevine_agent::send::{Answer, Response, Store, Stores};
+use grapevine_pipeline::clock::{Clock, SystemClock};
+use grapevine_pipeline::host_protocol::{Report, ReportResponse};
 use tokio::time::{sleep, timeout};
 
 use super::at_sea::{Conditions, OnShare};

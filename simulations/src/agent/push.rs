@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use grapevine_agent::host::protocol::PUSH_PATH;
 use grapevine_agent::send::Answer;
+use grapevine_pipeline::host_protocol::PUSH_PATH;
 use tokio::time::sleep;
 
 use crate::client::server;

@@ -1,6 +1,6 @@
 //! The `mask` stage with the fields of custom formats.
 
-use grapevine_agent::events::Recognizer;
+use grapevine_pipeline::events::Recognizer;
 use tempfile::TempDir;
 
 use super::{SWAPPED, TILL, put};

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use grapevine_pipeline::host_protocol::CREDENTIAL_PREFIX;
+use grapevine_pipeline::labels::Labels;
+use grapevine_pipeline::yaml::{Node, Problem, Section, Unknown};
 use grapevine_tls::secret::Secret;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
 use super::ignored::report_ignored;
 use crate::flags::Flags;
-use crate::host::protocol::CREDENTIAL_PREFIX;
-use crate::labels::Labels;
 use crate::limits::SPOOL_BYTES_MAX;
-use crate::yaml::{Node, Problem, Section, Unknown};
 
 /// The credentials for a server.
 #[derive(Clone, Debug, PartialEq, Eq)]

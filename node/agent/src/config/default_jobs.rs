@@ -4,9 +4,9 @@ use std::mem::discriminant;
 use std::path::Path;
 
 use grapevine_defaults::jobs::{DefaultJobs, Sources};
+use grapevine_pipeline::yaml::{self, Node, Problem, Remarks, Section};
 
 use super::{Job, Setup, Source};
-use crate::yaml::{self, Node, Problem, Remarks, Section};
 
 /// Adds the default jobs before those of the drop-ins, and returns their number. `written` has the jobs in the file.
 pub(super) fn add(setup: &mut Setup, written: &str, root: &Path) -> Result<usize, Problem> {

@@ -1,6 +1,6 @@
 //! Settings that Promtail has and the agent ignores. Each one that is present is reported.
 
-use crate::yaml::Section;
+use grapevine_pipeline::yaml::Section;
 
 /// Adds a remark for each of these settings that is present.
 pub(super) fn report_ignored(section: &Section<'_>, names: &[&'static str], why: &str) {

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use grapevine_pipeline::relabel::{Rule, read_rules};
+use grapevine_pipeline::stages::{Pipeline, lint};
+use grapevine_pipeline::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
+
 use super::source::{Docker, Files, Journal, Syslog};
 use crate::files::pattern::Pattern;
-use crate::relabel::{Rule, read_rules};
-use crate::stages::{Pipeline, lint};
-use crate::yaml::{Content, Node, Problem, Remarks, Section, Unknown};
 
 /// Promtail sources that the agent does not support. They are reported at startup, and the other jobs still run.
 const UNBUILT: [&str; 22] = [

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use grapevine_defaults::generated;
+use grapevine_pipeline::expand::expand;
+use grapevine_pipeline::stages::lint;
+use grapevine_pipeline::yaml::{Problem, Remarks};
 
 use super::drop_ins::DropIns;
 use super::{Setup, Source, default_jobs};
 use crate::discovery::kubeconfig_files;
-use crate::expand::expand;
 use crate::flags::Flags;
 use crate::limits::CONFIG_BYTES_MAX;
-use crate::stages::lint;
 use crate::stderr;
-use crate::yaml::{Problem, Remarks};
 
 impl Setup {
     /// Loads a file and the drop-in directory `FILE.d`, and prints their warnings to standard error.

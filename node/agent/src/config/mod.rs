@@ -1,6 +1,6 @@
 //! Parses a Promtail configuration: destinations, jobs and the positions file.
 //!
-//! The text is first loaded as a [`yaml`](crate::yaml) tree. Deprecated forms are still accepted. Settings that Promtail ignores
+//! The text is first loaded as a [`yaml`](grapevine_pipeline::yaml) tree. Deprecated forms are still accepted. Settings that Promtail ignores
 //! cause a warning, and mistakes that would lose lines cause an error that says how to fix them.
 
 mod client;
@@ -16,15 +16,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use grapevine_pipeline::yaml::{Node, Problem, Remarks, Section, Unknown};
+
+use self::ignored::report_ignored;
+use crate::flags::{Flags, IGNORE_INVALID_YAML, RUNTIME_RELOAD};
 pub(crate) use client::ClientLimits;
 pub use client::{Backoff, Client, Login, Tls};
 pub use job::{Job, Source};
 pub use setup::Setup;
 pub use source::{Docker, FileDiscovery, Files, Journal, Kubernetes, Syslog, read_targets};
-
-use self::ignored::report_ignored;
-use crate::flags::{Flags, IGNORE_INVALID_YAML, RUNTIME_RELOAD};
-use crate::yaml::{Node, Problem, Remarks, Section, Unknown};
 
 /// The agent's configuration.
 #[derive(Clone, Debug)]
@@ -183,9 +183,10 @@ fn read_limits(root: &Section<'_>) -> Result<Limits, Problem> {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_pipeline::yaml::Problem;
+
     use super::{Config, Source, read};
     use crate::flags::Flags;
-    use crate::yaml::Problem;
 
     fn with_client(text: &str) -> Result<(Config, Vec<Problem>), Problem> {
         read(&format!("client: {{url: 'http://127.0.0.1/loki/api/v1/push'}}\n{text}"), &Flags::default())

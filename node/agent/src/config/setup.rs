@@ -5,15 +5,16 @@ use std::fs;
 use std::hash::Hash;
 
 use anyhow::{Result, ensure};
+use grapevine_pipeline::glob;
+use grapevine_pipeline::relabel::Rule;
+use grapevine_pipeline::yaml::{self, Content, Node, Problem, Remarks, Section};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use super::client::ClientLimits;
 use super::job::{read_absolute_patterns, read_allowed_links};
 use super::{Config, Job, Journal, Source};
-use crate::files::pattern::{self, Pattern};
+use crate::files::pattern::Pattern;
 use crate::flags::Flags;
-use crate::relabel::Rule;
-use crate::yaml::{self, Content, Node, Problem, Remarks, Section};
 
 const DROP_IN_KEYS: [&str; 2] = ["scrape_configs", "exclude_paths"];
 /// The number of patterns that drop-ins can exclude, with braces expanded. It leaves room for those of a job.
@@ -111,7 +112,7 @@ impl Setup {
             return Ok(());
         }
 
-        let globs = pattern::any_of(paths.iter().map(|path| format!("{path}/**")));
+        let globs = glob::any_of(paths.iter().map(|path| format!("{path}/**")));
         ensure!(
             Pattern::new(&globs, "/").is_ok_and(|pattern| pattern.alternatives() <= EXCLUDED_MAX),
             "`exclude_paths` has too many paths; use globs to stay within {EXCLUDED_MAX}"

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use grapevine_pipeline::labels::Labels;
+use grapevine_pipeline::yaml::{Node, Problem, Remarks, Section, Unknown};
+
 use super::client::{Login, Tls, login, tls};
 use super::ignored::report_ignored;
 use crate::journal::matches::OR;
-use crate::labels::Labels;
-use crate::yaml::{Node, Problem, Remarks, Section, Unknown};
 
 /// A file source. Each target has a glob pattern in `__path__`.
 #[derive(Clone, Debug, Default, PartialEq)]

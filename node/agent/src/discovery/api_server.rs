@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use grapevine_pipeline::yaml::{self, Content, Node};
 use grapevine_tls::secret::Secret;
 use reqwest::header::AUTHORIZATION;
 use reqwest::{Client, Proxy, Response, StatusCode};
@@ -13,7 +14,6 @@ use reqwest::{Client, Proxy, Response, StatusCode};
 use crate::config::{Kubernetes, Login, Tls};
 use crate::response;
 use crate::send::push::{USER_AGENT, with_tls};
-use crate::yaml::{self, Content, Node};
 
 /// Where a pod finds its token, the cluster's certificate authority and its namespace.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

@@ -1,8 +1,7 @@
 //! The labels that Prometheus gives a pod and its node.
 
+use grapevine_pipeline::labels::{Labels, to_name_part};
 use serde_json::Value;
-
-use crate::labels::{Labels, to_name_part};
 
 /// The labels of a node, for `attach_metadata`.
 pub(super) fn node_labels(node: &Value) -> Labels {

@@ -6,6 +6,10 @@ mod pod_watch;
 
 use std::sync::Arc;
 
+use grapevine_pipeline::labels::{Labels, visible};
+use grapevine_pipeline::loss::{Effect, Loss, Warnings};
+use grapevine_pipeline::relabel::{Rule, relabel};
+use grapevine_pipeline::yaml::{self, Remarks};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -16,10 +20,6 @@ use crate::config::{FileDiscovery, Files, Job};
 use crate::files::Target;
 use crate::files::disk::Disk;
 use crate::files::pattern::Pattern;
-use crate::labels::{Labels, visible};
-use crate::loss::{Effect, Loss, Warnings};
-use crate::relabel::{Rule, relabel};
-use crate::yaml::{self, Remarks};
 
 /// The host name, as pods refer to it: `HOSTNAME` if it is set, and otherwise the system's.
 pub fn host_name() -> String {
@@ -130,11 +130,12 @@ fn read_files(patterns: &[String], disk: &dyn Disk) -> Result<Vec<Labels>, Strin
 
 #[cfg(test)]
 mod tests {
+    use grapevine_pipeline::labels::Labels;
+    use grapevine_pipeline::relabel::read_rules;
+    use grapevine_pipeline::yaml::{Remarks, read};
+
     use super::{read_files, to_targets};
     use crate::files::disk::SystemDisk;
-    use crate::labels::Labels;
-    use crate::relabel::read_rules;
-    use crate::yaml::{Remarks, read};
 
     fn labels(pairs: &[(&str, &str)]) -> Labels {
         pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect()

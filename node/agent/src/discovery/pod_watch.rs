@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use grapevine_pipeline::labels::Labels;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -11,7 +12,6 @@ use super::Changes;
 use super::api_server::ApiServer;
 use super::kubernetes::{node_labels, targets_of};
 use crate::config::Kubernetes;
-use crate::labels::Labels;
 use crate::response::{self, JsonLines};
 
 /// The pause after a failure. It is also how often pods are listed if the agent may not watch them.
@@ -234,11 +234,11 @@ fn version_of(object: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_pipeline::labels::Labels;
     use serde_json::json;
     use tokio::time::Instant;
 
     use super::{LINGER, Pods};
-    use crate::labels::Labels;
 
     #[test]
     fn a_deleted_pod_is_read_for_a_while_longer() {

@@ -2,9 +2,8 @@
 //! Every line has a timestamp, and long lines arrive in pieces.
 
 use bytes::{Buf, Bytes, BytesMut};
+use grapevine_pipeline::limits::LINE_BYTES_MAX;
 use jiff::Timestamp;
-
-use crate::limits::LINE_BYTES_MAX;
 
 /// The size at which Docker cuts a line into pieces, each of which it sends with the line's timestamp.
 pub(super) const PIECE_BYTES: usize = 16 << 10;

@@ -1,8 +1,7 @@
 //! The labels of a container before relabeling.
 
+use grapevine_pipeline::labels::{Labels, to_name_part};
 use serde_json::Value;
-
-use crate::labels::{Labels, to_name_part};
 
 /// A JSON value as text; empty for null.
 pub(super) fn text(value: &Value) -> String {

@@ -13,6 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::visible;
+use grapevine_pipeline::loss::{Effect, Loss};
+use grapevine_pipeline::relabel::{Rule, relabel};
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -22,10 +26,6 @@ use self::api::{Api, NotFound, TIMEOUT};
 use self::labels::{labels_of, text};
 use self::log::{Log, Outcome};
 use crate::config::Docker;
-use crate::entry::Entry;
-use crate::labels::visible;
-use crate::loss::{Effect, Loss};
-use crate::relabel::{Rule, relabel};
 use crate::run::book::{Book, Cursor};
 use crate::run::worker::Shared;
 

@@ -1,6 +1,6 @@
 //! Decides when the agent has watched a file for long enough to know that it is idle.
 
-use crate::clock::SECOND;
+use grapevine_pipeline::clock::SECOND;
 
 /// How long a file must have been idle. A lower value hides the losses of busier files, and a higher one raises false alerts for
 /// jobs that run more often.

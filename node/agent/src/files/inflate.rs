@@ -5,8 +5,9 @@ use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use grapevine_pipeline::compression::{Codec, FILE_WINDOW_KIB};
+
 use super::disk::{OpenFile, Stat, read_full};
-use crate::compression::{Codec, FILE_WINDOW_KIB};
 
 /// Number of bytes that identify any of the formats.
 const SIGNATURE_BYTES: usize = 6;
@@ -150,9 +151,10 @@ impl OpenFile for Inflated {
 mod tests {
     use std::io::Write;
 
+    use grapevine_pipeline::compression::Codec;
+    use grapevine_pipeline::compression::samples::packed;
+
     use super::open;
-    use crate::compression::Codec;
-    use crate::compression::samples::packed;
     use crate::files::disk::read_full;
 
     fn check(compressed: &[u8], text: &[u8], is_compressed: bool) {

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use encoding_rs::Encoding;
+use grapevine_pipeline::labels::{FILENAME, Labels};
+use grapevine_pipeline::receipt::Origin;
 
 use super::disk::{Access, Disk, FileId, Stat};
 use super::idle::IdlePeriod;
@@ -17,10 +19,8 @@ use super::survey::Found;
 use super::tail::{Lines, Position, Print, Read, Tail};
 use super::waiting::Waiting;
 use super::{binary, losses};
-pub(super) use crate::clock::SECOND;
-use crate::labels::{FILENAME, Labels};
 use crate::metrics::Metrics;
-use crate::receipt::Origin;
+pub(super) use grapevine_pipeline::clock::SECOND;
 
 /// How long a renamed or deleted file is watched after its last line, since a writer may be slow to reopen its log.
 /// Also how long a missing file is searched for.

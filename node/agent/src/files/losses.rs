@@ -4,9 +4,9 @@ use std::fmt::Display;
 use std::io;
 
 use bytes::Bytes;
+use grapevine_pipeline::loss::{Loss, altered, dropped};
 
 use super::links::is_refusal;
-use crate::loss::{Loss, altered, dropped};
 use crate::metrics::{DROPPED_LINES, FILE_LOSSES, Metrics};
 
 pub(crate) const UNREADABLE: Loss =

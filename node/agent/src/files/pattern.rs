@@ -71,27 +71,6 @@ impl Pattern {
     }
 }
 
-/// The text of a pattern that matches what any of these absolute patterns does.
-pub(crate) fn any_of(patterns: impl Iterator<Item = String>) -> String {
-    let escape = |pattern: String| {
-        let (mut text, mut depth, mut is_escaped) = (String::new(), 0_usize, false);
-        for c in pattern.chars() {
-            match c {
-                _ if is_escaped => {}
-                ',' | '}' if depth == 0 => text.push('\\'),
-                '{' => depth += 1,
-                '}' => depth -= 1,
-                _ => {}
-            }
-            is_escaped = c == '\\' && !is_escaped;
-            text.push(c);
-        }
-        text
-    };
-
-    format!("/{{{}}}", patterns.map(escape).collect::<Vec<_>>().join(","))
-}
-
 /// Expands `a{b,c}` to `ab` and `ac`. A backslash escapes the next character.
 fn expand_braces(text: &str, out: &mut Vec<String>) -> Result<(), String> {
     if out.len() >= ALTERNATIVES_MAX {
@@ -325,7 +304,9 @@ mod tests {
     #[test]
     fn a_union_matches_what_its_patterns_do() {
         let patterns = ["/a,b", "/c}", "/{d,e{f,g}}", r"/h\{", "/[i,j]"];
-        let union = Pattern::new(&super::any_of(patterns.into_iter().map(str::to_owned)), "/").unwrap();
+        let union =
+            Pattern::new(&grapevine_pipeline::glob::any_of(patterns.into_iter().map(str::to_owned)), "/")
+                .unwrap();
 
         for path in ["/a,b", "/a", "/b", "/c}", "/c", "/d", "/eg", "/e", "/h{", "/j", "/k"] {
             let expected = patterns.iter().any(|text| Pattern::new(text, "/").unwrap().matches(path));

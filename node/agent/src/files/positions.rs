@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use grapevine_logql::quote::quote;
+use grapevine_pipeline::yaml::{self, Content};
 use serde::{Deserialize, Serialize};
 
 use super::disk::FileId;
 use super::tail::{Position, Print};
-use crate::yaml::{self, Content};
 
 const VERSION: u32 = 1;
 

@@ -3,8 +3,9 @@
 //! Only the modification time shows that. The other causes of a new time are `touch`, which also sets the access time, and an
 //! append whose bytes are not there yet.
 
+use grapevine_pipeline::clock::SECOND;
+
 use super::disk::Stat;
-use crate::clock::SECOND;
 
 /// A longer file is not read again. Its text is unlikely to repeat, and a failed write would cause many duplicates.
 const BYTES_MAX: u64 = 1024;

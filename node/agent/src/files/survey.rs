@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use grapevine_pipeline::labels::Labels;
+
 use super::disk::{Access, Disk, FileId, OpenFile, Stat, has_directory};
 use super::inflate;
 use super::pattern::Pattern;
 use super::rotation::{NameMatch, is_rotated_name, original_names, split};
-use crate::labels::Labels;
 
 /// A set of files to read, and their labels.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,15 +9,16 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use grapevine_pipeline::limits::LINE_BYTES_MAX;
+use grapevine_pipeline::receipt::{Ledger, Origin, Receipts};
 use memchr::memchr;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::disk::{OpenFile, Stat, read_full};
 use super::{binary, inflate, losses};
-use crate::limits::{LINE_BYTES_MAX, READ_BYTES};
+use crate::limits::READ_BYTES;
 use crate::metrics::Metrics;
-use crate::receipt::{Ledger, Origin, Receipts};
 
 /// Number of leading bytes in a file's fingerprint.
 const HEAD_BYTES: usize = 1024;
@@ -730,9 +731,9 @@ mod tests {
     use std::sync::Arc;
 
     use encoding_rs::{Encoding, UTF_8, UTF_16LE, WINDOWS_1252};
+    use grapevine_pipeline::limits::LINE_BYTES_MAX;
 
     use super::{Likeness, Position, Read, Tail, compare};
-    use crate::limits::LINE_BYTES_MAX;
 
     struct Written {
         file: File,

@@ -5,13 +5,13 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 
 use encoding_rs::UTF_8;
+use grapevine_pipeline::labels::Labels;
 use tempfile::TempDir;
 
 use super::copies::COPY_WAIT;
 use super::disk::{Disk, OpenFile, Stat, SystemDisk};
 use super::positions::Record;
 use super::{Target, Tracker};
-use crate::labels::Labels;
 use crate::metrics::INPUT_LOSSES;
 
 mod copies;

@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 
 use grapevine_logql::formats::Event;
+use grapevine_pipeline::timestamp::{LineClock, Timestamp};
 use jiff::tz::TimeZone;
 
 use super::disk::Stat;
-use crate::timestamp::{LineClock, Timestamp};
 
 /// Sizes are recorded at intervals of the backlog's age divided by this. A higher value is more exact and keeps more.
 const RESOLUTION: i64 = 16;

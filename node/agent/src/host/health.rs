@@ -8,14 +8,14 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use grapevine_pipeline::host_protocol::UNCOLLECTED_PREFIX;
+use grapevine_pipeline::loss::Loss;
 use tokio::time::Instant;
 
 use super::lag::Backlog;
 use super::losses::Losses;
 use super::progress::Progress;
-use super::protocol::UNCOLLECTED_PREFIX;
 use crate::files::disk::FileId;
-use crate::loss::Loss;
 
 /// The number of problems that are remembered. A report has room for far fewer.
 const PROBLEMS_KEPT_MAX: usize = 100;

@@ -49,8 +49,9 @@ pub(crate) fn age(time: i64, now: i64) -> Duration {
 mod tests {
     use std::time::Duration;
 
+    use grapevine_pipeline::clock::SECOND;
+
     use super::Backlog;
-    use crate::clock::SECOND;
 
     #[test]
     fn old_lines_are_a_lag_only_if_they_stay_for_long() {

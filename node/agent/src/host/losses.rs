@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_pipeline::loss::{Effect, Loss};
 use tokio::time::Instant;
-
-use crate::loss::{Effect, Loss};
 
 /// The prefix of the reasons in the `numbers` of a client's checkpoint. Earlier releases keep these entries without using them.
 const PREFIX: &str = "lost:";

@@ -5,7 +5,6 @@ pub(crate) mod lag;
 pub(crate) mod losses;
 pub(crate) mod name;
 mod progress;
-pub mod protocol;
 pub(crate) mod reporter;
 
 use crate::files::links::ADVICE;

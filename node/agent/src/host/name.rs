@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use grapevine_pipeline::labels::Labels;
+
 use crate::config::{Client, Job, Source};
 use crate::discovery::{host_name, to_targets};
-use crate::labels::Labels;
 
 /// The name that the agent puts on its own lines, or else that of the machine. A pod has no lasting name of its own.
 pub(crate) fn reported_name(client: &Client, jobs: &[Job]) -> Option<String> {

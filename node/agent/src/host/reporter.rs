@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_pipeline::clock::{Clock, SECOND};
+use grapevine_pipeline::host_protocol::{
+    ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX,
+};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::health::Health;
 use super::lag::Backlog;
-use super::protocol::{ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX};
-use crate::clock::{Clock, SECOND};
 use crate::files::shares;
 use crate::send::{Destination, Lane};
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_pipeline::clock::{SECOND, nanos};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::directory::Directory;
-use crate::clock::{SECOND, nanos};
 use crate::config::{Job, Source};
 use crate::files::disk::Disk;
 

@@ -10,10 +10,11 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
+use grapevine_pipeline::compression::journal::{Packing, TEXT_BYTES_MAX, unpack};
+use grapevine_pipeline::loss::Loss;
+
 use super::losses::{BAD_FIELD, DAMAGED_ENTRY, NOT_UTF8};
-use super::packing::{Packing, TEXT_BYTES_MAX, unpack};
 use crate::files::disk::{OpenFile, read_full};
-use crate::loss::Loss;
 
 const SIGNATURE: &[u8; 8] = b"LPKSHHRH";
 /// The incompatible header flags that this reader supports: compression, keyed hashes and compact offsets.

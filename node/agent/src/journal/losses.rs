@@ -1,6 +1,6 @@
 //! The ways in which journal entries are dropped or altered.
 
-use crate::loss::{Loss, altered, dropped};
+use grapevine_pipeline::loss::{Loss, altered, dropped};
 
 pub(super) const NO_JOURNAL: Loss = dropped("journal_not_found", "found no journal files to read");
 pub(super) const UNREADABLE: Loss = dropped("journal_unreadable", "failed to read the journal; retrying");

@@ -6,7 +6,6 @@ pub mod file;
 mod gaps;
 mod losses;
 pub(crate) mod matches;
-pub mod packing;
 mod place;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -15,6 +14,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::{Labels, visible};
+use grapevine_pipeline::relabel::{Rule, relabel};
+use grapevine_pipeline::stages::push_text;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,16 +25,12 @@ pub use self::directory::Directory;
 use self::file::{Place, Record};
 use self::losses::{NO_LABELS, NO_MESSAGE};
 use crate::config::Journal;
-use crate::entry::Entry;
 use crate::files::disk::Disk;
 use crate::host::health::BacklogGauge;
 use crate::host::lag::Backlog;
-use crate::labels::{Labels, visible};
 use crate::metrics::{JOURNAL_ERRORS, JOURNAL_LINES};
-use crate::relabel::{Rule, relabel};
 use crate::run::book::Cursor;
 use crate::run::worker::{Pause, Worker};
-use crate::stages::push_text;
 
 /// How often the journal is polled for new entries.
 const POLL: Duration = Duration::from_millis(250);

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::Result;
+use grapevine_pipeline::receipt::{Ledger, Origin, Receipts};
 
 use crate::files::disk::{Disk, SystemDisk};
 use crate::files::positions::{self, Positions, Progress};
 use crate::files::{Tracker, finished, history};
 use crate::host::health::Health;
-use crate::receipt::{Ledger, Origin, Receipts};
 
 /// A source whose position is checkpointed.
 pub trait Kept: Debug + Send + Sync {

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use grapevine_pipeline::clock::nanos;
+use grapevine_pipeline::entry::Entry;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::book::{SharedTracker, lock};
 use super::worker::{Pause, Worker};
-use crate::clock::nanos;
 use crate::config::Limits;
-use crate::entry::Entry;
 use crate::files::disk::Disk;
 use crate::files::uncollected::Uncollected;
 use crate::files::{Chunk, Target, Tracker, losses, name};

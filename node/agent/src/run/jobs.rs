@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use encoding_rs::{Encoding, UTF_8};
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::stages::Pipeline;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -22,7 +24,6 @@ use super::worker::{Fan, Shared, Sink, Worker};
 use crate::config::{Config, Docker, Files, Job, Journal, Setup, Source};
 use crate::discovery;
 use crate::docker::{self, Daemon};
-use crate::entry::Entry;
 use crate::files::allowed::AllowingDisk;
 use crate::files::disk::Disk;
 use crate::files::pattern::Pattern;
@@ -31,7 +32,6 @@ use crate::files::uncollected::Uncollected;
 use crate::files::{Target, Tracker};
 use crate::journal::copies::JournalCopies;
 use crate::journal::{self, JournalReader};
-use crate::stages::Pipeline;
 use crate::syslog::Receiver;
 use crate::syslog::port::Port;
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use grapevine_pipeline::clock::Clock;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -24,7 +25,6 @@ use self::book::Book;
 use self::pages::{Pages, Shown};
 use self::reload::Reloads;
 use self::worker::Shared;
-use crate::clock::Clock;
 use crate::config::{Config, Setup};
 use crate::exec::Exec;
 use crate::files::disk::Disk;

@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_pipeline::clock::{Clock, SECOND, nanos};
+use grapevine_pipeline::host_protocol::{BUDGET_MARKER, Report, ReportResponse};
 use reqwest::StatusCode;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
@@ -20,12 +22,10 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::reload::{Reloads, Trigger};
 use super::{Env, run_with_reloads};
-use crate::clock::{Clock, SECOND, nanos};
 use crate::config::{Client, Setup};
 use crate::exec::Exec;
 use crate::files::disk::SystemDisk;
 use crate::flags::Flags;
-use crate::host::protocol::{BUDGET_MARKER, Report, ReportResponse};
 use crate::journal::tests as journal;
 use crate::metrics::Metrics;
 use crate::send::tests::{Pushed, pushed};

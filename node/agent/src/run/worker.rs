@@ -5,17 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_pipeline::clock::{Clock, Stamps, TOLERANCE};
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::{Labels, to_selector};
+use grapevine_pipeline::loss::{Effect, Loss};
+use grapevine_pipeline::stages::{Now, Pipeline};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::clock::{Clock, Stamps, TOLERANCE};
 use crate::config::Limits;
-use crate::entry::Entry;
-use crate::labels::{Labels, to_selector};
-use crate::loss::{Effect, Loss};
 use crate::metrics::{DROPPED_ENTRIES, Metrics};
 use crate::send::{HoldWatch, Lane};
-use crate::stages::{Now, Pipeline};
 
 const QUEUE_FULL: Loss = Loss {
     effect: Effect::Dropped,

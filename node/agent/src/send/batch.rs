@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::{Labels, to_selector};
+use grapevine_pipeline::receipt::Receipts;
 use prost::encoding::{encode_varint, encoded_len_varint};
 
 use super::body;
 use super::outbox::{Manifest, Row};
 use super::time_ranges::TimeRanges;
-use crate::entry::Entry;
-use crate::labels::{Labels, to_selector};
-use crate::receipt::Receipts;
 
 /// The protobuf tag of a length-delimited field.
 const fn field(number: u8) -> u8 {
@@ -182,11 +182,11 @@ pub fn halves(body: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 mod tests {
     use std::sync::Arc;
 
+    use grapevine_pipeline::entry::Entry;
+    use grapevine_pipeline::labels::Labels;
     use prost::Message;
 
     use super::{Batch, halves};
-    use crate::entry::Entry;
-    use crate::labels::Labels;
 
     #[derive(Clone, PartialEq, Message)]
     struct Push {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::{Labels, TENANT};
 use tokio::time::Instant;
 
 use super::batch::Batch;
-use crate::entry::Entry;
-use crate::labels::{Labels, TENANT};
 use crate::limits::BATCHES_WAITING_MAX;
 
 /// Batching settings.
@@ -120,11 +120,11 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use grapevine_pipeline::entry::Entry;
+    use grapevine_pipeline::labels::{Labels, TENANT};
     use tokio::time::Instant;
 
     use super::{Batcher, Settings};
-    use crate::entry::Entry;
-    use crate::labels::{Labels, TENANT};
 
     fn line(tenant: &str, text: &'static str) -> Entry {
         let labels: Labels = [(TENANT.to_owned(), tenant.to_owned())].into();

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grapevine_pipeline::clock::SECOND;
 use prost::Message;
-
-use crate::clock::SECOND;
 
 #[derive(Message)]
 struct Request {
@@ -119,9 +118,10 @@ pub(super) fn runs(lines: &[Line]) -> impl Iterator<Item = &[Line]> {
 mod tests {
     use std::sync::Arc;
 
+    use grapevine_pipeline::entry::Entry;
+    use grapevine_pipeline::labels::Labels;
+
     use super::{decode, encode};
-    use crate::entry::Entry;
-    use crate::labels::Labels;
     use crate::send::batch::Batch;
 
     proptest::proptest! {

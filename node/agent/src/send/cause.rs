@@ -1,7 +1,7 @@
 //! Reads from the error texts of Loki and Grapevine what is wrong with a push.
 
-use crate::clock::SECOND;
-use crate::host::protocol::BUDGET_MARKER;
+use grapevine_pipeline::clock::SECOND;
+use grapevine_pipeline::host_protocol::BUDGET_MARKER;
 
 /// Parts of the errors that concern some streams only, and that end by themselves or by a change of settings.
 const OF_STREAMS: [&str; 3] =
@@ -68,8 +68,9 @@ fn times_after<'t>(text: &'t str, marker: &'t str) -> impl Iterator<Item = i64> 
 
 #[cfg(test)]
 mod tests {
+    use grapevine_pipeline::clock::SECOND;
+
     use super::Cause;
-    use crate::clock::SECOND;
 
     #[test]
     fn limits_are_read_from_the_texts_of_all_versions() {

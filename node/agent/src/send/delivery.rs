@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use grapevine_pipeline::clock::SECOND;
+use grapevine_pipeline::loss::{Effect, Loss};
 use tokio::time::Instant;
 
 use super::body::{self, Line};
@@ -21,8 +23,6 @@ use super::parcel::{Contents, Parcel};
 use super::restamp::{self, ServerTime, TimeLimits};
 use super::retry::Retry;
 use super::verdict::{Answer, Response};
-use crate::clock::SECOND;
-use crate::loss::{Effect, Loss};
 use crate::metrics::{BATCH_RETRIES, DROPPED_BYTES, DROPPED_ENTRIES, SENT_BYTES, SENT_ENTRIES};
 
 /// How often the progress within a batch is saved. A longer interval repeats more after a restart.

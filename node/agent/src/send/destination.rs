@@ -6,6 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_pipeline::clock::{Clock, SECOND, Stamps};
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::host_protocol::ExtendedReport;
+use grapevine_pipeline::loss::{Effect, Loss};
+use grapevine_pipeline::stages::sets_tenants;
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -16,15 +21,10 @@ use super::offset::{ResponseTime, ServerClock};
 use super::restamp::{ServerTime, TimeLimits};
 use super::store::Store;
 use super::verdict::{Answer, Response};
-use crate::clock::{Clock, SECOND, Stamps};
 use crate::config::{Client, ClientLimits, Setup};
-use crate::entry::Entry;
 use crate::host::lag::CATCH_UP_MAX;
 use crate::host::name::reported_name;
-use crate::host::protocol::ExtendedReport;
-use crate::loss::{Effect, Loss};
 use crate::metrics::{BATCH_RETRIES, CLOCK_OFFSET, DROPPED_BYTES, DROPPED_ENTRIES, Metrics};
-use crate::stages::sets_tenants;
 
 /// How long the first lines wait for the server's time. It allows for a TLS handshake over a satellite.
 const FIRST_CONTACT_WAIT: Duration = Duration::from_secs(3);

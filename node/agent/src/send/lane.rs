@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use grapevine_macros::compile_once;
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::{TENANT, to_selector};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
@@ -26,10 +28,8 @@ use super::returning::Returning;
 use super::store::Store;
 use super::time_ranges::TimeRanges;
 use crate::config::{Client, ClientLimits};
-use crate::entry::Entry;
 use crate::exec::Exec;
 use crate::host::lag::Backlog;
-use crate::labels::{TENANT, to_selector};
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_SENT_AT_ONCE};
 use crate::metrics::{ENCODED_BYTES, Metrics};
 

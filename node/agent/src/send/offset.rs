@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use grapevine_pipeline::clock::{SECOND, TOLERANCE, nanos};
 use tokio::time::Instant;
 
 use super::cause::Cause;
 use super::restamp::ServerTime;
-use crate::clock::{SECOND, TOLERANCE, nanos};
 
 /// The time in a response, in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,10 +132,10 @@ impl ClockOffset {
 mod tests {
     use std::time::Duration;
 
+    use grapevine_pipeline::clock::SECOND;
     use tokio::time::Instant;
 
     use super::ClockOffset;
-    use crate::clock::SECOND;
 
     const NOW: i64 = 1_800_000_000 * SECOND;
     const HOUR: i64 = 3600 * SECOND;

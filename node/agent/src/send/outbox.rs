@@ -15,15 +15,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use grapevine_pipeline::host_protocol::REPORT_INTERVAL;
+use grapevine_pipeline::labels::{Labels, from_selector, to_selector};
+use grapevine_pipeline::receipt::Receipts;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::Client;
 use crate::files::positions::{Positions, create_directory, sync_directory};
 use crate::host::losses::Losses;
-use crate::host::protocol::REPORT_INTERVAL;
-use crate::labels::{Labels, from_selector, to_selector};
-use crate::receipt::Receipts;
 use crate::run::book::Book;
 
 pub(crate) const WAITING: &str = "batch";
@@ -382,10 +382,10 @@ mod tests {
     use std::fs;
     use std::sync::Arc;
 
+    use grapevine_pipeline::receipt::{Ledger, Origin, Receipts};
     use tempfile::TempDir;
 
     use super::{Found, Manifest, Outbox};
-    use crate::receipt::{Ledger, Origin, Receipts};
     use crate::run::book::{Book, Cursor};
 
     fn open(dir: &TempDir) -> (Outbox, Found, Arc<Book>) {

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
+use grapevine_pipeline::receipt::Receipts;
 
 use super::encoding::{Encoding, unpack};
 use super::outbox::{Addressing, Manifest, Outbox};
 use super::returning::Returning;
-use crate::receipt::Receipts;
 
 /// The lines of a batch that are not delivered yet.
 #[derive(Clone, Debug)]

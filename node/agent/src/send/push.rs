@@ -10,6 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use grapevine_pipeline::clock::SECOND;
+use grapevine_pipeline::host_protocol::{
+    CREDENTIAL_PREFIX, ExtendedReport, ExtendedResponse, PUSH_PATH, RECEIPT_HEADER, REPORT_PATH, Report,
+    ReportResponse, SUPPORT_HEADER, TIME_HEADER,
+};
 use grapevine_tls::host::HostTrust;
 use grapevine_tls::identity::Identity;
 use grapevine_tls::secret::Secret;
@@ -28,13 +33,8 @@ use super::encoding::{Encoding, unpack};
 use super::offset::ResponseTime;
 use super::store::{Joined, Receipt, Store, Stores};
 use super::verdict::{Answer, Reply, Response};
-use crate::clock::SECOND;
 use crate::config::{Client, Login, Tls};
 use crate::exec::Exec;
-use crate::host::protocol::{
-    CREDENTIAL_PREFIX, ExtendedReport, ExtendedResponse, PUSH_PATH, RECEIPT_HEADER, REPORT_PATH, Report,
-    ReportResponse, SUPPORT_HEADER, TIME_HEADER,
-};
 use crate::metrics::{Metrics, REQUEST_DURATION};
 use crate::response::{beginning, excerpt};
 
@@ -515,11 +515,11 @@ mod tests {
     use axum::response::{Html, IntoResponse};
     use axum::routing::any;
     use bytes::Bytes;
+    use grapevine_pipeline::host_protocol::{Report, SUPPORT_HEADER};
     use grapevine_tls::secret::Secret;
 
     use super::{Http, Joined, Receipt, ResponseTime, SECOND, TIME_HEADER, response_time};
     use crate::config::{Client, Login};
-    use crate::host::protocol::{Report, SUPPORT_HEADER};
     use crate::metrics::Metrics;
     use crate::send::encoding::Encoding;
     use crate::send::{Answer, Store};

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_pipeline::clock::{SECOND, Stamps, TOLERANCE};
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::limits::STREAMS_KEPT_MAX;
+use grapevine_pipeline::syslog::record::ORIGINAL_TIMESTAMP;
 use tokio::time::Instant;
 
 use super::body::{Line, Pair};
-use crate::clock::{SECOND, Stamps, TOLERANCE};
-use crate::entry::Entry;
-use crate::limits::STREAMS_KEPT_MAX;
-use crate::syslog::record::ORIGINAL_TIMESTAMP;
 
 /// The end of the selector of lines that got the current time.
 const REPLACED: &str = r#", timestamp_replaced="true"}"#;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::receipt::Receipts;
+
 use super::outbox::{Found, Row};
-use crate::entry::Entry;
-use crate::receipt::Receipts;
 
 /// The lines of the batches that were on disk at startup.
 #[derive(Debug, Default)]
@@ -93,9 +94,10 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use grapevine_pipeline::entry::Entry;
+    use grapevine_pipeline::receipt::{Ledger, Origin};
+
     use super::Returning;
-    use crate::entry::Entry;
-    use crate::receipt::{Ledger, Origin};
     use crate::send::outbox::{Found, Manifest};
 
     #[test]

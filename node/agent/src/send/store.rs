@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_pipeline::host_protocol::{ExtendedReport, ExtendedResponse, Report, ReportResponse};
 use grapevine_tls::host::HostTrust;
 use reqwest::header::HeaderValue;
 
 use super::encoding::Encoding;
 use super::verdict::{Answer, Response};
 use crate::config::Client;
-use crate::host::protocol::{ExtendedReport, ExtendedResponse, Report, ReportResponse};
 use crate::metrics::Metrics;
 
 /// A connection to a log server.
@@ -91,5 +91,5 @@ pub struct Joined {
     pub(super) receipt: Receipt,
 }
 
-/// The latest value of the header [`crate::host::protocol::RECEIPT_HEADER`] from any node.
+/// The latest value of the header [`grapevine_pipeline::host_protocol::RECEIPT_HEADER`] from any node.
 pub(super) type Receipt = Arc<Mutex<Option<HeaderValue>>>;

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::receipt::Ledger;
 use tokio::sync::watch;
 
 use super::encoding::{Encoding, unpack};
 use super::outbox::Outbox;
 use super::{Answer, Lane, Retry, Store, body};
 use crate::config::{Backoff, Client};
-use crate::entry::Entry;
 use crate::exec::Exec;
 use crate::metrics::Metrics;
-use crate::receipt::Ledger;
 use crate::run::book::Book;
 
 /// A line of a request.

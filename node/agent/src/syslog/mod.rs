@@ -1,14 +1,6 @@
 //! The syslog source: receives messages over UDP, TCP or TLS, labels them and passes them to the job's workers.
 
-pub mod foreign;
-pub mod frame;
-pub mod listen;
-pub mod message;
-pub mod names;
 pub(crate) mod port;
-pub mod record;
-mod time;
-pub mod tls;
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -16,21 +8,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use grapevine_pipeline::distinct::{self, DistinctTimes};
+use grapevine_pipeline::labels::{Labels, visible};
+use grapevine_pipeline::loss::Loss;
+use grapevine_pipeline::relabel::{Rule, relabel};
+use grapevine_pipeline::syslog::frame::Frame;
+use grapevine_pipeline::syslog::listen::{Bounds, Listener, Take, Transport};
+use grapevine_pipeline::syslog::names::{Names, TOO_MANY_NAMES};
+use grapevine_pipeline::syslog::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP, Record};
+use grapevine_pipeline::syslog::{record, tls};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use self::frame::Frame;
-use self::listen::{Bounds, Listener, Take, Transport};
-use self::names::{Names, TOO_MANY_NAMES};
-use self::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP, Record};
 use crate::config::{Syslog, Tls};
-use crate::distinct::{self, DistinctTimes};
-use crate::labels::{Labels, visible};
-use crate::loss::Loss;
 use crate::metrics::{SYSLOG_EMPTY, SYSLOG_ENTRIES, SYSLOG_ERRORS};
-use crate::relabel::{Rule, relabel};
 use crate::run::worker::{Arrived, Fan};
 
 const HOST: &str = "__syslog_message_hostname";
@@ -226,17 +219,17 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use grapevine_pipeline::clock::Clock;
+    use grapevine_pipeline::entry::Entry;
+    use grapevine_pipeline::relabel::read_rules;
+    use grapevine_pipeline::syslog::listen::Take;
+    use grapevine_pipeline::yaml::{self, Remarks};
     use tokio::sync::mpsc;
 
-    use super::listen::Take;
     use super::{APPS_MAX, Receiver};
-    use crate::clock::Clock;
     use crate::config::{Syslog, Tls};
-    use crate::entry::Entry;
     use crate::metrics::Metrics;
-    use crate::relabel::read_rules;
     use crate::run::worker::{Fan, Shared};
-    use crate::yaml::{self, Remarks};
 
     /// 2023-11-14T22:13:20Z
     const NOW: i64 = 1_700_000_000_000_000_000;

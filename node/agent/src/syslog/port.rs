@@ -6,16 +6,16 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
 use bytes::Bytes;
+use grapevine_pipeline::distinct::DistinctTimes;
+use grapevine_pipeline::loss::Loss;
+use grapevine_pipeline::syslog::frame::Frame;
+use grapevine_pipeline::syslog::listen::{Take, Transport, finish};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::Receiver;
-use super::frame::Frame;
-use super::listen::{Take, Transport, finish};
 use crate::config::Syslog;
-use crate::distinct::DistinctTimes;
 use crate::limits::END_WAIT;
-use crate::loss::Loss;
 use crate::metrics::Metrics;
 
 /// A socket that listens until it is closed or dropped. Its messages wait while it has no receiver.

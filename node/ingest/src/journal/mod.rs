@@ -7,10 +7,10 @@ pub mod packed;
 
 use std::collections::BTreeMap;
 
-use grapevine_agent::distinct::{self, DistinctTimes};
-use grapevine_agent::loss::{Effect, Loss};
-use grapevine_agent::syslog::record::{EMPTY, ORIGINAL_TIMESTAMP};
 use grapevine_logql::service::DESCRIBED_UNIT;
+use grapevine_pipeline::distinct::{self, DistinctTimes};
+use grapevine_pipeline::loss::{Effect, Loss};
+use grapevine_pipeline::syslog::record::{EMPTY, ORIGINAL_TIMESTAMP};
 
 use self::export::{Entry, Malformed, Reader, TRUNCATED};
 use self::packed::{UnpackError, Unpacker};

@@ -2,7 +2,7 @@
 //!
 //! The end of a frame is taken from its own framing, because a proxy may split the HTTP body differently.
 
-use grapevine_agent::journal::packing::{Packing, unpack};
+use grapevine_pipeline::compression::journal::{Packing, unpack};
 
 /// Maximum size of a compressed frame. An uploader compresses 64 KiB per frame, and could use 2 MiB.
 const PIECE_BYTES_MAX: usize = 8 << 20;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grapevine_agent::entry::{Entry, Extracted};
-use grapevine_agent::labels::{Labels, TENANT};
-use grapevine_agent::loss::Loss;
-use grapevine_agent::stages::{Dropped, Run};
+use grapevine_pipeline::entry::{Entry, Extracted};
+use grapevine_pipeline::labels::{Labels, TENANT};
+use grapevine_pipeline::loss::Loss;
+use grapevine_pipeline::stages::{Dropped, Run};
 use grapevine_storage::entry::EntryRef;
 use grapevine_storage::stream::StreamId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

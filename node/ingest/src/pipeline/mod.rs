@@ -13,9 +13,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Context, Result, ensure};
-use grapevine_agent::stages::lint::{findings, known_labels};
-use grapevine_agent::stages::{SharedPipeline, TenantFormats};
-use grapevine_agent::yaml::{self, Content, Remarks, Section, Unknown};
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::config::{Config, FILE_BYTES_MAX};
@@ -23,6 +20,9 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_logql::selector_lint::{Finding, KnownLabels};
+use grapevine_pipeline::stages::lint::{findings, known_labels};
+use grapevine_pipeline::stages::{SharedPipeline, TenantFormats};
+use grapevine_pipeline::yaml::{self, Content, Remarks, Section, Unknown};
 
 use self::search_settings::SearchSettings;
 use crate::tenant::check_name;

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use grapevine_agent::stages::TenantFormats;
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_logql::formats::Formats;
 use grapevine_logql::level::LevelSources;
+use grapevine_pipeline::stages::TenantFormats;
 
 use crate::push::labeling::metadata::normal_name;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grapevine_agent::loss::Loss;
+use grapevine_pipeline::loss::Loss;
 
 use super::batch::PushBatch;
 use super::error::PushError;

@@ -12,7 +12,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use grapevine_agent::yaml::Node;
+use grapevine_pipeline::yaml::Node;
 use grapevine_storage::chunk_store::StoreLocation;
 
 use self::yaml::Yaml;
@@ -212,7 +212,7 @@ fn read_yaml(path: &Path, variables: Option<&BTreeMap<String, String>>) -> Resul
     std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
     ensure!(text.len() as u64 <= FILE_BYTES_MAX, "it is larger than {} MiB", FILE_BYTES_MAX >> 20);
     if let Some(variables) = variables {
-        text = grapevine_agent::expand::expand(&text, &|name| variables.get(name).cloned())?;
+        text = grapevine_pipeline::expand::expand(&text, &|name| variables.get(name).cloned())?;
     }
-    Ok(grapevine_agent::yaml::read(text.trim_start_matches('\u{FEFF}'))?)
+    Ok(grapevine_pipeline::yaml::read(text.trim_start_matches('\u{FEFF}'))?)
 }

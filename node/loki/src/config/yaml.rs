@@ -1,6 +1,6 @@
 //! Looks up and overrides settings in a YAML document by their dotted paths.
 
-use grapevine_agent::yaml::{Content, Node};
+use grapevine_pipeline::yaml::{Content, Node};
 
 /// A setting that may be missing.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use anyhow::{Result, bail, ensure};
-use grapevine_agent::compression::{Codec, FILE_WINDOW_KIB};
+use grapevine_pipeline::compression::{Codec, FILE_WINDOW_KIB};
 
 pub(crate) const NONE: u8 = 0;
 pub(crate) const GZIP: u8 = 1;

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use grapevine_agent::loss::Loss;
 use grapevine_base::config::limits::{Limits, RateStrategy};
 use grapevine_base::policy::Policy;
 use grapevine_base::policy::stream_filter::StreamFilter;
@@ -25,6 +24,7 @@ use grapevine_ingest::push::repeats::merged::Fingerprints;
 use grapevine_ingest::push::repeats::{self, Claims};
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::AUDIT_LABEL;
+use grapevine_pipeline::loss::Loss;
 use grapevine_ruler::Labels;
 
 use super::retries::Key;

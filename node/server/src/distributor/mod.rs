@@ -12,13 +12,8 @@ pub(crate) mod secrets;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use bytes::Bytes;
-use futures_util::future::join_all;
-use grapevine_agent::labels::to_name_part;
-use grapevine_agent::loss::Warnings;
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::limits::retention::Retention;
-pub use grapevine_base::disk::Gate;
 use grapevine_base::policy;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
@@ -44,9 +39,9 @@ use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
 use grapevine_ingest::push::secrets::Redactor;
 use grapevine_ingest::tenant::{AUDIT_TENANT, check_name};
 use grapevine_macros::compile_once;
+use grapevine_pipeline::labels::to_name_part;
+use grapevine_pipeline::loss::Warnings;
 use grapevine_storage::stream::StreamId;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
 use self::admission::{Admitted, LOKI, Part};
 use self::claims::LocalLedger;
@@ -55,6 +50,11 @@ use self::retries::{Key, LocalKeys};
 use crate::hosts::list::Hosts;
 use crate::metadata::rules::late::LateLines;
 use crate::replication::Replication;
+use bytes::Bytes;
+use futures_util::future::join_all;
+pub use grapevine_base::disk::Gate;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 /// A push of this size is accepted whatever the memory budget is: clients send batches of a few MB by default.
 const PUSH_BYTES_MIN: usize = 8 << 20;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_agent::host::protocol::REPORT_INTERVAL;
 use grapevine_gossip::membership::State;
+use grapevine_pipeline::host_protocol::REPORT_INTERVAL;
 
 use crate::replication::Replication;
 

@@ -2,7 +2,7 @@
 //!
 //! Both make the time in a report seem old. A clock is behind by the same amount in the next report, and a delay is not.
 
-use grapevine_agent::host::protocol::REPORT_INTERVAL;
+use grapevine_pipeline::host_protocol::REPORT_INTERVAL;
 
 use super::findings::CLOCK_SKEW_MAX;
 

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use grapevine_agent::host::protocol::REPORT_INTERVAL;
 use grapevine_base::clock::rfc3339;
 use grapevine_base::config::sections::hosts::Hosts as Defaults;
 use grapevine_base::config::units::ByteSize;
+use grapevine_pipeline::host_protocol::REPORT_INTERVAL;
 use grapevine_ruler::{Labels, SECOND};
 
 use super::absent_nodes::AbsentNodes;

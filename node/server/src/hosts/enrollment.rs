@@ -4,10 +4,10 @@
 //! lost. The nodes store only its hash.
 
 use grapevine_access::hash::{of_token, token_text};
-use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, ExtendedJoinRequest, JoinRequest, JoinResponse};
 use grapevine_base::clock::rfc3339;
 use grapevine_base::policy::HostIdentity;
 use grapevine_base::runtime::exec::lock;
+use grapevine_pipeline::host_protocol::{CREDENTIAL_PREFIX, ExtendedJoinRequest, JoinRequest, JoinResponse};
 use grapevine_ruler::SECOND;
 
 use super::former_names::{check_not_renamed, name_of_proven};

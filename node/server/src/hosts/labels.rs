@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use grapevine_agent::labels::is_name;
 use grapevine_base::policy::HostIdentity;
 use grapevine_ingest::push::labeling::host::is_name_label;
+use grapevine_pipeline::labels::is_name;
 use grapevine_ruler::lww::write_time;
 use grapevine_ruler::{Labels, SECOND};
 

@@ -3,7 +3,6 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use grapevine_agent::host::protocol::{BUDGET_MARKER, ExtendedReport, ExtendedResponse, ReportResponse};
 use grapevine_base::config::Config;
 use grapevine_base::config::sections::hosts::Hosts as Defaults;
 use grapevine_base::policy::HostIdentity;
@@ -14,6 +13,7 @@ use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of, is_placeholder};
 use grapevine_logql::reservation::MemoryExhausted;
+use grapevine_pipeline::host_protocol::{BUDGET_MARKER, ExtendedReport, ExtendedResponse, ReportResponse};
 use grapevine_ruler::recorded;
 use tokio::sync::Notify;
 use tokio::time::Instant;

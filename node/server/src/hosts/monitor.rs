@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use grapevine_agent::host::protocol::REPORT_INTERVAL;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::{HostProblemLabel, HostStateLabel, Metrics};
 use grapevine_ingest::tenant::SINGLE_TENANT;
+use grapevine_pipeline::host_protocol::REPORT_INTERVAL;
 use grapevine_ruler::Labels;
 use tokio::task::JoinSet;
 

@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use grapevine_agent::syslog::names::Names;
 use grapevine_base::config::Config;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::problems::{Problem, Problems};
 use grapevine_ingest::push::labeling::host::Confidence;
 use grapevine_ingest::tenant::SINGLE_TENANT;
+use grapevine_pipeline::syslog::names::Names;
 use tokio::time::Instant;
 
 /// The limit for a sender of GELF or of records, unless `syslog.max_hosts_per_sender` is higher.

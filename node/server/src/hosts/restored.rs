@@ -3,8 +3,8 @@
 //! The restore marks each host with the time of the backup. The receipt that an agent has from its last push then shows whether
 //! it has delivered anything after that time.
 
-use grapevine_agent::host::protocol::SAVED_RECEIPT_SUFFIX;
 use grapevine_base::policy::HostIdentity;
+use grapevine_pipeline::host_protocol::SAVED_RECEIPT_SUFFIX;
 use grapevine_ruler::SECOND;
 
 use super::list::Hosts;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use grapevine_agent::host::protocol::{ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, TEXT_BYTES_MAX};
+use grapevine_pipeline::host_protocol::{ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, TEXT_BYTES_MAX};
 use grapevine_ruler::SECOND;
 
 use super::absent_nodes::AbsentNodes;

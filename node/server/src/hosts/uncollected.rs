@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_agent::host::protocol::{TEXT_BYTES_MAX, UNCOLLECTED_PREFIX};
+use grapevine_pipeline::host_protocol::{TEXT_BYTES_MAX, UNCOLLECTED_PREFIX};
 use grapevine_ruler::fingerprint;
 
 use crate::metadata::hosts::sighting::Health;

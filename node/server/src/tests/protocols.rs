@@ -5,12 +5,12 @@ use std::io::Read;
 use std::path::Path;
 
 use grapevine_access::hash::new_token;
-use grapevine_agent::syslog::listen::Take;
 use grapevine_base::config::sections::collecting::Syslog;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::push::formats::lines::Line;
 use grapevine_ingest::push::request::Context;
+use grapevine_pipeline::syslog::listen::Take;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};

@@ -7,9 +7,6 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
-use grapevine_agent::clock::{Clock, SystemClock};
-use grapevine_agent::events::definitions;
-use grapevine_agent::limits::LINE_BYTES_MAX;
 use grapevine_base::config::limits::{Limits, TenantLimits};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_ingest::pipeline::Pipeline;
@@ -19,6 +16,9 @@ use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::SINGLE_TENANT;
+use grapevine_pipeline::clock::{Clock, SystemClock};
+use grapevine_pipeline::events::definitions;
+use grapevine_pipeline::limits::LINE_BYTES_MAX;
 use grapevine_server::dry_run;
 
 use super::push::pair;

@@ -9,7 +9,7 @@ mod range;
 mod spelling;
 
 use grapevine_ingest::push::checks::time_units::{self, NANOSECONDS_FROM};
-use grapevine_ingest::timestamp::LineClock;
+use grapevine_pipeline::timestamp::LineClock;
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::FutureExt;
-use grapevine_agent::host::protocol::{
+use grapevine_base::runtime::exec::lock;
+use grapevine_pipeline::host_protocol::{
     JOIN_PATH, JoinRequest, JoinResponse, REPORT_INTERVAL, REPORT_PATH, Report,
 };
-use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::SECOND;
 use grapevine_server::hosts::json::{HostList, HostStatus};
 use grapevine_server::sites::hub::json::InviteResponse;

@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use grapevine_pipeline::clock::SECOND;
+
 use super::{Site, SystemDisk};
-use crate::clock::SECOND;
 use crate::files::idle::{IDLE_MIN, SCAN_GAP_MAX};
 
 const NONE: [&str; 0] = [];

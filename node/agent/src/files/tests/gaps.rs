@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use grapevine_pipeline::clock::SECOND;
+
 use super::{Site, gzip};
-use crate::clock::SECOND;
 
 const PATTERN: &str = "**/*.log";
 /// The time of the first scan, in seconds since the Unix epoch.

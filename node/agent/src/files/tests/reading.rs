@@ -7,12 +7,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
+use grapevine_pipeline::limits::LINE_BYTES_MAX;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use super::{Site, gzip};
 use crate::files::disk::{Disk, OpenFile, Stat, SystemDisk};
 use crate::files::known::{LAST_LINE_WAIT, REPORT_WAIT};
-use crate::limits::LINE_BYTES_MAX;
 
 /// `one\ntwo\n`, in the xz format.
 const XZ: &[u8] =

@@ -3,13 +3,13 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
+use grapevine_pipeline::clock::SECOND;
+use grapevine_pipeline::host_protocol::UNCOLLECTED_PREFIX;
 use tempfile::TempDir;
 
 use super::{HOUR, Host, OWN_TIME, START, journal};
-use crate::clock::SECOND;
 use crate::discovery::host_name;
 use crate::host::losses::Counts;
-use crate::host::protocol::UNCOLLECTED_PREFIX;
 use crate::journal::file::Place;
 
 impl Host {

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use grapevine_pipeline::clock::SECOND;
+use grapevine_pipeline::host_protocol::Report;
+
 use super::{HOUR, Host, OWN_TIME, START, journal};
-use crate::clock::SECOND;
-use crate::host::protocol::Report;
 
 impl Host {
     pub(super) fn last_report(&self) -> Report {

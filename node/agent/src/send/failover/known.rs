@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use grapevine_pipeline::host_protocol::{Announcement, PUSH_PATH};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
@@ -13,7 +14,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::trust::Trust;
 use crate::config::Client;
 use crate::files::positions;
-use crate::host::protocol::{Announcement, PUSH_PATH};
 use crate::send::store::{Joined, Receipt};
 
 /// The number of announced URLs, and of former URLs, that are kept.

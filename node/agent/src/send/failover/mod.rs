@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use grapevine_pipeline::host_protocol::{
+    ExtendedReport, ExtendedResponse, REPORT_INTERVAL, SAVED_RECEIPT_SUFFIX,
+};
 use grapevine_tls::host::{Anchor, UsedAnchor};
 use reqwest::header::HeaderValue;
 use tokio::task::JoinSet;
@@ -24,7 +27,6 @@ use super::store::{Joined, Receipt, Store, Stores};
 use super::verdict::{Answer, Response};
 use crate::config::{Client, Setup};
 use crate::exec::Exec;
-use crate::host::protocol::{ExtendedReport, ExtendedResponse, REPORT_INTERVAL, SAVED_RECEIPT_SUFFIX};
 use crate::metrics::Metrics;
 
 type ReportOutcome = Result<Option<ExtendedResponse>, String>;

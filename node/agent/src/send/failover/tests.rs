@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use grapevine_pipeline::host_protocol::{Announcement, ExtendedReport, ExtendedResponse, PUSH_PATH};
 use grapevine_tls::host::Anchor;
 use reqwest::header::HeaderValue;
 use ring::hmac;
@@ -17,7 +18,6 @@ use super::trust::GRACE_SECONDS;
 use crate::config::{Client, Setup};
 use crate::exec::Exec;
 use crate::flags::Flags;
-use crate::host::protocol::{Announcement, ExtendedReport, ExtendedResponse, PUSH_PATH};
 use crate::metrics::Metrics;
 use crate::send::{Answer, Joined, Store, Stores};
 

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::Result;
+use grapevine_pipeline::host_protocol::LEAVE_PATH;
 use reqwest::StatusCode;
 use url::Url;
 
 use super::{Http, REPORT_TIMEOUT, read_authorities, route, unreachable};
 use crate::config::{Client, Setup};
-use crate::host::protocol::LEAVE_PATH;
 use crate::metrics::Metrics;
 use crate::response::excerpt;
 use crate::send::{Store, failover};

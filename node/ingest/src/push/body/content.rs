@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use grapevine_agent::compression::{BODY_WINDOW_KIB, Codec};
+use grapevine_pipeline::compression::{BODY_WINDOW_KIB, Codec};
 
 use super::{buffers, size_limit};
 use crate::push::error::{ErrorCode, PushError};
@@ -262,7 +262,7 @@ mod tests {
     use bytes::Bytes;
     use flate2::Compression;
     use flate2::write::{DeflateEncoder, GzEncoder, ZlibEncoder};
-    use grapevine_agent::compression::{Codec, samples};
+    use grapevine_pipeline::compression::{Codec, samples};
     use proptest::prelude::*;
 
     use super::{Encoding, Format, PACKED_BYTES_MAX, UNPACKED_BYTES_MAX, compress_snappy, unpack};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_agent::loss::{Effect, Loss};
-use grapevine_agent::syslog::frame::boundary;
-use grapevine_agent::syslog::names::TOO_MANY_NAMES;
 use grapevine_base::config::limits::Limits;
+use grapevine_pipeline::loss::{Effect, Loss};
+use grapevine_pipeline::syslog::frame::boundary;
+use grapevine_pipeline::syslog::names::TOO_MANY_NAMES;
 use grapevine_storage::stream::StreamId;
 
 use crate::push::batch::origin::{Fitting, Identity, Origin};

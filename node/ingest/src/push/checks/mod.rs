@@ -7,4 +7,4 @@ pub mod rate_limit;
 pub mod rejection;
 pub mod validate;
 
-pub use crate::timestamp::units as time_units;
+pub use grapevine_pipeline::timestamp::units as time_units;

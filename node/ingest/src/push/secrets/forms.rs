@@ -13,8 +13,8 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use grapevine_agent::host::protocol::CREDENTIAL_PREFIX;
 use grapevine_gossip::identity::{ClusterKey, Invitation};
+use grapevine_pipeline::host_protocol::CREDENTIAL_PREFIX;
 use memchr::memmem::{self, Finder};
 
 const USER_PREFIX: &[u8] = b"gv_";

@@ -5,7 +5,7 @@ mod server;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_agent::yaml::Content;
+use grapevine_pipeline::yaml::Content;
 use toml::Value;
 
 use super::Config;

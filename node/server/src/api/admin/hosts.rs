@@ -8,14 +8,14 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_access::hash::new_token;
 use grapevine_access::principal::{Principal, Privilege};
-use grapevine_agent::host::protocol::{
-    CREDENTIAL_PREFIX, ExtendedJoinRequest, ExtendedReport, ExtendedResponse, REQUEST_BYTES_MAX,
-};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::policy;
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::budget;
 use grapevine_ingest::tenant::{SINGLE_TENANT, tenant};
+use grapevine_pipeline::host_protocol::{
+    CREDENTIAL_PREFIX, ExtendedJoinRequest, ExtendedReport, ExtendedResponse, REQUEST_BYTES_MAX,
+};
 use grapevine_querier::sites::links::SiteLinks;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -9,9 +9,9 @@ use axum::response::{IntoResponse, Response};
 use grapevine_access::basic_credentials;
 use grapevine_access::login::Denial;
 use grapevine_access::principal::Principal;
-use grapevine_agent::host::protocol::{CREDENTIAL_PREFIX, RECEIPT_HEADER, REPORT_PATH, SUPPORT_HEADER};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::policy::HostIdentity;
+use grapevine_pipeline::host_protocol::{CREDENTIAL_PREFIX, RECEIPT_HEADER, REPORT_PATH, SUPPORT_HEADER};
 
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::{org_id, text};

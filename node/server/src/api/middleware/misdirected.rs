@@ -7,8 +7,8 @@ use axum::body::to_bytes;
 use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderMap, Method, header};
 use axum::response::Response;
-use grapevine_agent::loss::{Effect, Loss, Warnings};
-use grapevine_agent::syslog::foreign::{binary_protocol, respond};
+use grapevine_pipeline::loss::{Effect, Loss, Warnings};
+use grapevine_pipeline::syslog::foreign::{binary_protocol, respond};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::api::codec::header::text;

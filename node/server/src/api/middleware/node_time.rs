@@ -6,7 +6,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use grapevine_agent::host::protocol::TIME_HEADER;
+use grapevine_pipeline::host_protocol::TIME_HEADER;
 
 use crate::api::codec::header::text;
 use crate::node::Node;

@@ -1,7 +1,7 @@
 //! The routes for hosts.
 
 use axum::routing::on;
-use grapevine_agent::host::protocol::{JOIN_PATH, LEAVE_PATH, REPORT_PATH};
+use grapevine_pipeline::host_protocol::{JOIN_PATH, LEAVE_PATH, REPORT_PATH};
 
 use super::class::{Audit, Class, Memory, Need};
 use super::route::{Route, Section};

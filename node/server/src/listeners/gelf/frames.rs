@@ -4,14 +4,14 @@
 //! its JSON object or at NUL. Other text ends at a newline or at NUL.
 
 use bytes::{Buf, Bytes, BytesMut};
-use grapevine_agent::compression::Codec;
-use grapevine_agent::loss::{Effect, Loss};
-use grapevine_agent::syslog::foreign::binary_protocol;
-use grapevine_agent::syslog::frame::{Frame, boundary};
-use grapevine_agent::syslog::listen::{Foreign, Framing, Splitter};
 use grapevine_ingest::push::body::size_limit;
 use grapevine_ingest::push::error::PushError;
 use grapevine_ingest::push::formats::otlp;
+use grapevine_pipeline::compression::Codec;
+use grapevine_pipeline::loss::{Effect, Loss};
+use grapevine_pipeline::syslog::foreign::binary_protocol;
+use grapevine_pipeline::syslog::frame::{Frame, boundary};
+use grapevine_pipeline::syslog::listen::{Foreign, Framing, Splitter};
 
 use super::chunks::MAGIC;
 
@@ -147,7 +147,7 @@ impl Splitter for Messages {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use grapevine_agent::syslog::listen::Splitter;
+    use grapevine_pipeline::syslog::listen::Splitter;
     use proptest::collection::vec;
     use proptest::prelude::proptest;
     use proptest::sample::select;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, OnceLock};
 
-use grapevine_agent::clock::Stamps;
-use grapevine_agent::syslog::names::{Names, TOO_MANY_NAMES};
-use grapevine_agent::syslog::record::{IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP};
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::push::formats::lines::StreamLines;
 use grapevine_ingest::push::labeling::host::is_placeholder;
+use grapevine_pipeline::clock::Stamps;
+use grapevine_pipeline::syslog::names::{Names, TOO_MANY_NAMES};
+use grapevine_pipeline::syslog::record::{IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP};
 
 use super::message::Message;
 use crate::listeners::syslog::intake::{Input, Intake};

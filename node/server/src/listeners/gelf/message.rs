@@ -6,8 +6,8 @@ use std::fmt;
 
 use grapevine_ingest::push::formats::lines::Line;
 use grapevine_ingest::push::labeling::metadata::normal_name;
-use grapevine_ingest::timestamp;
 use grapevine_logql::severity::Severity;
+use grapevine_pipeline::timestamp;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};

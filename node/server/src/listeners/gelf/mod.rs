@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use grapevine_agent::syslog::listen::{Bounds, Listener};
 use grapevine_base::config::sections::intake::Gelf;
 use grapevine_base::config::sections::server::listen_address;
 use grapevine_base::runtime::exec::Exec;
 use grapevine_ingest::tenant::check_name;
+use grapevine_pipeline::syslog::listen::{Bounds, Listener};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;

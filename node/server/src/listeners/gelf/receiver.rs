@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use grapevine_agent::loss::{Effect, Loss};
-use grapevine_agent::syslog::foreign::binary_protocol;
-use grapevine_agent::syslog::frame::Frame;
-use grapevine_agent::syslog::listen::{Take, Transport};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
+use grapevine_pipeline::loss::{Effect, Loss};
+use grapevine_pipeline::syslog::foreign::binary_protocol;
+use grapevine_pipeline::syslog::frame::Frame;
+use grapevine_pipeline::syslog::listen::{Take, Transport};
 use tokio::time::{Instant, sleep};
 
 use super::chunks::{Chunks, MAGIC, WAIT_MAX};
@@ -177,7 +177,7 @@ mod tests {
     use bytes::Bytes;
     use flate2::Compression;
     use flate2::write::{GzEncoder, ZlibEncoder};
-    use grapevine_agent::syslog::listen::{Take, Transport};
+    use grapevine_pipeline::syslog::listen::{Take, Transport};
     use serde_json::json;
 
     use super::Receiver;

@@ -9,9 +9,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
-use grapevine_agent::clock::Stamps;
-use grapevine_agent::loss::{Effect, Loss, Warnings};
-use grapevine_agent::syslog::record::{IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP};
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::limits::{Limits, TenantLimits};
 use grapevine_base::runtime::env::WallClock;
@@ -27,6 +24,9 @@ use grapevine_ingest::push::labeling::stream_cache::{NamedStream, Naming, Stream
 use grapevine_ingest::push::receipt::{Receipt, Verdict};
 use grapevine_ingest::push::request::{Context, accept_lines};
 use grapevine_ingest::tenant::check_name;
+use grapevine_pipeline::clock::Stamps;
+use grapevine_pipeline::loss::{Effect, Loss, Warnings};
+use grapevine_pipeline::syslog::record::{IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP};
 use tokio::time::{Instant, sleep};
 
 use crate::distributor::Distributor;

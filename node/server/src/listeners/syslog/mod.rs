@@ -9,13 +9,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use grapevine_agent::syslog::listen::{Bounds, Listener};
-use grapevine_agent::syslog::tls;
 use grapevine_base::config::sections::collecting::Syslog;
 use grapevine_base::config::sections::server::listen_address;
 use grapevine_base::runtime::env::WallClock;
 use grapevine_base::tls::secret::Secret;
 use grapevine_ingest::tenant::{SINGLE_TENANT, check_name};
+use grapevine_pipeline::syslog::listen::{Bounds, Listener};
+use grapevine_pipeline::syslog::tls;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;

@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 
 use anyhow::Result;
-use grapevine_agent::syslog::listen::Listener;
 use grapevine_base::config::sections::collecting::Protocol;
+use grapevine_pipeline::syslog::listen::Listener;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;

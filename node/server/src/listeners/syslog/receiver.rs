@@ -6,18 +6,18 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use grapevine_agent::clock::Stamps;
-use grapevine_agent::loss::Loss;
-use grapevine_agent::syslog::frame::Frame;
-use grapevine_agent::syslog::listen::{Take, Transport};
-use grapevine_agent::syslog::message::Message;
-use grapevine_agent::syslog::names::{Names, TOO_MANY_NAMES};
-use grapevine_agent::syslog::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP, Record};
 use grapevine_base::config::sections::collecting::Syslog;
 use grapevine_ingest::push::formats::lines::{Line, StreamLines};
 use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_logql::level::CONTAINER_TAG;
 use grapevine_logql::severity::Severity;
+use grapevine_pipeline::clock::Stamps;
+use grapevine_pipeline::loss::Loss;
+use grapevine_pipeline::syslog::frame::Frame;
+use grapevine_pipeline::syslog::listen::{Take, Transport};
+use grapevine_pipeline::syslog::message::Message;
+use grapevine_pipeline::syslog::names::{Names, TOO_MANY_NAMES};
+use grapevine_pipeline::syslog::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP, Record};
 
 use super::intake::{Input, Intake, Sender};
 
@@ -146,10 +146,10 @@ fn level(severity: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_agent::syslog::frame::of_datagram;
-    use grapevine_agent::syslog::listen::{Take, Transport};
     use grapevine_base::config::sections::collecting::Syslog;
     use grapevine_ingest::tenant::SINGLE_TENANT;
+    use grapevine_pipeline::syslog::frame::of_datagram;
+    use grapevine_pipeline::syslog::listen::{Take, Transport};
 
     use super::Receiver;
     use crate::listeners::syslog::intake::{Intake, NodeParts};

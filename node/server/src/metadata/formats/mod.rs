@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
-use grapevine_agent::stages::TenantFormats;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_gossip::ring::NodeId;
 use grapevine_logql::formats::Formats;
+use grapevine_pipeline::stages::TenantFormats;
 use grapevine_querier::formats::{FormatSource, FormatStage};
 
 use self::check::{check_definition, compile};

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use grapevine_agent::yaml::load::{Fault, NODE_BYTES, Size, TOKENS_MAX, Tree, load, tokens_bound};
 use grapevine_base::runtime::budget;
+use grapevine_pipeline::yaml::load::{Fault, NODE_BYTES, Size, TOKENS_MAX, Tree, load, tokens_bound};
 
 /// The maximum number of nodes, with aliases expanded. It is a hundred times the size of a large group.
 const NODES_MAX: usize = 200_000;

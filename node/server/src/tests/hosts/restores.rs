@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use grapevine_agent::host::protocol::RECEIPT_HEADER;
 use grapevine_base::runtime::env::WallClock;
+use grapevine_pipeline::host_protocol::RECEIPT_HEADER;
 use grapevine_storage::chunk_store::{ChunkStore, StoreLocation, StoreOptions};
 use serde_json::{Value, json};
 

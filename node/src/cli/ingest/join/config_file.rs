@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use grapevine_agent::host::protocol::PUSH_PATH;
 use grapevine_defaults::generated::{is_generated, with_checksum};
 use grapevine_defaults::jobs::DefaultJobs;
+use grapevine_pipeline::host_protocol::PUSH_PATH;
 use serde_json::json;
 
 use super::identity::Host;

@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result};
 use grapevine_agent::discovery::host_name;
-use grapevine_agent::host::protocol::{ExtendedJoinRequest, JoinRequest};
+use grapevine_pipeline::host_protocol::{ExtendedJoinRequest, JoinRequest};
 use grapevine_server::hosts::joined::proof;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;

@@ -6,9 +6,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use grapevine_agent::config::{Client, Login, Setup};
-use grapevine_agent::expand::expand;
 use grapevine_agent::flags::{self, Flags};
 use grapevine_base::tls::secret::Secret;
+use grapevine_pipeline::expand::expand;
 
 use super::layout::{self, Layout};
 use super::service::{self, Service};

@@ -5,12 +5,12 @@ use std::time::Duration;
 use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use grapevine_agent::host::protocol::{
-    CREDENTIAL_PREFIX, ExtendedJoinRequest, JOIN_PATH, JoinResponse, PUSH_PATH, REQUEST_BYTES_MAX,
-};
 use grapevine_agent::send::push::{USER_AGENT, client_builder};
 use grapevine_base::tls::advice;
 use grapevine_base::tls::host::{HostTrust, name_matches};
+use grapevine_pipeline::host_protocol::{
+    CREDENTIAL_PREFIX, ExtendedJoinRequest, JOIN_PATH, JoinResponse, PUSH_PATH, REQUEST_BYTES_MAX,
+};
 use grapevine_server::sites::host_token::HostToken;
 use grapevine_server::sites::link::HubUrl;
 use grapevine_server::sites::token::Token;

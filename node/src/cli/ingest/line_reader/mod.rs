@@ -13,9 +13,9 @@ use std::path::Path;
 
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
-use grapevine_agent::compression::{Codec, FILE_WINDOW_KIB};
 use grapevine_base::shell::quote;
 use grapevine_ingest::push::body::charset::marked;
+use grapevine_pipeline::compression::{Codec, FILE_WINDOW_KIB};
 
 use self::json_array::InvalidArray;
 
@@ -194,8 +194,8 @@ mod tests {
     use std::io::Cursor;
 
     use encoding_rs::{Encoding, KOI8_R};
-    use grapevine_agent::compression::Codec;
-    use grapevine_agent::compression::samples::{self, packed};
+    use grapevine_pipeline::compression::Codec;
+    use grapevine_pipeline::compression::samples::{self, packed};
     use proptest::prelude::*;
 
     use super::Lines;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use clap::{Args, Subcommand};
-use grapevine_agent::events::definitions;
 use grapevine_logql::formats::Format;
+use grapevine_pipeline::events::definitions;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::json;

@@ -10,8 +10,8 @@ use grapevine_agent::config::Journal;
 use grapevine_agent::files::disk::SystemDisk;
 use grapevine_agent::journal::file::{JournalEntry, Place};
 use grapevine_agent::journal::{Directory, entry_labels};
-use grapevine_agent::relabel::Rule;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_pipeline::relabel::Rule;
 
 use super::feed::{Enough, LINES_MAX, Outlet, Record};
 use crate::cli::output::LabelMap;
@@ -100,7 +100,7 @@ impl HostJournal {
 #[cfg(test)]
 mod tests {
     use grapevine_agent::journal::file::{JournalEntry, Place};
-    use grapevine_agent::labels::to_selector;
+    use grapevine_pipeline::labels::to_selector;
 
     use super::{HostJournal, LABEL_BYTES_MAX, STREAMS_MAX};
 

@@ -10,11 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use encoding_rs::UTF_8;
-use grapevine_agent::events::{Boundaries, Boundary, Recognizer, service_of_path};
 use grapevine_agent::files::disk::{Disk, OpenFile, SystemDisk, read_full};
 use grapevine_agent::files::{Chunk, Target, Tracker, inflate};
-use grapevine_agent::timestamp::LineClock;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_pipeline::events::{Boundaries, Boundary, Recognizer, service_of_path};
+use grapevine_pipeline::timestamp::LineClock;
 use jiff::tz::TimeZone;
 
 use super::feed::{BYTES_MAX, Enough, LINE_BYTES_MAX, LINES_MAX, Outlet, Record};

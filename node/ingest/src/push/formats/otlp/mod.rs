@@ -10,15 +10,15 @@ mod record;
 mod request;
 mod value;
 
-use bytes::Bytes;
-use grapevine_agent::compression::Codec;
-pub use grapevine_base::config::limits::otlp as attributes;
 use grapevine_base::config::limits::otlp::OtlpConfig;
+use grapevine_pipeline::compression::Codec;
 
 use crate::push::batch::{BatchBuilder, PushBatch};
 use crate::push::body::content::{self, Encoding, Format};
 use crate::push::error::PushError;
 use crate::push::labeling::stream_cache::Naming;
+use bytes::Bytes;
+pub use grapevine_base::config::limits::otlp as attributes;
 
 /// The two formats of a request. Unlike the Loki push, the type must be one of the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,8 +87,8 @@ pub fn decode(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use grapevine_agent::compression::{Codec, samples};
     use grapevine_base::config::limits::otlp::OtlpConfig;
+    use grapevine_pipeline::compression::{Codec, samples};
     use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
     use proptest::prelude::*;
     use prost::Message;

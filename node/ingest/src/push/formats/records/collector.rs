@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use grapevine_agent::syslog::names::TOO_MANY_NAMES;
-use grapevine_agent::syslog::record::IMPOSSIBLE_TIMESTAMP;
 use grapevine_logql::severity::Severity;
+use grapevine_pipeline::syslog::names::TOO_MANY_NAMES;
+use grapevine_pipeline::syslog::record::IMPOSSIBLE_TIMESTAMP;
+use grapevine_pipeline::timestamp;
 use jiff::tz::TimeZone;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -23,7 +24,6 @@ use crate::push::error::PushError;
 use crate::push::formats::json::reader::Reader;
 use crate::push::labeling::host::Confidence;
 use crate::push::request::Context;
-use crate::timestamp;
 
 /// Arrival times run ahead of the clock by at most this many nanoseconds. They are further ahead only after the clock was
 /// set back.

@@ -1,6 +1,7 @@
 //! Scans a JSON object into a flat list of fields, and finds those that have a role.
 
 use grapevine_logql::severity::Severity;
+use grapevine_pipeline::timestamp;
 use jiff::tz::TimeZone;
 
 use super::names::{NameId, Names};
@@ -11,7 +12,6 @@ use crate::push::error::PushError;
 use crate::push::formats::json::reader::{Reader, Str};
 use crate::push::labeling::host::is_placeholder;
 use crate::push::request::Context;
-use crate::timestamp;
 
 /// Maximum depth to which objects are flattened, which limits the recursion. A deeper object is one field with its JSON text.
 pub(super) const DEPTH_MAX: usize = 16;

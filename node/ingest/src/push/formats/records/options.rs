@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use grapevine_agent::clock::Stamps;
+use grapevine_pipeline::clock::Stamps;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::push::error::PushError;

@@ -4,9 +4,9 @@
 
 use grapevine_logql::formats::MESSAGE_FIELDS;
 use grapevine_logql::severity;
+use grapevine_pipeline::timestamp;
 
 use super::options::{CHANNEL, HOST, INDEX, Options, Protocol, SERVICE_NAME, SOURCETYPE};
-use crate::timestamp;
 
 const EVENT_ID_FIELDS: [&str; 3] = ["winlog.event_id", "System.EventID", "EventID"];
 /// The computer of a Windows event comes first, because `host.name` may be the collector of forwarded events.

@@ -354,7 +354,7 @@ proptest! {
         let result = run(protocol, "", &Limits::default(), &body, decode);
         let is_text = str::from_utf8(&body).is_ok_and(|text| !text.contains(|c: char| c.is_control() && !c.is_whitespace()));
         let is_binary = !is_text && format!("{result:?}").contains("not text");
-        prop_assert!(result.is_ok() || is_binary || grapevine_agent::compression::Codec::of(&body).is_some(), "{result:?}");
+        prop_assert!(result.is_ok() || is_binary || grapevine_pipeline::compression::Codec::of(&body).is_some(), "{result:?}");
     }
 }
 

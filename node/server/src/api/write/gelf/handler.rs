@@ -7,14 +7,14 @@ use axum::extract::{FromRef, Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, post};
-use grapevine_agent::loss::{Effect, Loss};
-use grapevine_agent::syslog::listen::Splitter;
 use grapevine_base::policy;
 use grapevine_ingest::push::batch::origin::Origin;
 use grapevine_ingest::push::body::binary::check_text;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
+use grapevine_pipeline::loss::{Effect, Loss};
+use grapevine_pipeline::syslog::listen::Splitter;
 
 use crate::api::codec::header::{org_id, text};
 use crate::api::state::ApiState;

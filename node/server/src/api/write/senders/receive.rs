@@ -6,7 +6,6 @@ use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use grapevine_agent::clock::Stamps;
 use grapevine_base::policy;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::PushError;
@@ -15,6 +14,7 @@ use grapevine_ingest::push::formats::records::options::{Options, Protocol};
 use grapevine_ingest::push::receipt::Receipt;
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
+use grapevine_pipeline::clock::Stamps;
 
 use super::host_limit::limit_hosts;
 use crate::api::codec::header::{org_id, text};

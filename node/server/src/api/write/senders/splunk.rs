@@ -8,13 +8,13 @@ use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use grapevine_agent::loss::{Effect, Loss};
 use grapevine_base::disk::Gate;
 use grapevine_ingest::push::error::{ErrorCode, ErrorShape, PushError};
 use grapevine_ingest::push::formats::records;
 use grapevine_ingest::push::formats::records::options::{Options, Protocol};
 use grapevine_ingest::push::receipt::Verdict;
 use grapevine_ingest::push::request::Context;
+use grapevine_pipeline::loss::{Effect, Loss};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -33,7 +33,7 @@ impl Entry {
     }
 
     /// Gives the line a time from the host's clock, as opposed to one that the line itself has.
-    pub(crate) fn stamp(&mut self, timestamp: i64) {
+    pub fn stamp(&mut self, timestamp: i64) {
         self.timestamp = timestamp;
         self.extracted.is_stamped = true;
     }
@@ -45,7 +45,7 @@ impl Entry {
     }
 
     /// Moves the line by the offset of the host's clock, unless it has its own time.
-    pub(crate) fn correct_stamp(&mut self, offset: i64) {
+    pub fn correct_stamp(&mut self, offset: i64) {
         if self.extracted.is_stamped {
             self.timestamp = self.timestamp.saturating_add(offset);
         }
@@ -72,11 +72,11 @@ pub struct Extracted {
     /// In a node, the JSON document of which the line is the message. It is empty if the sender had fields in another format.
     pub(crate) document: Option<String>,
     /// The modification time of the line's file when the line was read, in nanoseconds since the Unix epoch.
-    pub(crate) modified: Option<NonZeroI64>,
+    pub modified: Option<NonZeroI64>,
     /// Whether the line's time is from [`Entry::stamp`].
     is_stamped: bool,
     /// Whether the line was written before its source was collected. It is skipped if the server rejects it as too old.
-    pub(crate) is_history: bool,
+    pub is_history: bool,
 }
 
 impl Extracted {

@@ -79,7 +79,7 @@ fn reads_timestamps(node: &Node) -> bool {
 }
 
 /// Whether a list of stages may choose the tenant of a line.
-pub(crate) fn sets_tenants(node: &Node) -> bool {
+pub fn sets_tenants(node: &Node) -> bool {
     match &node.content {
         Content::List(items) => items.iter().any(sets_tenants),
         Content::Map(pairs) => {
@@ -149,7 +149,7 @@ impl Pipeline {
 
     /// Takes lines that were sent before a restart, so that later repetitions of them get other timestamps. Nothing
     /// is sent or counted.
-    pub(crate) fn replay(&mut self, entries: Vec<Entry>, time: i64) {
+    pub fn replay(&mut self, entries: Vec<Entry>, time: i64) {
         let Some(repeats) = self.repeats.as_deref_mut().filter(|_| !entries.is_empty()) else { return };
         let Repeats { times, config, replayer } = repeats;
         let build = || Pipeline::read_nested(Some(&*config), &Remarks::default()).unwrap_or_default();
@@ -163,7 +163,7 @@ impl Pipeline {
     }
 
     /// Continues to keep apart the repetitions of lines that an earlier pipeline of the job has sent.
-    pub(crate) fn succeed(&mut self, earlier: Pipeline) {
+    pub fn succeed(&mut self, earlier: Pipeline) {
         if let (Some(own), Some(earlier)) = (&mut self.repeats, earlier.repeats) {
             own.times = earlier.times;
         }
@@ -204,7 +204,7 @@ impl Pipeline {
     }
 
     /// Like [`Self::explain`], for the lines that stages still hold at the end of the input.
-    pub(crate) fn explain_end(&mut self, now: &Now<'_>, tell: &mut dyn FnMut(&str, &[Entry])) -> Vec<Entry> {
+    pub fn explain_end(&mut self, now: &Now<'_>, tell: &mut dyn FnMut(&str, &[Entry])) -> Vec<Entry> {
         self.trace(Vec::new(), true, now, tell)
     }
 

@@ -43,11 +43,11 @@ pub struct Loss {
     pub message: &'static str,
 }
 
-pub(crate) const fn dropped(reason: &'static str, message: &'static str) -> Loss {
+pub const fn dropped(reason: &'static str, message: &'static str) -> Loss {
     Loss { effect: Effect::Dropped, reason, message }
 }
 
-pub(crate) const fn altered(reason: &'static str, message: &'static str) -> Loss {
+pub const fn altered(reason: &'static str, message: &'static str) -> Loss {
     Loss { effect: Effect::Altered, reason, message }
 }
 
@@ -64,7 +64,7 @@ impl Warnings {
         if self.is_due(loss.reason, source, Instant::now()) {
             let (reason, detail) = (loss.reason, detail.to_string());
             let detail = Some(detail.as_str()).filter(|detail| !detail.is_empty());
-            tracing::warn!(reason, source, count, detail, "{}", loss.message);
+            tracing::warn!(target: "grapevine_agent::loss", reason, source, count, detail, "{}", loss.message);
         }
     }
 

@@ -3,6 +3,7 @@
 //! The agent's file reader, `grapevine push` and the node's push API share this module. The caller limits the decoder's
 //! memory, because a local file may be trusted with a larger window than a request body.
 
+pub mod journal;
 #[cfg(any(test, feature = "testdata"))]
 pub mod samples;
 

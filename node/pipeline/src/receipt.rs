@@ -120,7 +120,7 @@ impl Receipts {
         Receipts { first, rest: Vec::new() }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.first.is_none()
     }
 

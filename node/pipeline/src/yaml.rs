@@ -54,7 +54,7 @@ impl Remarks {
         self.files.borrow_mut().push(path.into());
     }
 
-    pub(crate) fn take_files(&self) -> Vec<PathBuf> {
+    pub fn take_files(&self) -> Vec<PathBuf> {
         self.files.take()
     }
 
@@ -326,14 +326,14 @@ impl<'y> Section<'y> {
     }
 
     /// Reads the path of a file that the agent needs. Every such setting must use this or [`Self::files`].
-    pub(crate) fn file(&self, name: &'static str) -> Read<Option<PathBuf>> {
+    pub fn file(&self, name: &'static str) -> Read<Option<PathBuf>> {
         let path = self.text(name)?.filter(|path| !path.is_empty()).map(PathBuf::from);
 
         Ok(path.inspect(|path| self.remarks.add_file(path)))
     }
 
     /// Like [`Self::file`], for a list of paths or globs.
-    pub(crate) fn files(&self, name: &'static str) -> Read<Vec<String>> {
+    pub fn files(&self, name: &'static str) -> Read<Vec<String>> {
         self.texts(name).inspect(|paths| paths.iter().for_each(|path| self.remarks.add_file(path)))
     }
 

@@ -74,7 +74,7 @@ impl Record {
 }
 
 /// Decodes UTF-8. Invalid bytes are read as windows-1252, which has a character for each, so that none is lost.
-pub(super) fn decode(bytes: &[u8]) -> Cow<'_, str> {
+pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes) {
         return Cow::Borrowed(text);
     }

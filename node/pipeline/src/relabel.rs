@@ -3,7 +3,7 @@
 use grapevine_logql::re2::Re2;
 use md5::{Digest, Md5};
 
-use crate::files::pattern;
+use crate::glob;
 use crate::labels::{Labels, is_name};
 use crate::yaml::{Node, Problem, Remarks, Section, Unknown};
 
@@ -54,7 +54,7 @@ pub fn relabel(mut labels: Labels, rules: &[Rule]) -> Option<Labels> {
 
 impl Rule {
     /// A rule that keeps a target from reading the files that match an absolute pattern.
-    pub(crate) fn excluding(pattern: String) -> Rule {
+    pub fn excluding(pattern: String) -> Rule {
         Rule {
             sources: vec![PATH_EXCLUDE.to_owned()],
             separator: String::new(),
@@ -67,7 +67,7 @@ impl Rule {
     }
 
     /// Whether `label` is one of the rule's source labels.
-    pub(crate) fn reads(&self, label: &str) -> bool {
+    pub fn reads(&self, label: &str) -> bool {
         self.sources.iter().any(|source| source == label)
     }
 
@@ -143,7 +143,7 @@ impl Rule {
             Action::Exclude => {
                 // A relative pattern starts at the working directory, and an empty one has no absolute form.
                 let own = std::path::absolute(&value).ok().map(|path| path.to_string_lossy().into_owned());
-                set(labels, &self.target, pattern::any_of(own.into_iter().chain([self.replacement.clone()])));
+                set(labels, &self.target, glob::any_of(own.into_iter().chain([self.replacement.clone()])));
             }
             Action::Lowercase => set(labels, &self.target, value.to_lowercase()),
             Action::Uppercase => set(labels, &self.target, value.to_uppercase()),

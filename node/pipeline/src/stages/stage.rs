@@ -69,7 +69,7 @@ impl<'n> Now<'n> {
     }
 
     /// Number of lines that stages have dropped in this call.
-    pub(crate) fn drops(&self) -> u64 {
+    pub fn drops(&self) -> u64 {
         self.drops.get()
     }
 

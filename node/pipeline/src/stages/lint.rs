@@ -60,14 +60,14 @@ pub fn findings(config: &Node, known: &KnownLabels) -> Vec<(usize, Finding)> {
 }
 
 /// Adds the findings in one of the agent's jobs to the warnings of its file.
-pub(crate) fn check_job(job: &Node, remarks: &Remarks) {
+pub fn check_job(job: &Node, remarks: &Remarks) {
     for (line, Finding { is_error, message }) in findings(job, &known_labels(job)) {
         remarks.add(line, if is_error { format!("{ERROR_PREFIX}{message}") } else { message });
     }
 }
 
 /// Whether a warning is an error for `-check-syntax`.
-pub(crate) fn fails_check(remark: &Problem) -> bool {
+pub fn fails_check(remark: &Problem) -> bool {
     remark.message.starts_with(ERROR_PREFIX)
 }
 

@@ -48,7 +48,7 @@ impl Listener {
     /// Receives datagrams.
     pub async fn datagrams(self, socket: UdpSocket) {
         if let Err(error) = SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES) {
-            tracing::debug!(%error, "failed to enlarge the UDP receive buffer");
+            tracing::debug!(target: "grapevine_agent::syslog", %error, "failed to enlarge the UDP receive buffer");
         }
         let local = socket.local_addr().map(|address| format!("udp://{address}")).unwrap_or_default();
         let report = InFlight { taker: &*self.taker, source: &local, count: 0 };

@@ -77,7 +77,7 @@ impl Listener {
         // only the connections whose sender is gone.
         let idle = self.bounds.idle.clamp(Duration::from_secs(1), Duration::from_secs(7200));
         if let Err(error) = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(idle)) {
-            tracing::debug!(%error, %sender, "failed to enable TCP keepalive");
+            tracing::debug!(target: "grapevine_agent::syslog", %error, %sender, "failed to enable TCP keepalive");
         }
         let Some(acceptor) = acceptor else {
             if let Some(http) = &self.http {

@@ -119,7 +119,7 @@ impl LineClock {
     }
 
     /// Prepares for any file, also one without timestamps, whose new lines must not move to dates that they mention.
-    pub(crate) fn for_agent(self, format: Option<TimeFormat>) -> Self {
+    pub fn for_agent(self, format: Option<TimeFormat>) -> Self {
         LineClock { needs_header: format.is_none(), format, ..self }
     }
 
@@ -178,7 +178,7 @@ impl LineClock {
     }
 
     /// What the next line says about its time.
-    pub(crate) fn timestamp(&mut self, line: &[u8], event: &Event) -> Timestamp {
+    pub fn timestamp(&mut self, line: &[u8], event: &Event) -> Timestamp {
         let formats = event.formats();
         let is_multiline = formats.iter().any(|format| format.is_multiline());
         if !formats.is_empty() {

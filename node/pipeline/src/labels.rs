@@ -41,7 +41,7 @@ pub fn to_selector(labels: &Labels) -> String {
 }
 
 /// Reverses [`to_selector`].
-pub(crate) fn from_selector(selector: &str) -> Option<Labels> {
+pub fn from_selector(selector: &str) -> Option<Labels> {
     let matchers = parse_matchers(selector).ok()?;
 
     Some(matchers.into_iter().map(|matcher| (matcher.name, matcher.value)).collect())

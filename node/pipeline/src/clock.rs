@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// In nanoseconds.
-pub(crate) const SECOND: i64 = 1_000_000_000;
+pub const SECOND: i64 = 1_000_000_000;
 /// Two times that differ by more than this show a wrong or stepped clock. It is well above the delay of a busy thread, and
 /// above the resolution of HTTP dates.
-pub(crate) const TOLERANCE: i64 = 5 * SECOND;
+pub const TOLERANCE: i64 = 5 * SECOND;
 
-pub(crate) fn nanos(duration: Duration) -> i64 {
+pub fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
 

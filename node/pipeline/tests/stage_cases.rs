@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grapevine_agent::entry::Entry;
-use grapevine_agent::labels::Labels;
-use grapevine_agent::stages::{Now, Pipeline};
-use grapevine_agent::yaml::{Remarks, read};
+use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::labels::Labels;
+use grapevine_pipeline::stages::{Now, Pipeline};
+use grapevine_pipeline::yaml::{Remarks, read};
 use serde::Deserialize;
 
 #[derive(Debug, Deserialize)]
