@@ -7,6 +7,7 @@
 pub mod check;
 pub mod command;
 pub mod config;
+pub mod defaults;
 pub mod discovery;
 pub mod docker;
 pub mod exec;

@@ -3,10 +3,10 @@
 use std::mem::discriminant;
 use std::path::Path;
 
-use grapevine_defaults::jobs::{DefaultJobs, Sources};
 use grapevine_pipeline::yaml::{self, Node, Problem, Remarks, Section};
 
 use super::{Job, Setup, Source};
+use crate::defaults::jobs::{DefaultJobs, Sources};
 
 /// Adds the default jobs before those of the drop-ins, and returns their number. `written` has the jobs in the file.
 pub(super) fn add(setup: &mut Setup, written: &str, root: &Path) -> Result<usize, Problem> {
@@ -44,11 +44,10 @@ pub(super) fn add(setup: &mut Setup, written: &str, root: &Path) -> Result<usize
 
 #[cfg(test)]
 mod tests {
-    use grapevine_defaults::generated::with_checksum;
-    use grapevine_defaults::jobs::DefaultJobs;
-
     use crate::config::loader::Loader;
     use crate::config::{self, Source};
+    use crate::defaults::generated::with_checksum;
+    use crate::defaults::jobs::DefaultJobs;
     use crate::discovery::to_targets;
     use crate::files::pattern::Pattern;
     use crate::flags::Flags;

@@ -5,13 +5,13 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use grapevine_defaults::generated;
 use grapevine_pipeline::expand::expand;
 use grapevine_pipeline::stages::lint;
 use grapevine_pipeline::yaml::{Problem, Remarks};
 
 use super::drop_ins::DropIns;
 use super::{Setup, Source, default_jobs};
+use crate::defaults::generated;
 use crate::discovery::kubeconfig_files;
 use crate::flags::Flags;
 use crate::limits::CONFIG_BYTES_MAX;

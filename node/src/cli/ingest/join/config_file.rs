@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use grapevine_defaults::generated::{is_generated, with_checksum};
-use grapevine_defaults::jobs::DefaultJobs;
+use grapevine_agent::defaults::generated::{is_generated, with_checksum};
+use grapevine_agent::defaults::jobs::DefaultJobs;
 use grapevine_pipeline::host_protocol::PUSH_PATH;
 use serde_json::json;
 

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
-use grapevine_defaults::generated::is_generated;
+use grapevine_agent::defaults::generated::is_generated;
 use grapevine_server::sites::host_token::HostToken;
 
 use self::installation::{Installation, usage};
