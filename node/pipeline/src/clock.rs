@@ -10,6 +10,7 @@ pub const SECOND: i64 = 1_000_000_000;
 /// above the resolution of HTTP dates.
 pub const TOLERANCE: i64 = 5 * SECOND;
 
+#[inline]
 pub fn nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
@@ -40,6 +41,7 @@ pub struct Stamps {
 impl Stamps {
     /// Reserves `count` consecutive timestamps, at `now` or as soon after it as possible, and returns the first. They
     /// follow a clock that is stepped back, because equal lines will not meet in the same nanosecond again.
+    #[inline]
     pub fn take(&self, now: i64, count: usize) -> i64 {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         let next = |last: i64| {

@@ -28,11 +28,13 @@ pub struct Entry {
 
 impl Entry {
     /// Creates an entry for a line from a source, without allocating.
+    #[inline]
     pub fn new(labels: Arc<Labels>, timestamp: i64, line: Bytes, receipts: Receipts) -> Self {
         Entry { labels, extracted: Extracted::default(), timestamp, line, metadata: Vec::new(), receipts }
     }
 
     /// Gives the line a time from the host's clock, as opposed to one that the line itself has.
+    #[inline]
     pub fn stamp(&mut self, timestamp: i64) {
         self.timestamp = timestamp;
         self.extracted.is_stamped = true;
@@ -45,6 +47,7 @@ impl Entry {
     }
 
     /// Moves the line by the offset of the host's clock, unless it has its own time.
+    #[inline]
     pub fn correct_stamp(&mut self, offset: i64) {
         if self.extracted.is_stamped {
             self.timestamp = self.timestamp.saturating_add(offset);

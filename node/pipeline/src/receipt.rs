@@ -87,6 +87,7 @@ struct Span {
 
 impl Span {
     /// Absorbs `next` if it continues this range. Returns whether it did.
+    #[inline]
     fn extend(&mut self, next: &Span) -> bool {
         let follows = next.first == 0 || self.first == 0 || next.first == self.last + 1;
         if !follows || !Arc::ptr_eq(&self.mark, &next.mark) {
@@ -112,6 +113,7 @@ pub struct Receipts {
 impl Receipts {
     /// Creates a receipt for a line of the same span. `number` must exceed the numbers of earlier lines and be the same
     /// when the line is read again, or be 0 for an unnumbered line.
+    #[inline]
     pub fn line(&self, number: u64) -> Receipts {
         let first = self.first.as_ref().map(|span| {
             span.mark.open.fetch_add(1, Ordering::Relaxed);
@@ -120,11 +122,14 @@ impl Receipts {
         Receipts { first, rest: Vec::new() }
     }
 
+    /// Whether there is no token, as for a line that cannot be read again.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.first.is_none()
     }
 
     /// Merges `other` into these receipts.
+    #[inline]
     pub fn join(&mut self, other: Receipts) {
         for span in other.first.into_iter().chain(other.rest) {
             let last = self.rest.last_mut().or(self.first.as_mut());
@@ -146,6 +151,7 @@ impl Receipts {
     }
 
     /// Acknowledges the lines.
+    #[inline]
     pub fn settle(self) {
         for span in self.first.into_iter().chain(self.rest) {
             let open = span.mark.open.fetch_sub(span.receipts, Ordering::Release);

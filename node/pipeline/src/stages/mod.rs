@@ -59,6 +59,7 @@ struct Repeats {
 }
 
 /// The last step for every line that leaves a pipeline.
+#[inline]
 fn finish(repeats: &mut Option<Box<Repeats>>, mut entry: Entry) -> Entry {
     if let Some(repeats) = repeats {
         repeats.times.assign(&mut entry);
@@ -137,11 +138,13 @@ impl Pipeline {
     }
 
     /// Whether the pipeline has no stages.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.stages.is_empty()
     }
 
     /// Processes a line and passes zero or more entries to `out`.
+    #[inline]
     pub fn process(&mut self, mut entry: Entry, now: &Now<'_>, out: &mut dyn FnMut(Entry)) {
         entry.extracted.take_labels(&entry.labels);
         feed(&mut self.stages, entry, now, &mut |entry| out(finish(&mut self.repeats, entry)));

@@ -38,11 +38,13 @@ struct Record {
 
 impl<'n> Now<'n> {
     /// Creates a context for a call at `time`.
+    #[inline]
     pub fn new(time: i64, recorder: &'n dyn Recorder) -> Self {
         Now { recorder: Some(recorder), ..Now::silent(time) }
     }
 
     /// Creates a context that leaves counting and logging to the caller.
+    #[inline]
     pub fn silent(time: i64) -> Self {
         Now {
             time,
@@ -64,11 +66,13 @@ impl<'n> Now<'n> {
     }
 
     /// How long to wait before the next line, as requested by a `limit` stage that does not drop lines.
+    #[inline]
     pub fn pause(&self) -> Duration {
         self.pause.get()
     }
 
     /// Number of lines that stages have dropped in this call.
+    #[inline]
     pub fn drops(&self) -> u64 {
         self.drops.get()
     }
