@@ -55,38 +55,18 @@ pub struct Wish {
 
 /// A notification that is due.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Due<'a> {
-    /// The labels that its alerts have in common.
-    pub group: Vec<(String, String)>,
+pub(crate) struct Due<'a> {
     /// The alerts to report as firing, oldest first; some may be resolved by now. If this and `resolved` are empty,
     /// nothing is sent and only `told` is stored.
-    pub firing: Vec<&'a Alert>,
+    pub(crate) firing: Vec<&'a Alert>,
     /// The alerts to report as resolved.
-    pub resolved: Vec<&'a Alert>,
+    pub(crate) resolved: Vec<&'a Alert>,
     /// The record to store for this notification.
-    pub told: Told,
+    pub(crate) told: Told,
 }
 
 /// The labels that the alerts of one notification have in common.
 pub type GroupLabels = Vec<(String, String)>;
-
-/// The notifications that are due for a receiver. `told` returns the record of a group's last notification.
-pub fn due<'a>(
-    wish: &Wish,
-    alerts: impl Iterator<Item = &'a Alert>,
-    silences: &[&Silence],
-    told: impl Fn(&[(String, String)]) -> Option<Told>,
-    now: i64,
-) -> Vec<Due<'a>> {
-    let external = Labels::new();
-    let is_silenced = |alert: &Alert, time| is_silenced(silences, alert, &external, time);
-    let audible = alerts.filter(|alert| !is_hidden(alert, now, is_silenced));
-    let messages = groups(wish, audible, &external).into_iter().filter_map(|(group, alerts)| {
-        let before = told(&group).unwrap_or_default();
-        Some(Due { group, ..message(wish, &alerts, &before, (now, Some(now)), &|_| false)? })
-    });
-    messages.collect()
-}
 
 /// Whether an alert satisfies all matchers. `external` are labels that notifications add where the alert lacks them.
 pub fn matches(matchers: &[Matcher], alert: &Alert, external: &Labels) -> bool {
@@ -138,8 +118,8 @@ pub(crate) fn is_unreported(alert: &Alert, told: &Told) -> bool {
     alert.phase == Phase::Resolved && !told.firing.contains(&id) && !was_resolved
 }
 
-/// The next notification for one group of alerts, if one is due. Its `group` is empty. `repeat_time` is the time by which
-/// `repeat_interval` is measured, or `None` if nothing is to be repeated now.
+/// The next notification for one group of alerts, if one is due. `repeat_time` is the time by which `repeat_interval`
+/// is measured, or `None` if nothing is to be repeated now.
 pub(crate) fn message<'a>(
     wish: &Wish,
     alerts: &[&'a Alert],
@@ -182,7 +162,7 @@ pub(crate) fn message<'a>(
                 .filter(|alert| !is_unreported(alert, before))
                 .map(|alert| alert.episode())
                 .collect();
-            Due { group: Vec::new(), firing: Vec::new(), resolved: Vec::new(), told }
+            Due { firing: Vec::new(), resolved: Vec::new(), told }
         });
     }
     let mut told = Told {
@@ -206,14 +186,12 @@ pub(crate) fn message<'a>(
         resolved.extend(others);
     }
     firing.sort_by_key(|alert| alert.fired_at);
-    Some(Due { group: Vec::new(), firing, resolved, told })
+    Some(Due { firing, resolved, told })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use super::{Due, GroupLabels, Rhythm, Told, Wish, due, groups, is_silenced};
+    use super::{Rhythm, Wish, groups, is_silenced};
     use crate::evaluate::{Alert, Phase, Proof};
     use crate::facts::Facts;
     use crate::queue::{Planner, QueueId, add_open_groups};
@@ -266,7 +244,7 @@ mod tests {
         for (group, live) in &groups {
             let id = QueueId { tenant: "t", destination: "r", group };
             let before = id.told(facts).cloned().unwrap_or_default();
-            let planned = planner.plan((id, id.queue(facts)), live, &before, 0);
+            let planned = planner.plan((id, id.queue(facts)), live, &before, 0, &|_| false);
             planned.into_iter().flatten().for_each(|(key, what)| facts.put(key, what, now, 1));
             for notification in id.queue(facts).notifications() {
                 let (mut firing, resolved): (Vec<&Alert>, Vec<&Alert>) =
@@ -279,7 +257,7 @@ mod tests {
         delivered
     }
 
-    /// Runs the planner once a minute, and returns its notifications. The public function `due` must agree with it.
+    /// Runs the planner once a minute, and returns its notifications.
     fn notification_history(
         wish: &Wish,
         silences: &[&Silence],
@@ -287,22 +265,9 @@ mod tests {
         alerts: impl Fn(i64) -> Vec<Alert>,
     ) -> Vec<String> {
         let mut facts = Facts::default();
-        let mut records: BTreeMap<GroupLabels, Told> = BTreeMap::new();
-        let (mut planned, mut from_due) = (Vec::new(), Vec::new());
-        for minute in 0..minutes {
-            let alerts = alerts(minute);
-            planned.extend(plan_and_deliver(&mut facts, wish, silences, &alerts, minute));
-            let all =
-                due(wish, alerts.iter(), silences, |group| records.get(group).cloned(), minute * MINUTE);
-            for Due { group, firing, resolved, told } in all {
-                if !firing.is_empty() || !resolved.is_empty() {
-                    from_due.push(describe(minute, &firing, &resolved));
-                }
-                records.insert(group, told);
-            }
-        }
-        assert_eq!(from_due, planned, "`due` differs from the planner");
-        planned
+        (0..minutes)
+            .flat_map(|minute| plan_and_deliver(&mut facts, wish, silences, &alerts(minute), minute))
+            .collect()
     }
 
     fn wish(wait: i64, interval: i64, repeat: i64) -> Wish {

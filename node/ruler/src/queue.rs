@@ -147,18 +147,8 @@ impl std::fmt::Debug for Planner<'_> {
 impl Planner<'_> {
     /// The facts to write for one group, if anything changes. `live` are its firing and recently resolved alerts.
     /// `jumped` is how far the clock has jumped ahead since the last notification, in ns; that time causes no repeat.
+    /// A new urgent alert does not wait for `group_interval`, and is never sent only as resolved.
     pub fn plan(
-        &mut self,
-        queue: (QueueId<'_>, Queue<'_>),
-        live: &[&Alert],
-        before: &Told,
-        jumped: i64,
-    ) -> Option<[(Key, What); 2]> {
-        self.plan_with_urgent(queue, live, before, jumped, &|_| false)
-    }
-
-    /// Like [`Self::plan`], but a new urgent alert does not wait for `group_interval`, and is never sent only as resolved.
-    pub fn plan_with_urgent(
         &mut self,
         (id, queue): (QueueId<'_>, Queue<'_>),
         live: &[&Alert],
@@ -358,7 +348,7 @@ mod tests {
                 Planner { wish: &self.wish, alerts_max: 100, now, last_number, is_silenced, phase_of };
             let told = ID.told(&self.facts).cloned().unwrap_or_default();
             let live = groups(&self.wish, self.alerts.values(), &Labels::new()).into_values().flatten();
-            let planned = planner.plan((ID, queue), &live.collect::<Vec<_>>(), &told, jumped);
+            let planned = planner.plan((ID, queue), &live.collect::<Vec<_>>(), &told, jumped, &|_| false);
             planned.into_iter().flatten().for_each(|(key, what)| self.facts.put(key, what, now, 1));
             let numbers: Vec<u64> = ID.queue(&self.facts).notifications().map(|one| one.number).collect();
             for next in numbers.into_iter().filter(|_| is_up) {

@@ -71,7 +71,7 @@ mod tests {
             };
             let told = ID.told(&facts).cloned().unwrap_or_default();
             let live = Vec::from_iter(alerts.values());
-            let planned = planner.plan_with_urgent((ID, ID.queue(&facts)), &live, &told, 0, &|_| is_urgent);
+            let planned = planner.plan((ID, ID.queue(&facts)), &live, &told, 0, &|_| is_urgent);
             planned.into_iter().flatten().for_each(|(key, what)| facts.put(key, what, now, 1));
 
             for notification in ID.queue(&facts).notifications() {

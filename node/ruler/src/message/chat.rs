@@ -1,6 +1,5 @@
 //! The built-in webhook formats: the request that each service expects.
 
-use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use url::Url;
@@ -105,11 +104,6 @@ impl Message {
         };
         self.firing.iter().map(|alert| of(alert.labels.get("severity"))).max().unwrap_or(Urgency::Resolved)
     }
-
-    /// [`Localized::request`] with times in UTC.
-    pub fn request(&self, form: Form, url: &Url) -> Request {
-        self.in_zone(&TimeZone::UTC).request(form, url)
-    }
 }
 
 impl Localized<'_> {
@@ -192,7 +186,7 @@ mod tests {
 
     /// Returns the body of the request, after checking it against the limits of the service.
     fn within_limits(message: &Message, form: Form) -> Json {
-        let body = message.request(form, &Url::parse("https://x.example/y?chat_id=1").unwrap()).body;
+        let body = message.in_utc().request(form, &Url::parse("https://x.example/y?chat_id=1").unwrap()).body;
         let field = |pointer: &str| body.pointer(pointer).unwrap().as_str().unwrap();
         let bytes = body.to_string().len();
         let fits = match form {
@@ -213,7 +207,7 @@ mod tests {
         let mut message = message();
         message.firing[0].annotations.insert("description".into(), annotation.into());
         message.firing[0].proof.lines[0].text = line.into();
-        let request = message.request(form, &Url::parse(url).unwrap());
+        let request = message.in_utc().request(form, &Url::parse(url).unwrap());
         (request.url.into(), request.body)
     }
 
@@ -311,8 +305,8 @@ mod tests {
         for form in CHATS.map(Some).into_iter().chain([None, Some(Form::Alertmanager)]) {
             let message = hosts(alerts_max(form));
             let text = match form {
-                None => message.text(),
-                Some(Form::Alertmanager) => message.json()["alerts"].to_string(),
+                None => message.in_utc().text(),
+                Some(Form::Alertmanager) => message.in_utc().json()["alerts"].to_string(),
                 Some(form) => within_limits(&message, form).to_string().replace('\\', ""),
             };
             assert_eq!(text.matches(".berlin.example.net").count(), alerts_max(form), "{form:?}");

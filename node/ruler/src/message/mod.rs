@@ -12,7 +12,6 @@ mod template;
 mod webhook;
 
 use jiff::tz::TimeZone;
-use serde_json::Value as Json;
 
 use self::alert::{headline, is_about_a_line};
 use self::budget::Budget;
@@ -144,16 +143,6 @@ impl Message {
         let title = one_line(&title, usize::MAX);
         cut(&title.split_whitespace().collect::<Vec<_>>().join(" "), TITLE_BYTES_MAX)
     }
-
-    /// [`Localized::text`] with times in UTC.
-    pub fn text(&self) -> String {
-        self.in_zone(&TimeZone::UTC).text()
-    }
-
-    /// [`Localized::json`] with times in UTC.
-    pub fn json(&self) -> Json {
-        self.in_zone(&TimeZone::UTC).json()
-    }
 }
 
 /// A message whose text shows times in a time zone. JSON fields that hold a timestamp are always in UTC.
@@ -180,11 +169,17 @@ pub(crate) mod tests {
     use jiff::tz::TimeZone;
 
     use super::webhook::JSON_BYTES_MAX;
-    use super::{Message, for_alertmanager};
+    use super::{Localized, Message, for_alertmanager};
     use crate::SECOND;
     use crate::evaluate::Phase;
 
     pub(crate) const NOW: i64 = 1_700_000_000 * SECOND;
+
+    impl Message {
+        pub(crate) fn in_utc(&self) -> Localized<'_> {
+            self.in_zone(&TimeZone::UTC)
+        }
+    }
 
     pub(crate) fn message() -> Message {
         Message::trial("ops", "http://here:3100/", NOW)
@@ -220,13 +215,13 @@ pub(crate) mod tests {
 
     #[test]
     fn a_mail_has_the_lines_and_counts_what_does_not_fit() {
-        let text = message().text();
+        let text = message().in_utc().text();
         assert!(
             text.contains("\n    2023-11-14T22:13:18.000Z the latest matching log lines appear here\n"),
             "{text}"
         );
         assert!(text.contains("severity=info") && text.contains("This is a test"), "{text}");
-        let text = hosts(10_000).text();
+        let text = hosts(10_000).in_utc().text();
         assert!(text.len() <= super::MAIL_BYTES_MAX && text.contains("… and "), "{}", text.len());
     }
 
@@ -253,7 +248,9 @@ pub(crate) mod tests {
         let json = for_alertmanager(message.firing.iter(), "", NOW - SECOND);
         assert_eq!([&json[0]["startsAt"], &json[0]["endsAt"]], ["2023-11-14T22:13:19.000Z"; 2]);
         (message.firing[0].phase, message.firing[0].resolved_at) = (Phase::Resolved, NOW - 2 * SECOND);
-        for json in [&for_alertmanager(message.firing.iter(), "", NOW)[0], &message.json()["alerts"][0]] {
+        for json in
+            [&for_alertmanager(message.firing.iter(), "", NOW)[0], &message.in_utc().json()["alerts"][0]]
+        {
             assert_eq!([&json["startsAt"], &json["endsAt"]], ["2023-11-14T22:13:18.000Z"; 2]);
         }
     }
@@ -272,16 +269,16 @@ pub(crate) mod tests {
     fn only_the_author_of_a_rule_can_break_a_line() {
         let mut message = message();
         message.firing[0].annotations.insert("description".into(), "one\ntwo\n".into());
-        assert!(message.text().contains("\none\n  two\n"), "{}", message.text());
+        assert!(message.in_utc().text().contains("\none\n  two\n"), "{}", message.in_utc().text());
         let value = "\x1b[31ma\x07\r\nRESOLVED: \u{202e}b";
         message.firing[0].labels.insert("user".into(), value.into());
         for name in ["summary", "description"] {
             message.firing[0].annotations.insert(name.into(), format!("{name} {value}"));
         }
-        let text = format!("{}\n{}", message.title(), message.text());
+        let text = format!("{}\n{}", message.title(), message.in_utc().text());
         assert_eq!(text.matches("a   RESOLVED:  b").count(), 3, "{text}");
         assert!(!text.contains(['\x1b', '\x07', '\r', '\u{202e}']), "{text:?}");
-        assert_eq!(message.json()["alerts"][0]["labels"]["user"], value);
+        assert_eq!(message.in_utc().json()["alerts"][0]["labels"]["user"], value);
     }
 
     #[test]
@@ -289,7 +286,7 @@ pub(crate) mod tests {
         let large = "\"".repeat(50_000);
         let mut message = hosts(60);
         let check = |message: &Message| {
-            let json = message.json();
+            let json = message.in_utc().json();
             assert!(json.to_string().len() <= JSON_BYTES_MAX);
             let (alerts, truncated) = (json["alerts"].as_array().unwrap(), &json["truncatedAlerts"]);
             assert_eq!(*truncated, 60 - alerts.len());

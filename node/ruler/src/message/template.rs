@@ -1,10 +1,9 @@
 //! Renders a webhook's body from a user-defined template, for services that have no built-in format.
 
 use grapevine_logql::template::{Data, Template, TemplateError};
-use jiff::tz::TimeZone;
 use serde_json::Value as Json;
 
-use super::{Localized, Message};
+use super::Localized;
 
 /// A body template. `{{ toJson .title }}` quotes any text as a JSON string.
 #[derive(Debug)]
@@ -29,15 +28,7 @@ impl Body {
     ///
     /// # Errors
     /// A function was called with invalid arguments.
-    pub fn write(&self, message: &Message, now: i64) -> Result<Vec<u8>, BodyError> {
-        self.write_localized(&message.in_zone(&TimeZone::UTC), now)
-    }
-
-    /// Like [`Self::write`], with the times in `.text` in the message's time zone.
-    ///
-    /// # Errors
-    /// As [`Self::write`].
-    pub fn write_localized(&self, message: &Localized<'_>, now: i64) -> Result<Vec<u8>, BodyError> {
+    pub fn write(&self, message: &Localized<'_>, now: i64) -> Result<Vec<u8>, BodyError> {
         let mut out = Vec::new();
         self.0.render_data(&data(message.json()), now, &mut out)?;
         Ok(out)
@@ -67,7 +58,7 @@ mod tests {
         let mut message = message();
         message.firing[0].annotations.insert("summary".into(), "say \"no\"".into());
         let text = r#"{"s": {{ toJson .title }}, "n": "{{ range .alerts }}{{ .labels.alertname }}{{ end }}{{ .none }}"}"#;
-        let body = Body::new(text).unwrap().write(&message, NOW).unwrap();
+        let body = Body::new(text).unwrap().write(&message.in_utc(), NOW).unwrap();
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(json, serde_json::json!({"s": "[FIRING:1] Trial: say \"no\"", "n": "Trial"}));
         assert!(Body::new("{{ nothing }}").is_err());

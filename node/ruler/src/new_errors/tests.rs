@@ -253,9 +253,9 @@ fn a_notification_starts_with_the_host_the_service_and_the_line_of_its_most_urge
     let message = Message { firing, ..Message::trial("ops", "", START) };
     assert_eq!(message.title(), "db-1 kernel: disk sdb1 has failed (+1 more)");
     assert!(
-        message.text().starts_with("db-1 kernel: disk sdb1 has failed\nNew error in kernel.\n"),
+        message.in_utc().text().starts_with("db-1 kernel: disk sdb1 has failed\nNew error in kernel.\n"),
         "{}",
-        message.text()
+        message.in_utc().text()
     );
 }
 

@@ -232,10 +232,9 @@ impl Ruler {
             Way::Webhook(webhook) => {
                 let url = webhook.url.read().map_err(|error| permanent(format!("{error:#}")))?;
                 let (url, body) = match &webhook.body {
-                    Some(body) => (
-                        url,
-                        body.write_localized(&local, now).map_err(|error| permanent(error.to_string()))?,
-                    ),
+                    Some(body) => {
+                        (url, body.write(&local, now).map_err(|error| permanent(error.to_string()))?)
+                    }
                     None => {
                         let request = local.request(webhook.form, &url);
                         (request.url, request.body.to_string().into_bytes())

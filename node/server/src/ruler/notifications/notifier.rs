@@ -173,7 +173,7 @@ impl Ruler {
             let told = id.told(facts).or_else(|| of_receiver.told(facts)).cloned().unwrap_or_default();
             let jumped = lock(&self.jumps).since(told.at).max(unconfirmed);
             let jumped = if injected::is("repeats-after-jumps") { 0 } else { jumped };
-            let planned = planner.plan_with_urgent((id, id.queue(facts)), alerts, &told, jumped, is_built_in);
+            let planned = planner.plan((id, id.queue(facts)), alerts, &told, jumped, is_built_in);
             changes.extend(planned.into_iter().flatten());
         }
 
