@@ -124,7 +124,7 @@ fn write_sentence(event: &Event, format: &[u8], definition: Definition, out: &mu
     let mut statement_start: Option<usize> = None;
 
     for (name, place) in event.message_captures().filter(|(_, place)| place.start <= text.len()) {
-        if name == "statement" && format == b"postgresql" && definition != Definition::Released {
+        if name == "statement" && format == b"postgresql" && definition != Definition::WithoutCauses {
             statement_start = Some(place.start);
         }
 

@@ -62,7 +62,7 @@ pub(crate) enum Definition {
     /// That of release 0.6.0, which saved searches use. The exception of a stack trace is no cause.
     WithoutExceptions,
     /// That of release 0.5.0, which saved searches use. It has no causes and no SQL commands, and splits quoted paths and URLs.
-    Released,
+    WithoutCauses,
 }
 
 /// The values of a line's fields that its message is made of.
@@ -157,7 +157,7 @@ pub(crate) fn write(parts: Parts<'_>, definition: Definition, out: &mut String) 
     words::finish(out);
 
     let is_request: bool = is_known && out.starts_with(REQUEST_PREFIX);
-    if definition != Definition::Released && !is_request {
+    if definition != Definition::WithoutCauses && !is_request {
         if let Some(cause) = parts.cause(is_structured) {
             cause::append(b"", cause.as_bytes(), out);
         } else if definition == Definition::Current

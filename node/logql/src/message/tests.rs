@@ -13,17 +13,21 @@ fn message(line: &[u8]) -> String {
     out
 }
 
-fn released_message(line: &[u8]) -> String {
+fn message_without_causes(line: &[u8]) -> String {
     let mut out = String::new();
-    EntryScratch::default().read_released_message(line, &[], &mut out);
+    EntryScratch::default().read_message_without_causes(line, &[], &mut out);
     out
 }
 
 /// Checks the message of a line, and that a saved search for its message of release 0.5.0 does not exclude it.
 #[track_caller]
-fn check(line: &str, expected: &str, released: &str) {
-    assert_eq!([message(line.as_bytes()), released_message(line.as_bytes())], [expected, released], "{line}");
-    assert_ne!(Template::new(released).selects(expected), Some(false), "{line}");
+fn check(line: &str, expected: &str, without_causes: &str) {
+    assert_eq!(
+        [message(line.as_bytes()), message_without_causes(line.as_bytes())],
+        [expected, without_causes],
+        "{line}"
+    );
+    assert_ne!(Template::new(without_causes).selects(expected), Some(false), "{line}");
 }
 
 #[test]
@@ -91,7 +95,7 @@ fn an_empty_or_repeated_cause_is_left_out() {
 
 #[test]
 fn a_statement_keeps_its_command() {
-    for (text, expected, released) in [
+    for (text, expected, without_causes) in [
         ("statement: drop index a_1", "statement: DROP INDEX <_>", "statement: <_>"),
         ("statement: /* app */ (SELECT 1)", "statement: SELECT <_>", "statement: <_>"),
         ("statement: \n\tCREATE UNIQUE INDEX a ON b", "statement: CREATE UNIQUE INDEX <_>", "statement: <_>"),
@@ -102,7 +106,7 @@ fn a_statement_keeps_its_command() {
             "duration: <_> ms statement: <_>",
         ),
     ] {
-        check(&format!("{POSTGRESQL}{text}"), expected, released);
+        check(&format!("{POSTGRESQL}{text}"), expected, without_causes);
     }
 }
 
@@ -212,15 +216,15 @@ fn only_the_wildcard_of_a_family_matches_other_words() {
 
 proptest! {
     #[test]
-    fn no_message_excludes_a_line_from_the_search_for_its_released_message(
+    fn no_message_excludes_a_line_from_the_search_for_its_message_without_causes(
         start in r#"(|msg="|LOG:  statement: |LOG:  execute a: )"#,
         text in r#"(open|DROP| |: |7|\(|\?|/a\?[b7|]|/#b|word word word word word | "/[a-c7 ?|)]{0,5}" ){0,12}"#,
         end in r#"(|" err="[a-c7 :/]{0,9}")"#,
     ) {
         let line = format!("{start}{text}{end}");
-        let (current, released) = (message(line.as_bytes()), released_message(line.as_bytes()));
+        let (current, without_causes) = (message(line.as_bytes()), message_without_causes(line.as_bytes()));
 
-        assert_ne!(Template::new(&released).selects(&current), Some(false), "{released}, {current}");
+        assert_ne!(Template::new(&without_causes).selects(&current), Some(false), "{without_causes}, {current}");
     }
 
     #[test]

@@ -57,7 +57,7 @@ pub(super) fn push_sentence(text: &[u8], definition: Definition, out: &mut Strin
     let text: &[u8] = first_line(text);
     let mut start: usize = 0;
 
-    if definition != Definition::Released {
+    if definition != Definition::WithoutCauses {
         for quote in memchr::memchr2_iter(b'"', b'\'', text) {
             // The closing quote of the last path is at `start`.
             if (start == 0 || quote > start)
@@ -105,7 +105,7 @@ fn quoted_path_end(text: &[u8], at: usize) -> Option<usize> {
 
 /// Appends the first line of a text, as far as the message has room.
 pub(super) fn push_text(text: &[u8], out: &mut String) {
-    push_part(first_line(text), Definition::Released, out);
+    push_part(first_line(text), Definition::WithoutCauses, out);
 }
 
 fn push_part(mut rest: &[u8], definition: Definition, out: &mut String) {
@@ -125,7 +125,7 @@ fn push_part(mut rest: &[u8], definition: Definition, out: &mut String) {
             _ if is_word_byte(rest[0]) => {
                 let (word, after) = rest.split_at(push_word(rest, out));
                 let has_query: bool = matches!(after, [b'?' | b'#', next, ..] if is_word_byte(*next))
-                    && definition != Definition::Released
+                    && definition != Definition::WithoutCauses
                     && word.contains(&b'/')
                     && out.ends_with(PLACEHOLDER);
 

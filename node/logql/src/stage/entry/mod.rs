@@ -134,8 +134,17 @@ impl EntryScratch {
     }
 
     /// The same with the definition of release 0.5.0.
-    pub(crate) fn read_released_message(&mut self, line: &[u8], metadata: &[(&str, &str)], out: &mut String) {
-        message::write(self.read_parts(line, metadata, Definition::Released), Definition::Released, out);
+    pub(crate) fn read_message_without_causes(
+        &mut self,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+        out: &mut String,
+    ) {
+        message::write(
+            self.read_parts(line, metadata, Definition::WithoutCauses),
+            Definition::WithoutCauses,
+            out,
+        );
     }
 
     /// The same with the definition of release 0.6.0.
@@ -163,7 +172,7 @@ impl EntryScratch {
         best.seen_causes = 0;
 
         scan(line, metadata, self, &mut |field| {
-            if definition != Definition::Released || !message::ADDED_FIELDS.contains(&field.name) {
+            if definition != Definition::WithoutCauses || !message::ADDED_FIELDS.contains(&field.name) {
                 best.add(field);
             }
             Flow::Continue
