@@ -1,13 +1,10 @@
 //! The alerts of a rule group that an unreachable Alertmanager has not received.
 //!
-//! A backlog is saved and replicated as a fact, in the same form as a [queue](crate::queue), with one entry for each alert.
+//! A backlog is saved and replicated as a fact, so it survives restarts and failover.
 
 use crate::evaluate::Alert;
 use crate::facts::{Facts, Key, What, alert_bytes};
-use crate::state::{GroupState, RuleState};
 
-/// Precedes the Alertmanager's name in the key of a backlog.
-const PREFIX: &str = "\0backlog ";
 /// The most bytes of alerts in one backlog. Every node keeps them in memory and on disk.
 const BYTES_MAX: usize = 8 << 20;
 /// The most alerts in one backlog. They are sent in one request.
@@ -25,25 +22,17 @@ pub struct BacklogId<'a> {
 impl BacklogId<'_> {
     fn key(&self) -> Key {
         let [tenant, namespace, group] = self.group.map(str::to_owned);
-        Key::Told {
-            tenant,
-            receiver: format!("{PREFIX}{}", self.alertmanager),
-            group: vec![(namespace, group)],
-        }
+        Key::Backlog { tenant, alertmanager: self.alertmanager.to_owned(), namespace, group }
     }
 
     /// The stored alerts.
     pub fn alerts<'f>(&self, facts: &'f Facts) -> impl Iterator<Item = &'f Alert> + use<'f> {
-        facts.group(&self.key()).into_iter().flat_map(GroupState::alerts)
+        facts.get(&self.key()).into_iter().flat_map(|fact| fact.what.alerts())
     }
 
     /// The fact that replaces the stored alerts.
     pub fn store<'a>(&self, alerts: impl Iterator<Item = &'a Alert>) -> (Key, What) {
-        let entry = |alert: &Alert| RuleState {
-            alerts: [(alert.labels.clone(), alert.clone())].into(),
-            ..RuleState::default()
-        };
-        (self.key(), What::Group(GroupState { rules: alerts.map(entry).collect(), ..GroupState::default() }))
+        (self.key(), What::Backlog(alerts.cloned().collect()))
     }
 }
 
@@ -74,8 +63,9 @@ impl Facts {
     /// The backlogs that are not empty.
     pub fn backlogs(&self) -> impl Iterator<Item = BacklogId<'_>> {
         self.iter().filter_map(|(key, fact)| match (key, &fact.what) {
-            (Key::Told { tenant, receiver, group }, What::Group(state)) if !state.rules.is_empty() => {
-                let (alertmanager, (namespace, group)) = (receiver.strip_prefix(PREFIX)?, group.first()?);
+            (Key::Backlog { tenant, alertmanager, namespace, group }, What::Backlog(alerts))
+                if !alerts.is_empty() =>
+            {
                 Some(BacklogId { alertmanager, group: [tenant, namespace, group] })
             }
             _ => None,

@@ -1,20 +1,18 @@
-//! The replicated alerting state: the state of each rule group, the notification log, and silences.
+//! The replicated alerting state: the state of each rule group, the notifications, and silences.
 //!
 //! Each entry is called a *fact*. The node that evaluates a group or sends a notification writes it, and of two facts
 //! with the same key the later one wins. Another node can therefore continue after a failure, and knows which
 //! notifications were sent.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 
 use bincode::{Decode, Encode};
-use xxhash_rust::xxh3::Xxh3;
 
-use crate::evaluate::Alert;
+use crate::evaluate::{Alert, Alerts, Phase};
 use crate::late::Late;
 use crate::lww::{self, Versioned};
 use crate::silence::Silence;
-use crate::state::GroupState;
+use crate::state::{GroupState, RuleState};
 use crate::{Labels, SECOND, late};
 
 /// How long a fact is kept after its last update, ns. It is longer than any reasonable repeat interval.
@@ -47,7 +45,7 @@ pub(crate) fn alert_bytes(alert: &Alert) -> usize {
 }
 
 /// The key of a fact. Rule groups sort first: see [`Facts::groups`].
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
     /// A rule group.
     Group {
@@ -57,6 +55,36 @@ pub enum Key {
         namespace: String,
         /// The group's name.
         group: String,
+    },
+    /// The right to notify a tenant's receivers. The writer of the fact holds it.
+    Lease {
+        /// The tenant.
+        tenant: String,
+    },
+    /// A tenant that has recently sent lines to some node.
+    Active {
+        /// The tenant.
+        tenant: String,
+    },
+    /// The alerts of a rule group that an Alertmanager has not received.
+    Backlog {
+        /// The tenant.
+        tenant: String,
+        /// The name of the Alertmanager.
+        alertmanager: String,
+        /// The namespace.
+        namespace: String,
+        /// The group's name.
+        group: String,
+    },
+    /// The notifications of one group of alerts that wait for a receiver.
+    Queue {
+        /// The tenant.
+        tenant: String,
+        /// The receiver.
+        receiver: String,
+        /// The labels that the alerts have in common.
+        group: Vec<(String, String)>,
     },
     /// The last notification to a receiver for one group of alerts.
     Told {
@@ -95,18 +123,24 @@ pub enum Key {
 impl Fact {
     /// Its approximate size in bytes.
     pub fn bytes(&self) -> usize {
-        100 + match &self.what {
+        let alerts = self.what.alerts().map(alert_bytes).sum::<usize>();
+        let others = match &self.what {
             What::Group(state) => {
-                state.rules.iter().map(|rule| 100 + rule.problem.len() + 24 * rule.fired.len()).sum::<usize>()
-                    + state.alerts().map(alert_bytes).sum::<usize>()
+                let fired = |rule: &RuleState| rule.fired.len() + rule.fired_lines.len();
+                state.rules.iter().map(|rule| 100 + rule.problem.len() + 24 * fired(rule)).sum::<usize>()
             }
+            What::Lease { .. } | What::Active { .. } => 0,
+            What::Backlog(alerts) => 100 * alerts.len(),
+            What::Queue(queue) => 100 * (queue.notifications.len() + usize::from(!queue.open.is_empty())),
             What::Told(told) => 16 * (told.firing.len() + told.resolved.len()),
             What::Silence(silence) => silence.comment.len() + 100 * silence.matchers.len(),
             What::Recorded(rules) => rules.values().flatten().map(label_bytes).sum::<usize>(),
             What::Late(late) => {
                 late.iter().map(|late| 40 + late.labels.as_ref().map_or(0, label_bytes)).sum::<usize>()
             }
-        }
+        };
+
+        100 + alerts + others
     }
 }
 
@@ -115,6 +149,10 @@ impl Key {
     pub fn tenant(&self) -> &str {
         match self {
             Key::Group { tenant, .. }
+            | Key::Lease { tenant }
+            | Key::Active { tenant }
+            | Key::Backlog { tenant, .. }
+            | Key::Queue { tenant, .. }
             | Key::Told { tenant, .. }
             | Key::Silence { tenant, .. }
             | Key::Recorded { tenant, .. }
@@ -134,11 +172,62 @@ pub struct Told {
     pub resolved: BTreeSet<u64>,
 }
 
+/// The notifications of one group of alerts that wait for a receiver.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Queue {
+    /// Oldest first.
+    pub notifications: Vec<Notification>,
+    /// The resolved alerts that wait for the group's next notification, and the labels of the firing alerts that were
+    /// notified. A firing alert can disappear from its rule's state, for example in a failover, and is then resolved from here.
+    pub open: Alerts,
+    /// When the open alerts were written, ns; 0 if there are none.
+    pub open_at: i64,
+}
+
+/// A queued notification.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Notification {
+    /// Orders the notifications of a receiver. It is never 0.
+    pub number: u64,
+    /// When it was queued, ns.
+    pub queued_at: i64,
+    /// Its alerts, firing and resolved.
+    pub alerts: Alerts,
+}
+
+impl Notification {
+    /// Its approximate size in bytes.
+    pub fn bytes(&self) -> usize {
+        self.alerts.values().map(alert_bytes).sum()
+    }
+}
+
+impl Queue {
+    /// The alerts of all notifications, and the open ones.
+    pub fn alerts(&self) -> impl Iterator<Item = &Alert> {
+        self.notifications.iter().flat_map(|queued| queued.alerts.values()).chain(self.open.values())
+    }
+}
+
 /// The value of a fact.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum What {
     /// The state of a rule group.
     Group(GroupState),
+    /// A lease.
+    Lease {
+        /// When it was claimed, ns.
+        claimed_at: i64,
+    },
+    /// An active tenant.
+    Active {
+        /// When a node had unflushed lines of it, ns.
+        seen_at: i64,
+    },
+    /// The alerts of a backlog.
+    Backlog(Vec<Alert>),
+    /// A queue of notifications.
+    Queue(Queue),
     /// A record of the last notification.
     Told(Told),
     /// A silence.
@@ -149,8 +238,38 @@ pub enum What {
     Late(Vec<Late>),
 }
 
+impl What {
+    /// The alerts of a rule group, a backlog or a queue.
+    pub fn alerts(&self) -> Box<dyn Iterator<Item = &Alert> + '_> {
+        match self {
+            What::Group(state) => Box::new(state.alerts()),
+            What::Backlog(alerts) => Box::new(alerts.iter()),
+            What::Queue(queue) => Box::new(queue.alerts()),
+            _ => Box::new(std::iter::empty()),
+        }
+    }
+
+    /// The phase of each of those alerts, with its rule or its notification. Returns `None` for other values.
+    pub fn outcome(&self) -> Option<BTreeSet<(u64, u64, Phase)>> {
+        let of = |place: u64, alert: &Alert| (place, alert.fingerprint(), alert.phase);
+
+        match self {
+            What::Group(state) => Some(state.outcome()),
+            What::Backlog(alerts) => Some(alerts.iter().map(|alert| of(0, alert)).collect()),
+            What::Queue(queue) => {
+                let mut all = BTreeSet::from_iter(queue.open.values().map(|alert| of(0, alert)));
+                for queued in &queue.notifications {
+                    all.extend(queued.alerts.values().map(|alert| of(queued.number, alert)));
+                }
+                Some(all)
+            }
+            _ => None,
+        }
+    }
+}
+
 /// A value with its version and writer.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Fact {
     /// When it was written or, for a rule group, evaluated, ns. Each later version is greater, whatever the clock says.
     pub at: i64,
@@ -276,8 +395,8 @@ impl Facts {
     }
 
     /// The facts that are missing from `theirs`, or newer than the ones in it.
-    pub fn news(&self, theirs: &[(Key, Fact)]) -> Vec<(Key, Fact)> {
-        lww::delta(&self.0, theirs.iter().map(|(key, fact)| (key, fact)))
+    pub fn news<'t>(&self, theirs: impl IntoIterator<Item = (&'t Key, &'t Fact)>) -> Vec<(Key, Fact)> {
+        lww::delta(&self.0, theirs)
     }
 
     /// Removes expired facts.
@@ -311,13 +430,6 @@ impl Facts {
         for key in excess {
             self.0.remove(&key);
         }
-    }
-
-    /// A hash that is equal on nodes that have the same facts.
-    pub fn digest(&self) -> u64 {
-        let mut hasher = Xxh3::new();
-        self.0.iter().for_each(|(key, fact)| (key, fact.at, fact.by).hash(&mut hasher));
-        hasher.finish()
     }
 }
 
@@ -360,7 +472,7 @@ mod tests {
         fn applying_a_delta_equals_a_full_merge(a in facts(), b in facts()) {
             let theirs: Vec<_> = b.iter().map(|(key, fact)| (key.clone(), fact.clone())).collect();
             let mut told = b.clone();
-            let is_new = told.learn(a.news(&theirs));
+            let is_new = told.learn(a.news(b.iter()));
             prop_assert_eq!(&told, &both(&a, &b));
             prop_assert_eq!(is_new, told != b);
             prop_assert!(!told.learn(theirs));

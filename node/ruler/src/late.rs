@@ -13,8 +13,7 @@ use grapevine_logql::selector::Selector;
 pub use crate::evaluate::LATE_FIRES_FOR as FIRES_FOR;
 use crate::evaluate::{ALERTS_MAX, Alert, Phase};
 use crate::rehearse::Rehearsal;
-pub use crate::state::Fired;
-use crate::state::RuleState;
+use crate::state::{Fired, RuleState};
 use crate::{Labels, SECOND, rfc3339};
 
 /// The label that marks an alert as late: its value is when it would have begun to fire.
@@ -132,16 +131,15 @@ impl RuleState {
         }
         self.fired.extend(firing.into_iter().map(|(alert, from)| Fired { alert, from, to: 0 }));
         self.fired.retain(|fired| fired.to == 0 || at.saturating_sub(fired.to) <= BACK_MAX);
-        // The entries for lines have a limit of their own.
-        let (lines, mut times): (Vec<Fired>, Vec<Fired>) = self.fired.drain(..).partition(Fired::is_line);
-        let mut excess = times.len().saturating_sub(FIRED_MAX);
-        times.retain(|fired| {
+        self.fired_lines.retain(|line| at.saturating_sub(line.until) <= BACK_MAX);
+
+        let mut excess = self.fired.len().saturating_sub(FIRED_MAX);
+        self.fired.retain(|fired| {
             let is_dropped = excess > 0 && fired.to != 0 && at.saturating_sub(fired.to) > FIRED_RECENTLY;
             excess -= usize::from(is_dropped);
             !is_dropped
         });
-        let excess = times.len().saturating_sub(FIRED_RECENTLY_MAX);
-        self.fired.extend(lines.into_iter().chain(times.into_iter().skip(excess)));
+        self.fired.drain(..self.fired.len().saturating_sub(FIRED_RECENTLY_MAX));
     }
 
     /// Merges the result of evaluations that were repeated up to the time `last`. `at` is the current evaluation time,

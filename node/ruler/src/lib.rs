@@ -11,6 +11,7 @@
 //! recorded   recorded series as streams, and rules that refer to them by name
 //! state      the state of a group and its rules
 //! facts      the replicated state: groups, the notification log, silences
+//! stored     the form of that state on disk, in backups and between nodes
 //! history    the records of alerts that have ended
 //! silence    silences and label matchers
 //! notify     which notifications are due: grouping, repeats, silences
@@ -48,6 +49,7 @@ mod replay;
 pub mod schedule;
 pub mod silence;
 pub mod state;
+pub mod stored;
 mod urgent;
 
 use std::collections::BTreeMap;

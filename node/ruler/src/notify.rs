@@ -246,7 +246,7 @@ mod tests {
             let before = id.told(facts).cloned().unwrap_or_default();
             let planned = planner.plan((id, id.queue(facts)), live, &before, 0, &|_| false);
             planned.into_iter().flatten().for_each(|(key, what)| facts.put(key, what, now, 1));
-            for notification in id.queue(facts).notifications() {
+            for notification in &id.queue(facts).notifications {
                 let (mut firing, resolved): (Vec<&Alert>, Vec<&Alert>) =
                     notification.alerts.values().partition(|alert| alert.phase == Phase::Firing);
                 firing.sort_by_key(|alert| alert.fired_at);

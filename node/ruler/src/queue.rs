@@ -1,29 +1,19 @@
 //! The notifications of one group of alerts that wait to be delivered to one destination.
 //!
-//! A queue is saved and replicated as a fact, so it survives restarts and failover. Release 0.1.1 must be able to decode
-//! every fact. A queue therefore has the form of a [`GroupState`], under a key that no release uses for a rule group:
-//! each notification is a [`RuleState`] whose `identity` is its number, and the one with the number 0 holds the *open*
-//! alerts. Those are the resolved alerts that wait for the group's next notification, and the labels of the firing alerts
-//! that were notified. A firing alert can disappear from its rule's state, for example in a failover, and is then resolved
-//! from this record.
+//! A queue is saved and replicated as a fact, so it survives restarts and failover.
 
 use std::collections::BTreeMap;
 
 use crate::evaluate::{Alert, Alerts, Phase, Proof};
-use crate::facts::{Facts, Key, Told, What, alert_bytes};
+use crate::facts::{Facts, Key, Notification, Queue, Told, What};
 use crate::new_errors::FIRES_FOR;
 use crate::notify::{CLOCK_TOLERANCE, GroupLabels, Wish, is_hidden, is_unreported, message};
-use crate::state::{GroupState, RuleState};
 use crate::{Labels, SECOND, fingerprint};
 
-/// Precedes the destination in the key of a queue.
-const PREFIX: &str = "\0queue ";
 /// While a group has this many notifications queued, further changes are collected for a single one.
 const NOTIFICATIONS_MAX: usize = 16;
 /// A notification with more alerts than its service can show is split into at most this many.
 const PARTS_MAX: usize = 10;
-/// The number of the entry that holds the open alerts.
-const OPEN: u64 = 0;
 /// How long an alert that has disappeared may take to come back before it counts as resolved, ns.
 const MISSING_MAX: i64 = 30 * SECOND;
 /// The longest pause between two notifications of alerts that are sent once, ns. Each is about another service.
@@ -41,81 +31,56 @@ pub struct QueueId<'a> {
 }
 
 impl QueueId<'_> {
-    fn key(&self, prefix: &str) -> Key {
-        let receiver = format!("{prefix}{}", self.destination);
-        Key::Told { tenant: self.tenant.to_owned(), receiver, group: self.group.to_vec() }
+    /// The key of the queue.
+    pub fn key(&self) -> Key {
+        let (tenant, receiver) = (self.tenant.to_owned(), self.destination.to_owned());
+        Key::Queue { tenant, receiver, group: self.group.to_vec() }
+    }
+
+    /// The key of the record of its notifications.
+    pub fn told_key(&self) -> Key {
+        let (tenant, receiver) = (self.tenant.to_owned(), self.destination.to_owned());
+        Key::Told { tenant, receiver, group: self.group.to_vec() }
     }
 
     /// What the notifications for this group have said so far, including those that are still queued.
     pub fn told<'f>(&self, facts: &'f Facts) -> Option<&'f Told> {
-        facts.told(&self.key(""))
+        facts.told(&self.told_key())
     }
 
     /// The queue, which may be empty.
-    pub fn queue<'f>(&self, facts: &'f Facts) -> Queue<'f> {
-        Queue(facts.group(&self.key(PREFIX)).map_or(&[], |state| &state.rules))
+    pub fn queue<'f>(&self, facts: &'f Facts) -> &'f Queue {
+        static EMPTY: Queue = Queue { notifications: Vec::new(), open: Alerts::new(), open_at: 0 };
+
+        match facts.get(&self.key()).map(|fact| &fact.what) {
+            Some(What::Queue(queue)) => queue,
+            _ => &EMPTY,
+        }
     }
 
     /// The facts for a new state of the queue. Both are always written, so that after a partition the same node's
     /// version of both wins, and `told` never claims a notification that the queue has lost.
-    fn facts(&self, entries: Vec<RuleState>, told: Told) -> [(Key, What); 2] {
-        let state = GroupState { rules: entries, ..GroupState::default() };
-        [(self.key(PREFIX), What::Group(state)), (self.key(""), What::Told(told))]
+    fn facts(&self, queue: Queue, told: Told) -> [(Key, What); 2] {
+        [(self.key(), What::Queue(queue)), (self.told_key(), What::Told(told))]
     }
 
     /// The facts that remove the notifications with these numbers.
     pub fn remove(&self, facts: &Facts, numbers: std::ops::RangeInclusive<u64>) -> [(Key, What); 2] {
-        let stays = |entry: &&RuleState| entry.identity == OPEN || !numbers.contains(&entry.identity);
-        let entries = self.queue(facts).0.iter().filter(stays).cloned().collect();
-        self.facts(entries, self.told(facts).cloned().unwrap_or_default())
-    }
-}
+        let mut queue = self.queue(facts).clone();
+        queue.notifications.retain(|queued| !numbers.contains(&queued.number));
 
-/// The content of a queue.
-#[derive(Clone, Copy, Debug)]
-pub struct Queue<'f>(&'f [RuleState]);
-
-/// A queued notification.
-#[derive(Clone, Copy, Debug)]
-pub struct Notification<'f> {
-    /// Orders the notifications of a destination.
-    pub number: u64,
-    /// When it was queued, ns.
-    pub queued_at: i64,
-    /// Its alerts, firing and resolved.
-    pub alerts: &'f Alerts,
-}
-
-impl Notification<'_> {
-    /// Its approximate size in bytes.
-    pub fn bytes(&self) -> usize {
-        self.alerts.values().map(alert_bytes).sum()
-    }
-}
-
-impl<'f> Queue<'f> {
-    /// The notifications, oldest first.
-    pub fn notifications(self) -> impl Iterator<Item = Notification<'f>> {
-        let entries = self.0.iter().filter(|entry| entry.identity != OPEN);
-        entries.map(|entry| Notification {
-            number: entry.identity,
-            queued_at: entry.evaluated_at,
-            alerts: &entry.alerts,
-        })
-    }
-
-    fn open(self) -> impl Iterator<Item = &'f Alert> {
-        self.0.iter().filter(|entry| entry.identity == OPEN).flat_map(|entry| entry.alerts.values())
+        self.facts(queue, self.told(facts).cloned().unwrap_or_default())
     }
 }
 
 impl Facts {
     /// All queues that have notifications or open alerts.
-    pub fn queues(&self) -> impl Iterator<Item = (QueueId<'_>, Queue<'_>)> {
+    pub fn queues(&self) -> impl Iterator<Item = (QueueId<'_>, &Queue)> {
         self.iter().filter_map(|(key, fact)| match (key, &fact.what) {
-            (Key::Told { tenant, receiver, group }, What::Group(state)) if !state.rules.is_empty() => {
-                let destination = receiver.strip_prefix(PREFIX)?;
-                Some((QueueId { tenant, destination, group }, Queue(&state.rules)))
+            (Key::Queue { tenant, receiver, group }, What::Queue(queue))
+                if !queue.notifications.is_empty() || !queue.open.is_empty() =>
+            {
+                Some((QueueId { tenant, destination: receiver, group }, queue))
             }
             _ => None,
         })
@@ -150,7 +115,7 @@ impl Planner<'_> {
     /// A new urgent alert does not wait for `group_interval`, and is never sent only as resolved.
     pub fn plan(
         &mut self,
-        (id, queue): (QueueId<'_>, Queue<'_>),
+        (id, queue): (QueueId<'_>, &Queue),
         live: &[&Alert],
         before: &Told,
         jumped: i64,
@@ -163,16 +128,16 @@ impl Planner<'_> {
         let live = live.iter().copied().filter(|alert| {
             alert.phase != Phase::Resolved || was_notified(alert) || !is_hidden(alert, self.now, is_silenced)
         });
-        let waiting = queue.open().filter(|alert| alert.phase == Phase::Resolved);
+        let waiting = queue.open.values().filter(|alert| alert.phase == Phase::Resolved);
         let by_labels: BTreeMap<&Labels, &Alert> =
             waiting.chain(live).map(|alert| (&alert.labels, alert)).collect();
         let absent =
-            queue.open().filter(|alert| !by_labels.contains_key(&alert.labels) && was_notified(alert));
+            queue.open.values().filter(|alert| !by_labels.contains_key(&alert.labels) && was_notified(alert));
         let (lost, missing): (Vec<Alert>, Vec<Alert>) = absent
             .filter_map(|alert| self.follow_absent(alert))
             .partition(|alert| alert.phase == Phase::Resolved);
         let alerts: Vec<&Alert> = by_labels.into_values().chain(&lost).collect();
-        let queued = queue.notifications().count();
+        let queued = queue.notifications.len();
         let repeat_time = (queued == 0).then_some(self.now.saturating_sub(jumped));
         let (muted, audible): (Vec<&Alert>, Vec<&Alert>) = alerts.iter().partition(|alert| is_muted(alert));
         let mut due = message(self.wish, &audible, before, (self.now, repeat_time), is_urgent)
@@ -194,28 +159,31 @@ impl Planner<'_> {
         let is_same = open
             .iter()
             .map(|(alert, missing_since)| (&alert.labels, alert.fired_at, alert.phase, *missing_since))
-            .eq(queue.open().map(|alert| (&alert.labels, alert.fired_at, alert.phase, alert.kept_since)));
+            .eq(queue
+                .open
+                .values()
+                .map(|alert| (&alert.labels, alert.fired_at, alert.phase, alert.kept_since)));
         if due.is_none() && is_same && !was_set_back {
             return None;
         }
 
-        let mut entries: Vec<RuleState> =
-            queue.0.iter().filter(|entry| entry.identity != OPEN).cloned().collect();
+        let mut next = Queue { notifications: queue.notifications.clone(), ..Queue::default() };
         if let Some(due) = &due {
             let firing = due.firing.iter().map(|alert| alert.while_firing());
             let all: Vec<Alert> = firing.chain(due.resolved.iter().copied().cloned()).collect();
-            self.enqueue(&mut entries, &all);
+            self.enqueue(&mut next, &all);
         }
         if !open.is_empty() {
-            entries.push(self.entry(OPEN, open.into_iter().map(|(alert, since)| open_record(alert, since))));
+            next.open = keyed(open.into_iter().map(|(alert, since)| open_record(alert, since)));
+            next.open_at = self.now;
         }
-        Some(id.facts(entries, Told { at: told.at.min(self.now), ..told.clone() }))
+        Some(id.facts(next, Told { at: told.at.min(self.now), ..told.clone() }))
     }
 
     /// Like [`Self::plan`], for alerts that are sent once, and are neither repeated nor resolved. They need a queue of their own.
     pub fn plan_once(
         &mut self,
-        (id, queue): (QueueId<'_>, Queue<'_>),
+        (id, queue): (QueueId<'_>, &Queue),
         live: &[&Alert],
         before: &Told,
     ) -> Option<[(Key, What); 2]> {
@@ -233,18 +201,19 @@ impl Planner<'_> {
             return None;
         }
 
-        let mut entries: Vec<RuleState> = queue.0.to_vec();
-        self.enqueue(&mut entries, &Vec::from_iter(unsent.iter().map(|alert| alert.while_firing())));
+        let mut next = queue.clone();
+        self.enqueue(&mut next, &Vec::from_iter(unsent.iter().map(|alert| alert.while_firing())));
 
         let firing = sent.into_iter().chain(unsent).map(key).collect();
-        Some(id.facts(entries, Told { at: self.now, firing, ..Told::default() }))
+        Some(id.facts(next, Told { at: self.now, firing, ..Told::default() }))
     }
 
-    /// Adds the notifications for these alerts to the entries of a queue.
-    fn enqueue(&mut self, entries: &mut Vec<RuleState>, alerts: &[Alert]) {
+    /// Adds the notifications for these alerts to a queue.
+    fn enqueue(&mut self, queue: &mut Queue, alerts: &[Alert]) {
         for part in alerts.chunks(self.alerts_max.max(alerts.len().div_ceil(PARTS_MAX)).max(1)) {
             self.last_number = self.last_number.saturating_add(1).max(self.now.max(0).unsigned_abs());
-            entries.push(self.entry(self.last_number, part.iter().cloned()));
+            let alerts = keyed(part.iter().cloned());
+            queue.notifications.push(Notification { number: self.last_number, queued_at: self.now, alerts });
         }
     }
 
@@ -260,11 +229,10 @@ impl Planner<'_> {
             _ => Alert { phase: Phase::Resolved, resolved_at: self.now, ..alert },
         })
     }
+}
 
-    fn entry(&self, number: u64, alerts: impl Iterator<Item = Alert>) -> RuleState {
-        let alerts = alerts.map(|alert| (alert.labels.clone(), alert)).collect();
-        RuleState { identity: number, evaluated_at: self.now, alerts, ..RuleState::default() }
-    }
+fn keyed(alerts: impl Iterator<Item = Alert>) -> Alerts {
+    alerts.map(|alert| (alert.labels.clone(), alert)).collect()
 }
 
 /// An open alert as it is stored. `kept_since` says since when it is missing, and is 0 if it is not. A firing alert loses its
@@ -282,10 +250,10 @@ fn open_record(alert: &Alert, missing_since: i64) -> Alert {
 /// Adds the groups that only have open alerts, so that they are planned too.
 pub fn add_open_groups<'f>(
     groups: &mut BTreeMap<GroupLabels, Vec<&Alert>>,
-    queues: impl Iterator<Item = (QueueId<'f>, Queue<'f>)>,
+    queues: impl Iterator<Item = (QueueId<'f>, &'f Queue)>,
 ) {
     for (id, queue) in queues {
-        if queue.open().next().is_some() && !groups.contains_key(id.group) {
+        if !queue.open.is_empty() && !groups.contains_key(id.group) {
             groups.insert(id.group.to_vec(), Vec::new());
         }
     }
@@ -341,7 +309,7 @@ mod tests {
 
         fn notify(&mut self, now: i64, jumped: i64, is_up: bool) {
             let queue = ID.queue(&self.facts);
-            let last_number = queue.notifications().map(|one| one.number).max().unwrap_or(0);
+            let last_number = queue.notifications.iter().map(|one| one.number).max().unwrap_or(0);
             let is_silenced = &|_: &Alert, time| self.silence.contains(&time);
             let phase_of = &|labels: &Labels| self.alerts.get(labels).map(|alert| alert.phase);
             let mut planner =
@@ -350,9 +318,10 @@ mod tests {
             let live = groups(&self.wish, self.alerts.values(), &Labels::new()).into_values().flatten();
             let planned = planner.plan((ID, queue), &live.collect::<Vec<_>>(), &told, jumped, &|_| false);
             planned.into_iter().flatten().for_each(|(key, what)| self.facts.put(key, what, now, 1));
-            let numbers: Vec<u64> = ID.queue(&self.facts).notifications().map(|one| one.number).collect();
+            let numbers: Vec<u64> =
+                ID.queue(&self.facts).notifications.iter().map(|one| one.number).collect();
             for next in numbers.into_iter().filter(|_| is_up) {
-                let alerts = ID.queue(&self.facts).notifications().next().unwrap().alerts.values();
+                let alerts = ID.queue(&self.facts).notifications[0].alerts.values();
                 self.received.push(alerts.map(|alert| (alert.labels["host"].clone(), alert.phase)).collect());
                 ID.remove(&self.facts, next..=next)
                     .into_iter()
@@ -372,7 +341,7 @@ mod tests {
                 let (active, luck) = minutes.get(minute).copied().unwrap_or_default();
                 let hosts: Vec<usize> = (0..3).filter(|host| active[*host]).collect();
                 site.step((minute as i64 + 1) * MINUTE, 0, &hosts, luck == 0);
-                prop_assert!(ID.queue(&site.facts).notifications().count() <= NOTIFICATIONS_MAX);
+                prop_assert!(ID.queue(&site.facts).notifications.len() <= NOTIFICATIONS_MAX);
             }
             let last: BTreeMap<String, Phase> = site.received.iter().flatten().cloned().collect();
             let fired = (0..3).filter(|host| minutes.iter().any(|(active, _)| active[*host]));

@@ -1,8 +1,6 @@
 //! Keeps log lines from firing an alert again when a clock that was set back moves them through a rule's window once more.
 //!
-//! The lines that have fired are part of the rule's state, so they survive restarts and failover. Release 0.1.1 must be able to
-//! decode that state. Each line is therefore an entry of [`RuleState::fired`]: `alert` is a fingerprint of the labels and the
-//! line, `from` is [`LINE`], and `to` is the time from which the line may fire again.
+//! The lines that have fired are part of the rule's state, so they survive restarts and failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +9,10 @@ use grapevine_logql::ast::Expr;
 use crate::evaluate::{Alert, Phase};
 use crate::fingerprint;
 use crate::late::{LABEL, can_gain_series};
-use crate::state::{Fired, RuleState};
+use crate::state::{FiredLine, RuleState};
 
-/// Marks an entry as a line.
-const LINE: i64 = i64::MIN;
 /// How many lines a rule remembers besides those of its firing alerts. Each adds about 27 bytes to the replicated state.
 const LINES_MAX: usize = 1000;
-
-impl Fired {
-    pub(crate) fn is_line(&self) -> bool {
-        self.from == LINE
-    }
-}
 
 /// Identifies a firing alert together with its newest line, whether it fired on time or late.
 fn line_key(alert: &Alert) -> Option<u64> {
@@ -35,14 +25,14 @@ fn line_key(alert: &Alert) -> Option<u64> {
 impl RuleState {
     /// The clock was set back after the evaluation for the time `last` (ns).
     pub(crate) fn expect_replay(&mut self, last: i64) {
-        for line in self.fired.iter_mut().filter(|fired| fired.is_line()) {
-            line.to = line.to.max(last.saturating_add(1));
+        for line in &mut self.fired_lines {
+            line.until = line.until.max(last.saturating_add(1));
         }
     }
 
     /// Whether lines that have already fired may be in the window at the time `at` (ns) again.
     pub fn is_replaying(&self, at: i64) -> bool {
-        self.fired.iter().any(|fired| fired.is_line() && at < fired.to)
+        self.fired_lines.iter().any(|line| at < line.until)
     }
 
     /// Removes the alerts that began to fire at `at` (ns) although their newest line fired them before the clock was set back,
@@ -51,17 +41,16 @@ impl RuleState {
         if !matches!(expr, Expr::Sample(sample) if can_gain_series(sample, &mut Vec::new())) {
             return;
         }
-        let lines = self.fired.iter().filter(|fired| fired.is_line());
-        let known: BTreeMap<u64, i64> = lines.map(|line| (line.alert, line.to)).collect();
+        let known: BTreeMap<u64, i64> = self.fired_lines.iter().map(|line| (line.key, line.until)).collect();
         let is_replayed = |key: u64| known.get(&key).is_some_and(|until| at < *until);
         self.alerts.retain(|_, alert| alert.fired_at != at || !line_key(alert).is_some_and(is_replayed));
 
         let firing: BTreeSet<u64> = self.alerts.values().filter_map(line_key).collect();
         let new = firing.iter().filter(|key| !known.contains_key(key));
-        self.fired.extend(new.map(|key| Fired { alert: *key, from: LINE, to: at }));
+        self.fired_lines.extend(new.map(|key| FiredLine { key: *key, until: at }));
         let mut excess = known.keys().filter(|key| !firing.contains(key)).count().saturating_sub(LINES_MAX);
-        self.fired.retain(|fired| {
-            let is_dropped = excess > 0 && fired.is_line() && !firing.contains(&fired.alert);
+        self.fired_lines.retain(|line| {
+            let is_dropped = excess > 0 && !firing.contains(&line.key);
             excess -= usize::from(is_dropped);
             !is_dropped
         });
@@ -108,7 +97,7 @@ mod tests {
     fn only_the_newest_lines_are_remembered() {
         let (mut state, last) = (RuleState::default(), LINES_MAX as i64 + 50);
         (1..=last).for_each(|at| assert!(fires(&mut state, COUNT, at, at)));
-        assert_eq!(state.fired.len(), LINES_MAX + 1);
+        assert_eq!(state.fired_lines.len(), LINES_MAX + 1);
         state.expect_replay(last);
         assert_eq!([last - 1, 1].map(|line| fires(&mut state, COUNT, line, line)), [false, true]);
     }

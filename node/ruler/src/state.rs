@@ -33,8 +33,17 @@ pub struct Fired {
     pub to: i64,
 }
 
+/// A log line that has fired an alert.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FiredLine {
+    /// A fingerprint of the alert's labels and the line.
+    pub key: u64,
+    /// The time from which the line may fire again, ns.
+    pub until: i64,
+}
+
 /// The state of a rule.
-#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleState {
     /// Identifies the rule within its group, also across updates of the group.
     pub identity: u64,
@@ -58,8 +67,10 @@ pub struct RuleState {
     pub missing_at: i64,
     /// Its alerts.
     pub alerts: Alerts,
-    /// When they fired, and for which lines.
+    /// When they fired.
     pub fired: Vec<Fired>,
+    /// The lines that fired them, oldest first.
+    pub fired_lines: Vec<FiredLine>,
 }
 
 /// How long a rule may be unhealthy before `RuleCannotTell` fires, ns.
@@ -119,41 +130,36 @@ impl RuleState {
     }
 }
 
+/// The name of the built-in group for the findings of `doctor`. Built-in groups have an empty namespace.
+pub const DOCTOR_GROUP: &str = "node-problems";
+
 /// The name of the alert that fires for an unhealthy rule.
 pub const COMPLAINT: &str = "RuleCannotTell";
 
 /// The progress of repeating a group's evaluations for late lines.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaughtUp {
     /// For each ingesting node, the arrival time up to which late lines have been processed, ns.
     pub until: BTreeMap<u64, i64>,
+    /// The last evaluation time before those that were skipped or partial, ns. They are repeated like those for late lines.
+    pub missed_since: Option<i64>,
+    /// The number of failed attempts to repeat them.
+    pub tries: i64,
     /// The evaluation time of the last catch-up, ns.
     pub at: i64,
     /// The duration of the last catch-up, ns.
     pub took: i64,
 }
 
-/// A reserved key in [`CaughtUp::until`] for the start of missed evaluations. They are repeated like those for late
-/// lines.
-const MISSED_SINCE_KEY: u64 = 0;
-/// Another reserved key, for the number of failed attempts to repeat them.
-const TRIES: u64 = 1;
 /// After this many failed attempts while current results are complete, the missed evaluations are abandoned.
 const TRIES_MAX: i64 = 10;
 
 impl CaughtUp {
-    /// The last evaluation time before those that were skipped or partial, ns. `None` if all have been repeated.
-    pub fn missed_since(&self) -> Option<i64> {
-        self.until.get(&MISSED_SINCE_KEY).copied()
-    }
-
     /// Records an attempt to repeat the missed evaluations. `could_tell` is true if its results were complete.
     pub fn make_up(&mut self, could_tell: bool) {
-        let tries = self.until.remove(&TRIES).unwrap_or(0).saturating_add(1);
-        if could_tell || tries >= TRIES_MAX {
-            self.until.remove(&MISSED_SINCE_KEY);
-        } else {
-            self.until.insert(TRIES, tries);
+        self.tries = self.tries.saturating_add(1);
+        if could_tell || self.tries >= TRIES_MAX {
+            (self.missed_since, self.tries) = (None, 0);
         }
     }
 
@@ -198,11 +204,7 @@ impl GroupState {
     pub fn note_missed(&mut self, last: i64, interval: i64) {
         let has_gap = last != 0 && self.evaluated_at.saturating_sub(last) >= interval.saturating_mul(2);
         if has_gap || self.is_partial() {
-            self.caught_up.until.entry(MISSED_SINCE_KEY).or_insert(if last == 0 {
-                self.evaluated_at
-            } else {
-                last
-            });
+            self.caught_up.missed_since.get_or_insert(if last == 0 { self.evaluated_at } else { last });
         }
     }
 
@@ -224,7 +226,7 @@ impl GroupState {
                 .into_iter()
                 .for_each(shift);
         }
-        self.caught_up.until.retain(|member, _| ![MISSED_SINCE_KEY, TRIES].contains(member));
+        (self.caught_up.missed_since, self.caught_up.tries) = (None, 0);
         (self.evaluated_at, self.caught_up.at, self.caught_up.took) = (at, at, 0);
     }
 
@@ -246,6 +248,7 @@ impl GroupState {
             });
             rule.note(Health::Good, String::new(), at);
             rule.fired.clear();
+            rule.fired_lines.clear();
             let complains = rule.complaint(("", ""), at).is_some();
             (complains || !rule.alerts.is_empty()).then_some(rule)
         });

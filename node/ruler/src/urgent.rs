@@ -74,7 +74,7 @@ mod tests {
             let planned = planner.plan((ID, ID.queue(&facts)), &live, &told, 0, &|_| is_urgent);
             planned.into_iter().flatten().for_each(|(key, what)| facts.put(key, what, now, 1));
 
-            for notification in ID.queue(&facts).notifications() {
+            for notification in &ID.queue(&facts).notifications {
                 let signs = notification
                     .alerts
                     .values()

@@ -126,20 +126,6 @@ struct Ready<'a> {
 pub struct Announced(BTreeMap<String, ServiceState>);
 
 impl Announced {
-    /// Reads the memory from the field `missing`, which a built-in rule does not use. Older releases must be able to decode the
-    /// state, so it cannot get another field.
-    pub fn of(state: &RuleState) -> Self {
-        serde_json::from_str(&state.missing).unwrap_or_default()
-    }
-
-    /// Writes the memory to the state of a rule.
-    pub fn store(&self, state: &mut RuleState) {
-        state.missing = match self.0.is_empty() {
-            true => String::new(),
-            false => serde_json::to_string(self).expect("all keys are text"),
-        };
-    }
-
     /// Forgets old announcements.
     pub fn expire(&mut self, now: i64) {
         self.0.retain(|_, state| state.expire(now));

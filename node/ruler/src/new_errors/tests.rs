@@ -98,7 +98,7 @@ fn notifications(lines: &[Line], silences: &[&Silence], minutes: i64) -> Vec<(i6
             planner.plan_once((ID, ID.queue(&facts)), &Vec::from_iter(state.alerts.values()), &before);
         planned.into_iter().flatten().for_each(|(key, what)| facts.put(key, what, now, 1));
 
-        for notification in ID.queue(&facts).notifications() {
+        for notification in &ID.queue(&facts).notifications {
             assert!(notification.alerts.values().all(|alert| alert.phase == Phase::Firing));
             let without_hosts = |alert: &Alert| {
                 let headline: &str = &alert.annotations["summary"];

@@ -10,7 +10,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::evaluate::{Alert, Phase, RESOLVED_FOR, Sample, evaluate};
 use grapevine_ruler::facts::What;
 use grapevine_ruler::group::{Group, Rule};
-use grapevine_ruler::state::{GroupState, Health, RuleState};
+use grapevine_ruler::state::{DOCTOR_GROUP, GroupState, Health, RuleState};
 use grapevine_ruler::{Labels, SECOND, fingerprint};
 
 use super::Ruler;
@@ -22,9 +22,6 @@ use crate::metadata::rules::kept::{Groups, Kept, Name};
 const GROUP: &str = "built-in";
 /// The name of the group for new errors. Older releases would resolve the alerts that they do not know in [`GROUP`].
 pub(super) const NEW_ERRORS: &str = "new-errors";
-/// The namespace and the name of the group for the findings of `doctor`. Older releases ignore its state, because they have no
-/// definition for it. With an empty namespace, they would repeat its firing alerts after a rollback, and never resolve them.
-const DOCTOR: [&str; 2] = ["\0built-in", "doctor"];
 /// How long an alert outlasts its problem, ns. The nodes do not see a change at the same moment.
 const KEEP_FIRING: i64 = 15 * SECOND;
 /// How often the texts of unchanged alerts are updated, ns.
@@ -55,11 +52,7 @@ pub(super) fn named(tenant: &str, group: &str) -> Name {
 }
 
 pub(super) fn doctor_group(tenant: &str) -> Name {
-    Name { tenant: tenant.to_owned(), namespace: DOCTOR[0].to_owned(), group: DOCTOR[1].to_owned() }
-}
-
-pub(crate) fn is_built_in_group(namespace: &str, group: &str) -> bool {
-    namespace.is_empty() || [namespace, group] == DOCTOR
+    named(tenant, DOCTOR_GROUP)
 }
 
 impl Ruler {
@@ -67,7 +60,7 @@ impl Ruler {
     pub(super) fn notified_groups(&self) -> Arc<Groups> {
         let stored = self.parts.rules.known();
         let built_in: Vec<Name> = self.parts.alerts.look(|facts| {
-            let own = facts.groups().filter(|([_, namespace, group], _)| is_built_in_group(namespace, group));
+            let own = facts.groups().filter(|([_, namespace, _], _)| namespace.is_empty());
             let names = own.map(|(name, _)| name.map(str::to_owned));
             names.map(|[tenant, namespace, group]| Name { tenant, namespace, group }).collect()
         });

@@ -39,7 +39,7 @@ impl Ruler {
                 queued
                     .get_mut(id.destination)
                     .into_iter()
-                    .for_each(|count| *count += queue.notifications().count());
+                    .for_each(|count| *count += queue.notifications.len());
             }
         });
         for (name, count) in &queued {
@@ -90,7 +90,7 @@ impl Ruler {
         };
         let stuck: BTreeSet<String> = self.parts.alerts.look(|facts| {
             let own = facts.queues().filter(|(id, queue)| {
-                let oldest = queue.notifications().next().filter(|_| id.tenant == tenant);
+                let oldest = queue.notifications.first().filter(|_| id.tenant == tenant);
                 oldest.is_some_and(|oldest| {
                     failing.contains(id.destination) || now.saturating_sub(oldest.queued_at) >= QUEUED_MAX
                 })

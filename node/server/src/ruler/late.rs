@@ -120,7 +120,7 @@ impl Ruler {
         });
         let (interval, offset) = (self.interval(group), group.query_offset.unwrap_or(0));
         let is_sure = !state.is_partial();
-        let unseen = state.caught_up.missed_since().filter(|_| back > 0);
+        let unseen = state.caught_up.missed_since.filter(|_| back > 0);
         if let Some(since) = unseen {
             let from = since.saturating_sub(SETTLE).max(created).saturating_add(1);
             // While results are partial, the skipped evaluations are repeated only once, for the rules that can use them.

@@ -33,7 +33,7 @@
 //! **Invariant.** A partial result resolves no alert, and fires one only if the complete result would.
 
 pub mod backtest;
-pub(crate) mod built_in;
+mod built_in;
 pub(crate) mod certificates;
 pub(crate) mod deleted_text;
 pub mod directory;
@@ -346,8 +346,11 @@ impl Ruler {
     }
 
     /// Whether this node evaluates a group, which includes sending its alerts to Alertmanagers.
-    fn is_responsible_for(&self, group: &Name) -> bool {
-        self.is_chosen_for(group, |node| node.settings.has_alertmanager)
+    fn is_responsible_for(&self, name: &Name) -> bool {
+        // Nodes of different releases must make the same choice.
+        let (namespace, group) = grapevine_ruler::stored::group_name(&name.namespace, &name.group);
+
+        self.is_chosen_for(&(&name.tenant, namespace, group), |node| node.settings.has_alertmanager)
     }
 
     /// Whether this node performs a task that only one node should. Nodes that are configured for it are preferred.

@@ -22,7 +22,7 @@ use grapevine_querier::changes::Period;
 use grapevine_querier::errors::{self, ErrorQuery, ErrorReport, ErrorRow, ServiceRow, Services, streams_of};
 use grapevine_querier::response::error::QueryError;
 use grapevine_ruler::evaluate::Alert;
-use grapevine_ruler::facts::{Key, Told, What};
+use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::new_errors::{
     Announced, Announcement, Candidate, KnownErrors, NAME, NewError, Texts, end_alerts, muted_service,
 };
@@ -62,8 +62,6 @@ const ALERTS_WITH_LINES_MAX: usize = 200;
 const PROBLEM_BYTES_MAX: usize = 1000;
 /// The `service_name` of the journal of a joined host.
 const JOURNAL: &str = "journal";
-/// The receiver in the key of the fact that says when a tenant last had unflushed lines on some node.
-const ACTIVE: &str = "\0active";
 
 /// This node's progress with the tenants that it checks.
 #[derive(Debug, Default)]
@@ -157,27 +155,23 @@ impl Ruler {
         }
 
         let now: i64 = self.parts.env.clock.now();
-        let key = |tenant: &str| Key::Told {
-            tenant: tenant.to_owned(),
-            receiver: ACTIVE.to_owned(),
-            group: Vec::new(),
-        };
+        let key = |tenant: &str| Key::Active { tenant: tenant.to_owned() };
         let local: BTreeSet<Arc<str>> =
             ingester.heads().all().iter().map(|(_, head)| head.tenant.clone()).collect();
         let news: Vec<(Key, What)> = self.parts.alerts.look(|facts| {
-            let is_stale =
-                |key: &Key| facts.told(key).is_none_or(|told| now.abs_diff(told.at) > DAY.unsigned_abs());
+            let is_stale = |key: &Key| match facts.get(key).map(|fact| &fact.what) {
+                Some(What::Active { seen_at }) => now.abs_diff(*seen_at) > DAY.unsigned_abs(),
+                _ => true,
+            };
             let keys = local.iter().filter(|tenant| check_name(tenant).is_ok()).map(|tenant| key(tenant));
-            keys.filter(is_stale).map(|key| (key, What::Told(Told { at: now, ..Told::default() }))).collect()
+            keys.filter(is_stale).map(|key| (key, What::Active { seen_at: now })).collect()
         });
         if !news.is_empty() {
             self.note(news).await;
         }
 
         self.parts.alerts.look(|facts| {
-            let active = facts
-                .iter()
-                .filter(|(key, _)| matches!(key, Key::Told { receiver, .. } if receiver == ACTIVE));
+            let active = facts.iter().filter(|(key, _)| matches!(key, Key::Active { .. }));
             active.map(|(key, _)| key.tenant().to_owned()).collect()
         })
     }

@@ -163,7 +163,7 @@ impl Ruler {
         self.parts.alerts.look(|facts| {
             let mut all = BTreeMap::<String, Vec<i64>>::new();
             for (id, queue) in facts.queues().filter(|(id, _)| id.tenant == tenant) {
-                let times = queue.notifications().map(|queued| queued.queued_at);
+                let times = queue.notifications.iter().map(|queued| queued.queued_at);
                 all.entry(id.destination.to_owned()).or_default().extend(times);
             }
             all

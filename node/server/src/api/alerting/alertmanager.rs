@@ -21,7 +21,6 @@ use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::state::RuleService;
 use crate::metadata::rules::Listed;
 use crate::metadata::rules::kept::Name;
-use crate::ruler::built_in::is_built_in_group;
 
 /// Clients expect a firing alert to end in the future. This is Alertmanager's default `resolve_timeout`.
 const VALID_FOR: i64 = 300 * SECOND;
@@ -160,7 +159,7 @@ pub(crate) fn firing_alerts(
         groups.iter().map(|listed| (listed.namespace.as_str(), listed.group.name.as_str())).collect();
     let sees_built_in = policy.filter(tenant).is_open();
     let is_listed = |name: &Name| {
-        sees_built_in && is_built_in_group(&name.namespace, &name.group)
+        sees_built_in && name.namespace.is_empty()
             || groups.contains(&(name.namespace.as_str(), name.group.as_str()))
     };
     service.ruler.active_alerts(tenant, is_listed)

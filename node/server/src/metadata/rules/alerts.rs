@@ -17,6 +17,7 @@ use grapevine_gossip::ring::NodeId;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::facts::{Fact, Facts, Key, What};
 use grapevine_ruler::fingerprint;
+use grapevine_ruler::stored::Entry;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -100,8 +101,8 @@ impl KnownAlerts {
 
     /// Whether a fact changes more than evaluation times.
     fn is_significant_change(&self, key: &Key, what: &What) -> bool {
-        let What::Group(state) = what else { return true };
-        self.look(|facts| facts.group(key).is_none_or(|known| known.outcome() != state.outcome()))
+        let Some(outcome) = what.outcome() else { return true };
+        self.look(|facts| facts.get(key).and_then(|known| known.what.outcome()) != Some(outcome))
     }
 
     /// Writes facts, and returns them with their versions for replication.
@@ -133,8 +134,12 @@ impl KnownAlerts {
         );
         if !theirs.is_empty() {
             let is_urgent = theirs.iter().any(|(key, fact)| self.is_significant_change(key, &fact.what));
-            let (queues, others): (Vec<_>, Vec<_>) =
-                theirs.into_iter().partition(|(key, _)| matches!(key, Key::Told { .. }));
+            let (others, queues): (Vec<_>, Vec<_>) = theirs.into_iter().partition(|(key, _)| {
+                matches!(
+                    key,
+                    Key::Group { .. } | Key::Silence { .. } | Key::Recorded { .. } | Key::Late { .. }
+                )
+            });
             let has_new_queue = self.change(is_urgent, |facts| {
                 facts.learn(others);
                 let has_new_queue: bool = facts.learn(queues);
@@ -221,8 +226,7 @@ impl KnownAlerts {
 
 fn encode(facts: &Facts) -> io::Result<Vec<u8>> {
     let mut bytes = vec![VERSION];
-    bincode::encode_into_std_write(Vec::from_iter(facts.iter()), &mut bytes, CONFIG)
-        .map_err(io::Error::other)?;
+    bincode::encode_into_std_write(facts, &mut bytes, CONFIG).map_err(io::Error::other)?;
     Ok(bytes)
 }
 
@@ -230,8 +234,8 @@ fn parse(bytes: &[u8]) -> Result<Facts> {
     let Some((&VERSION, rest)) = bytes.split_first() else {
         anyhow::bail!("unsupported file version; expected {VERSION}");
     };
-    let (facts, _): (Vec<(Key, Fact)>, _) = bincode::decode_from_slice(rest, CONFIG)?;
-    Ok(Facts::new(facts))
+    let (facts, _): (Vec<Entry>, _) = bincode::decode_from_slice(rest, CONFIG)?;
+    Ok(Facts::new(facts.into_iter().map(Entry::into)))
 }
 
 #[cfg(test)]

@@ -8,17 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_ruler::evaluate::{Alert, Proof};
+use grapevine_ruler::evaluate::{Alert, Alerts, Proof};
 use grapevine_ruler::facts::{Fact, Facts, Key, What};
-use grapevine_ruler::state::GroupState;
+use grapevine_ruler::queue::QueueId;
 use grapevine_ruler::{Labels, fingerprint};
 
 /// Stands for deleted text.
 pub(crate) const PLACEHOLDER: &str = "[deleted]";
 /// The only annotation of an alert whose labels had deleted text.
 const SUMMARY: &str = "The log lines of this alert were deleted";
-/// The receiver in the key of a queue is this prefix, followed by the receiver in the key of its record of notifications.
-const QUEUE_PREFIX: &str = "\0queue ";
 
 /// The parts of one alert that came from deleted lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -128,12 +126,10 @@ impl Erasure {
 
         for (key, fact) in facts.iter() {
             match &fact.what {
-                What::Group(state)
-                    if state.alerts().any(|alert| self.redacted(key.tenant(), alert).is_some()) =>
-                {
-                    let what = What::Group(self.redacted_state(key, state));
+                what if what.alerts().any(|alert| self.redacted(key.tenant(), alert).is_some()) => {
+                    let what = self.redacted_value(key.tenant(), what.clone());
                     changes.insert(key.clone(), Some(Fact { what, ..*fact }));
-                    changes.extend(self.renamed_in_record(facts, key, state));
+                    changes.extend(self.renamed_in_record(facts, key, &fact.what));
                 }
                 What::Late(late) if late.iter().any(|late| self.has_stream(late.labels.as_ref())) => {
                     let mut late = late.clone();
@@ -151,24 +147,33 @@ impl Erasure {
         !self.streams.is_empty() && labels.is_some_and(|labels| self.streams.contains(&fingerprint(labels)))
     }
 
-    fn redacted_state(&self, key: &Key, state: &GroupState) -> GroupState {
-        let mut state: GroupState = state.clone();
-
-        for rule in &mut state.rules {
-            for (labels, alert) in std::mem::take(&mut rule.alerts) {
-                let alert: Alert = self.redacted(key.tenant(), &alert).unwrap_or(alert);
-                if alert.labels == labels || !matches!(key, Key::Group { .. }) {
-                    rule.alerts.insert(alert.labels.clone(), alert);
+    fn redacted_value(&self, tenant: &str, mut what: What) -> What {
+        let redact = |alert: Alert| self.redacted(tenant, &alert).unwrap_or(alert);
+        let redact_all = |alerts: &mut Alerts, keeps_placeholders: bool| {
+            for (labels, alert) in std::mem::take(alerts) {
+                let alert = redact(alert);
+                if keeps_placeholders || alert.labels == labels {
+                    alerts.insert(alert.labels.clone(), alert);
                 }
             }
+        };
+
+        match &mut what {
+            What::Group(state) => state.rules.iter_mut().for_each(|rule| redact_all(&mut rule.alerts, false)),
+            What::Backlog(alerts) => *alerts = std::mem::take(alerts).into_iter().map(redact).collect(),
+            What::Queue(queue) => {
+                queue.notifications.iter_mut().for_each(|queued| redact_all(&mut queued.alerts, true));
+                redact_all(&mut queue.open, true);
+            }
+            _ => {}
         }
-        state
+        what
     }
 
     /// The record of the notifications of a queue, with the new identities of the alerts that get placeholders.
-    fn renamed_in_record(&self, facts: &Facts, key: &Key, queue: &GroupState) -> Option<(Key, Option<Fact>)> {
-        let Key::Told { tenant, receiver, group } = key.clone() else { return None };
-        let key = Key::Told { tenant, receiver: receiver.strip_prefix(QUEUE_PREFIX)?.to_owned(), group };
+    fn renamed_in_record(&self, facts: &Facts, key: &Key, queue: &What) -> Option<(Key, Option<Fact>)> {
+        let Key::Queue { tenant, receiver, group } = key else { return None };
+        let key = QueueId { tenant, destination: receiver, group }.told_key();
         let mut fact: Fact = facts.get(&key)?.clone();
         let What::Told(told) = &mut fact.what else { return None };
 
@@ -194,19 +199,16 @@ impl Erasure {
             }
             let Some(regrouping) = regrouping(facts, key) else { continue };
 
-            for receiver in [receiver.clone(), format!("{QUEUE_PREFIX}{receiver}")] {
-                let with = |group: &Vec<(String, String)>| Key::Told {
-                    tenant: tenant.clone(),
-                    receiver: receiver.clone(),
-                    group: group.clone(),
-                };
+            let id = QueueId { tenant, destination: receiver, group };
+            for key_of in [QueueId::told_key, QueueId::key] {
                 if let Regrouping::Rename(new) = &regrouping
-                    && let Some(fact) = facts.get(&with(group))
-                    && facts.get(&with(new)).is_none_or(|known| (known.at, known.by) < (fact.at, fact.by))
+                    && let Some(fact) = facts.get(&key_of(&id))
+                    && let new = key_of(&QueueId { group: new, ..id })
+                    && facts.get(&new).is_none_or(|known| (known.at, known.by) < (fact.at, fact.by))
                 {
-                    changes.insert(with(new), Some(fact.clone()));
+                    changes.insert(new, Some(fact.clone()));
                 }
-                changes.insert(with(group), None);
+                changes.insert(key_of(&id), None);
             }
         }
         changes
@@ -225,9 +227,7 @@ enum Regrouping {
 fn regrouping(facts: &Facts, key: &Key) -> Option<Regrouping> {
     let Key::Told { tenant, receiver, group } = key else { return None };
     let from_lines = || group.iter().filter(|(name, _)| name != "alertname");
-    if from_lines().next().is_none() || receiver.starts_with('\0') {
-        return None;
-    }
+    from_lines().next()?;
 
     let is_member = |alert: &Alert| from_lines().all(|(name, value)| alert.labels.get(name) == Some(value));
     let is_live: bool =
@@ -240,12 +240,8 @@ fn regrouping(facts: &Facts, key: &Key) -> Option<Regrouping> {
         return None;
     }
 
-    let queue = Key::Told {
-        tenant: tenant.clone(),
-        receiver: format!("{QUEUE_PREFIX}{receiver}"),
-        group: group.clone(),
-    };
-    let queued: Vec<&Alert> = facts.group(&queue).into_iter().flat_map(GroupState::alerts).collect();
+    let queued: Vec<&Alert> =
+        QueueId { tenant, destination: receiver, group }.queue(facts).alerts().collect();
     if queued.is_empty() {
         return Some(Regrouping::Remove);
     }

@@ -8,6 +8,7 @@ use grapevine_cluster::rpc::methods::ALERTS;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
 use grapevine_ruler::facts::{Fact, Key};
+use grapevine_ruler::stored::Entry;
 use tokio::time::{Instant, timeout};
 
 use super::{MetadataSync, ReplicatedSet};
@@ -17,12 +18,12 @@ use crate::metadata::rules::alerts::KnownAlerts;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ReplicatedSet for KnownAlerts {
-    type Item = (Key, Fact);
+    type Item = Entry;
 
     const METHOD: Method = ALERTS;
     const DESCRIPTION: &'static str = "alerts";
 
-    fn bytes((_, fact): &(Key, Fact)) -> usize {
+    fn bytes(Entry(_, fact): &Entry) -> usize {
         100 + fact.bytes()
     }
 
@@ -30,16 +31,16 @@ impl ReplicatedSet for KnownAlerts {
         self.look(|facts| facts.digest())
     }
 
-    fn known(&self) -> Vec<(Key, Fact)> {
-        self.look(|facts| facts.iter().map(|(key, fact)| (key.clone(), fact.clone())).collect())
+    fn known(&self) -> Vec<Entry> {
+        self.look(|facts| Entry::sorted(facts.iter().map(|(key, fact)| (key.clone(), fact.clone()))))
     }
 
-    fn news(&self, theirs: &[(Key, Fact)]) -> Vec<(Key, Fact)> {
-        self.look(|facts| facts.news(theirs))
+    fn news(&self, theirs: &[Entry]) -> Vec<Entry> {
+        Entry::sorted(self.look(|facts| facts.news(theirs.iter().map(|Entry(key, fact)| (key, fact)))))
     }
 
-    async fn learn(&self, theirs: Vec<(Key, Fact)>) -> Result<()> {
-        KnownAlerts::learn(self, theirs)
+    async fn learn(&self, theirs: Vec<Entry>) -> Result<()> {
+        KnownAlerts::learn(self, theirs.into_iter().map(Entry::into).collect())
     }
 
     fn note_member(&self, member: &NodeId, takes_part: bool) {
@@ -72,6 +73,6 @@ impl MetadataSync {
 
     /// See [`crate::replication::Replication::tell_alerts`].
     pub(crate) async fn tell_alerts(&self, news: Vec<(Key, Fact)>) {
-        self.broadcast::<KnownAlerts>(news).await;
+        self.broadcast::<KnownAlerts>(news.into_iter().map(|(key, fact)| Entry(key, fact)).collect()).await;
     }
 }

@@ -17,7 +17,7 @@ use grapevine_ingest::deletes::{DeleteRequest, Deletes};
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::selector::Selector;
 use grapevine_ruler::evaluate::Alert;
-use grapevine_ruler::facts::{Facts, What};
+use grapevine_ruler::facts::Facts;
 use tokio::time::Instant;
 
 use self::sources::Sources;
@@ -106,13 +106,9 @@ impl AlertEraser {
 
 /// A tenant's alerts in rules, queues and backlogs. A copy without a query is left out if another one has it.
 fn copies(facts: &Facts, tenant: &str) -> Vec<Alert> {
-    let states =
-        facts.iter().filter(|(key, _)| key.tenant() == tenant).filter_map(|(_, fact)| match &fact.what {
-            What::Group(state) => Some(state),
-            _ => None,
-        });
-    let (mut all, bare): (Vec<&Alert>, Vec<&Alert>) =
-        states.flat_map(|state| state.alerts()).partition(|alert| !alert.proof.query.is_empty());
+    let alerts =
+        facts.iter().filter(|(key, _)| key.tenant() == tenant).flat_map(|(_, fact)| fact.what.alerts());
+    let (mut all, bare): (Vec<&Alert>, Vec<&Alert>) = alerts.partition(|alert| !alert.proof.query.is_empty());
 
     let known: BTreeSet<u64> = all.iter().map(|alert| identity(tenant, alert)).collect();
     all.extend(bare.into_iter().filter(|alert| !known.contains(&identity(tenant, alert))));

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::ReceiverLabel;
 use grapevine_ruler::evaluate::{Alert, Phase};
-use grapevine_ruler::facts::{Fact, Facts, Key, What};
+use grapevine_ruler::facts::{Fact, Facts, Key, Notification, Queue, What};
 use grapevine_ruler::fingerprint;
 use grapevine_ruler::message::Message;
 use grapevine_ruler::notify::GroupLabels;
-use grapevine_ruler::queue::{Notification, Queue, QueueId};
+use grapevine_ruler::queue::QueueId;
 use lettre::message::Mailbox;
 use tokio::time::Instant;
 
@@ -98,8 +98,9 @@ impl Ruler {
         self.parts.alerts.look(|facts| {
             let own =
                 facts.queues().filter(|(id, _)| id.destination == destination.name && id.tenant == tenant);
-            let mut queued: Vec<(QueueId<'_>, Notification<'_>)> =
-                own.flat_map(|(id, queue)| queue.notifications().map(move |queued| (id, queued))).collect();
+            let mut queued: Vec<(QueueId<'_>, &Notification)> = own
+                .flat_map(|(id, queue)| queue.notifications.iter().map(move |queued| (id, queued)))
+                .collect();
             queued.sort_by_key(|(_, queued)| queued.number);
             let is_same_group: Vec<bool> = queued.iter().map(|(id, _)| *id == queued[0].0).collect();
             let position = lock(&self.sending).choose(&destination.name, &is_same_group);
@@ -120,10 +121,8 @@ impl Ruler {
     }
 
     /// The queues that have notifications for this node to send.
-    pub(crate) fn own_queues<'f>(&self, facts: &'f Facts) -> impl Iterator<Item = (QueueId<'f>, Queue<'f>)> {
-        facts
-            .queues()
-            .filter(|(id, queue)| queue.notifications().next().is_some() && self.is_notifier(id.tenant))
+    pub(crate) fn own_queues<'f>(&self, facts: &'f Facts) -> impl Iterator<Item = (QueueId<'f>, &'f Queue)> {
+        facts.queues().filter(|(id, queue)| !queue.notifications.is_empty() && self.is_notifier(id.tenant))
     }
 
     /// Applies changes to the queues. They are computed under a lock, so that no other change gets lost.
@@ -150,7 +149,7 @@ impl Ruler {
         self.parts.alerts.look(|facts| {
             let mut destinations = BTreeMap::<_, Vec<(u64, usize, QueueId<'_>)>>::new();
             for (id, queue) in self.own_queues(facts) {
-                let sizes = queue.notifications().map(|queued| (queued.number, queued.bytes(), id));
+                let sizes = queue.notifications.iter().map(|queued| (queued.number, queued.bytes(), id));
                 destinations.entry((id.destination, id.tenant)).or_default().extend(sizes);
             }
             let limit = QUEUE_BYTES_MAX.0.min(QUEUE_BYTES_MAX.1 / destinations.len().max(1));

@@ -7,16 +7,15 @@
 use std::collections::BTreeSet;
 
 use grapevine_ruler::SECOND;
-use grapevine_ruler::facts::{Key, Told, What};
+use grapevine_ruler::facts::{Fact, Key, What};
 
 use crate::ruler::Ruler;
 
 /// How long a new sender waits, ns. It is longer than a sync and a notification usually take.
 const HANDOVER: i64 = 3 * SECOND;
 
-/// A lease is stored as the notification record of a receiver with an empty name.
 fn key(tenant: &str) -> Key {
-    Key::Told { tenant: tenant.to_owned(), receiver: String::new(), group: Vec::new() }
+    Key::Lease { tenant: tenant.to_owned() }
 }
 
 impl Ruler {
@@ -35,7 +34,7 @@ impl Ruler {
         let wanted = tenants
             .into_iter()
             .filter(|tenant| self.claimed_at(tenant).is_none() && self.is_notifier(tenant));
-        wanted.map(|tenant| (key(tenant), What::Told(Told { at, ..Told::default() }))).collect()
+        wanted.map(|tenant| (key(tenant), What::Lease { claimed_at: at })).collect()
     }
 
     /// Whether this node already held a tenant's lease at the time `since` (ns).
@@ -49,8 +48,9 @@ impl Ruler {
     /// When this node claimed the lease, ns, unless it knows of a later claim by another node.
     fn claimed_at(&self, tenant: &str) -> Option<i64> {
         let (key, me) = (key(tenant), self.parts.alerts.me());
-        self.parts.alerts.look(|facts| {
-            facts.get(&key).filter(|fact| fact.by == me).and(facts.told(&key)).map(|told| told.at)
+        self.parts.alerts.look(|facts| match facts.get(&key)? {
+            Fact { by, what: What::Lease { claimed_at }, .. } if *by == me => Some(*claimed_at),
+            _ => None,
         })
     }
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::Labels;
 use grapevine_ruler::evaluate::{Alert, Phase};
-use grapevine_ruler::facts::{Facts, Key, What};
+use grapevine_ruler::facts::{Facts, Key, Queue, What};
 use grapevine_ruler::new_errors::{NAME, is_new_error};
 use grapevine_ruler::notify::{groups, is_silenced};
-use grapevine_ruler::queue::{Planner, Queue, QueueId, add_open_groups};
+use grapevine_ruler::queue::{Planner, QueueId, add_open_groups};
 use grapevine_ruler::state::GroupState;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -27,7 +27,7 @@ use crate::ruler::{PEERS_WAIT_MAX, Ruler, TICK};
 const BATCH_DELAY: Duration = Duration::from_millis(200);
 
 /// The queues that are not empty, by destination and tenant.
-type Queues<'f> = BTreeMap<(&'f str, &'f str), Vec<(QueueId<'f>, Queue<'f>)>>;
+type Queues<'f> = BTreeMap<(&'f str, &'f str), Vec<(QueueId<'f>, &'f Queue)>>;
 
 impl Ruler {
     pub(crate) async fn run_notifier(self: Arc<Self>) {
@@ -133,7 +133,7 @@ impl Ruler {
         &self,
         (destination, tenant): (&Destination<'_>, &str),
         (alerts, new_errors): (&[Cow<'_, Alert>], &[Cow<'_, Alert>]),
-        queues: &[(QueueId<'_>, Queue<'_>)],
+        queues: &[(QueueId<'_>, &Queue)],
         facts: &Facts,
         now: i64,
     ) -> Vec<(Key, What)> {
@@ -159,7 +159,7 @@ impl Ruler {
                 || phase_of(&alert.labels).is_none() && alert.annotations.keys().eq(["fix", "summary"])
         };
         add_open_groups(&mut groups, queues.iter().copied());
-        let numbers = queues.iter().flat_map(|(_, queue)| queue.notifications()).map(|queued| queued.number);
+        let numbers = queues.iter().flat_map(|(_, queue)| &queue.notifications).map(|queued| queued.number);
         let last_number = numbers.max().unwrap_or(0);
         let mut planner =
             Planner { wish, alerts_max: destination.alerts_max(), now, last_number, is_silenced, phase_of };
@@ -192,7 +192,7 @@ impl Ruler {
         self.parts.alerts.look(|facts| {
             let mut oldest = BTreeMap::<&str, (u64, &str)>::new();
             for (id, queue) in self.own_queues(facts) {
-                if let Some(first) = queue.notifications().next() {
+                if let Some(first) = queue.notifications.first() {
                     let known = oldest.entry(id.destination).or_insert((first.number, id.tenant));
                     *known = (first.number, id.tenant).min(*known);
                 }
