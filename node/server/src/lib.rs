@@ -17,6 +17,7 @@ pub mod replication;
 pub mod ruler;
 mod search_notes;
 pub mod sites;
+mod stored;
 pub mod stores;
 #[cfg(test)]
 pub(crate) mod testbed;

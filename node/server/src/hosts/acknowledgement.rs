@@ -4,7 +4,7 @@ use grapevine_ruler::lww::write_time;
 
 use super::enrollment::Warnings;
 use super::list::Hosts;
-use crate::metadata::hosts::profile::{Acknowledged, ProfileRecord};
+use crate::metadata::hosts::profile::{Acknowledged, ProfileRecord, ProfileValue};
 use crate::metadata::hosts::record::{HostError, Kind};
 use crate::metadata::saved::Name;
 
@@ -29,7 +29,7 @@ impl Hosts {
         let known = self.profiles.store.known();
         let entries = Vec::from_iter(changes.into_iter().map(|(key, acknowledged)| {
             let at = write_time(known.get(&key).map(|record| record.at), self.env.clock.now());
-            (key, ProfileRecord::of_host(at, Some(acknowledged.into())))
+            (key, ProfileRecord::of_host(at, Some(ProfileValue::Acknowledged(acknowledged))))
         }));
 
         let mut stored = self.settle_restores(tenant, &is_chosen).await?;

@@ -13,7 +13,7 @@ use super::enrollment::{Warnings, not_joined};
 use super::json::{InviteRequest, ProfileChange};
 use super::list::Hosts;
 use super::table::printable;
-use crate::metadata::hosts::profile::{LABEL_DELAY, Profile, ProfileRecord, Profiles};
+use crate::metadata::hosts::profile::{LABEL_DELAY, Profile, ProfileRecord, ProfileValue, Profiles};
 use crate::metadata::hosts::record::{HostError, HostRecord, HostSettings, Kind, Records, Value};
 use crate::metadata::saved::Name;
 
@@ -47,7 +47,11 @@ impl Hosts {
         expires_at: i64,
     ) -> Result<Warnings, HostError> {
         let record = |_: Option<&ProfileRecord>, at: i64| {
-            Ok(ProfileRecord { at, profile: Some(profile), expires_at: Some(expires_at) })
+            Ok(ProfileRecord {
+                at,
+                value: Some(ProfileValue::Profile(profile)),
+                expires_at: Some(expires_at),
+            })
         };
         let stored = Box::pin(self.profiles.update_synced(Kind::Profile.key("", id), record)).await?;
 
@@ -99,7 +103,7 @@ impl Hosts {
 
             let key = Kind::Profile.key(tenant, name);
             let at = write_time(profiles.0.get(&key).map(|record| record.at), profile.joined_at);
-            new_profiles.push((key, ProfileRecord::of_host(at, Some(profile))));
+            new_profiles.push((key, ProfileRecord::of_host(at, Some(ProfileValue::Profile(profile)))));
         }
 
         if !new_profiles.is_empty() {
@@ -140,10 +144,10 @@ impl Hosts {
 
     async fn change_profile(&self, tenant: &str, name: &str, edit: Edit<'_>) -> Result<Warnings, HostError> {
         let next = |current: Option<&ProfileRecord>, at: i64| {
-            let mut profile = current.and_then(|record| record.profile.clone()).unwrap_or_default();
+            let mut profile = current.and_then(ProfileRecord::profile).cloned().unwrap_or_default();
 
             edit(&mut profile)?;
-            Ok(ProfileRecord::of_host(at, Some(profile)))
+            Ok(ProfileRecord::of_host(at, Some(ProfileValue::Profile(profile))))
         };
         let stored = Box::pin(self.profiles.update_synced(Kind::Profile.key(tenant, name), next)).await?;
 

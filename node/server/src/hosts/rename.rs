@@ -153,12 +153,12 @@ impl Hosts {
     ) -> Result<(), HostError> {
         let known = self.profiles.store.known();
         let copy = |kind: Kind| {
-            let profile = from.and_then(|from| known.get(&kind.key(tenant, from))?.profile.clone());
+            let value = from.and_then(|from| known.get(&kind.key(tenant, from))?.value.clone());
             let current = known.get(&kind.key(tenant, to));
             let at = write_time(current.map(|record| record.at), self.env.clock.now());
 
-            let has_changed = profile.as_ref() != current.and_then(|record| record.profile.as_ref());
-            has_changed.then(|| (kind.key(tenant, to), ProfileRecord::of_host(at, profile)))
+            let has_changed = value.as_ref() != current.and_then(|record| record.value.as_ref());
+            has_changed.then(|| (kind.key(tenant, to), ProfileRecord::of_host(at, value)))
         };
 
         let entries = Vec::from_iter([Kind::Profile, Kind::Acknowledged].into_iter().filter_map(copy));

@@ -4,20 +4,18 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bincode::{Decode, Encode};
-use grapevine_cluster::rpc::methods::HOST_PROFILES;
-use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::Deletable;
 use grapevine_ruler::{Labels, SECOND};
 use serde::{Deserialize, Serialize};
 
-use super::record::{HostError, Kind, Records};
-use crate::metadata::saved::{Entries, Entry};
+use super::record::{Kind, Records};
+use crate::metadata::saved::Entries;
 
 /// New labels apply at most this long after a change, in nanoseconds, so that all nodes know them by then.
 pub(crate) const LABEL_DELAY: i64 = 2 * SECOND;
 /// The number of label sets that are kept. A line that is sent again after more changes is stored twice.
 const VERSIONS_MAX: usize = 4;
-/// The number of a host's acknowledged files. They must fit into [`Entry::OVERHEAD_BYTES`].
+/// The number of a host's acknowledged files. They must fit into `Entry::OVERHEAD_BYTES`.
 const ACKNOWLEDGED_FILES_MAX: usize = 50;
 
 /// What an invitation or `host set` has chosen.
@@ -76,13 +74,11 @@ impl Acknowledged {
     }
 }
 
-/// An acknowledgement is stored in the form of a profile, so that release 0.6.0 can read, replicate and back up the store.
-impl From<Acknowledged> for Profile {
-    fn from(Acknowledged { loss, files }: Acknowledged) -> Self {
-        let files = files.into_iter().map(|file| (format!("{file:x}"), String::new())).collect();
-
-        Profile { versions: vec![(loss.unwrap_or(i64::MIN), files)], ..Profile::default() }
-    }
+/// The content of an entry. `stored::hosts` encodes and compares it.
+#[derive(Clone, Debug)]
+pub(crate) enum ProfileValue {
+    Profile(Profile),
+    Acknowledged(Acknowledged),
 }
 
 /// One entry. The later one wins.
@@ -90,14 +86,19 @@ impl From<Acknowledged> for Profile {
 pub(crate) struct ProfileRecord {
     pub(crate) at: i64,
     /// It is `None` in a tombstone.
-    pub(crate) profile: Option<Profile>,
+    #[serde(rename = "profile")]
+    pub(crate) value: Option<ProfileValue>,
     /// When the invitation expires, if this belongs to one.
     pub(crate) expires_at: Option<i64>,
 }
 
 impl ProfileRecord {
-    pub(crate) fn of_host(at: i64, profile: Option<Profile>) -> Self {
-        ProfileRecord { at, profile, expires_at: None }
+    pub(crate) fn of_host(at: i64, value: Option<ProfileValue>) -> Self {
+        ProfileRecord { at, value, expires_at: None }
+    }
+
+    pub(crate) fn profile(&self) -> Option<&Profile> {
+        if let Some(ProfileValue::Profile(profile)) = &self.value { Some(profile) } else { None }
     }
 }
 
@@ -107,18 +108,13 @@ pub(crate) struct Profiles<'a>(pub(crate) &'a Entries<ProfileRecord>);
 
 impl<'a> Profiles<'a> {
     pub(crate) fn stored(self, tenant: &str, name: &str) -> Option<&'a Profile> {
-        self.0.get(&Kind::Profile.key(tenant, name))?.profile.as_ref()
+        self.0.get(&Kind::Profile.key(tenant, name))?.profile()
     }
 
     pub(crate) fn acknowledged(self, tenant: &str, name: &str) -> Acknowledged {
-        let record = self.0.get(&Kind::Acknowledged.key(tenant, name));
-        let Some((loss, files)) = record.and_then(|record| record.profile.as_ref()?.versions.first()) else {
-            return Acknowledged::default();
-        };
-
-        Acknowledged {
-            loss: Some(*loss).filter(|order| *order > i64::MIN),
-            files: files.keys().filter_map(|file| u64::from_str_radix(file, 16).ok()).collect(),
+        match self.0.get(&Kind::Acknowledged.key(tenant, name)).and_then(|record| record.value.as_ref()) {
+            Some(ProfileValue::Acknowledged(acknowledged)) => acknowledged.clone(),
+            _ => Acknowledged::default(),
         }
     }
 
@@ -161,29 +157,6 @@ impl<'a> Profiles<'a> {
 
 impl Deletable for ProfileRecord {
     fn deleted_at(&self) -> Option<i64> {
-        self.expires_at.or(self.profile.is_none().then_some(self.at))
-    }
-}
-
-impl Entry for ProfileRecord {
-    type Error = HostError;
-
-    const FILE_NAME: &'static str = "host-profiles.json";
-    const SYNC_METHOD: Method = HOST_PROFILES;
-    const SINGULAR: &'static str = "host profile";
-    const PLURAL: &'static str = "host profiles";
-    const OVERHEAD_BYTES: usize = 2_500;
-    const FULL: HostError = HostError::Full;
-
-    fn time(&self) -> i64 {
-        self.at
-    }
-
-    fn with_time(self, at: i64) -> Self {
-        ProfileRecord { at, ..self }
-    }
-
-    fn content(&self) -> Option<&str> {
-        self.deleted_at().is_none().then_some("")
+        self.expires_at.or(self.value.is_none().then_some(self.at))
     }
 }

@@ -3,12 +3,10 @@
 //! Each kind has its own key, so that a change of settings cannot undo a concurrent revocation.
 
 use bincode::{Decode, Encode};
-use grapevine_cluster::rpc::methods::HOSTS;
-use grapevine_gossip::rpc::Method;
 use grapevine_ruler::lww::Deletable;
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::saved::{Entries, Entry, Name};
+use crate::metadata::saved::{Entries, Name};
 
 /// One entry. The later one wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
@@ -17,8 +15,8 @@ pub(crate) struct HostRecord {
     pub(crate) value: Value,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
-#[serde(rename_all = "snake_case")]
+/// The content of an entry. `stored::hosts` encodes and compares it.
+#[derive(Clone, Debug)]
 pub(crate) enum Value {
     Invitation(Invitation),
     Credential(Credential),
@@ -26,6 +24,12 @@ pub(crate) enum Value {
     /// The host is not listed until it has an event with a greater order.
     Retired {
         order: i64,
+    },
+    /// The host with this credential has got a new name.
+    Renamed {
+        new: String,
+        secret_hash: String,
+        is_relay: bool,
     },
 }
 
@@ -61,12 +65,10 @@ pub(crate) struct Credential {
 
 impl Credential {
     /// The name and the value of the [`Kind::Renamed`] entry for this credential.
-    ///
-    /// The value is a revoked credential, which earlier releases keep and ignore. It has the new name as its invitation.
     pub(crate) fn rename_entry(&self, former: &str, new: &str) -> (String, Value) {
-        let value = Credential { is_revoked: true, invitation: new.to_owned(), ..self.clone() };
+        let Credential { secret_hash, is_relay, .. } = self.clone();
 
-        (rename_name(former, &self.secret_hash), Value::Credential(value))
+        (rename_name(former, &secret_hash), Value::Renamed { new: new.to_owned(), secret_hash, is_relay })
     }
 }
 
@@ -137,7 +139,7 @@ impl Kind {
         Name { tenant: [tenant, "/", name].concat(), name: self.name().to_owned() }
     }
 
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Kind::Invitation => "invitation",
             Kind::Credential => "credential",
@@ -181,15 +183,15 @@ impl<'a> Records<'a> {
             let (tenant, name) = key.tenant.split_once('/')?;
             let (former, secret_hash) = name.split_once('~')?;
 
-            Some(Rename { tenant, former, new: &record.credential()?.invitation, secret_hash })
+            Some(Rename { tenant, former, new: record.new_name()?, secret_hash })
         })
     }
 
     /// The name that has replaced `former` for the credential with this hash.
     pub(crate) fn new_name(self, tenant: &str, former: &str, secret_hash: &str) -> Option<&'a str> {
-        let entry = self.get(Kind::Renamed, tenant, &rename_name(former, secret_hash))?.credential()?;
-
-        Some(entry.invitation.as_str()).filter(|new| *new != former)
+        self.get(Kind::Renamed, tenant, &rename_name(former, secret_hash))?
+            .new_name()
+            .filter(|new| *new != former)
     }
 
     /// The new name of the last host that has joined under this one.
@@ -228,6 +230,10 @@ impl HostRecord {
         if let Value::Invitation(invitation) = &self.value { Some(invitation) } else { None }
     }
 
+    fn new_name(&self) -> Option<&str> {
+        if let Value::Renamed { new, .. } = &self.value { Some(new) } else { None }
+    }
+
     pub(crate) fn settings(&self) -> HostSettings {
         if let Value::Settings(settings) = self.value { settings } else { HostSettings::default() }
     }
@@ -239,30 +245,7 @@ impl Deletable for HostRecord {
         match &self.value {
             Value::Invitation(invitation) => Some(invitation.expires_at),
             Value::Retired { .. } => Some(self.at),
-            Value::Credential(_) | Value::Settings(_) => None,
+            Value::Credential(_) | Value::Settings(_) | Value::Renamed { .. } => None,
         }
-    }
-}
-
-impl Entry for HostRecord {
-    type Error = HostError;
-
-    const FILE_NAME: &'static str = "hosts.json";
-    const SYNC_METHOD: Method = HOSTS;
-    const SINGULAR: &'static str = "host record";
-    const PLURAL: &'static str = "host records";
-    const OVERHEAD_BYTES: usize = 600;
-    const FULL: HostError = HostError::Full;
-
-    fn time(&self) -> i64 {
-        self.at
-    }
-
-    fn with_time(self, at: i64) -> Self {
-        HostRecord { at, ..self }
-    }
-
-    fn content(&self) -> Option<&str> {
-        self.deleted_at().is_none().then_some("")
     }
 }

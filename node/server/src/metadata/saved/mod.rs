@@ -80,6 +80,11 @@ pub trait Entry:
     /// What the user saved, or `None` for a tombstone.
     fn content(&self) -> Option<&str>;
 
+    /// Completes an entry that was read from a file or a message, if its type depends on its name.
+    fn decoded(self, _name: &Name) -> Self {
+        self
+    }
+
     /// Merges entries into a map.
     fn merge(map: &mut Entries<Self>, entries: impl IntoIterator<Item = (Name, Self)>) {
         lww::merge(map, entries);
@@ -237,6 +242,13 @@ impl<E: Entry> Store<E> {
     }
 }
 
+/// Applies [`Entry::decoded`].
+pub(crate) fn decoded<E: Entry>((name, entry): (Name, E)) -> (Name, E) {
+    let entry = entry.decoded(&name);
+
+    (name, entry)
+}
+
 fn parse<E: Entry>(text: &[u8]) -> anyhow::Result<Entries<E>> {
     let FileContent::<E> { version, lists } = serde_json::from_slice(text)?;
     ensure!(version == VERSION, "unsupported file version `{version}` (this release reads {VERSION})");
@@ -245,7 +257,7 @@ fn parse<E: Entry>(text: &[u8]) -> anyhow::Result<Entries<E>> {
         "expected exactly the fields `version` and `{}`",
         list_key::<E>()
     );
-    Ok(lists.into_values().flatten().collect())
+    Ok(lists.into_values().flatten().map(decoded).collect())
 }
 
 fn encode<E: Entry>(entries: &Entries<E>) -> io::Result<Vec<u8>> {

@@ -116,6 +116,6 @@ impl<E: saved::Entry> ReplicatedMap for Store<E> {
     }
 
     async fn merge(&self, entries: Vec<(saved::Name, E)>) -> Result<()> {
-        Ok(Store::learn(self, entries).await?)
+        Ok(Store::learn(self, entries.into_iter().map(saved::decoded).collect()).await?)
     }
 }
