@@ -90,11 +90,6 @@ impl BinaryOp {
     pub const fn is_set_operation(self) -> bool {
         matches!(self, Self::And | Self::Or | Self::Unless)
     }
-
-    /// Whether this is a comparison operator.
-    pub const fn is_comparison(self) -> bool {
-        self.precedence() == 3
-    }
 }
 
 impl Conversion {

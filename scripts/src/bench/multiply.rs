@@ -8,7 +8,7 @@ use std::fs::File;
 use anyhow::{Context, Result};
 use grapevine_storage::index::{Index, IndexOptions, NewPack, PackId, PackState};
 use grapevine_storage::pack::{PackReader, PackSummary};
-use grapevine_storage::skip_index::Sidecar;
+use grapevine_storage::skip_index::SidecarKind;
 use grapevine_storage::stream::{Labels, StreamId};
 use tokio::time::Instant;
 
@@ -59,8 +59,9 @@ pub(super) async fn multiply(
                 // Make the pack appear too large for compaction.
                 pack.record.bytes = pack.record.bytes.max(64 << 20);
                 day.add_pack(&pack)?;
-                for kind in [Sidecar::Inverted, Sidecar::Names] {
-                    let [own, of_copy] = [id, PackId(content_hash)].map(|id| day.sidecars().path(kind, id));
+                for kind in [SidecarKind::Inverted, SidecarKind::Names] {
+                    let [own, of_copy] =
+                        [id, PackId(content_hash)].map(|id| day.sidecars().of_kind(kind).path(id));
                     if own.exists() {
                         std::fs::copy(own, of_copy)?;
                     }

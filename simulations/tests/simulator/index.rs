@@ -8,7 +8,7 @@ use grapevine_storage::index::{Day, Index, IndexOptions, PackId};
 use grapevine_storage::pack::{Append, BlockText, ChunkBuilder, Level, Sealer};
 use grapevine_storage::scan::{LineFilter, Needle, Predicate};
 use grapevine_storage::skip_index::ngram::InvertedWriter;
-use grapevine_storage::skip_index::{BloomFilter, RemainingChunks, Sidecar, bit_sliced};
+use grapevine_storage::skip_index::{BloomFilter, RemainingChunks, SidecarKind, bit_sliced};
 use grapevine_storage::stream::StreamId;
 
 const OPTIONS: IndexOptions = IndexOptions { map_bytes: 1 << 20 };
@@ -52,7 +52,7 @@ fn a_day_truncated_by_a_full_disk_is_recreated_and_not_reported_as_corrupt() {
 }
 
 /// Sidecars are not synced, so a power loss can leave any part of them. Every chunk here contains the search term.
-fn torn_by_a_power_cut(kind: Sidecar, chunks: u32, whole: &[u8]) {
+fn torn_by_a_power_cut(kind: SidecarKind, chunks: u32, whole: &[u8]) {
     let sought =
         LineFilter::new(&[Predicate { negated: false, any_of: vec![Needle::Literal(SOUGHT.into())] }])
             .unwrap();
@@ -63,16 +63,16 @@ fn torn_by_a_power_cut(kind: Sidecar, chunks: u32, whole: &[u8]) {
         let index = Index::open(&disk.data_dir(), OPTIONS).unwrap();
         let sidecars = index.day_or_create(Day::of(0)).unwrap().sidecars().clone();
         disk.during(|| {
-            let mut file = sidecars.create(kind, PackId(1))?;
+            let mut file = sidecars.of_kind(kind).create(PackId(1))?;
             whole.chunks(1 << 16).try_for_each(|part| file.write_all(part).and_then(|()| file.flush()))?;
             file.keep()
         })
         .unwrap();
         disk.lose_power(600).unwrap();
-        let (kept, mut remaining) = (sidecars.list(kind).len(), RemainingChunks::all(chunks));
+        let (kept, mut remaining) = (sidecars.of_kind(kind).list().len(), RemainingChunks::all(chunks));
         sidecars.rule_out(PackId(1), &sought, &mut remaining);
         assert_eq!(remaining.count(), chunks, "seed {seed}");
-        torn += kept - sidecars.list(kind).len();
+        torn += kept - sidecars.of_kind(kind).list().len();
     }
     assert!(torn > 0, "none was torn");
 }
@@ -84,7 +84,7 @@ fn torn_bit_sliced_filters_prune_no_matching_chunk() {
     full.extend(crc32c::crc32c(&full).to_le_bytes());
     let (filter, mut whole) = (BloomFilter::parse(&full.into()).unwrap(), Vec::new());
     bit_sliced::write(&(0..400).map(|number| (number, filter.clone())).collect(), &mut whole).unwrap();
-    torn_by_a_power_cut(Sidecar::Sliced, 400, &whole);
+    torn_by_a_power_cut(SidecarKind::Sliced, 400, &whole);
 }
 
 #[test]
@@ -97,5 +97,5 @@ fn a_torn_inverted_index_prunes_no_matching_chunk() {
     let block = Sealer::new(Level::default()).seal(StreamId(1), &text, &mut ChunkBuilder::new()).unwrap();
     let mut writer = InvertedWriter::new(Vec::new());
     (0..1_500).for_each(|number| writer.row(number..=number, block.member()).unwrap().unwrap());
-    torn_by_a_power_cut(Sidecar::Inverted, 1_500, &writer.finish().unwrap());
+    torn_by_a_power_cut(SidecarKind::Inverted, 1_500, &writer.finish().unwrap());
 }

@@ -123,18 +123,3 @@ pub(super) fn each_of(
 fn corrupt() -> IndexError {
     IndexError::Corrupt { what: "cover", reason: "it cannot be read".into() }
 }
-
-/// Deletes the covers of packs that were indexed before the given time. Returns the number deleted.
-pub(super) fn forget(table: Table, txn: &mut WriteTxn<'_>, before: i64) -> Result<usize, IndexError> {
-    let mut old = Vec::new();
-    for entry in table.iter(txn)? {
-        let (key, value) = entry?;
-        if split(key, value).is_none_or(|cover| cover.at < before) {
-            old.push(key.to_vec());
-        }
-    }
-    for key in &old {
-        table.delete(txn, key)?;
-    }
-    Ok(old.len())
-}

@@ -125,7 +125,7 @@ fn a_flipped_bit_anywhere_is_detected_or_changes_nothing() {
             opened => {
                 let day = opened.unwrap();
                 assert!(entries(&day) == expected, "bit {bit} changed the entries");
-                day.replace_packs(&[PackId(4)], &pack_of(9, 268..274), 9).unwrap();
+                day.put_pack(&[PackId(4)], &pack_of(9, 268..274), &[], 9).unwrap();
                 day.env.verify().unwrap_or_else(|error| panic!("bit {bit} damaged a later write: {error}"));
             }
         }

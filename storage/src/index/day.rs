@@ -24,7 +24,6 @@ use crate::columns::ColumnStore;
 use crate::skip_index::GroupBloomFilter;
 use crate::skip_index::Sidecars;
 use crate::stream::{Labels, StreamId};
-use crate::wal::WalId;
 
 const SCHEMA_KEY: &[u8] = b"schema";
 pub(super) const INCOMPLETE_KEY: &[u8] = b"incomplete";
@@ -203,14 +202,8 @@ impl DayIndex {
         })
     }
 
-    /// Atomically replaces packs with a new one, as after a compaction, so that readers see every entry exactly once.
-    /// The old objects are [marked for deletion](Self::given_up) at `now`.
-    pub fn replace_packs(&self, old: &[PackId], pack: &NewPack, now: i64) -> Result<(), IndexError> {
-        self.put_pack(old, pack, &[], now)
-    }
-
-    /// Like [`Self::replace_packs`], and also stores the pack's group Bloom filters in the same transaction. `old` may
-    /// be empty.
+    /// Atomically replaces packs with a new one and its group Bloom filters, as after a compaction, so that readers see every
+    /// entry exactly once. The old objects, if any, are [marked for deletion](Self::given_up) at `now`.
     ///
     /// # Errors
     /// The same as for [`Self::add_pack`].
@@ -375,12 +368,7 @@ impl DayIndex {
         })
     }
 
-    /// Records that a pack was uploaded to the chunk store. Returns whether the pack is in the index.
-    pub fn mark_shipped(&self, id: PackId) -> Result<bool, IndexError> {
-        self.set_state(&[id], PackState::Shipped)
-    }
-
-    /// Like [`Self::mark_shipped`] for several packs, in one transaction.
+    /// Records that packs were uploaded to the chunk store. Returns whether all are in the index.
     pub fn mark_all_shipped(&self, ids: &[PackId]) -> Result<bool, IndexError> {
         self.set_state(ids, PackState::Shipped)
     }
@@ -423,16 +411,6 @@ impl DayIndex {
         self.env.write(|tables, txn| {
             covers.iter().try_for_each(|cover| covers::put(tables.covers, txn, pack, (tenant, now), cover))
         })
-    }
-
-    /// Deletes the covers of packs that were indexed before the given time. Returns the number deleted.
-    pub fn forget_covers(&self, before: i64) -> Result<usize, IndexError> {
-        self.env.write(|tables, txn| covers::forget(tables.covers, txn, before))
-    }
-
-    /// Deletes the flush marks of all WALs except `logs`, which still have segments. Returns the number deleted.
-    pub fn keep_marks_of(&self, logs: &[WalId]) -> Result<usize, IndexError> {
-        self.env.write(|tables, txn| flushed::keep_only(tables.flushed, txn, logs))
     }
 
     /// Whether a rebuild has started and not finished, so that packs may be missing.

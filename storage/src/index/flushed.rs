@@ -74,28 +74,12 @@ pub(super) fn raise(
     Ok(())
 }
 
-/// Deletes the marks of all WALs except `logs`.
-pub(super) fn keep_only(table: Table, txn: &mut WriteTxn<'_>, logs: &[WalId]) -> Result<usize, IndexError> {
-    let mut dead = Vec::new();
-    for entry in table.iter(txn)? {
-        let key = entry?.0;
-        let log = key.first_chunk().map(|id| WalId(u128::from_be_bytes(*id)));
-        if log.is_none_or(|log| !logs.contains(&log)) {
-            dead.push(key.to_vec());
-        }
-    }
-    for key in &dead {
-        table.delete(txn, key)?;
-    }
-    Ok(dead.len())
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
-    use super::{FlushMark, VALUE_BYTES, VERSION, decode, encode, get, keep_only, raise};
+    use super::{FlushMark, VALUE_BYTES, VERSION, decode, encode, get, raise};
     use crate::index::env::Env;
     use crate::stream::StreamId;
     use crate::wal::{Mark, Sequence, WalId};
@@ -130,10 +114,5 @@ mod tests {
             [read(1, "t", 2), read(2, "t", 2), read(1, "u", 2), read(1, "t", 3)],
             [through(9, 2), none, none, none]
         );
-
-        let kept = |logs: &[WalId]| env.write(|tables, txn| keep_only(tables.flushed, txn, logs)).unwrap();
-        assert_eq!(kept(&[WalId(1)]), 0);
-        assert_eq!(kept(&[WalId(3)]), 1);
-        assert_eq!(read(1, "t", 2), none);
     }
 }

@@ -243,7 +243,7 @@ fn merged_pack_takes_the_place_of_its_parts_at_once() {
     let sets = [labels(&[("a", "1")]), labels(&[("a", "2")])];
     day.add_pack(&pack(1, "t", &sets[..1], 0, 4)).unwrap();
     day.add_pack(&pack(2, "t", &sets, 5, 9)).unwrap();
-    day.replace_packs(&[PackId(1), PackId(2)], &pack(3, "t", &sets, 0, 9), 7).unwrap();
+    day.put_pack(&[PackId(1), PackId(2)], &pack(3, "t", &sets, 0, 9), &[], 7).unwrap();
     day.read(|day| {
         assert_eq!(day.packs()?.iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [3]);
         assert_eq!(day.select("t", &[], TimeRange::ALL, NO_LIMIT)?.len(), 2);
@@ -266,7 +266,7 @@ fn packs_are_numbered_as_they_come_and_a_merged_one_takes_the_first_place() {
         packs.iter().map(|(id, record)| (id.0, record.arrival)).collect()
     };
     assert_eq!(arrivals(), [(10, 2), (20, 3), (30, 1)]);
-    day.replace_packs(&[PackId(10), PackId(20)], &of(5), 0).unwrap();
+    day.put_pack(&[PackId(10), PackId(20)], &of(5), &[], 0).unwrap();
     assert_eq!(arrivals(), [(5, 2), (30, 1)]);
 }
 
@@ -276,8 +276,8 @@ fn shipped_pack_stays_shipped_when_it_is_added_again() {
     let day = index.day_or_create(DAY).unwrap();
     let pack = pack(1, "t", &[labels(&[("a", "1")])], 0, 9);
     day.add_pack(&pack).unwrap();
-    assert!(day.mark_shipped(PackId(1)).unwrap());
-    assert!(!day.mark_shipped(PackId(2)).unwrap());
+    assert!(day.mark_all_shipped(&[PackId(1)]).unwrap());
+    assert!(!day.mark_all_shipped(&[PackId(2)]).unwrap());
     day.add_pack(&pack).unwrap();
     let record = day.read(|day| day.pack(PackId(1))).unwrap().unwrap();
     assert_eq!(record, PackRecord { state: PackState::Shipped, arrival: 1, ..pack.record });
@@ -442,7 +442,7 @@ fn objects_of_packs_that_went_are_remembered_until_they_are_deleted_or_come_agai
     let packs = [1, 2, 3].map(|id| pack(id, "t", &sets, 0, 9));
     day.add_pack(&packs[0]).unwrap();
     day.add_pack(&packs[1]).unwrap();
-    day.replace_packs(&[PackId(1)], &packs[2], 70).unwrap();
+    day.put_pack(&[PackId(1)], &packs[2], &[], 70).unwrap();
     day.remove_packs(&[PackId(2)], 80).unwrap();
     let [first, second, _] = packs.each_ref().map(|pack| pack.record.object_key.clone());
     drop(index);
@@ -479,7 +479,7 @@ fn packs_that_were_replaced_or_removed_are_remembered_until_they_are_added_again
     let labels = [Labels::new([("a", "b")])];
     let packs = [1, 2, 3].map(|id| pack(id, "t", &labels, 10, 20));
     day.add_pack(&packs[0]).unwrap();
-    day.replace_packs(&[PackId(1), PackId(9)], &packs[1], 5).unwrap();
+    day.put_pack(&[PackId(1), PackId(9)], &packs[1], &[], 5).unwrap();
     assert_eq!(day.gone().unwrap(), [(PackId(1), Some(PackId(2))), (PackId(9), Some(PackId(2)))]);
     day.remove_packs(&[PackId(2)], 6).unwrap();
     day.set_gone(&[PackId(7)], Some(PackId(3)), 7).unwrap();

@@ -44,5 +44,5 @@ pub(crate) use self::label_lookup::LabelLookup;
 pub use self::label_lookup::ValueOrigin;
 pub(crate) use self::prune::{Condition, SkipIndex, prune_pack};
 pub use self::remaining::RemainingChunks;
-pub use self::sidecars::{NewSidecar, Sidecar, SidecarDirectory, SidecarKind, Sidecars};
+pub use self::sidecars::{NewSidecar, SidecarDirectory, SidecarKind, Sidecars};
 pub use self::text_lookup::TextScope;

@@ -53,37 +53,6 @@ impl SidecarKind {
     }
 }
 
-/// The kinds of sidecar that release 0.1.1 has. [`SidecarKind`] lists all kinds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sidecar {
-    /// Its [bit-sliced Bloom filters](crate::skip_index::bit_sliced).
-    Sliced,
-    /// Its [n-gram index](crate::skip_index::ngram).
-    Inverted,
-    /// Its [metadata name index](crate::skip_index::metadata_names).
-    Names,
-}
-
-impl Sidecar {
-    /// Every kind.
-    pub const ALL: [Sidecar; 3] = [Sidecar::Sliced, Sidecar::Inverted, Sidecar::Names];
-
-    /// The name of the directory for this kind.
-    pub fn name(self) -> &'static str {
-        SidecarKind::from(self).name()
-    }
-}
-
-impl From<Sidecar> for SidecarKind {
-    fn from(kind: Sidecar) -> Self {
-        match kind {
-            Sidecar::Sliced => SidecarKind::Sliced,
-            Sidecar::Inverted => SidecarKind::Inverted,
-            Sidecar::Names => SidecarKind::Names,
-        }
-    }
-}
-
 /// The sidecars of one day. Calls block.
 #[derive(Clone, Debug)]
 pub struct Sidecars(PathBuf);
@@ -96,32 +65,6 @@ impl Sidecars {
     /// The sidecars of one kind.
     pub fn of_kind(&self, kind: SidecarKind) -> SidecarDirectory {
         SidecarDirectory(self.0.join(kind.name()))
-    }
-
-    /// See [`SidecarDirectory::path`].
-    pub fn path(&self, kind: Sidecar, pack: PackId) -> PathBuf {
-        self.of_kind(kind.into()).path(pack)
-    }
-
-    /// See [`SidecarDirectory::list`].
-    pub fn list(&self, kind: Sidecar) -> BTreeMap<PackId, u64> {
-        self.of_kind(kind.into()).list()
-    }
-
-    /// See [`SidecarDirectory::create`].
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn create(&self, kind: Sidecar, pack: PackId) -> io::Result<NewSidecar> {
-        self.of_kind(kind.into()).create(pack)
-    }
-
-    /// See [`SidecarDirectory::remove`].
-    ///
-    /// # Errors
-    /// An I/O error.
-    pub fn remove(&self, kind: Sidecar, pack: PackId) -> io::Result<()> {
-        self.of_kind(kind.into()).remove(pack)
     }
 
     /// Calls `visit` with the skip index of every kind of sidecar, in the order in which pruning applies them.

@@ -32,22 +32,12 @@ pub enum Whereabouts {
 }
 
 impl DayIndex {
-    /// Atomically replaces a pack with spooled parts that together have all its lines, and marks its object for deletion
+    /// Atomically replaces each pack with spooled parts that together have all its lines, and marks its object for deletion
     /// at `now`. Parts that are not needed are marked too: those that were already replaced or deleted, and all if the
     /// pack has left the index meanwhile.
     ///
     /// # Errors
     /// The same as for [`Self::add_pack`].
-    pub fn split_pack(
-        &self,
-        source: PackId,
-        parts: &[(NewPack, Vec<GroupBloomFilter>)],
-        now: i64,
-    ) -> Result<(), IndexError> {
-        self.split_packs(&[(source, parts)], now)
-    }
-
-    /// Like [`Self::split_pack`] for several packs, in one transaction.
     pub fn split_packs(&self, splits: &[(PackId, &Parts)], now: i64) -> Result<(), IndexError> {
         splits.iter().flat_map(|(_, parts)| *parts).try_for_each(|(part, _)| self.validate(part))?;
         let columns: Vec<_> = splits.iter().map(|(source, _)| self.source_columns(&[*source])).collect();
@@ -232,7 +222,7 @@ mod tests {
 
     fn split(day: &DayIndex, source: u128, parts: &[u128]) {
         let parts: Vec<_> = parts.iter().map(|id| (new_pack(*id), Vec::new())).collect();
-        day.split_pack(PackId(source), &parts, 7).unwrap();
+        day.split_packs(&[(PackId(source), &parts[..])], 7).unwrap();
     }
 
     fn indexed(day: &DayIndex) -> Vec<u128> {
@@ -243,7 +233,7 @@ mod tests {
     fn a_released_pack_and_its_sources_can_be_indexed_again_but_a_deleted_pack_cannot() {
         let (_dir, index) = index();
         let day = index.day_or_create(DAY).unwrap();
-        day.replace_packs(&[PackId(1)], &new_pack(2), 5).unwrap();
+        day.put_pack(&[PackId(1)], &new_pack(2), &[], 5).unwrap();
         day.remove_packs(&[PackId(3)], 5).unwrap();
         let ids = [1, 2, 3].map(PackId);
         let found = day.whereabouts(&ids).unwrap();
@@ -268,8 +258,8 @@ mod tests {
     fn a_split_keeps_a_part_that_its_source_had_replaced_and_skips_parts_that_are_not_needed() {
         let (_dir, index) = index();
         let day = index.day_or_create(DAY).unwrap();
-        day.replace_packs(&[PackId(1)], &new_pack(10), 5).unwrap();
-        day.replace_packs(&[PackId(2)], &new_pack(20), 5).unwrap();
+        day.put_pack(&[PackId(1)], &new_pack(10), &[], 5).unwrap();
+        day.put_pack(&[PackId(2)], &new_pack(20), &[], 5).unwrap();
         day.remove_packs(&[PackId(3)], 5).unwrap();
         split(&day, 10, &[1, 2, 3, 4]);
         assert_eq!(indexed(&day), [1, 4, 20]);
@@ -298,7 +288,7 @@ mod tests {
             assert_eq!((indexed(&day), day.gone().unwrap()), (vec![1, 2], vec![]));
         }
 
-        day.replace_packs(&[PackId(10)], &new_pack(30), 9).unwrap();
+        day.put_pack(&[PackId(10)], &new_pack(30), &[], 9).unwrap();
         day.set_replaced(&sources, PackId(10), 9).unwrap();
         assert_eq!(indexed(&day), [30], "the lines are in the replacement's successor");
     }

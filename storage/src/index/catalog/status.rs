@@ -141,11 +141,11 @@ pub(super) mod tests {
         day.add_pack(&new_pack(1)).unwrap();
         day.mark_spooled(PackId(1)).unwrap();
         assert_eq!(status(1), PackStatus::Spooled);
-        day.mark_shipped(PackId(1)).unwrap();
+        day.mark_all_shipped(&[PackId(1)]).unwrap();
         assert_eq!(status(1), PackStatus::Uploaded);
         day.note_lost(PackId(1), "key 1").unwrap();
         assert_eq!(status(1), PackStatus::PartlyMissing);
-        day.replace_packs(&[PackId(1)], &new_pack(2), 5).unwrap();
+        day.put_pack(&[PackId(1)], &new_pack(2), &[], 5).unwrap();
         assert_eq!(status(1), PackStatus::Replaced);
         day.remove_packs(&[PackId(2)], 6).unwrap();
         assert_eq!(status(2), PackStatus::Deleted);
@@ -158,7 +158,7 @@ pub(super) mod tests {
         let (_dir, index) = index();
         let day = index.day_or_create(DAY).unwrap();
         day.add_pack(&new_pack(1)).unwrap();
-        day.replace_packs(&[PackId(1)], &new_pack(2), 5).unwrap();
+        day.put_pack(&[PackId(1)], &new_pack(2), &[], 5).unwrap();
         day.give_up_objects(&["key 3".to_owned()], 6).unwrap();
         let mut catalog = day.catalog().unwrap();
         assert_eq!(catalog.status(PackId(1), "other key"), PackStatus::Replaced);

@@ -151,7 +151,7 @@ async fn a_pack_without_a_file_or_an_own_stream_leaves_the_index() {
     let whole = || NewPack::of_summary("fake", &key, state, &summary, Vec::new());
     let day = |node: &Node| node.index.day_or_create(Day::of(NOW)).unwrap();
     trio.bed(0).node.store.put_file(&key, &own(&source).join(&key)).await.unwrap();
-    day(&trio.bed(0).node).replace_packs(&[], &whole(), NOW).unwrap();
+    day(&trio.bed(0).node).put_pack(&[], &whole(), &[], NOW).unwrap();
     let is_gone = |node: &Node| packs(node).iter().all(|pack| pack.object_key != key);
     trio.until("the split", is_gone).await;
     // The pack was never announced.
@@ -161,7 +161,7 @@ async fn a_pack_without_a_file_or_an_own_stream_leaves_the_index() {
         let (mut pack, placement) = (whole(), node.replication.as_ref().unwrap().placement());
         pack.streams.retain(|stream| !placement.kept().holds(stream.id));
         pack.streams.truncate(streams);
-        day(node).replace_packs(&[], &pack, NOW).unwrap();
+        day(node).put_pack(&[], &pack, &[], NOW).unwrap();
     }
     trio.until("the end of the pack", |node| is_gone(node) && day(node).lost().unwrap().is_empty()).await;
     assert_all_lines(&trio, 40).await;
