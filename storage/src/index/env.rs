@@ -22,7 +22,7 @@ use super::overview_file::{SavedOverview, Stamp};
 use super::pool::{Mapped, Pool};
 use super::table::{META, TABLES, Tables, WriteTxn};
 use super::verify::{self, Checks};
-use super::{IndexError, consistency, lock_file};
+use super::{IndexError, lock_file, stored};
 use crate::durable;
 
 /// LMDB's data file in a day's directory.
@@ -379,7 +379,7 @@ impl Env {
         let mut open = self.map()?;
         if !verified.has_checksum {
             let txn = open.env.read_txn()?;
-            consistency::check(&open.tables, &txn)?;
+            stored::check(&open.tables, &txn)?;
         }
         if verified.checksum != known {
             self.next_revision(&mut self.state());

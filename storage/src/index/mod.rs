@@ -32,7 +32,6 @@ mod catalog;
 mod checksum;
 mod chunks;
 mod codec;
-mod consistency;
 mod covers;
 #[cfg(test)]
 mod damage_tests;
@@ -55,6 +54,7 @@ mod pool;
 mod postings;
 mod search;
 mod snapshot;
+mod stored;
 mod streams;
 mod summary;
 mod table;

@@ -1,5 +1,4 @@
-//! Checks the tables of a day against each other. This stands in for the checksum of an index that an older release
-//! wrote: the index gets a checksum only if it passes.
+//! The old stored form of this crate: an index without a checksum. It gets one only if its tables agree with each other.
 //!
 //! Labels are covered by the stream's ID, postings by the labels, and most of a chunk by its blocks, its stream, its pack and
 //! the table `contents`. Offsets are not covered; a wrong one fails the pack's own checksums when it is read.
