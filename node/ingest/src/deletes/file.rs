@@ -7,8 +7,8 @@ use anyhow::Context;
 use grapevine_base::state_file;
 use serde::{Deserialize, Serialize};
 
-use super::Status;
 use super::request::{DeleteRequest, Requests};
+use super::stored::RequestV1;
 
 const VERSION: u32 = 2;
 /// The maximum size of the file, which is far more than the maximum number of requests takes.
@@ -24,29 +24,6 @@ struct Version {
 struct FileContent<R> {
     version: u32,
     requests: Vec<R>,
-}
-
-/// A request as version 1 wrote it, when each node had requests of its own.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RequestV1 {
-    id: String,
-    tenant: String,
-    query: String,
-    start: i64,
-    end: i64,
-    created_at: i64,
-    status: Status,
-}
-
-impl RequestV1 {
-    fn upgrade(self, me: &str) -> DeleteRequest {
-        let RequestV1 { id, tenant, query, start, end, created_at, status } = self;
-        // Version 1 did not store the time of processing.
-        let processed = (status == Status::Processed).then(|| (me.to_owned(), created_at));
-        let processed = processed.into_iter().collect();
-        DeleteRequest { id, tenant, query, start, end, created_at, cancelled_at: None, processed }
-    }
 }
 
 /// Reads the requests that the node `me` has stored. A missing file means no requests.

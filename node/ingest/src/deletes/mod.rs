@@ -9,6 +9,7 @@ mod memory;
 mod new_lines;
 pub mod request;
 mod rounds;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
