@@ -6,6 +6,7 @@
 mod cause;
 mod known;
 mod statement;
+pub(crate) mod stored;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -46,9 +47,6 @@ pub const FIELDS: [&str; 14] = [
 ];
 /// Those that hold nothing but a logger's sentence.
 pub const SENTENCE_FIELDS: &[&str] = FIELDS.split_at(9).0;
-
-/// Those that release 0.5.0 did not know. It made the message of such a line from the names of its fields.
-pub(crate) const ADDED_FIELDS: [&str; 3] = ["fields_message", "body", "log"];
 
 /// The position of a name in [`FIELDS`].
 pub(crate) fn field_rank(name: &str) -> Option<usize> {

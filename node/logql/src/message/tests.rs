@@ -2,7 +2,7 @@
 
 use proptest::prelude::proptest;
 
-use super::{ANY_WORD, Template, is_word, tokens};
+use super::{ANY_WORD, Definition, Template, is_word, tokens};
 use crate::stage::entry::EntryScratch;
 
 const POSTGRESQL: &str = "2027-01-10 00:00:02.120 UTC [77] LOG:  ";
@@ -15,7 +15,7 @@ fn message(line: &[u8]) -> String {
 
 fn message_without_causes(line: &[u8]) -> String {
     let mut out = String::new();
-    EntryScratch::default().read_message_without_causes(line, &[], &mut out);
+    EntryScratch::default().read_earlier_message(Definition::WithoutCauses, line, &[], &mut out);
     out
 }
 

@@ -149,11 +149,7 @@ impl<'p> StreamSearch<'p> {
                         self.parser.read_message(line, metadata, &mut self.message);
                     }
                     template.selects(&self.message).unwrap_or_else(|| {
-                        self.parser.read_message_without_causes(line, metadata, &mut self.value);
-                        template.matches(&self.value) || {
-                            self.parser.read_message_without_exception(line, metadata, &mut self.value);
-                            template.matches(&self.value)
-                        }
+                        self.parser.has_earlier_message(template, line, metadata, &mut self.value)
                     })
                 }
                 Term::Field(term) => self.has_field(term, line, metadata),

@@ -133,32 +133,6 @@ impl EntryScratch {
         message::write(self.read_parts(line, metadata, Definition::Current), Definition::Current, out);
     }
 
-    /// The same with the definition of release 0.5.0.
-    pub(crate) fn read_message_without_causes(
-        &mut self,
-        line: &[u8],
-        metadata: &[(&str, &str)],
-        out: &mut String,
-    ) {
-        message::write(
-            self.read_parts(line, metadata, Definition::WithoutCauses),
-            Definition::WithoutCauses,
-            out,
-        );
-    }
-
-    /// The same with the definition of release 0.6.0.
-    pub(crate) fn read_message_without_exception(
-        &mut self,
-        line: &[u8],
-        metadata: &[(&str, &str)],
-        out: &mut String,
-    ) {
-        let definition = Definition::WithoutExceptions;
-
-        message::write(self.read_parts(line, metadata, definition), definition, out);
-    }
-
     /// Makes a line the current one, and returns what its message is made of.
     pub(crate) fn read_parts<'a>(
         &'a mut self,
@@ -172,7 +146,7 @@ impl EntryScratch {
         best.seen_causes = 0;
 
         scan(line, metadata, self, &mut |field| {
-            if definition != Definition::WithoutCauses || !message::ADDED_FIELDS.contains(&field.name) {
+            if message::stored::reads_field(definition, field.name) {
                 best.add(field);
             }
             Flow::Continue
