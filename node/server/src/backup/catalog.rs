@@ -11,9 +11,10 @@ use serde::Serialize;
 
 use super::copy::read_small;
 use super::history::with_lost_lines;
-use super::legacy::{self, LISTS};
 use super::manifest::{Manifest, ManifestError, ManifestName, Pack, SNAPSHOTS, Snapshot};
 use super::manifest_cache::{Cursor, ManifestCache};
+use super::repair_copy;
+use crate::stored::backup_list::{LISTS, list_key, node_of};
 
 /// The snapshots of a backup.
 #[derive(Debug, Default)]
@@ -65,8 +66,8 @@ impl Catalog {
         // Lists are written after their manifests, so they are read first.
         let mut lists = Vec::new();
         for object in place.list(LISTS).await? {
-            let Some(node) = legacy::node_of(&object.key) else { continue };
-            let list = legacy::read(place, node).await?;
+            let Some(node) = node_of(&object.key) else { continue };
+            let list = repair_copy::read(place, node).await?;
             if list.as_ref().is_none_or(|list| !list.packs.is_empty() || list.snapshot.is_none()) {
                 lists.push((node.to_owned(), list.map(|list| list.snapshot)));
             }
@@ -211,8 +212,8 @@ pub(super) async fn read_manifest(
 }
 
 async fn read_list(place: &ChunkStore, node: &str, number: u64) -> Result<Manifest> {
-    let list = legacy::read(place, node).await?;
-    let list = list.with_context(|| format!("`{}` in the backup is damaged", legacy::list_key(node)))?;
+    let list = repair_copy::read(place, node).await?;
+    let list = list.with_context(|| format!("`{}` in the backup is damaged", list_key(node)))?;
     list.into_manifest(place, node, number).await
 }
 

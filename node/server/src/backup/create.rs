@@ -20,7 +20,6 @@ use super::comparison::Comparison;
 use super::copy::{Fault, Origin, ReadFailures, Writer, check};
 use super::destinations::{LastSnapshot, SnapshotsGone};
 use super::history::{before_loss, named_holds};
-use super::legacy::{self, List};
 use super::losses::Losses;
 use super::manifest::{
     DAMAGED, Manifest, PACKS, Pack, STATE, Snapshot, is_content, pack_object, state_object,
@@ -28,6 +27,7 @@ use super::manifest::{
 use super::manifest_cache::ManifestCache;
 use super::marker;
 use super::prune::{await_deletions, prune, read_keys};
+use super::repair_copy;
 use super::source::{
     ClusterInfo, Inventory, RunningNode, has_indexed_days, has_unflushed_lines, is_data_dir, is_moved,
     recorded_ranges, spooled_packs, wal_losses,
@@ -37,6 +37,7 @@ use super::status::{Remedy, SECOND, Status};
 use crate::metadata::nodes::KNOWN_LOSSES;
 use crate::packs::listing;
 use crate::packs::removal::removed_days;
+use crate::stored::backup_list::{List, file_key, list_key};
 
 /// How often the chunk store is listed at most. Packs are compacted while they are copied.
 const PASSES_MAX: usize = 10;
@@ -226,11 +227,11 @@ pub async fn back_up(
         Box::pin(run.hold_lost_lines(&mut manifest, options)).await;
     }
     let manifest = Box::pin(run.commit(manifest, &state)).await?;
-    run.write_legacy_files(&manifest, state).await?;
+    run.write_repair_copy(&manifest, state).await?;
 
     let Run { writer, catalog, mut report, is_syncing, .. } = run;
     let Manifest { snapshot, packs, .. } = manifest;
-    report.encryption_error = match place.encryption_problem(&legacy::list_key(&snapshot.node)).await {
+    report.encryption_error = match place.encryption_problem(&list_key(&snapshot.node)).await {
         Ok(problem) => problem.map(|problem| format!("the backup destination {problem}")),
         Err(error) => Some(format!("failed to check the encryption of the backup: {}", error.reason())),
     };
@@ -448,7 +449,7 @@ impl Run<'_> {
             }
             self.write_manifest(&manifest).await?;
             let owner = &entry.snapshot.node;
-            let mut list = legacy::read(self.place, owner).await?.unwrap_or_default();
+            let mut list = repair_copy::read(self.place, owner).await?.unwrap_or_default();
             list.snapshot = Some(number);
             self.write_list(name, &list).await?;
             if owner != name {
@@ -705,17 +706,17 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn write_legacy_files(&self, manifest: &Manifest, state: StateFiles) -> Result<()> {
+    async fn write_repair_copy(&self, manifest: &Manifest, state: StateFiles) -> Result<()> {
         let Snapshot { node, host, .. } = &manifest.snapshot;
         for (name, content) in state {
-            self.writer.put(&legacy::file_key(host, name), content).await?;
+            self.writer.put(&file_key(host, name), content).await?;
         }
-        let mut list = legacy::read(self.place, node).await?.unwrap_or_default();
+        let mut list = repair_copy::read(self.place, node).await?.unwrap_or_default();
         list.update(manifest);
         self.write_list(node, &list).await
     }
 
     async fn write_list(&self, node: &str, list: &List) -> Result<()> {
-        self.writer.put(&legacy::list_key(node), serde_json::to_vec(list)?.into()).await
+        self.writer.put(&list_key(node), serde_json::to_vec(list)?.into()).await
     }
 }

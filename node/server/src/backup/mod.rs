@@ -7,7 +7,7 @@
 //! cache/<node>                               the node's manifests as differences, which may be deleted
 //! pruning/<node>                             the objects that a node is about to delete
 //! damaged.json                               the packs that the last verification could not repair
-//! lists/<node>.json, files/<host>/<name>     the latest snapshot in the format of releases without snapshots
+//! lists/<node>.json, files/<host>/<name>     a second copy of the latest snapshot, for repairs
 //! ```
 //!
 //! Every hash is the XXH3-128 of the object's bytes. Snapshots share objects, also between nodes, and a manifest is written
@@ -21,7 +21,6 @@ mod create;
 pub mod destinations;
 mod erase;
 mod history;
-mod legacy;
 mod losses;
 mod manifest;
 mod manifest_cache;
@@ -31,6 +30,7 @@ mod missing;
 mod plan;
 mod prune;
 mod redundant;
+mod repair_copy;
 mod restore;
 mod revived;
 pub mod source;

@@ -17,7 +17,8 @@ use super::catalog::{Catalog, read_manifest, snapshots};
 use super::copy::{Writer, read_small};
 use super::manifest::{Manifest, ManifestError, is_content};
 use super::manifest_cache::ManifestCache;
-use super::{history, legacy};
+use super::{history, repair_copy};
+use crate::stored::backup_list::list_key;
 
 const PRUNING: &str = "pruning";
 /// How long a run waits for another node's deletions. That node may have been killed in the middle of them.
@@ -69,9 +70,9 @@ pub(super) async fn prune(
     writer.put(&marker, serde_json::to_vec(&objects)?.into()).await?;
     let remaining = Catalog::read_with(place, Some(cache)).await?;
     objects.retain(|object| !remaining.needs(object));
-    if let Some(mut list) = legacy::read(place, node).await?.filter(|list| list.snapshot.is_some()) {
+    if let Some(mut list) = repair_copy::read(place, node).await?.filter(|list| list.snapshot.is_some()) {
         list.packs.retain(|key, _| remaining.packs.contains_key(key));
-        writer.put(&legacy::list_key(node), serde_json::to_vec(&list)?.into()).await?;
+        writer.put(&list_key(node), serde_json::to_vec(&list)?.into()).await?;
     }
     for object in &objects {
         place.delete(object).await?;

@@ -12,7 +12,6 @@ use grapevine_storage::chunk_store::ChunkStore;
 use serde::de::IgnoredAny;
 
 use super::copy::{SMALL_BYTES_MAX, read_small};
-use super::legacy::file_key;
 use super::manifest::{STATE, Snapshot, state_object};
 use crate::metadata::dashboards::Revision;
 use crate::metadata::formats::SavedFormat;
@@ -22,6 +21,7 @@ use crate::metadata::hosts::sighting;
 use crate::metadata::saved::Entry;
 use crate::metadata::saved::sites::Registration;
 use crate::metadata::{rules, searches};
+use crate::stored::backup_list::file_key;
 
 pub(super) const RULES: &str = rules::file::FILE.name;
 /// The names of the rule groups that came from `rules.directory`.
@@ -56,7 +56,7 @@ pub(super) async fn read_from_node(env: &Env, name: &'static str) -> Result<Opti
     Ok(env.exec.run(Lane::Disk, move || state_file::read(&path, SMALL_BYTES_MAX, parse)).await?)
 }
 
-/// Reads a state file of a snapshot. If its object is damaged, the copy for older releases may still be identical.
+/// Reads a state file of a snapshot. If its object is damaged, the repair copy may still be identical.
 pub(super) async fn read_from_backup(place: &ChunkStore, snapshot: &Snapshot, name: &str) -> Result<Bytes> {
     let key = snapshot.state.get(name).context("the snapshot has no such file")?;
     let first = read_object(place, key, name).await;
