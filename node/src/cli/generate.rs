@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::cli::exit::Exit;
 use crate::cli::output::out;
-use crate::cli::program::extension::definition;
+use crate::cli::program::parser::definition;
 
 /// Arguments of `grapevine completions`.
 #[derive(Debug, Args)]

@@ -48,7 +48,7 @@ pub(crate) fn attach(program: Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::{GROUPS, attach};
-    use crate::cli::program::extension::definition;
+    use crate::cli::program::parser::definition;
 
     #[test]
     fn each_command_is_listed_once_under_its_task() {

@@ -12,7 +12,7 @@ use clap::Command;
 
 use crate::cli::exit::Exit;
 use crate::cli::output::terminal::Destination;
-use crate::cli::program::extension::{definition, definition_for};
+use crate::cli::program::parser::{definition, definition_for};
 use crate::manual::text;
 
 /// Handles `grapevine help TOPIC`: prints the manual page, and then the help of the command with that name, if

@@ -2,7 +2,7 @@
 
 use clap::{Arg, Args, Command};
 
-use crate::cli::program::extension::definition;
+use crate::cli::program::parser::definition;
 use crate::cli::server::config_sources::ConfigArgs;
 use crate::cli::time::TimeArgs;
 use crate::cli::{ClientArgs, exit};

@@ -71,7 +71,7 @@ pub(crate) fn attach(program: Command) -> Command {
 mod tests {
     use super::GROUPS;
     use crate::cli::output::terminal::Destination;
-    use crate::cli::program::extension::{definition, definition_for};
+    use crate::cli::program::parser::{definition, definition_for};
 
     #[test]
     fn the_help_fits_on_one_screen_and_names_only_existing_commands() {

@@ -43,7 +43,7 @@ fn with_connection_last(command: Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::Destination;
-    use crate::cli::program::extension::definition_for;
+    use crate::cli::program::parser::definition_for;
 
     fn help(command: &str) -> String {
         let line = format!("grapevine {command} --help");

@@ -43,7 +43,7 @@ pub(super) fn read(matches: &ArgMatches) -> Result<Option<Separator>, clap::Erro
 #[cfg(test)]
 mod tests {
     use super::Separator;
-    use crate::cli::program::extension::definition;
+    use crate::cli::program::parser::definition;
 
     #[test]
     fn commands_with_csv_take_a_separator() {

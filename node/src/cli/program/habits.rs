@@ -87,7 +87,7 @@ pub(super) fn split_time(arguments: &[String]) -> Option<String> {
 mod tests {
     use std::ffi::OsString;
 
-    use crate::cli::program::extension;
+    use crate::cli::program::parser;
 
     fn words(line: &str) -> Vec<String> {
         format!("grapevine {line}").split(' ').map(str::to_owned).collect()
@@ -107,8 +107,7 @@ mod tests {
             ("import syslog.1", "push --own-times"),
             ("query --sinse 1h", "--since"),
         ] {
-            let error =
-                extension::parse(&Vec::from_iter(words(line).iter().map(OsString::from))).unwrap_err();
+            let error = parser::parse(&Vec::from_iter(words(line).iter().map(OsString::from))).unwrap_err();
             let text = super::with_advice(error, &words(line)).to_string();
             let tips = Vec::from_iter(text.lines().filter(|line| line.contains("tip:")));
 

@@ -5,9 +5,9 @@
 
 mod common_flags;
 mod csv_separator;
-pub(super) mod extension;
 mod global_flags;
 mod habits;
+pub(super) mod parser;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use grapevine_base::config::Config;
 use grapevine_base::runtime::budget::detect;
 
-use self::extension::Invocation;
+use self::parser::Invocation;
 use crate::cli::access::{hash, user};
 use crate::cli::alerting::{alert, rules};
 use crate::cli::exit::{self, Exit};
@@ -45,7 +45,7 @@ pub fn main() -> ExitCode {
     // SAFETY: No thread has been started.
     unsafe { secret_arguments::hide(&words) };
     let invocation =
-        extension::parse(&words).unwrap_or_else(|error| habits::with_advice(error, &arguments).exit());
+        parser::parse(&words).unwrap_or_else(|error| habits::with_advice(error, &arguments).exit());
     if let Some(warning) = habits::split_time(&arguments) {
         eprintln!("{warning}");
     }
