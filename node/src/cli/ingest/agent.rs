@@ -4,7 +4,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use anyhow::Result;
-use clap::Args;
+use clap::{Arg, ArgAction, Args, Command};
 use grapevine_agent::command::{self, End};
 use grapevine_agent::config::Setup;
 use grapevine_agent::flags::Flags;
@@ -12,25 +12,34 @@ use grapevine_base::config::sections::server::{Log, LogFormat};
 use grapevine_base::runtime::allocator;
 use grapevine_base::runtime::exec::Exec;
 
+use super::join::AgentCommand;
 use super::sandbox;
 use crate::cli::exit::Exit;
 use crate::cli::server::notify;
 
 /// Arguments of `grapevine agent`: those of Promtail, whose flags have one dash.
 #[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
+#[command(disable_help_flag = true, disable_help_subcommand = true, args_conflicts_with_subcommands = true)]
+#[command(mut_subcommands = with_help_flag)]
 pub struct AgentArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<AgentCommand>,
     /// Promtail-style flags, such as `-config.file=FILE`. Use `-help` to list them.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAGS")]
     pub words: Vec<String>,
 }
 
+/// The subcommands inherit that `agent` has no help flag.
+fn with_help_flag(command: Command) -> Command {
+    command.arg(Arg::new("help").short('h').long("help").action(ArgAction::Help).help("Print help"))
+}
+
 /// The agent's configuration, unless the command has already ended.
 pub(crate) type Prepared = ControlFlow<End, (Setup, Flags)>;
 
-/// Runs the command.
-pub async fn run(args: AgentArgs) -> Result<Exit> {
-    run_prepared(command::prepare(args.words)?).await
+/// Runs the agent with these flags.
+pub async fn run(words: Vec<String>) -> Result<Exit> {
+    run_prepared(command::prepare(words)?).await
 }
 
 /// Loads the configuration, and enters the service's sandbox. It must be called before any thread is started.

@@ -18,7 +18,7 @@ mod trust;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use clap::{Args, Subcommand};
 use grapevine_agent::defaults::generated::is_generated;
 use grapevine_server::sites::host_token::HostToken;
 
@@ -26,7 +26,7 @@ use self::installation::{Installation, usage};
 use self::layout::Layout;
 use self::request::Invitation;
 use self::service::Service;
-use super::agent::{self, AgentArgs};
+use super::agent;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::secret_arguments::read_token;
 use crate::cli::server::service::unused;
@@ -65,27 +65,6 @@ impl AgentCommand {
     }
 }
 
-/// Adds the commands below `grapevine agent`, whose own arguments are released.
-pub(crate) fn attach(program: Command) -> Command {
-    // The commands inherit that `agent` has no help flag.
-    let help = Arg::new("help").short('h').long("help").action(ArgAction::Help).help("Print help");
-
-    program.mut_subcommands(|command| match command.get_name() {
-        "agent" => AgentCommand::augment_subcommands(command)
-            .mut_subcommands(|command| command.arg(help.clone()))
-            .args_conflicts_with_subcommands(true)
-            .disable_help_subcommand(true),
-        _ => command,
-    })
-}
-
-/// The command, if the command line has one of these.
-pub(crate) fn read(program: &ArgMatches) -> Result<Option<AgentCommand>, clap::Error> {
-    let matches = program.subcommand_matches("agent").filter(|agent| agent.subcommand().is_some());
-
-    matches.map(AgentCommand::from_arg_matches).transpose()
-}
-
 async fn run(args: JoinArgs) -> Result<Exit> {
     let text = read_token(args.token, "grapevine host invite")?;
     let invitation = Box::pin(Invitation::of(HostToken::parse(&text).map_err(usage)?)).await;
@@ -97,7 +76,7 @@ async fn run(args: JoinArgs) -> Result<Exit> {
     config_file::install(&agent.layout, &invitation, &host)?;
     Box::pin(reset_trust(&agent, &invitation, &host)).await?;
 
-    agent::run(AgentArgs { words: vec![format!("-config.file={}", agent.layout.config.display())] }).await
+    agent::run(vec![format!("-config.file={}", agent.layout.config.display())]).await
 }
 
 /// Discards what the agent has learned, and checks that it reaches the server without that.
