@@ -28,15 +28,6 @@ pub(crate) fn definition_for(destination: Destination) -> clap::Command {
 
 /// Parses a command line. Arguments are rewritten only if they are invalid as given.
 pub(super) fn parse(arguments: &[OsString]) -> Result<Command, clap::Error> {
-    // A search could exclude the field `n` before there was a flag of that name.
-    let excludes_field =
-        arguments.iter().any(|argument| argument.to_str().is_some_and(|text| text.starts_with("-n=")));
-    if let Some(Ok(command)) =
-        search::with_negated_terms(arguments).filter(|_| excludes_field).map(|all| try_parse(&all))
-    {
-        return Ok(command);
-    }
-
     try_parse(arguments).or_else(|_| {
         let moved = global_flags::relocate(&definition(), arguments);
         let arguments = moved.as_deref().unwrap_or(arguments);
@@ -90,15 +81,12 @@ mod tests {
     }
 
     #[test]
-    fn a_search_can_still_exclude_the_field_n() {
-        assert!(parse("query x -n=3").unwrap().contains(" -n=3"));
-    }
-
-    #[test]
     fn the_flags_of_journalctl_are_accepted() {
         for (line, same) in [
             ("query -n3 x -nginx", "query --limit 3 x -nginx"),
             ("query -nginx -n 3", "query -nginx --limit 3"),
+            ("query x -n=3", "query x --limit 3"),
+            ("query -nginx -n=3", "query -nginx --limit 3"),
             ("tail -n 3", "tail --limit 3"),
             ("patterns -n 3 --until today", "patterns --limit 3 --to today"),
             ("errors --since -2h --until -1h", "errors --since=-2h --to=-1h"),

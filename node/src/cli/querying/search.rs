@@ -34,7 +34,7 @@ static PHRASE: LazyLock<Regex> =
 
 /// Short flags with a number, without the dash. Unknown ones must fail instead of silently excluding lines.
 static NUMERIC_FLAG: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"^q?([a-zA-Z][0-9]+|[ABC](=[0-9]+)?)$").expect("the expression is valid"));
+    LazyLock::new(|| Regex::new(r"^q?([a-zA-Z][0-9]+|[ABCn](=[0-9]+)?)$").expect("the expression is valid"));
 
 /// A query with nothing between its double quotes.
 pub(super) fn without_phrases(query: &str) -> Cow<'_, str> {
