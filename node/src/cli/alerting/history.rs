@@ -11,7 +11,8 @@ use super::silence::time_cell;
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
-use crate::cli::output::table::{TableArgs, to_csv};
+use crate::cli::output::csv::CsvArgs;
+use crate::cli::output::table::TableArgs;
 use crate::cli::output::terminal::{Destination, eprint_row};
 use crate::cli::output::{LabelMap, print, show, stdout_zone};
 use crate::cli::querying::query::warn;
@@ -34,6 +35,8 @@ pub(super) struct HistoryArgs {
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
+    #[command(flatten)]
+    csv: CsvArgs,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -75,7 +78,7 @@ pub(super) async fn run(args: HistoryArgs) -> Result<Exit> {
         Format::Json => {
             format!("{}\n", Destination::stdout().json(&serde_json::to_string_pretty(&data.alerts)?))
         }
-        Format::Csv => to_csv(&rows(&data.alerts, &args.time.zone())?),
+        Format::Csv => args.csv.table(&rows(&data.alerts, &args.time.zone())?),
         Format::Table => {
             let zone: TimeZone = args.time.timezone.clone().unwrap_or_else(stdout_zone);
             TableArgs::default().format(&rows(&data.alerts, &zone)?)

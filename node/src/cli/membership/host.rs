@@ -20,7 +20,7 @@ use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::ingest::push::pair;
 use crate::cli::output::print;
-use crate::cli::output::table::{aligned, to_csv};
+use crate::cli::output::table::aligned;
 use crate::cli::output::terminal::eprint_row;
 use crate::cli::public_cas;
 use crate::cli::server::service::unused;
@@ -213,7 +213,7 @@ async fn invite(args: InviteArgs) -> Result<Exit> {
 async fn list(args: ShowArgs) -> Result<Exit> {
     let list: HostList = Client::new(&args.client)?.get("/hosts", &[]).await?;
 
-    args.print(&list.hosts, |hosts| table(hosts), |hosts| to_csv(&rows(hosts)))?;
+    args.print(&list.hosts, |hosts| table(hosts), |hosts, csv| csv.table(&rows(hosts)))?;
     if list.hosts.is_empty() {
         eprintln!("No hosts are listed. `grapevine host invite` adds one.");
         if unused::is_joined_host() {

@@ -11,8 +11,9 @@ use serde_json::Value;
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
+use crate::cli::output::csv::CsvArgs;
 use crate::cli::output::print;
-use crate::cli::output::table::{aligned, to_csv};
+use crate::cli::output::table::aligned;
 
 /// Arguments of `grapevine ring`.
 #[derive(Debug, Args)]
@@ -22,6 +23,8 @@ pub struct RingArgs {
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: RingFormat,
+    #[command(flatten)]
+    csv: CsvArgs,
 }
 
 /// The output format of `grapevine ring`.
@@ -68,7 +71,7 @@ pub async fn run(args: RingArgs) -> Result<Exit> {
         RingFormat::Table => table(report) + &response.notices(),
         RingFormat::Csv => {
             eprint!("{}{}", summary(report), response.notices());
-            to_csv(&rows(report, ""))
+            args.csv.table(&rows(report, ""))
         }
     };
     print(text)?;

@@ -3,9 +3,9 @@
 //! The rules are those of the web UI's downloads, in `page/src/csv.ts`.
 
 use std::borrow::Cow;
-use std::sync::{LazyLock, OnceLock};
+use std::sync::LazyLock;
 
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
 use regex::{Captures, Regex};
 
 use super::terminal::Destination;
@@ -24,9 +24,6 @@ static INNER_FORMULA_WITH_COMMA: LazyLock<Regex> = LazyLock::new(|| inner_formul
 /// The IDs that a spreadsheet alters: it drops leading zeros, keeps 15 digits, and reads a hexadecimal ID such as `12e45` as a
 /// power of ten. Decimals are amounts, and must stay numbers.
 static ALTERED_ID: LazyLock<Regex> = LazyLock::new(|| pattern(r"^(0[0-9]+|[0-9]{16,}|[0-9]+[eE][0-9]+)$"));
-
-/// The value of `--separator`. Like the [`Destination`], it is a property of the process's standard output.
-static SEPARATOR: OnceLock<Separator> = OnceLock::new();
 
 fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("the expression is valid")
@@ -49,11 +46,6 @@ pub(crate) enum Separator {
 }
 
 impl Separator {
-    /// Makes this the separator of all CSV that the process prints. Only the first call has an effect.
-    pub(crate) fn select(self) {
-        SEPARATOR.get_or_init(|| self);
-    }
-
     fn as_str(self) -> &'static str {
         match self {
             Separator::Comma => ",",
@@ -97,29 +89,50 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// The first row, with the names of the columns.
-pub(crate) fn header<'a>(names: impl IntoIterator<Item = &'a str>, destination: Destination) -> String {
-    let mark = if destination == Destination::Terminal { "" } else { BYTE_ORDER_MARK };
-    mark.to_owned() + &row(names.into_iter().map(Cell::text), destination)
+// The flags of a command that can print CSV. A doc comment here could replace the description of the command.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct CsvArgs {
+    /// Separator of the cells in CSV [default: comma].
+    #[arg(long, value_enum)]
+    separator: Option<Separator>,
 }
 
-/// One row with its line ending. On a terminal, control characters are escaped.
-pub(crate) fn row<'a>(cells: impl IntoIterator<Item = Cell<'a>>, destination: Destination) -> String {
-    separated_row(cells, SEPARATOR.get().copied().unwrap_or_default(), destination)
-}
+impl CsvArgs {
+    /// The first row, with the names of the columns.
+    pub(crate) fn header<'a>(
+        self,
+        names: impl IntoIterator<Item = &'a str>,
+        destination: Destination,
+    ) -> String {
+        let mark = if destination == Destination::Terminal { "" } else { BYTE_ORDER_MARK };
+        mark.to_owned() + &self.row(names.into_iter().map(Cell::text), destination)
+    }
 
-fn separated_row<'a>(
-    cells: impl IntoIterator<Item = Cell<'a>>,
-    separator: Separator,
-    destination: Destination,
-) -> String {
-    let cells: Vec<String> = cells.into_iter().map(|cell| cell.encode(separator, destination)).collect();
-    cells.join(separator.as_str()) + "\r\n"
+    /// One row with its line ending. On a terminal, control characters are escaped.
+    pub(crate) fn row<'a>(
+        self,
+        cells: impl IntoIterator<Item = Cell<'a>>,
+        destination: Destination,
+    ) -> String {
+        let separator = self.separator.unwrap_or_default();
+        let cells = Vec::from_iter(cells.into_iter().map(|cell| cell.encode(separator, destination)));
+        cells.join(separator.as_str()) + "\r\n"
+    }
+
+    /// A header and its rows for standard output.
+    pub(crate) fn table(self, rows: &[impl AsRef<[String]>]) -> String {
+        let Some((header, rows)) = rows.split_first() else { return String::new() };
+        let destination = Destination::stdout();
+
+        let mut text = self.header(header.as_ref().iter().map(String::as_str), destination);
+        text.extend(rows.iter().map(|row| self.row(row.as_ref().iter().map(Cell::text), destination)));
+        text
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Cell, Destination, Separator, protect, row, separated_row};
+    use super::{Cell, CsvArgs, Destination, Separator, protect};
 
     #[test]
     fn no_part_of_a_cell_becomes_a_formula() {
@@ -133,7 +146,8 @@ mod tests {
         }
 
         let cells = [Cell::text("a,=1"), Cell::Number(2.0)];
-        assert_eq!(separated_row(cells, Separator::Semicolon, Destination::Other), "\"a,'=1\";2\r\n");
+        let csv = CsvArgs { separator: Some(Separator::Semicolon) };
+        assert_eq!(csv.row(cells, Destination::Other), "\"a,'=1\";2\r\n");
     }
 
     #[test]
@@ -148,13 +162,16 @@ mod tests {
     #[test]
     fn formulas_and_long_numbers_stay_text() {
         for text in ["=1+1", " +A1", "-2", "@SUM(A1)", "\tx", "＝1", "007", "1234567890123456", "12e45"] {
-            assert_eq!(row([Cell::text(text)], Destination::Other), format!("\"'{text}\"\r\n"));
+            assert_eq!(
+                CsvArgs::default().row([Cell::text(text)], Destination::Other),
+                format!("\"'{text}\"\r\n")
+            );
         }
     }
 
     #[test]
     fn other_cells_keep_their_value() {
         let cells = [Cell::text("a=\"b\",\nc"), Cell::text("0"), Cell::Number(f64::NAN), Cell::Number(-2.5)];
-        assert_eq!(row(cells, Destination::Other), "\"a=\"\"b\"\",\nc\",\"0\",,-2.5\r\n");
+        assert_eq!(CsvArgs::default().row(cells, Destination::Other), "\"a=\"\"b\"\",\nc\",\"0\",,-2.5\r\n");
     }
 }

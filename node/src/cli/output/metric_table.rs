@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::csv::{self, Cell};
+use super::csv::{Cell, CsvArgs};
 use super::table::aligned;
 use super::terminal::Destination;
 use super::{LabelMap, show_time_in};
@@ -68,17 +68,17 @@ pub(crate) fn metric_table(result_type: &str, result: &Value, zone: &TimeZone) -
 }
 
 /// Returns the same table as CSV for standard output.
-pub(crate) fn metric_csv(result_type: &str, result: &Value, zone: &TimeZone) -> Result<String> {
+pub(crate) fn metric_csv(result_type: &str, result: &Value, zone: &TimeZone, csv: CsvArgs) -> Result<String> {
     let all = parse_series(result_type, result)?;
     let names = label_names(&all);
     let destination = Destination::stdout();
-    let mut text = csv::header(names.iter().copied().chain(["time", "value"]), destination);
+    let mut text = csv.header(names.iter().copied().chain(["time", "value"]), destination);
 
     for series in &all {
         for (time, value) in series.samples(zone) {
             let labels = names.iter().map(|name| series.metric.get(*name).map_or("", String::as_str));
             let sample = [Cell::text(time), value.parse().map_or(Cell::text(value), Cell::Number)];
-            text += &csv::row(labels.map(Cell::text).chain(sample), destination);
+            text += &csv.row(labels.map(Cell::text).chain(sample), destination);
         }
     }
     Ok(text)

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use super::csv::{self, Cell};
+use super::csv::CsvArgs;
 use super::terminal::Destination;
 
 /// The maximum width to which a cell is padded, so that one long value does not widen every row.
@@ -14,6 +14,8 @@ pub(crate) struct TableArgs {
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: TableFormat,
+    #[command(flatten)]
+    pub(crate) csv: CsvArgs,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -33,22 +35,12 @@ impl TableArgs {
     /// Formats a header and its rows. Aligned cells are escaped even for a pipe, so that none can forge a row.
     pub(crate) fn format<const N: usize>(self, rows: &[[String; N]]) -> String {
         if self.is_csv() {
-            return to_csv(rows);
+            return self.csv.table(rows);
         }
 
         let escape = |cell: &String| Destination::Terminal.row(cell).into_owned();
         aligned(&Vec::from_iter(rows.iter().map(|row| row.each_ref().map(escape))))
     }
-}
-
-/// Returns a header and its rows as CSV for standard output.
-pub(crate) fn to_csv(rows: &[impl AsRef<[String]>]) -> String {
-    let Some((header, rows)) = rows.split_first() else { return String::new() };
-    let destination = Destination::stdout();
-
-    let mut text = csv::header(header.as_ref().iter().map(String::as_str), destination);
-    text.extend(rows.iter().map(|row| csv::row(row.as_ref().iter().map(Cell::text), destination)));
-    text
 }
 
 /// Returns the rows with two spaces between their columns.

@@ -1,8 +1,10 @@
-//! Treats the flags that several commands have alike: their short names, and their place in the help.
+//! Treats the flags that several commands have alike: their short names, their place in the help, and their checks.
 
-use clap::{Arg, Args, Command};
+use clap::error::ErrorKind;
+use clap::{Arg, ArgMatches, Args, Command};
 
 use crate::cli::arguments::ClientArgs;
+use crate::cli::output::csv::Separator;
 use crate::cli::output::terminal::Destination;
 
 /// Changes the flags of a command and its subcommands.
@@ -38,6 +40,18 @@ fn with_connection_last(command: Command) -> Command {
         true => flag.help_heading("Connection options"),
         false => flag,
     })
+}
+
+/// Rejects `--separator` where it would be ignored. Clap cannot require a value of another flag.
+pub(super) fn check_separator(matches: &ArgMatches) -> Result<(), clap::Error> {
+    let Ok(Some(_)) = matches.try_get_one::<Separator>("separator") else {
+        return matches.subcommand().map_or(Ok(()), |(_, matches)| check_separator(matches));
+    };
+
+    match matches.get_raw("output").into_iter().flatten().any(|format| format == "csv") {
+        true => Ok(()),
+        false => Err(clap::Error::raw(ErrorKind::ArgumentConflict, "--separator needs --output csv\n")),
+    }
 }
 
 #[cfg(test)]

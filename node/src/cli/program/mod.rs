@@ -5,7 +5,6 @@
 
 mod command;
 mod common_flags;
-mod csv_separator;
 mod global_flags;
 mod habits;
 pub(super) mod parser;

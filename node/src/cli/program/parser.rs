@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::{CommandFactory, FromArgMatches};
 
 use super::command::{Cli, Command};
-use super::{common_flags, csv_separator, global_flags};
+use super::{common_flags, global_flags};
 use crate::cli::client::saved;
 use crate::cli::help::{groups, summary};
 use crate::cli::output::terminal::Destination;
@@ -18,7 +18,7 @@ pub(crate) fn definition() -> clap::Command {
 
 /// The help is shortened only for a terminal, because scripts read the commands and flags from it.
 pub(crate) fn definition_for(destination: Destination) -> clap::Command {
-    let commands = common_flags::attach(csv_separator::attach(Cli::command()), destination);
+    let commands = common_flags::attach(Cli::command(), destination);
 
     match destination {
         Destination::Terminal => summary::attach(commands),
@@ -37,9 +37,7 @@ pub(super) fn parse(arguments: &[OsString]) -> Result<Command, clap::Error> {
 
 fn try_parse(arguments: &[OsString]) -> Result<Command, clap::Error> {
     let matches = saved::parse_with_defaults(definition, arguments)?;
-    if let Some(separator) = csv_separator::read(&matches)? {
-        separator.select();
-    }
+    common_flags::check_separator(&matches)?;
 
     Command::from_arg_matches(&matches)
 }
@@ -94,6 +92,16 @@ mod tests {
             assert_eq!(parse(line).expect(line), parse(same).expect(same));
         }
         assert!(parse("query -nginx").unwrap().contains(" -nginx"));
+    }
+
+    #[test]
+    fn commands_with_csv_take_a_separator() {
+        let lists = ["labels", "ring", "backup list x", "silence list", "host list", "alert history"];
+        for command in lists.into_iter().chain(["query x", "changes", "errors"]) {
+            assert!(parse(&format!("{command} -ocsv --separator ;")).expect(command).contains("Semicolon"));
+            assert!(parse(&format!("{command} -ocsv")).expect(command).contains("separator: None"));
+            assert_eq!(parse(&format!("{command} --separator tab")), None);
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::service_label;
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
-use crate::cli::output::csv::{self, Cell};
+use crate::cli::output::csv::{Cell, CsvArgs};
 use crate::cli::output::table::aligned;
 use crate::cli::output::terminal::{Destination, eprint_row};
 use crate::cli::output::{print, show_time_in, stdout_zone};
@@ -41,6 +41,8 @@ pub(crate) struct ChangesArgs {
     /// Output format. JSON and CSV include the query for the lines of each row.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
+    #[command(flatten)]
+    csv: CsvArgs,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -132,7 +134,7 @@ pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
     print(match args.output {
         Format::Table => comparison.summary(&zone) + &comparison.table(&zone, args.all),
         Format::Json => format!("{}\n", destination.json(&response.data.to_string())),
-        Format::Csv => comparison.csv(destination, args.all),
+        Format::Csv => comparison.csv(args.csv, destination, args.all),
     })?;
 
     if is_truncated {
@@ -250,7 +252,7 @@ impl Comparison {
     }
 
     /// Related changes have the rank of their row.
-    fn csv(&self, destination: Destination, shows_all: bool) -> String {
+    fn csv(&self, csv: CsvArgs, destination: Destination, shows_all: bool) -> String {
         let names = [
             "rank",
             "change",
@@ -268,7 +270,7 @@ impl Comparison {
         ];
         let accuracy = if self.exact { "exact" } else { "at least" };
 
-        let mut text = csv::header(names, destination);
+        let mut text = csv.header(names, destination);
         let is_listed = |change: &&Change| shows_all || change.is_significant() || change.notable;
         for (rank, row) in (1..).zip(self.changes.iter().chain(&self.ordinary).filter(is_listed)) {
             for change in row.rows().filter(is_listed) {
@@ -286,7 +288,7 @@ impl Comparison {
                     Cell::text(sample),
                     Cell::text(if change.lead { "true" } else { "false" }),
                 ]);
-                text += &csv::row(cells, destination);
+                text += &csv.row(cells, destination);
             }
         }
         text
@@ -359,7 +361,7 @@ fn sample_cells(sample: &str) -> [String; 6] {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{Change, Comparison, Destination, TimeZone};
+    use super::{Change, Comparison, CsvArgs, Destination, TimeZone};
 
     fn comparison(changes: &Value, ordinary: &Value) -> Comparison {
         let period = json!({"start": "0", "end": "1"});
@@ -390,7 +392,8 @@ mod tests {
 
         for comparison in [flat, nested] {
             for (shows_all, expected) in [(false, "abd"), (true, "abcd")] {
-                let csv: String = comparison.csv(Destination::Other, shows_all).replace('"', "");
+                let csv: String =
+                    comparison.csv(CsvArgs::default(), Destination::Other, shows_all).replace('"', "");
                 assert_eq!(
                     String::from_iter(csv.lines().skip(1).filter_map(|row| row.split(',').nth(5))),
                     expected
@@ -405,7 +408,8 @@ mod tests {
     #[test]
     fn the_last_csv_column_marks_the_rows_that_the_query_need_not_select() {
         let rows = json!([{"verdict": "significant", "lead": true}, {"verdict": "significant"}]);
-        let csv: String = comparison(&rows, &json!([])).csv(Destination::Other, false).replace('"', "");
+        let csv: String =
+            comparison(&rows, &json!([])).csv(CsvArgs::default(), Destination::Other, false).replace('"', "");
 
         assert_eq!(
             Vec::from_iter(csv.lines().filter_map(|row| row.rsplit(',').next())),

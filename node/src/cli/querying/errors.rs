@@ -15,7 +15,7 @@ use super::service_label;
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
-use crate::cli::output::csv::{self, Cell};
+use crate::cli::output::csv::{Cell, CsvArgs};
 use crate::cli::output::table::aligned;
 use crate::cli::output::terminal::{Destination, eprint_row};
 use crate::cli::output::{print, show_time_in, stdout_zone};
@@ -36,6 +36,8 @@ pub(crate) struct ErrorsArgs {
     /// Output format. JSON and CSV include a sample line and the query for the lines of each row.
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
+    #[command(flatten)]
+    csv: CsvArgs,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -110,7 +112,7 @@ pub(crate) async fn run(mut args: ErrorsArgs) -> Result<Exit> {
         Format::Table if rows.is_empty() => "No errors in the available lines.\n".to_owned(),
         Format::Table => table(&rows, &zone),
         Format::Json => format!("{}\n", destination.json(&data.errors.to_string())),
-        Format::Csv => csv(&rows, &zone, destination),
+        Format::Csv => csv_table(&rows, &zone, args.csv, destination),
     })?;
 
     if let Some(note) = learning_note(&data.services) {
@@ -171,10 +173,10 @@ fn table(rows: &[Row], zone: &TimeZone) -> String {
     aligned(&Vec::from_iter([header].into_iter().chain(rows.iter().map(cells))))
 }
 
-fn csv(rows: &[Row], zone: &TimeZone, destination: Destination) -> String {
+fn csv_table(rows: &[Row], zone: &TimeZone, csv: CsvArgs, destination: Destination) -> String {
     let names =
         ["status", "service", "message", "hosts", "lines", "accuracy", "first", "last", "sample", "query"];
-    let mut text: String = csv::header(names, destination);
+    let mut text: String = csv.header(names, destination);
 
     for row in rows {
         let [first, last] = row.times(zone);
@@ -186,7 +188,7 @@ fn csv(rows: &[Row], zone: &TimeZone, destination: Destination) -> String {
         cells.extend(
             [accuracy, &first, &last, row.sample.as_deref().unwrap_or_default(), &row.query].map(Cell::text),
         );
-        text += &csv::row(cells, destination);
+        text += &csv.row(cells, destination);
     }
     text
 }

@@ -15,7 +15,8 @@ use super::service_label::{self, SERVICE};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
-use crate::cli::output::table::{TableArgs, to_csv};
+use crate::cli::output::csv::CsvArgs;
+use crate::cli::output::table::TableArgs;
 use crate::cli::output::terminal::{Destination, eprint_row};
 use crate::cli::output::{self, LabelMap, out, show};
 use crate::cli::time::TimeArgs;
@@ -74,7 +75,7 @@ pub async fn labels(args: LabelsArgs) -> Result<Exit> {
     if args.table.is_csv() {
         let header = args.name.unwrap_or_else(|| "label".to_owned());
         let rows = [header].into_iter().chain(answer.data).map(|cell| vec![cell]);
-        return print_csv(&Vec::from_iter(rows), &answer.warnings);
+        return print_csv(args.table.csv, &Vec::from_iter(rows), &answer.warnings);
     }
     print(answer.data, &answer.warnings)
 }
@@ -86,7 +87,7 @@ pub async fn series(args: SeriesArgs) -> Result<Exit> {
         list(&client, "/loki/api/v1/series", Some(("match[]", args.selector)), &args.range).await?;
 
     if args.table.is_csv() {
-        return print_csv(&series_rows(answer.data), &answer.warnings);
+        return print_csv(args.table.csv, &series_rows(answer.data), &answer.warnings);
     }
 
     let mut rows: Vec<String> = answer.data.iter().map(show).collect();
@@ -149,7 +150,7 @@ fn print(rows: Vec<String>, warnings: &[String]) -> Result<Exit> {
     Ok(warn(warnings, Exit::Done))
 }
 
-fn print_csv(rows: &[Vec<String>], warnings: &[String]) -> Result<Exit> {
-    output::print(to_csv(rows))?;
+fn print_csv(csv: CsvArgs, rows: &[Vec<String>], warnings: &[String]) -> Result<Exit> {
+    output::print(csv.table(rows))?;
     Ok(warn(warnings, Exit::Done))
 }

@@ -19,8 +19,9 @@ use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
 use crate::cli::membership::ring::RingResponse;
+use crate::cli::output::csv::CsvArgs;
 use crate::cli::output::print;
-use crate::cli::output::table::{TableArgs, to_csv};
+use crate::cli::output::table::TableArgs;
 
 /// The alternative retention periods that are forecast, in days.
 const TRIED: [u32; 3] = [90, 30, 7];
@@ -121,7 +122,7 @@ pub async fn run(args: CapacityArgs) -> Result<Exit> {
     }
     match args.json {
         true => print(serde_json::to_string_pretty(&rows).context("write JSON")? + "\n")?,
-        false if args.table.is_csv() => print(forecast_csv(&rows, &args.retention))?,
+        false if args.table.is_csv() => print(forecast_csv(&rows, &args.retention, args.table.csv))?,
         false => print(table(&rows, &shares, &args.by) + &space_table(&rows) + &balance)?,
     }
     for Row { name, days_measured, .. } in rows.iter().filter(|row| !row.has_forecast) {
@@ -232,7 +233,7 @@ fn space_table(rows: &[Row]) -> String {
 }
 
 /// One row for each node, with a further column for each of `periods`. The cells of a node without a forecast are empty.
-fn forecast_csv(nodes: &[Row], periods: &[u32]) -> String {
+fn forecast_csv(nodes: &[Row], periods: &[u32], csv: CsvArgs) -> String {
     let mut header = Vec::from(["node", "free_bytes", "bytes_per_day", "days_left"].map(str::to_owned));
     header.extend(TRIED.map(|days| format!("days_left_if_kept_{days}d")));
     header.extend(periods.iter().map(|days| format!("bytes_needed_if_kept_{days}d")));
@@ -251,7 +252,7 @@ fn forecast_csv(nodes: &[Row], periods: &[u32]) -> String {
         row.resize(width, String::new());
         rows.push(row);
     }
-    to_csv(&rows)
+    csv.table(&rows)
 }
 
 fn table(rows: &[Row], shares: &[(String, f64)], label: &str) -> String {

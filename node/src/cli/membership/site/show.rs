@@ -13,8 +13,9 @@ use serde::Serialize;
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
 use crate::cli::exit::Exit;
+use crate::cli::output::csv::CsvArgs;
 use crate::cli::output::print;
-use crate::cli::output::table::{aligned, to_csv};
+use crate::cli::output::table::aligned;
 use crate::cli::output::terminal::{Destination, eprint_row};
 
 const HEADINGS: [&str; 9] =
@@ -28,6 +29,8 @@ pub(crate) struct ShowArgs {
     /// Output format.
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
+    #[command(flatten)]
+    csv: CsvArgs,
     /// The same as `--output json`.
     #[arg(long, conflicts_with = "output")]
     json: bool,
@@ -49,12 +52,12 @@ impl ShowArgs {
         &self,
         value: &T,
         table: fn(&T) -> String,
-        csv: fn(&T) -> String,
+        csv: fn(&T, CsvArgs) -> String,
     ) -> Result<()> {
         if self.json || self.output == Format::Json {
             return print(Destination::stdout().json(&(serde_json::to_string_pretty(value)? + "\n")));
         }
-        print(if self.output == Format::Csv { csv(value) } else { table(value) })
+        print(if self.output == Format::Csv { csv(value, self.csv) } else { table(value) })
     }
 }
 
@@ -93,10 +96,10 @@ fn list_table(list: &SiteList) -> String {
     format!("{}{}{notes}", aligned(&rows), if notes.is_empty() { "" } else { "\n" })
 }
 
-fn list_csv(list: &SiteList) -> String {
+fn list_csv(list: &SiteList, csv: CsvArgs) -> String {
     let mut rows = vec![HEADINGS.map(str::to_owned)];
     rows.extend(list.sites.iter().map(row));
-    to_csv(&rows)
+    csv.table(&rows)
 }
 
 fn problems(list: &SiteList) -> String {
@@ -140,10 +143,10 @@ fn status_table(report: &UplinkReport) -> String {
     aligned(&rows.collect::<Vec<[String; 2]>>())
 }
 
-fn status_csv(report: &UplinkReport) -> String {
+fn status_csv(report: &UplinkReport, csv: CsvArgs) -> String {
     let fields = status_fields(report);
     let header = fields.each_ref().map(|(name, _)| (*name).to_owned());
-    to_csv(&[header, fields.map(|(_, value)| value.unwrap_or_default())])
+    csv.table(&[header, fields.map(|(_, value)| value.unwrap_or_default())])
 }
 
 fn status_fields(report: &UplinkReport) -> [(&'static str, Option<String>); 9] {

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::csv_column;
-use crate::cli::output::csv::{self, Cell};
+use crate::cli::output::csv::{Cell, CsvArgs};
 use crate::cli::output::terminal::{Destination, eprint_row};
 use crate::cli::output::{StreamLine, print, show};
 
@@ -17,12 +17,13 @@ pub(super) struct CsvLines<'a> {
     /// The columns for which no line has had a value.
     empty_columns: BTreeSet<&'a String>,
     zone: TimeZone,
+    csv: CsvArgs,
     has_header: bool,
 }
 
 impl<'a> CsvLines<'a> {
-    pub(super) fn new(columns: &'a [String], zone: TimeZone) -> Self {
-        CsvLines { columns, empty_columns: columns.iter().collect(), zone, has_header: false }
+    pub(super) fn new(columns: &'a [String], zone: TimeZone, csv: CsvArgs) -> Self {
+        CsvLines { columns, empty_columns: columns.iter().collect(), zone, csv, has_header: false }
     }
 
     /// Prints one page of lines. The first call also prints the header.
@@ -33,7 +34,7 @@ impl<'a> CsvLines<'a> {
         if !std::mem::replace(&mut self.has_header, true) {
             let columns = self.columns.iter().map(String::as_str);
             let names = ["time", "level", "host", "service"].into_iter().chain(columns);
-            text += &csv::header(names.chain(["line", "stream"]), destination);
+            text += &self.csv.header(names.chain(["line", "stream"]), destination);
         }
 
         for entry in lines {
@@ -77,6 +78,6 @@ impl<'a> CsvLines<'a> {
             [Some(&time), level, host, service.as_ref()].into_iter().chain(fields.iter().map(Option::as_ref));
         let values = values.chain([Some(&line.text), Some(&stream)]);
 
-        Ok(csv::row(values.map(|value| Cell::text(value.map_or("", String::as_str))), destination))
+        Ok(self.csv.row(values.map(|value| Cell::text(value.map_or("", String::as_str))), destination))
     }
 }

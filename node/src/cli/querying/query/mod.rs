@@ -29,6 +29,7 @@ use super::service_label;
 use crate::cli::arguments::{ClientArgs, LineFormat, QueryFormat, RangeArgs};
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
+use crate::cli::output::csv::CsvArgs;
 use crate::cli::output::metric_table::{metric_csv, metric_table, sort_by_value};
 use crate::cli::output::terminal::{Destination, eprint_row};
 use crate::cli::output::{LabelMap, Printer, StreamLine, common, counted, out, print, show, stdout_zone};
@@ -93,6 +94,8 @@ pub struct QueryArgs {
     /// Output format [default: `summary` on a terminal, and otherwise `default`].
     #[arg(long, short, value_enum)]
     output: Option<QueryFormat>,
+    #[command(flatten)]
+    csv: CsvArgs,
     /// Fields or labels to add as columns to the CSV of a log query, such as user,client_ip.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     columns: Vec<String>,
@@ -194,7 +197,7 @@ async fn print_pages(
     forward: bool,
 ) -> Result<(Exit, Option<usize>)> {
     let mut printer = args.printer();
-    let mut csv = CsvLines::new(&args.columns, args.time.zone());
+    let mut csv = CsvLines::new(&args.columns, args.time.zone(), args.csv);
     let mut exit = Exit::Done;
     let mut printed = 0;
     let began = Instant::now();
@@ -519,7 +522,7 @@ fn print_numbers(mut data: Data, args: &QueryArgs) -> Result<()> {
         }
 
         if is_csv {
-            return print(metric_csv(&data.result_type, &data.result, &args.time.zone())?);
+            return print(metric_csv(&data.result_type, &data.result, &args.time.zone(), args.csv)?);
         }
         return print(metric_table(&data.result_type, &data.result, &args.display_zone())?);
     }

@@ -11,7 +11,8 @@ use jiff::tz::TimeZone;
 use super::stores::{self, IfAbsent, complain};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::exit::Exit;
-use crate::cli::output::table::{TableArgs, to_csv};
+use crate::cli::output::csv::CsvArgs;
+use crate::cli::output::table::TableArgs;
 use crate::cli::output::{print, show_time, show_time_in, tell};
 use crate::cli::server::config_sources::ConfigArgs;
 use crate::cli::server::service::Place;
@@ -63,8 +64,11 @@ pub(super) async fn run(command: InspectCommand, outer: &ConfigArgs) -> Result<E
         let snapshots = backup::list(&place).await.with_context(context)?;
         ensure!(!snapshots.is_empty(), "there is no backup in `{}`", args.place);
 
-        let table = if format.is_csv() { csv_table } else { table };
-        print(if json { serde_json::to_string_pretty(&snapshots)? + "\n" } else { table(&snapshots) })?;
+        print(match json {
+            true => serde_json::to_string_pretty(&snapshots)? + "\n",
+            false if format.is_csv() => csv_table(&snapshots, format.csv),
+            false => table(&snapshots),
+        })?;
         let is_readable = snapshots.iter().all(|snapshot| snapshot.error.is_none());
         return Ok(if is_readable { Exit::Done } else { Exit::Incomplete });
     }
@@ -98,7 +102,7 @@ fn table(snapshots: &[ListedSnapshot]) -> String {
     text
 }
 
-fn csv_table(snapshots: &[ListedSnapshot]) -> String {
+fn csv_table(snapshots: &[ListedSnapshot], csv: CsvArgs) -> String {
     let zone = TimeZone::system();
     let mut rows = vec![["SNAPSHOT", "TIME", "PACKS", "LINES", "BYTES", "STATUS"].map(str::to_owned)];
 
@@ -113,7 +117,7 @@ fn csv_table(snapshots: &[ListedSnapshot]) -> String {
             status(snapshot),
         ]);
     }
-    to_csv(&rows)
+    csv.table(&rows)
 }
 
 fn status(ListedSnapshot { missing, imported, held, error, .. }: &ListedSnapshot) -> String {
