@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 
 /// The URL of a node with the default settings on this host.
@@ -50,50 +51,9 @@ impl std::fmt::Debug for ClientArgs {
     }
 }
 
-/// A time range.
-#[derive(Clone, Debug, Args)]
-pub struct RangeArgs {
-    /// Start of the time range: a time as for --from, or a length such as 15m or 7d, which is counted back from
-    /// the end.
-    #[arg(long, value_name = "TIME", default_value = "1h", allow_hyphen_values = true)]
-    pub since: String,
-    /// Start of the time range, as in journalctl: yesterday, 18:30, "2 hours ago", -2h, "2026-01-31 12:00" or a
-    /// Unix timestamp. Times without a time zone are local.
-    #[arg(long, value_name = "TIME", conflicts_with = "since", allow_hyphen_values = true)]
-    pub from: Option<String>,
-    /// End of the time range, exclusive [default: now].
-    #[arg(long, visible_alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-    pub to: Option<String>,
-}
-
 /// How lines are printed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum OutputFormat {
-    /// Timestamp, labels and log line, as in logcli.
-    #[default]
-    Default,
-    /// Only the log line.
-    Raw,
-    /// One JSON object per line.
-    Jsonl,
-}
-
-/// [`OutputFormat`], which is released and cannot grow, and summaries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum LineFormat {
-    /// Timestamp, labels and log line, as in logcli.
-    Default,
-    /// Only the log line.
-    Raw,
-    /// One JSON object per line.
-    Jsonl,
-    /// Time, source, level and message, and then the other fields, as in the web UI.
-    Summary,
-}
-
-/// [`LineFormat`] and CSV.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum QueryFormat {
+pub(crate) enum OutputFormat {
     /// Timestamp, labels and log line, as in logcli.
     Default,
     /// Only the log line.
@@ -104,6 +64,15 @@ pub(crate) enum QueryFormat {
     Csv,
     /// Time, source, level and message, and then the other fields, as in the web UI.
     Summary,
+}
+
+impl OutputFormat {
+    /// Parses the formats of a command that has no CSV.
+    pub(crate) fn parser_without_csv() -> impl TypedValueParser<Value = Self> {
+        let formats = Self::value_variants().iter().filter(|format| **format != Self::Csv);
+        PossibleValuesParser::new(formats.filter_map(Self::to_possible_value))
+            .try_map(|name| Self::from_str(&name, false))
+    }
 }
 
 /// A file, or `-` for standard input.

@@ -25,7 +25,6 @@ pub mod time;
 
 pub use self::access::{hash, user};
 pub use self::alerting::{alert, rules};
-pub use self::arguments::{ClientArgs, OutputFormat, RangeArgs, Source};
 pub use self::ingest::{agent, import, pipeline, push};
 pub use self::membership::{cluster, leave, replace, ring, site, upgrade};
 pub use self::querying::{labels, pages, query, tail};

@@ -2,10 +2,11 @@
 
 use clap::{Arg, Args, Command};
 
+use crate::cli::arguments::ClientArgs;
+use crate::cli::exit;
 use crate::cli::program::parser::definition;
 use crate::cli::server::config_sources::ConfigArgs;
 use crate::cli::time::TimeArgs;
-use crate::cli::{ClientArgs, exit};
 
 const INTRODUCTION: &str = "\
 # CLI reference

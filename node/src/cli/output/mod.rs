@@ -23,7 +23,7 @@ use serde_json::json;
 
 use self::summary::Summary;
 use self::terminal::Destination;
-use crate::cli::arguments::{LineFormat, OutputFormat};
+use crate::cli::arguments::OutputFormat;
 
 /// Standard output. Its reader may exit at any time, as `head` does; see [`reader_is_gone`].
 #[derive(Debug)]
@@ -125,8 +125,6 @@ impl Borrow<Line> for StreamLine {
 #[derive(Debug)]
 pub struct Printer {
     format: OutputFormat,
-    /// Whether summaries replace `format`, whose type is released and cannot grow.
-    summarizes: bool,
     colour: bool,
     destination: Destination,
     /// The common labels, which are not repeated on each line.
@@ -142,10 +140,9 @@ const PALETTE: [u8; 6] = [31, 32, 33, 34, 35, 36];
 
 impl Printer {
     /// Colours labels if `colour` is set.
-    pub fn new(format: OutputFormat, colour: bool) -> Self {
+    fn new(format: OutputFormat, colour: bool) -> Self {
         Printer {
             format,
-            summarizes: false,
             colour,
             destination: Destination::Other,
             hidden: LabelMap::new(),
@@ -154,17 +151,10 @@ impl Printer {
     }
 
     /// A printer for standard output. On a terminal it colors labels and escapes control characters.
-    pub(crate) fn for_stdout(format: LineFormat) -> Self {
-        let summarizes = format == LineFormat::Summary;
-        let format = match format {
-            LineFormat::Default | LineFormat::Summary => OutputFormat::Default,
-            LineFormat::Raw => OutputFormat::Raw,
-            LineFormat::Jsonl => OutputFormat::Jsonl,
-        };
-
+    pub(crate) fn for_stdout(format: OutputFormat) -> Self {
         let destination = Destination::stdout();
         let colour = destination == Destination::Terminal && std::env::var_os("NO_COLOR").is_none();
-        Printer { summarizes, destination, zone: stdout_zone(), ..Printer::new(format, colour) }
+        Printer { destination, zone: stdout_zone(), ..Printer::new(format, colour) }
     }
 
     /// Sets the time zone of the default format.
@@ -192,7 +182,7 @@ impl Printer {
         entry: &StreamLine,
         is_match: Option<bool>,
     ) -> io::Result<()> {
-        if !self.summarizes {
+        if self.format != OutputFormat::Summary {
             return self.marked_line(out, &entry.line, is_match);
         }
         writeln!(out, "{}{}", mark(is_match), entry.summary.row(&entry.line, &self.zone, self.colour))
@@ -209,7 +199,7 @@ impl Printer {
                 }
                 writeln!(out, "{}", self.destination.json(&json.to_string()))
             }
-            OutputFormat::Default => {
+            OutputFormat::Default | OutputFormat::Summary | OutputFormat::Csv => {
                 let (leading, trailing) = self.split_labels(&line.labels);
                 let time = show_time_in(line.timestamp, &self.zone);
                 let text = self.destination.log_entry(&line.text);
@@ -290,7 +280,7 @@ fn own((name, value): (&String, &String)) -> (String, String) {
 #[cfg(test)]
 mod tests {
     use super::{LabelMap, Line, Printer, common, gone, reader_is_gone};
-    use crate::cli::OutputFormat;
+    use crate::cli::arguments::OutputFormat;
 
     fn labels(pairs: &[(&str, &str)]) -> LabelMap {
         pairs.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect()

@@ -105,6 +105,12 @@ mod tests {
     }
 
     #[test]
+    fn tail_has_every_format_but_csv() {
+        assert!(parse("tail -o summary").unwrap().contains("Some(Summary)"));
+        assert_eq!(parse("tail -o csv"), None);
+    }
+
+    #[test]
     fn the_agent_takes_a_subcommand_or_the_flags_of_promtail() {
         assert!(parse("agent status").unwrap().contains("command: Some(Status("));
         for words in ["-help", "check status", "-config.file status"] {

@@ -11,7 +11,7 @@ use grapevine_logql::quote::quote;
 use grapevine_logql::search::SEARCH_LABEL;
 use regex::Regex;
 
-use crate::cli::arguments::QueryFormat;
+use crate::cli::arguments::OutputFormat;
 use crate::cli::exit::{Exit, ExitError};
 
 /// The selector of a search, and the query of a command without one.
@@ -73,7 +73,7 @@ pub(crate) fn with_negated_terms(arguments: &[OsString]) -> Option<Vec<OsString>
         };
         let format = word.trim_start_matches('q').strip_prefix('o').map(|rest| rest.trim_start_matches('='));
         let is_format = format.is_some_and(|name| {
-            ["", "json", "table"].contains(&name) || QueryFormat::from_str(name, false).is_ok()
+            ["", "json", "table"].contains(&name) || OutputFormat::from_str(name, false).is_ok()
         });
         word.len() > 1 && word != "help" && !is_format && !NUMERIC_FLAG.is_match(word)
     };

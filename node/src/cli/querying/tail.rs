@@ -22,7 +22,7 @@ use super::entry::Entry;
 use super::search::{ALL_STREAMS, to_logql};
 use super::service_label;
 use super::tail_position::Resume;
-use crate::cli::arguments::{ClientArgs, LineFormat};
+use crate::cli::arguments::{ClientArgs, OutputFormat};
 use crate::cli::client::{self, Client};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::terminal::{Destination, eprint_row};
@@ -56,14 +56,14 @@ pub struct TailArgs {
     #[arg(long, default_value_t = 0)]
     delay_for: u32,
     /// Output format [default: `summary` on a terminal, and otherwise `default`].
-    #[arg(long, short, value_enum)]
-    output: Option<LineFormat>,
+    #[arg(long, short, value_parser = OutputFormat::parser_without_csv())]
+    output: Option<OutputFormat>,
 }
 
 impl TailArgs {
-    fn format(&self) -> LineFormat {
+    fn format(&self) -> OutputFormat {
         let is_terminal = Destination::stdout() == Destination::Terminal;
-        self.output.unwrap_or(if is_terminal { LineFormat::Summary } else { LineFormat::Default })
+        self.output.unwrap_or(if is_terminal { OutputFormat::Summary } else { OutputFormat::Default })
     }
 }
 
@@ -203,7 +203,7 @@ fn request(
     if let Some(start) = start {
         url.query_pairs_mut().append_pair("start", &start.to_string());
     }
-    if args.format() == LineFormat::Summary {
+    if args.format() == OutputFormat::Summary {
         url.query_pairs_mut().append_pair("summaries", "true");
     }
     let mut request = url.as_str().into_client_request().context("build the request")?;

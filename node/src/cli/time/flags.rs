@@ -6,17 +6,25 @@ use jiff::tz::TimeZone;
 
 use super::length;
 use super::range::RangeParser;
-use crate::cli::arguments::RangeArgs;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::{show_time, show_time_in};
 
 const TIME_EXAMPLES: &str = "yesterday, 18:30, '2 hours ago' or '2026-01-31 12:00'";
 
-/// [`RangeArgs`], which is released and cannot grow, with the flags that were added to it.
-#[derive(Clone, Debug, Args)]
+/// A time range and a time zone.
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct TimeArgs {
-    #[command(flatten)]
-    pub(crate) bounds: RangeArgs,
+    /// Start of the time range: a time as for --from, or a length such as 15m or 7d, which is counted back from
+    /// the end.
+    #[arg(long, value_name = "TIME", default_value = "1h", allow_hyphen_values = true)]
+    pub(crate) since: String,
+    /// Start of the time range, as in journalctl: yesterday, 18:30, "2 hours ago", -2h, "2026-01-31 12:00" or a
+    /// Unix timestamp. Times without a time zone are local.
+    #[arg(long, value_name = "TIME", conflicts_with = "since", allow_hyphen_values = true)]
+    pub(crate) from: Option<String>,
+    /// End of the time range, exclusive [default: now].
+    #[arg(long, visible_alias = "until", value_name = "TIME", allow_hyphen_values = true)]
+    pub(crate) to: Option<String>,
     /// Time range as in the web UI, such as "last month", 2026-11, yesterday or "2026-11-01 to 2026-11-30".
     /// It includes its last day.
     #[arg(long, conflicts_with_all = ["since", "from", "to"], allow_hyphen_values = true)]
@@ -34,7 +42,7 @@ impl TimeArgs {
     /// The start and the exclusive end, in nanoseconds.
     pub(crate) fn resolve(&self, now: i64) -> Result<(i64, i64)> {
         let zone = &self.zone();
-        let Some(text) = &self.range else { return self.bounds.resolve_in(now, zone) };
+        let Some(text) = &self.range else { return self.resolve_bounds(now, zone) };
 
         RangeParser { now, zone }.parse(text).ok_or_else(|| {
             usage(format!(
@@ -54,29 +62,18 @@ impl TimeArgs {
             return Some(format!("Time range: {} to {}", show(start), show(end)));
         }
 
-        let since = &self.bounds.since;
-        if since.contains(':') && self.bounds.has_length() {
+        let since = &self.since;
+        if since.contains(':') && self.has_length() {
             return Some(format!(
                 "note: --since {since} is a length of time; for a time of day, use --from {since}"
             ));
         }
 
-        let to = self.bounds.to.as_ref()?;
+        let to = self.to.as_ref()?;
         let (midnight, _) = RangeParser { now, zone }.whole_days(to)?;
-        let from =
-            self.bounds.from.as_deref().unwrap_or(if self.bounds.has_length() { "START" } else { since });
+        let from = self.from.as_deref().unwrap_or(if self.has_length() { "START" } else { since });
         (midnight == end)
             .then(|| format!("note: --to excludes {to}; use --range '{from} to {to}' to include it"))
-    }
-}
-
-impl RangeArgs {
-    /// Start and end in ns.
-    ///
-    /// # Errors
-    /// Where a time or a duration cannot be read.
-    pub fn resolve(&self, now: i64) -> Result<(i64, i64)> {
-        self.resolve_in(now, &TimeZone::system())
     }
 
     /// Whether `--since` is a length of time, and not a point in time.
@@ -84,7 +81,7 @@ impl RangeArgs {
         length::parse(&self.since).is_some()
     }
 
-    fn resolve_in(&self, now: i64, zone: &TimeZone) -> Result<(i64, i64)> {
+    fn resolve_bounds(&self, now: i64, zone: &TimeZone) -> Result<(i64, i64)> {
         let time = |name: &str, text: &String| {
             super::parse(text, now, zone).ok_or_else(|| {
                 usage(format!("{name}: invalid time `{text}`; use a value such as {TIME_EXAMPLES}"))
@@ -135,7 +132,7 @@ mod tests {
     use jiff::tz::TimeZone;
     use proptest::prelude::*;
 
-    use super::{RangeArgs, TimeArgs};
+    use super::TimeArgs;
 
     const SECOND: i64 = 1_000_000_000;
     const HOUR: i64 = 3600 * SECOND;
@@ -147,8 +144,13 @@ mod tests {
             |flag: &str| pairs.iter().find(|(name, _)| *name == flag).map(|(_, text)| (*text).to_owned());
         let since = value("since").unwrap_or("1h".to_owned());
 
-        let bounds = RangeArgs { since, from: value("from"), to: value("to") };
-        TimeArgs { bounds, range: value("range"), timezone: Some(TimeZone::UTC) }
+        TimeArgs {
+            since,
+            from: value("from"),
+            to: value("to"),
+            range: value("range"),
+            timezone: Some(TimeZone::UTC),
+        }
     }
 
     fn hours_ago(pairs: &[(&str, &str)]) -> Option<[i64; 2]> {

@@ -6,7 +6,8 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use grapevine_loki::{ConfigOptions, Selection};
 
-use crate::cli::arguments::{ClientArgs, RangeArgs};
+use crate::cli::arguments::ClientArgs;
+use crate::cli::time::TimeArgs;
 
 /// Arguments of `grapevine import`.
 #[derive(Debug, Args)]
@@ -74,8 +75,8 @@ impl LokiArgs {
         let or =
             |time: &Option<String>, default: i64| Some(time.clone().unwrap_or_else(|| default.to_string()));
         let range = match self.since.clone() {
-            Some(since) => RangeArgs { since, from: None, to: self.to.clone() },
-            None => RangeArgs { since: String::new(), from: or(&self.from, 0), to: or(&self.to, i64::MAX) },
+            Some(since) => TimeArgs { since, to: self.to.clone(), ..TimeArgs::default() },
+            None => TimeArgs { from: or(&self.from, 0), to: or(&self.to, i64::MAX), ..TimeArgs::default() },
         };
         let (start, end) = range.resolve(now)?;
         Ok(Selection { tenants: self.tenant.iter().cloned().collect(), times: start..=end.saturating_sub(1) })

@@ -19,7 +19,7 @@ use self::matches::Matches;
 use self::requests::{Listing, Request, SECOND, show_second};
 use super::search::to_logql;
 use super::service_label;
-use crate::cli::arguments::{ClientArgs, LineFormat};
+use crate::cli::arguments::{ClientArgs, OutputFormat};
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::{Printer, counted, out, print, stdout_zone};
@@ -113,8 +113,8 @@ impl DeleteArgs {
 
     /// The start and the exclusive end. A request cannot reach into the future.
     fn range(&self, now: i64) -> Result<(i64, i64)> {
-        let TimeArgs { bounds, range, .. } = &self.time;
-        if bounds.since.is_empty() && bounds.from.is_none() && range.is_none() {
+        let TimeArgs { since, from, range, .. } = &self.time;
+        if since.is_empty() && from.is_none() && range.is_none() {
             return Err(failure(Exit::Usage, "the time range is missing; add --since, --from or --range"));
         }
 
@@ -128,7 +128,7 @@ fn show(found: &Matches, zone: &TimeZone) -> Result<()> {
     let which: &str = if found.count > found.newest.len() { " The newest are:" } else { "" };
     print(format!("Found {} from {first} to {last}.{which}\n\n", counted(found.count, "line")))?;
 
-    let printer: Printer = Printer::for_stdout(LineFormat::Default).in_zone(zone.clone());
+    let printer: Printer = Printer::for_stdout(OutputFormat::Default).in_zone(zone.clone());
     found.newest.iter().try_for_each(|line| printer.line(&mut out(), line))?;
     print("\n")
 }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::{Answer, page_parameters, query_range, split_range, stream_lines_of};
-use crate::cli::arguments::QueryFormat;
+use crate::cli::arguments::OutputFormat;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::Line;
@@ -24,7 +24,7 @@ pub(crate) async fn visit(
     let mut pages = Pages::new(start, end, false, limit, BATCH);
 
     while let Some(page) = pages.poll_next() {
-        let parameters = page_parameters(query, page, false, QueryFormat::Raw);
+        let parameters = page_parameters(query, page, false, OutputFormat::Raw);
         let answer: Answer = match query_range(client, query, &parameters).await {
             Ok(answer) => answer,
             Err(error) => {

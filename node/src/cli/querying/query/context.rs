@@ -7,7 +7,7 @@ use anyhow::Result;
 use grapevine_logql::quote::quote;
 
 use super::{QueryArgs, page_parameters, query_range, split_range, stream_lines_of, warn};
-use crate::cli::arguments::QueryFormat;
+use crate::cli::arguments::OutputFormat;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::{LabelMap, StreamLine, out};
@@ -64,7 +64,7 @@ pub(super) async fn run(
 /// Reads lines with only their stream labels, and collects the warnings of all responses.
 struct Reader<'a> {
     client: &'a Client,
-    format: QueryFormat,
+    format: OutputFormat,
     warnings: BTreeSet<String>,
 }
 
@@ -176,7 +176,7 @@ fn print_groups(groups: &[Group], args: &QueryArgs) -> std::io::Result<()> {
     let mut out = BufWriter::new(out());
 
     for (index, group) in groups.iter().enumerate() {
-        if index > 0 && args.format() != QueryFormat::Jsonl {
+        if index > 0 && args.format() != OutputFormat::Jsonl {
             writeln!(out, "--")?;
         }
         for (entry, is_match) in group {

@@ -26,7 +26,7 @@ use super::long_range::length_limit;
 use super::pages::{Page, Pages};
 use super::search::{ALL_STREAMS, to_logql};
 use super::service_label;
-use crate::cli::arguments::{ClientArgs, LineFormat, QueryFormat, RangeArgs};
+use crate::cli::arguments::{ClientArgs, OutputFormat};
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::csv::CsvArgs;
@@ -93,7 +93,7 @@ pub struct QueryArgs {
     explain: bool,
     /// Output format [default: `summary` on a terminal, and otherwise `default`].
     #[arg(long, short, value_enum)]
-    output: Option<QueryFormat>,
+    output: Option<OutputFormat>,
     #[command(flatten)]
     csv: CsvArgs,
     /// Fields or labels to add as columns to the CSV of a log query, such as user,client_ip.
@@ -230,10 +230,10 @@ async fn print_pages(
         let is_first = printed == 0;
         printed += entries.len();
 
-        if args.format() == QueryFormat::Csv {
+        if args.format() == OutputFormat::Csv {
             csv.print(&entries)?;
         } else {
-            if is_first && args.format() == QueryFormat::Default {
+            if is_first && args.format() == OutputFormat::Default {
                 // An export keeps the source on each line.
                 let keeps_labels = args.quiet || args.is_export() || pages.poll_next().is_some();
                 hide_common(&mut printer, &entries, keeps_labels);
@@ -309,7 +309,7 @@ fn page_parameters(
     query: &str,
     page: Page,
     forward: bool,
-    format: QueryFormat,
+    format: OutputFormat,
 ) -> Vec<(&'static str, String)> {
     let direction = if forward { "forward" } else { "backward" };
     let mut parameters = vec![
@@ -320,19 +320,19 @@ fn page_parameters(
         ("direction", direction.to_owned()),
     ];
     parameters.extend(page.whole.then(|| ("cursor", "start".to_owned())));
-    parameters.extend((format == QueryFormat::Summary).then(|| ("summaries", "true".to_owned())));
+    parameters.extend((format == OutputFormat::Summary).then(|| ("summaries", "true".to_owned())));
     parameters
 }
 
 impl QueryArgs {
-    fn format(&self) -> QueryFormat {
+    fn format(&self) -> OutputFormat {
         let is_terminal = Destination::stdout() == Destination::Terminal;
-        self.output.unwrap_or(if is_terminal { QueryFormat::Summary } else { QueryFormat::Default })
+        self.output.unwrap_or(if is_terminal { OutputFormat::Summary } else { OutputFormat::Default })
     }
 
     /// Whether the user expects all matching lines.
     fn is_export(&self) -> bool {
-        self.format() == QueryFormat::Csv
+        self.format() == OutputFormat::Csv
             || (self.time.range.is_some() && Destination::stdout() == Destination::Other)
     }
 
@@ -350,18 +350,12 @@ impl QueryArgs {
     }
 
     fn printer(&self) -> Printer {
-        let format = match self.format() {
-            QueryFormat::Default | QueryFormat::Csv => LineFormat::Default,
-            QueryFormat::Raw => LineFormat::Raw,
-            QueryFormat::Jsonl => LineFormat::Jsonl,
-            QueryFormat::Summary => LineFormat::Summary,
-        };
-        Printer::for_stdout(format).in_zone(self.display_zone())
+        Printer::for_stdout(self.format()).in_zone(self.display_zone())
     }
 
     /// Rejects the combinations in which a flag would be ignored.
     fn check_flags(&self, is_whole_range: bool) -> Result<()> {
-        let is_csv = self.format() == QueryFormat::Csv;
+        let is_csv = self.format() == OutputFormat::Csv;
         let is_metric = parse(&self.query).is_ok() && parse_log(&self.query).is_err();
 
         let message = if is_csv && self.has_context() {
@@ -398,14 +392,14 @@ impl QueryArgs {
             return;
         }
 
-        let RangeArgs { since, from, to } = &self.time.bounds;
+        let TimeArgs { since, from, to, .. } = &self.time;
         if self.time.range.is_some() {
             self.tell("note: no lines match in this time range");
-        } else if from.is_none() && to.is_none() && self.time.bounds.has_length() {
+        } else if from.is_none() && to.is_none() && self.time.has_length() {
             self.tell(&format!(
                 "note: no lines match in the last {since}; use --since to search further back"
             ));
-        } else if from.is_none() && self.time.bounds.has_length() {
+        } else if from.is_none() && self.time.has_length() {
             self.tell(&format!(
                 "note: no lines match in the {since} before the end of the range; use --since to search further back"
             ));
@@ -509,9 +503,9 @@ fn print_lines(printer: &Printer, lines: &[StreamLine]) -> Result<()> {
 
 /// Prints a metric result. The default is a table on a terminal, and otherwise JSON, like logcli.
 fn print_numbers(mut data: Data, args: &QueryArgs) -> Result<()> {
-    let is_csv = args.format() == QueryFormat::Csv;
-    let is_table = args.format() == QueryFormat::Summary
-        || (args.format() == QueryFormat::Default && Destination::stdout() == Destination::Terminal);
+    let is_csv = args.format() == OutputFormat::Csv;
+    let is_table = args.format() == OutputFormat::Summary
+        || (args.format() == OutputFormat::Default && Destination::stdout() == Destination::Terminal);
     if is_csv || is_table {
         let is_sorted = args.query.contains("sort(") || args.query.trim_start().starts_with("sort");
         if data.result_type == "vector"
@@ -526,7 +520,7 @@ fn print_numbers(mut data: Data, args: &QueryArgs) -> Result<()> {
         }
         return print(metric_table(&data.result_type, &data.result, &args.display_zone())?);
     }
-    if args.format() == QueryFormat::Jsonl {
+    if args.format() == OutputFormat::Jsonl {
         let rows = match data.result {
             Value::Array(series) if data.result_type != "scalar" => series,
             sample => vec![json!({"metric": {}, "value": sample})],
