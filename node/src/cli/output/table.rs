@@ -1,6 +1,9 @@
 //! Prints rows of text in aligned columns or as CSV.
 
+use std::ops::Range;
+
 use clap::{Args, ValueEnum};
+use unicode_width::UnicodeWidthStr;
 
 use super::csv::CsvArgs;
 use super::terminal::Destination;
@@ -43,20 +46,45 @@ impl TableArgs {
     }
 }
 
-/// Returns the rows with two spaces between their columns.
+/// Returns the rows with two spaces between their columns, which are aligned to the left.
 pub(crate) fn aligned(rows: &[impl AsRef<[String]>]) -> String {
+    aligned_right(rows, 0..0)
+}
+
+/// The same, with some columns aligned to the right. A wide character counts as two columns of the terminal.
+pub(crate) fn aligned_right(rows: &[impl AsRef<[String]>], columns: Range<usize>) -> String {
     let mut widths: Vec<usize> = Vec::new();
     for row in rows.iter().map(AsRef::as_ref) {
         widths.resize(widths.len().max(row.len()), 0);
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().clamp(*width, WIDTH_MAX);
+            *width = cell.width().clamp(*width, WIDTH_MAX);
         }
     }
+
+    let pad = |(column, cell): (usize, &String)| {
+        let padding = " ".repeat(widths[column].saturating_sub(cell.width()));
+        if columns.contains(&column) { format!("{padding}{cell}") } else { format!("{cell}{padding}") }
+    };
+
     let mut text = String::new();
     for row in rows {
-        let cells = row.as_ref().iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
+        let cells = Vec::from_iter(row.as_ref().iter().enumerate().map(&pad));
+        text.push_str(cells.join("  ").trim_end());
         text.push('\n');
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{aligned, aligned_right};
+
+    #[test]
+    fn wide_and_combining_characters_keep_the_columns_aligned() {
+        let rows = [["東京", "1", "a"], ["cafe\u{301}", "🍇", "b"], ["x", "333", "c"]]
+            .map(|row| row.map(String::from));
+
+        assert_eq!(aligned(&rows), "東京  1    a\ncafe\u{301}  🍇   b\nx     333  c\n");
+        assert_eq!(aligned_right(&rows, 1..2), "東京    1  a\ncafe\u{301}   🍇  b\nx     333  c\n");
+    }
 }

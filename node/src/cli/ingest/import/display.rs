@@ -11,6 +11,7 @@ use grapevine_server::metadata::rules::group::Group;
 use tokio::time::Instant;
 
 use crate::cli::output;
+use crate::cli::output::table::aligned_right;
 use crate::cli::output::terminal::Destination;
 
 /// The time between two progress lines in a file or a pipe. A terminal has one line, which is updated.
@@ -162,13 +163,5 @@ pub(super) fn summary(tenants: &[(&str, Counts, u64)]) -> String {
 /// Aligns the first column to the left, and the others to the right.
 fn table(headings: &[&str], mut rows: Vec<Vec<String>>) -> String {
     rows.insert(0, headings.iter().map(ToString::to_string).collect());
-    let widths: Vec<usize> = (0..headings.len())
-        .map(|column| rows.iter().map(|row| row[column].len()).fold(0, usize::max))
-        .collect();
-    let line = |row: &Vec<String>| {
-        let others: String =
-            row.iter().zip(&widths).skip(1).map(|(cell, width)| format!("  {cell:>width$}")).collect();
-        format!("{:1$}{others}\n", row[0], widths[0])
-    };
-    rows.iter().map(line).collect()
+    aligned_right(&rows, 1..headings.len())
 }

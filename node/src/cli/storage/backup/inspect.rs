@@ -12,7 +12,7 @@ use super::stores::{self, IfAbsent, complain};
 use crate::cli::arguments::ClientArgs;
 use crate::cli::exit::Exit;
 use crate::cli::output::csv::CsvArgs;
-use crate::cli::output::table::TableArgs;
+use crate::cli::output::table::{TableArgs, aligned_right};
 use crate::cli::output::{print, show_time, show_time_in, tell};
 use crate::cli::server::config_sources::ConfigArgs;
 use crate::cli::server::service::Place;
@@ -88,18 +88,14 @@ pub(super) async fn run(command: InspectCommand, outer: &ConfigArgs) -> Result<E
 }
 
 fn table(snapshots: &[ListedSnapshot]) -> String {
-    let width = snapshots.iter().map(|snapshot| snapshot.id.len()).max().unwrap_or(0).max("SNAPSHOT".len());
-    let mut text = format!(
-        "{:width$}  {:20} {:>7} {:>12} {:>9}  STATUS\n",
-        "SNAPSHOT", "TIME", "PACKS", "LINES", "SIZE"
-    );
+    let mut rows = vec![["SNAPSHOT", "TIME", "PACKS", "LINES", "SIZE", "STATUS"].map(str::to_owned)];
+
     for snapshot @ ListedSnapshot { id, time, packs, bytes, lines, .. } in snapshots {
         let time =
             time.map_or_else(|| "unknown".to_owned(), |time| show_time(time.saturating_mul(1_000_000_000)));
-        let status = status(snapshot);
-        text += &format!("{id:width$}  {time:20} {packs:>7} {lines:>12} {:>9}  {status}\n", size(*bytes));
+        rows.push([id.clone(), time, packs.to_string(), lines.to_string(), size(*bytes), status(snapshot)]);
     }
-    text
+    aligned_right(&rows, 2..5)
 }
 
 fn csv_table(snapshots: &[ListedSnapshot], csv: CsvArgs) -> String {
