@@ -127,7 +127,7 @@ fn concurrent_commands_lose_no_user_and_keep_the_link_the_owner_and_the_mode() {
         }
     });
     let text = fs::read_to_string(&target).unwrap();
-    assert!(text.starts_with("# Heading\n") && text.matches("may = ").count() == 16, "{text}");
+    assert!(text.starts_with("# Heading\n") && text.matches("permissions = ").count() == 16, "{text}");
     assert_eq!(access(), before);
     assert_eq!(fs::read_dir(setup.dir.path()).unwrap().count(), 3, "no temporary file remains");
 }

@@ -6,7 +6,7 @@ use toml_edit::{DocumentMut, Item, RawString, Table, TableLike, Value};
 const USERS: &str = "users";
 const GROUPS: &str = "groups";
 const PERMISSIONS: &str = "permissions";
-/// The older name of `permissions`, and the only one that release 0.1.1 accepts.
+/// The name under which releases up to 0.7.0 wrote `permissions`.
 const MAY: &str = "may";
 
 /// The values to set for a user. An empty list leaves the current one as it is.
@@ -75,14 +75,6 @@ impl Document {
     /// Creates or changes a user.
     pub(crate) fn set(&mut self, name: &str, changes: Changes) -> Result<(), &'static str> {
         let Changes { secret, tenants, permissions, selectors } = changes;
-        // A file that release 0.1.1 can read stays so, unless the user needs a newer release anyway.
-        let needs_new_release = secret.is_none()
-            || !selectors.is_empty()
-            || permissions.iter().any(|permission| permission == "audit")
-            || self
-                .entries(USERS)
-                .chain(self.entries(GROUPS))
-                .any(|(_, item)| item.get(PERMISSIONS).is_some());
         let mut new_user = Table::new();
         if self.0.is_empty() {
             // In a file without tables, all comments are trailing text, which would end up below the new user.
@@ -100,7 +92,8 @@ impl Document {
         if let Some((key, hash)) = secret {
             put(user, key, Value::from(hash));
         }
-        let permissions_key = if needs_new_release && !user.contains_key(MAY) { PERMISSIONS } else { MAY };
+        // A user cannot have both keys, and the existing one may have comments.
+        let permissions_key = if user.contains_key(MAY) { MAY } else { PERMISSIONS };
         for (key, list) in [("tenants", tenants), (permissions_key, permissions), ("selectors", selectors)] {
             if !list.is_empty() {
                 put(user, key, list.into_iter().collect());
@@ -199,7 +192,7 @@ mod tests {
 
     fn table(name: &str) -> String {
         format!(
-            "[users.{name}]\ntoken = \"{}\"\ntenants = [\"x\"]\nmay = [\"read\"]\n",
+            "[users.{name}]\ntoken = \"{}\"\ntenants = [\"x\"]\npermissions = [\"read\"]\n",
             token_text(&of_token(name))
         )
     }
@@ -226,7 +219,7 @@ mod tests {
         assert_eq!(set(&text, "c", changes("c", "read")), format!("{text}\n{}", table("c")));
         assert_eq!(remove(&text, "a"), format!("# Heading\n\n# Section\n\n# About b\n{b}"));
         assert_eq!(remove(&text, "b"), format!("# Heading\n\n# About a\n{a}\n# Section\n"));
-        let text = a.replace("may = [\"read\"]", "# Above\nmay  =  [\"read\"] # Beside");
+        let text = a.replace("permissions = [\"read\"]", "# Above\npermissions  =  [\"read\"] # Beside");
         assert_eq!(set(&text, "a", changes("a", "write")), text.replace("read", "write"));
     }
 
@@ -250,18 +243,12 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_key_is_written_only_if_the_file_needs_a_newer_release() {
-        let limited = Changes { selectors: vec![r#"{a="b"}"#.into()], ..changes("b", "read") };
-        for (text, changes, expected) in [
-            (table("a"), changes("b", "admin"), 0),
-            (table("a"), changes("b", "audit"), 1),
-            (table("a"), limited, 1),
-            (table("a").replace("may", "permissions"), changes("b", "read"), 2),
-            (table("b"), changes("b", "audit"), 0),
-        ] {
-            let text = set(&text, "b", changes);
-            assert_eq!(text.matches("permissions").count(), expected, "{text}");
-        }
+    fn only_a_user_that_has_may_keeps_it() {
+        let stored = table("a").replace("permissions", "may");
+
+        assert_eq!(set(&stored, "a", changes("a", "write")), stored.replace("read", "write"));
+        assert_eq!(set(&stored, "b", changes("b", "read")), format!("{stored}\n{}", table("b")));
+        assert_eq!(Document::parse(&stored).unwrap().rows()[0][3], "read");
     }
 
     #[test]
