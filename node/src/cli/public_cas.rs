@@ -42,10 +42,7 @@ pub(crate) async fn add_to_token(invitation: &mut HostToken, are_all_public: boo
     if !names.is_empty() {
         eprintln!("Hosts will accept certificates from public CAs for {}.", names.join(", "));
     }
-    // If an older node has made the token, the host tests all URLs itself.
-    if are_all_public || options.public_ca_names.is_some() {
-        options.public_ca_names = Some(names);
-    }
+    options.public_ca_names = Some(names);
 }
 
 /// The URLs that may lead to a reverse proxy, because they have another port than the node, and none of the known names.

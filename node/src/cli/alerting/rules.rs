@@ -60,8 +60,6 @@ struct Tried {
     record: String,
     error: String,
     doubts: Vec<String>,
-    /// Older nodes send none.
-    #[serde(default)]
     notes: Vec<Note>,
     times: usize,
     incomplete: bool,

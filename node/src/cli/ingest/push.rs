@@ -569,7 +569,7 @@ fn request_body(labels: &LabelMap, values: &[String], bytes_max: usize) -> (Stri
 }
 
 /// The number of lines that a node rejected while it stored the others, and why. Returns `None` for any other error.
-/// `reported` is the count from the response header. Loki and nodes before 0.3.0 have it only in the text.
+/// `reported` is the count from the response header. Loki has it only in the text.
 fn rejected(response: &str, reported: Option<u64>, sent: u64) -> Option<(u64, String)> {
     let reasons: Vec<_> =
         REJECTIONS.iter().filter(|(part, _)| response.contains(part)).map(|(_, why)| *why).collect();

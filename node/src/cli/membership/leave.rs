@@ -34,7 +34,7 @@ pub async fn run(args: LeaveArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     eprintln!("decommissioning; waiting until the node has handed off its data");
-    // Only the response distinguishes a handoff from a failure or a crash. Releases up to 0.1.1 respond immediately.
+    // Only the response distinguishes a handoff from a failure or a crash.
     if client.post_for_text("/leave?wait=true").await? == LEFT_AND_RUNNING {
         eprint!("{LEFT_AND_RUNNING}");
         return Ok(Exit::Done);

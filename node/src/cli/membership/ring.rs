@@ -44,7 +44,7 @@ enum RingFormat {
 pub(crate) struct RingResponse {
     #[serde(flatten)]
     pub(crate) report: Report,
-    /// Null with a shared chunk store or an older release.
+    /// Null with a shared chunk store.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub(crate) storage: Value,
 }

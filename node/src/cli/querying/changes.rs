@@ -78,7 +78,6 @@ struct Period {
     end: String,
 }
 
-/// Release 0.4.0 sends no fields after `related`, and 0.5.0 sends no `group`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Change {
@@ -92,7 +91,7 @@ struct Change {
     baseline_count: u64,
     query: String,
     related: Vec<Change>,
-    title: Option<String>,
+    title: String,
     site: String,
     service: String,
     hosts: Vec<String>,
@@ -102,7 +101,7 @@ struct Change {
     also_at: Vec<String>,
     pause: Option<Period>,
     sample: Option<String>,
-    group: Option<usize>,
+    group: usize,
     error: bool,
     lead: bool,
     summary: Option<String>,
@@ -146,11 +145,9 @@ pub(crate) async fn run(mut args: ChangesArgs) -> Result<Exit> {
 }
 
 impl Comparison {
-    /// The significant rows of each event. Release 0.5.0 sends the further ones in `related`, and no `group`.
-    fn events(&self) -> Vec<Vec<&Change>> {
-        let events = self.changes.chunk_by(|one, next| one.group.is_some() && one.group == next.group);
-
-        events.map(|rows| rows.iter().flat_map(Change::own_rows).collect()).collect()
+    /// The significant rows of each event.
+    fn events(&self) -> impl Iterator<Item = &[Change]> {
+        self.changes.chunk_by(|one, next| one.group == next.group)
     }
 
     fn show_count(&self, count: u64) -> String {
@@ -175,7 +172,7 @@ impl Comparison {
     fn table(&self, zone: &TimeZone, shows_all: bool) -> String {
         let mut rows: Vec<[String; 6]> = Vec::new();
         for event in self.events() {
-            let first: &Change = event[0];
+            let first = &event[0];
             let is_shown = |at: usize| shows_all || at == 0 || event[at].error || event[at].kind != "message";
             let folded: usize = (0..event.len()).filter(|at| !is_shown(*at)).count();
 
@@ -201,7 +198,7 @@ impl Comparison {
             (false, _) => with_header(rows),
         };
 
-        let ordinary = Vec::from_iter(self.ordinary.iter().flat_map(Change::own_rows));
+        let ordinary = &self.ordinary;
         if shows_all && !ordinary.is_empty() {
             let rows = ordinary.iter().map(|change| self.cells(change, change.source(), zone));
             text += &format!("\nRecurring or rare:\n{}", with_header(rows.collect()));
@@ -225,10 +222,12 @@ impl Comparison {
             }
         };
 
-        let mut what: String = change.title();
-        if change.group.is_some() && !change.related.is_empty() {
-            what +=
-                &format!("  (with {})", Vec::from_iter(change.related.iter().map(Change::title)).join(", "));
+        let mut what = change.title.clone();
+        if !change.related.is_empty() {
+            what += &format!(
+                "  (with {})",
+                Vec::from_iter(change.related.iter().map(|related| related.title.as_str())).join(", ")
+            );
         }
         if let Some(pause) = change.pause.as_ref().filter(|pause| pause.end != self.selected.end) {
             what += &format!("  (until {})", time(&pause.end, "hh:mm"));
@@ -304,19 +303,6 @@ impl Change {
         [self].into_iter().chain(&self.related)
     }
 
-    /// Leaves out the values that have the same lines as this row.
-    fn own_rows(&self) -> impl Iterator<Item = &Change> {
-        self.rows().take(if self.group.is_some() { 1 } else { usize::MAX })
-    }
-
-    fn title(&self) -> String {
-        self.title.clone().unwrap_or_else(|| match self.kind.as_str() {
-            "message" => self.value.clone(),
-            "total" => "all lines".to_owned(),
-            _ => format!("{}={}", self.name, self.value),
-        })
-    }
-
     fn source(&self) -> String {
         source_text(&self.service, &self.hosts, self.host_count, &self.site)
     }
@@ -361,7 +347,7 @@ fn sample_cells(sample: &str) -> [String; 6] {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{Change, Comparison, CsvArgs, Destination, TimeZone};
+    use super::{Comparison, CsvArgs, Destination, TimeZone};
 
     fn comparison(changes: &Value, ordinary: &Value) -> Comparison {
         let period = json!({"start": "0", "end": "1"});
@@ -374,34 +360,20 @@ mod tests {
     }
 
     #[test]
-    fn the_rows_of_this_release_and_of_the_last_give_the_same_groups_and_csv_rows() {
-        let row = |value: &str, verdict: &str, group: Option<usize>| {
-            let is_notable: bool = value == "d";
-            json!({"value": value, "verdict": verdict, "group": group, "notable": is_notable})
-        };
-        let flat = comparison(
-            &json!([row("a", "significant", Some(0)), row("b", "significant", Some(0))]),
-            &json!([row("c", "rare", Some(0)), row("d", "rare", Some(1))]),
+    fn rare_rows_are_exported_only_if_they_are_notable_or_all_are_requested() {
+        let row =
+            |value: &str, verdict: &str| json!({"value": value, "verdict": verdict, "notable": value == "d"});
+        let comparison = comparison(
+            &json!([row("a", "significant"), row("b", "significant")]),
+            &json!([row("c", "rare"), row("d", "rare")]),
         );
 
-        let related: Value = json!([row("b", "significant", None), row("c", "rare", None)]);
-        let nested = comparison(
-            &json!([{"value": "a", "verdict": "significant", "related": related}]),
-            &json!([row("d", "rare", None)]),
-        );
-
-        for comparison in [flat, nested] {
-            for (shows_all, expected) in [(false, "abd"), (true, "abcd")] {
-                let csv: String =
-                    comparison.csv(CsvArgs::default(), Destination::Other, shows_all).replace('"', "");
-                assert_eq!(
-                    String::from_iter(csv.lines().skip(1).filter_map(|row| row.split(',').nth(5))),
-                    expected
-                );
-            }
-
-            let events: Vec<Vec<&Change>> = comparison.events();
-            assert_eq!((events.len(), &*events[0][0].value, &*events[0][1].value), (1, "a", "b"));
+        for (shows_all, expected) in [(false, "abd"), (true, "abcd")] {
+            let csv = comparison.csv(CsvArgs::default(), Destination::Other, shows_all).replace('"', "");
+            assert_eq!(
+                String::from_iter(csv.lines().skip(1).filter_map(|row| row.split(',').nth(5))),
+                expected
+            );
         }
     }
 
@@ -419,7 +391,7 @@ mod tests {
 
     #[test]
     fn an_event_is_one_row_with_its_errors_below_it() {
-        let row = |value: &str, is_error: bool| json!({"kind": "message", "value": value, "group": 0, "error": is_error});
+        let row = |value: &str, is_error: bool| json!({"kind": "message", "title": value, "error": is_error});
         let mut first: Value = row("stopping <_>", false);
         first["summary"] = json!("stopping 7");
         first["related"] = json!([{"title": "unit=db"}]);

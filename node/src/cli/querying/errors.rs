@@ -4,7 +4,6 @@ use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use jiff::tz::TimeZone;
-use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -14,7 +13,7 @@ use super::search::{ALL_STREAMS, to_logql};
 use super::service_label;
 use crate::cli::arguments::ClientArgs;
 use crate::cli::client::Client;
-use crate::cli::exit::{Exit, ExitError};
+use crate::cli::exit::Exit;
 use crate::cli::output::csv::{Cell, CsvArgs};
 use crate::cli::output::table::aligned;
 use crate::cli::output::terminal::{Destination, eprint_row};
@@ -76,8 +75,6 @@ struct Row {
     first: String,
     last: String,
     new: bool,
-    /// Release 0.6.0 lacks it.
-    #[serde(default)]
     surge: Option<Value>,
     learning: bool,
     exact: bool,
@@ -100,7 +97,8 @@ pub(crate) async fn run(mut args: ErrorsArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     service_label::check_selectors(&client, &query, range).await;
 
-    let Response { data, warnings } = Box::pin(fetch(&client, &query, range)).await?;
+    let parameters = [("query", query), ("start", range.0.to_string()), ("end", range.1.to_string())];
+    let Response { data, warnings } = client.get("/errors", &parameters).await?;
     let rows: Vec<Row> = Vec::deserialize(&data.errors).context("read the node's list of errors")?;
 
     let destination = Destination::stdout();
@@ -122,21 +120,6 @@ pub(crate) async fn run(mut args: ErrorsArgs) -> Result<Exit> {
         eprint_row("note: there are too many error messages to list all; narrow the search to see more");
     }
     Ok(warn(&warnings, Exit::Done))
-}
-
-async fn fetch(client: &Client, query: &str, (start, end): (i64, i64)) -> Result<Response> {
-    let parameters = [("query", query.to_owned()), ("start", start.to_string()), ("end", end.to_string())];
-    let request = client.request(Method::GET, "/errors").query(&parameters);
-    let response = request.send().await.map_err(|error| client.unreachable(&error))?;
-
-    if response.status() == StatusCode::NOT_FOUND {
-        let message = format!("`{}` cannot list errors; that needs Grapevine 0.6.0 or later", client.base());
-        return Err(ExitError { exit: Exit::Refused, message }.into());
-    }
-
-    let body = client.check(response, Some(query)).await?.bytes().await.context("read the response")?;
-    serde_json::from_slice(&body)
-        .with_context(|| format!("unexpected response from `{}/errors`", client.base()))
 }
 
 impl Row {

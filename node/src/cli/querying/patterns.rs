@@ -111,7 +111,7 @@ pub(crate) async fn run(args: PatternsArgs) -> Result<Exit> {
     Ok(warn(&warnings, Exit::Done))
 }
 
-/// Requests exact counts, or Loki's patterns from a server that lacks `/messages`.
+/// Requests exact counts, or the patterns of Loki, which lacks `/messages`.
 async fn fetch(client: &Client, query: &str, (start, end): (i64, i64)) -> Result<Response<Messages>> {
     let parameters = [("query", query.to_owned()), ("start", start.to_string()), ("end", end.to_string())];
     let request = client.request(Method::GET, "/messages").query(&parameters);

@@ -191,12 +191,4 @@ mod tests {
             "{text}"
         );
     }
-
-    #[test]
-    fn the_response_of_release_0_4_is_shown_as_before() {
-        let found: Vec<Observation> =
-            serde_json::from_str(r#"[{"node":"a","problem":"b","mend":"c"}]"#).unwrap();
-
-        assert_eq!(report(&found), "a: b\n    c\n");
-    }
 }

@@ -63,7 +63,6 @@ struct Row {
     rounds: u64,
     errors: u64,
     last_error: Option<String>,
-    #[serde(default)]
     bytes: u64,
     bytes_per_s: Option<u64>,
 }

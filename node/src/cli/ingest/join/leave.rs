@@ -217,13 +217,8 @@ impl Departure {
                     .unwrap_or_default(),
             );
             eprint_row(&format!("Retired the host `{name}`. Its lines are kept."));
-        } else if has_status(&[409, 503]) {
+        } else if has_status(&[403, 409, 503]) {
             return Err(failure(&contacts).into());
-        } else if has_status(&[403]) {
-            let message = format!(
-                "a node before release 0.6.0 does not let a host do that; run `grapevine host retire {name}` there"
-            );
-            return Err(ExitError { exit: Exit::Refused, message }.into());
         } else if contacts.iter().any(Contact::is_rejection) {
             eprint_row(&format!(
                 "The server rejects this credential. If it still lists this host, run `grapevine host retire {name}` there."

@@ -31,7 +31,7 @@ pub(super) struct Request {
 #[derive(Debug)]
 pub(super) struct Listing {
     requests: Vec<Request>,
-    /// In seconds. Release 0.6.0 does not send it.
+    /// In seconds. Loki does not send it.
     pub(super) cancel_period: Option<i64>,
     pub(super) is_filter_only: bool,
 }

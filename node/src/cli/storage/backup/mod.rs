@@ -119,7 +119,7 @@ async fn take_snapshot(
     running: Option<&RemoteNode>,
 ) -> Result<BackupReport> {
     let env = Env::system(node.config.server.data_dir.clone());
-    let info = running.and_then(|running| running.info.clone());
+    let info = running.map(|running| running.info.clone());
     if let Some(settings) =
         info.as_ref().map(|info| info.settings.clone()).or_else(|| Settings::recorded(&env.data_dir))
     {
