@@ -153,7 +153,7 @@ mod tests {
             ("warning", "warn"),
             ("error, hyper=Warning", "hyper=warn,error"),
             ("grapevine::querier=debug", "grapevine_querier=debug,warn"),
-            ("grapevine::ingester::upload=debug", "grapevine_ingest::ingester::packs::upload=debug,warn"),
+            ("grapevine::ingester::packs=debug", "grapevine_ingest::ingester::packs=debug,warn"),
             ("grapevine::cli=debug", "grapevine::cli=debug,warn"),
             ("grapevine::housekeeping=debug", "grapevine_server::compactor=debug,warn"),
         ] {
