@@ -173,7 +173,7 @@ fn commands_try_receivers_and_rules_and_a_dead_node_calls_nobody() {
     let dir = TempDir::new().unwrap();
     let phone = Listener::start();
     let receivers = format!(
-        "[receivers.phone]\nwebhook = '{}'\nform = 'slack'\n\n[deadman]\nurl = '{}'\nevery = '1s'\n",
+        "[receivers.phone]\nwebhook = '{}'\nformat = 'slack'\n\n[deadman]\nurl = '{}'\nevery = '1s'\n",
         phone.url("/hook/hush"),
         phone.url("/alive")
     );

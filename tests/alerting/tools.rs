@@ -35,7 +35,7 @@ fn amtool_filters_alerts_and_silences() {
     let rules = "{alert: A, expr: vector(1), labels: {severity: info}}, {alert: B, expr: vector(1)}";
     write(dir.path(), "rules/a.yml", &rule_file(rules));
     let receivers =
-        format!("[receivers.ops]\nwebhook = '{}'\nwhen = 'severity!=\"info\"'\n", hook.url("/ops"));
+        format!("[receivers.ops]\nwebhook = '{}'\nmatchers = 'severity!=\"info\"'\n", hook.url("/ops"));
     let node = Serve::on(&dir.path().join("data"))
         .set("rules.directory", &dir.path().join("rules").display().to_string())
         .set("rules.receivers", &write(dir.path(), "receivers.toml", &receivers))

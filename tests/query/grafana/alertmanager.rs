@@ -18,8 +18,8 @@ fn with_receivers(dir: &TempDir, hook: &Listener) -> Serve {
     let file = dir.path().join("receivers.toml");
     let url = hook.url("/secret");
     let text = format!(
-        "[receivers.ops]\nwebhook = '{url}'\nwhen = 'app=\"shop\"'\ngroup_by = ['app']\n\
-         [receivers.each]\nwebhook = '{url}'\nwhen = 'app=\"shop\"'\ngroup_by = ['host']\n\
+        "[receivers.ops]\nwebhook = '{url}'\nmatchers = 'app=\"shop\"'\ngroup_by = ['app']\n\
+         [receivers.each]\nwebhook = '{url}'\nmatchers = 'app=\"shop\"'\ngroup_by = ['host']\n\
          [receivers.foreign]\nwebhook = '{url}'\ntenants = ['other']\n"
     );
     std::fs::write(&file, text).unwrap();

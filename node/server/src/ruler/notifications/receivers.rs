@@ -21,6 +21,8 @@ use url::Url;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The maximum number of receivers. All alerts are checked for each of them every second.
 const RECEIVERS_MAX: usize = 1000;
+/// The former and the present names of a receiver's settings. A former name is an error that gives the present one.
+const RENAMED: [(&str, &str); 2] = [("form", "format"), ("when", "matchers")];
 
 /// The content of the receivers file.
 #[derive(Debug, Default)]
@@ -194,13 +196,11 @@ struct RawReceiver {
     mail: Vec<String>,
     webhook: Option<Secret>,
     webhook_file: Option<PathBuf>,
-    #[serde(alias = "format")]
-    form: Option<Form>,
+    format: Option<Form>,
     body: Option<String>,
     content_type: Option<String>,
     authorization_file: PathBuf,
-    #[serde(alias = "matchers")]
-    when: String,
+    matchers: String,
     tenants: Vec<String>,
     firing_only: bool,
     #[serde(flatten)]
@@ -280,6 +280,10 @@ fn receiver(
     mail: Option<&MailServer>,
     dir: &Path,
 ) -> Result<Receiver> {
+    if let Some((former, present)) = RENAMED.iter().find(|(former, _)| written.unknown.contains_key(*former))
+    {
+        bail!("`{former}` was renamed; use `{present}`");
+    }
     reject_unknown_keys(&written.unknown)?;
     let webhook = address(written.webhook, written.webhook_file, dir)?;
     let way = match (webhook, &written.mail[..]) {
@@ -289,7 +293,7 @@ fn receiver(
             let authorization_file = resolve_path(&written.authorization_file, dir);
             Way::Webhook(Webhook {
                 url,
-                form: written.form.unwrap_or_default(),
+                form: written.format.unwrap_or_default(),
                 body,
                 content_type,
                 authorization_file,
@@ -304,7 +308,7 @@ fn receiver(
         }
         _ => bail!("set exactly one of `mail`, `webhook` and `webhook_file`"),
     };
-    let when = match written.when.trim() {
+    let when = match written.matchers.trim() {
         "" => Vec::new(),
         when => Matcher::read_all(when).map_err(anyhow::Error::msg)?,
     };
@@ -384,10 +388,10 @@ mod tests {
             password_file = "smtp-password"
             [receivers.ops]
             mail = ["Ada <ada@example.net>", "ops@example.net"]
-            when = 'severity=~"critical|page"'
+            matchers = 'severity=~"critical|page"'
             [receivers.phone]
             webhook = "https://ntfy.example.net/topic"
-            form = "ntfy"
+            format = "ntfy"
             group_by = ["..."]
             repeat_interval = "1h"
             [deadman]
@@ -405,19 +409,17 @@ mod tests {
     }
 
     #[test]
-    fn format_and_matchers_are_other_names_for_form_and_when() {
+    fn former_names_are_rejected_with_the_present_ones() {
         let with = |settings: &str| parse(&format!("[receivers.a]\nwebhook = 'http://a/'\n{settings}"));
-        for settings in ["format = 'slack'\nmatchers = 'team=db'", "form = 'slack'\nwhen = 'team=db'"] {
-            let receivers = with(settings).unwrap();
-            let receiver = &receivers.list["a"];
-            assert!(matches!(&receiver.way, Way::Webhook(webhook) if webhook.form == Form::Slack));
-            let [matcher] = &receiver.wish.when[..] else { panic!("expected one matcher: {settings}") };
-            assert_eq!((matcher.name.as_str(), matcher.value.as_str()), ("team", "db"));
-        }
-        for settings in ["format = 'slack'\nform = 'ntfy'", "matchers = 'a=b'\nwhen = 'c=d'"] {
-            let error = with(settings).unwrap_err();
-            assert!(error.contains("duplicate field"), "{error}");
-        }
+        assert_eq!(with("form = 'slack'").unwrap_err(), "[receivers.a]: `form` was renamed; use `format`");
+        assert_eq!(
+            with("when = 'team=db'").unwrap_err(),
+            "[receivers.a]: `when` was renamed; use `matchers`"
+        );
+
+        let receivers = with("matchers = 'team=db'").unwrap();
+        let [matcher] = &receivers.list["a"].wish.when[..] else { panic!("expected one matcher") };
+        assert_eq!((matcher.name.as_str(), matcher.value.as_str()), ("team", "db"));
     }
 
     #[test]
