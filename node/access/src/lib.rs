@@ -35,7 +35,7 @@ use ring::rand::SystemRandom;
 use self::hash::{PasswordHash, of_token};
 use self::ldap::Directory;
 use self::proxy::Proxies;
-use self::users::{Credentials, User, Users};
+use self::users::{Credentials, Users};
 
 /// Maximum size of the users file.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -150,18 +150,19 @@ impl Access {
         Ok(())
     }
 
-    /// Returns the user that an `Authorization` header authenticates.
+    /// Returns the name of the user that an `Authorization` header authenticates.
     ///
     /// # Errors
     /// [`Refusal`]
-    pub async fn who(&self, exec: &Exec, authorization: Option<&str>) -> Result<Arc<User>, Refusal> {
+    pub async fn who(&self, exec: &Exec, authorization: Option<&str>) -> Result<String, Refusal> {
         let authorization = authorization.ok_or(Refusal::Unknown)?;
         let users = self.users.read().expect(POISON).clone();
         if let Some(token) = user_token(authorization) {
-            return users.with_token(&of_token(&token)).cloned().ok_or(Refusal::Unknown);
+            return users.with_token(&of_token(&token)).map(str::to_owned).ok_or(Refusal::Unknown);
         }
         let (name, password) = basic_credentials(authorization).ok_or(Refusal::Unknown)?;
-        self.with_password(exec, &users, &name, &password, Caching::RightPasswords).await
+        self.with_password(exec, &users, &name, &password, Caching::RightPasswords).await?;
+        Ok(name)
     }
 
     async fn with_password(
@@ -171,22 +172,24 @@ impl Access {
         name: &str,
         password: &str,
         caching: Caching,
-    ) -> Result<Arc<User>, Refusal> {
-        let found = users.named(name);
+    ) -> Result<(), Refusal> {
+        let found = users.password_of(name);
         let credentials = hmac::sign(&self.key, format!("{name}:{password}").as_bytes()).as_ref().to_vec();
-        if let Some((user, _)) = found
+        if found.is_some()
             && let Some(is_right) = self.known.lock().expect(POISON).get(&credentials)
         {
-            return is_right.then(|| user.clone()).ok_or(Refusal::Unknown);
+            return is_right.then_some(()).ok_or(Refusal::Unknown);
         }
-        let hash = found.map_or(&self.dummy_hash, |(_, hash)| hash).clone();
+        let hash = found.unwrap_or(&self.dummy_hash).clone();
         let password = password.to_owned();
         let is_right = {
             let _place = VerificationSlot::take(&self.verifying).ok_or(Refusal::Busy)?;
             exec.run(Lane::Decode, move || hash.is_of(&password)).await
         };
-        let (user, _) =
-            found.filter(|_| is_right || caching == Caching::AllResults).ok_or(Refusal::Unknown)?;
+        if found.is_none() || !is_right && caching == Caching::RightPasswords {
+            return Err(Refusal::Unknown);
+        }
+
         let is_current = Arc::ptr_eq(&*self.users.read().expect(POISON), users);
         let mut known = self.known.lock().expect(POISON);
         if known.len() >= CACHED_CREDENTIALS_MAX {
@@ -195,7 +198,7 @@ impl Access {
         if is_current {
             known.insert(credentials, is_right);
         }
-        is_right.then(|| user.clone()).ok_or(Refusal::Unknown)
+        is_right.then_some(()).ok_or(Refusal::Unknown)
     }
 }
 
@@ -291,9 +294,7 @@ mod tests {
         std::fs::write(&path, &text).unwrap();
         let access = Access::open(&path).unwrap();
         let exec = Exec::inline();
-        let name = async |shown: Option<String>| {
-            access.who(&exec, shown.as_deref()).await.map(|user| user.name.clone())
-        };
+        let name = async |shown: Option<String>| access.who(&exec, shown.as_deref()).await;
         for _ in 0..2 {
             assert_eq!(name(Some(basic("a:hush"))).await.as_deref(), Ok("a"));
             assert_eq!(name(Some("bearer t".into())).await.as_deref(), Ok("b"));

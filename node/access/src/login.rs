@@ -140,8 +140,8 @@ impl Access {
             Refusal::Unknown => invalid(),
             Refusal::Busy => Denial::Busy,
         })?;
-        let grant = self.users.read().expect(POISON).grant_of_user(&user.name).ok_or_else(invalid)?;
-        Ok(Arc::new(Principal { name: user.name.clone(), method, grants: vec![grant] }))
+        let grant = self.users.read().expect(POISON).grant_of_user(&user).ok_or_else(invalid)?;
+        Ok(Arc::new(Principal { name: user, method, grants: vec![grant] }))
     }
 }
 

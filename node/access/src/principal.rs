@@ -6,8 +6,6 @@ use std::sync::Arc;
 use grapevine_logql::ast::Matcher;
 use serde::Deserialize;
 
-use super::users::Permission;
-
 /// Maximum size of a user name that a directory, a proxy or `grapevine user` supplies.
 pub const NAME_BYTES_MAX: usize = 256;
 
@@ -16,13 +14,17 @@ pub fn is_valid_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && name.trim() == name && !name.contains(char::is_control)
 }
 
-/// An entry of `permissions`. It is [`Permission`] with the values that were added after that enum was published.
+/// An entry of `permissions`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Privilege {
+    /// Query lines and their metadata.
     Read,
+    /// Push lines, and change rules, silences, saved searches and dashboards.
     Write,
+    /// Submit delete requests.
     Delete,
+    /// Inspect and administer the node.
     Admin,
     /// Query the audit trail.
     Audit,
@@ -67,28 +69,6 @@ impl Privilege {
                 (self, other),
                 (Privilege::Write, Privilege::Push) | (Privilege::Admin, Privilege::Metrics)
             )
-    }
-
-    /// The same value in the published enum, if it has one.
-    pub(crate) fn permission(self) -> Option<Permission> {
-        match self {
-            Privilege::Read => Some(Permission::Read),
-            Privilege::Write => Some(Permission::Write),
-            Privilege::Delete => Some(Permission::Delete),
-            Privilege::Admin => Some(Permission::Admin),
-            Privilege::Audit | Privilege::Push | Privilege::Metrics => None,
-        }
-    }
-}
-
-impl From<Permission> for Privilege {
-    fn from(permission: Permission) -> Self {
-        match permission {
-            Permission::Read => Privilege::Read,
-            Permission::Write => Privilege::Write,
-            Permission::Delete => Privilege::Delete,
-            Permission::Admin => Privilege::Admin,
-        }
     }
 }
 

@@ -44,12 +44,12 @@ impl Access {
         // A user whose password equals somebody else's token still logs in with it.
         let users = self.current_users();
         let is_own: bool = owner.method == "token" && owner.name == name;
-        if is_own || owner.method == "proxy" || users.named(&name).is_none() {
+        if is_own || owner.method == "proxy" || users.password_of(&name).is_none() {
             return Some(Ok(owner));
         }
 
         match self.with_password(exec, &users, &name, &token, Caching::AllResults).await {
-            Ok(_) => Some(self.authenticate(exec, attempt).await),
+            Ok(()) => Some(self.authenticate(exec, attempt).await),
             Err(Refusal::Unknown) => Some(Ok(owner)),
             Err(Refusal::Busy) => Some(Err(Denial::Busy)),
         }

@@ -1,4 +1,4 @@
-//! The users file, which lists each user's credentials, tenants and permissions. `may` is the older name of `permissions`.
+//! The users file, which lists each user's credentials, tenants and permissions. Earlier releases wrote `permissions` as `may`.
 //!
 //! ```toml
 //! [users.grafana]
@@ -37,61 +37,11 @@ const EVERY_GROUP: &str = "*";
 /// Maximum number of selectors of a user or a group. Each stream that a query finds is checked against all of them.
 const SELECTORS_MAX: usize = 100;
 
-/// What a user may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Permission {
-    /// Query lines and their metadata.
-    Read,
-    /// Push lines, and change rules, silences, saved searches and dashboards.
-    Write,
-    /// Submit delete requests.
-    Delete,
-    /// Inspect and administer the node.
-    Admin,
-}
-
-impl Permission {
-    /// The permission's name in the users file.
-    pub fn name(self) -> &'static str {
-        match self {
-            Permission::Read => "read",
-            Permission::Write => "write",
-            Permission::Delete => "delete",
-            Permission::Admin => "admin",
-        }
-    }
-}
-
-/// A user from the users file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct User {
-    /// The user's name.
-    pub name: String,
-    /// The tenants that the user may access. `None` means all.
-    pub tenants: Option<BTreeSet<String>>,
-    /// The user's permissions for those tenants.
-    pub may: BTreeSet<Permission>,
-}
-
-impl User {
-    /// Whether the user may access a tenant.
-    pub fn acts_for(&self, tenant: &str) -> bool {
-        self.tenants.as_ref().is_none_or(|tenants| tenants.contains(tenant))
-    }
-
-    /// The user's tenant, if there is exactly one. It is the default for requests that name none.
-    pub fn only_tenant(&self) -> Option<&str> {
-        let tenants = self.tenants.as_ref().filter(|tenants| tenants.len() == 1)?;
-        tenants.first().map(String::as_str)
-    }
-}
-
 /// All users of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Users {
-    by_name: BTreeMap<String, (Arc<User>, PasswordHash)>,
-    by_token: BTreeMap<TokenHash, Arc<User>>,
+    passwords: BTreeMap<String, PasswordHash>,
+    token_owners: BTreeMap<TokenHash, String>,
     user_grants: BTreeMap<String, Arc<Grant>>,
     group_grants: BTreeMap<String, Arc<Grant>>,
     /// The names of all users, in lower case.
@@ -199,19 +149,17 @@ impl Users {
             return Err(format!("invalid user `users.{name}`: the name must not contain `:`"));
         }
         let grant = RawGrant { tenants, permissions, selectors }.check(&format!("users.{name}"))?;
-        let may = grant.privileges.iter().filter_map(|privilege| privilege.permission()).collect();
-        let user = Arc::new(User { name: name.clone(), tenants: grant.tenants.clone(), may });
         self.user_grants.insert(name.clone(), Arc::new(grant));
         self.folded_names.insert(fold_case(&name));
         let no_hash =
             |key| format!("`users.{name}.{key}` is not a valid hash; create one with `grapevine hash {key}`");
         if let Some(password) = &password {
             let hash = PasswordHash::parse(password).ok_or_else(|| no_hash("password"))?;
-            self.by_name.insert(name.clone(), (user.clone(), hash));
+            self.passwords.insert(name.clone(), hash);
         }
         if let Some(token) = &token {
             let hash = parse_token(token).ok_or_else(|| no_hash("token"))?;
-            if self.by_token.insert(hash, user).is_some() {
+            if self.token_owners.insert(hash, name.clone()).is_some() {
                 return Err(format!("`users.{name}.token` is already used by another user"));
             }
         }
@@ -224,14 +172,14 @@ impl Users {
         }
     }
 
-    /// The user with this name and their password hash, if they have a password.
-    pub fn named(&self, name: &str) -> Option<&(Arc<User>, PasswordHash)> {
-        self.by_name.get(name)
+    /// The password hash of the user with this name, if they have a password.
+    pub(crate) fn password_of(&self, name: &str) -> Option<&PasswordHash> {
+        self.passwords.get(name)
     }
 
-    /// The user who owns this token.
-    pub fn with_token(&self, hash: &TokenHash) -> Option<&Arc<User>> {
-        self.by_token.get(hash)
+    /// The name of the user who owns this token.
+    pub fn with_token(&self, hash: &TokenHash) -> Option<&str> {
+        self.token_owners.get(hash).map(String::as_str)
     }
 
     /// What the user with this name is granted.
@@ -262,7 +210,7 @@ impl Users {
 mod tests {
     use std::sync::Arc;
 
-    use super::{Credentials, Permission, Users};
+    use super::{Credentials, Users};
     use crate::dn::{Dn, GroupName};
     use crate::hash::{of_token, token_text};
     use crate::principal::{Grant, Privilege};
@@ -315,7 +263,6 @@ mod tests {
         let grant = users.grant_of_user("a").unwrap();
         assert_eq!(grant.selectors.iter().flatten().map(Vec::len).collect::<Vec<_>>(), [2, 1]);
         assert_eq!(grant.privileges, [Privilege::Read, Privilege::Audit].into());
-        assert_eq!(users.with_token(&of_token("t")).unwrap().may, [Permission::Read].into());
         let many = r#"'{a="1"}',"#.repeat(101);
         for (list, expected) in [
             ("", "needs 1 to 100 entries"),
@@ -333,7 +280,7 @@ mod tests {
         let text = "[users.Ada]\ntenants = ['x']\npermissions = ['read']";
         assert!(Users::parse(text).unwrap_err().contains("`http.user_header`"));
         let users = Users::parse_with(text, Credentials::Optional).unwrap();
-        assert!(users.named("Ada").is_none() && users.grant_of_user("Ada").is_some());
+        assert!(users.password_of("Ada").is_none() && users.grant_of_user("Ada").is_some());
         assert!(users.reserves("aDA") && !users.reserves("adam"));
     }
 
@@ -342,12 +289,12 @@ mod tests {
         let token = token_text(&of_token("t"));
         let text = format!("[users.a]\ntoken = '{token}'\ntenants = ['x']\nmay = ['write', 'read']");
         let users = Users::parse(&text).unwrap();
-        let user = users.with_token(&of_token("t")).unwrap();
-        assert!(user.acts_for("x") && !user.acts_for("y") && user.only_tenant() == Some("x"));
+        assert_eq!(users.with_token(&of_token("t")), Some("a"));
+        assert_eq!(tenants(&[users.grant_of_user("a").unwrap()]), "x");
+
         let all = Users::parse(&text.replace("'x'", "'*', 'x'")).unwrap();
-        let user = all.with_token(&of_token("t")).unwrap();
-        assert!(user.acts_for("y") && user.only_tenant().is_none());
-        assert!(users.with_token(&of_token("other")).is_none() && users.named("a").is_none());
+        assert_eq!(all.grant_of_user("a").unwrap().tenants, None);
+        assert!(users.with_token(&of_token("other")).is_none() && users.password_of("a").is_none());
     }
 
     #[test]
@@ -356,7 +303,7 @@ mod tests {
         let start = format!("[users.a]\ntoken = '{}'\ntenants = ['x']\n", token_text(&token));
         let parse = |lists: &str| Users::parse(&format!("{start}{lists}"));
         let (new, old) = (parse("permissions = ['read']").unwrap(), parse("may = ['read']").unwrap());
-        assert_eq!(new.with_token(&token).unwrap(), old.with_token(&token).unwrap());
+        assert_eq!(new.grant_of_user("a").unwrap(), old.grant_of_user("a").unwrap());
         let error = parse("permissions = ['read']\nmay = ['admin']").unwrap_err();
         assert!(error.contains("duplicate field `permissions`"), "{error}");
     }

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use grapevine_access::principal::Principal;
-use grapevine_access::users::Permission;
+use grapevine_access::principal::{Principal, Privilege};
 use grapevine_base::policy;
 use grapevine_cluster::Cluster;
 use grapevine_ruler::rfc3339;
@@ -50,7 +49,7 @@ struct Visibility {
 impl Visibility {
     fn new(service: &RuleService, tenant: &str, user: Option<&Principal>) -> Self {
         let has_all_streams = policy::of_request().filter(tenant).is_open();
-        let is_admin = user.map_or(has_all_streams, |user| user.has(Permission::Admin.into()));
+        let is_admin = user.map_or(has_all_streams, |user| user.has(Privilege::Admin));
         let mut visibility = Visibility { is_admin, has_all_streams, ..Visibility::default() };
         for listed in service.rules.list(tenant, None) {
             let is_allowed = check_group(service, tenant, &listed.group).is_ok();
