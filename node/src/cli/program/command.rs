@@ -143,7 +143,7 @@ impl Command {
             Self::Demo(args) => demo::run(args).await,
             Self::Serve(args) => {
                 let config = config.unwrap_or_else(|| args.load_config())?;
-                Box::pin(serve::run_with(args, config)).await
+                Box::pin(serve::run(args, config)).await
             }
             Self::Cluster(args) => cluster::run(args).await,
             Self::Site(args) => Box::pin(site::run(args)).await,

@@ -97,11 +97,6 @@ impl Pages {
     ///
     /// # Errors
     /// One timestamp has more lines than a page, and the server does not return more than a page.
-    pub fn handle_answer(&mut self, page: Page, lines: Vec<Line>) -> Result<Vec<Line>, String> {
-        self.handle_entries(page, lines)
-    }
-
-    /// Like [`Self::handle_answer`], for lines with additional data.
     pub(crate) fn handle_entries<T: Borrow<Line>>(
         &mut self,
         page: Page,
@@ -217,7 +212,7 @@ mod tests {
         let mut pages = Pages::new(0, 100, forward, wanted, page_max);
         let mut got = Vec::new();
         while let Some(page) = pages.poll_next() {
-            got.extend(pages.handle_answer(page, answer(all, page, forward, whole))?);
+            got.extend(pages.handle_entries(page, answer(all, page, forward, whole))?);
         }
         Ok(got)
     }
@@ -243,7 +238,7 @@ mod tests {
             let mut got = Vec::new();
             while let Some(page) = pages.poll_next() {
                 assert!(page.end - page.start <= length);
-                got.extend(pages.handle_answer(page, answer(&all, page, forward, true)).unwrap());
+                got.extend(pages.handle_entries(page, answer(&all, page, forward, true)).unwrap());
             }
             if !forward {
                 got.reverse();

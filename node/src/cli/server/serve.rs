@@ -59,14 +59,8 @@ impl ServeArgs {
     }
 }
 
-/// Runs a node until SIGINT or SIGTERM. SIGHUP reloads the configuration.
-pub async fn run(args: ServeArgs) -> Result<Exit> {
-    let config = args.load_config()?;
-    Box::pin(run_with(args, config)).await
-}
-
-/// Like [`run`], with the configuration that was loaded from `args`.
-pub(crate) async fn run_with(args: ServeArgs, config: Config) -> Result<Exit> {
+/// Runs a node until SIGINT or SIGTERM. SIGHUP reloads `config` from `args`.
+pub(crate) async fn run(args: ServeArgs, config: Config) -> Result<Exit> {
     logging::start(&config.log)?;
     raise_open_files();
     let data_dir =
