@@ -10,7 +10,7 @@ pub(crate) const DEFAULT_ADDR: &str = "http://127.0.0.1:3100";
 
 /// The connection options of client commands.
 #[derive(Clone, Default, Args)]
-pub struct ClientArgs {
+pub(crate) struct ClientArgs {
     /// URL of the node.
     #[arg(long, env = "GRAPEVINE_ADDR", value_name = "URL", default_value = DEFAULT_ADDR)]
     pub addr: String,
@@ -76,4 +76,4 @@ impl OutputFormat {
 }
 
 /// A file, or `-` for standard input.
-pub type Source = PathBuf;
+pub(crate) type Source = PathBuf;

@@ -12,7 +12,7 @@ use crate::cli::program::parser::definition;
 
 /// Arguments of `grapevine completions`.
 #[derive(Debug, Args)]
-pub struct CompletionsArgs {
+pub(crate) struct CompletionsArgs {
     /// Shell for which to generate completions.
     #[arg(value_name = "SHELL")]
     shell: Shell,
@@ -22,7 +22,7 @@ pub struct CompletionsArgs {
 ///
 /// # Errors
 /// Those of standard output.
-pub fn completions(args: &CompletionsArgs) -> Result<Exit> {
+pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut definition(), "grapevine", &mut script);
     out().write_all(&script)?;
@@ -33,7 +33,7 @@ pub fn completions(args: &CompletionsArgs) -> Result<Exit> {
 ///
 /// # Errors
 /// Those of standard output.
-pub fn man() -> Result<Exit> {
+pub(crate) fn man() -> Result<Exit> {
     let mut page = Vec::new();
     write_manual(&mut page)?;
     out().write_all(&page)?;

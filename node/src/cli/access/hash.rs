@@ -17,7 +17,7 @@ const LINE_BYTES_MAX: u64 = 8192;
 
 /// Arguments of `grapevine hash`.
 #[derive(Debug, Args)]
-pub struct HashArgs {
+pub(crate) struct HashArgs {
     /// Kind of secret.
     #[arg(value_enum)]
     pub kind: Kind,
@@ -25,7 +25,7 @@ pub struct HashArgs {
 
 /// The kind of secret to hash.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// Read a password from the terminal or from standard input, and print its hash.
     Password,
     /// Generate a token. Prints the token for the client on the first line and its hash on the second.
@@ -33,7 +33,7 @@ pub enum Kind {
 }
 
 /// Runs the command.
-pub fn run(args: &HashArgs) -> Result<Exit> {
+pub(crate) fn run(args: &HashArgs) -> Result<Exit> {
     let mut out = out();
     match args.kind {
         Kind::Password => writeln!(out, "{}", PasswordHash::new(&read_password()?)?.to_text()),

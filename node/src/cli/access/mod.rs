@@ -1,4 +1,4 @@
 //! The commands that manage users and their credentials.
 
-pub mod hash;
-pub mod user;
+pub(crate) mod hash;
+pub(crate) mod user;

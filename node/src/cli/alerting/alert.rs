@@ -22,7 +22,7 @@ const NO_RECEIVERS: &str = "no receivers are configured";
 
 /// Arguments of `grapevine alert`.
 #[derive(Debug, Args)]
-pub struct AlertArgs {
+pub(crate) struct AlertArgs {
     #[command(subcommand)]
     command: AlertCommand,
 }
@@ -62,7 +62,7 @@ struct Outcome {
 ///
 /// # Errors
 /// The node cannot be reached, or has no such receiver.
-pub async fn run(args: AlertArgs) -> Result<Exit> {
+pub(crate) async fn run(args: AlertArgs) -> Result<Exit> {
     match args.command {
         AlertCommand::List { client, json, table } => {
             let mut alerts: Vec<Value> =

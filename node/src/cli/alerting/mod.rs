@@ -1,6 +1,6 @@
 //! The commands for rules, alerts and silences.
 
-pub mod alert;
+pub(crate) mod alert;
 mod history;
-pub mod rules;
+pub(crate) mod rules;
 pub(super) mod silence;

@@ -23,7 +23,7 @@ const SHOWN_MAX: usize = 5;
 
 /// Arguments of `grapevine rules`.
 #[derive(Debug, Args)]
-pub struct RulesArgs {
+pub(crate) struct RulesArgs {
     #[command(subcommand)]
     command: RulesCommand,
 }
@@ -84,7 +84,7 @@ struct Line {
 ///
 /// # Errors
 /// The file is unreadable or invalid, or the node is unreachable.
-pub async fn run(args: RulesArgs) -> Result<Exit> {
+pub(crate) async fn run(args: RulesArgs) -> Result<Exit> {
     let RulesCommand::Test { client, since, file } = args.command;
     let since = backtest_length(since, SystemClock.now(), &TimeZone::system())?;
 

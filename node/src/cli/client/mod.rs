@@ -21,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client for one node and one tenant.
 #[derive(Clone)]
-pub struct Client {
+pub(crate) struct Client {
     http: reqwest::Client,
     base: String,
     org_id: Option<String>,
@@ -43,7 +43,7 @@ impl std::fmt::Debug for Client {
 
 impl Client {
     /// Takes the address and the tenant from the command line.
-    pub fn new(args: &ClientArgs) -> Result<Self> {
+    pub(crate) fn new(args: &ClientArgs) -> Result<Self> {
         Client::build(args, reqwest::Client::builder())
     }
 
@@ -73,27 +73,31 @@ impl Client {
     }
 
     /// The value of `Authorization`, if credentials were given.
-    pub fn login(&self) -> Option<&str> {
+    pub(crate) fn login(&self) -> Option<&str> {
         self.login.as_deref()
     }
 
     /// The file of trusted certificates.
-    pub fn authorities(&self) -> Option<&Path> {
+    pub(crate) fn authorities(&self) -> Option<&Path> {
         self.authorities.as_deref()
     }
 
     /// The address, without a trailing slash.
-    pub fn base(&self) -> &str {
+    pub(crate) fn base(&self) -> &str {
         &self.base
     }
 
     /// The tenant, if one is named.
-    pub fn org_id(&self) -> Option<&str> {
+    pub(crate) fn org_id(&self) -> Option<&str> {
         self.org_id.as_deref()
     }
 
     /// Sends a GET request and parses the JSON response.
-    pub async fn get<T: DeserializeOwned>(&self, path: &str, parameters: &[(&str, String)]) -> Result<T> {
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        parameters: &[(&str, String)],
+    ) -> Result<T> {
         let query = parameters.iter().find(|(name, _)| matches!(*name, "query" | "match[]"));
         let request = self.request(Method::GET, path).query(parameters);
         let answer = self.send(request, query.map(|(_, query)| query.as_str())).await?;
@@ -114,12 +118,12 @@ impl Client {
     }
 
     /// Sends a POST request without a body and parses the JSON response.
-    pub async fn order<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+    pub(crate) async fn order<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.ask(path, String::new()).await
     }
 
     /// Posts a text and parses the JSON response.
-    pub async fn ask<T: DeserializeOwned>(&self, path: &str, text: String) -> Result<T> {
+    pub(crate) async fn ask<T: DeserializeOwned>(&self, path: &str, text: String) -> Result<T> {
         self.json(path, self.request(Method::POST, path).body(text)).await
     }
 
@@ -137,7 +141,7 @@ impl Client {
     }
 
     /// Posts a body.
-    pub async fn post(&self, path: &str, content_type: &str, body: Vec<u8>) -> Result<()> {
+    pub(crate) async fn post(&self, path: &str, content_type: &str, body: Vec<u8>) -> Result<()> {
         let request = self.request(Method::POST, path).header("content-type", content_type).body(body);
         self.send(request, None).await.map(drop)
     }

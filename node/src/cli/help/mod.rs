@@ -17,7 +17,7 @@ use crate::manual::text;
 
 /// Handles `grapevine help TOPIC`: prints the manual page, and then the help of the command with that name, if
 /// any. `grapevine help --all` lists all commands. Returns `None` for any other arguments.
-pub fn page(arguments: &[String]) -> Option<Exit> {
+pub(crate) fn page(arguments: &[String]) -> Option<Exit> {
     let [_, help, topic] = arguments else { return None };
     if topic == "--all" && ["help", "--help", "-h"].contains(&help.as_str()) {
         let _ = definition_for(Destination::Other).print_help();

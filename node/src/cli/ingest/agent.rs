@@ -21,7 +21,7 @@ use crate::cli::server::notify;
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true, disable_help_subcommand = true, args_conflicts_with_subcommands = true)]
 #[command(mut_subcommands = with_help_flag)]
-pub struct AgentArgs {
+pub(crate) struct AgentArgs {
     #[command(subcommand)]
     pub(crate) command: Option<AgentCommand>,
     /// Promtail-style flags, such as `-config.file=FILE`. Use `-help` to list them.
@@ -38,7 +38,7 @@ fn with_help_flag(command: Command) -> Command {
 pub(crate) type Prepared = ControlFlow<End, (Setup, Flags)>;
 
 /// Runs the agent with these flags.
-pub async fn run(words: Vec<String>) -> Result<Exit> {
+pub(crate) async fn run(words: Vec<String>) -> Result<Exit> {
     run_prepared(command::prepare(words)?).await
 }
 

@@ -1,10 +1,10 @@
 //! The commands that send logs to a node.
 
-pub mod agent;
+pub(crate) mod agent;
 mod dated_files;
-pub mod import;
+pub(crate) mod import;
 pub(super) mod join;
 pub(super) mod line_reader;
-pub mod pipeline;
-pub mod push;
+pub(crate) mod pipeline;
+pub(crate) mod push;
 mod sandbox;

@@ -28,7 +28,7 @@ use crate::cli::output::{self, show_time};
 
 /// Arguments of `grapevine pipeline`.
 #[derive(Debug, Args)]
-pub struct PipelineArgs {
+pub(crate) struct PipelineArgs {
     #[command(subcommand)]
     command: PipelineCommand,
 }

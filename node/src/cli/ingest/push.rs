@@ -62,7 +62,7 @@ const REJECTIONS: [(&str, &str); 4] = [
 
 /// Arguments of `grapevine push`.
 #[derive(Debug, Args)]
-pub struct PushArgs {
+pub(crate) struct PushArgs {
     /// Files to send, optionally compressed with gzip, bzip2, xz, zstd or lz4. With no file or `-`, standard
     /// input is read.
     files: Vec<Source>,
@@ -109,7 +109,7 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
 }
 
 /// Runs the command.
-pub async fn run(args: PushArgs) -> Result<Exit> {
+pub(crate) async fn run(args: PushArgs) -> Result<Exit> {
     let own_times = args.own_times || args.time_format.is_some();
     if !(args.format_files.is_empty() || own_times || args.multiline) {
         return Err(usage("--format-file has no effect without --own-times or --multiline".to_owned()).into());

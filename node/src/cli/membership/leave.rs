@@ -15,7 +15,7 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Arguments of `grapevine leave`.
 #[derive(Debug, Args)]
-pub struct LeaveArgs {
+pub(crate) struct LeaveArgs {
     #[command(flatten)]
     client: ClientArgs,
     /// Return immediately instead of waiting for the decommission to finish.
@@ -27,7 +27,7 @@ pub struct LeaveArgs {
 ///
 /// # Errors
 /// The node is unreachable, is not in a cluster, or failed to hand off its data.
-pub async fn run(args: LeaveArgs) -> Result<Exit> {
+pub(crate) async fn run(args: LeaveArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     if args.no_wait {
         client.post("/leave", "text/plain", Vec::new()).await?;

@@ -1,9 +1,9 @@
 //! The commands that form and change clusters, and connect sites and hosts.
 
-pub mod cluster;
+pub(crate) mod cluster;
 pub(crate) mod host;
-pub mod leave;
-pub mod replace;
-pub mod ring;
-pub mod site;
-pub mod upgrade;
+pub(crate) mod leave;
+pub(crate) mod replace;
+pub(crate) mod ring;
+pub(crate) mod site;
+pub(crate) mod upgrade;

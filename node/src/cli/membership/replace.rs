@@ -9,7 +9,7 @@ use crate::cli::exit::Exit;
 
 /// Arguments of `grapevine replace`.
 #[derive(Debug, Args)]
-pub struct ReplaceArgs {
+pub(crate) struct ReplaceArgs {
     /// Name of the lost node, as shown by `grapevine ring`.
     node: NodeId,
     #[command(flatten)]
@@ -20,6 +20,6 @@ pub struct ReplaceArgs {
 ///
 /// # Errors
 /// That node is still running, or this node cannot join.
-pub async fn run(args: ReplaceArgs) -> Result<Exit> {
+pub(crate) async fn run(args: ReplaceArgs) -> Result<Exit> {
     admit(args.guest, Some(args.node), Role::Replacement).await
 }

@@ -17,7 +17,7 @@ use crate::cli::output::table::aligned;
 
 /// Arguments of `grapevine ring`.
 #[derive(Debug, Args)]
-pub struct RingArgs {
+pub(crate) struct RingArgs {
     #[command(flatten)]
     client: ClientArgs,
     /// Output format.
@@ -61,7 +61,7 @@ impl RingResponse {
 ///
 /// # Errors
 /// The node is unreachable or is not in a cluster.
-pub async fn run(args: RingArgs) -> Result<Exit> {
+pub(crate) async fn run(args: RingArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     let response: RingResponse =
         client.get("/ring", &[("format", "json".to_owned()), ("streams", "true".to_owned())]).await?;

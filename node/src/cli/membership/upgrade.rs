@@ -15,7 +15,7 @@ use crate::cli::output::print;
 
 /// Arguments of `grapevine upgrade`.
 #[derive(Debug, Args)]
-pub struct UpgradeArgs {
+pub(crate) struct UpgradeArgs {
     #[command(subcommand)]
     command: UpgradeCommand,
 }
@@ -68,7 +68,7 @@ struct Ring {
 ///
 /// # Errors
 /// The node is unreachable or is not in a cluster.
-pub async fn run(args: UpgradeArgs) -> Result<Exit> {
+pub(crate) async fn run(args: UpgradeArgs) -> Result<Exit> {
     let UpgradeCommand::Status { client, json } = args.command;
     let client = Client::new(&client)?;
     let Ring { report, unseen_members } = client.get("/ring", &[("format", "json".to_owned())]).await?;

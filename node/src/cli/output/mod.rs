@@ -27,7 +27,7 @@ use crate::cli::arguments::OutputFormat;
 
 /// Standard output. Its reader may exit at any time, as `head` does; see [`reader_is_gone`].
 #[derive(Debug)]
-pub struct Out(io::StdoutLock<'static>);
+pub(crate) struct Out(io::StdoutLock<'static>);
 
 /// The error for a closed output pipe.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -35,7 +35,7 @@ pub struct Out(io::StdoutLock<'static>);
 struct ReaderGone;
 
 /// Locks standard output.
-pub fn out() -> Out {
+pub(crate) fn out() -> Out {
     Out(io::stdout().lock())
 }
 
@@ -57,7 +57,7 @@ fn gone(error: io::Error) -> io::Error {
 }
 
 /// Whether an error only means that the output pipe was closed, which is not a failure.
-pub fn reader_is_gone(error: &anyhow::Error) -> bool {
+pub(crate) fn reader_is_gone(error: &anyhow::Error) -> bool {
     let is_ours = |error: &io::Error| error.get_ref().is_some_and(|inner| inner.is::<ReaderGone>());
     error.chain().filter_map(|cause| cause.downcast_ref()).any(is_ours)
 }
@@ -66,13 +66,13 @@ pub fn reader_is_gone(error: &anyhow::Error) -> bool {
 ///
 /// # Errors
 /// It cannot be written to.
-pub fn print(text: impl std::fmt::Display) -> anyhow::Result<()> {
+pub(crate) fn print(text: impl std::fmt::Display) -> anyhow::Result<()> {
     let mut out = out();
     write!(out, "{text}").and_then(|()| out.flush()).context("write to standard output")
 }
 
 /// Prints a progress line and ignores write errors, so that the work continues.
-pub fn tell(text: impl std::fmt::Display) {
+pub(crate) fn tell(text: impl std::fmt::Display) {
     // There is nowhere left to report an error.
     let _ = writeln!(io::stdout(), "{text}");
 }
@@ -84,11 +84,11 @@ pub(crate) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
 }
 
 /// Label sets as JSON carries them.
-pub type LabelMap = BTreeMap<String, String>;
+pub(crate) type LabelMap = BTreeMap<String, String>;
 
 /// One line, ready to be printed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub(crate) struct Line {
     /// ns since 1970.
     pub timestamp: i64,
     /// Its stream's labels, and those that the query made.
@@ -123,7 +123,7 @@ impl Borrow<Line> for StreamLine {
 
 /// Writes lines in one format.
 #[derive(Debug)]
-pub struct Printer {
+pub(crate) struct Printer {
     format: OutputFormat,
     colour: bool,
     destination: Destination,
@@ -163,7 +163,7 @@ impl Printer {
     }
 
     /// Omits these common labels from the following lines.
-    pub fn hide(&mut self, common: LabelMap) {
+    pub(crate) fn hide(&mut self, common: LabelMap) {
         self.hidden = common;
     }
 
@@ -171,7 +171,7 @@ impl Printer {
     ///
     /// # Errors
     /// Those of `out`.
-    pub fn line(&self, out: &mut impl Write, line: &Line) -> io::Result<()> {
+    pub(crate) fn line(&self, out: &mut impl Write, line: &Line) -> io::Result<()> {
         self.marked_line(out, line, None)
     }
 
@@ -241,13 +241,13 @@ fn mark(is_match: Option<bool>) -> &'static str {
 }
 
 /// `{a="b", c="d"}`
-pub fn show(labels: &LabelMap) -> String {
+pub(crate) fn show(labels: &LabelMap) -> String {
     let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
     format!("{{{}}}", pairs.join(", "))
 }
 
 /// The labels that all of the sets share.
-pub fn common<'a>(mut sets: impl Iterator<Item = &'a LabelMap>) -> LabelMap {
+pub(crate) fn common<'a>(mut sets: impl Iterator<Item = &'a LabelMap>) -> LabelMap {
     let Some(first) = sets.next() else { return LabelMap::new() };
     sets.fold(first.clone(), |mut common, set| {
         common.retain(|name, value| set.get(name) == Some(value));
@@ -256,7 +256,7 @@ pub fn common<'a>(mut sets: impl Iterator<Item = &'a LabelMap>) -> LabelMap {
 }
 
 /// RFC 3339 in UTC, as many digits as needed.
-pub fn show_time(ns: i64) -> String {
+pub(crate) fn show_time(ns: i64) -> String {
     Timestamp::from_nanosecond(i128::from(ns)).map_or_else(|_| ns.to_string(), |time| time.to_string())
 }
 

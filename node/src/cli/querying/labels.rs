@@ -23,7 +23,7 @@ use crate::cli::time::TimeArgs;
 
 /// Arguments of `grapevine labels`.
 #[derive(Debug, Args)]
-pub struct LabelsArgs {
+pub(crate) struct LabelsArgs {
     /// Label whose values to list. Without it, the label names are listed.
     name: Option<String>,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub struct LabelsArgs {
 
 /// Arguments of `grapevine series`.
 #[derive(Debug, Args)]
-pub struct SeriesArgs {
+pub(crate) struct SeriesArgs {
     /// Stream selector, such as '{host="web-1"}'. The default matches all streams.
     #[arg(default_value = "{}")]
     selector: String,
@@ -60,7 +60,7 @@ struct Answer<T> {
 }
 
 /// Runs `grapevine labels`.
-pub async fn labels(args: LabelsArgs) -> Result<Exit> {
+pub(crate) async fn labels(args: LabelsArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     let path = match &args.name {
         Some(name) => format!("/loki/api/v1/label/{name}/values"),
@@ -81,7 +81,7 @@ pub async fn labels(args: LabelsArgs) -> Result<Exit> {
 }
 
 /// Runs `grapevine series`.
-pub async fn series(args: SeriesArgs) -> Result<Exit> {
+pub(crate) async fn series(args: SeriesArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     let answer: Answer<LabelMap> =
         list(&client, "/loki/api/v1/series", Some(("match[]", args.selector)), &args.range).await?;

@@ -11,7 +11,7 @@ use crate::cli::output::Line;
 
 /// The next request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Page {
+pub(crate) struct Page {
     /// ns, inclusive.
     pub start: i64,
     /// ns, exclusive.
@@ -24,7 +24,7 @@ pub struct Page {
 
 /// The state of a paginated query.
 #[derive(Debug)]
-pub struct Pages {
+pub(crate) struct Pages {
     start: i64,
     end: i64,
     forward: bool,
@@ -44,7 +44,7 @@ pub struct Pages {
 
 impl Pages {
     /// Fetches `wanted` lines (`0` for all) from `[start, end)`, at most `page_max` per request.
-    pub fn new(start: i64, end: i64, forward: bool, wanted: usize, page_max: usize) -> Self {
+    pub(crate) fn new(start: i64, end: i64, forward: bool, wanted: usize, page_max: usize) -> Self {
         // With one line per page, pagination would never advance.
         let page_max = page_max.max(2);
         let wanted = if wanted == 0 { usize::MAX } else { wanted };
@@ -64,7 +64,7 @@ impl Pages {
     }
 
     /// The next request, or `None` at the end.
-    pub fn poll_next(&self) -> Option<Page> {
+    pub(crate) fn poll_next(&self) -> Option<Page> {
         if self.done || self.wanted == 0 {
             return None;
         }

@@ -41,7 +41,7 @@ const PASSING: [&str; 4] = ["shutting down", "max duration", "closed the connect
 
 /// Arguments of `grapevine tail`.
 #[derive(Debug, Args)]
-pub struct TailArgs {
+pub(crate) struct TailArgs {
     /// LogQL log query, or a search such as 'level>=error -healthz'. Metric queries are not supported.
     #[arg(default_value = ALL_STREAMS)]
     query: String,
@@ -87,7 +87,7 @@ struct Stream {
 ///
 /// # Errors
 /// The first connection fails, or the node rejects the tail.
-pub async fn run(mut args: TailArgs) -> Result<Exit> {
+pub(crate) async fn run(mut args: TailArgs) -> Result<Exit> {
     args.query = to_logql(&args.query, &args.terms, false)?;
     let client = Client::new(&args.client)?;
     let now: i64 = SystemClock.now();

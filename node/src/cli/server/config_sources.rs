@@ -12,7 +12,7 @@ use crate::cli::exit::{Exit, ExitError};
 
 /// Where the configuration comes from.
 #[derive(Clone, Debug, Default, Args)]
-pub struct ConfigArgs {
+pub(crate) struct ConfigArgs {
     /// Configuration file (TOML).
     #[arg(long, env = "GRAPEVINE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -56,7 +56,7 @@ impl ConfigArgs {
     ///
     /// # Errors
     /// A setting is invalid.
-    pub fn load(&self) -> Result<Config> {
+    pub(crate) fn load(&self) -> Result<Config> {
         self.load_with(Vec::new())
     }
 
@@ -64,7 +64,7 @@ impl ConfigArgs {
     ///
     /// # Errors
     /// As [`ConfigArgs::load`].
-    pub fn load_with(&self, more: Vec<(&'static str, Option<String>)>) -> Result<Config> {
+    pub(crate) fn load_with(&self, more: Vec<(&'static str, Option<String>)>) -> Result<Config> {
         let Sources { file, variables, flags } = self.sources(more)?;
         Config::load(&file, variables, flags).map_err(|error| {
             ExitError { exit: Exit::Usage, message: format!("invalid configuration: {error}") }.into()

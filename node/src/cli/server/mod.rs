@@ -2,14 +2,14 @@
 
 mod certificates;
 mod cluster_key;
-pub mod config;
+pub(crate) mod config;
 pub(super) mod config_sources;
 pub(super) mod data_dir;
-pub mod demo;
+pub(crate) mod demo;
 pub(super) mod log_sources;
-pub mod notify;
+pub(crate) mod notify;
 mod reload;
-pub mod serve;
+pub(crate) mod serve;
 pub(super) mod service;
 pub(super) mod setup;
 mod shutdown;

@@ -7,15 +7,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The node serves requests.
-pub const READY: &str = "READY=1\nSTATUS=serving requests";
+pub(crate) const READY: &str = "READY=1\nSTATUS=serving requests";
 /// The node is replaying the WAL and is not ready yet.
-pub const REPLAYING: &str = "STATUS=replaying the write-ahead log";
+pub(crate) const REPLAYING: &str = "STATUS=replaying the write-ahead log";
 /// The node is shutting down. The timeout is extended to 30 seconds more than a flush may take, because a
 /// decommission may have used up the unit's own timeout.
-pub const STOPPING: &str = "STOPPING=1\nEXTEND_TIMEOUT_USEC=90000000\nSTATUS=finishing requests and flushing";
+pub(crate) const STOPPING: &str =
+    "STOPPING=1\nEXTEND_TIMEOUT_USEC=90000000\nSTATUS=finishing requests and flushing";
 
 /// Sends a state if the process runs under systemd.
-pub fn tell(state: &str) {
+pub(crate) fn tell(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&socket, state) {
         tracing::warn!(%error, socket = %socket.display(), "failed to report the service state to systemd");

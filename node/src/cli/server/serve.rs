@@ -26,7 +26,7 @@ use grapevine_server::node::{Node, open_store, run as run_node};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-pub use super::config_sources::ConfigArgs;
+use super::config_sources::ConfigArgs;
 use super::data_dir::DataDir;
 use super::log_sources::Sources;
 use super::reload::{self, Hangups, KeptFiles};
@@ -41,7 +41,7 @@ use crate::cli::storage::owner::Owner;
 
 /// Arguments of `grapevine serve`. Any setting can also be given with --set.
 #[derive(Debug, Args)]
-pub struct ServeArgs {
+pub(crate) struct ServeArgs {
     #[command(flatten)]
     pub config: ConfigArgs,
     #[command(flatten)]
@@ -96,7 +96,7 @@ fn raise_open_files() {
 ///
 /// # Errors
 /// The node cannot start.
-pub async fn serve(
+pub(crate) async fn serve(
     config: Config,
     stop: impl Future<Output = ()> + Send + 'static,
     ready: oneshot::Sender<SocketAddr>,
@@ -276,7 +276,7 @@ fn kept_files(node: &Arc<Node>, certificate: Option<Arc<Certificate>>) -> Vec<Ke
 }
 
 /// Waits for SIGINT or SIGTERM.
-pub async fn wait_for_stop() {
+pub(crate) async fn wait_for_stop() {
     use tokio::signal::unix::{SignalKind, signal};
     let mut signals = [SignalKind::interrupt(), SignalKind::terminate()]
         .map(|kind| signal(kind).expect("these signals can be caught"));

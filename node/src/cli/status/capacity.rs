@@ -36,7 +36,7 @@ const FORECAST_DAYS_MIN: usize = 3;
 
 /// Arguments of `grapevine capacity`.
 #[derive(Debug, Args)]
-pub struct CapacityArgs {
+pub(crate) struct CapacityArgs {
     #[command(flatten)]
     client: ClientArgs,
     /// Label by which to break down the ingested volume, or `service`, which lists the units of the journal separately.
@@ -94,7 +94,7 @@ struct Row {
 ///
 /// # Errors
 /// The node cannot be reached.
-pub async fn run(args: CapacityArgs) -> Result<Exit> {
+pub(crate) async fn run(args: CapacityArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     let nodes: Vec<NodeCapacity> = measure(&client).await?;
     let cold_store = nodes.first().and_then(|node| node.cold_store.clone());

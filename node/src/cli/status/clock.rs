@@ -11,7 +11,7 @@ use crate::cli::output::print;
 
 /// Arguments of `grapevine clock`.
 #[derive(Debug, Args)]
-pub struct ClockArgs {
+pub(crate) struct ClockArgs {
     #[command(subcommand)]
     command: ClockCommand,
 }

@@ -24,7 +24,7 @@ const ROWS_MAX: usize = 10;
 
 /// Arguments of `grapevine doctor`.
 #[derive(Debug, Args)]
-pub struct DoctorArgs {
+pub(crate) struct DoctorArgs {
     #[command(flatten)]
     client: ClientArgs,
     /// Print the problems as JSON.
@@ -37,7 +37,7 @@ pub struct DoctorArgs {
 ///
 /// # Errors
 /// The node rejects the request.
-pub async fn run(args: DoctorArgs) -> Result<Exit> {
+pub(crate) async fn run(args: DoctorArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     // Scripts take every element of the JSON array for a problem.
     let path = if args.json { "/doctor" } else { "/doctor?information=true" };

@@ -1,7 +1,7 @@
 //! The commands that show the health of running nodes, and control their background work.
 
-pub mod capacity;
-pub mod clock;
-pub mod doctor;
+pub(crate) mod capacity;
+pub(crate) mod clock;
+pub(crate) mod doctor;
 mod shares;
-pub mod workers;
+pub(crate) mod workers;

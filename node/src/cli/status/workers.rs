@@ -15,7 +15,7 @@ use crate::cli::output::terminal::Destination;
 
 /// Arguments of `grapevine workers`.
 #[derive(Debug, Args)]
-pub struct WorkersArgs {
+pub(crate) struct WorkersArgs {
     #[command(subcommand)]
     order: Option<Order>,
     #[command(flatten)]
@@ -68,7 +68,7 @@ struct Row {
 }
 
 /// Runs `grapevine workers`.
-pub async fn run(args: WorkersArgs) -> Result<Exit> {
+pub(crate) async fn run(args: WorkersArgs) -> Result<Exit> {
     let client = Client::new(&args.client)?;
     let rows = match args.order.unwrap_or(Order::List) {
         Order::List => client.get::<Vec<Row>>("/workers", &[]).await?,

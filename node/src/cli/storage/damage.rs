@@ -16,7 +16,7 @@ const ADVICE: &str = "Restore damaged packs from a backup; the node uses them wi
 
 /// Arguments of `grapevine damage`.
 #[derive(Debug, Args)]
-pub struct DamageArgs {
+pub(crate) struct DamageArgs {
     #[command(subcommand)]
     action: Option<Action>,
     #[command(flatten)]

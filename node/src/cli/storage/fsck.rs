@@ -19,7 +19,7 @@ use crate::cli::server::config_sources::ConfigArgs;
 
 /// Arguments of `grapevine fsck`.
 #[derive(Debug, Args)]
-pub struct FsckArgs {
+pub(crate) struct FsckArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Also read every pack on the local disk and verify its checksums.
@@ -54,7 +54,7 @@ const DAMAGED: &str =
 ///
 /// # Errors
 /// A node is running, or a store is unavailable.
-pub async fn run(args: FsckArgs) -> Result<Exit> {
+pub(crate) async fn run(args: FsckArgs) -> Result<Exit> {
     let stopped = open(&args.config).await?;
     let (mut packs, mut wrong, mut of_others, mut needless) = (0, 0, 0, 0);
     for day in stopped.keeper.stored_days().await? {

@@ -14,7 +14,7 @@ use crate::cli::server::serve::wait_for_stop;
 
 /// Arguments of `grapevine index`.
 #[derive(Debug, Args)]
-pub struct IndexArgs {
+pub(crate) struct IndexArgs {
     #[command(subcommand)]
     command: IndexCommand,
 }
@@ -42,7 +42,7 @@ fn day(text: &str) -> Result<Day, NotADay> {
 ///
 /// # Errors
 /// A node is running, or the packs or the index are unavailable.
-pub async fn run(args: IndexArgs) -> Result<Exit> {
+pub(crate) async fn run(args: IndexArgs) -> Result<Exit> {
     let IndexCommand::Rebuild(args) = args.command;
     tokio::select! {
         done = rebuild(args) => done,

@@ -1,14 +1,14 @@
 //! The commands that inspect, repair, back up and restore stored data.
 
-pub mod backup;
-pub mod damage;
-pub mod fsck;
+pub(crate) mod backup;
+pub(crate) mod damage;
+pub(crate) mod fsck;
 mod hung_share;
-pub mod index;
+pub(crate) mod index;
 pub(super) mod lock;
 mod offline;
 pub(super) mod owner;
-pub mod pack;
+pub(crate) mod pack;
 mod protection;
-pub mod restore;
+pub(crate) mod restore;
 pub(super) mod store;

@@ -31,7 +31,7 @@ use crate::cli::time;
 
 /// Arguments of `grapevine restore`.
 #[derive(Debug, Args)]
-pub struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// Backup location: a directory or s3://BUCKET/PREFIX.
     #[arg(value_name = "DESTINATION")]
     place: String,
@@ -70,7 +70,7 @@ pub struct RestoreArgs {
 /// # Errors
 /// A node is running, there is no such snapshot, it is much smaller than an earlier one, or a store is unavailable or
 /// not mounted.
-pub async fn run(args: RestoreArgs) -> Result<Exit> {
+pub(crate) async fn run(args: RestoreArgs) -> Result<Exit> {
     let mut node = Place::with_unit(&args.config)?;
     let env = Env::system(node.config.server.data_dir.clone());
     // A unit or a file says how the node will start next, which may differ from how it last started.

@@ -21,7 +21,7 @@ pub(crate) use self::spelling::in_full;
 
 /// Reads a point in time, ns since 1970. One without a zone is in `zone`; `now` tells which day and which year are meant
 /// where none is given. A day or a longer period means its start.
-pub fn parse(text: &str, now: i64, zone: &TimeZone) -> Option<i64> {
+pub(crate) fn parse(text: &str, now: i64, zone: &TimeZone) -> Option<i64> {
     parse_toward(Direction::Past, text, now, zone)
 }
 

@@ -24,7 +24,7 @@ use crate::cli::server::service::Place;
 
 /// Arguments of `grapevine user`.
 #[derive(Debug, Args)]
-pub struct UserArgs {
+pub(crate) struct UserArgs {
     #[command(subcommand)]
     command: UserCommand,
 }
@@ -109,7 +109,7 @@ fn usage(message: String) -> ExitError {
 ///
 /// # Errors
 /// The file cannot be found, read or written, or the change would make it invalid.
-pub fn run(args: &UserArgs) -> Result<Exit> {
+pub(crate) fn run(args: &UserArgs) -> Result<Exit> {
     match &args.command {
         UserCommand::Add(args) => add(args)?,
         UserCommand::List { file, table } => list(file, *table)?,

@@ -11,7 +11,7 @@ use crate::cli::time::TimeArgs;
 
 /// Arguments of `grapevine import`.
 #[derive(Debug, Args)]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     #[command(subcommand)]
     pub(super) command: ImportCommand,
 }

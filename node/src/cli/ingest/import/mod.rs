@@ -21,7 +21,7 @@ use grapevine_server::metadata::rules::{print, read};
 use reqwest::Method;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use self::arguments::ImportArgs;
+pub(crate) use self::arguments::ImportArgs;
 use self::arguments::{ImportCommand, LokiArgs};
 use self::display::Display;
 use crate::cli::client::Client;
@@ -35,7 +35,7 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 ///
 /// # Errors
 /// The configuration or the store cannot be read, or the node is unreachable or denies access.
-pub async fn run(args: ImportArgs) -> Result<Exit> {
+pub(crate) async fn run(args: ImportArgs) -> Result<Exit> {
     let ImportCommand::Loki(args) = args.command;
     let display = Arc::new(Display::new());
     let reporter = display.clone().reporter();

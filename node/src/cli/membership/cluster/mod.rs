@@ -38,7 +38,7 @@ const INVITED_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Arguments of `grapevine cluster`.
 #[derive(Debug, Args)]
-pub struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     command: ClusterCommand,
 }
@@ -110,7 +110,7 @@ struct InviteArgs {
 
 /// The addresses for traffic between nodes.
 #[derive(Clone, Debug, Default, Args)]
-pub struct PeerArgs {
+pub(crate) struct PeerArgs {
     /// UDP address and port for traffic between nodes [default: 0.0.0.0:3101].
     #[arg(long, value_name = "ADDR:PORT")]
     pub peer_listen: Option<String>,
@@ -122,7 +122,7 @@ pub struct PeerArgs {
 
 /// The node's cluster options.
 #[derive(Clone, Debug, Default, Args)]
-pub struct MemberArgs {
+pub(crate) struct MemberArgs {
     /// Join token of the cluster. Flags are visible in the process list, so prefer GRAPEVINE_CLUSTER_JOIN or
     /// a systemd credential.
     #[arg(long, value_name = "TOKEN@HOST:PORT")]
@@ -149,14 +149,14 @@ pub struct MemberArgs {
 
 impl PeerArgs {
     /// The settings that these flags set.
-    pub fn flags(&self) -> Vec<(&'static str, Option<String>)> {
+    pub(crate) fn flags(&self) -> Vec<(&'static str, Option<String>)> {
         vec![("cluster.peer_listen", self.peer_listen.clone()), ("cluster.advertise", self.advertise.clone())]
     }
 }
 
 impl MemberArgs {
     /// The settings that these flags set.
-    pub fn flags(&self) -> Vec<(&'static str, Option<String>)> {
+    pub(crate) fn flags(&self) -> Vec<(&'static str, Option<String>)> {
         let mut flags = self.peers.flags();
         flags.extend([
             ("cluster.join", self.join.clone()),
@@ -175,7 +175,7 @@ impl MemberArgs {
 ///
 /// # Errors
 /// The cluster key already exists or is missing, or the advertised address cannot be determined.
-pub async fn run(args: ClusterArgs) -> Result<Exit> {
+pub(crate) async fn run(args: ClusterArgs) -> Result<Exit> {
     match args.command {
         ClusterCommand::Status(args) => ring::run(args).await,
         ClusterCommand::Leave(args) => leave::run(args).await,

@@ -12,7 +12,7 @@ use crate::cli::exit::Exit;
 
 /// Arguments of `grapevine site`.
 #[derive(Debug, Args)]
-pub struct SiteArgs {
+pub(crate) struct SiteArgs {
     #[command(subcommand)]
     command: SiteCommand,
 }

@@ -47,7 +47,7 @@ const WHOLE_RANGE: &str = "[$__range]";
 
 /// Arguments of `grapevine query`.
 #[derive(Debug, Args)]
-pub struct QueryArgs {
+pub(crate) struct QueryArgs {
     /// LogQL query, or a search such as 'level>=error -healthz'. See `grapevine help search`.
     #[arg(default_value = ALL_STREAMS)]
     pub query: String,
@@ -106,7 +106,7 @@ pub struct QueryArgs {
 
 /// The order of lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum Order {
+pub(crate) enum Order {
     /// Newest first.
     #[default]
     Backward,
@@ -139,7 +139,7 @@ struct StreamResult {
 }
 
 /// Runs the command.
-pub async fn run(mut args: QueryArgs) -> Result<Exit> {
+pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
     let now = SystemClock.now();
     let (start, end) = args.time.resolve(now)?;
     let is_whole_range = args.instant && args.time.range.is_some() && args.query.contains(WHOLE_RANGE);

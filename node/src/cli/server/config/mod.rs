@@ -13,7 +13,7 @@ use crate::cli::output::print;
 
 /// Arguments of `grapevine config`.
 #[derive(Debug, Args)]
-pub struct ConfigCommandArgs {
+pub(crate) struct ConfigCommandArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Print the reference of all settings as Markdown instead.
@@ -34,7 +34,7 @@ enum ConfigCommand {
 ///
 /// # Errors
 /// The configuration is invalid.
-pub fn run(args: &ConfigCommandArgs) -> Result<Exit> {
+pub(crate) fn run(args: &ConfigCommandArgs) -> Result<Exit> {
     match &args.command {
         Some(ConfigCommand::Check(check)) => return check::run(check, &args.config),
         None if args.reference => print(reference::markdown())?,

@@ -28,7 +28,7 @@ const DAY_NS: i64 = 86_400_000_000_000;
 
 /// One line of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub(crate) struct Record {
     /// The stream labels.
     pub labels: Arc<LabelMap>,
     /// Nanoseconds since the Unix epoch.
@@ -39,7 +39,7 @@ pub struct Record {
 
 /// A bounded channel for the records of a source. The source waits when it is full.
 #[derive(Debug)]
-pub struct Outlet {
+pub(crate) struct Outlet {
     records: mpsc::Sender<Record>,
     days: BTreeSet<i64>,
     lines: usize,
@@ -50,10 +50,10 @@ pub struct Outlet {
 
 /// The source has reached its limit, or the receiver is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Enough;
+pub(crate) struct Enough;
 
 /// Creates a channel for existing logs, with limits on lines and bytes.
-pub fn channel() -> (Outlet, mpsc::Receiver<Record>) {
+pub(crate) fn channel() -> (Outlet, mpsc::Receiver<Record>) {
     let (records, receiver) = mpsc::channel(BATCH_LINES_MAX);
     (
         Outlet { records, days: BTreeSet::new(), lines: 0, bytes: 0, endless: false, is_incomplete: false },
@@ -62,7 +62,7 @@ pub fn channel() -> (Outlet, mpsc::Receiver<Record>) {
 }
 
 /// Creates a channel for new logs, without limits on total lines or bytes.
-pub fn endless_channel() -> (Outlet, mpsc::Receiver<Record>) {
+pub(crate) fn endless_channel() -> (Outlet, mpsc::Receiver<Record>) {
     let (outlet, receiver) = channel();
     (Outlet { endless: true, ..outlet }, receiver)
 }
@@ -72,7 +72,7 @@ impl Outlet {
     ///
     /// # Errors
     /// [`Enough`]: stop reading.
-    pub fn put(&mut self, record: Record) -> Result<(), Enough> {
+    pub(crate) fn put(&mut self, record: Record) -> Result<(), Enough> {
         let Some(record) = self.admit(record)? else { return Ok(()) };
         self.records.blocking_send(record).map_err(|_| Enough)
     }
@@ -99,13 +99,13 @@ impl Outlet {
     ///
     /// # Errors
     /// [`Enough`]: stop reading.
-    pub async fn put_async(&mut self, record: Record) -> Result<(), Enough> {
+    pub(crate) async fn put_async(&mut self, record: Record) -> Result<(), Enough> {
         let Some(record) = self.admit(record)? else { return Ok(()) };
         self.records.send(record).await.map_err(|_| Enough)
     }
 
     /// The number of lines sent.
-    pub fn lines(&self) -> usize {
+    pub(crate) fn lines(&self) -> usize {
         self.lines
     }
 
@@ -148,7 +148,7 @@ impl Outlet {
 
 /// A summary of what has been pushed.
 #[derive(Clone, Debug, Default)]
-pub struct Fed {
+pub(crate) struct Fed {
     /// The number of lines.
     pub lines: usize,
     /// The total size of the lines in bytes.
@@ -180,7 +180,7 @@ impl Fed {
 ///
 /// # Errors
 /// A request to the node fails.
-pub async fn pump(client: &Client, mut records: mpsc::Receiver<Record>, fed: &mut Fed) -> Result<()> {
+pub(crate) async fn pump(client: &Client, mut records: mpsc::Receiver<Record>, fed: &mut Fed) -> Result<()> {
     let mut batch = Vec::new();
     while records.recv_many(&mut batch, BATCH_LINES_MAX).await > 0 {
         for record in &batch {

@@ -19,7 +19,7 @@ const PATHS: [&str; 6] = ["/", "/cart", "/login", "/item/17", "/item/4711", "/st
 
 /// A generator of sample log lines.
 #[derive(Debug)]
-pub struct MadeUp {
+pub(crate) struct MadeUp {
     random: StdRng,
     streams: [Arc<LabelMap>; UNITS.len()],
     /// The time of the next line.
@@ -28,7 +28,7 @@ pub struct MadeUp {
 
 impl MadeUp {
     /// Begins some hours before `now`.
-    pub fn new(now: i64, host: &str, seed: u64) -> Self {
+    pub(crate) fn new(now: i64, host: &str, seed: u64) -> Self {
         let streams = UNITS.map(|unit| {
             let pairs = [("job", "made-up"), ("unit", unit), ("host", host)];
             Arc::new(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
@@ -40,7 +40,7 @@ impl MadeUp {
     ///
     /// # Errors
     /// [`Enough`]: the limit is reached or the receiver is gone.
-    pub async fn run_to(&mut self, now: i64, outlet: &mut Outlet) -> Result<(), Enough> {
+    pub(crate) async fn run_to(&mut self, now: i64, outlet: &mut Outlet) -> Result<(), Enough> {
         while self.next <= now {
             let record = self.record();
             outlet.put_async(record).await?;

@@ -5,13 +5,13 @@
 //! node has an example incident.
 
 mod example;
-pub mod feed;
+pub(crate) mod feed;
 mod host_journal;
 mod incident;
 mod log_files;
-pub mod made_up;
-pub mod place;
-pub mod show;
+pub(crate) mod made_up;
+pub(crate) mod place;
+pub(crate) mod show;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ const SEED: u64 = 0x6772_6170;
 
 /// Arguments of `grapevine demo`.
 #[derive(Debug, Args)]
-pub struct DemoArgs {
+pub(crate) struct DemoArgs {
     /// Data directory, reused on the next run [default: grapevine/demo in the user's cache directory].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -70,7 +70,7 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Runs the demo until SIGINT or SIGTERM, or with `--once` until its queries are done.
-pub async fn run(args: DemoArgs) -> Result<Exit> {
+pub(crate) async fn run(args: DemoArgs) -> Result<Exit> {
     if let Some(folder) = args.logs.as_ref().filter(|folder| !folder.is_dir()) {
         let message = format!("--logs: `{}` is not a directory", folder.display());
         return Err(ExitError { exit: Exit::Usage, message }.into());

@@ -17,7 +17,7 @@ const PORTS_MAX: u16 = 20;
 ///
 /// # Errors
 /// Neither directory can be created.
-pub fn data_dir(variable: impl Fn(&str) -> Option<std::ffi::OsString>) -> Result<PathBuf> {
+pub(crate) fn data_dir(variable: impl Fn(&str) -> Option<std::ffi::OsString>) -> Result<PathBuf> {
     let folder = |name: &str| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = folder("XDG_CACHE_HOME").or_else(|| Some(folder("HOME")?.join(".cache")));
     if let Some(dir) = cache.map(|cache| cache.join("grapevine/demo"))
@@ -53,14 +53,14 @@ fn usable(dir: &Path) -> Result<()> {
 }
 
 /// The first free port starting at 3100, or one that the system picks if none is free nearby.
-pub fn address() -> SocketAddr {
+pub(crate) fn address() -> SocketAddr {
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let free = (PORT..PORT + PORTS_MAX).map(at).find(|address| TcpListener::bind(address).is_ok());
     free.unwrap_or_else(|| at(0))
 }
 
 /// Whether this is the port that clients expect.
-pub fn is_usual(address: SocketAddr) -> bool {
+pub(crate) fn is_usual(address: SocketAddr) -> bool {
     address.port() == PORT
 }
 

@@ -42,7 +42,7 @@ const RECENT_NS: i64 = 30 * 60 * 1_000_000_000;
 
 /// The parameters of the example queries.
 #[derive(Debug)]
-pub struct Questions {
+pub(crate) struct Questions {
     /// The time range in nanoseconds, with an exclusive end.
     start: i64,
     end: i64,
@@ -92,7 +92,7 @@ struct Series {
 
 impl Questions {
     /// Chooses queries that suit the ingested logs.
-    pub fn new(fed: &Fed) -> Self {
+    pub(crate) fn new(fed: &Fed) -> Self {
         let (start, newest) = fed.span.unwrap_or_default();
         let seconds = (newest - start) / 1_000_000_000;
         let step = STEPS.into_iter().find(|(step, _)| seconds / step < POINTS_MAX);
@@ -103,12 +103,12 @@ impl Questions {
     }
 
     /// The LogQL query that searches for the term.
-    pub fn grep(&self) -> String {
+    pub(crate) fn grep(&self) -> String {
         format!(r#"{{job=~".+"}} |= "{}""#, self.needle)
     }
 
     /// The age of the oldest line, as a LogQL duration in days.
-    pub fn since(&self, now: i64) -> String {
+    pub(crate) fn since(&self, now: i64) -> String {
         format!("{}d", (now - self.start).max(0) / 86_400_000_000_000 + 1)
     }
 
@@ -129,7 +129,7 @@ impl Questions {
     ///
     /// # Errors
     /// A request to the node fails.
-    pub async fn ask(&self, client: &Client) -> Result<()> {
+    pub(crate) async fn ask(&self, client: &Client) -> Result<()> {
         let title = format!("Search all logs for one word, newest first:\n  {}", self.needle);
         self.show(client, &title, &search(&self.needle), newest_lines).await?;
 
@@ -273,7 +273,7 @@ fn needle(line: &str) -> String {
 }
 
 /// Formats a size in megabytes.
-pub fn megabytes(bytes: u64) -> String {
+pub(crate) fn megabytes(bytes: u64) -> String {
     format!("{:.1} MB", bytes as f64 / 1e6)
 }
 

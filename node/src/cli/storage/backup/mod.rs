@@ -35,7 +35,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// Arguments of `grapevine backup`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
-pub struct BackupArgs {
+pub(crate) struct BackupArgs {
     #[command(subcommand)]
     command: Option<InspectCommand>,
     /// Backup destination: a directory, preferably on another host's disk, or s3://BUCKET/PREFIX.
@@ -63,7 +63,7 @@ pub struct BackupArgs {
 ///
 /// # Errors
 /// The directory is not a node's, one of the stores is unavailable, or the earlier snapshots are gone.
-pub async fn run(mut args: BackupArgs) -> Result<Exit> {
+pub(crate) async fn run(mut args: BackupArgs) -> Result<Exit> {
     let place = match (args.command.take(), args.place.take()) {
         (Some(command), None) => return Box::pin(inspect::run(command, &args.config)).await,
         (None, Some(place)) => place,

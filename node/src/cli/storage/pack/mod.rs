@@ -12,7 +12,7 @@ use crate::cli::exit::Exit;
 
 /// Inspects packs. A pack is a plain gzip file, so `zcat` also prints its lines.
 #[derive(Debug, Args)]
-pub struct PackArgs {
+pub(crate) struct PackArgs {
     #[command(subcommand)]
     command: PackCommand,
 }
@@ -31,7 +31,7 @@ enum PackCommand {
 ///
 /// # Errors
 /// A file cannot be opened, or the output cannot be written.
-pub async fn run(args: PackArgs) -> Result<Exit> {
+pub(crate) async fn run(args: PackArgs) -> Result<Exit> {
     let work = move || match args.command {
         PackCommand::Ls(args) => ls::run(&args),
         PackCommand::Cat(args) => cat::run(&args),
