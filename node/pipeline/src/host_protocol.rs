@@ -57,6 +57,10 @@ pub struct JoinRequest {
     pub default_name: String,
     /// The host's own random secret: 32 to 128 ASCII letters, digits, `-` and `_`.
     pub secret: String,
+    /// Shows that the host has a credential, without revealing it to a server that has not issued it. If the node accepts the
+    /// proof, the host keeps that credential, and the one in the response ends before its secret.
+    #[serde(skip_serializing_if = "is_default")]
+    pub proof: Option<String>,
 }
 
 /// The response to a [`JoinRequest`].
@@ -104,6 +108,9 @@ pub struct Report {
     /// Whether this is the last report before a shutdown.
     #[serde(skip_serializing_if = "is_default")]
     pub is_stopping: bool,
+    /// The version of the [`Announcement`] that the agent has saved, or 0. An agent that follows none omits it.
+    #[serde(rename = "known", skip_serializing_if = "is_default")]
+    pub announcement_version: Option<u32>,
 }
 
 /// The response to a [`Report`]. Status 204 stands for the default.
@@ -114,41 +121,6 @@ pub struct ReportResponse {
     pub budget: u64,
     /// Whether another process uses the same credential.
     pub is_cloned: bool,
-}
-
-/// A [`JoinRequest`] with the fields that were added after 0.5.0. All are in one JSON object.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[expect(missing_debug_implementations, reason = "it contains secrets")]
-pub struct ExtendedJoinRequest {
-    /// The fields of 0.5.0.
-    #[serde(flatten)]
-    pub base: JoinRequest,
-    /// Shows that the host has a credential, without revealing it to a server that has not issued it. If the node accepts the
-    /// proof, the host keeps that credential, and the one in the response ends before its secret.
-    #[serde(skip_serializing_if = "is_default")]
-    pub proof: Option<String>,
-}
-
-/// A [`Report`] with the fields that were added after 0.5.0. All are in one JSON object.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ExtendedReport {
-    /// The fields of 0.5.0.
-    #[serde(flatten)]
-    pub base: Report,
-    /// The version of the [`Announcement`] that the agent has saved, or 0. An agent that follows none omits it.
-    #[serde(rename = "known", skip_serializing_if = "is_default")]
-    pub announcement_version: Option<u32>,
-}
-
-/// A [`ReportResponse`] with the fields that were added after 0.5.0. All are in one JSON object.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ExtendedResponse {
-    /// The fields of 0.5.0.
-    #[serde(flatten)]
-    pub base: ReportResponse,
     /// The current announcement, if the agent has another.
     #[serde(skip_serializing_if = "is_default")]
     pub announcement: Option<Announcement>,
@@ -180,4 +152,39 @@ pub struct Announcement {
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Serialize;
+    use serde::de::DeserializeOwned;
+
+    use super::{JoinRequest, Report, ReportResponse};
+
+    /// Checks that the fields of the oldest release, and those with the later ones, are read and written unchanged.
+    fn check<T: Serialize + DeserializeOwned>(oldest: &str, later: &str) {
+        for json in [format!("{{{oldest}}}"), format!("{{{oldest},{later}}}")] {
+            let message = serde_json::from_str::<T>(&json.replacen('{', r#"{"unknown":[1],"#, 1)).unwrap();
+            assert_eq!(serde_json::to_string(&message).unwrap(), json);
+        }
+    }
+
+    #[test]
+    fn the_messages_of_every_release_keep_their_json() {
+        check::<JoinRequest>(
+            r#""invitation":"i","invitation_secret":"s","name":null,"default_name":"web","secret":"t""#,
+            r#""proof":"p""#,
+        );
+        check::<Report>(
+            r#""name":"web","version":"0.5.0","process":1,"config":2,"time":3,"losses":{"rotated":4},"is_stopping":true"#,
+            r#""known":0"#,
+        );
+        check::<ReportResponse>(
+            r#""budget":0,"is_cloned":false"#,
+            concat!(
+                r#""announcement":{"version":1,"urls":["http://a"],"certificates":[]},"#,
+                r#""is_isolated":true,"new_name":"db","is_loss_acknowledged":true"#
+            ),
+        );
+    }
 }

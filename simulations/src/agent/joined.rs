@@ -10,7 +10,7 @@ use grapevine_agent::config::Client;
 use grapevine_agent::metrics::Metrics;
 use grapevine_agent::send::{Answer, Store, Stores};
 use grapevine_base::runtime::exec::lock;
-use grapevine_pipeline::host_protocol::{ExtendedReport, ExtendedResponse, REPORT_PATH};
+use grapevine_pipeline::host_protocol::{REPORT_PATH, Report, ReportResponse};
 
 use super::push::push;
 use crate::client::server;
@@ -60,11 +60,7 @@ impl Store for Connection {
         push(&self.client, self.node, &body, TIMEOUT).await
     }
 
-    async fn report_extended(
-        &self,
-        _: Option<&str>,
-        report: &ExtendedReport,
-    ) -> Result<Option<ExtendedResponse>, String> {
+    async fn report(&self, _: Option<&str>, report: &Report) -> Result<Option<ReportResponse>, String> {
         if lock(&self.moves).lost.contains(&self.node) {
             return Err("no route".into());
         }
@@ -72,7 +68,7 @@ impl Store for Connection {
         let body = serde_json::json!(report).to_string();
         let response =
             match self.client.call(server(self.node), "POST", REPORT_PATH, body.as_bytes(), TIMEOUT).await {
-                Some((204, _)) => ExtendedResponse::default(),
+                Some((204, _)) => ReportResponse::default(),
                 Some((200, text)) => serde_json::from_slice(&text).map_err(|error| error.to_string())?,
                 _ => return Err("no answer".into()),
             };

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_pipeline::clock::{Clock, SECOND};
-use grapevine_pipeline::host_protocol::{
-    ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX,
-};
+use grapevine_pipeline::host_protocol::{PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -75,14 +73,14 @@ impl Reporter {
         }
 
         let mut report = self.report();
-        report.base.is_stopping = true;
+        report.is_stopping = true;
         // Without it, the node still notices the silence.
         let _ = timeout(LAST_REPORT_WAIT, self.deliver(report)).await;
     }
 
     /// Returns whether the server takes reports.
-    async fn deliver(&self, report: ExtendedReport) -> Result<bool, String> {
-        let totals = report.base.losses.clone();
+    async fn deliver(&self, report: Report) -> Result<bool, String> {
+        let totals = report.losses.clone();
         let is_accepted = self.destination.report(report).await?;
 
         if is_accepted {
@@ -113,7 +111,7 @@ impl Reporter {
         match outcome {
             Ok(false) => {}
             Ok(true) => {
-                self.delivered = report.base;
+                self.delivered = report;
                 if had_failed {
                     self.destination.retry_now();
                 }
@@ -140,7 +138,7 @@ impl Reporter {
         readers.into_iter().map(|(number, backlog)| (Place::Reader(number), backlog)).chain(queues).collect()
     }
 
-    fn report(&self) -> ExtendedReport {
+    fn report(&self) -> Report {
         let backlogs = self.backlogs();
         let (sampled, earlier) = &self.baseline;
         let lags = backlogs
@@ -163,7 +161,7 @@ impl Reporter {
         problems.extend(self.health.problems());
         problems.dedup();
 
-        let base = Report {
+        Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             process: self.health.process(),
             time: Some(self.clock.now() / SECOND),
@@ -172,9 +170,7 @@ impl Reporter {
             problems: problems.into_iter().take(PROBLEMS_MAX).map(shorten).collect(),
             losses: self.health.with_losses(|losses| losses.totals(self.lanes[0].name())),
             ..Report::default()
-        };
-
-        ExtendedReport { base, ..ExtendedReport::default() }
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_pipeline::clock::{Clock, SECOND, Stamps};
 use grapevine_pipeline::entry::Entry;
-use grapevine_pipeline::host_protocol::ExtendedReport;
+use grapevine_pipeline::host_protocol::Report;
 use grapevine_pipeline::loss::{Effect, Loss};
 use grapevine_pipeline::stages::sets_tenants;
 use tokio::sync::{Notify, OnceCell};
@@ -183,21 +183,21 @@ impl Destination {
     }
 
     /// Completes and sends a health report, and learns from the response. Returns whether the server takes reports.
-    pub(crate) async fn report(&self, mut report: ExtendedReport) -> Result<bool, String> {
-        self.lock().lag = Duration::from_secs(report.base.lag_seconds);
+    pub(crate) async fn report(&self, mut report: Report) -> Result<bool, String> {
+        self.lock().lag = Duration::from_secs(report.lag_seconds);
         let connection = self.connection();
         let Some((name, config)) = connection.reported.clone() else { return Ok(false) };
-        report.base.name = name;
-        report.base.config = config;
+        report.name = name;
+        report.config = config;
 
         let tenant = connection.client.tenant.as_deref();
-        let Some(response) = connection.store.report_extended(tenant, &report).await? else {
+        let Some(response) = connection.store.report(tenant, &report).await? else {
             return Ok(false);
         };
 
-        self.set_budget(response.base.budget);
+        self.set_budget(response.budget);
         self.lock().is_loss_acknowledged = response.is_loss_acknowledged;
-        if response.base.is_cloned && !std::mem::replace(&mut self.lock().is_cloned, true) {
+        if response.is_cloned && !std::mem::replace(&mut self.lock().is_cloned, true) {
             tracing::warn!(
                 host = self.host,
                 "another agent has the identity of this host; adding the label `{CLONE_LABEL}` to new lines. \

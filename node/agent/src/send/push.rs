@@ -12,8 +12,8 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use grapevine_pipeline::clock::SECOND;
 use grapevine_pipeline::host_protocol::{
-    CREDENTIAL_PREFIX, ExtendedReport, ExtendedResponse, PUSH_PATH, RECEIPT_HEADER, REPORT_PATH, Report,
-    ReportResponse, SUPPORT_HEADER, TIME_HEADER,
+    CREDENTIAL_PREFIX, PUSH_PATH, RECEIPT_HEADER, REPORT_PATH, Report, ReportResponse, SUPPORT_HEADER,
+    TIME_HEADER,
 };
 use grapevine_tls::host::HostTrust;
 use grapevine_tls::identity::Identity;
@@ -360,7 +360,7 @@ fn route(push: &Url, path: &str) -> Url {
     url
 }
 
-async fn send_report(request: RequestBuilder, url: &Url) -> Result<ExtendedResponse, String> {
+async fn send_report(request: RequestBuilder, url: &Url) -> Result<ReportResponse, String> {
     let response = request.timeout(REPORT_TIMEOUT).send().await.map_err(|error| unreachable(url, &error))?;
     let status = response.status();
     let text = if status == StatusCode::OK {
@@ -370,7 +370,7 @@ async fn send_report(request: RequestBuilder, url: &Url) -> Result<ExtendedRespo
     };
 
     match status {
-        StatusCode::NO_CONTENT => Ok(ExtendedResponse::default()),
+        StatusCode::NO_CONTENT => Ok(ReportResponse::default()),
         StatusCode::OK => {
             serde_json::from_str(&text).map_err(|error| format!("invalid response from `{url}`: {error}"))
         }
@@ -458,23 +458,13 @@ impl Store for Http {
     }
 
     async fn report(&self, tenant: Option<&str>, report: &Report) -> Result<Option<ReportResponse>, String> {
-        let report = ExtendedReport { base: report.clone(), ..ExtendedReport::default() };
-
-        Ok(self.report_extended(tenant, &report).await?.map(|response| response.base))
-    }
-
-    async fn report_extended(
-        &self,
-        tenant: Option<&str>,
-        report: &ExtendedReport,
-    ) -> Result<Option<ExtendedResponse>, String> {
         let login = self.login()?;
         let token = login.as_deref().and_then(|login| login.split_once(' '));
         let has_credential = token.is_some_and(|(_, token)| token.starts_with(CREDENTIAL_PREFIX));
         let mut report = report.clone();
         if has_credential {
-            report.base.name.clear();
-        } else if report.base.name.is_empty() {
+            report.name.clear();
+        } else if report.name.is_empty() {
             return Ok(None);
         }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use grapevine_pipeline::host_protocol::{ExtendedReport, ExtendedResponse, Report, ReportResponse};
+use grapevine_pipeline::host_protocol::{Report, ReportResponse};
 use grapevine_tls::host::HostTrust;
 use reqwest::header::HeaderValue;
 
@@ -37,20 +37,6 @@ pub trait Store: Debug + Send + Sync {
         _report: &Report,
     ) -> Result<Option<ReportResponse>, String> {
         Ok(None)
-    }
-
-    /// Sends a health report with all fields. Returns `None` if the server takes none.
-    ///
-    /// # Errors
-    /// The report did not arrive.
-    async fn report_extended(
-        &self,
-        tenant: Option<&str>,
-        report: &ExtendedReport,
-    ) -> Result<Option<ExtendedResponse>, String> {
-        let response = self.report(tenant, &report.base).await?;
-
-        Ok(response.map(|base| ExtendedResponse { base, ..ExtendedResponse::default() }))
     }
 
     /// The compression format that the server prefers.

@@ -7,7 +7,7 @@ use grapevine_access::hash::{of_token, token_text};
 use grapevine_base::clock::rfc3339;
 use grapevine_base::policy::HostIdentity;
 use grapevine_base::runtime::exec::lock;
-use grapevine_pipeline::host_protocol::{CREDENTIAL_PREFIX, ExtendedJoinRequest, JoinRequest, JoinResponse};
+use grapevine_pipeline::host_protocol::{CREDENTIAL_PREFIX, JoinRequest, JoinResponse};
 use grapevine_ruler::SECOND;
 
 use super::former_names::{check_not_renamed, name_of_proven};
@@ -81,9 +81,7 @@ impl Hosts {
     }
 
     /// Exchanges an invitation for a credential.
-    pub(crate) async fn join(&self, extended: &ExtendedJoinRequest) -> Result<JoinResponse, HostError> {
-        let request = &extended.base;
-
+    pub(crate) async fn join(&self, request: &JoinRequest) -> Result<JoinResponse, HostError> {
         // A stranger must not make the other requests wait.
         self.registry.catch_up().await;
         self.find_invitation(request)?;
@@ -95,7 +93,7 @@ impl Hosts {
         let tenant = &invitation.tenant;
 
         // A host that has its credential keeps it, unless the invitation is meant to replace it.
-        let proof = extended.proof.as_deref().filter(|_| invitation.host.is_none());
+        let proof = request.proof.as_deref().filter(|_| invitation.host.is_none());
         let known = self.registry.store.known();
         let renamed =
             proof.and_then(|proof| name_of_proven(Records(&known), (tenant, name), &request.secret, proof));

@@ -13,7 +13,7 @@ use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of, is_placeholder};
 use grapevine_logql::reservation::MemoryExhausted;
-use grapevine_pipeline::host_protocol::{BUDGET_MARKER, ExtendedReport, ExtendedResponse, ReportResponse};
+use grapevine_pipeline::host_protocol::{BUDGET_MARKER, Report, ReportResponse};
 use grapevine_ruler::recorded;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -262,9 +262,9 @@ impl Hosts {
         &self,
         tenant: &str,
         host: Option<&HostIdentity>,
-        report: &ExtendedReport,
-    ) -> Result<ExtendedResponse, HostError> {
-        let name = host.map_or(&report.base.name, |host| &host.name);
+        report: &Report,
+    ) -> Result<ReportResponse, HostError> {
+        let name = host.map_or(&report.name, |host| &host.name);
         let is_isolated = self.replication.as_ref().is_some_and(|replication| replication.is_minority());
         let acknowledged: Option<i64> =
             Profiles(&self.profiles.store.known()).acknowledged(tenant, name).loss;
@@ -298,15 +298,13 @@ impl Hosts {
             table.losses_recorded += u64::from(has_new_loss);
             table.has_unsaved_changes |= is_stopped != was_stopped;
 
-            let mut response = ExtendedResponse::default();
-            response.is_isolated = is_isolated;
-            response.is_loss_acknowledged = is_acknowledged && !report.base.losses.is_empty();
-            response.base = ReportResponse {
+            Ok(ReportResponse {
+                is_isolated,
+                is_loss_acknowledged: is_acknowledged && !report.losses.is_empty(),
                 budget: host.map_or(0, |_| self.budget(tenant, name, records)),
                 is_cloned: cloned_at.is_some_and(|at| now.listening.saturating_sub(at) <= CLONE_SECONDS),
-            };
-
-            Ok(response)
+                ..ReportResponse::default()
+            })
         })
     }
 

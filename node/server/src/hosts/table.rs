@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use grapevine_pipeline::host_protocol::{ExtendedReport, PROBLEMS_MAX, REPORT_INTERVAL, TEXT_BYTES_MAX};
+use grapevine_pipeline::host_protocol::{PROBLEMS_MAX, REPORT_INTERVAL, Report, TEXT_BYTES_MAX};
 use grapevine_ruler::SECOND;
 
 use super::absent_nodes::AbsentNodes;
@@ -219,8 +219,7 @@ impl Row {
     }
 
     /// Records the report of an agent. Without a credential, several agents may have one name.
-    pub(super) fn record_report(&mut self, extended: &ExtendedReport, has_credential: bool, now: Now) {
-        let report = &extended.base;
+    pub(super) fn record_report(&mut self, report: &Report, has_credential: bool, now: Now) {
         let time = now.wall / SECOND;
         let previous = self.process();
         let is_same = previous == Some(report.process);

@@ -185,6 +185,7 @@ impl Site {
                 name: None,
                 default_name: format!("agent-{role}"),
                 secret: format!("{number:032}"),
+                proof: None,
             })?;
             calls.push((
                 role,

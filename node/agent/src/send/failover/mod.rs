@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
-use grapevine_pipeline::host_protocol::{
-    ExtendedReport, ExtendedResponse, REPORT_INTERVAL, SAVED_RECEIPT_SUFFIX,
-};
+use grapevine_pipeline::host_protocol::{REPORT_INTERVAL, Report, ReportResponse, SAVED_RECEIPT_SUFFIX};
 use grapevine_tls::host::{Anchor, UsedAnchor};
 use reqwest::header::HeaderValue;
 use tokio::task::JoinSet;
@@ -29,7 +27,7 @@ use crate::config::{Client, Setup};
 use crate::exec::Exec;
 use crate::metrics::Metrics;
 
-type ReportOutcome = Result<Option<ExtendedResponse>, String>;
+type ReportOutcome = Result<Option<ReportResponse>, String>;
 
 /// Opens the connection of a client.
 pub(crate) fn open(
@@ -190,7 +188,7 @@ impl Failover {
     }
 
     /// Applies the response to a report that `url` has taken. `now` is in Unix seconds.
-    async fn follow(&self, url: &str, response: &mut ExtendedResponse, now: i64) {
+    async fn follow(&self, url: &str, response: &mut ReportResponse, now: i64) {
         let used = self.connection(url).ok().and_then(|(_, used)| used.get());
         self.inherit_public_names(url).await;
 
@@ -267,12 +265,12 @@ impl Failover {
         }
     }
 
-    async fn report_to(&self, url: &str, tenant: Option<&str>, report: &ExtendedReport) -> ReportOutcome {
-        self.store(url).map_err(|error| format!("{error:#}"))?.report_extended(tenant, report).await
+    async fn report_to(&self, url: &str, tenant: Option<&str>, report: &Report) -> ReportOutcome {
+        self.store(url).map_err(|error| format!("{error:#}"))?.report(tenant, report).await
     }
 
     /// Returns the URL that has taken the report. A node that is cut off from its cluster is the last choice.
-    async fn report_to_any(&self, tenant: Option<&str>, report: &ExtendedReport) -> (String, ReportOutcome) {
+    async fn report_to_any(&self, tenant: Option<&str>, report: &Report) -> (String, ReportOutcome) {
         let is_final = |outcome: &ReportOutcome| {
             outcome
                 .as_ref()
@@ -334,7 +332,7 @@ impl Store for Failover {
         response
     }
 
-    async fn report_extended(&self, tenant: Option<&str>, report: &ExtendedReport) -> ReportOutcome {
+    async fn report(&self, tenant: Option<&str>, report: &Report) -> ReportOutcome {
         let mut report = report.clone();
         report.announcement_version = Some(self.saved.lock().await.version);
 
@@ -347,7 +345,7 @@ impl Store for Failover {
         let working = self.working();
         let (url, mut outcome) = self.report_to_any(tenant, &report).await;
         if let Ok(Some(response)) = &mut outcome {
-            self.follow(&url, response, report.base.time.unwrap_or_default()).await;
+            self.follow(&url, response, report.time.unwrap_or_default()).await;
             if url != working {
                 Failover::move_to(&mut self.lock(), url);
             }

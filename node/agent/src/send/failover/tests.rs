@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use grapevine_pipeline::host_protocol::{Announcement, ExtendedReport, ExtendedResponse, PUSH_PATH};
+use grapevine_pipeline::host_protocol::{Announcement, PUSH_PATH, Report, ReportResponse};
 use grapevine_tls::host::Anchor;
 use reqwest::header::HeaderValue;
 use ring::hmac;
@@ -81,21 +81,17 @@ impl Store for Node {
         self.0.lock().unwrap().up.contains(&self.1).then_some(0)
     }
 
-    async fn report_extended(
-        &self,
-        _: Option<&str>,
-        report: &ExtendedReport,
-    ) -> Result<Option<ExtendedResponse>, String> {
+    async fn report(&self, _: Option<&str>, report: &Report) -> Result<Option<ReportResponse>, String> {
         let mut cluster = self.0.lock().unwrap();
         if !cluster.up.contains(&self.1) {
             return Err("down".into());
         }
 
         cluster.held = report.announcement_version;
-        Ok(Some(ExtendedResponse {
+        Ok(Some(ReportResponse {
             is_isolated: cluster.isolated.contains(&self.1),
             announcement: Some(cluster.announcement.clone()),
-            ..ExtendedResponse::default()
+            ..ReportResponse::default()
         }))
     }
 }
@@ -159,7 +155,7 @@ impl Host {
 }
 
 async fn report(store: &Arc<dyn Store>) {
-    store.report_extended(None, &ExtendedReport::default()).await.unwrap();
+    store.report(None, &Report::default()).await.unwrap();
 }
 
 #[tokio::test]
@@ -191,7 +187,7 @@ async fn a_receipt_is_saved_with_the_next_report_and_is_marked_after_a_restart()
     assert_eq!(fs::read_dir(host.state()).unwrap().count(), 0);
 
     host.cluster().up.clear();
-    assert!(store.report_extended(None, &ExtendedReport::default()).await.is_err());
+    assert!(store.report(None, &Report::default()).await.is_err());
     let restarted = host.start("https://a", JOINED);
     assert_eq!(receipt().lock().unwrap().clone(), Some(HeaderValue::from_static("17+")));
 
@@ -271,12 +267,11 @@ async fn an_isolated_node_ends_no_ca() {
         host.cluster().announcement.certificates = vec![certificate.into()];
         host.learn(&store, "https://a", "https://a").await;
     }
-    let mut later = ExtendedReport::default();
-    later.base.time = Some(GRACE_SECONDS);
+    let later = Report { time: Some(GRACE_SECONDS), ..Report::default() };
 
     for (isolated, expected) in [("https://a", 2), ("none", 1)] {
         host.cluster().isolated = [isolated.to_owned()].into();
-        store.report_extended(None, &later).await.unwrap();
+        store.report(None, &later).await.unwrap();
         store.push(None, Bytes::new()).await;
 
         assert_eq!(host.cluster().opened["https://a"].trust.learned.len(), expected);

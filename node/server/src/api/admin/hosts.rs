@@ -14,7 +14,7 @@ use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::budget;
 use grapevine_ingest::tenant::{SINGLE_TENANT, tenant};
 use grapevine_pipeline::host_protocol::{
-    CREDENTIAL_PREFIX, ExtendedJoinRequest, ExtendedReport, ExtendedResponse, REQUEST_BYTES_MAX,
+    CREDENTIAL_PREFIX, JoinRequest, REQUEST_BYTES_MAX, Report, ReportResponse,
 };
 use grapevine_querier::sites::links::SiteLinks;
 use serde::Serialize;
@@ -109,13 +109,13 @@ pub(crate) async fn close_invitation(
 
 pub(crate) async fn join(State(node): State<Arc<Node>>, request: Request) -> Result<Response, ApiError> {
     let notes = Notes::of(request.extensions());
-    let request: ExtendedJoinRequest = parse(request).await?;
+    let request: JoinRequest = parse(request).await?;
 
     let joined = match Box::pin(node.hosts.join(&request)).await {
         Err(HostError::Denied(reason)) => return Ok(denied(reason)),
         result => result.map_err(api_error)?,
     };
-    notes.set("invitation", || request.base.invitation.clone());
+    notes.set("invitation", || request.invitation.clone());
 
     let mut response = uncached(&node, &joined).await;
     response.extensions_mut().insert(Arc::new(Principal::of_host(SINGLE_TENANT, &joined.name)));
@@ -125,19 +125,19 @@ pub(crate) async fn join(State(node): State<Arc<Node>>, request: Request) -> Res
 pub(crate) async fn report(State(node): State<Arc<Node>>, request: Request) -> Result<Response, ApiError> {
     let tenant = tenant_of(&node, request.headers())?;
     let joined_name: Option<String> = name_in_credential(request.headers()).map(str::to_owned);
-    let report: ExtendedReport = parse(request).await?;
+    let report: Report = parse(request).await?;
 
     let policy = policy::of_request();
     let filter = policy.filter(&tenant);
     if policy.host.is_none()
-        && filter.conditions_given("host", &report.base.name).any(|any_of| any_of.count() == 0)
+        && filter.conditions_given("host", &report.name).any(|any_of| any_of.count() == 0)
     {
         return Err(ApiError::new(StatusCode::FORBIDDEN, format!("you may report only for {filter}\n")));
     }
 
     let mut response = node.hosts.record_report(&tenant, policy.host.as_ref(), &report).map_err(api_error)?;
     // The agent forgets the losses of a report that has succeeded.
-    if !report.base.losses.is_empty() {
+    if !report.losses.is_empty() {
         Box::pin(node.hosts.save_losses()).await.map_err(api_error)?;
     }
 
@@ -150,7 +150,7 @@ pub(crate) async fn report(State(node): State<Arc<Node>>, request: Request) -> R
             Some(Box::pin(node.hub.announcement()).await).filter(|current| current.version != known);
     }
 
-    match response == ExtendedResponse::default() {
+    match response == ReportResponse::default() {
         true => Ok(StatusCode::NO_CONTENT.into_response()),
         false => Ok(uncached(&node, &response).await),
     }

@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result};
 use grapevine_agent::discovery::host_name;
-use grapevine_pipeline::host_protocol::{ExtendedJoinRequest, JoinRequest};
+use grapevine_pipeline::host_protocol::JoinRequest;
 use grapevine_server::hosts::joined::proof;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -103,16 +103,15 @@ pub(super) async fn establish(layout: &Layout, server: &Invitation, name: Option
         record.save(layout)?;
     }
 
-    let mut request = ExtendedJoinRequest::default();
-    request.base = JoinRequest {
+    let current_secret = credential.as_deref().and_then(|credential| credential.rsplit('~').next());
+    let request = JoinRequest {
         invitation: token.name.clone(),
         invitation_secret: token.secret().to_owned(),
         name,
         default_name,
         secret,
+        proof: current_secret.map(|current| proof(current, &join.secret)),
     };
-    let current_secret = credential.as_deref().and_then(|credential| credential.rsplit('~').next());
-    request.proof = current_secret.map(|current| proof(current, &join.secret));
 
     let (url, response) = match (request::join(server, &request).await, unconfirmed_name) {
         (Err(error), Some(name)) if exit::of(&error) == Exit::Unreachable => {

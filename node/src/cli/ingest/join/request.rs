@@ -9,7 +9,7 @@ use grapevine_agent::send::push::{USER_AGENT, client_builder};
 use grapevine_base::tls::advice;
 use grapevine_base::tls::host::{HostTrust, name_matches};
 use grapevine_pipeline::host_protocol::{
-    CREDENTIAL_PREFIX, ExtendedJoinRequest, JOIN_PATH, JoinResponse, PUSH_PATH, REQUEST_BYTES_MAX,
+    CREDENTIAL_PREFIX, JOIN_PATH, JoinRequest, JoinResponse, PUSH_PATH, REQUEST_BYTES_MAX,
 };
 use grapevine_server::sites::host_token::HostToken;
 use grapevine_server::sites::link::HubUrl;
@@ -80,10 +80,7 @@ fn client(Invitation { token, public_ca_names }: &Invitation, url: &str) -> Resu
 
 /// Asks each URL in turn, and returns the one that accepts.
 /// A rejection is final only if no other node accepts, because one may be of an older release.
-pub(super) async fn join(
-    invitation: &Invitation,
-    request: &ExtendedJoinRequest,
-) -> Result<(String, JoinResponse)> {
+pub(super) async fn join(invitation: &Invitation, request: &JoinRequest) -> Result<(String, JoinResponse)> {
     let deadline = Instant::now() + RETRY_FOR;
     let mut attempts: u32 = 0;
 
