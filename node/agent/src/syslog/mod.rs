@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
-use bytes::Bytes;
 use grapevine_pipeline::distinct::{self, DistinctTimes};
 use grapevine_pipeline::labels::{Labels, visible};
 use grapevine_pipeline::loss::Loss;
@@ -152,12 +151,7 @@ impl Receiver {
 
 #[async_trait::async_trait]
 impl Take for Receiver {
-    async fn take(&self, messages: Vec<(IpAddr, Bytes)>) {
-        let frames = messages.into_iter().map(|(sender, bytes)| (sender.to_canonical(), bytes.into()));
-        self.take_frames(frames.collect(), Transport::Tcp).await;
-    }
-
-    async fn take_frames(&self, frames: Vec<(IpAddr, Frame)>, _: Transport) {
+    async fn take(&self, frames: Vec<(IpAddr, Frame)>, _: Transport) {
         let shared = self.fan.shared();
         let now = shared.clock.now();
         let (lines, metadata): (Vec<Arrived>, Vec<Metadata>) =
@@ -222,7 +216,7 @@ mod tests {
     use grapevine_pipeline::clock::Clock;
     use grapevine_pipeline::entry::Entry;
     use grapevine_pipeline::relabel::read_rules;
-    use grapevine_pipeline::syslog::listen::Take;
+    use grapevine_pipeline::syslog::listen::{Take, Transport};
     use grapevine_pipeline::yaml::{self, Remarks};
     use tokio::sync::mpsc;
 
@@ -262,7 +256,8 @@ mod tests {
         let (metrics, (worker, mut entries)) = (Metrics::default(), mpsc::channel(1));
         let shared = Shared { clock: Arc::new(FixedClock), stamps: Arc::default(), metrics: metrics.clone() };
         let receiver = Receiver::new(config, rules.into(), Fan::new(shared, vec![worker]));
-        receiver.take(messages.into_iter().map(|message| ([10, 0, 0, 7].into(), message)).collect()).await;
+        let frames = messages.into_iter().map(|message| ([10, 0, 0, 7].into(), message.into()));
+        receiver.take(frames.collect(), Transport::Tcp).await;
         let labels = [("effect", "altered"), ("reason", reason)];
         (entries.recv().await.unwrap(), metrics.value("grapevine_input_losses_total", &labels))
     }

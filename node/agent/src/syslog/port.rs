@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
-use bytes::Bytes;
 use grapevine_pipeline::distinct::DistinctTimes;
 use grapevine_pipeline::loss::Loss;
 use grapevine_pipeline::syslog::frame::Frame;
@@ -84,15 +83,9 @@ impl Switch {
 
 #[async_trait::async_trait]
 impl Take for Switch {
-    async fn take(&self, messages: Vec<(IpAddr, Bytes)>) {
+    async fn take(&self, frames: Vec<(IpAddr, Frame)>, transport: Transport) {
         if let Some(receiver) = self.receiver().await {
-            receiver.take(messages).await;
-        }
-    }
-
-    async fn take_frames(&self, frames: Vec<(IpAddr, Frame)>, transport: Transport) {
-        if let Some(receiver) = self.receiver().await {
-            receiver.take_frames(frames, transport).await;
+            receiver.take(frames, transport).await;
         }
     }
 

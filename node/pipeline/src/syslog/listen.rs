@@ -6,10 +6,9 @@ mod udp;
 
 use std::fmt::{Debug, Display};
 use std::net::IpAddr;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
@@ -18,7 +17,7 @@ use tokio_rustls::TlsAcceptor;
 
 pub use self::framing::{Foreign, Framing, Splitter};
 use super::frame::Frame;
-use crate::loss::{Effect, Loss, Warnings};
+use crate::loss::{Effect, Loss};
 
 /// Default maximum number of open connections.
 const CONNECTIONS_MAX: usize = 2000;
@@ -54,19 +53,11 @@ pub enum Transport {
 /// Processes messages, each with its sender's address. A connection is not read until the call returns.
 #[async_trait::async_trait]
 pub trait Take: Debug + Send + Sync + 'static {
-    /// Processes whole messages.
-    async fn take(&self, messages: Vec<(IpAddr, Bytes)>);
+    /// Processes frames.
+    async fn take(&self, frames: Vec<(IpAddr, Frame)>, transport: Transport);
 
-    /// Processes frames. The default passes their contents to [`Take::take`].
-    async fn take_frames(&self, frames: Vec<(IpAddr, Frame)>, _transport: Transport) {
-        self.take(frames.into_iter().map(|(sender, frame)| (sender, frame.bytes)).collect()).await;
-    }
-
-    /// Reports input that was dropped or altered. The default only logs it.
-    fn report(&self, loss: &Loss, source: &str, count: u64, detail: &dyn Display) {
-        static WARNINGS: LazyLock<Warnings> = LazyLock::new(Warnings::default);
-        WARNINGS.warn(loss, source, count, detail);
-    }
+    /// Reports input that was dropped or altered.
+    fn report(&self, loss: &Loss, source: &str, count: u64, detail: &dyn Display);
 }
 
 /// Limits for senders.

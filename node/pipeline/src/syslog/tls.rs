@@ -10,15 +10,8 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
-/// Builds an acceptor from PEM texts. With `authorities`, senders must present a certificate that one of them signed.
-///
-/// # Errors
-/// A certificate or the key is invalid, or they do not match.
-pub fn acceptor(certificate: &str, key: &str, authorities: Option<&str>) -> Result<TlsAcceptor> {
-    reloading_acceptor(&Secret::Text(certificate.to_owned()), &Secret::Text(key.to_owned()), authorities)
-}
-
-/// Like [`acceptor`], but the files of the certificate and the key are read again for each connection.
+/// Builds an acceptor that reads the files of the certificate and the key again for each connection. With `authorities`,
+/// senders must present a certificate that one of them signed.
 ///
 /// # Errors
 /// A certificate or the key is unreadable or invalid, or they do not match.

@@ -10,7 +10,7 @@ use grapevine_base::config::sections::server::Tenancy;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::push::formats::lines::Line;
 use grapevine_ingest::push::request::Context;
-use grapevine_pipeline::syslog::listen::Take;
+use grapevine_pipeline::syslog::listen::{Take, Transport};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};
@@ -92,9 +92,9 @@ async fn send_with_key(bed: &Testbed, protocol: &str, records: &[String], key: O
                 &Syslog { use_incoming_timestamp: true, ..Syslog::default() },
                 bed.node.intake("fake".into()),
             );
-            receiver
-                .take(records.iter().map(|text| ([127, 0, 0, 1].into(), text.clone().into())).collect())
-                .await;
+            let frames =
+                records.iter().map(|text| ([127, 0, 0, 1].into(), bytes::Bytes::from(text.clone()).into()));
+            receiver.take(frames.collect(), Transport::Tcp).await;
             return true;
         }
         "jsonl" => "/ingest/jsonl",

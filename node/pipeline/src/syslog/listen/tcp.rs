@@ -141,7 +141,7 @@ impl Listener {
             }
             if !batch.is_empty() {
                 (has_frames, in_flight.count) = (true, batch.len());
-                self.taker.take_frames(batch, Transport::Tcp).await;
+                self.taker.take(batch, Transport::Tcp).await;
             }
         }
         in_flight.count = 0;

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Bounds, Listener, Take, finish};
+use super::{Frame, Transport};
 use crate::loss::Loss;
 
 const LONG: Duration = Duration::from_secs(120);
@@ -32,10 +33,10 @@ struct Collector {
 
 #[async_trait::async_trait]
 impl Take for Collector {
-    async fn take(&self, messages: Vec<(IpAddr, Bytes)>) {
+    async fn take(&self, frames: Vec<(IpAddr, Frame)>, _: Transport) {
         drop(self.gate.read().await);
-        self.batch_sizes.lock().unwrap().push(messages.len());
-        self.messages.lock().unwrap().extend(messages.into_iter().map(|(_, message)| message));
+        self.batch_sizes.lock().unwrap().push(frames.len());
+        self.messages.lock().unwrap().extend(frames.into_iter().map(|(_, frame)| frame.bytes));
     }
 
     fn report(&self, loss: &Loss, _: &str, count: u64, _: &dyn Display) {

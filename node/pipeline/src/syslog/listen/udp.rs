@@ -92,7 +92,7 @@ impl Listener {
             let mut batch = Vec::new();
             while waiting.recv_many(&mut batch, BATCH_FRAMES_MAX).await > 0 {
                 let (count, bytes) = (batch.len(), batch.iter().map(|(_, frame)| frame.bytes.len()).sum());
-                self.taker.take_frames(std::mem::take(&mut batch), Transport::Udp).await;
+                self.taker.take(std::mem::take(&mut batch), Transport::Udp).await;
                 queued.count.fetch_sub(count, Ordering::Relaxed);
                 room.add_permits(bytes);
             }

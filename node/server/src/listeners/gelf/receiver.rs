@@ -75,12 +75,7 @@ impl Receiver {
 
 #[async_trait::async_trait]
 impl Take for Receiver {
-    async fn take(&self, messages: Vec<(IpAddr, Bytes)>) {
-        let frames = messages.into_iter().map(|(sender, bytes)| (sender, bytes.into()));
-        self.take_frames(frames.collect(), Transport::Tcp).await;
-    }
-
-    async fn take_frames(&self, frames: Vec<(IpAddr, Frame)>, transport: Transport) {
+    async fn take(&self, frames: Vec<(IpAddr, Frame)>, transport: Transport) {
         let is_udp = transport == Transport::Udp;
         let mut frames = VecDeque::from(frames);
         self.busy.fetch_add(usize::from(is_udp), Ordering::Relaxed);
@@ -204,7 +199,7 @@ mod tests {
         let bed = Testbed::new(NOW, &[]).await;
         let frames = datagrams.into_iter().map(|bytes| ([10, 0, 0, 1].into(), bytes.into())).collect();
         Receiver::new(bed.node.intake("fake".to_owned()), bed.node.env.exec.clone())
-            .take_frames(frames, Transport::Udp)
+            .take(frames, Transport::Udp)
             .await;
         bed
     }

@@ -5,7 +5,6 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
-use bytes::Bytes;
 use grapevine_base::config::sections::collecting::Syslog;
 use grapevine_ingest::push::formats::lines::{Line, StreamLines};
 use grapevine_ingest::push::labeling::metadata::normal_name;
@@ -93,12 +92,7 @@ impl Receiver {
 
 #[async_trait::async_trait]
 impl Take for Receiver {
-    async fn take(&self, messages: Vec<(IpAddr, Bytes)>) {
-        let frames = messages.into_iter().map(|(sender, bytes)| (sender.to_canonical(), bytes.into()));
-        self.take_frames(frames.collect(), Transport::Tcp).await;
-    }
-
-    async fn take_frames(&self, frames: Vec<(IpAddr, Frame)>, transport: Transport) {
+    async fn take(&self, frames: Vec<(IpAddr, Frame)>, transport: Transport) {
         let first = self.stamps.take(self.intake.now(), frames.len());
         let mut streams: BTreeMap<(IpAddr, Pairs), Vec<Line>> = BTreeMap::new();
         for ((sender, frame), arrival) in frames.into_iter().zip(first..) {
@@ -175,9 +169,7 @@ mod tests {
 
     async fn send(receiver: &Receiver, datagrams: &[impl AsRef<str>]) {
         let frames = datagrams.iter().flat_map(|datagram| of_datagram(datagram.as_ref().as_bytes(), 8192));
-        receiver
-            .take_frames(frames.map(|frame| ([10, 0, 0, 7].into(), frame)).collect(), Transport::Udp)
-            .await;
+        receiver.take(frames.map(|frame| ([10, 0, 0, 7].into(), frame)).collect(), Transport::Udp).await;
     }
 
     async fn lines(bed: &Testbed, query: &str) -> Vec<String> {
