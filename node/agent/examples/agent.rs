@@ -11,8 +11,8 @@ async fn main() -> anyhow::Result<ExitCode> {
     match command::prepare(std::env::args().skip(1).collect())? {
         Break(End::Done) => Ok(ExitCode::SUCCESS),
         Break(End::Usage) => Ok(ExitCode::from(2)),
-        Continue((setup, flags)) => {
-            command::run_setup(setup, &flags, || ()).await?;
+        Continue((config, flags)) => {
+            command::run(config, &flags, || ()).await?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -209,7 +209,7 @@ mod tests {
     use grapevine_pipeline::clock::Clock;
 
     use super::{explain, explain_file};
-    use crate::config::read;
+    use crate::config::Config;
     use crate::flags::Flags;
 
     #[derive(Debug)]
@@ -226,7 +226,7 @@ mod tests {
         let text = "client: {url: 'http://127.0.0.1/push'}\nscrape_configs:\n- job_name: a\n  static_configs:\n  - labels: \
                     {__path__: /a.log}\n  pipeline_stages:\n  - regex: {expression: 'level=(?P<level>\\w+)'}\n  \
                     - labels: {level: }\n  - drop: {source: level, value: debug}\n";
-        let (config, _) = read(text, &Flags::default()).unwrap();
+        let (config, _) = Config::parse(text, &Flags::default()).unwrap();
         let told = explain(&config, None, "level=info x\nlevel=debug y\n", &Stopped).unwrap();
         for expected in [
             "job a: {filename=\"/a.log\"}",
@@ -247,7 +247,7 @@ mod tests {
             "{top}\nscrape_configs:\n- job_name: a\n  static_configs: [{{labels: {{__path__: /a}}}}]\n  \
              pipeline_stages: [{stages}, labeldrop: [filename]]\n"
         );
-        let (config, _) = read(&text, &Flags::default()).unwrap();
+        let (config, _) = Config::parse(&text, &Flags::default()).unwrap();
         let report = explain_file(&config, None, input.to_vec(), &Stopped).unwrap();
         let entries = report.split("\n> ").skip(1).map(|rest| rest.split("\n\n").next().unwrap().trim_end());
         (entries.map(|entry| entry.split_once('\t').unwrap().1.to_owned()).collect(), report)

@@ -2,7 +2,6 @@
 
 use std::io::Read;
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use grapevine_macros::compile_once;
 use grapevine_pipeline::clock::SystemClock;
 
 use crate::check;
-use crate::config::{Config, Setup};
+use crate::config::Config;
 use crate::exec::Exec;
 use crate::files::disk::SystemDisk;
 use crate::flags::{self, Flags};
@@ -29,15 +28,6 @@ pub enum End {
     Usage,
 }
 
-/// The action to take after the configuration is loaded.
-#[derive(Debug)]
-pub enum Command {
-    /// The command has already finished.
-    Ended(End),
-    /// Run the agent.
-    Run(Box<Config>, Box<Flags>),
-}
-
 fn wrong<T>(message: impl std::fmt::Display) -> ControlFlow<End, T> {
     stderr::print_line(format_args!("grapevine agent: {message}"));
     Break(End::Usage)
@@ -47,18 +37,7 @@ fn wrong<T>(message: impl std::fmt::Display) -> ControlFlow<End, T> {
 ///
 /// # Errors
 /// Lines to be checked cannot be read.
-pub fn read(words: Vec<String>) -> Result<Command> {
-    Ok(match prepare(words)? {
-        Break(end) => Command::Ended(end),
-        Continue((setup, flags)) => Command::Run(Box::new(setup.config), Box::new(flags)),
-    })
-}
-
-/// Like [`read`], with all settings.
-///
-/// # Errors
-/// As [`read`].
-pub fn prepare(words: Vec<String>) -> Result<ControlFlow<End, (Setup, Flags)>> {
+pub fn prepare(words: Vec<String>) -> Result<ControlFlow<End, (Config, Flags)>> {
     let is_check = words.first().is_some_and(|word| word == "check");
     let mut flags = match flags::read(words.into_iter().skip(usize::from(is_check))) {
         Ok(flags) => flags,
@@ -88,8 +67,8 @@ pub fn prepare(words: Vec<String>) -> Result<ControlFlow<End, (Setup, Flags)>> {
     for name in flags.ignored() {
         stderr::print_line(format_args!("grapevine agent: the flag `-{name}` has no effect"));
     }
-    let setup = match Setup::load(&path, &flags) {
-        Ok(setup) => setup,
+    let config = match Config::load(&path, &flags) {
+        Ok(config) => config,
         Err(error) => return Ok(wrong(format!("`{}`: {error:#}", path.display()))),
     };
     if is_check {
@@ -98,7 +77,7 @@ pub fn prepare(words: Vec<String>) -> Result<ControlFlow<End, (Setup, Flags)>> {
             .take(check::INPUT_BYTES_MAX + 1)
             .read_to_end(&mut lines)
             .context("failed to read standard input")?;
-        print!("{}", check::explain_file(&setup.config, rest.next().as_deref(), lines, &SystemClock)?);
+        print!("{}", check::explain_file(&config, rest.next().as_deref(), lines, &SystemClock)?);
         return Ok(Break(End::Done));
     }
     if flags.check_syntax {
@@ -106,42 +85,27 @@ pub fn prepare(words: Vec<String>) -> Result<ControlFlow<End, (Setup, Flags)>> {
             |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         println!(
             "the configuration is valid: {}, {}",
-            counted(setup.config.jobs.len(), "job"),
-            counted(setup.config.clients.len(), "destination")
+            counted(config.jobs.len(), "job"),
+            counted(config.clients.len(), "destination")
         );
         return Ok(Break(End::Done));
     }
     if let Some(extra) = rest.next() {
         return Ok(wrong(format!("unexpected argument `{extra}`; flags have the form -name=value")));
     }
-    Ok(Continue((setup, flags)))
+    Ok(Continue((config, flags)))
 }
 
-/// Loads a configuration and prints its warnings to standard error.
-///
-/// # Errors
-/// It cannot be read or used.
-pub fn load(path: &Path, flags: &Flags) -> Result<Config> {
-    Ok(Setup::load(path, flags)?.config)
-}
-
-/// Runs the agent until SIGTERM or SIGINT. SIGHUP reloads the configuration file that the flags name.
+/// Runs the agent until SIGTERM or SIGINT. SIGHUP reloads the configuration file that the flags name. It calls
+/// `on_start` when all jobs run.
 ///
 /// # Errors
 /// It cannot start.
-pub async fn run(config: Config, flags: &Flags) -> Result<()> {
-    run_setup(config.into(), flags, || ()).await
-}
-
-/// Like [`run()`], with all settings. It calls `on_start` when all jobs run.
-///
-/// # Errors
-/// As [`run()`].
 #[compile_once]
-pub async fn run_setup(setup: Setup, flags: &Flags, on_start: fn()) -> Result<()> {
+pub async fn run(config: Config, flags: &Flags, on_start: fn()) -> Result<()> {
     let env = system_env();
     if flags.stdin {
-        return stdin::run_setup(&setup, env.clock, flags.dry_run).await;
+        return stdin::run(&config, env.clock, flags.dry_run).await;
     }
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
         .context("failed to install the SIGTERM handler")?;
@@ -156,9 +120,9 @@ pub async fn run_setup(setup: Setup, flags: &Flags, on_start: fn()) -> Result<()
     let own_flags = flags.clone();
     let reloads = Reloads::new(move || {
         let path = own_flags.config_file.as_deref().context("the agent has no configuration file")?;
-        Setup::load(path, &own_flags).with_context(|| format!("`{}`", path.display()))
+        Config::load(path, &own_flags).with_context(|| format!("`{}`", path.display()))
     });
-    run::run_with_reloads(setup, env, flags.dry_run, reloads.on_hangup()?, end).await
+    run::run_with_reloads(config, env, flags.dry_run, reloads.on_hangup()?, end).await
 }
 
 /// Runs the agent until `end` completes, which is first polled when all jobs run.
@@ -166,10 +130,10 @@ pub async fn run_setup(setup: Setup, flags: &Flags, on_start: fn()) -> Result<()
 /// # Errors
 /// As [`run()`].
 #[compile_once]
-pub async fn run_until(setup: Setup, end: Pin<Box<dyn Future<Output = ()> + Send>>) -> Result<()> {
+pub async fn run_until(config: Config, end: Pin<Box<dyn Future<Output = ()> + Send>>) -> Result<()> {
     let reloads = Reloads::new(|| bail!("this agent cannot reload its configuration"));
 
-    run::run_with_reloads(setup, system_env(), false, reloads, end).await
+    run::run_with_reloads(config, system_env(), false, reloads, end).await
 }
 
 fn system_env() -> Env {

@@ -15,7 +15,7 @@ use grapevine_pipeline::stages::Pipeline;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use crate::config::{Config, Setup, Source};
+use crate::config::{Config, Source};
 use crate::discovery::host_name;
 use crate::exec::Exec;
 use crate::files::losses;
@@ -37,13 +37,7 @@ const SOURCE: &str = "standard input";
 ///
 /// # Errors
 /// Standard input cannot be read, a destination cannot be used, or it has rejected lines.
-pub async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) -> Result<()> {
-    run_setup(&config.clone().into(), clock, prints).await
-}
-
-/// Like [`run`], with all settings.
-pub(crate) async fn run_setup(setup: &Setup, clock: Arc<dyn Clock>, prints: bool) -> Result<()> {
-    let config = &setup.config;
+pub(crate) async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) -> Result<()> {
     let shared = Shared { clock, stamps: Arc::new(Stamps::default()), metrics: Metrics::default() };
     let job = config.jobs.first();
     let mut labels: Labels =
@@ -59,8 +53,8 @@ pub(crate) async fn run_setup(setup: &Setup, clock: Arc<dyn Clock>, prints: bool
     let (mut sinks, mut sending) = (Vec::new(), tokio::task::JoinSet::new());
     let stores: Arc<dyn Stores> = Arc::new(Network);
     for client in config.clients.iter().filter(|_| !prints) {
-        let store = failover::open(client, setup, &stores, Exec::Threads, &shared.metrics)?;
-        let connection = Connection::new(client, setup, store);
+        let store = failover::open(client, config, &stores, Exec::Threads, &shared.metrics)?;
+        let connection = Connection::new(client, config, store);
         let destination = Destination::new(connection, Some(shared.clock.clone()), shared.metrics.clone());
         let lane = Arc::new(Lane::to(Arc::new(destination)));
         sending.spawn(lane.clone().run(ending.clone()));

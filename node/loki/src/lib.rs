@@ -12,7 +12,7 @@ mod source;
 pub mod testdata;
 mod transfer;
 
-pub use self::config::translate::{translate, translate_with_warnings};
+pub use self::config::translate::translate;
 pub use self::config::{Config, ConfigOptions};
 pub use self::report::{Event, Failure, Progress, Reporter};
 pub use self::source::catalog::Selection;

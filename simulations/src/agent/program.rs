@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use grapevine_agent::config::{Client, Setup};
+use grapevine_agent::config::{Client, Config};
 use grapevine_agent::exec::Exec;
 use grapevine_agent::flags::Flags;
 use grapevine_agent::metrics::Metrics;
@@ -35,7 +35,7 @@ pub(super) fn program(folder: Folder, conditions: Conditions, ledger: Ledger, no
     Box::new(move |birth| Box::pin(collect(birth, folder.clone(), conditions.clone(), ledger.clone(), nodes)))
 }
 
-fn load(data_dir: &Path, conditions: &Conditions) -> Result<Setup> {
+fn load(data_dir: &Path, conditions: &Conditions) -> Result<Config> {
     let mut state = conditions.state();
     ensure!(state.reload.take() != Some(false), "the file is invalid");
 
@@ -49,7 +49,7 @@ fn load(data_dir: &Path, conditions: &Conditions) -> Result<Setup> {
         state.client,
         state.job,
     );
-    Ok(Setup::parse(&text, &Flags::default())?.0)
+    Ok(Config::parse(&text, &Flags::default())?.0)
 }
 
 async fn collect(
@@ -60,7 +60,7 @@ async fn collect(
     nodes: usize,
 ) -> Result<()> {
     conditions.state().reload = None;
-    let setup = load(&birth.data_dir, &conditions)?;
+    let config = load(&birth.data_dir, &conditions)?;
     let source = (birth.data_dir.clone(), conditions.clone());
     let reloads = Reloads::new(move || load(&source.0, &source.1));
     tokio::spawn(reload_when_due(reloads.trigger(), conditions.clone()));
@@ -85,7 +85,7 @@ async fn collect(
         exec: Exec::Inline,
     };
     let end = async { drop(birth.orders.wait_for(|order| *order != Order::Run).await) };
-    run_with_reloads(setup, env, false, reloads, end).await
+    run_with_reloads(config, env, false, reloads, end).await
 }
 
 async fn reload_when_due(trigger: Trigger, conditions: Conditions) {

@@ -98,6 +98,8 @@ pub struct Client {
     pub drops_when_limited: bool,
     /// The HTTP proxy.
     pub proxy: Option<Url>,
+    /// The settings that Promtail does not have.
+    pub(crate) limits: ClientLimits,
 }
 
 /// The settings of a destination that Promtail does not have.
@@ -150,24 +152,24 @@ impl ClientLimits {
 }
 
 /// Reads all destinations.
-pub(super) fn read_all(root: &Section<'_>, flags: &Flags) -> Result<Vec<(Client, ClientLimits)>, Problem> {
+pub(super) fn read_all(root: &Section<'_>, flags: &Flags) -> Result<Vec<Client>, Problem> {
     let mut clients = Vec::new();
     for node in root.get("clients").map_or(&[][..], Node::items) {
         let section = Section::new("clients", node, root.remarks())?;
-        clients.push((read(&section, flags)?, ClientLimits::read(&section)?));
+        clients.push(read(&section, flags)?);
         section.end(Unknown::IsRemarked)?;
     }
     if let Some(node) = root.get("client") {
         let section = Section::new("client", node, root.remarks())?;
         // Without a URL, this section is not a client. In Promtail it held the defaults for flags and other clients.
         if section.find("url").is_some() || section.find("urls").is_some() {
-            clients.push((read(&section, flags)?, ClientLimits::read(&section)?));
+            clients.push(read(&section, flags)?);
         }
         section.end(Unknown::IsRemarked)?;
     }
     if let Some(url) = &flags.client_url {
         let urls = vec![address(url).map_err(|message| Problem::new(0, format!("-client.url: {message}")))?];
-        clients.push((finish(urls, Client::default(), flags), ClientLimits::default()));
+        clients.push(finish(urls, Client::default(), flags));
     }
     if clients.is_empty() {
         let message = "no client is configured; add\nclients:\n  - url: http://HOST:3100/loki/api/v1/push\nor \
@@ -175,8 +177,8 @@ pub(super) fn read_all(root: &Section<'_>, flags: &Flags) -> Result<Vec<(Client,
         return Err(Problem::new(root.line, message));
     }
     // Clients with the same name would share their positions.
-    let names: Vec<String> = clients.iter().map(|(client, _)| client.name.clone()).collect();
-    for (at, (client, _)) in clients.iter_mut().enumerate() {
+    let names: Vec<String> = clients.iter().map(|client| client.name.clone()).collect();
+    for (at, client) in clients.iter_mut().enumerate() {
         if names[..at].contains(&client.name) {
             client.name = format!("{} ({at})", client.name);
         }
@@ -200,6 +202,7 @@ impl Default for Client {
             backoff: Backoff { min: Duration::from_millis(500), max: Duration::from_secs(300) },
             drops_when_limited: false,
             proxy: None,
+            limits: ClientLimits::default(),
         }
     }
 }
@@ -243,6 +246,7 @@ fn read(section: &Section<'_>, flags: &Flags) -> Result<Client, Problem> {
         backoff: Backoff { min: min.unwrap_or(default.backoff.min), max: max.unwrap_or(default.backoff.max) },
         drops_when_limited: section.truth("drop_rate_limited_batches")?.unwrap_or(false),
         proxy,
+        limits: ClientLimits::read(section)?,
         ..default
     };
     report_ignored(section, &["follow_redirects"], "only 307 and 308 redirects are followed");
@@ -367,14 +371,14 @@ mod tests {
     use grapevine_tls::secret::Secret;
 
     use super::Login;
-    use crate::config::read;
+    use crate::config::Config;
     use crate::flags::Flags;
 
     #[test]
     fn a_login_comes_from_the_address_or_beside_it() {
         let text = "clients:\n- url: https://123:glc_ab%40==@logs.example.com/x/api/prom/push\n- url: http://h/push\n  \
                     basic_auth: {username: u, password: p}\n- {url: 'http://h/push', bearer_token: t}\n";
-        let (config, _) = read(text, &Flags::default()).unwrap();
+        let (config, _) = Config::parse(text, &Flags::default()).unwrap();
         let [first, second, third] = config.clients.as_slice() else { panic!("three") };
         assert_eq!(first.urls[0].as_str(), "https://logs.example.com/x/loki/api/v1/push");
         assert_eq!(first.login, Login::Basic("123".into(), Secret::Text("glc_ab@==".into())));
@@ -387,7 +391,8 @@ mod tests {
     #[test]
     fn an_address_that_is_none_says_what_to_write() {
         for url in ["loki:3100", "ftp://h/", "http://", "''"] {
-            let problem = read(&format!("clients: [{{url: {url}}}]"), &Flags::default()).unwrap_err();
+            let problem =
+                Config::parse(&format!("clients: [{{url: {url}}}]"), &Flags::default()).unwrap_err();
             assert!(problem.message.contains("http"), "{problem}");
         }
     }
@@ -399,7 +404,7 @@ mod tests {
         let path = file.path().display().to_string();
         let text =
             format!("clients: [{{url: 'http://a', basic_auth: {{username: u, password_file: '{path}'}}}}]");
-        let (_, warnings) = crate::config::Setup::parse(&text, &Flags::default()).unwrap();
+        let (_, warnings) = Config::parse(&text, &Flags::default()).unwrap();
         let secret = Secret::File(file.path().to_owned());
 
         assert!(warnings.iter().any(|warning| warning.message.contains(&path)));

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use grapevine_pipeline::yaml::{self, Node, Problem, Remarks, Section};
 
-use super::{Job, Setup, Source};
+use super::{Config, Job, Source};
 use crate::defaults::jobs::{DefaultJobs, Sources};
 
 /// Adds the default jobs before those of the drop-ins, and returns their number. `written` has the jobs in the file.
-pub(super) fn add(setup: &mut Setup, written: &str, root: &Path) -> Result<usize, Problem> {
+pub(super) fn add(config: &mut Config, written: &str, root: &Path) -> Result<usize, Problem> {
     let was_written = |name: &str| written.contains(&format!("- job_name: {name}\n"));
     // A daemon that the join has found may only be stopped.
     let found = Sources::find(root);
@@ -20,7 +20,7 @@ pub(super) fn add(setup: &mut Setup, written: &str, root: &Path) -> Result<usize
 
     let text = DefaultJobs::of(sources, root).text;
     let (document, remarks) = (yaml::read(&text)?, Remarks::default());
-    let drop_ins = setup.config.jobs.len();
+    let drop_ins = config.jobs.len();
 
     for settings in
         Section::new("defaults", &document, &remarks)?.get("scrape_configs").map_or(&[][..], Node::items)
@@ -32,20 +32,20 @@ pub(super) fn add(setup: &mut Setup, written: &str, root: &Path) -> Result<usize
             own.name == job.name || is_new && discriminant(&own.source) == discriminant(&job.source)
         };
 
-        if !setup.config.jobs[..drop_ins].iter().any(replaces) {
-            setup.add_job(job, settings);
+        if !config.jobs[..drop_ins].iter().any(replaces) {
+            config.add_job(job, settings);
         }
     }
 
-    setup.add_to_digest(&text);
-    setup.config.jobs.rotate_left(drop_ins);
-    Ok(setup.config.jobs.len() - drop_ins)
+    config.add_to_digest(&text);
+    config.jobs.rotate_left(drop_ins);
+    Ok(config.jobs.len() - drop_ins)
 }
 
 #[cfg(test)]
 mod tests {
     use crate::config::loader::Loader;
-    use crate::config::{self, Source};
+    use crate::config::{Config, Job, Source};
     use crate::defaults::generated::with_checksum;
     use crate::defaults::jobs::DefaultJobs;
     use crate::discovery::to_targets;
@@ -61,10 +61,10 @@ mod tests {
         }
 
         let flags = Flags { client_url: Some("http://server".into()), ..Flags::default() };
-        let (config, remarks) = config::read(&DefaultJobs::find(root.path()).text, &flags).unwrap();
+        let (config, remarks) = Config::parse(&DefaultJobs::find(root.path()).text, &flags).unwrap();
         assert!(remarks.is_empty(), "{remarks:?}");
 
-        let describe = |job: &config::Job| {
+        let describe = |job: &Job| {
             let Source::Files(files) = &job.source else { return job.name.clone() };
             let matches = |label: &str, name: &str| {
                 files.targets[0]
@@ -140,7 +140,7 @@ mail.err      /var/log/mail.err
             std::fs::write(root.path().join(path), text).unwrap();
         }
 
-        let describe = |job: &config::Job| {
+        let describe = |job: &Job| {
             let Source::Files(files) = &job.source else { return job.name.clone() };
             let target = &to_targets(&files.targets, &job.rules, "")[0];
             let matches = |glob: &str, name: &str| {
@@ -152,7 +152,7 @@ mail.err      /var/log/mail.err
             format!("{}({})", job.name, names.join(" "))
         };
         match Loader::new(&Flags::default(), root.path()).load(&root.path().join("agent.yml")) {
-            Ok(setup) => setup.config.jobs.iter().map(describe).collect::<Vec<_>>().join(" "),
+            Ok(config) => config.jobs.iter().map(describe).collect::<Vec<_>>().join(" "),
             Err(error) => format!("{error:#}"),
         }
     }

@@ -61,6 +61,8 @@ pub struct Job {
     pub rules: Arc<[Rule]>,
     /// The job's stages, from which each of its pipelines is built.
     pub stages: Option<Node>,
+    /// The paths whose links are followed whoever made them.
+    pub(crate) allowed_links: Vec<Pattern>,
 }
 
 impl Job {
@@ -89,8 +91,7 @@ impl Job {
                 Pipeline::read(stages.as_ref(), remarks)?;
             }
         }
-        // `Setup` keeps the patterns.
-        read_allowed_links(&section)?;
+        let allowed_links = read_absolute_patterns(&section, "allow_unsafe_links")?;
         let rules = read_rules(section.get("relabel_configs"), remarks)?.into();
         let (source, line) = (read_source(&section)?, section.line);
         // Report a misspelled key first, because that is more helpful than reporting a missing source.
@@ -100,7 +101,7 @@ impl Job {
                 "the job has no source; add `static_configs`, `journal`, `syslog` or `docker_sd_configs`";
             Problem::new(line, message)
         })?;
-        Ok(Job { name, source, rules, stages })
+        Ok(Job { name, source, rules, stages, allowed_links })
     }
 
     /// Builds a new pipeline from the job's stages.
@@ -110,11 +111,6 @@ impl Job {
     pub fn pipeline(&self) -> Result<Pipeline, Problem> {
         Pipeline::read(self.stages.as_ref(), &Remarks::default())
     }
-}
-
-/// Parses `allow_unsafe_links`, the paths whose links are followed whoever made them.
-pub(super) fn read_allowed_links(job: &Section<'_>) -> Result<Vec<Pattern>, Problem> {
-    read_absolute_patterns(job, "allow_unsafe_links")
 }
 
 pub(super) fn read_absolute_patterns(

@@ -10,31 +10,31 @@ use grapevine_pipeline::stages::lint;
 use grapevine_pipeline::yaml::{Problem, Remarks};
 
 use super::drop_ins::DropIns;
-use super::{Setup, Source, default_jobs};
+use super::{Config, Source, default_jobs};
 use crate::defaults::generated;
 use crate::discovery::kubeconfig_files;
 use crate::flags::Flags;
 use crate::limits::CONFIG_BYTES_MAX;
 use crate::stderr;
 
-impl Setup {
+impl Config {
     /// Loads a file and the drop-in directory `FILE.d`, and prints their warnings to standard error.
     ///
     /// # Errors
     /// A file cannot be read or used.
-    pub fn load(path: &Path, flags: &Flags) -> Result<Setup> {
+    pub fn load(path: &Path, flags: &Flags) -> Result<Config> {
         let mut loader = Loader::new(flags, Path::new("/"));
-        let setup = loader.load(path);
+        let config = loader.load(path);
 
         loader.warnings.iter().for_each(stderr::print_line);
-        setup
+        config
     }
 
     /// The files that [`Self::load`] reads, and the paths or globs of those that their settings name, such as certificates. Logs
     /// are not among them. For an invalid configuration, the list ends at the error, with the file that could not be read.
     pub fn files(path: &Path, flags: &Flags) -> Vec<PathBuf> {
         let mut loader = Loader::new(flags, Path::new("/"));
-        let jobs = loader.load(path).map(|setup| setup.config.jobs).unwrap_or_default();
+        let jobs = loader.load(path).map(|config| config.jobs).unwrap_or_default();
 
         for job in jobs {
             let Source::Files(files) = job.source else { continue };
@@ -60,26 +60,26 @@ impl<'a> Loader<'a> {
         Loader { flags, root, warnings: Vec::new(), files: Vec::new() }
     }
 
-    pub(super) fn load(&mut self, path: &Path) -> Result<Setup> {
+    pub(super) fn load(&mut self, path: &Path) -> Result<Config> {
         let flags = self.flags;
         let text = self.read(path)?;
         let (settings, written_jobs) =
             generated::split(&text).map_or((&*text, None), |(rest, jobs)| (rest, Some(jobs)));
-        let mut setup =
-            self.parse(path, settings, |text, remarks| Setup::parse_with(text, flags, remarks))?;
+        let mut config =
+            self.parse(path, settings, |text, remarks| Config::parse_with(text, flags, remarks))?;
 
-        let mut main_jobs = setup.config.jobs.len();
-        let excluded = self.add_drop_ins(&mut setup, path)?;
+        let mut main_jobs = config.jobs.len();
+        let excluded = self.add_drop_ins(&mut config, path)?;
         if let Some(written) = written_jobs {
-            main_jobs = default_jobs::add(&mut setup, written, self.root).context("invalid default jobs")?;
+            main_jobs = default_jobs::add(&mut config, written, self.root).context("invalid default jobs")?;
         }
 
-        setup.exclude(main_jobs, &excluded)?;
-        Ok(setup)
+        config.exclude(main_jobs, &excluded)?;
+        Ok(config)
     }
 
     /// Adds their jobs, and returns the paths that they exclude.
-    fn add_drop_ins(&mut self, setup: &mut Setup, main: &Path) -> Result<Vec<String>> {
+    fn add_drop_ins(&mut self, config: &mut Config, main: &Path) -> Result<Vec<String>> {
         self.files.push(main.with_added_extension("d"));
         let drop_ins = DropIns::of(main)?;
         self.warnings.extend(drop_ins.skipped.iter().map(|file| {
@@ -93,7 +93,7 @@ impl<'a> Loader<'a> {
         for file in drop_ins.files {
             let added = self
                 .read(&file)
-                .and_then(|text| self.parse(&file, &text, |text, remarks| setup.add_drop_in(text, remarks)));
+                .and_then(|text| self.parse(&file, &text, |text, remarks| config.add_drop_in(text, remarks)));
             excluded.extend(added.with_context(|| format!("drop-in `{}`", file.display()))?);
         }
         Ok(excluded)
@@ -156,7 +156,7 @@ fn check_size(bytes: usize) -> Result<()> {
 mod tests {
     use std::io::{Read, repeat};
 
-    use super::{CONFIG_BYTES_MAX, Setup, read_text};
+    use super::{CONFIG_BYTES_MAX, Config, read_text};
     use crate::flags::Flags;
 
     #[test]
@@ -180,8 +180,8 @@ mod tests {
             std::fs::write(dir.path().join("agent.yml.d").join(name), text).unwrap();
         }
 
-        match Setup::load(&main, &Flags::default()) {
-            Ok(setup) => setup.config.jobs.iter().map(|job| format!("{} ", job.name)).collect(),
+        match Config::load(&main, &Flags::default()) {
+            Ok(config) => config.jobs.iter().map(|job| format!("{} ", job.name)).collect(),
             Err(error) => format!("{error:#}"),
         }
     }
@@ -235,7 +235,7 @@ mod tests {
         }
 
         let names = || {
-            let files = Setup::files(&main, &Flags::default());
+            let files = Config::files(&main, &Flags::default());
             let names =
                 files.iter().map(|path| path.strip_prefix(dir.path()).unwrap_or(path).to_str().unwrap());
             names.collect::<Vec<_>>().join("|")

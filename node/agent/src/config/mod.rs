@@ -3,15 +3,16 @@
 //! The text is first loaded as a [`yaml`](grapevine_pipeline::yaml) tree. Deprecated forms are still accepted. Settings that Promtail ignores
 //! cause a warning, and mistakes that would lose lines cause an error that says how to fix them.
 
+mod assemble;
 mod client;
 mod default_jobs;
 mod drop_ins;
 mod ignored;
 mod job;
 mod loader;
-mod setup;
 mod source;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,7 +24,6 @@ use crate::flags::{Flags, IGNORE_INVALID_YAML, RUNTIME_RELOAD};
 pub(crate) use client::ClientLimits;
 pub use client::{Backoff, Client, Login, Tls};
 pub use job::{Job, Source};
-pub use setup::Setup;
 pub use source::{Docker, FileDiscovery, Files, Journal, Kubernetes, Syslog, read_targets};
 
 /// The agent's configuration.
@@ -43,6 +43,14 @@ pub struct Config {
     pub scan_period: Duration,
     /// Limits on the input.
     pub limits: Limits,
+    /// For each job name, a hash of the settings and of the files that they name.
+    pub(crate) job_digests: BTreeMap<String, u64>,
+    /// Whether the HTTP server accepts `/reload`.
+    pub(crate) allows_reload: bool,
+    /// Whether the agent reports its health to the servers that accept that.
+    pub(crate) sends_reports: bool,
+    /// A hash of the texts of all files.
+    pub(crate) digest: u64,
 }
 
 /// The settings of the agent's HTTP server.
@@ -78,15 +86,7 @@ pub struct Limits {
     pub cuts: bool,
 }
 
-/// Parses a configuration. Flags take precedence over it.
-///
-/// # Errors
-/// The configuration is invalid. The error has the line number and a suggested fix.
-pub fn read(text: &str, flags: &Flags) -> Result<(Config, Vec<Problem>), Problem> {
-    Setup::parse(text, flags).map(|(setup, remarks)| (setup.config, remarks))
-}
-
-fn read_document(document: &Node, flags: &Flags, remarks: &Remarks) -> Result<Setup, Problem> {
+fn read_document(document: &Node, flags: &Flags, remarks: &Remarks) -> Result<Config, Problem> {
     let root = Section::new("configuration", document, remarks)?;
     let clients = client::read_all(&root, flags)?;
     let mut jobs = Vec::new();
@@ -103,25 +103,27 @@ fn read_document(document: &Node, flags: &Flags, remarks: &Remarks) -> Result<Se
     let allows_reload =
         server.truth("enable_runtime_reload")? == Some(true) || flags.has_switch(RUNTIME_RELOAD);
     let (server, log_level) = read_server(server, flags)?;
-    let config = Config {
+    let mut config = Config {
         server,
         log_level,
-        clients: clients.iter().map(|(client, _)| client.clone()).collect(),
+        clients,
         positions: read_positions(root.section("positions")?, flags)?,
         jobs: Vec::new(),
         scan_period: flags.scan_period.or(scan_period).unwrap_or(Duration::from_secs(10)),
         limits: read_limits(&root)?,
+        job_digests: BTreeMap::new(),
+        allows_reload,
+        sends_reports: true,
+        digest: 0,
     };
     report_ignored(&root, &["tracing", "options", "global"], "the agent does not support this feature");
     report_ignored(&root, &["wal"], "batches are always written to disk before they are sent");
     root.end(Unknown::Matters)?;
 
-    let client_limits = clients.into_iter().map(|(client, limits)| (client.name, limits)).collect();
-    let mut setup = Setup { client_limits, allows_reload, ..config.into() };
     for (job, settings) in jobs {
-        setup.add_job(job, settings);
+        config.add_job(job, settings);
     }
-    Ok(setup)
+    Ok(config)
 }
 
 fn read_server(section: Section<'_>, flags: &Flags) -> Result<(Option<Server>, Option<String>), Problem> {
@@ -185,11 +187,14 @@ fn read_limits(root: &Section<'_>) -> Result<Limits, Problem> {
 mod tests {
     use grapevine_pipeline::yaml::Problem;
 
-    use super::{Config, Source, read};
+    use super::{Config, Source};
     use crate::flags::Flags;
 
     fn with_client(text: &str) -> Result<(Config, Vec<Problem>), Problem> {
-        read(&format!("client: {{url: 'http://127.0.0.1/loki/api/v1/push'}}\n{text}"), &Flags::default())
+        Config::parse(
+            &format!("client: {{url: 'http://127.0.0.1/loki/api/v1/push'}}\n{text}"),
+            &Flags::default(),
+        )
     }
 
     #[track_caller]
@@ -208,7 +213,7 @@ mod tests {
             4,
             "`pipeline_stages`",
         );
-        let problem = read("scrape_configs: []", &Flags::default()).unwrap_err();
+        let problem = Config::parse("scrape_configs: []", &Flags::default()).unwrap_err();
         assert!(problem.message.contains("clients"), "{problem}");
     }
 

@@ -174,9 +174,9 @@ pub struct Journal {
     /// Fields that entries must have, with their values. Values of one field are alternatives, and so are the lists
     /// before and after a `+`.
     pub matches: Vec<(String, String)>,
+    /// Whether the job continues at its position even if that is older than `max_age`.
+    pub always_resumes: bool,
 }
-
-const ALWAYS_RESUME: &str = "always_resume";
 
 impl Journal {
     pub(super) fn read(node: &Node, remarks: &Remarks) -> Result<Journal, Problem> {
@@ -197,19 +197,10 @@ impl Journal {
             json: section.truth("json")?.unwrap_or(false),
             labels: section.labels("labels")?,
             matches: matches.split_whitespace().map(pair).collect::<Result<_, Problem>>()?,
+            always_resumes: section.truth("always_resume")?.unwrap_or(false),
         };
-        section.truth(ALWAYS_RESUME)?;
         section.end(Unknown::Matters)?;
         Ok(journal)
-    }
-
-    /// Whether the settings of a valid job let it continue at its position even if that is older than `max_age`.
-    pub(super) fn always_resumes(job: &Node) -> bool {
-        let remarks = Remarks::default();
-        let setting = Section::new("scrape_configs", job, &remarks)
-            .and_then(|job| job.section("journal")?.truth(ALWAYS_RESUME));
-
-        matches!(setting, Ok(Some(true)))
     }
 }
 

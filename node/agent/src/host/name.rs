@@ -44,7 +44,7 @@ fn from_labels(client: &Client, jobs: &[Job]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::from_labels;
-    use crate::config;
+    use crate::config::Config;
     use crate::flags::Flags;
 
     #[test]
@@ -62,7 +62,7 @@ mod tests {
                  scrape_configs: [{{static_configs: [{{labels: {{__path__: /a, {file}}}}}]}}, \
                  {{journal: {{labels: {{{journal}}}}}}}]"
             );
-            let (config, _) = config::read(&text, &Flags::default()).unwrap();
+            let (config, _) = Config::parse(&text, &Flags::default()).unwrap();
 
             assert_eq!(from_labels(&config.clients[0], &config.jobs).as_deref(), expected, "{text}");
         }

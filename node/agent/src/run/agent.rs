@@ -16,7 +16,7 @@ use super::clients::{self, RunningClient};
 use super::jobs::{PreparedJob, RunningJob, Surroundings};
 use super::pages::Shown;
 use super::worker::{Shared, Sink};
-use crate::config::{Job, Setup, Source};
+use crate::config::{Config, Job, Source};
 use crate::discovery;
 use crate::files::pattern::Pattern;
 use crate::limits::END_WAIT;
@@ -33,7 +33,7 @@ pub(super) struct Agent {
     /// Whether lines are printed instead of sent.
     pub(super) prints: bool,
     /// The configuration that runs, or `None` before the start.
-    pub(super) setup: Option<Setup>,
+    pub(super) config: Option<Config>,
     pub(super) clients: Vec<RunningClient>,
     pub(super) jobs: Vec<RunningJob>,
     pub(super) shown: watch::Sender<Shown>,
@@ -42,48 +42,49 @@ pub(super) struct Agent {
 /// A configuration that is known to work.
 #[derive(Debug)]
 pub(super) struct Change {
-    setup: Setup,
+    config: Config,
     connections: Vec<Connection>,
     /// The new and the changed jobs.
     jobs: Vec<PreparedJob>,
 }
 
-fn client_names(setup: &Setup) -> Vec<String> {
-    setup.config.clients.iter().map(|client| client.name.clone()).collect()
+fn client_names(config: &Config) -> Vec<String> {
+    config.clients.iter().map(|client| client.name.clone()).collect()
 }
 
 impl Agent {
     /// Whether the job with this name can keep running.
-    fn is_unchanged(&self, job: &str, new: &Setup) -> bool {
-        self.setup.as_ref().is_some_and(|old| {
+    fn is_unchanged(&self, job: &str, new: &Config) -> bool {
+        self.config.as_ref().is_some_and(|old| {
             old.job_digests.get(job) == new.job_digests.get(job)
-                && old.config.limits == new.config.limits
-                && old.config.scan_period == new.config.scan_period
+                && old.limits == new.limits
+                && old.scan_period == new.scan_period
                 && client_names(old) == client_names(new)
         })
     }
 
-    fn jobs_to_stop<'a>(&'a self, new: &'a Setup) -> impl Iterator<Item = &'a RunningJob> {
+    fn jobs_to_stop<'a>(&'a self, new: &'a Config) -> impl Iterator<Item = &'a RunningJob> {
         self.jobs.iter().filter(|running| !self.is_unchanged(&running.job.name, new))
     }
 
     /// Checks a configuration and opens its new sockets, without disturbing the running one.
     #[compile_once]
-    pub(super) async fn prepare(&mut self, setup: Setup) -> Result<Change> {
+    pub(super) async fn prepare(&mut self, config: Config) -> Result<Change> {
         let mut connections = Vec::new();
-        for client in setup.config.clients.iter().filter(|_| !self.prints) {
-            let store = failover::open(client, &setup, &self.env.stores, self.env.exec, &self.shared.metrics);
+        for client in config.clients.iter().filter(|_| !self.prints) {
+            let store =
+                failover::open(client, &config, &self.env.stores, self.env.exec, &self.shared.metrics);
             let store = store.with_context(|| format!("client `{}`", client.name))?;
-            connections.push(Connection::new(client, &setup, store));
+            connections.push(Connection::new(client, &config, store));
         }
 
         let destinations = if self.prints { 1 } else { connections.len() };
-        let is_reload = self.setup.is_some();
+        let is_reload = self.config.is_some();
         let changed: Vec<&Job> =
-            setup.config.jobs.iter().filter(|job| !self.is_unchanged(&job.name, &setup)).collect();
-        let stops_jobs = self.jobs_to_stop(&setup).next().is_some();
+            config.jobs.iter().filter(|job| !self.is_unchanged(&job.name, &config)).collect();
+        let stops_jobs = self.jobs_to_stop(&config).next().is_some();
         let mut free_ports: Vec<&Port> =
-            self.jobs_to_stop(&setup).filter_map(|running| running.port.as_ref()).collect();
+            self.jobs_to_stop(&config).filter_map(|running| running.port.as_ref()).collect();
 
         let mut jobs = Vec::new();
         for job in changed {
@@ -96,30 +97,30 @@ impl Agent {
             "unsent lines cannot be saved next to `{}`, so a change of the jobs would repeat them; free disk space there",
             self.book.path().display()
         );
-        Ok(Change { setup, connections, jobs })
+        Ok(Change { config, connections, jobs })
     }
 
     /// Makes a prepared configuration the running one. It fails only if a thread cannot be started.
     #[compile_once]
     pub(super) async fn apply(&mut self, change: Change) -> Result<()> {
-        let Change { setup, connections, mut jobs } = change;
-        let mut stopped = self.stop_changed_jobs(&setup, &mut jobs).await;
+        let Change { config, connections, mut jobs } = change;
+        let mut stopped = self.stop_changed_jobs(&config, &mut jobs).await;
 
         let book = self.book.clone();
         let trackers: Vec<_> = stopped.iter().flat_map(|running| running.trackers.clone()).collect();
         self.env.exec.run(move || book.begin_change(&trackers)).await;
         let mut removed = self.change_clients(connections).await;
 
-        let around = Surroundings { setup: &setup, env: &self.env, shared: &self.shared, book: &self.book };
+        let around = Surroundings { config: &config, env: &self.env, shared: &self.shared, book: &self.book };
         for prepared in jobs {
-            let earlier = take_predecessor(&mut stopped, &prepared.job, &setup);
+            let earlier = take_predecessor(&mut stopped, &prepared.job, &config);
             let sinks = self.sinks(&prepared.job);
             self.jobs.push(RunningJob::start(prepared, sinks, earlier, &around)?);
         }
         self.book.end_change();
 
-        let names = client_names(&setup);
-        self.setup = Some(setup);
+        let names = client_names(&config);
+        self.config = Some(config);
         self.shown.send_modify(|shown| {
             shown.lanes = self.clients.iter().flat_map(RunningClient::lanes).collect();
             shown.jobs =
@@ -134,10 +135,10 @@ impl Agent {
     }
 
     /// Stops the jobs that have changed or were removed, saves their lines, and gives their sockets to the new jobs.
-    async fn stop_changed_jobs(&mut self, setup: &Setup, new: &mut [PreparedJob]) -> Vec<RunningJob> {
+    async fn stop_changed_jobs(&mut self, config: &Config, new: &mut [PreparedJob]) -> Vec<RunningJob> {
         let mut stopped: Vec<RunningJob>;
         let running = std::mem::take(&mut self.jobs).into_iter();
-        (self.jobs, stopped) = running.partition(|running| self.is_unchanged(&running.job.name, setup));
+        (self.jobs, stopped) = running.partition(|running| self.is_unchanged(&running.job.name, config));
 
         // Datagrams can wait only briefly, so their jobs stop last.
         stopped.sort_by_key(|running| running.port.is_some());
@@ -271,12 +272,12 @@ fn uses(job: &Job, port: &Port) -> bool {
 }
 
 /// Takes the stopped job that has this job's name, or else a removed one that has read the same journal entries.
-fn take_predecessor(stopped: &mut Vec<RunningJob>, job: &Job, setup: &Setup) -> Option<RunningJob> {
+fn take_predecessor(stopped: &mut Vec<RunningJob>, job: &Job, config: &Config) -> Option<RunningJob> {
     let is_renamed = |old: &RunningJob| match (&old.job.source, &job.source) {
         (Source::Journal(before), Source::Journal(now)) => {
             before.path == now.path
                 && before.matches == now.matches
-                && !setup.job_digests.contains_key(&old.job.name)
+                && !config.job_digests.contains_key(&old.job.name)
         }
         _ => false,
     };

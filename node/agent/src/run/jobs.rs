@@ -21,7 +21,7 @@ use super::Env;
 use super::book::{Book, Cursor, Kept};
 use super::files::FileReader;
 use super::worker::{Fan, Shared, Sink, Worker};
-use crate::config::{Config, Docker, Files, Job, Journal, Setup, Source};
+use crate::config::{Config, Docker, Files, Job, Journal, Source};
 use crate::discovery;
 use crate::docker::{self, Daemon};
 use crate::files::allowed::AllowingDisk;
@@ -69,7 +69,7 @@ impl PreparedJob {
 
 /// What all jobs share.
 pub(super) struct Surroundings<'a> {
-    pub(super) setup: &'a Setup,
+    pub(super) config: &'a Config,
     pub(super) env: &'a Env,
     pub(super) shared: &'a Shared,
     pub(super) book: &'a Arc<Book>,
@@ -78,7 +78,7 @@ pub(super) struct Surroundings<'a> {
 impl Surroundings<'_> {
     /// The disk from which a job reads.
     fn disk(&self, job: &Job) -> Arc<dyn Disk> {
-        let patterns = self.setup.allowed_links.get(&job.name).cloned().unwrap_or_default();
+        let patterns = job.allowed_links.clone();
         let disk = self.env.disk.clone();
 
         if patterns.is_empty() { disk } else { Arc::new(AllowingDisk { disk, patterns }) }
@@ -119,7 +119,7 @@ impl RunningJob {
         let end = watch::Sender::new(false);
         let worker = |(pipeline, sink)| {
             Worker::new(around.shared.clone(), pipeline, sink)
-                .limited(around.setup.config.limits)
+                .limited(around.config.limits)
                 .until(end.subscribe())
         };
         let mut workers: Vec<Worker> = pipelines.into_iter().zip(sinks).map(worker).collect();
@@ -165,7 +165,7 @@ impl RunningJob {
         workers: Vec<Worker>,
         around: &Surroundings<'_>,
     ) -> Result<()> {
-        let Surroundings { setup: Setup { config, .. }, env, book, .. } = around;
+        let Surroundings { config, env, book, .. } = around;
         let targets = discovery::start(&self.job, files, &env.disk, &mut self.tasks);
         let directory = std::env::current_dir().unwrap_or_default().to_string_lossy().into_owned();
         let own = Path::new(&directory).join(book.path()).to_string_lossy().into_owned();
@@ -222,7 +222,7 @@ impl RunningJob {
             let earlier = format!("cursor-{earlier_name}");
             let place = around.book.cursor(worker.client(), &earlier);
             let extra_age = match place {
-                Some(_) if around.setup.resuming_journals.contains(&self.job.name) => Duration::MAX,
+                Some(_) if journal.always_resumes => Duration::MAX,
                 Some(_) => self.started.elapsed(),
                 None => Duration::ZERO,
             };

@@ -14,7 +14,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use grapevine_pipeline::clock::Clock;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,7 +25,7 @@ use self::book::Book;
 use self::pages::{Pages, Shown};
 use self::reload::Reloads;
 use self::worker::Shared;
-use crate::config::{Config, Setup};
+use crate::config::Config;
 use crate::exec::Exec;
 use crate::files::disk::Disk;
 use crate::metrics::{BUILD_INFO, Metrics, RELOAD_FAILURES, RELOADS};
@@ -44,29 +44,20 @@ pub struct Env {
     pub exec: Exec,
 }
 
-/// Runs the agent until `end` completes. With `prints`, lines are printed and positions are not saved.
+/// Runs the agent until `end` completes, which is first polled when all jobs have started. With `prints`, lines are printed
+/// and positions are not saved.
 ///
 /// # Errors
 /// Startup fails, for example because the positions file is invalid or an address is in use.
-pub async fn run(config: Config, env: Env, prints: bool, end: impl Future<Output = ()>) -> Result<()> {
-    let reloads = Reloads::new(|| bail!("the agent has no configuration file"));
-
-    run_with_reloads(config.into(), env, prints, reloads, end).await
-}
-
-/// Like [`run`], with a configuration that can change. `end` is first polled when all jobs have started.
-///
-/// # Errors
-/// As [`run`].
 pub async fn run_with_reloads(
-    setup: Setup,
+    config: Config,
     env: Env,
     prints: bool,
     mut reloads: Reloads,
     end: impl Future<Output = ()>,
 ) -> Result<()> {
     let mut tasks = JoinSet::new();
-    let mut agent = start(&setup, env, prints, &reloads, &mut tasks).await?;
+    let mut agent = start(&config, env, prints, &reloads, &mut tasks).await?;
 
     tokio::pin!(end);
     loop {
@@ -75,7 +66,7 @@ pub async fn run_with_reloads(
             () = &mut end => break,
             reply = reloads.next() => reply,
         };
-        let outcome = reload(&mut agent, &reloads, &setup).await?;
+        let outcome = reload(&mut agent, &reloads, &config).await?;
         if let Some(reply) = reply {
             // The client may have gone.
             let _ = reply.send(outcome);
@@ -92,7 +83,7 @@ pub async fn run_with_reloads(
 }
 
 async fn start(
-    setup: &Setup,
+    config: &Config,
     env: Env,
     prints: bool,
     reloads: &Reloads,
@@ -104,7 +95,7 @@ async fn start(
         shared.metrics.add(counter, &[], 0.0);
     }
 
-    let positions = &setup.config.positions;
+    let positions = &config.positions;
     let book = Book::open(positions.path.clone(), positions.ignores_damage)?.on(env.disk.clone());
     let book = Arc::new(book.with_health(shared.metrics.health.clone()));
     let (shown, showing) = watch::channel(Shown::default());
@@ -113,18 +104,18 @@ async fn start(
         shared,
         book: book.clone(),
         prints,
-        setup: None,
+        config: None,
         clients: Vec::new(),
         jobs: Vec::new(),
         shown,
     };
 
-    let change = agent.prepare(setup.clone()).await?;
-    if let Some(server) = setup.config.server {
+    let change = agent.prepare(config.clone()).await?;
+    if let Some(server) = config.server {
         let pages = Pages {
             shared: agent.shared.clone(),
             shown: showing.clone(),
-            trigger: setup.allows_reload.then(|| reloads.trigger()),
+            trigger: config.allows_reload.then(|| reloads.trigger()),
         };
         pages::start(server, pages, tasks).await?;
     }
@@ -154,14 +145,14 @@ async fn start(
 }
 
 /// Returns the message about the success or the failure of a reload. `first` is the configuration at the start.
-async fn reload(agent: &mut Agent, reloads: &Reloads, first: &Setup) -> Result<Result<String, String>> {
-    let fixed = |setup: &Setup| {
-        let Config { server, log_level, positions, .. } = setup.config.clone();
-        (server, log_level, positions, setup.allows_reload)
+async fn reload(agent: &mut Agent, reloads: &Reloads, first: &Config) -> Result<Result<String, String>> {
+    let fixed = |config: &Config| {
+        let Config { server, log_level, positions, .. } = config.clone();
+        (server, log_level, positions, config.allows_reload)
     };
     let prepare = async {
-        let setup = reloads.load(agent.env.exec).await?;
-        anyhow::Ok((fixed(&setup) != fixed(first), agent.prepare(setup).await?))
+        let config = reloads.load(agent.env.exec).await?;
+        anyhow::Ok((fixed(&config) != fixed(first), agent.prepare(config).await?))
     };
 
     let (needs_restart, change) = match prepare.await {

@@ -9,7 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::config::Setup;
+use crate::config::Config;
 use crate::exec::Exec;
 
 /// How long reading the configuration may take. It may be on a share that does not respond.
@@ -20,7 +20,7 @@ pub(super) type Reply = oneshot::Sender<Result<String, String>>;
 
 /// Where an agent gets a new configuration from, and when.
 pub struct Reloads {
-    load: Arc<dyn Fn() -> Result<Setup> + Send + Sync>,
+    load: Arc<dyn Fn() -> Result<Config> + Send + Sync>,
     trigger: Trigger,
     requests: mpsc::Receiver<Reply>,
     hangups: Option<Signal>,
@@ -38,7 +38,7 @@ impl fmt::Debug for Reloads {
 
 impl Reloads {
     /// `load` may block.
-    pub fn new(load: impl Fn() -> Result<Setup> + Send + Sync + 'static) -> Reloads {
+    pub fn new(load: impl Fn() -> Result<Config> + Send + Sync + 'static) -> Reloads {
         let (sender, requests) = mpsc::channel(1);
 
         Reloads { load: Arc::new(load), trigger: Trigger(sender), requests, hangups: None }
@@ -69,7 +69,7 @@ impl Reloads {
         }
     }
 
-    pub(super) async fn load(&self, exec: Exec) -> Result<Setup> {
+    pub(super) async fn load(&self, exec: Exec) -> Result<Config> {
         let load = self.load.clone();
 
         timeout(LOAD_WAIT, exec.run(move || load())).await.context("failed to read the configuration")?

@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::reload::{Reloads, Trigger};
 use super::{Env, run_with_reloads};
-use crate::config::{Client, Setup};
+use crate::config::{Client, Config};
 use crate::exec::Exec;
 use crate::files::disk::SystemDisk;
 use crate::flags::Flags;
@@ -188,7 +188,7 @@ impl Host {
     async fn run(&mut self, seconds: u64) {
         if self.running.is_none() {
             let path = self.dir.path().join("agent.yml");
-            let load = move || Setup::load(&path, &Flags::default());
+            let load = move || Config::load(&path, &Flags::default());
             let world = Arc::new(self.world.clone());
             let env =
                 Env { clock: world.clone(), disk: Arc::new(SystemDisk), stores: world, exec: Exec::Inline };

@@ -21,7 +21,7 @@ use super::offset::{ResponseTime, ServerClock};
 use super::restamp::{ServerTime, TimeLimits};
 use super::store::Store;
 use super::verdict::{Answer, Response};
-use crate::config::{Client, ClientLimits, Setup};
+use crate::config::{Client, Config};
 use crate::host::lag::CATCH_UP_MAX;
 use crate::host::name::reported_name;
 use crate::metrics::{BATCH_RETRIES, CLOCK_OFFSET, DROPPED_BYTES, DROPPED_ENTRIES, Metrics};
@@ -53,7 +53,6 @@ const BEFORE_RETENTION: Loss = Loss {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
-    pub(super) limits: ClientLimits,
     /// Whether stages can give lines to other tenants than the client's.
     pub(super) has_tenant_stages: bool,
     pub(super) store: Arc<dyn Store>,
@@ -62,15 +61,14 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(client: &Client, setup: &Setup, store: Arc<dyn Store>) -> Connection {
-        let name = || reported_name(client, &setup.config.jobs).unwrap_or_default();
+    pub(crate) fn new(client: &Client, config: &Config, store: Arc<dyn Store>) -> Connection {
+        let name = || reported_name(client, &config.jobs).unwrap_or_default();
 
         Connection {
             client: client.clone(),
-            limits: setup.limits_of(&client.name),
-            has_tenant_stages: setup.config.jobs.iter().flat_map(|job| &job.stages).any(sets_tenants),
+            has_tenant_stages: config.jobs.iter().flat_map(|job| &job.stages).any(sets_tenants),
             store,
-            reported: setup.sends_reports.then(|| (name(), setup.digest as u32)),
+            reported: config.sends_reports.then(|| (name(), config.digest as u32)),
         }
     }
 }
@@ -139,7 +137,7 @@ impl Destination {
             first_contact: OnceCell::new(),
             retry: Notify::new(),
             state: Mutex::new(State {
-                link: Link::new(connection.limits.bytes_per_second),
+                link: Link::new(connection.client.limits.bytes_per_second),
                 connection: Arc::new(connection),
                 has_failed: false,
                 server_clock: ServerClock::default(),
@@ -165,10 +163,10 @@ impl Destination {
     /// Replaces the settings, and ends the current delays between retries.
     pub(crate) fn reconfigure(&self, connection: Connection) {
         let mut state = self.lock();
-        if connection.limits != state.connection.limits {
-            state.link = Link::new(connection.limits.bytes_per_second);
+        if connection.client.limits != state.connection.client.limits {
+            state.link = Link::new(connection.client.limits.bytes_per_second);
         }
-        if !connection.limits.corrects_clock {
+        if !connection.client.limits.corrects_clock {
             state.server_clock.stop_applying();
         }
         state.connection = Arc::new(connection);
@@ -330,7 +328,7 @@ impl Destination {
     fn handle_time(&self, time: ResponseTime, start: Instant) {
         let Some(clock) = &self.clock else { return };
         let mut state = self.lock();
-        let may_apply = state.connection.limits.corrects_clock;
+        let may_apply = state.connection.client.limits.corrects_clock;
         state.server_clock.handle_response(time, start.elapsed(), clock.now(), may_apply);
 
         let ahead_s = -(state.server_clock.apparent_time(clock.now()).offset / SECOND);

@@ -77,9 +77,10 @@ impl Lane {
     /// Creates the send queue for a client.
     pub fn new(client: &Client, store: Arc<dyn Store>, metrics: Metrics) -> Lane {
         let limits = ClientLimits { buffer_bytes: u64::MAX, ..ClientLimits::default() };
+        let client = Client { limits, ..client.clone() };
 
         Lane::to(Arc::new(Destination::new(
-            Connection { client: client.clone(), limits, has_tenant_stages: false, store, reported: None },
+            Connection { client, has_tenant_stages: false, store, reported: None },
             None,
             metrics,
         )))
@@ -270,7 +271,7 @@ impl Lane {
 
     /// The limit on the disk space of batches.
     pub(crate) fn buffer_bytes_max(&self) -> u64 {
-        self.destination.connection().limits.buffer_bytes.min(self.spool.unwrap_or(u64::MAX))
+        self.destination.connection().client.limits.buffer_bytes.min(self.spool.unwrap_or(u64::MAX))
     }
 
     pub(crate) fn has_buffer_space(&self) -> bool {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use crate::config::Setup;
+use crate::config::Config;
 use crate::files::binary::is_binary_file;
 use crate::files::disk::SystemDisk;
 use crate::files::positions::Positions;
@@ -74,10 +74,10 @@ impl Status {
     ///
     /// # Errors
     /// The positions cannot be read.
-    pub fn of_stopped(setup: &Setup) -> Result<Status> {
-        let saved = &setup.config.positions;
+    pub fn of_stopped(config: &Config) -> Result<Status> {
+        let saved = &config.positions;
         let positions = Positions::load(&saved.path, saved.ignores_damage)?;
-        let mut sources = sources::list(&setup.config.jobs, &positions, &SystemDisk);
+        let mut sources = sources::list(&config.jobs, &positions, &SystemDisk);
         // The positions do not say which files are binary.
         for file in sources.iter_mut().filter(|source| source.name.starts_with('/')) {
             if is_binary_file(&SystemDisk, &file.name).unwrap_or(false) {

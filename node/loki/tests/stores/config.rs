@@ -71,7 +71,7 @@ fn a_retention_period_is_adopted_only_if_it_was_in_force() {
         let check = |_: &str, _: &str, value: &toml::Value| {
             if value.as_str() == Some("invalid") { Err(String::new()) } else { Ok(()) }
         };
-        let text = translate(&site.config(&Reporter::new(drop)).unwrap(), &check);
+        let (text, _) = translate(&site.config(&Reporter::new(drop)).unwrap(), &check);
         assert_eq!(
             text.parse::<toml::Table>().unwrap().contains_key("limits"),
             objection.is_none(),

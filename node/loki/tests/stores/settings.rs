@@ -1,6 +1,6 @@
 //! The translation of settings that mean something else in Grapevine.
 
-use grapevine_loki::{Reporter, translate_with_warnings};
+use grapevine_loki::{Reporter, translate};
 use serde_json::json;
 
 use crate::site::{Site, chunk};
@@ -8,8 +8,7 @@ use crate::site::{Site, chunk};
 /// Asserts the translated value at a JSON pointer, and a part of the warnings.
 #[track_caller]
 fn check(site: &Site, pointer: &str, expected: Option<&str>, warning: &str) {
-    let (text, warnings) =
-        translate_with_warnings(&site.config(&Reporter::new(drop)).unwrap(), &|_, _, _| Ok(()));
+    let (text, warnings) = translate(&site.config(&Reporter::new(drop)).unwrap(), &|_, _, _| Ok(()));
     let settings: serde_json::Value = toml::from_str(&text).unwrap();
     assert_eq!(settings.pointer(pointer), expected.map(serde_json::Value::from).as_ref(), "{text}");
     assert!(warnings.concat().contains(warning) && !text.contains("hunter2"), "{text}");

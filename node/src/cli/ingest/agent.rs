@@ -6,7 +6,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use anyhow::Result;
 use clap::{Arg, ArgAction, Args, Command};
 use grapevine_agent::command::{self, End};
-use grapevine_agent::config::Setup;
+use grapevine_agent::config::Config;
 use grapevine_agent::flags::Flags;
 use grapevine_base::config::sections::server::{Log, LogFormat};
 use grapevine_base::runtime::allocator;
@@ -35,7 +35,7 @@ fn with_help_flag(command: Command) -> Command {
 }
 
 /// The agent's configuration, unless the command has already ended.
-pub(crate) type Prepared = ControlFlow<End, (Setup, Flags)>;
+pub(crate) type Prepared = ControlFlow<End, (Config, Flags)>;
 
 /// Runs the agent with these flags.
 pub(crate) async fn run(words: Vec<String>) -> Result<Exit> {
@@ -45,8 +45,8 @@ pub(crate) async fn run(words: Vec<String>) -> Result<Exit> {
 /// Loads the configuration, and enters the service's sandbox. It must be called before any thread is started.
 pub(crate) fn prepare(args: &AgentArgs) -> Result<Prepared> {
     let prepared = command::prepare(args.words.clone())?;
-    if let Continue((setup, flags)) = &prepared {
-        sandbox::enter(setup, flags)?;
+    if let Continue((config, flags)) = &prepared {
+        sandbox::enter(config, flags)?;
     }
 
     Ok(prepared)
@@ -56,13 +56,13 @@ pub(crate) async fn run_prepared(prepared: Prepared) -> Result<Exit> {
     match prepared {
         Break(End::Done) => Ok(Exit::Done),
         Break(End::Usage) => Ok(Exit::Usage),
-        Continue((setup, flags)) => {
-            let level = setup.config.log_level.clone().unwrap_or_else(|| "info".into());
+        Continue((config, flags)) => {
+            let level = config.log_level.clone().unwrap_or_else(|| "info".into());
             grapevine_base::telemetry::logging::start(&Log { level, format: LogFormat::Text })?;
 
             // Compiling the formats needs twice the memory that they keep.
             let trimming = tokio::spawn(allocator::trim_periodically(Exec::threads()));
-            let outcome = command::run_setup(setup, &flags, || notify::tell("READY=1")).await;
+            let outcome = command::run(config, &flags, || notify::tell("READY=1")).await;
             trimming.abort();
 
             outcome?;

@@ -8,8 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use axum::http::StatusCode;
 use bytes::Bytes;
-use grapevine_agent::config as agent_config;
-use grapevine_agent::config::{Client, Job, Journal, Setup, Source};
+use grapevine_agent::config::{Client, Config as AgentConfig, Job, Journal, Source};
 use grapevine_agent::defaults::jobs::{JOURNAL_RULES, journal_directory};
 use grapevine_agent::discovery::host_name;
 use grapevine_agent::exec::Exec;
@@ -52,7 +51,7 @@ const LINKS_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Sources {
     syslog: Option<Sockets>,
     gelf: Option<gelf::Sockets>,
-    agent: Option<Box<Setup>>,
+    agent: Option<Box<AgentConfig>>,
 }
 
 /// The running sources.
@@ -103,7 +102,7 @@ impl Sources {
             let sockets = sockets.within(node.intake_parts(), stopped);
             sockets.start(node.distributor.clone(), node.env.clock.clone(), &mut ports);
         }
-        let agent = self.agent.map(|setup| {
+        let agent = self.agent.map(|config| {
             let settings = node.config.clone();
             let metrics = node.metrics.clone();
             let within = Arc::new(Within::new(node));
@@ -123,7 +122,7 @@ impl Sources {
                     }
                 };
                 let reloads = Reloads::new(move || agent(&settings)).on_hangup();
-                let ran = async { run::run_with_reloads(*setup, env, false, reloads?, end).await };
+                let ran = async { run::run_with_reloads(*config, env, false, reloads?, end).await };
                 if let Err(error) = ran.await {
                     tracing::error!(
                         "the embedded agent failed and no longer collects this host's logs: {error:#}"
@@ -150,7 +149,7 @@ impl Collecting {
 }
 
 /// The agent's configuration.
-fn agent(config: &Config) -> Result<Setup> {
+fn agent(config: &Config) -> Result<AgentConfig> {
     let flags = Flags {
         client_url: Some(THIS_NODE.into()),
         positions_file: Some(config.server.data_dir.join("agent").join("positions.yaml")),
@@ -159,13 +158,14 @@ fn agent(config: &Config) -> Result<Setup> {
     };
     let file = &config.agent.config_file;
     if !file.as_os_str().is_empty() {
-        return Setup::load(file, &flags)
-            .map(Setup::without_reports)
+        return AgentConfig::load(file, &flags)
+            .map(AgentConfig::without_reports)
             .with_context(|| format!("load `{}`", file.display()));
     }
     let text = of_machine(Path::new("/"), &host_name());
-    let (setup, _) = Setup::parse(&text, &flags).context("configure the collection of this host's logs")?;
-    Ok(setup.without_reports())
+    let (agent, _) =
+        AgentConfig::parse(&text, &flags).context("configure the collection of this host's logs")?;
+    Ok(agent.without_reports())
 }
 
 /// An agent configuration for a host's journal and log files. If there is a journal, the files that syslog
@@ -212,7 +212,7 @@ fn journal_job(path_setting: &str) -> String {
 pub(crate) fn journal_settings() -> (Journal, Arc<[Rule]>) {
     let flags = Flags { client_url: Some(THIS_NODE.into()), ..Flags::default() };
     let text = format!("scrape_configs:\n{}", journal_job(""));
-    let (mut config, _) = agent_config::read(&text, &flags).expect("the built-in configuration is valid");
+    let (mut config, _) = AgentConfig::parse(&text, &flags).expect("the built-in configuration is valid");
     match config.jobs.pop() {
         Some(Job { source: Source::Journal(journal), rules, .. }) => (journal, rules),
         _ => unreachable!("the built-in configuration has a journal job"),
@@ -308,7 +308,7 @@ mod tests {
 
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
-    use grapevine_agent::config::{self, Source};
+    use grapevine_agent::config::{Config as AgentConfig, Job, Source};
     use grapevine_agent::flags::Flags;
     use grapevine_base::config::Config;
     use grapevine_base::runtime::env::Env;
@@ -330,9 +330,9 @@ mod tests {
         values.map(|value| value[1].as_str().unwrap().to_owned()).collect()
     }
 
-    fn jobs(root: &Path) -> Vec<config::Job> {
+    fn jobs(root: &Path) -> Vec<Job> {
         let flags = Flags { client_url: Some(THIS_NODE.into()), ..Flags::default() };
-        let (config, remarks) = config::read(&of_machine(root, "till-3: \"a\""), &flags).unwrap();
+        let (config, remarks) = AgentConfig::parse(&of_machine(root, "till-3: \"a\""), &flags).unwrap();
         assert!(remarks.is_empty(), "{remarks:?}");
         config.jobs.iter().for_each(|job| drop(job.pipeline().unwrap()));
         config.jobs
@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn a_machine_with_a_journal_is_read_without_what_syslog_copies_from_it() {
         let root = tempfile::tempdir().unwrap();
-        let exclude = |job: &config::Job| match &job.source {
+        let exclude = |job: &Job| match &job.source {
             Source::Files(files) => files.targets[0].get("__path_exclude__").cloned().unwrap_or_default(),
             other => panic!("no files: {other:?}"),
         };

@@ -23,7 +23,7 @@ use self::known::{Known, KnownFile, host_of, is_loopback};
 use super::encoding::Encoding;
 use super::store::{Joined, Receipt, Store, Stores};
 use super::verdict::{Answer, Response};
-use crate::config::{Client, Setup};
+use crate::config::{Client, Config};
 use crate::exec::Exec;
 use crate::metrics::Metrics;
 
@@ -32,17 +32,17 @@ type ReportOutcome = Result<Option<ReportResponse>, String>;
 /// Opens the connection of a client.
 pub(crate) fn open(
     client: &Client,
-    setup: &Setup,
+    config: &Config,
     stores: &Arc<dyn Stores>,
     exec: Exec,
     metrics: &Metrics,
 ) -> Result<Arc<dyn Store>> {
-    let Some((file, known)) = load(client, setup) else { return stores.open(client, metrics) };
+    let Some((file, known)) = load(client, config) else { return stores.open(client, metrics) };
     let receipt =
         known.receipt.and_then(|time| HeaderValue::from_str(&format!("{time}{SAVED_RECEIPT_SUFFIX}")).ok());
     let failover = Failover {
         client: client.clone(),
-        public_ca_names: setup.limits_of(&client.name).public_ca_names,
+        public_ca_names: client.limits.public_ca_names.clone(),
         stores: stores.clone(),
         exec,
         metrics: metrics.clone(),
@@ -58,12 +58,12 @@ pub(crate) fn open(
 }
 
 /// The URLs that a client would try, in that order, each with what a joined host needs for it.
-pub(super) fn all_urls(client: &Client, setup: &Setup) -> Vec<(Url, Option<Joined>)> {
-    let Some((_, known)) = load(client, setup) else {
+pub(super) fn all_urls(client: &Client, config: &Config) -> Vec<(Url, Option<Joined>)> {
+    let Some((_, known)) = load(client, config) else {
         return client.urls.iter().map(|url| (url.clone(), None)).collect();
     };
 
-    let names = setup.limits_of(&client.name).public_ca_names;
+    let names = client.limits.public_ca_names.clone();
     let urls = [known.working.clone()].into_iter().chain(known.alternatives(&client.urls));
     urls.filter_map(|url| {
         Some((url.parse().ok()?, Some(known.joined(&url, &client.urls, &names, Receipt::default()))))
@@ -72,28 +72,26 @@ pub(super) fn all_urls(client: &Client, setup: &Setup) -> Vec<(Url, Option<Joine
 }
 
 /// One sentence for each CA that a joined host trusts. `certificates` are those of the client, in DER.
-pub(super) fn describe_trust(client: &Client, setup: &Setup, certificates: &[Vec<u8>]) -> Vec<String> {
-    match load(client, setup) {
-        Some((_, known)) => {
-            known.trust.describe(certificates, &setup.limits_of(&client.name).public_ca_names)
-        }
+pub(super) fn describe_trust(client: &Client, config: &Config, certificates: &[Vec<u8>]) -> Vec<String> {
+    match load(client, config) {
+        Some((_, known)) => known.trust.describe(certificates, &client.limits.public_ca_names),
         None => Known::empty().trust.describe(certificates, &[]),
     }
 }
 
 /// The name of a joined host, if its server has said that it was renamed.
-pub(super) fn new_name(client: &Client, setup: &Setup) -> Option<String> {
-    load(client, setup)?.1.new_name
+pub(super) fn new_name(client: &Client, config: &Config) -> Option<String> {
+    load(client, config)?.1.new_name
 }
 
 /// Returns `None` for a client that does not learn. Learning needs a host credential and verified servers.
-fn load(client: &Client, setup: &Setup) -> Option<(KnownFile, Known)> {
+fn load(client: &Client, config: &Config) -> Option<(KnownFile, Known)> {
     let is_verified = !client.tls.trusts_anyone
         && client.urls.iter().all(|url| url.scheme() == "https" || is_loopback(url));
-    let follows = is_verified && setup.sends_reports && setup.limits_of(&client.name).follows_server;
+    let follows = is_verified && config.sends_reports && client.limits.follows_server;
     let credential = client.login.host_credential().filter(|_| follows)?;
 
-    let file = KnownFile::new(&setup.config.positions.path, client, &credential);
+    let file = KnownFile::new(&config.positions.path, client, &credential);
     let mut known = file.read().unwrap_or_else(Known::empty);
     if known.trust.is_inheriting() {
         // The file does not say which of its certificates are still announced.

@@ -15,7 +15,7 @@ use ring::hmac;
 use tempfile::TempDir;
 
 use super::trust::GRACE_SECONDS;
-use crate::config::{Client, Setup};
+use crate::config::{Client, Config};
 use crate::exec::Exec;
 use crate::flags::Flags;
 use crate::metrics::Metrics;
@@ -123,10 +123,10 @@ impl Host {
              scrape_configs: [{{job_name: a, journal: {{}}}}]",
             self.state().display()
         );
-        let (setup, _) = Setup::parse(&text, &Flags::default()).unwrap();
+        let (config, _) = Config::parse(&text, &Flags::default()).unwrap();
         let stores: Arc<dyn Stores> = Arc::new(self.nodes.clone());
 
-        super::open(&setup.config.clients[0], &setup, &stores, Exec::Inline, &Metrics::default()).unwrap()
+        super::open(&config.clients[0], &config, &stores, Exec::Inline, &Metrics::default()).unwrap()
     }
 
     /// Makes the nodes announce some URLs, and sends a report.

@@ -9,7 +9,7 @@ use reqwest::StatusCode;
 use url::Url;
 
 use super::{Http, REPORT_TIMEOUT, read_authorities, route, unreachable};
-use crate::config::{Client, Setup};
+use crate::config::{Client, Config};
 use crate::metrics::Metrics;
 use crate::response::excerpt;
 use crate::send::{Store, failover};
@@ -47,9 +47,9 @@ impl Contact {
 }
 
 /// A connection to each URL that the agent knows.
-fn connect(client: &Client, setup: &Setup) -> Result<Vec<(Url, Http)>> {
+fn connect(client: &Client, config: &Config) -> Result<Vec<(Url, Http)>> {
     let mut connections: Vec<(Url, Http)> = Vec::new();
-    for (url, joined) in failover::all_urls(client, setup) {
+    for (url, joined) in failover::all_urls(client, config) {
         let client = Client { urls: vec![url.clone()], ..client.clone() };
         connections.push((url, Http::open(&client, joined.as_ref(), Metrics::default())?));
     }
@@ -61,7 +61,7 @@ fn connect(client: &Client, setup: &Setup) -> Result<Vec<(Url, Http)>> {
 ///
 /// # Errors
 /// The client's CA file cannot be read.
-pub fn trusted_cas(client: &Client, setup: &Setup) -> Result<Vec<String>> {
+pub fn trusted_cas(client: &Client, config: &Config) -> Result<Vec<String>> {
     if client.urls.iter().all(|url| url.scheme() != "https") {
         return Ok(Vec::new());
     }
@@ -71,7 +71,7 @@ pub fn trusted_cas(client: &Client, setup: &Setup) -> Result<Vec<String>> {
 
     let configured = client.tls.authorities.as_ref().map(read_authorities).transpose()?;
     let certificates: Vec<Vec<u8>> = configured.iter().flatten().map(|der| der.to_vec()).collect();
-    let mut lines = failover::describe_trust(client, setup, &certificates);
+    let mut lines = failover::describe_trust(client, config, &certificates);
     if configured.is_none() {
         lines.insert(0, "public CAs, because there is no `ca_file`".to_owned());
     }
@@ -79,8 +79,8 @@ pub fn trusted_cas(client: &Client, setup: &Setup) -> Result<Vec<String>> {
 }
 
 /// The name of a joined host, if it was renamed after its join.
-pub fn new_name(client: &Client, setup: &Setup) -> Option<String> {
-    failover::new_name(client, setup)
+pub fn new_name(client: &Client, config: &Config) -> Option<String> {
+    failover::new_name(client, config)
 }
 
 /// The files in which the agent with this positions file keeps the URLs and CAs that it has learned.
@@ -105,9 +105,9 @@ pub fn learned_files(positions: &Path) -> io::Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// The client's settings cannot be used.
-pub async fn probe(client: &Client, setup: &Setup) -> Result<Vec<Contact>> {
+pub async fn probe(client: &Client, config: &Config) -> Result<Vec<Contact>> {
     let start = |(url, http): (Url, Http)| tokio::spawn(probe_url(http, url, client.tenant.clone()));
-    let probes: Vec<_> = connect(client, setup)?.into_iter().map(start).collect();
+    let probes: Vec<_> = connect(client, config)?.into_iter().map(start).collect();
 
     let mut contacts: Vec<Contact> = Vec::new();
     for probe in probes {
@@ -130,7 +130,7 @@ async fn probe_url(http: Http, url: Url, tenant: Option<String>) -> Contact {
 ///
 /// # Errors
 /// The client's settings cannot be used.
-pub async fn retire(client: &Client, setup: &Setup) -> Result<Vec<Contact>> {
+pub async fn retire(client: &Client, config: &Config) -> Result<Vec<Contact>> {
     let send = async |http: Http, url: Url| {
         http.check_is_node(&http.urls[0]).await?;
         let request =
@@ -145,7 +145,7 @@ pub async fn retire(client: &Client, setup: &Setup) -> Result<Vec<Contact>> {
     };
 
     let mut contacts: Vec<Contact> = Vec::new();
-    for (url, http) in connect(client, setup)? {
+    for (url, http) in connect(client, config)? {
         contacts.push(Contact::new(&url, send(http, route(&url, LEAVE_PATH)).await));
         if contacts.iter().any(|contact| contact.outcome.is_ok()) {
             break;

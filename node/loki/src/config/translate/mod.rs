@@ -60,12 +60,8 @@ struct Translation<'a> {
 
 /// Returns the Grapevine configuration that corresponds to `config`, as TOML. It contains no credentials. `check` takes
 /// a table, a key and a value, and returns why Grapevine rejects that setting.
-pub fn translate(config: &Config, check: Check<'_>) -> String {
-    translate_with_warnings(config, check).0
-}
-
-/// Like [`translate`], but also returns the differences from Loki that the user has to act on.
-pub fn translate_with_warnings(config: &Config, check: Check<'_>) -> (String, Vec<String>) {
+/// The list has the differences from Loki that the user has to act on.
+pub fn translate(config: &Config, check: Check<'_>) -> (String, Vec<String>) {
     let mut translation = Translation {
         config,
         check,

@@ -66,7 +66,7 @@ async fn import(args: &LokiArgs, display: &Display, reporter: &Reporter) -> Resu
     let environment =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let config = Config::load(&args.config, args.config_options(), environment.collect(), reporter)?;
-    let (settings, warnings) = grapevine_loki::translate_with_warnings(&config, &check_setting);
+    let (settings, warnings) = grapevine_loki::translate(&config, &check_setting);
     if args.settings {
         for warning in warnings {
             reporter.warn(format!("not adopted: {warning}"));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use grapevine_agent::config::{Client, Login, Setup};
+use grapevine_agent::config::{Client, Config, Login};
 use grapevine_agent::flags::{self, Flags};
 use grapevine_base::tls::secret::Secret;
 use grapevine_pipeline::expand::expand;
@@ -72,7 +72,7 @@ impl Installation {
     }
 
     /// Parses only the main file, which has the clients and the positions. This process need not have the service's variables.
-    pub(super) fn parse_main_file(&self) -> Result<Setup> {
+    pub(super) fn parse_main_file(&self) -> Result<Config> {
         let mut text = layout::read(&self.layout.config)?.unwrap_or_default();
         if self.flags.expand_env {
             let of_service = |name: &str| {
@@ -81,28 +81,28 @@ impl Installation {
             text = expand(&text, &|name| of_service(name).or_else(|| std::env::var(name).ok()))?;
         }
 
-        Ok(Setup::parse(&text, &self.flags)?.0)
+        Ok(Config::parse(&text, &self.flags)?.0)
     }
 
-    pub(super) fn load(&self) -> Result<Setup> {
-        Setup::load(&self.layout.config, &self.flags)
+    pub(super) fn load(&self) -> Result<Config> {
+        Config::load(&self.layout.config, &self.flags)
             .with_context(|| format!("failed to load `{}`", self.layout.config.display()))
     }
 
     /// The positions file. Without a valid configuration, it is assumed to be that of a join.
-    pub(super) fn positions(&self, setup: Option<&Setup>) -> PathBuf {
-        setup.map_or_else(|| self.layout.positions(), |setup| setup.config.positions.path.clone())
+    pub(super) fn positions(&self, config: Option<&Config>) -> PathBuf {
+        config.map_or_else(|| self.layout.positions(), |config| config.positions.path.clone())
     }
 
     /// The client that has the host's credential.
-    pub(super) fn joined_client<'a>(&self, setup: &'a Setup) -> Result<&'a Client> {
+    pub(super) fn joined_client<'a>(&self, config: &'a Config) -> Result<&'a Client> {
         let credential = self.layout.credential().canonicalize()?;
         let is_joined = |client: &&Client| match &client.login {
             Login::Token(_, Secret::File(path)) => path.canonicalize().is_ok_and(|path| path == credential),
             _ => false,
         };
 
-        let client = setup.config.clients.iter().find(is_joined);
+        let client = config.clients.iter().find(is_joined);
         client.with_context(|| {
             format!("no client in `{}` uses the host's credential", self.layout.config.display())
         })

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use grapevine_agent::command::run_until;
-use grapevine_agent::config::Setup;
+use grapevine_agent::config::Config;
 use grapevine_agent::send::push::commands::{self, Contact};
 use grapevine_agent::status::{socket, unsent_bytes};
 use grapevine_server::sites::hub::json::RevokeResponse;
@@ -51,7 +51,7 @@ enum Step {
 
 struct Departure {
     agent: Installation,
-    setup: Result<Setup>,
+    config: Result<Config>,
     positions: PathBuf,
     name: String,
     /// A hash of the credential, so that the record of one departure does not apply after another join.
@@ -69,14 +69,14 @@ pub(super) async fn run(args: LeaveArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     };
 
-    let setup = agent.load();
+    let config = agent.load();
     let departure = Departure {
-        positions: agent.positions(setup.as_ref().ok()),
+        positions: agent.positions(config.as_ref().ok()),
         name: identity::name(&agent.layout).unwrap_or_else(|| "NAME".to_owned()),
         identity: xxh3_64(credential.as_bytes()),
         is_forced: args.force,
         agent,
-        setup,
+        config,
     };
     Box::pin(departure.run()).await.map(|()| Exit::Done)
 }
@@ -127,13 +127,13 @@ impl Departure {
         Err(ExitError { exit: exit::of(&error), message: format!("{error:#}; {advice}") }.into())
     }
 
-    fn setup(&self) -> Result<&Setup> {
-        self.setup.as_ref().map_err(|error| usage(anyhow!("{error:#}")).into())
+    fn config(&self) -> Result<&Config> {
+        self.config.as_ref().map_err(|error| usage(anyhow!("{error:#}")).into())
     }
 
     async fn send_backlog(&self) -> Result<()> {
-        let setup = self.setup()?;
-        let contacts = commands::probe(self.agent.joined_client(setup)?, setup).await?;
+        let config = self.config()?;
+        let contacts = commands::probe(self.agent.joined_client(config)?, config).await?;
         let can_send = contacts.iter().any(|contact| contact.outcome.is_ok());
         if !can_send && !contacts.iter().any(Contact::is_rejection) {
             return Err(failure(&contacts).into());
@@ -148,7 +148,7 @@ impl Departure {
         let sent = match self.agent.is_service {
             _ if is_running => backlog::wait(&self.positions, can_send).await,
             true => self.send_with_service(can_send).await,
-            false => self.send_in_this_process(setup, can_send).await,
+            false => self.send_in_this_process(config, can_send).await,
         };
         sent.map_err(|error| ExitError { exit: Exit::Incomplete, message: format!("{error:#}") }.into())
     }
@@ -165,13 +165,13 @@ impl Departure {
         sent
     }
 
-    async fn send_in_this_process(&self, setup: &Setup, can_send: bool) -> Result<()> {
+    async fn send_in_this_process(&self, config: &Config, can_send: bool) -> Result<()> {
         let _lock = self.agent.layout.lock()?;
         let (report, sent) = oneshot::channel();
         let positions = self.positions.clone();
         let wait = async move { drop(report.send(backlog::wait(&positions, can_send).await)) };
 
-        run_until(setup.clone(), Box::pin(wait)).await?;
+        run_until(config.clone(), Box::pin(wait)).await?;
         sent.await?
     }
 
@@ -204,8 +204,8 @@ impl Departure {
 
     async fn retire(&self) -> Result<()> {
         let name = &self.name;
-        let setup = self.setup()?;
-        let contacts = commands::retire(self.agent.joined_client(setup)?, setup).await?;
+        let config = self.config()?;
+        let contacts = commands::retire(self.agent.joined_client(config)?, config).await?;
         let has_status = |statuses: &[u16]| {
             contacts.iter().any(|one| one.status.is_some_and(|own| statuses.contains(&own)))
         };

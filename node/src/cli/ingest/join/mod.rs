@@ -89,16 +89,16 @@ async fn reset_trust(agent: &Installation, invitation: &Invitation, host: &ident
         return Ok(());
     }
 
-    let setup = agent.parse_main_file().ok();
+    let config = agent.parse_main_file().ok();
     if agent.is_service {
         service::control("stop")?;
     }
-    trust::discard_learned(agent, setup.as_ref())?;
+    trust::discard_learned(agent, config.as_ref())?;
 
     // The join has just used the URLs and certificates of a generated configuration.
     let is_own = layout::read(&agent.layout.config)?.is_some_and(|text| !is_generated(&text));
-    let Some(setup) = setup.filter(|_| is_own) else { return Ok(()) };
-    let Some(problem) = trust::connection_problem(agent, &setup).await? else { return Ok(()) };
+    let Some(config) = config.filter(|_| is_own) else { return Ok(()) };
+    let Some(problem) = trust::connection_problem(agent, &config).await? else { return Ok(()) };
 
     print!("{}", config_file::clients(&agent.layout, invitation, host));
     let message = format!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use grapevine_agent::config::Setup;
+use grapevine_agent::config::Config;
 use grapevine_agent::flags;
 use grapevine_agent::status::socket;
 use rustix::process::{Pid, Signal, kill_process};
@@ -30,19 +30,19 @@ pub(crate) struct ReloadArgs {
 }
 
 pub(super) async fn run(args: ReloadArgs) -> Result<Exit> {
-    let setup = check(args.flags).map_err(usage)?;
+    let config = check(args.flags).map_err(usage)?;
 
-    reload(&setup.config.positions.path).await?;
+    reload(&config.positions.path).await?;
     eprintln!("The agent has reloaded its configuration.");
     Ok(Exit::Done)
 }
 
 /// Loads the configuration as strictly as `-check-syntax` does, so that the agent is not asked to apply an invalid one.
-fn check(words: Vec<String>) -> Result<Setup> {
+fn check(words: Vec<String>) -> Result<Config> {
     let flags = flags::read(words.into_iter().chain(["-check-syntax".to_owned()]))?;
     let path = flags.config_file.as_deref().context("no configuration file given; use -config.file=FILE")?;
 
-    Setup::load(path, &flags).with_context(|| format!("`{}`", path.display()))
+    Config::load(path, &flags).with_context(|| format!("`{}`", path.display()))
 }
 
 async fn reload(positions: &Path) -> Result<()> {

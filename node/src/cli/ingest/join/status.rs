@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, anyhow};
 use clap::{Args, ValueEnum};
-use grapevine_agent::config::Setup;
+use grapevine_agent::config::Config;
 use grapevine_agent::send::push::commands::{new_name, probe, trusted_cas};
 use grapevine_agent::status::{Status, socket};
 use grapevine_server::api::admin::ring::size;
@@ -67,10 +67,10 @@ pub(super) async fn run(args: StatusArgs) -> Result<Exit> {
         return Err(usage(anyhow!("this host has not joined a server; run `grapevine agent join`")).into());
     }
 
-    let setup = agent.load();
-    let mut overview = ask(&agent, setup.as_ref().ok()).await;
-    match &setup {
-        Ok(setup) => overview.test_connections(setup).await,
+    let config = agent.load();
+    let mut overview = ask(&agent, config.as_ref().ok()).await;
+    match &config {
+        Ok(config) => overview.test_connections(config).await,
         Err(error) => overview.status.problems.push(format!("{error:#}")),
     }
 
@@ -88,13 +88,13 @@ pub(super) async fn run(args: StatusArgs) -> Result<Exit> {
 }
 
 /// Asks the running agent, or else reads its files.
-async fn ask(agent: &Installation, setup: Option<&Setup>) -> Overview {
-    let renamed = setup.and_then(|setup| new_name(agent.joined_client(setup).ok()?, setup));
+async fn ask(agent: &Installation, config: Option<&Config>) -> Overview {
+    let renamed = config.and_then(|config| new_name(agent.joined_client(config).ok()?, config));
     let host = renamed.or_else(|| identity::name(&agent.layout));
     let crash = agent.is_service.then(service::crash).flatten();
     let is_crashing = crash.is_some();
 
-    let (is_running, problem) = match socket::ask(&agent.positions(setup)).await {
+    let (is_running, problem) = match socket::ask(&agent.positions(config)).await {
         Ok(Some((_, mut status))) => {
             // A change that needs a restart is no problem of the host, so only this command shows it.
             let unapplied = status.reload_error.clone().filter(|error| !status.problems.contains(error));
@@ -113,7 +113,7 @@ async fn ask(agent: &Installation, setup: Option<&Setup>) -> Overview {
     };
 
     let mut problems = vec![problem];
-    let saved = setup.map(Status::of_stopped).transpose();
+    let saved = config.map(Status::of_stopped).transpose();
     let mut status =
         saved.map_err(|error| problems.push(format!("{error:#}"))).ok().flatten().unwrap_or_default();
     status.problems.splice(0..0, problems);
@@ -122,12 +122,12 @@ async fn ask(agent: &Installation, setup: Option<&Setup>) -> Overview {
 
 impl Overview {
     /// One URL of each client must work, because the agent uses them in turn.
-    async fn test_connections(&mut self, setup: &Setup) {
-        for client in &setup.config.clients {
+    async fn test_connections(&mut self, config: &Config) {
+        for client in &config.clients {
             let contacts =
-                probe(client, setup).await.map_err(|error| self.status.problems.push(format!("{error:#}")));
+                probe(client, config).await.map_err(|error| self.status.problems.push(format!("{error:#}")));
             let Ok(contacts) = contacts else { continue };
-            self.trusted.extend(trusted_cas(client, setup).unwrap_or_default());
+            self.trusted.extend(trusted_cas(client, config).unwrap_or_default());
 
             if contacts.iter().all(|contact| contact.outcome.is_err()) {
                 self.status.problems.push(format!("no server of the client `{}` accepts lines", client.name));

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use grapevine_agent::config::Setup;
+use grapevine_agent::config::Config;
 use grapevine_agent::flags::Flags;
 
 use self::policy::Policy;
@@ -30,11 +30,11 @@ const VARIABLE: &str = "AGENT_SANDBOX";
 const ROUNDS_MAX: usize = 64;
 
 /// Enters the sandbox, if the environment asks for it. It must be called before any thread is started.
-pub(super) fn enter(setup: &Setup, flags: &Flags) -> Result<()> {
+pub(super) fn enter(config: &Config, flags: &Flags) -> Result<()> {
     // A unit with `User=` relies on that user's permissions.
     let is_wanted = std::env::var_os(VARIABLE).is_some_and(|value| value == "true");
     if is_wanted && rustix::process::geteuid().is_root() {
-        match Sandbox::create(setup, flags) {
+        match Sandbox::create(config, flags) {
             Ok(sandbox) => {
                 process::run_in_child(|| sandbox.maintain()).context("failed to start a process")?
             }
@@ -59,11 +59,11 @@ struct Sandbox {
 }
 
 impl Sandbox {
-    fn create(setup: &Setup, flags: &Flags) -> Result<Sandbox> {
+    fn create(config: &Config, flags: &Flags) -> Result<Sandbox> {
         mounts::unshare().context("create a mount namespace")?;
 
-        let policy = Policy::new(&setup.config.positions.path, flags)?;
-        policy.warnings(&setup.config).iter().for_each(|warning| eprintln!("warning: {warning}"));
+        let policy = Policy::new(&config.positions.path, flags)?;
+        policy.warnings(config).iter().for_each(|warning| eprintln!("warning: {warning}"));
         let watcher = Watcher::new().context("watch the mounts")?;
         let read_only = ReadOnly::apply(policy.writable()).context("make the file systems read-only")?;
 

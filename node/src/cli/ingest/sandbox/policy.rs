@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
-use grapevine_agent::config::{self, Setup, Source};
+use grapevine_agent::config::{Config as AgentConfig, Source};
 use grapevine_agent::files::pattern::Pattern;
 use grapevine_agent::files::positions::create_directory;
 use grapevine_agent::flags::Flags;
@@ -145,7 +145,7 @@ impl Policy {
     }
 
     /// Describes the settings that conflict with the sandbox.
-    pub(super) fn warnings(&self, config: &config::Config) -> Vec<String> {
+    pub(super) fn warnings(&self, config: &AgentConfig) -> Vec<String> {
         let has_secrets = |directory: &&PathBuf| {
             SHADOW_DIRECTORIES.iter().any(|shadow| directory.as_path() == Path::new(shadow))
                 || self.secrets.iter().any(|secret| {
@@ -184,7 +184,7 @@ impl Policy {
             .filter_map(std::env::var_os)
             .flat_map(|paths| Vec::from_iter(split_paths(&paths)));
 
-        let named = Setup::files(&self.config_file, &self.flags).into_iter().chain(of_libraries);
+        let named = AgentConfig::files(&self.config_file, &self.flags).into_iter().chain(of_libraries);
         let mut found: Vec<PathBuf> = named.filter_map(|path| std::path::absolute(path).ok()).collect();
         found.extend(self.needed.iter().flat_map(|path| link_targets(path)));
 
@@ -243,7 +243,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use super::Visibility::{Filtered, Hidden, Whole};
-    use super::{OWN_FILES, Policy, SECRETS};
+    use super::{AgentConfig, OWN_FILES, Policy, SECRETS};
 
     #[test]
     fn secrets_are_hidden_unless_the_agent_logs_in_with_them() {
@@ -292,7 +292,7 @@ mod tests {
             assert_eq!(policy.visibility(Path::new(path), true), expected, "{path}");
         }
 
-        let (config, _) = grapevine_agent::config::read(text, &policy.flags).unwrap();
+        let (config, _) = AgentConfig::parse(text, &policy.flags).unwrap();
         assert_eq!(policy.warnings(&config).len(), 2);
     }
 }

@@ -1,6 +1,5 @@
-//! The whole configuration of a running agent: the main file, and the jobs and exclusions of its drop-ins.
+//! Assembles a configuration from the main file, and from the jobs and exclusions of its drop-ins.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::hash::Hash;
 
@@ -10,9 +9,8 @@ use grapevine_pipeline::relabel::Rule;
 use grapevine_pipeline::yaml::{self, Content, Node, Problem, Remarks, Section};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
-use super::client::ClientLimits;
-use super::job::{read_absolute_patterns, read_allowed_links};
-use super::{Config, Job, Journal, Source};
+use super::job::read_absolute_patterns;
+use super::{Config, Job, Source};
 use crate::files::pattern::Pattern;
 use crate::flags::Flags;
 
@@ -20,68 +18,28 @@ const DROP_IN_KEYS: [&str; 2] = ["scrape_configs", "exclude_paths"];
 /// The number of patterns that drop-ins can exclude, with braces expanded. It leaves room for those of a job.
 const EXCLUDED_MAX: usize = 500;
 
-/// A [`Config`] with the settings for which that released type has no fields.
-#[derive(Clone, Debug)]
-pub struct Setup {
-    /// The other settings.
-    pub config: Config,
-    /// The limits of each client, by name.
-    pub(super) client_limits: BTreeMap<String, ClientLimits>,
-    /// For each job name, a hash of the settings and of the files that they name.
-    pub(crate) job_digests: BTreeMap<String, u64>,
-    /// Whether the HTTP server accepts `/reload`.
-    pub(crate) allows_reload: bool,
-    /// The names of the journal jobs with `always_resume`.
-    pub(crate) resuming_journals: BTreeSet<String>,
-    /// The patterns in `allow_unsafe_links`, by job name.
-    pub(crate) allowed_links: BTreeMap<String, Vec<Pattern>>,
-    /// Whether the agent reports its health to the servers that accept that.
-    pub(crate) sends_reports: bool,
-    /// A hash of the texts of all files.
-    pub(crate) digest: u64,
-}
-
-impl From<Config> for Setup {
-    fn from(config: Config) -> Setup {
-        Setup {
-            config,
-            client_limits: BTreeMap::new(),
-            job_digests: BTreeMap::new(),
-            allows_reload: false,
-            resuming_journals: BTreeSet::new(),
-            allowed_links: BTreeMap::new(),
-            sends_reports: true,
-            digest: 0,
-        }
-    }
-}
-
-impl Setup {
-    /// Parses the text of a main file, and returns its warnings too.
+impl Config {
+    /// Parses the text of a main file, and returns its warnings too. Flags take precedence over it.
     ///
     /// # Errors
     /// The configuration is invalid.
-    pub fn parse(text: &str, flags: &Flags) -> Result<(Setup, Vec<Problem>), Problem> {
+    pub fn parse(text: &str, flags: &Flags) -> Result<(Config, Vec<Problem>), Problem> {
         let remarks = Remarks::default();
-        let setup = Setup::parse_with(text, flags, &remarks)?;
+        let config = Config::parse_with(text, flags, &remarks)?;
 
-        Ok((setup, remarks.into_vec()))
+        Ok((config, remarks.into_vec()))
     }
 
-    pub(super) fn parse_with(text: &str, flags: &Flags, remarks: &Remarks) -> Result<Setup, Problem> {
-        let setup = super::read_document(&yaml::read(text)?, flags, remarks)?;
+    pub(super) fn parse_with(text: &str, flags: &Flags, remarks: &Remarks) -> Result<Config, Problem> {
+        let config = super::read_document(&yaml::read(text)?, flags, remarks)?;
 
-        Ok(Setup { digest: xxh3_64(text.as_bytes()), ..setup })
+        Ok(Config { digest: xxh3_64(text.as_bytes()), ..config })
     }
 
     /// Turns off health reports.
     #[must_use]
-    pub fn without_reports(self) -> Setup {
-        Setup { sends_reports: false, ..self }
-    }
-
-    pub(crate) fn limits_of(&self, client: &str) -> ClientLimits {
-        self.client_limits.get(client).cloned().unwrap_or_default()
+    pub fn without_reports(self) -> Config {
+        Config { sends_reports: false, ..self }
     }
 
     pub(super) fn add_job(&mut self, job: Job, settings: &Node) {
@@ -91,15 +49,7 @@ impl Setup {
         hash(settings, false, &mut hasher);
 
         *digest = hasher.digest();
-        if Journal::always_resumes(settings) {
-            self.resuming_journals.insert(job.name.clone());
-        }
-
-        // `Job::read` has reported any error.
-        let allowed = Section::new("scrape_configs", settings, &Remarks::default())
-            .and_then(|job| read_allowed_links(&job));
-        self.allowed_links.entry(job.name.clone()).or_default().extend(allowed.unwrap_or_default());
-        self.config.jobs.push(job);
+        self.jobs.push(job);
     }
 
     pub(super) fn add_to_digest(&mut self, text: &str) {
@@ -118,7 +68,7 @@ impl Setup {
             "`exclude_paths` has too many paths; use globs to stay within {EXCLUDED_MAX}"
         );
 
-        for job in self.config.jobs[..count].iter_mut().filter(|job| matches!(job.source, Source::Files(_))) {
+        for job in self.jobs[..count].iter_mut().filter(|job| matches!(job.source, Source::Files(_))) {
             job.rules = job.rules.iter().cloned().chain([Rule::excluding(globs.clone())]).collect();
 
             let digest = self.job_digests.entry(job.name.clone()).or_default();
