@@ -17,7 +17,7 @@ use crate::harness::until;
 const MINUTE: i64 = 60_000_000_000;
 
 /// Waits until at least `count` lines match, and returns their sorted texts.
-fn texts(node: &Client, query: &str, count: usize) -> Vec<String> {
+pub(super) fn texts(node: &Client, query: &str, count: usize) -> Vec<String> {
     until(&format!("{count} lines of {query}"), || {
         let now = node.now_ns();
         let lines = node.lines(&forward(query, now - 10 * MINUTE, now + MINUTE)).all();

@@ -4,6 +4,8 @@
 mod bad_requests;
 /// Real clients from PyPI, npm and crates.io.
 mod clients;
+/// The same bytes through every input.
+mod encodings;
 /// Timestamps and multi-line events of imported files.
 pub mod file_import;
 /// Syslog and the journal's uploader, without an agent.

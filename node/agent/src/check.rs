@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use encoding_rs::{Encoding, UTF_8};
 use grapevine_pipeline::clock::{Clock, Stamps};
 use grapevine_pipeline::entry::Entry;
 use grapevine_pipeline::labels::{FILENAME, Labels, TENANT, to_selector, visible};
 use grapevine_pipeline::stages::Now;
+use grapevine_tls::encoding::{UTF_8, named};
 
 use crate::config::{Config, Job, Limits, Source};
 use crate::discovery::{host_name, to_targets};
@@ -123,10 +123,7 @@ fn read_lines(job: &Job, content: Vec<u8>, metrics: &Metrics) -> Result<Vec<Byte
         Source::Files(files) => files.encoding.as_ref(),
         _ => None,
     };
-    let known = |name: &String| {
-        Encoding::for_label(name.as_bytes()).with_context(|| format!("unknown encoding `{name}`"))
-    };
-    let encoding = encoding.map_or(Ok(UTF_8), known)?;
+    let encoding = encoding.map_or(Ok(UTF_8), |name| named(name)).map_err(anyhow::Error::msg)?;
     let size = content.len() as u64;
     let (file, is_compressed) = inflate::open(Box::new(MemoryFile(content)))?;
     let mut tail = Tail::new(file, is_compressed, Position::default(), encoding, Arc::default())?;

@@ -10,8 +10,10 @@ use grapevine_pipeline::clock::{Clock, Stamps};
 use grapevine_pipeline::entry::Entry;
 use grapevine_pipeline::labels::{Labels, visible};
 use grapevine_pipeline::limits::LINE_BYTES_MAX;
+use grapevine_pipeline::loss::{Loss, altered};
 use grapevine_pipeline::relabel::relabel;
 use grapevine_pipeline::stages::Pipeline;
+use grapevine_tls::encoding::{UTF_8, decode};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
@@ -32,6 +34,11 @@ const LOTS_MAX: usize = 4;
 const POLL: Duration = Duration::from_millis(250);
 /// The name of the source in warnings.
 const SOURCE: &str = "standard input";
+
+const INVALID_INPUT: Loss = altered(
+    losses::INVALID_ENCODING.reason,
+    "replaced bytes that are not UTF-8 in a line; convert the input with `iconv`, or send it with `grapevine push --encoding`",
+);
 
 /// Sends standard input to all destinations, or prints what would be sent, with the labels and stages of the first job.
 ///
@@ -112,7 +119,7 @@ pub(crate) async fn run(config: &Config, clock: Arc<dyn Clock>, prints: bool) ->
 fn read_lines(input: impl Read, lots: &mpsc::Sender<Vec<Bytes>>, metrics: &Metrics) -> io::Result<()> {
     let mut input = BufReader::new(input);
     // The beginning of a character at which a long line was split, if the last line was split.
-    let (mut carried, mut is_first) = (None::<Vec<u8>>, true);
+    let mut carried = None::<Vec<u8>>;
     loop {
         let mut lines = Vec::new();
         while lines.len() < LINES_MAX && (lines.is_empty() || input.buffer().contains(&b'\n')) {
@@ -128,14 +135,12 @@ fn read_lines(input: impl Read, lots: &mpsc::Sender<Vec<Bytes>>, metrics: &Metri
                 metrics.report(&losses::LINE_SPLIT, SOURCE, 1, &"");
                 carried = Some(line.split_off(line.len() - incomplete_utf8(&line)));
             }
-            if std::mem::take(&mut is_first) && line.starts_with("\u{feff}".as_bytes()) {
-                line.drain(..3);
-            }
-            if std::str::from_utf8(&line).is_err() {
-                metrics.report(&losses::INVALID_ENCODING, SOURCE, 1, &"UTF-8");
+            let decoded = decode(&line, UTF_8);
+            if decoded.has_replacements {
+                metrics.report(&INVALID_INPUT, SOURCE, 1, &"");
             }
             if !(was_split && line.is_empty()) {
-                lines.push(Bytes::from(line));
+                lines.push(Bytes::copy_from_slice(decoded.text.as_bytes()));
             }
         }
         // Stop at the end of the input, or if the receiver is gone.
@@ -165,6 +170,11 @@ mod tests {
         let (lines, reports) = read("\u{feff}a \t\r\n\n b ".as_bytes());
         assert_eq!(lines, ["a \t", "", " b "]);
         assert_eq!(reports, 0.0);
+    }
+
+    #[test]
+    fn invalid_bytes_are_replaced_and_reported() {
+        assert_eq!(read(b"caf\xe9\n"), (vec![Bytes::from("caf\u{fffd}")], 1.0));
     }
 
     #[test]

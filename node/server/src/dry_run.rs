@@ -44,7 +44,7 @@ pub fn decode(
     let parameters: Vec<(String, String)> =
         labels.iter().map(|(name, value)| ("label".to_owned(), format!("{name}={value}"))).collect();
     let options = |protocol: Protocol| Options::new(protocol, &parameters, Arc::default());
-    let text = || records::body::text(&body, None, None);
+    let text = || records::body::text(&body, None, None).map(|text| text.bytes);
     let of_records = |protocol: Protocol| Ok(records::decode(&text()?, &options(protocol)?, context)?.0);
     match protocol {
         "jsonl" => of_records(Protocol::JsonLines),

@@ -5,6 +5,8 @@ use std::path::Path;
 use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+use crate::encoding::{UTF_8, decode};
+
 /// The certificates in a file.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     parse_certificates(&read(path)?)
@@ -34,7 +36,7 @@ fn read(path: &Path) -> Result<String, Error> {
     let bytes = std::fs::read(path).map_err(Error::Io)?;
 
     // The comments between the sections can have any encoding.
-    Ok(crate::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
+    Ok(decode(&bytes, UTF_8).text.into_owned())
 }
 
 #[cfg(test)]

@@ -1,36 +1,34 @@
-//! Reads text that holds credentials. Editors and PowerShell on Windows add a byte order mark, or write UTF-16.
+//! Reads configurations and credentials. Editors and PowerShell on Windows add a byte order mark, or write UTF-16.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
+
+use crate::encoding::{self, Encoding, UTF_8};
 
 /// Like [`decode`], for the content of a file.
 pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
     decode(&std::fs::read(path)?)
 }
 
-/// Decodes UTF-8 or UTF-16, and removes a byte order mark.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, and removes the mark. Invalid bytes are an error.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let invalid =
-        |encoding: &str| io::Error::new(ErrorKind::InvalidData, format!("the text is not valid {encoding}"));
+    let decoded = encoding::decode(bytes, UTF_8);
 
-    let text = match utf16_order(bytes) {
-        None => String::from_utf8(bytes.to_vec()).map_err(|_| invalid("UTF-8"))?,
-        Some(unit) => {
-            let (pairs, []) = bytes.as_chunks::<2>() else { return Err(invalid("UTF-16")) };
-            char::decode_utf16(pairs.iter().copied().map(unit))
-                .collect::<Result<String, _>>()
-                .map_err(|_| invalid("UTF-16"))?
-        }
+    let problem = if decoded.text.contains('\0') {
+        "the text has NUL bytes, as UTF-16 without a byte order mark does; save it as UTF-8".to_owned()
+    } else if decoded.has_replacements {
+        format!("the text is not valid {}", decoded.encoding.name())
+    } else {
+        return Ok(decoded.text.trim_start_matches('\u{feff}').to_owned());
     };
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    Err(io::Error::new(ErrorKind::InvalidData, problem))
 }
 
 /// Like [`decode`], but keeps the mark of UTF-8, because the stored hash of a password may include it.
 pub fn decode_password(bytes: &[u8]) -> io::Result<String> {
-    if is_utf16(bytes) {
-        return decode(bytes);
-    }
-    String::from_utf8(bytes.to_vec()).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+    let text = decode(bytes)?;
+
+    Ok(str::from_utf8(bytes).map_or(text, str::to_owned))
 }
 
 /// The warning about a password that has kept its mark. `source` says where it is.
@@ -46,38 +44,39 @@ pub fn trim(token: &str) -> &str {
     token.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
-/// Whether a text that starts with these bytes is in UTF-16.
+/// Whether a text starts with the byte order mark of UTF-16.
 pub fn is_utf16(start: &[u8]) -> bool {
-    utf16_order(start).is_some()
-}
-
-fn utf16_order(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
-    match start {
-        [0xFF, 0xFE, ..] | [1..=0x7F, 0, ..] => Some(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] | [0, 1..=0x7F, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    }
+    Encoding::for_bom(start).is_some_and(|(encoding, _)| encoding != UTF_8)
 }
 
 #[cfg(test)]
 mod tests {
     use super::decode;
 
-    #[test]
-    fn each_encoding_gives_the_same_text_with_and_without_a_mark() {
-        for text in ["pä🔑\r\n", "\u{feff}pä🔑\r\n"] {
-            let utf16 = |order: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(order));
+    fn utf16(text: &str) -> [Vec<u8>; 2] {
+        [u16::to_le_bytes, u16::to_be_bytes].map(|order| text.encode_utf16().flat_map(order).collect())
+    }
 
-            for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-                assert_eq!(decode(&bytes).unwrap(), "pä🔑\r\n");
-            }
+    #[test]
+    fn each_encoding_with_a_mark_gives_the_same_text() {
+        let (text, marked) = ("pä🔑\r\n", "\u{feff}pä🔑\r\n");
+
+        for bytes in utf16(marked).into_iter().chain([text.into(), marked.into()]) {
+            assert_eq!(decode(&bytes).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn utf16_without_a_mark_is_an_error_that_names_the_cause() {
+        for bytes in utf16("a = 1").into_iter().chain(utf16("pä🔑")) {
+            assert!(decode(&bytes).unwrap_err().to_string().contains("UTF-16 without a byte order mark"));
         }
     }
 
     #[test]
     fn invalid_text_is_an_error_that_names_the_encoding() {
         for (bytes, encoding) in
-            [(&b"p\xe4"[..], "UTF-8"), (b"\xff\xfea", "UTF-16"), (b"\xff\xfe\x00\xd8", "UTF-16")]
+            [(&b"p\xe4"[..], "UTF-8"), (b"\xff\xfea", "UTF-16LE"), (b"\xff\xfe\x00\xd8", "UTF-16LE")]
         {
             assert!(decode(bytes).unwrap_err().to_string().ends_with(encoding));
         }

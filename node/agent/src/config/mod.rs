@@ -1,7 +1,7 @@
 //! Parses a Promtail configuration: destinations, jobs and the positions file.
 //!
-//! The text is first loaded as a [`yaml`](grapevine_pipeline::yaml) tree. Deprecated forms are still accepted. Settings that Promtail ignores
-//! cause a warning, and mistakes that would lose lines cause an error that says how to fix them.
+//! The text is first loaded as a [`yaml`](grapevine_pipeline::yaml) tree. Deprecated forms are still accepted. Settings that
+//! Promtail ignores cause a warning, and mistakes that would lose lines cause an error that says how to fix them.
 
 mod assemble;
 mod client;

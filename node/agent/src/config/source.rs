@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use grapevine_pipeline::labels::Labels;
 use grapevine_pipeline::yaml::{Node, Problem, Remarks, Section, Unknown};
+use grapevine_tls::encoding::{self, Encoding};
 
 use super::client::{Login, Tls, login, tls};
 use super::ignored::report_ignored;
@@ -223,6 +224,8 @@ pub struct Syslog {
     pub keeps_message: bool,
     /// Whether messages are in RFC 3164 format.
     pub is_old: bool,
+    /// The encoding of messages without a byte order mark.
+    pub encoding: &'static Encoding,
     /// The maximum message size in bytes.
     pub bytes_max: usize,
     /// Its certificate, if connections are encrypted.
@@ -256,6 +259,8 @@ impl Syslog {
             keeps_time: section.truth("use_incoming_timestamp")?.unwrap_or(false),
             keeps_message: section.truth("use_rfc5424_message")?.unwrap_or(false),
             is_old: format == "rfc3164",
+            encoding: encoding::for_syslog(section.text("encoding")?.as_deref().unwrap_or("utf-8"))
+                .map_err(|message| Problem::new(node.line, message))?,
             bytes_max: section.bytes("max_message_length")?.filter(|bytes| *bytes > 0).unwrap_or(64 << 10),
             tls: tls(section.section("tls_config")?)?,
         };

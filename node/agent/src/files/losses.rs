@@ -42,7 +42,7 @@ pub(crate) const LINE_CONTINUED: Loss = altered(
 );
 pub(crate) const INVALID_ENCODING: Loss = altered(
     "invalid_encoding",
-    "a line is not valid in the job's encoding and will show replacement characters; set `encoding`",
+    "replaced invalid bytes in a line; set the job's `encoding` to that of the source",
 );
 pub(crate) const NUL_BYTES: Loss = altered("nul_bytes", "skipped NUL bytes before a line");
 

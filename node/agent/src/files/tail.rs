@@ -11,6 +11,7 @@ use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use grapevine_pipeline::limits::LINE_BYTES_MAX;
 use grapevine_pipeline::receipt::{Ledger, Origin, Receipts};
+use grapevine_tls::encoding::{Decoded, decode};
 use memchr::memchr;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -675,8 +676,10 @@ impl Tail {
         }
         // One check of the whole chunk is much faster than one for each line.
         if self.encoding == UTF_8 && Encoding::utf8_valid_up_to(bytes) < bytes.len() {
-            let invalid = texts.iter().filter(|text| std::str::from_utf8(text).is_err());
-            self.alterations.invalid += invalid.count() as u64;
+            for text in texts.iter_mut().filter(|text| str::from_utf8(text).is_err()) {
+                *text = decode(text, UTF_8).text.into_owned().into();
+                self.alterations.invalid += 1;
+            }
         }
         texts
     }
@@ -684,8 +687,8 @@ impl Tail {
     /// Strips the line ending and converts the line to UTF-8.
     fn text(&mut self, line: Bytes) -> Bytes {
         if self.encoding != UTF_8 {
-            let (text, is_invalid) = self.encoding.decode_without_bom_handling(&line);
-            self.alterations.invalid += u64::from(is_invalid);
+            let Decoded { text, has_replacements, .. } = decode(&line, self.encoding);
+            self.alterations.invalid += u64::from(has_replacements);
             return Bytes::copy_from_slice(text.trim_end_matches('\n').trim_end_matches('\r').as_bytes());
         }
         let mut end = line.len();

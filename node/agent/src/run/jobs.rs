@@ -54,9 +54,7 @@ impl PreparedJob {
         let mut encoding = UTF_8;
         match &job.source {
             Source::Files(Files { encoding: Some(name), .. }) => {
-                encoding = Encoding::for_label(name.as_bytes()).with_context(|| {
-                    format!("unknown encoding `{name}`; expected a name such as windows-1252 or utf-16")
-                })?;
+                encoding = grapevine_tls::encoding::named(name).map_err(anyhow::Error::msg)?;
             }
             Source::Docker(daemons) => daemons.iter().try_for_each(docker::check)?,
             _ => {}

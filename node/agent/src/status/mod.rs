@@ -124,6 +124,7 @@ impl Status {
         status.problems.extend(shares::unresponsive().iter().map(ToString::to_string).chain(problems));
         status.problems.dedup();
         status.warnings.extend(uncollected);
+        status.warnings.extend(health.encoding_warnings());
         status.warnings.extend(
             has_lost.then(|| "lines were lost recently; the agent's log explains each loss".to_owned()),
         );
@@ -160,4 +161,28 @@ pub fn unsent_bytes(positions: &Path) -> u64 {
     let batches = files.filter(|file| file.path().extension().is_some_and(|ending| ending == WAITING));
 
     batches.map(|file| file.metadata().map_or(0, |found| found.len()).max(1)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use grapevine_pipeline::syslog::record::INVALID_BYTES;
+
+    use super::Status;
+    use crate::files::losses::{INVALID_ENCODING, NUL_BYTES};
+    use crate::metrics::Metrics;
+
+    #[test]
+    fn a_source_with_invalid_bytes_is_named_with_its_setting() {
+        let metrics = Metrics::default();
+        for (loss, source) in
+            [(INVALID_ENCODING, "/a.log"), (NUL_BYTES, "/b.log"), (INVALID_BYTES, "10.0.0.7")]
+        {
+            metrics.report(&loss, source, 1, &"");
+        }
+
+        let warnings = Status::of_running(&[], &metrics).warnings;
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings[0].starts_with("/a.log: ") && warnings[0].contains("`encoding`"));
+        assert!(warnings[1].starts_with("10.0.0.7: ") && warnings[1].contains("`syslog.encoding`"));
+    }
 }

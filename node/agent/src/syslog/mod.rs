@@ -74,15 +74,15 @@ impl Receiver {
     /// The line of a frame. Returns `None` if it has no text, or if a relabeling rule drops it.
     fn line(&self, frame: &Frame, sender: IpAddr, now: i64) -> Option<(Arrived, Metadata)> {
         let metrics = &self.fan.shared().metrics;
-        let Record { message, written_time, has_header } = Record::read(frame, sender, now, self);
+        let Record { message, written_time, has_header } =
+            Record::read(frame, self.config.encoding, sender, now, self);
         let address = sender.to_string();
         if !has_header && !frame.bytes.is_empty() {
             metrics.add(&SYSLOG_ERRORS, &[], 1.0);
         }
         let keeps_header = self.config.keeps_message && has_header;
-        let Some(line) =
-            (if keeps_header { Some(record::decode(&frame.bytes).into_owned()) } else { message.text })
-        else {
+        let whole = keeps_header.then(|| record::decode(frame, self.config.encoding).text.into_owned());
+        let Some(line) = whole.or(message.text) else {
             metrics.add(&SYSLOG_EMPTY, &[], 1.0);
             self.report(&EMPTY, &address, 1, &"");
             return None;
@@ -239,6 +239,10 @@ mod tests {
 
     /// The entries of some messages, and the number of alterations that were reported for `reason`.
     async fn receive(messages: Vec<Bytes>, reason: &str) -> (Vec<Entry>, Option<f64>) {
+        receive_in("utf-8", messages, reason).await
+    }
+
+    async fn receive_in(encoding: &str, messages: Vec<Bytes>, reason: &str) -> (Vec<Entry>, Option<f64>) {
         let config = Syslog {
             listen: String::new(),
             is_udp: false,
@@ -248,6 +252,7 @@ mod tests {
             keeps_time: true,
             keeps_message: false,
             is_old: false,
+            encoding: grapevine_tls::encoding::named(encoding).unwrap(),
             bytes_max: 8192,
             tls: Tls::default(),
         };
@@ -284,9 +289,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_that_are_not_utf8_are_kept_and_reported() {
-        let (entries, reported) =
-            receive(vec![Bytes::from_static(b"<14>K\xFChlung \xC3\xA4")], "invalid_utf8").await;
-        assert_eq!((&entries[0].line[..], reported), ("Kühlung ä".as_bytes(), Some(1.0)));
+    async fn messages_are_read_in_the_encoding_of_the_job_unless_they_are_marked() {
+        let messages =
+            [&b"<14>K\xFChlung"[..], "<14>1 - h a - - - \u{feff}Kühlung".as_bytes()].map(Bytes::from_static);
+
+        for (encoding, first, expected) in
+            [("utf-8", "K\u{fffd}hlung", Some(1.0)), ("latin1", "Kühlung", None)]
+        {
+            let (entries, reported) = receive_in(encoding, messages.to_vec(), "invalid_utf8").await;
+            assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.line.clone())), [first, "Kühlung"]);
+            assert_eq!(reported, expected);
+        }
     }
 }

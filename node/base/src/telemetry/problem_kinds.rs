@@ -246,6 +246,8 @@ pub static KINDS: &[Kind] = &[
         "An agent runs an older release than the node."),
     kind("too_many_host_names", Per::Subject, Risk::None, "the label `host` and the list of hosts",
         "A sender has more values than its limit in a field that is taken for the host, such as the visitors of a web server."),
+    kind("invalid_encoding", Per::Subject, Risk::None, "the characters outside ASCII in the lines of that sender",
+        "A syslog sender uses another encoding than `syslog.encoding`, so some of its bytes are replaced."),
     kind("host_list_full", Per::Cluster, Risk::None, "the monitoring of further hosts",
         "The list of hosts has reached its limit."),
     kind("unsafe_link", Per::Node, Risk::NewLines, "the lines of that file",

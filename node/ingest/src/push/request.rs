@@ -123,9 +123,8 @@ fn loki(
     let naming = context.naming();
     let unpacked = content::unpack(body, encoding, format).map_err(|error| binary::explain(error, body))?;
     if format == Format::Json {
-        let text = charset::utf8(unpacked, headers.content_type)?;
-        return json::decode(text.clone(), shape, naming, context.cache)
-            .map_err(|error| binary::explain(error, &text));
+        return of_json(&unpacked, headers, |text| json::decode(text, shape, naming, context.cache))
+            .map_err(|error| binary::explain(error, &unpacked));
     }
     let mut batch = protobuf::decode(unpacked, naming, context.cache)?;
     if encoding == Encoding::Plain {
@@ -137,11 +136,26 @@ fn loki(
 
 fn opentelemetry(headers: Headers<'_>, body: &Bytes, context: &Context<'_>) -> Result<PushBatch, PushError> {
     let format = OtlpFormat::of(headers.content_type)?;
-    let mut unpacked = otlp::unpack(body, headers.content_encoding)?;
-    if format == OtlpFormat::Json {
-        unpacked = charset::utf8(unpacked, headers.content_type)?;
+    let unpacked = otlp::unpack(body, headers.content_encoding)?;
+    let decode =
+        |body: Bytes| otlp::decode(&body, format, &context.limits.otlp_config, context.naming(), context.now);
+
+    if format == OtlpFormat::Json { of_json(&unpacked, headers, decode) } else { decode(unpacked) }
+}
+
+/// Passes the text of a body to `decode`, and notes in the batch if bytes were replaced.
+fn of_json(
+    body: &Bytes,
+    headers: Headers<'_>,
+    decode: impl FnOnce(Bytes) -> Result<PushBatch, PushError>,
+) -> Result<PushBatch, PushError> {
+    let text = charset::utf8(body, headers.content_type)?;
+    let mut batch = decode(text.bytes)?;
+
+    if text.has_replacements {
+        batch.origin.count(charset::INVALID_BODY, 1);
     }
-    otlp::decode(&unpacked, format, &context.limits.otlp_config, context.naming(), context.now)
+    Ok(batch)
 }
 
 /// Adds the labels of a backfill, which only the header may set.

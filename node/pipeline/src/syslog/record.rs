@@ -1,9 +1,9 @@
 //! Turns a frame into a line with its header fields, and reports what had to be changed. The agent and the node share it.
 
-use std::borrow::Cow;
 use std::net::IpAddr;
 
-use encoding_rs::WINDOWS_1252;
+use grapevine_tls::encoding::{self, Decoded, Encoding, UTF_8};
+use memchr::memmem;
 
 use super::frame::Frame;
 use super::listen::Take;
@@ -32,10 +32,11 @@ const INCOMPLETE: Loss = Loss {
     reason: "incomplete_message",
     message: "a syslog connection ended in the middle of a message; keeping the part that arrived",
 };
-const NOT_UTF8: Loss = Loss {
+/// Reported for a message in which bytes were replaced.
+pub const INVALID_BYTES: Loss = Loss {
     effect: Effect::Altered,
     reason: "invalid_utf8",
-    message: "a syslog message is not valid UTF-8; reading the invalid bytes as windows-1252",
+    message: "replaced invalid bytes in a syslog message; set `syslog.encoding` to the sender's encoding",
 };
 
 /// A parsed frame.
@@ -51,17 +52,24 @@ pub struct Record {
 
 impl Record {
     /// Parses a frame from `sender`, and reports alterations to `taker`.
-    pub fn read(frame: &Frame, sender: IpAddr, now: i64, taker: &dyn Take) -> Record {
-        let text = decode(&frame.bytes);
-        let is_decoded = matches!(text, Cow::Owned(_));
-        for (applies, loss) in
-            [(frame.is_split, &TOO_LONG), (frame.is_incomplete, &INCOMPLETE), (is_decoded, &NOT_UTF8)]
-        {
+    pub fn read(
+        frame: &Frame,
+        encoding: &'static Encoding,
+        sender: IpAddr,
+        now: i64,
+        taker: &dyn Take,
+    ) -> Record {
+        let Decoded { text, encoding, has_replacements } = decode(frame, encoding);
+        for (applies, loss) in [
+            (frame.is_split, &TOO_LONG),
+            (frame.is_incomplete, &INCOMPLETE),
+            (has_replacements, &INVALID_BYTES),
+        ] {
             if applies {
                 taker.report(loss, &sender.to_string(), 1, &"");
             }
         }
-        let header = frame.continues.as_deref().map(decode);
+        let header = frame.continues.as_deref().map(|header| encoding::decode(header, encoding).text);
         let parsed = message::parse(header.as_deref().unwrap_or(&text), now);
         let has_header = parsed.is_some();
         let (mut message, written_time) = parsed.unwrap_or_default();
@@ -73,15 +81,10 @@ impl Record {
     }
 }
 
-/// Decodes UTF-8. Invalid bytes are read as windows-1252, which has a character for each, so that none is lost.
-pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
-    if let Ok(text) = str::from_utf8(bytes) {
-        return Cow::Borrowed(text);
-    }
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.push_str(&WINDOWS_1252.decode_without_bom_handling(chunk.invalid()).0);
-    }
-    Cow::Owned(text)
+/// Decodes a whole frame. RFC 5424 marks a message as UTF-8 with a byte order mark after the header.
+pub fn decode<'f>(frame: &'f Frame, encoding: &'static Encoding) -> Decoded<'f> {
+    let start = frame.continues.as_ref().unwrap_or(&frame.bytes);
+    let is_utf8 = encoding == UTF_8 || memmem::find(start, " \u{feff}".as_bytes()).is_some();
+
+    encoding::decode(&frame.bytes, if is_utf8 { UTF_8 } else { encoding })
 }

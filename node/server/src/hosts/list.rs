@@ -9,6 +9,7 @@ use grapevine_base::policy::HostIdentity;
 use grapevine_base::runtime::budget;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
+use grapevine_base::telemetry::problems::Problems;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of, is_placeholder};
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 
 use super::diagnosis::{Context, Host};
 use super::findings::Finding;
+use super::invalid_encoding::InvalidSenders;
 use super::json::{HostList, HostState, HostStatus};
 use super::name_limit::NameLimit;
 use super::table::{CLONE_SECONDS, Table};
@@ -43,6 +45,7 @@ pub(crate) struct Hosts {
     pub(super) unknown: Arc<UnknownHosts>,
     pub(super) replication: Option<Arc<Replication>>,
     pub(crate) names: NameLimit,
+    pub(crate) invalid_senders: InvalidSenders,
     pub(super) table: Mutex<Table>,
     pub(super) defaults: Mutex<Defaults>,
     /// Whether the node has just restarted, so that its sightings may be outdated.
@@ -87,6 +90,7 @@ impl Hosts {
             unknown,
             replication,
             names: NameLimit::new(config),
+            invalid_senders: InvalidSenders::default(),
             is_starting: AtomicBool::new(table.len > 0),
             table: Mutex::new(table),
             defaults: Mutex::new(config.hosts.clone()),
@@ -98,6 +102,13 @@ impl Hosts {
 
     pub(crate) fn reload(&self, config: &Config) {
         *lock(&self.defaults) = config.hosts.clone();
+    }
+
+    /// Reports a syslog sender whose messages have invalid bytes. The monitor ends the report.
+    pub(crate) fn report_invalid_encoding(&self, sender: &str, problems: &Problems) {
+        if self.invalid_senders.report(sender, problems) {
+            self.first_host.notify_one();
+        }
     }
 
     /// Waits for the first host or invitation.

@@ -14,6 +14,7 @@
 //! restored        finds the hosts whose lines a restore has lost
 //! unknown         remembers the names in rejected credentials
 //! name_limit      limits the host names that are taken from one sender's fields
+//! invalid_encoding reports the syslog senders whose bytes are replaced
 //! monitor         advances the listening time, publishes the findings, and saves the table
 //! sharing         replicates the table
 //! visibility      applies access by label
@@ -30,6 +31,7 @@ pub(crate) mod enrollment;
 mod expiry;
 pub(crate) mod findings;
 mod former_names;
+mod invalid_encoding;
 pub mod joined;
 pub mod json;
 mod labels;

@@ -11,6 +11,7 @@ use grapevine_ingest::tenant::SINGLE_TENANT;
 use grapevine_pipeline::host_protocol::REPORT_INTERVAL;
 use grapevine_ruler::Labels;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::absent_nodes::unreachable;
 use super::findings::{self, Finding, Urgency};
@@ -83,6 +84,7 @@ impl Monitor {
             if has_alerts { found.as_slice() } else { &[] },
         );
         self.hosts.names.publish(&self.metrics.problems);
+        self.hosts.invalid_senders.expire(Instant::now(), &self.metrics.problems);
         self.publish_problem_metrics(&found);
         self.remove_abandoned();
         self.update_registry();

@@ -10,10 +10,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use encoding_rs::Encoding;
 use grapevine_agent::send::link::Link;
 use grapevine_base::config::units::ByteSize;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_base::tls::encoding::{self, Encoding};
 use grapevine_pipeline::events::{Boundaries, Boundary, Recognizer};
 use grapevine_pipeline::timestamp::format::TimeFormat;
 use grapevine_pipeline::timestamp::{LineClock, Timestamp};
@@ -86,7 +86,7 @@ pub(crate) struct PushArgs {
     #[arg(long = "format-file", value_name = "FILE")]
     format_files: Vec<PathBuf>,
     /// Encoding of input that is not UTF-8 and has no byte order mark, such as windows-1251 or shift_jis.
-    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    #[arg(long, value_name = "NAME", value_parser = encoding::named)]
     encoding: Option<&'static Encoding>,
     /// Limit the average upload rate, such as 4KB on a metered link. By default, or with 0, there is no limit.
     #[arg(long, value_name = "SIZE")]
@@ -100,12 +100,6 @@ pub(crate) struct PushArgs {
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
-}
-
-fn encoding(name: &str) -> Result<&'static Encoding, String> {
-    let unknown =
-        || "unknown encoding; use a WHATWG encoding name, such as windows-1252, koi8-r or gbk".to_owned();
-    Encoding::for_label(name.as_bytes()).ok_or_else(unknown)
 }
 
 /// Runs the command.
@@ -202,12 +196,10 @@ struct Report {
 
 impl Report {
     fn of_decoding(lines: &Lines, name: &str) -> Report {
-        let foreign =
-            "had bytes that are not UTF-8 and were read as windows-1252; set --encoding if that is wrong";
-        let replaced = "had bytes that are invalid in their encoding and were replaced with U+FFFD";
+        let replaced =
+            "had invalid bytes, which were replaced with U+FFFD; name the encoding with --encoding";
 
         let mut report = Report::default();
-        report.warn(lines.foreign, false, name, foreign);
         report.warn(lines.replaced, true, name, replaced);
         report.warn(lines.padded, false, name, "started with NUL bytes, which were removed");
 

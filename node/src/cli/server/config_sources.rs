@@ -132,11 +132,11 @@ fn credentials() -> Result<Vec<(String, String)>> {
     let given = |key: &&str| Path::new(&folder).join(key).exists();
     let file = |key: &str| Path::new(&folder).join(key);
     let text = |key: &str| -> Result<_> {
-        let decoded = read(&file(key))?;
         // A byte order mark is a part of the cluster key, which must not change in an upgrade.
         let exact = (key == "cluster.key").then(|| std::fs::read_to_string(file(key)).ok()).flatten();
+        let text = exact.map_or_else(|| read(&file(key)), Ok)?;
 
-        Ok((variable_of(key), exact.unwrap_or(decoded).trim_end().to_owned()))
+        Ok((variable_of(key), text.trim_end().to_owned()))
     };
     let texts = CREDENTIALS.into_iter().filter(given).map(text);
     let files = CREDENTIAL_FILES.into_iter().filter(given);

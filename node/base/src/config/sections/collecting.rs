@@ -22,6 +22,9 @@ table! {
         /// Whether lines get the timestamp in their header instead of their arrival time. A line with an impossible timestamp
         /// gets its arrival time, and the original is kept as metadata.
         use_incoming_timestamp: bool = false,
+        /// Encoding of messages that have no byte order mark, such as `windows-1252` or `shift_jis`. Invalid bytes are replaced
+        /// with U+FFFD, with a warning.
+        encoding: String = "utf-8".to_owned(),
         /// Maximum length of a message. A longer one is split into several lines of the same stream, with a warning.
         max_message_length: ByteSize = ByteSize::kib(8),
         /// How long a connection is silent before TCP keepalive probes start. It stays open as long as the sender responds.
@@ -75,6 +78,7 @@ impl Syslog {
     /// What is wrong, and the way out.
     pub fn validate(&self) -> Result<(), String> {
         check_address("syslog.listen_address", &self.listen_address, 514)?;
+        grapevine_tls::encoding::for_syslog(&self.encoding)?;
         let most = self.max_message_length;
         if !(ByteSize(480)..=ByteSize::mib(1)).contains(&most) {
             return Err(format!("`syslog.max_message_length` = `{most}` must be from `480B` to `1MB`"));
@@ -113,6 +117,12 @@ mod tests {
         for length in [0, 100, 2 << 20] {
             syslog("", length).validate().unwrap_err();
         }
+    }
+
+    #[test]
+    fn an_unknown_encoding_is_rejected() {
+        let error = Syslog { encoding: "klingon".into(), ..Syslog::default() }.validate().unwrap_err();
+        assert!(error.contains("`syslog.encoding`: unknown encoding `klingon`"), "{error}");
     }
 
     #[test]

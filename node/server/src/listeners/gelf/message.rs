@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use grapevine_base::tls::encoding::{UTF_8, decode};
 use grapevine_ingest::push::formats::lines::Line;
 use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_logql::severity::Severity;
@@ -117,10 +118,8 @@ impl Message {
 
 /// The text without a byte order mark and trailing delimiters.
 fn text_of(bytes: &[u8]) -> Cow<'_, str> {
-    let bytes = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(bytes);
     let bytes = &bytes[..bytes.iter().rposition(|byte| !b"\0\r\n".contains(byte)).map_or(0, |last| last + 1)];
-    // The strict check is several times faster.
-    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
+    decode(bytes, UTF_8).text
 }
 
 /// The fields of an object in their order, repeated names included. A value that is not a string is its JSON text.

@@ -136,6 +136,13 @@ impl Intake {
         }
     }
 
+    /// Makes `doctor` name a syslog sender whose messages have invalid bytes.
+    pub(crate) fn report_invalid_encoding(&self, sender: &str) {
+        if let Some((hosts, node)) = self.hosts().zip(self.node.as_ref()) {
+            hosts.report_invalid_encoding(sender, &node.metrics.problems);
+        }
+    }
+
     /// Whether the tenant's limits and retention accept a line of this stream with this timestamp.
     pub(crate) fn accepts_time(&self, labels: &[(String, String)], time: i64, now: i64) -> bool {
         let limits = self.limits();

@@ -1,4 +1,4 @@
-//! The node's syslog port. The agent crate reads the sockets and parses the messages, and the distributor stores them.
+//! The node's syslog port. The pipeline crate reads the sockets and parses the messages, and the distributor stores them.
 
 pub(crate) mod intake;
 pub(crate) mod port;

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
 use grapevine_base::config::sections::collecting::Syslog;
+use grapevine_base::tls::encoding::{self, Encoding};
 use grapevine_ingest::push::formats::lines::{Line, StreamLines};
 use grapevine_ingest::push::labeling::metadata::normal_name;
 use grapevine_logql::level::CONTAINER_TAG;
@@ -16,7 +17,9 @@ use grapevine_pipeline::syslog::frame::Frame;
 use grapevine_pipeline::syslog::listen::{Take, Transport};
 use grapevine_pipeline::syslog::message::Message;
 use grapevine_pipeline::syslog::names::{Names, TOO_MANY_NAMES};
-use grapevine_pipeline::syslog::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP, Record};
+use grapevine_pipeline::syslog::record::{
+    EMPTY, IMPOSSIBLE_TIMESTAMP, INVALID_BYTES, ORIGINAL_TIMESTAMP, Record,
+};
 
 use super::intake::{Input, Intake, Sender};
 
@@ -28,6 +31,7 @@ pub(crate) struct Receiver {
     intake: Intake,
     stamps: Stamps,
     keeps_time: bool,
+    encoding: &'static Encoding,
     names: Mutex<Names>,
 }
 
@@ -37,13 +41,15 @@ impl Receiver {
             intake,
             stamps: Stamps::default(),
             keeps_time: config.use_incoming_timestamp,
+            encoding: encoding::for_syslog(&config.encoding).expect("the settings have been validated"),
             names: Mutex::new(Names::new(config.max_hosts_per_sender, config.max_apps_per_host)),
         }
     }
 
     /// The labels and the line of a frame, or `None` if it has no text.
     pub(crate) fn line(&self, frame: &Frame, sender: IpAddr, arrival: i64) -> Option<(Pairs, Line)> {
-        let Record { mut message, written_time, .. } = Record::read(frame, sender, arrival, self);
+        let Record { mut message, written_time, .. } =
+            Record::read(frame, self.encoding, sender, arrival, self);
         let Some(text) = message.text.take() else {
             self.report(&EMPTY, &sender.to_string(), 1, &"");
             return None;
@@ -111,6 +117,9 @@ impl Take for Receiver {
 
     fn report(&self, loss: &Loss, source: &str, count: u64, detail: &dyn Display) {
         self.intake.report(loss, source, count, detail);
+        if *loss == INVALID_BYTES {
+            self.intake.report_invalid_encoding(source);
+        }
     }
 }
 
@@ -140,10 +149,13 @@ fn level(severity: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use grapevine_base::config::sections::collecting::Syslog;
     use grapevine_ingest::tenant::SINGLE_TENANT;
     use grapevine_pipeline::syslog::frame::of_datagram;
     use grapevine_pipeline::syslog::listen::{Take, Transport};
+    use tokio::time::Instant;
 
     use super::Receiver;
     use crate::listeners::syslog::intake::{Intake, NodeParts};
@@ -195,6 +207,22 @@ mod tests {
         assert_eq!(lines(&bed, query).await, ["lease"]);
         assert_eq!(lines(&bed, r#"{host="10.0.0.7"}"#).await, ["no header"]);
         assert_reported(&bed, "empty_message", 1).await;
+    }
+
+    #[tokio::test]
+    async fn doctor_names_a_sender_of_invalid_bytes_until_it_has_stopped() {
+        let (bed, receiver) = start(&[]).await;
+        let frames = of_datagram(b"<14>1 - h a - - - caf\xe9", 8192).into_iter();
+        receiver.take(frames.map(|frame| ([10, 0, 0, 7].into(), frame)).collect(), Transport::Udp).await;
+        assert_eq!(lines(&bed, r#"{host="h"}"#).await, ["caf\u{fffd}"]);
+        assert_reported(&bed, "invalid_utf8", 1).await;
+
+        let problems = &bed.node.metrics.problems;
+        let problem = problems.find("invalid_encoding", "10.0.0.7").unwrap();
+        assert!(problem.description.contains("10.0.0.7") && problem.fix.contains("`syslog.encoding`"));
+
+        bed.node.hosts.invalid_senders.expire(Instant::now() + Duration::from_secs(3600), problems);
+        assert_eq!(problems.find("invalid_encoding", "10.0.0.7"), None);
     }
 
     #[tokio::test]

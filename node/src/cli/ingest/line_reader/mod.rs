@@ -1,8 +1,7 @@
 //! Reads lines from a file or a pipe, handling compression, text encodings and line endings.
 //!
-//! Binary input is rejected before anything is sent, with a command that converts it to text. An encoding is
-//! detected by its byte order mark. Legacy encodings such as Latin-1 cannot be detected, so lines that are
-//! not UTF-8 are read as windows-1252 and counted.
+//! Binary input is rejected before anything is sent, with a command that converts it to text. The encoding is that of the
+//! byte order mark, or else the named one, or else UTF-8.
 
 mod framing;
 mod json_array;
@@ -11,10 +10,9 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use grapevine_base::shell::quote;
-use grapevine_ingest::push::body::charset::marked;
+use grapevine_base::tls::encoding::{self, Decoded, Encoding, UTF_8};
 use grapevine_pipeline::compression::{Codec, FILE_WINDOW_KIB};
 
 use self::json_array::InvalidArray;
@@ -53,14 +51,11 @@ pub(crate) struct NoText {
 /// Reads lines one at a time.
 pub(crate) struct Lines {
     text: BufReader<Source>,
-    /// The encoding of lines that are not UTF-8.
-    fallback: &'static Encoding,
-    /// Lines read so far, and how many of them were not UTF-8.
+    /// Lines read so far.
     pub(crate) read: u64,
-    pub(crate) foreign: u64,
     /// Lines from whose start NUL bytes were removed.
     pub(crate) padded: u64,
-    /// Lines with a replacement character, if the text is decoded from another encoding.
+    /// Lines in which invalid bytes were replaced.
     pub(crate) replaced: u64,
     /// What is wrong with the JSON array that the input holds. It is set at the end of the input.
     pub(crate) array_error: Option<String>,
@@ -100,9 +95,12 @@ impl Lines {
         }
         let begin = source.fill_buf()?;
         let begin = &begin[..begin.len().min(PROBE_BYTES)];
-        let encoding = marked(begin).or(encoding);
+        // The mark of UTF-32 begins like that of UTF-16.
+        let marked = Encoding::for_bom(begin).filter(|_| !begin.starts_with(b"\xFF\xFE\0\0"));
+        let encoding = marked.map(|(marked, _)| marked).or(encoding);
         let is_decoded = encoding.is_some_and(|encoding| encoding != UTF_8);
         let text: Source = match encoding {
+            // Lines can be split only in UTF-8, so the stream is converted first.
             // BOM sniffing is off because it would block until more bytes arrive.
             Some(found) if found != UTF_8 => Box::new(
                 DecodeReaderBytesBuilder::new().encoding(Some(found)).bom_sniffing(false).build(source),
@@ -113,16 +111,7 @@ impl Lines {
             }
         };
         let text = framing::into_lines(BufReader::with_capacity(BUFFER_BYTES, text))?;
-        Ok(Lines {
-            text,
-            fallback: WINDOWS_1252,
-            read: 0,
-            foreign: 0,
-            padded: 0,
-            replaced: 0,
-            array_error: None,
-            is_decoded,
-        })
+        Ok(Lines { text, read: 0, padded: 0, replaced: 0, array_error: None, is_decoded })
     }
 
     /// The next line without its line ending, or `None` at the end.
@@ -153,16 +142,11 @@ impl Lines {
         // Leading NUL bytes appear if a file was truncated while its writer kept its offset.
         let zeros = text.iter().take_while(|byte| **byte == 0).count();
         self.padded += u64::from(zeros > 0);
-        self.replaced +=
-            u64::from(self.is_decoded && memchr::memmem::find(text, "\u{fffd}".as_bytes()).is_some());
-        Ok(Some(match std::str::from_utf8(&text[zeros..]) {
-            Ok(text) if self.read == 1 => text.trim_start_matches('\u{feff}').to_owned(),
-            Ok(text) => text.to_owned(),
-            Err(_) => {
-                self.foreign += 1;
-                self.fallback.decode_without_bom_handling(&text[zeros..]).0.into_owned()
-            }
-        }))
+
+        let Decoded { text, has_replacements, .. } = encoding::decode(&text[zeros..], UTF_8);
+        // The converter of the stream does not say where it has replaced bytes.
+        self.replaced += u64::from(has_replacements || self.is_decoded && text.contains('\u{fffd}'));
+        Ok(Some(text.into_owned()))
     }
 
     /// Whether another complete line is buffered.
@@ -182,6 +166,12 @@ fn check(begin: &[u8], name: &str) -> io::Result<()> {
     if begin.get(257..262) == Some(b"ustar") {
         return refuse("a tar archive", "tar -xOf FILE");
     }
+    if let Some(encoding) = encoding::unmarked_utf16(begin) {
+        return refuse(
+            "probably UTF-16 without a byte order mark",
+            &format!("iconv -f {encoding} -t utf-8 FILE"),
+        );
+    }
     let text = begin.iter().skip_while(|byte| **byte == 0);
     if text.copied().any(|byte| byte == 0) {
         return refuse("a binary file (it contains NUL bytes)", "strings FILE");
@@ -193,7 +183,7 @@ fn check(begin: &[u8], name: &str) -> io::Result<()> {
 mod tests {
     use std::io::Cursor;
 
-    use encoding_rs::{Encoding, KOI8_R};
+    use encoding_rs::{Encoding, KOI8_R, UTF_16LE};
     use grapevine_pipeline::compression::Codec;
     use grapevine_pipeline::compression::samples::{self, packed};
     use proptest::prelude::*;
@@ -207,7 +197,7 @@ mod tests {
         while let Some(line) = lines.line().map_err(|error| error.to_string())? {
             all.push(line);
         }
-        Ok((all, lines.foreign))
+        Ok((all, lines.replaced))
     }
 
     fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -232,10 +222,10 @@ mod tests {
     }
 
     #[test]
-    fn encodings_without_a_mark_are_read_as_far_as_they_tell() {
+    fn text_without_a_mark_is_read_in_the_named_encoding_or_as_utf8() {
         let lines = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect::<Vec<_>>();
-        assert_eq!(read(&utf16("ab\nc", u16::to_le_bytes), None), Ok((lines(&["ab", "c"]), 0)));
-        assert_eq!(read(b"K\xFChlung\nok\n", None), Ok((lines(&["Kühlung", "ok"]), 1)));
+        assert_eq!(read(&utf16("ab\nc", u16::to_le_bytes), Some(UTF_16LE)), Ok((lines(&["ab", "c"]), 0)));
+        assert_eq!(read(b"K\xFChlung\nok\n", None), Ok((lines(&["K\u{fffd}hlung", "ok"]), 1)));
         assert_eq!(read(b"\xEE\xC5\xD4\n", Some(KOI8_R)), Ok((lines(&["Нет"]), 0)));
         assert_eq!(read(b"\0\0\0a\n", None), Ok((lines(&["a"]), 0)));
         for empty in [&b""[..], b"\xEF\xBB\xBF", b"\xFF\xFE"] {
@@ -256,6 +246,7 @@ mod tests {
             (&b"\x1F\x9D\x90"[..], "`zcat a.log | grapevine push`"),
             (b"PK\x03\x04\x14", "unzip -p a.log"),
             (b"LPKSHHRH\0", "journalctl --file a.log"),
+            (b"o\0k\0", "iconv -f utf-16le -t utf-8 a.log"),
             (b"\x7FELF\x02\x01\0\0\0", "contains NUL bytes"),
             (b"\xFF\xFE\0\0a\0\0\0", "contains NUL bytes"),
         ] {

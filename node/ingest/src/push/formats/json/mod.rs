@@ -21,7 +21,6 @@ use bytes::Bytes;
 use self::fields::{Field, Fields, UnknownFields};
 use self::reader::{Container, Reader, Str};
 use crate::push::batch::{BatchBuilder, PushBatch, Span};
-use crate::push::body::charset::BYTE_ORDER_MARK;
 use crate::push::checks::time_units;
 use crate::push::error::{ErrorCode, PushError};
 use crate::push::labeling::stream_cache::{Naming, StreamCache};
@@ -47,8 +46,7 @@ pub fn decode(
 ) -> Result<PushBatch, PushError> {
     let builder = BatchBuilder::new(body);
     let body = builder.body();
-    let mut json = Reader::new(&body);
-    json.skip(BYTE_ORDER_MARK);
+    let json = Reader::new(&body);
     let mut decoder = Decoder { json, builder, naming, cache };
     if decoder.json.peek()?.is_none() {
         return Err(PushError::invalid("EOF"));
@@ -455,7 +453,6 @@ mod tests {
             r#"{"streams":[{"labels":{"a":"b"},"entries":[["1","x"],{"ts":"2","line":"y"}]}]}"#,
             "{a=\"b\"} 1 \"x\"\n{a=\"b\"} 2 \"y\"",
         );
-        check(&format!("\u{feff}{}", values(r#"["1","x"]"#)), r#"{a="b"} 1 "x""#);
     }
 
     #[test]

@@ -57,11 +57,6 @@ impl<'a> Reader<'a> {
         &self.body[span.range()]
     }
 
-    /// Skips `what` if it comes next.
-    pub(in crate::push) fn skip(&mut self, what: &[u8]) {
-        self.at += if self.body[self.at..].starts_with(what) { what.len() } else { 0 };
-    }
-
     /// How many bytes have been read.
     pub(in crate::push) fn at(&self) -> usize {
         self.at

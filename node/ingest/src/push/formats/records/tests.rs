@@ -42,7 +42,7 @@ pub(in crate::push) fn run<T>(
     let options = Options::new(protocol, &parameters, Default::default())?;
     let context = Context { tenant: "t", limits, cache: &StreamCache::default(), now: NOW };
     let (mut batch, decoded) =
-        decode(&body::text(&Bytes::copy_from_slice(body), None, None)?, &options, &context)?;
+        decode(&body::text(&Bytes::copy_from_slice(body), None, None)?.bytes, &options, &context)?;
     assert_eq!(validate(&mut batch, "t", limits, NOW)?.complaints.error(), None);
     let origin = std::mem::take(&mut batch.origin);
     Claims::separate(&mut batch, &origin);
@@ -200,15 +200,15 @@ fn every_framing_yields_the_same_lines() {
         r#"{"msg":"é"}{"msg":"b"} "#.as_bytes(),
         "{\n  \"msg\": \"é\"\n}\n{\n  \"msg\": \"b\"\n}".as_bytes(),
         r#" [{"msg":"é"}, "b"] "#.as_bytes(),
-        b"{\"msg\":\"\xE9\"}\nb",
         &utf16,
         &gzip.finish().unwrap(),
     ] {
         assert_eq!(lines(body), ["é", "b"], "{}", String::from_utf8_lossy(body));
     }
+    assert_eq!(lines(b"{\"msg\":\"\xE9\"}\nb"), ["\u{FFFD}", "b"]);
     assert!(lines("[]").is_empty() && lines("").is_empty());
     let snappy = snap::raw::Encoder::new().compress_vec(b"text").unwrap();
-    assert_eq!(body::text(&snappy.into(), Some("snappy"), None).unwrap(), "text");
+    assert_eq!(body::text(&snappy.into(), Some("snappy"), None).unwrap().bytes, "text");
 }
 
 #[test]
@@ -354,6 +354,7 @@ proptest! {
         let result = run(protocol, "", &Limits::default(), &body, decode);
         let is_text = str::from_utf8(&body).is_ok_and(|text| !text.contains(|c: char| c.is_control() && !c.is_whitespace()));
         let is_binary = !is_text && format!("{result:?}").contains("not text");
+        let is_binary = is_binary || grapevine_base::tls::encoding::unmarked_utf16(&body).is_some();
         prop_assert!(result.is_ok() || is_binary || grapevine_pipeline::compression::Codec::of(&body).is_some(), "{result:?}");
     }
 }

@@ -36,6 +36,15 @@ impl HostLimit for Sender {
     }
 }
 
+/// The address of the client, which a trusted proxy may have stated.
+pub(super) fn sender_address(node: &Node, request: &Request) -> IpAddr {
+    let peer = request.extensions().get::<Peer>().map(|peer| peer.0);
+    let attempt = Attempt { headers: request.headers(), peer };
+    let address = node.access.as_ref().map_or(peer, |access| access.client_address(attempt));
+
+    address.unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+}
+
 /// Sets the limit for the sender of a request.
 pub(super) fn limit_hosts(options: &mut Options, node: &Node, tenant: &str, request: &Request) {
     // The selectors of this user could reject lines without the label.
@@ -49,15 +58,11 @@ pub(super) fn limit_hosts(options: &mut Options, node: &Node, tenant: &str, requ
         options.guesses_host = false;
     }
 
-    let peer: Option<IpAddr> = request.extensions().get::<Peer>().map(|peer| peer.0);
-    let attempt = Attempt { headers: request.headers(), peer };
-    let address: Option<IpAddr> = node.access.as_ref().map_or(peer, |access| access.client_address(attempt));
-
     options.host_limit = Some(Box::new(Sender {
         hosts: node.hosts.clone(),
         metrics: node.metrics.clone(),
         tenant: tenant.to_owned(),
-        address: address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+        address: sender_address(node, request),
         now: node.env.clock.now(),
     }));
 }

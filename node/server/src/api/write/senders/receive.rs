@@ -8,6 +8,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_base::policy;
 use grapevine_ingest::push::batch::PushBatch;
+use grapevine_ingest::push::body::charset::INVALID_BODY;
 use grapevine_ingest::push::error::PushError;
 use grapevine_ingest::push::formats::records;
 use grapevine_ingest::push::formats::records::options::{Options, Protocol};
@@ -16,10 +17,11 @@ use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::tenant;
 use grapevine_pipeline::clock::Stamps;
 
-use super::host_limit::limit_hosts;
+use super::host_limit::{limit_hosts, sender_address};
 use crate::api::codec::header::{org_id, text};
 use crate::api::transport::long_query::query_string;
 use crate::api::write::ingest::{Service, admit_body, idempotency_key};
+use crate::listeners::syslog::intake::report_loss;
 use crate::node::Node;
 
 /// The counters that all requests to these routes share.
@@ -48,11 +50,15 @@ pub(super) async fn receive<T: Send + 'static>(
     let [encoding, content_type] = [header::CONTENT_ENCODING, header::CONTENT_TYPE]
         .map(|name| text(request.headers(), name.as_str()).map(str::to_owned));
     let key = idempotency_key(request.headers());
+    let (metrics, sender) = (node.metrics.clone(), sender_address(node, &request));
     let (body, _room) = admit_body(service, request).await?;
     let decode = move |context: &Context<'_>| {
         let text = records::body::text(&body, encoding.as_deref(), content_type.as_deref())?;
-        let (mut batch, decoded) = decode(&text, &options, context)?;
-        batch.origin.set_key(key.as_deref(), &text);
+        let (mut batch, decoded) = decode(&text.bytes, &options, context)?;
+        batch.origin.set_key(key.as_deref(), &text.bytes);
+        if text.has_replacements {
+            report_loss(&metrics, &INVALID_BODY, &sender.to_string(), 1, &"");
+        }
         Ok((batch, decoded))
     };
     policy::enforced(service.distributor.ingest_records(owner, decode)).await
