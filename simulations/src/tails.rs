@@ -59,7 +59,7 @@ impl Tails {
             let mut state = self.state();
             let told = state.entry(number).or_default();
             if let Some(warning) = following.take_warnings().pop() {
-                told.warning = Some((det::elapsed(), warning));
+                told.warning = Some((det::elapsed(), warning.to_string()));
             }
             for line in lines {
                 if let Some(place) = Workload::place_of(&String::from_utf8_lossy(&line.line)) {

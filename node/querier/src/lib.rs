@@ -48,7 +48,6 @@ use self::gaps::Gap;
 use self::read_repair::{NoReadRepair, ReadRepair};
 pub use self::request::context::{QueryContext, TENANT_LABEL};
 use self::response::error::QueryError;
-use self::response::recorder::{Recorder, WarningFields};
 use self::scan::lru::Cache;
 use self::scan::packs::Packs;
 use self::sharing::SHARED_BYTES_MIN;
@@ -56,7 +55,6 @@ use self::sharing::named_task::NamedTask;
 use self::sites::links::SiteLinks;
 use self::sites::progress::Progress;
 use self::sites::view::View;
-use self::sites::warnings::SiteWarning;
 use crate::columns::prebuild::ColumnPrebuilder;
 
 /// Executes queries.
@@ -83,7 +81,6 @@ pub struct Querier {
     view: Arc<View>,
     formats: Option<Arc<dyn FormatSource>>,
     progress: Option<watch::Sender<Progress>>,
-    recorder: Recorder,
     /// The amount of text from which the replicas of a stream share its scan.
     shared_bytes_min: Arc<AtomicU64>,
     /// If set, a subquery scans exactly these tasks for another replica.
@@ -92,7 +89,7 @@ pub struct Querier {
 
 grapevine_base::thread_safe! {
     Querier: env ingester index packs columns results summaries deletes metrics neighbours freshness policy
-    sites view formats progress recorder shared_bytes_min delegated unfinished_restore
+    sites view formats progress shared_bytes_min delegated unfinished_restore
 }
 
 /// A log query.
@@ -146,7 +143,6 @@ impl Querier {
             view: Arc::default(),
             formats: None,
             progress: None,
-            recorder: Recorder::default(),
             shared_bytes_min: Arc::new(AtomicU64::new(SHARED_BYTES_MIN.get())),
             delegated: None,
         }
@@ -213,26 +209,6 @@ impl Querier {
     /// A querier that reports the lines of a log query whenever a site has responded.
     pub fn with_progress(&self, progress: watch::Sender<Progress>) -> Querier {
         Querier { progress: Some(progress), ..self.clone() }
-    }
-
-    /// A querier for one request, which supports [`Self::describe_warnings`].
-    pub fn with_site_warnings(&self) -> Querier {
-        Querier { recorder: Recorder::enabled(), ..self.clone() }
-    }
-
-    /// Returns the site and kind for those of the latest warnings that are about sites.
-    pub fn take_site_warnings(&self, warnings: &[String]) -> Vec<SiteWarning> {
-        self.describe_warnings(warnings).site_warnings
-    }
-
-    /// Returns those of the latest warnings that make a result partial for rules and for strict mode.
-    pub fn without_advisories(&self, warnings: &[String]) -> Vec<String> {
-        warnings.iter().filter(|text| !self.recorder.is_advisory(text)).cloned().collect()
-    }
-
-    /// Returns the kinds and subjects of the latest warnings, and forgets them.
-    pub fn describe_warnings(&self, warnings: &[String]) -> WarningFields {
-        self.recorder.take(warnings)
     }
 
     fn with_view(&self, view: View) -> Querier {

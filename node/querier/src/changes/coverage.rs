@@ -10,6 +10,7 @@ use super::counts::Period;
 use super::selection::equal;
 use super::surroundings::DAY;
 use crate::response::error::QueryError;
+use crate::response::warnings::Warning;
 use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL};
 
 impl Run<'_> {
@@ -33,7 +34,9 @@ impl Run<'_> {
         };
 
         self.warn(sources.iter().map(|source| {
-            format!("the stored lines of {source} begin after the start of the baseline; they may seem new")
+            Warning::incomplete(format!(
+                "the stored lines of {source} begin after the start of the baseline; they may seem new"
+            ))
         }));
         Ok(())
     }

@@ -63,6 +63,7 @@ pub use self::surroundings::{Surroundings, earlier_days, lead_period, lookback_p
 use self::table::Table;
 use crate::response::error::QueryError;
 use crate::response::result::{LogLine, Value};
+use crate::response::warnings::{Warning, add_distinct};
 use crate::subquery::Subquery;
 use crate::{LogQuery, Querier, QueryContext};
 
@@ -188,11 +189,9 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
-        for warning in warnings {
-            if !self.report.warnings.contains(&warning) && !injected::is("hides-comparison-warnings") {
-                self.report.warnings.push(warning);
-            }
+    fn warn(&mut self, warnings: impl IntoIterator<Item = Warning>) {
+        if !injected::is("hides-comparison-warnings") {
+            add_distinct(&mut self.report.warnings, warnings);
         }
     }
 
@@ -205,7 +204,7 @@ impl<'a> Run<'a> {
         &mut self,
         context: QueryContext,
         subquery: ChangeSubquery,
-    ) -> Result<(Table, Vec<String>), QueryError> {
+    ) -> Result<(Table, Vec<Warning>), QueryError> {
         let (querier, context) = self.querier.route(&context, [&subquery.log.selector[..]])?;
         let result = Box::pin(querier.look_up(&context, subquery.range(), &subquery)).await?;
 
@@ -219,7 +218,9 @@ impl<'a> Run<'a> {
         self.warn(warnings);
 
         if table.sources.values().any(|source| source.lacks_messages) {
-            self.warn(["there are too many different messages to count all; narrow the search".to_owned()]);
+            self.warn([Warning::incomplete(
+                "there are too many different messages to count all; narrow the search",
+            )]);
         }
         self.report.is_truncated |=
             table.sources.values().any(|source| source.lacks_messages || source.lacks_fields);
@@ -233,7 +234,14 @@ impl<'a> Run<'a> {
 
         match self.read(context, ChangeSubquery { log, pass }).await {
             Ok((table, warnings)) => {
-                Ok(warnings.iter().all(|text| self.report.warnings.contains(text)).then_some(table))
+                let is_known =
+                    |new: &Warning| self.report.warnings.iter().any(|known| known.text == new.text);
+                if !warnings.iter().all(is_known) {
+                    return Ok(None);
+                }
+
+                self.warn(warnings);
+                Ok(Some(table))
             }
             Err(QueryError::TimedOut | QueryError::TooManyStreams) => Ok(None),
             Err(error) if error.is_too_large() => Ok(None),

@@ -12,6 +12,7 @@ use super::ranking::{Judged, Verdict};
 use super::selection::{HOSTS_MAX, Scope, Subject};
 use super::services::Service;
 use super::vocabulary::Class;
+use crate::response::warnings::Warning;
 
 /// The maximum numbers of changes in one group, and of patterns.
 const GROUP_ROWS_MAX: usize = 20;
@@ -36,7 +37,7 @@ pub struct Report {
     /// Whether there were too many fields or rows to consider all.
     pub is_truncated: bool,
     /// If there are any, the counts are lower bounds, and nothing is known to be new or gone.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 /// The history of a report in periods of the baseline's length, the latest first.

@@ -14,6 +14,7 @@ use crate::changes::selection::{Scope, Subject, all_services, equal, search_stag
 use crate::changes::table::SERVICE_LABEL;
 use crate::changes::{Period, families};
 use crate::columns::error_summaries::ERROR_TERMS;
+use crate::response::warnings::Warning;
 
 /// The maximum number of rows. Services take turns, so that a varied one does not displace the others.
 pub(super) const ROWS_MAX: usize = 500;
@@ -34,7 +35,7 @@ pub struct ErrorReport {
     pub is_complete: bool,
     /// Whether there were too many rows to list all.
     pub is_truncated: bool,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 /// The errors of a service that have one message, or messages that differ only in names.

@@ -20,6 +20,7 @@ use crate::changes::selection::{all_services, as_search, equal, parse_row_query}
 use crate::changes::table::SERVICE_LABEL;
 use crate::columns::error_summaries::selects_all_lines;
 use crate::response::error::QueryError;
+use crate::response::warnings::{Warning, add_distinct};
 use crate::subquery::Subquery;
 use crate::{Querier, QueryContext};
 
@@ -49,7 +50,7 @@ pub(super) struct Run<'a> {
     history: ReservedTable,
     surges: Arc<Surges>,
     /// What the history lacks. It matters only if an error has no predecessor.
-    history_warnings: Vec<String>,
+    history_warnings: Vec<Warning>,
 }
 
 impl<'a> Run<'a> {
@@ -69,7 +70,7 @@ impl<'a> Run<'a> {
 
     pub(super) async fn complete(mut self, query: &ErrorQuery) -> Result<ErrorReport, QueryError> {
         let &ErrorQuery { earliest, only_unusual, .. } = query;
-        let mut warnings: Vec<String> = Vec::new();
+        let mut warnings = Vec::new();
         if self.period.length() > 0 {
             (self.selected, warnings) =
                 self.read(self.context(), self.log.clone(), self.period, Detail::Hosts).await?;
@@ -90,13 +91,11 @@ impl<'a> Run<'a> {
         if unusual.any(|start| start.saturating_sub(HISTORY).max(0) < earliest) {
             let text =
                 "the query limits do not allow reading the preceding 30 days; known errors may seem new";
-            self.history_warnings.push(text.to_owned());
+            self.history_warnings.push(Warning::incomplete(text));
         }
         let has_unusual: bool = !starts.is_empty() || !self.surges.is_empty();
-        for warning in std::mem::take(&mut self.history_warnings) {
-            if has_unusual && !warnings.contains(&warning) {
-                warnings.push(warning);
-            }
+        if has_unusual {
+            add_distinct(&mut warnings, std::mem::take(&mut self.history_warnings));
         }
 
         let is_complete: bool = warnings.is_empty();
@@ -106,10 +105,10 @@ impl<'a> Run<'a> {
             self.decide(move |evidence| evidence.report(&log, now, only_unusual, is_complete)).await?;
 
         warnings.extend(report.services.iter().filter(|service| service.is_truncated).map(|service| {
-            format!(
+            Warning::incomplete(format!(
                 "service `{}` has too many different error messages to count all; its rarest errors may be missing or seem new",
                 service.service
-            )
+            ))
         }));
 
         if query.has_samples {
@@ -169,7 +168,7 @@ impl<'a> Run<'a> {
         log: LogExpr,
         period: Period,
         detail: Detail,
-    ) -> Result<(ReservedTable, Vec<String>), QueryError> {
+    ) -> Result<(ReservedTable, Vec<Warning>), QueryError> {
         let pass = Pass { period, detail, table_bytes: table_bytes(self.querier) };
         let subquery = ErrorSubquery { log, pass };
         let (querier, context) = self.querier.route(&context, [&subquery.log.selector[..]])?;
@@ -223,9 +222,9 @@ impl<'a> Run<'a> {
                 if matches!(error, QueryError::TimedOut | QueryError::TooManyStreams)
                     || error.is_too_large() =>
             {
-                self.history_warnings.push(format!(
+                self.history_warnings.push(Warning::incomplete(format!(
                     "failed to read the preceding 30 days, so known errors may seem new: {error}"
-                ));
+                )));
             }
             Err(error) => return Err(error),
         }

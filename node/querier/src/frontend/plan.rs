@@ -22,7 +22,7 @@ use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::explain;
 use crate::response::result::{LogLine, QueryResult, Value};
-
+use crate::response::warnings::Warning;
 use crate::scan::Span;
 use crate::sites::fan_out::SiteFanOut;
 use crate::{LogQuery, Querier};
@@ -121,9 +121,8 @@ impl Querier {
     }
 
     /// Takes the final warnings out of the diagnostics, and counts a partial result in the metrics.
-    pub(crate) fn warnings(&self, mut notes: QueryDiagnostics) -> (Vec<String>, QueryDiagnostics) {
-        let details = std::mem::take(&mut notes.warnings).into_details();
-        let warnings: Vec<String> = details.map(|warning| self.recorder.record(warning)).collect();
+    pub(crate) fn warnings(&self, mut notes: QueryDiagnostics) -> (Vec<Warning>, QueryDiagnostics) {
+        let warnings = Vec::from_iter(std::mem::take(&mut notes.warnings).into_details());
         if !warnings.is_empty() {
             self.metrics.incomplete_answers.inc();
         }

@@ -22,6 +22,7 @@ use crate::request::memory::{labels_bytes, reserve_compiled, string_bytes, withi
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::result::Pairs;
+use crate::response::warnings::Warning;
 use crate::select::{STREAMS_MAX, compile_for, matches};
 use crate::sites::fan_out::SiteFanOut;
 use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL, name_at_hub, name_at_site};
@@ -41,7 +42,7 @@ pub struct LabelResult<T> {
     /// The data that was found.
     pub found: T,
     /// Warnings about missing data. Empty if the result is complete.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 impl Querier {

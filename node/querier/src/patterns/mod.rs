@@ -49,6 +49,7 @@ use super::sites::subquery::SiteSubquery;
 use super::subquery::selectors::{Bounds, LabelRequest, log_of};
 use super::subquery::{Subquery, SubqueryContext, Taken, runs};
 use crate::formats::rewrite::{checked_text, without_formats};
+use crate::response::warnings::Warning;
 
 /// A pattern query.
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ pub struct PatternResult {
     /// One in this many lines was sampled. The counts are already multiplied by it.
     pub one_in: u64,
     /// Warnings about missing data.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// Execution statistics.
     pub stats: Stats,
 }

@@ -3,7 +3,6 @@
 pub mod diagnostics;
 pub mod error;
 pub mod explain;
-pub mod recorder;
 #[cfg(test)]
 mod reference;
 pub mod result;

@@ -6,6 +6,8 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use grapevine_logql::series::QueryValue;
 
+use super::warnings::Warning;
+
 /// Names and values, sorted by name.
 pub type Pairs = Vec<(String, String)>;
 
@@ -58,7 +60,7 @@ pub struct QueryResult {
     /// The data, which may be partial.
     pub value: Value,
     /// Warnings about missing data. Empty if the result is complete.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     /// Execution statistics.
     pub stats: Stats,
     /// The output of `explain`. Empty unless it was requested.

@@ -1,10 +1,13 @@
 //! The warnings of a query result. Code acts on their kinds and subjects; only people read their texts.
 
+use std::fmt;
+
 use grapevine_gossip::ring::NodeId;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::gaps::Gap;
+use crate::sites::warnings::SiteWarning;
 
 /// The maximum number of warnings of one query. Further ones are only counted.
 const WARNINGS_MAX: usize = 20;
@@ -41,6 +44,9 @@ pub struct Warning {
     pub(crate) text: String,
     #[serde(flatten, serialize_with = "serialize_gap")]
     pub(crate) gap: Option<Gap>,
+    /// The details of a warning about a site.
+    #[serde(skip)]
+    site: Option<Box<SiteWarning>>,
 }
 
 fn serialize_gap<S: Serializer>(gap: &Option<Gap>, serializer: S) -> Result<S::Ok, S::Error> {
@@ -57,7 +63,25 @@ fn serialize_gap<S: Serializer>(gap: &Option<Gap>, serializer: S) -> Result<S::O
 
 impl Warning {
     pub(crate) fn new(kind: Kind, text: impl Into<String>) -> Self {
-        Warning { kind, subject: None, text: text.into(), gap: None }
+        Warning { kind, subject: None, text: text.into(), gap: None, site: None }
+    }
+
+    /// A warning that the result may lack something, for no more specific reason.
+    pub fn incomplete(text: impl Into<String>) -> Self {
+        Warning::new(Kind::Incomplete, text)
+    }
+
+    /// The site that it is about.
+    pub fn site(&self) -> Option<&str> {
+        self.site.as_ref().map(|details| details.site.as_str())
+    }
+
+    /// Whether it says more than that nodes are unreachable whose ranges other replicas have read.
+    pub fn is_gap(&self) -> bool {
+        match &self.site {
+            Some(details) => details.is_gap(),
+            None => !self.is_covered() && !self.is_advisory(),
+        }
     }
 
     /// Whether it says no more than that a node is unreachable whose ranges other replicas have read.
@@ -66,12 +90,65 @@ impl Warning {
     }
 
     /// Whether it only informs the reader. The survivor of failed nodes has it too, so it must not stop alerts or forwarding.
-    pub(crate) fn is_advisory(&self) -> bool {
-        self.kind == Kind::Minority
+    pub fn is_advisory(&self) -> bool {
+        self.kind == Kind::Minority || self.site.as_ref().is_some_and(|details| details.is_advisory)
     }
 
     pub(crate) fn about(kind: Kind, subject: &str, text: String) -> Self {
-        Warning { kind, subject: Some(subject.to_owned()), text, gap: None }
+        Warning { kind, subject: Some(subject.to_owned()), text, gap: None, site: None }
+    }
+}
+
+impl From<SiteWarning> for Warning {
+    fn from(details: SiteWarning) -> Self {
+        let warning = Warning::about(Kind::Site, &details.site, details.warning.clone());
+
+        Warning { site: Some(Box::new(details)), ..warning }
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// The texts of some warnings.
+pub fn texts_of(warnings: &[Warning]) -> Vec<String> {
+    warnings.iter().map(Warning::to_string).collect()
+}
+
+/// Adds the warnings of another query of the same request. Of two with the same text, the one that missed more stays.
+pub fn add_distinct(warnings: &mut Vec<Warning>, others: impl IntoIterator<Item = Warning>) {
+    for other in others {
+        match warnings.iter_mut().find(|known| known.text == other.text) {
+            Some(known) if !known.is_gap() => *known = other,
+            Some(_) => {}
+            None => warnings.push(other),
+        }
+    }
+}
+
+/// The fields of a response that report its warnings. They are left out if they are empty.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct WarningFields {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// One element for each warning, in the same order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warning_details: Vec<Warning>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub site_warnings: Vec<SiteWarning>,
+}
+
+impl WarningFields {
+    pub fn of(warnings: &[Warning]) -> Self {
+        WarningFields {
+            warnings: texts_of(warnings),
+            warning_details: warnings.to_vec(),
+            site_warnings: warnings.iter().filter_map(|warning| warning.site.as_deref().cloned()).collect(),
+        }
     }
 }
 
@@ -102,6 +179,7 @@ impl Warnings {
                 subject: None,
                 text: gap.to_string(),
                 gap: Some(gap),
+                site: None,
             });
         }
     }
@@ -161,8 +239,44 @@ impl Warnings {
         self.listed.into_iter().chain(more.map(|text| Warning::new(Kind::Incomplete, text)))
     }
 
-    /// Returns the warnings as they appear in the response.
+    /// Returns only the texts.
     pub fn into_texts(self) -> Vec<String> {
         self.into_details().map(|warning| warning.text).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{Kind, SiteWarning, Warning, WarningFields, add_distinct};
+
+    #[test]
+    fn of_two_warnings_with_one_text_the_one_that_missed_more_stays() {
+        let [covered, gap] =
+            [Kind::NodeUnreachable, Kind::RangesUnavailable].map(|kind| Warning::new(kind, "down"));
+        let site = SiteWarning::relayed("north", "down");
+
+        for (covered, gap) in [(covered, gap), (site.covered().into(), site.into())] {
+            for both in [[covered.clone(), gap.clone()], [gap.clone(), covered]] {
+                let mut warnings = Vec::new();
+                add_distinct(&mut warnings, both);
+
+                assert_eq!(warnings, std::slice::from_ref(&gap));
+            }
+        }
+    }
+
+    #[test]
+    fn a_warning_about_a_site_is_in_all_three_fields() {
+        let text = "site `north`: down";
+        let expected = json!({
+            "warnings": [text],
+            "warningDetails": [{ "kind": "site", "subject": "north", "warning": text }],
+            "siteWarnings": [{ "site": "north", "kind": "partial", "detail": "down", "warning": text }],
+        });
+
+        assert_eq!(json!(WarningFields::of(&[SiteWarning::relayed("north", "down").into()])), expected);
+        assert_eq!(json!(WarningFields::of(&[])), json!({}));
     }
 }

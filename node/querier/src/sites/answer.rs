@@ -147,7 +147,7 @@ impl Responder<'_> {
         self.send(SiteTailMessage::Subscribed).await?;
         loop {
             for warning in tail.take_warnings() {
-                self.send(SiteTailMessage::Warning(warning)).await?;
+                self.send(SiteTailMessage::Warning(warning.text)).await?;
             }
             let Ok(event) = timeout(WARNING_INTERVAL, tail.next()).await else { continue };
             // A querier with a view never returns whole pushes.

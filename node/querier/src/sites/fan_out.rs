@@ -207,7 +207,7 @@ impl<'q> SiteFanOut<'q> {
         let mut notes = self.ring.finish();
         let absent = self.reports.absent.into_values().filter(|_| !injected::is("hides-absent-sites"));
         let warnings = absent.chain(self.reports.warnings.into_values().flatten());
-        notes.warnings.add_all(warnings.map(|warning| self.querier.recorder.record_site(warning)));
+        notes.warnings.add_all(warnings.map(Into::into));
         notes
     }
 }

@@ -43,6 +43,7 @@ use crate::frontend::cluster_view::ClusterView;
 use crate::read_repair::ReadRepair;
 use crate::response::error::QueryError;
 use crate::response::result::LogLine;
+use crate::response::warnings::Warning;
 use crate::sites::site_label::SiteLabel;
 
 /// How long a new tail waits for the other nodes to confirm their subscriptions.
@@ -109,7 +110,7 @@ impl TailSubscription {
     }
 
     /// Takes the warnings about nodes that became unreachable or reachable since the last call.
-    pub fn take_warnings(&self) -> Vec<String> {
+    pub fn take_warnings(&self) -> Vec<Warning> {
         match self {
             TailSubscription::Alone(_) => Vec::new(),
             TailSubscription::Shared(ears) => lock(&ears.gaps).take_warnings(),
@@ -165,7 +166,7 @@ impl Querier {
         let mut tail = ClusterTail {
             incoming,
             sent_lines: SentLines::default(),
-            gaps: Arc::new(Mutex::new(Gaps::new(self.recorder.clone()))),
+            gaps: Arc::default(),
             tasks: JoinSet::new(),
         };
 

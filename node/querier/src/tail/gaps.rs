@@ -7,7 +7,6 @@ use grapevine_gossip::ring::NodeId;
 use tokio::time::Instant;
 
 use super::stopped_nodes::StoppedNodes;
-use crate::response::recorder::Recorder;
 use crate::response::warnings::{Kind, Warning};
 use crate::sites::warnings::SiteWarning;
 
@@ -20,14 +19,9 @@ pub(crate) struct Gaps {
     absent_sites: BTreeSet<String>,
     /// The latest warning about each site.
     site_warnings: BTreeMap<String, SiteWarning>,
-    recorder: Recorder,
 }
 
 impl Gaps {
-    pub(crate) fn new(recorder: Recorder) -> Self {
-        Gaps { recorder, ..Gaps::default() }
-    }
-
     /// Records that there is no subscription to a node. That is no gap if the node was stopped cleanly.
     pub(crate) fn on_lost(&mut self, member: &NodeId) {
         if !self.stopped.contains(member) && self.unheard.insert(member.clone()) {
@@ -94,15 +88,12 @@ impl Gaps {
     }
 
     /// Takes the warnings since the last call.
-    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
-        let of_sites = std::mem::take(&mut self.site_warnings)
-            .into_values()
-            .map(|warning| self.recorder.record_site(warning));
+    pub(crate) fn take_warnings(&mut self) -> Vec<Warning> {
+        let of_sites = std::mem::take(&mut self.site_warnings).into_values().map(Warning::from);
         let of_nodes = std::mem::take(&mut self.untold)
             .into_iter()
             .map(|(node, text)| Warning::about(Kind::TailGap, node.as_str(), text));
 
-        let untold = of_nodes.chain(of_sites).filter(|_| !injected::is("hides-gaps"));
-        untold.map(|warning| self.recorder.record(warning)).collect()
+        of_nodes.chain(of_sites).filter(|_| !injected::is("hides-gaps")).collect()
     }
 }

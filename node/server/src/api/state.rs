@@ -18,13 +18,13 @@ use grapevine_cluster::reporting::status::Holds;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_querier::Querier;
 use grapevine_querier::formats::summaries::Summaries;
+use grapevine_querier::response::warnings::{Warning, WarningFields, texts_of};
 use grapevine_querier::sites::progress::Progress;
 use grapevine_storage::index::Index;
 use serde_json::{Value as Json, json};
 use tokio::sync::watch;
 
 use super::codec::error::ApiError;
-use super::codec::respond::with_warnings;
 use crate::metadata::dashboards::Dashboards;
 use crate::metadata::formats::CustomFormats;
 use crate::metadata::rules::Rules;
@@ -81,25 +81,25 @@ pub struct QueryService {
     pub strict: bool,
 }
 
-impl QueryService {
-    /// Adds `warnings` and the fields that describe them to a response body, if there are any.
-    pub(super) fn with_warnings(&self, mut body: Json, warnings: &[String]) -> Json {
-        if let Json::Object(fields) = json!(self.querier.describe_warnings(warnings)) {
-            fields.into_iter().for_each(|(name, value)| body[name] = value);
-        }
-        with_warnings(body, warnings)
+/// Adds `warnings` and the fields that describe them to a response body, if there are any.
+pub(super) fn with_warning_fields(mut body: Json, warnings: &[Warning]) -> Json {
+    if let Json::Object(fields) = json!(WarningFields::of(warnings)) {
+        fields.into_iter().for_each(|(name, value)| body[name] = value);
     }
+    body
+}
 
-    /// Like [`Self::with_warnings`], for a route whose clients may ignore warnings.
-    pub(super) fn warn_unless_strict(&self, body: Json, warnings: &[String]) -> Result<Json, ApiError> {
+impl QueryService {
+    /// Like [`with_warning_fields`], for a route whose clients may ignore warnings.
+    pub(super) fn warn_unless_strict(&self, body: Json, warnings: &[Warning]) -> Result<Json, ApiError> {
         self.check_strict(warnings)?;
-        Ok(self.with_warnings(body, warnings))
+        Ok(with_warning_fields(body, warnings))
     }
 
     /// Fails with status 500 if the result is partial in strict mode.
-    pub(super) fn check_strict(&self, warnings: &[String]) -> Result<(), ApiError> {
-        match self.strict && !self.querier.without_advisories(warnings).is_empty() {
-            true => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, warnings.join("; "))),
+    pub(super) fn check_strict(&self, warnings: &[Warning]) -> Result<(), ApiError> {
+        match self.strict && !warnings.iter().all(Warning::is_advisory) {
+            true => Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, texts_of(warnings).join("; "))),
             false => Ok(()),
         }
     }
@@ -112,12 +112,11 @@ impl From<&Node> for QueryService {
             Some(policy) => Arc::new(node.querier.restricted(policy)),
             None => node.querier.clone(),
         };
-        let querier = querier.with_site_warnings();
         let reporting = PROGRESS.try_with(|progress| querier.with_progress(progress.clone()));
         QueryService {
             env: node.env.clone(),
             limits: node.limits.clone(),
-            querier: Arc::new(reporting.unwrap_or(querier)),
+            querier: reporting.map_or(querier, Arc::new),
             strict: node.config.server.strict,
         }
     }

@@ -46,7 +46,7 @@ impl Hosts {
             match Box::pin(querier.label_values(&context, label, &[], range)).await {
                 Ok(result) => {
                     *names = result.found;
-                    list.warnings.extend(result.warnings);
+                    list.warnings.extend(result.warnings.iter().map(ToString::to_string));
                 }
                 Err(error) => list.warnings.push(format!("hosts may be missing: {error}")),
             }

@@ -160,9 +160,9 @@ impl Ruler {
         while start <= to {
             let end = to.min(start.saturating_add(step.saturating_mul(i64::from(STEPS_MAX) - 1)));
             let steps = Steps::range(start, end, step).map_err(|error| error.to_string())?;
-            let querier = self.querier(asker).with_site_warnings();
+            let querier = self.querier(asker);
             let answer = querier.numbers(asker, expr, &steps).await.map_err(|error| error.to_string())?;
-            missing.add(&querier, &answer.warnings);
+            missing.add(&answer.warnings);
             if let Value::Numbers(QueryValue::Matrix(matrix)) = answer.value {
                 series.extend(matrix);
             }

@@ -20,6 +20,7 @@ use grapevine_logql::print::to_query;
 use grapevine_logql::quote::quote;
 use grapevine_querier::response::error::QueryError;
 use grapevine_querier::response::result::Value;
+use grapevine_querier::response::warnings::texts_of;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::facts::{Key, What};
@@ -198,7 +199,7 @@ impl Ruler {
         let querier: Querier = self.parts.querier.restricted(Arc::new(Policy::unrestricted()));
         let result = Box::pin(querier.lines(&asker, query)).await?;
 
-        let mut warnings: Vec<String> = result.warnings;
+        let mut warnings = texts_of(&result.warnings);
         warnings.extend(dropped_at.filter(|at| *at >= start).map(|at| {
             format!(
                 "some alerts that ended until {} are missing, because their records could not be stored",
@@ -246,7 +247,7 @@ impl Ruler {
                     alert.proof.lines =
                         lines.iter().rev().map(|one| evidence::line(one.timestamp, &one.line)).collect();
                 }
-                (alert, result.warnings)
+                (alert, texts_of(&result.warnings))
             }
             Err(error) => (alert, vec![format!("failed to read the lines of an alert: {error}")]),
         }

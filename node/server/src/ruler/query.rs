@@ -190,7 +190,7 @@ impl Ruler {
         at: i64,
         mut warnings: Vec<String>,
     ) -> Result<(Vec<Sample>, Vec<String>, Missing), EvaluationError> {
-        let querier = self.querier(asker).with_site_warnings();
+        let querier = self.querier(asker);
         let answer = Client::Ruler.scope(querier.numbers(asker, expr, &Steps::instant(at))).await;
         let answer = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
 
@@ -209,9 +209,9 @@ impl Ruler {
             }
             Value::Numbers(QueryValue::Matrix(_)) | Value::Lines(_) => Vec::new(),
         };
-        let mut missing = Missing::default();
-        warnings.extend(answer.warnings);
-        missing.add(&querier, &warnings);
+        let mut missing = Missing { has_other: !warnings.is_empty(), ..Missing::default() };
+        missing.add(&answer.warnings);
+        warnings.extend(answer.warnings.iter().map(ToString::to_string));
         Ok((samples, warnings, missing))
     }
 

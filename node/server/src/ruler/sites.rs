@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_logql::ast::{Expr, Grouping, RangeOp, SampleExpr, VectorOp};
-use grapevine_querier::Querier;
+use grapevine_querier::response::warnings::Warning;
 use grapevine_querier::sites::labels::SITE_LABEL;
 use grapevine_querier::sites::site_label::SiteLabel;
 use grapevine_ruler::{Labels, SECOND};
@@ -26,13 +26,12 @@ pub(super) struct Missing {
 }
 
 impl Missing {
-    /// Adds the warnings of the latest result of a querier.
-    pub(super) fn add(&mut self, querier: &Querier, warnings: &[String]) {
-        let warnings = querier.without_advisories(warnings);
-        let of_sites = querier.take_site_warnings(&warnings);
-
-        self.has_other |= warnings.len() > of_sites.len();
-        self.sites.extend(of_sites.into_iter().map(|warning| warning.site));
+    /// Adds the warnings of a result.
+    pub(super) fn add(&mut self, warnings: &[Warning]) {
+        for warning in warnings.iter().filter(|warning| !warning.is_advisory()) {
+            self.has_other |= warning.site().is_none();
+            self.sites.extend(warning.site().map(str::to_owned));
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -8,8 +8,8 @@ use axum::response::{IntoResponse, Response};
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_logql::line_summary::LineSummary;
 use grapevine_logql::series::{QueryValue, SeriesLabels, format_value};
-use grapevine_querier::response::recorder::WarningFields;
 use grapevine_querier::response::result::{LineLabels, LogLine, QueryResult, Stats, Value};
+use grapevine_querier::response::warnings::WarningFields;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
@@ -59,12 +59,6 @@ fn gzip(body: &[u8]) -> Vec<u8> {
     packed
 }
 
-/// Encodes a query result. `categorize` groups labels by category, and `next` is the cursor of the next page of a
-/// paginated result.
-pub fn query_body(answer: &QueryResult, categorize: bool, next: Option<String>) -> Vec<u8> {
-    query_body_with_details(answer, categorize, next, &[], &WarningFields::default())
-}
-
 /// Adds the warnings to a response body, if there are any.
 pub fn with_warnings(mut body: Json, warnings: &[String]) -> Json {
     if !warnings.is_empty() {
@@ -73,13 +67,13 @@ pub fn with_warnings(mut body: Json, warnings: &[String]) -> Json {
     body
 }
 
-/// Like [`query_body`], with the summaries of the lines and the fields that describe the warnings.
-pub(crate) fn query_body_with_details(
+/// Encodes a query result. `categorize` groups labels by category, and `next` is the cursor of the next page of a
+/// paginated result.
+pub(crate) fn query_body(
     answer: &QueryResult,
     categorize: bool,
     next: Option<String>,
     summaries: &[LineSummary],
-    WarningFields { warning_details, site_warnings }: &WarningFields,
 ) -> Vec<u8> {
     let mut out = Vec::with_capacity(4096);
     out.extend_from_slice(br#"{"status":"success","data":{"resultType":""#);
@@ -110,13 +104,15 @@ pub(crate) fn query_body_with_details(
         write(&mut out, &next);
     }
     out.push(b'}');
-    if !answer.warnings.is_empty() {
+
+    let WarningFields { warnings, warning_details, site_warnings } = WarningFields::of(&answer.warnings);
+    if !warnings.is_empty() {
         out.extend_from_slice(br#","warnings":"#);
-        write(&mut out, &answer.warnings);
+        write(&mut out, &warnings);
     }
     if !warning_details.is_empty() {
         out.extend_from_slice(br#","warningDetails":"#);
-        write(&mut out, warning_details);
+        write(&mut out, &warning_details);
     }
     if !site_warnings.is_empty() {
         out.extend_from_slice(br#","siteWarnings":"#);

@@ -21,7 +21,7 @@ use crate::api::codec::params::{Bounds, Params};
 use crate::api::codec::request::Tenants;
 use crate::api::codec::respond::json as respond;
 use crate::api::middleware::memory::{hold_tree, json_bytes_of};
-use crate::api::state::QueryService;
+use crate::api::state::{QueryService, with_warning_fields};
 
 const DAY: i64 = 86_400_000_000_000;
 
@@ -55,7 +55,7 @@ pub(crate) async fn changes(
     body["data"]["history"] = history_periods(&report).into_iter().map(period).collect();
     body["data"]["changes"] = rows(true);
     body["data"]["ordinary"] = rows(false);
-    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &report.warnings)).await)
+    Ok(respond(&service.env.exec, &headers, &with_warning_fields(body, &report.warnings)).await)
 }
 
 /// What the limits allow a comparison to read besides its two periods.
@@ -123,7 +123,7 @@ pub(crate) async fn messages(
     let rows =
         move || Value::from_iter(groups.iter().map(|group| Value::from_iter(group.iter().map(pattern))));
     body["data"]["groups"] = service.env.exec.run(Lane::Scan, rows).await;
-    Ok(respond(&service.env.exec, &headers, &service.with_warnings(body, &report.warnings)).await)
+    Ok(respond(&service.env.exec, &headers, &with_warning_fields(body, &report.warnings)).await)
 }
 
 fn checked_query(

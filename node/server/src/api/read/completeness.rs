@@ -1,7 +1,7 @@
 //! Turns partial results into errors for clients that ignore warnings, such as Grafana's alert rules.
 
 use axum::http::HeaderMap;
-use grapevine_querier::response::recorder::WarningFields;
+use grapevine_querier::response::warnings::{Warning, texts_of};
 
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
@@ -9,16 +9,12 @@ use crate::api::codec::header::text;
 const HEADER: &str = "X-Grapevine-Partial-Results";
 
 /// Fails with status 500 if a result has gaps that the client does not accept.
-pub(super) fn check(
-    headers: &HeaderMap,
-    warnings: &[String],
-    details: &WarningFields,
-) -> Result<(), ApiError> {
-    if accepts_partial_results(headers)? || !details.has_gaps() {
+pub(super) fn check(headers: &HeaderMap, warnings: &[Warning]) -> Result<(), ApiError> {
+    if accepts_partial_results(headers)? || !warnings.iter().any(Warning::is_gap) {
         return Ok(());
     }
 
-    Err(ApiError::internal(format!("the result is incomplete: {}", warnings.join("; "))))
+    Err(ApiError::internal(format!("the result is incomplete: {}", texts_of(warnings).join("; "))))
 }
 
 fn accepts_partial_results(headers: &HeaderMap) -> Result<bool, ApiError> {

@@ -11,6 +11,7 @@ use axum::http::HeaderValue;
 use grapevine_logql::ast::Expr;
 use grapevine_querier::Querier;
 use grapevine_querier::response::result::{LogLine, QueryResult, Value};
+use grapevine_querier::response::warnings::add_distinct;
 use url::form_urlencoded::Serializer;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -115,8 +116,7 @@ pub async fn page(
         };
         let whole = service.querier.lines(&asker(service, tenants), log_query(log, &moment)).await?;
         *lines = lines_at_timestamp(whole.value)?;
-        answer.warnings.extend(whole.warnings);
-        answer.warnings.dedup();
+        add_distinct(&mut answer.warnings, whole.warnings);
     } else {
         lines.retain(|line| line.timestamp != at);
     }

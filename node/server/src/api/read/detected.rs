@@ -10,6 +10,7 @@ use grapevine_logql::search::is_fields_stage;
 use grapevine_querier::label_queries::fields::{Field, are_ids, extracted_fields_of, fields_of};
 use grapevine_querier::label_queries::series::LabelResult;
 use grapevine_querier::response::result::Value;
+use grapevine_querier::response::warnings::Warning;
 use grapevine_querier::{LogQuery, Querier};
 use serde_json::{Value as Json, json};
 
@@ -64,7 +65,7 @@ pub async fn field_values(
 struct Fields {
     found: BTreeMap<String, Field>,
     limit: u32,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
 }
 
 /// What the parameter `limit` counts.

@@ -18,7 +18,7 @@ use crate::api::codec::params::{Bounds, Params};
 use crate::api::codec::request::Tenants;
 use crate::api::codec::respond::json as respond;
 use crate::api::middleware::memory::{hold_tree, json_bytes_of};
-use crate::api::state::QueryService;
+use crate::api::state::{QueryService, with_warning_fields};
 
 pub(crate) async fn errors(
     State(service): State<QueryService>,
@@ -50,7 +50,7 @@ pub(crate) async fn errors(
     };
 
     let report: ErrorReport = errors::find(&service.querier, &asker(&service, &tenants), query).await?;
-    let body: Value = service.with_warnings(body(&report)?, &report.warnings);
+    let body: Value = with_warning_fields(body(&report)?, &report.warnings);
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 

@@ -4,6 +4,7 @@
 use axum::http::HeaderMap;
 use grapevine_logql::series::QueryValue;
 use grapevine_querier::response::result::{QueryResult, Value};
+use grapevine_querier::response::warnings::Warning;
 
 use crate::api::codec::header::text;
 
@@ -25,9 +26,9 @@ pub fn cut(answer: &mut QueryResult, most: usize) {
     let Value::Numbers(QueryValue::Matrix(series)) = &mut answer.value else { return };
     if series.len() > most {
         series.truncate(most);
-        answer.warnings.push(format!(
+        answer.warnings.push(Warning::incomplete(format!(
             "maximum number of series ({most}) reached for a single query; returning partial results"
-        ));
+        )));
     }
 }
 

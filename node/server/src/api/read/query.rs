@@ -13,8 +13,8 @@ use grapevine_logql::range::Steps;
 use grapevine_querier::formats::summaries::Summaries;
 use grapevine_querier::label_queries::series::LabelResult;
 use grapevine_querier::response::error::QueryError;
-use grapevine_querier::response::recorder::WarningFields;
 use grapevine_querier::response::result::{QueryResult, Value};
+use grapevine_querier::response::warnings::WarningFields;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::stream::Labels;
@@ -27,8 +27,7 @@ use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
 use crate::api::codec::params::{Bounds, Direction, Params, RangeParams};
 use crate::api::codec::request::Tenants;
-pub use crate::api::codec::respond::with_warnings;
-use crate::api::codec::respond::{json as respond, json_bytes, query_body_with_details};
+use crate::api::codec::respond::{json as respond, json_bytes, query_body};
 use crate::api::middleware::memory::{encoded_bytes, hold_text, hold_tree, json_bytes_of, labels_json_bytes};
 use crate::api::state::{QueryService, SUMMARIES};
 
@@ -111,8 +110,7 @@ async fn encode(
     const SUMMARY_BYTES: usize = 1024;
     let bytes = encoded_bytes(&answer);
     hold_text(bytes)?;
-    let details = service.querier.describe_warnings(&answer.warnings);
-    completeness::check(headers, &answer.warnings, &details)?;
+    completeness::check(headers, &answer.warnings)?;
 
     let summaries = match &answer.value {
         Value::Lines(lines) if summaries.is_some() => {
@@ -122,7 +120,7 @@ async fn encode(
         _ => Vec::new(),
     };
 
-    let encode = move || query_body_with_details(&answer, categorize, next, &summaries, &details);
+    let encode = move || query_body(&answer, categorize, next, &summaries);
     Ok(if bytes < BLOCKING_BYTES_MIN { encode() } else { service.env.exec.run(Lane::Scan, encode).await })
 }
 
@@ -301,8 +299,7 @@ pub async fn series(
     hold_text(found.iter().map(|labels| labels_json_bytes(labels.iter())).sum())?;
     service.check_strict(&warnings)?;
 
-    let details = service.querier.describe_warnings(&warnings);
-    let body = SeriesBody { data: found, status: "success", warnings, details };
+    let body = SeriesBody { data: found, status: "success", warnings: WarningFields::of(&warnings) };
     Ok(respond(&service.env.exec, &headers, &body).await)
 }
 
@@ -312,10 +309,8 @@ struct SeriesBody {
     #[serde(serialize_with = "as_objects")]
     data: BTreeSet<Labels>,
     status: &'static str,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
     #[serde(flatten)]
-    details: WarningFields,
+    warnings: WarningFields,
 }
 
 fn as_objects<S: Serializer>(streams: &BTreeSet<Labels>, to: S) -> std::result::Result<S::Ok, S::Error> {

@@ -17,6 +17,7 @@ use grapevine_logql::pipeline::Options;
 use grapevine_querier::formats::summaries::Summaries;
 use grapevine_querier::request::memory::compiled_bytes;
 use grapevine_querier::response::result::{LogLine, Value};
+use grapevine_querier::response::warnings::Warning;
 use grapevine_querier::tail::cluster::{TailEvent, TailSubscription};
 use grapevine_querier::tail::local::Tailer;
 use grapevine_querier::{LogQuery, Querier};
@@ -31,7 +32,7 @@ use crate::api::codec::params::Params;
 use crate::api::codec::request::Tenants;
 use crate::api::codec::respond::{runs, write_summarized_runs};
 use crate::api::codec::time::go_error;
-use crate::api::state::QueryService;
+use crate::api::state::{QueryService, with_warning_fields};
 
 /// Maximum number of seconds that lines may be delayed to put them in order.
 const DELAY_MAX: i64 = 5;
@@ -197,7 +198,7 @@ async fn history(
     tenants: &Tenants,
     tail_params: &TailParams,
     log: LogExpr,
-) -> Result<(Vec<LogLine>, Vec<String>), EndReason> {
+) -> Result<(Vec<LogLine>, Vec<Warning>), EndReason> {
     let now = service.env.clock.now();
     let bounds = crate::api::codec::params::Bounds { start: tail_params.start, end: i64::MAX };
     let start = guard::look_back(&strictest(service, tenants), bounds, now).start;
@@ -228,7 +229,7 @@ async fn follow(
     let (lines, warnings) = history(service, tenants, tail_params, log).await?;
     tailer.note_past(&lines);
     send_lines(socket, tail_params.shape, summaries, &lines, &[]).await?;
-    warn(service, socket, &warnings).await?;
+    warn(socket, &warnings).await?;
     let mut ping = interval(PING_INTERVAL);
     ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut missed_elsewhere = Vec::new();
@@ -259,9 +260,9 @@ async fn follow(
         missed.extend(tailer.take_missed());
         let mut warnings = following.take_warnings();
         if untold > 0 {
-            warnings.push(format!(
+            warnings.push(Warning::incomplete(format!(
                 "{untold} more lines were dropped than are listed; read faster, or narrow the query"
-            ));
+            )));
             tracing::warn!(
                 untold,
                 "a slow tail client missed more lines than can be listed in dropped_entries"
@@ -271,15 +272,15 @@ async fn follow(
         let is_due = tailer.next_due().is_some_and(|first| first + gather <= now);
         let lines = if is_due { tailer.due(now) } else { Vec::new() };
         send_lines(socket, tail_params.shape, summaries, &lines, &missed).await?;
-        warn(service, socket, &warnings).await?;
+        warn(socket, &warnings).await?;
     }
 }
 
-async fn warn(service: &QueryService, socket: &mut WebSocket, warnings: &[String]) -> Result<(), EndReason> {
+async fn warn(socket: &mut WebSocket, warnings: &[Warning]) -> Result<(), EndReason> {
     if warnings.is_empty() {
         return Ok(());
     }
-    send(socket, Message::Text(service.with_warnings(json!({"streams": []}), warnings).to_string().into()))
+    send(socket, Message::Text(with_warning_fields(json!({"streams": []}), warnings).to_string().into()))
         .await
 }
 

@@ -319,14 +319,14 @@ impl<'a> Sources<'a> {
 
         for log in logs {
             self.count_query()?;
-            let querier = self.ruler.querier(&context).with_site_warnings();
+            let querier = self.ruler.querier(&context);
             let query = LogQuery { log, start, end, limit, forward: false, interval: 0 };
 
             match Box::pin(querier.lines(&context, query)).await {
                 Ok(result) if matches!(&result.value, Value::Lines(lines) if lines.iter().any(is_wanted)) => {
                     return Ok(true);
                 }
-                Ok(result) => is_partial |= !querier.without_advisories(&result.warnings).is_empty(),
+                Ok(result) => is_partial |= result.warnings.iter().any(|warning| !warning.is_advisory()),
                 Err(_) => is_partial = true,
             }
         }

@@ -369,9 +369,9 @@ async fn a_tail_follows_a_site_once_it_connects_and_skips_its_copies() {
     let log = parse_log(r#"{site="north"} | line_format "{{.site}} {{.app}}""#).unwrap();
     let mut tail =
         hub.node.querier.follow(&"fake".into(), &log, Default::default(), 1).await.unwrap().unwrap();
-    assert!(tail.take_warnings()[0].starts_with("site `north` is offline"));
+    assert!(tail.take_warnings()[0].to_string().starts_with("site `north` is offline"));
     links.connect("north", &site);
-    while !tail.take_warnings().iter().any(|warning| warning.contains("connected again")) {
+    while !tail.take_warnings().iter().any(|warning| warning.to_string().contains("connected again")) {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     push(&hub, &lines(1)[..1], |labels| of_copy(labels, "north")).await;

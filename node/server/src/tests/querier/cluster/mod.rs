@@ -35,6 +35,7 @@ use grapevine_querier::read_repair::{
 };
 use grapevine_querier::response::diagnostics::unreached;
 use grapevine_querier::response::result::{QueryResult, Value};
+use grapevine_querier::response::warnings::texts_of;
 use grapevine_querier::subquery::handler::SubqueryHandler;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
@@ -317,19 +318,19 @@ async fn a_failed_node_is_replaced_by_the_next_replica_and_reported() {
     let answer = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 500)).await.unwrap();
     assert_eq!(texts(&answer), expected);
     let lost = unreached(&id(2));
-    assert_eq!(answer.warnings, std::slice::from_ref(&lost));
+    assert_eq!(texts_of(&answer.warnings), std::slice::from_ref(&lost));
     assert_eq!(retried(), 1);
     let sum = Querier::parse(r#"sum(count_over_time({app=~".+"}[1h]))"#).unwrap();
     let answer = cluster.querier(0).numbers(&asker(), &sum, &Steps::instant(NOW)).await.unwrap();
     let Value::Numbers(grapevine_logql::series::QueryValue::Vector(samples)) = &answer.value else {
         panic!()
     };
-    assert_eq!((samples[0].value, &answer.warnings[..]), (100.0, std::slice::from_ref(&lost)));
+    assert_eq!((samples[0].value, &texts_of(&answer.warnings)[..]), (100.0, std::slice::from_ref(&lost)));
     // Once the node is known to be dead, queries do not wait for it, but they still warn.
     cluster.see(|peer| peer.live &= peer.id != id(2));
     let before = retried();
     let found = cluster.querier(0).label_names(&asker(), &[], ALL).await.unwrap();
-    assert_eq!((found.warnings, retried()), (vec![lost], before));
+    assert_eq!((texts_of(&found.warnings), retried()), (vec![lost], before));
 }
 
 #[tokio::test]
@@ -341,7 +342,7 @@ async fn data_held_only_by_dead_nodes_is_missing_and_they_are_reported() {
     let asked = (dead + 1) % 3;
     let answer = cluster.querier(asked).lines(&asker(), everything(r#"{app=~".+"}"#, 500)).await.unwrap();
     assert!(texts(&answer).len() < 100);
-    assert_eq!(answer.warnings, [unreached(&id(dead))]);
+    assert_eq!(texts_of(&answer.warnings), [unreached(&id(dead))]);
 }
 
 #[tokio::test]
@@ -451,7 +452,7 @@ async fn hooked(
 async fn every_replica_gets_the_unconfirmed_pushes_before_it_reads() {
     let (cluster, mut heard, _drops) = hooked(false).await;
     let answer = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 5)).await.unwrap();
-    assert_eq!(answer.warnings, ["who knows", "a holder is gone"]);
+    assert_eq!(texts_of(&answer.warnings), ["who knows", "a holder is gone"]);
     let mut told = Vec::new();
     for _ in 0..3 {
         told.push(heard.recv().await.unwrap());
@@ -501,7 +502,7 @@ async fn a_node_that_does_not_serve_reads_yet_queries_the_others() {
     });
     let asker = QueryContext { explain: true, ..asker() };
     let answer = cluster.querier(0).lines(&asker, everything(r#"{app=~".+"}"#, 500)).await.unwrap();
-    assert_eq!((texts(&answer).len(), &answer.warnings[..]), (60, &[][..]));
+    assert_eq!((texts(&answer).len(), &texts_of(&answer.warnings)[..]), (60, &[][..]));
     assert!(!answer.explain.iter().any(|line| line.starts_with("`n1`")), "{:#?}", answer.explain);
 }
 
@@ -532,9 +533,10 @@ async fn subqueries_keep_their_client() {
     let cluster =
         TestCluster::with(&tokens, 3, |n| -> Arc<dyn ReadRepair> { Arc::new(ClientReporter(n)) }).await;
     for client in [Client::Ruler, Client::user("reader")] {
-        let mut result =
+        let result =
             client.scope(cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 5))).await.unwrap();
-        result.warnings.sort();
-        assert_eq!(result.warnings, [0, 1, 2].map(|node| format!("{node} {client:?}")));
+        let mut warnings = texts_of(&result.warnings);
+        warnings.sort();
+        assert_eq!(warnings, [0, 1, 2].map(|node| format!("{node} {client:?}")));
     }
 }

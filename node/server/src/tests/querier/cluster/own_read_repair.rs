@@ -61,5 +61,5 @@ async fn its_methods_choose_the_replica_and_the_warnings() {
     let cluster = TestCluster::with(&tokens, 3, |node| Arc::new(Released(node))).await;
 
     let result = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 5)).await.unwrap();
-    assert_eq!(result.warnings, ["copies on 2", "days on 2", "unsynced on 2"]);
+    assert_eq!(super::texts_of(&result.warnings), ["copies on 2", "days on 2", "unsynced on 2"]);
 }

@@ -40,6 +40,9 @@ async fn a_split_query_replaces_a_failed_node_and_warns_once() {
         let result = run_query(&cluster.beds[0], limits, PER_LINE, &steps).await.unwrap();
         assert_per_line(&result, &steps);
         assert!(split_reason(&result).is_some());
-        assert_eq!((result.warnings, result.stats.lines_passed), (vec![unreached(&id(2))], 400));
+        assert_eq!(
+            (super::texts_of(&result.warnings), result.stats.lines_passed),
+            (vec![unreached(&id(2))], 400)
+        );
     }
 }

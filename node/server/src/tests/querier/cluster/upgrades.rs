@@ -20,7 +20,7 @@ async fn a_search_by_level_gets_a_note_instead_of_a_warning_until_the_upgrade_is
         });
         let result = cluster.querier(0).lines(&asker(), query("level:error")).await.unwrap();
 
-        assert_eq!(result.warnings, [""; 0], "{build}");
+        assert!(result.warnings.is_empty(), "{build}: {:?}", result.warnings);
         assert_eq!(note("level:error").is_some_and(|text| text.contains("node `n2`")), has_note, "{build}");
         assert_eq!(note("word"), None);
     }
