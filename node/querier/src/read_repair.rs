@@ -16,7 +16,7 @@ use grapevine_storage::push_id::PushId;
 use tokio::time::Instant;
 
 use super::frontend::shard_assignment::ShardAssigner;
-use super::gaps::{Cause, Days, Gap, Scope};
+use super::gaps::{Gap, Scope};
 use super::response::warnings::Warnings;
 
 /// The maximum number of unconfirmed pushes in one query, counted once for each holder. It is enough for
@@ -61,15 +61,6 @@ pub struct Unconfirmed {
     pub holder: NodeId,
 }
 
-/// The unconfirmed items that were collected before the subqueries are sent.
-#[derive(Clone, Debug, Default)]
-pub struct UnconfirmedSet {
-    /// At most [`UNCONFIRMED_MAX`] items. Any further ones are dropped, with a warning.
-    pub unconfirmed: Vec<Unconfirmed>,
-    /// Warnings about data that may be missing because a node was unreachable.
-    pub warnings: Vec<String>,
-}
-
 /// The replicas for which unconfirmed items are collected.
 #[derive(Debug)]
 pub enum Readers<'a> {
@@ -77,68 +68,32 @@ pub enum Readers<'a> {
     One(NodeId, TokenRangeSet),
 }
 
-/// Tracks the data that has not reached all its replicas yet.
+/// Tracks the data that has not reached all its replicas yet. The defaults are those of a single node.
 #[async_trait::async_trait]
 pub trait ReadRepair: Send + Sync + fmt::Debug {
-    /// Collects the unconfirmed pushes of these tenants that have entries in the range, from the nodes in `spread`.
-    /// It is called before the subqueries are sent.
-    async fn unconfirmed(
+    /// Collects the unconfirmed pushes of these tenants that have entries in the range, before the subqueries are sent. The
+    /// warnings are about nodes that did not respond, and about items beyond [`UNCONFIRMED_MAX`]. `None` means that there is
+    /// nothing to collect.
+    async fn collect_unconfirmed(
         &self,
-        tenants: &[Arc<str>],
-        range: TimeRange,
-        spread: &ShardAssigner,
-        deadline: Instant,
-    ) -> UnconfirmedSet;
-
-    /// Like `unconfirmed`, but for one node and its shard. Returns `None` if that is not supported.
-    async fn unconfirmed_for(
-        &self,
-        _: &[Arc<str>],
+        _tenants: &[Arc<str>],
         _: TimeRange,
-        _: (NodeId, TokenRangeSet),
-        _: Instant,
-    ) -> Option<UnconfirmedSet> {
+        _: Readers<'_>,
+        _deadline: Instant,
+    ) -> Option<(Vec<Unconfirmed>, Warnings)> {
         None
     }
 
-    /// Like [`Self::unconfirmed`] or [`Self::unconfirmed_for`], with the kinds of the warnings.
-    async fn collect_unconfirmed(
-        &self,
-        tenants: &[Arc<str>],
-        range: TimeRange,
-        readers: Readers<'_>,
-        deadline: Instant,
-    ) -> Option<(Vec<Unconfirmed>, Warnings)> {
-        let found = match readers {
-            Readers::All(spread) => self.unconfirmed(tenants, range, spread, deadline).await,
-            Readers::One(node, share) => {
-                self.unconfirmed_for(tenants, range, (node, share), deadline).await?
-            }
-        };
-
-        let mut warnings = Warnings::default();
-        found.warnings.into_iter().for_each(|text| warnings.add(text));
-        Some((found.unconfirmed, warnings))
-    }
-
-    /// Makes sure that the replica of a shard has its part of these items, and has completed pack sync with
+    /// Makes sure that the replica of a shard has its part of these items, and has completed pack sync for a time range with
     /// all live nodes. Returns warnings about data that may be missing.
-    async fn catch_up(
-        &self,
-        share: &TokenRangeSet,
-        unconfirmed: &[Unconfirmed],
-        deadline: Instant,
-    ) -> Vec<String>;
-
-    /// Like [`Self::catch_up`], but pack sync need only be complete for a time range.
     async fn catch_up_within(
         &self,
-        share: &TokenRangeSet,
+        _shard: &TokenRangeSet,
         _: TimeRange,
-        unconfirmed: &[Unconfirmed],
-        deadline: Instant,
+        _: &[Unconfirmed],
+        _deadline: Instant,
     ) -> Vec<String> {
-        self.catch_up(share, unconfirmed, deadline).await
+        Vec::new()
     }
 
     /// Waits for the seconds after a start in which this node can serve nothing, but not beyond the deadline.
@@ -159,57 +114,14 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         None
     }
 
-    /// The lines in a scope that the cluster or one of its nodes may lack. The default collects them from the older methods.
-    fn gaps(&self, scope: &Scope<'_>) -> Vec<Gap> {
-        let all = TokenRangeSet::all();
-        let mut gaps = Vec::new();
-
-        // Shard assignment ranks nodes by their last evicted day.
-        for (node, rank) in self.evicted_by(scope.time).iter().zip(0..) {
-            let days = Days::Span(None, Some(i32::MAX - rank));
-            gaps.push(Gap::new(Cause::AcknowledgedEviction, days).on(node, all.clone()));
-        }
-        for (node, lacking) in self.waiting_replicas(scope.time) {
-            gaps.extend(scope.overlap(Gap::new(Cause::NoRoom, Days::ALL).on(&node, lacking)));
-        }
-        for (node, stored) in self.syncing_replicas() {
-            gaps.push(Gap::new(Cause::NewRanges, Days::ALL).on(&node, all.without(&stored)));
-        }
-
-        let texts =
-            self.missing_copies(&scope.ranges, scope.time).into_iter().chain(self.missing_days(scope.time));
-        gaps.extend(texts.map(|text| Gap::new(Cause::Other, Days::ALL).naming([text])));
-        gaps
-    }
-
-    /// The nodes that are fetching packs, each with the token ranges that it had before.
-    fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
+    /// The lines in a scope that the cluster or one of its nodes may lack.
+    fn gaps(&self, _: &Scope<'_>) -> Vec<Gap> {
         Vec::new()
     }
 
     /// Whether this node has released packs of a shard since a moment, so that a read since then may have missed them.
     fn has_released(&self, _: &TokenRangeSet, _: Instant) -> bool {
         false
-    }
-
-    /// The nodes that have evicted days of a time range, starting with the one that lacks the most.
-    fn evicted_by(&self, _: TimeRange) -> Vec<NodeId> {
-        Vec::new()
-    }
-
-    /// The nodes that have no room for days of a time range, each with the token ranges that it lacks.
-    fn waiting_replicas(&self, _: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
-        Vec::new()
-    }
-
-    /// The warning for a shard of which this node lacks days, because it has no room for them.
-    fn missing_copies(&self, _: &TokenRangeSet, _: TimeRange) -> Option<String> {
-        None
-    }
-
-    /// Warnings about the days of a time range that this node cannot return in full.
-    fn missing_days(&self, _: TimeRange) -> Vec<String> {
-        Vec::new()
     }
 
     /// Why this node would respond slowly, if it has too much to fetch first. Another replica is then queried.
@@ -222,19 +134,4 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoReadRepair;
 
-#[async_trait::async_trait]
-impl ReadRepair for NoReadRepair {
-    async fn unconfirmed(
-        &self,
-        _: &[Arc<str>],
-        _: TimeRange,
-        _: &ShardAssigner,
-        _: Instant,
-    ) -> UnconfirmedSet {
-        UnconfirmedSet::default()
-    }
-
-    async fn catch_up(&self, _: &TokenRangeSet, _: &[Unconfirmed], _: Instant) -> Vec<String> {
-        Vec::new()
-    }
-}
+impl ReadRepair for NoReadRepair {}

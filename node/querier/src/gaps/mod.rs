@@ -37,8 +37,6 @@ pub enum Cause {
     NewRanges,
     /// Queries avoid the node, but do not warn.
     AcknowledgedEviction,
-    /// It comes from a program's own read repair.
-    Other,
 }
 
 /// Lines that one node, or the whole cluster, may lack.

@@ -62,7 +62,7 @@ impl fmt::Display for Gap {
             Cause::UnrestoredNodes => {
                 format!("restored entries of {days} may be missing, because {RESTORED_WITHOUT} `{names}`")
             }
-            Cause::DamagedWal | Cause::Other => names,
+            Cause::DamagedWal => names,
         })
     }
 }

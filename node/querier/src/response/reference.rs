@@ -74,7 +74,6 @@ fn the_warning_reference_is_current() {
         ForgottenNodes => "All replicas of some streams have dropped out of the ring. Start them, or restore a backup.",
         AbsentNodes => "The only copies of some streams may be on nodes that are down. Start them.",
         UnknownMembers => "The node is joining, and does not know all members yet. Repeat the query.",
-        Other => "A program that embeds Grapevine has reported the gap.",
         NewRanges => "",
         AcknowledgedEviction => "",
     };

@@ -12,7 +12,6 @@ pub(super) mod single_flight;
 pub(super) mod unserved_ranges;
 pub(super) mod verify_unconfirmed;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -30,15 +29,9 @@ use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_ingest::ingester::Ingester;
-use grapevine_querier::frontend::shard_assignment::ShardAssigner;
-use grapevine_querier::gaps::Cause::{
-    AbsentNodes, AcknowledgedEviction, Evicted, ForgottenNodes, LostDisks, NewRanges, NoRoom, NotAReplica,
-    UnknownMembers, UnrestoredNodes,
-};
 use grapevine_querier::gaps::{Cause, Days, Gap, Scope};
 use grapevine_querier::read_repair::{
     Moment, ReadRepair, Readers, UNCONFIRMED_MAX, UNCONFIRMED_USUAL, Unconfirmed, UnconfirmedItem,
-    UnconfirmedSet,
 };
 use grapevine_querier::response::warnings::Warnings;
 use grapevine_storage::index::{Day, TimeRange};
@@ -104,29 +97,6 @@ impl fmt::Debug for ClusterReadRepair {
 
 #[async_trait::async_trait]
 impl ReadRepair for ClusterReadRepair {
-    async fn unconfirmed(
-        &self,
-        tenants: &[Arc<str>],
-        range: TimeRange,
-        spread: &ShardAssigner,
-        deadline: Instant,
-    ) -> UnconfirmedSet {
-        self.collect_unconfirmed(tenants, range, Readers::All(spread), deadline)
-            .await
-            .map(with_texts)
-            .unwrap_or_default()
-    }
-
-    async fn unconfirmed_for(
-        &self,
-        tenants: &[Arc<str>],
-        range: TimeRange,
-        (node, share): (NodeId, TokenRangeSet),
-        deadline: Instant,
-    ) -> Option<UnconfirmedSet> {
-        self.collect_unconfirmed(tenants, range, Readers::One(node, share), deadline).await.map(with_texts)
-    }
-
     async fn collect_unconfirmed(
         &self,
         tenants: &[Arc<str>],
@@ -148,17 +118,6 @@ impl ReadRepair for ClusterReadRepair {
         };
 
         Some(self.0.unconfirmed_collector.collect_from_all(tenants, range, readers, deadline).await)
-    }
-
-    async fn catch_up(
-        &self,
-        share: &TokenRangeSet,
-        unconfirmed: &[Unconfirmed],
-        deadline: Instant,
-    ) -> Vec<String> {
-        let mut warnings = self.catch_up_within(share, TimeRange::ALL, unconfirmed, deadline).await;
-        warnings.extend(self.texts(share, TimeRange::ALL, &[NotAReplica, ForgottenNodes]));
-        warnings
     }
 
     async fn catch_up_within(
@@ -208,56 +167,9 @@ impl ReadRepair for ClusterReadRepair {
         lock(&self.0.owners.placements.synced).has_released(share, since)
     }
 
-    fn evicted_by(&self, range: TimeRange) -> Vec<NodeId> {
-        let mut seen = BTreeSet::new();
-        let nodes = self.lacking_nodes(range, &[Evicted, AcknowledgedEviction]).into_iter();
-
-        nodes.map(|(node, _)| node).filter(|node| seen.insert(node.clone())).collect()
-    }
-
-    fn waiting_replicas(&self, range: TimeRange) -> Vec<(NodeId, TokenRangeSet)> {
-        self.lacking_nodes(range, &[NoRoom])
-    }
-
-    fn syncing_replicas(&self) -> Vec<(NodeId, TokenRangeSet)> {
-        let nodes = self.lacking_nodes(TimeRange::ALL, &[NewRanges]).into_iter();
-        nodes.map(|(node, new)| (node, TokenRangeSet::all().without(&new))).collect()
-    }
-
-    fn missing_copies(&self, share: &TokenRangeSet, range: TimeRange) -> Option<String> {
-        self.texts(share, range, &[NotAReplica, NoRoom]).pop()
-    }
-
-    fn missing_days(&self, range: TimeRange) -> Vec<String> {
-        let causes = [Evicted, LostDisks, UnrestoredNodes, ForgottenNodes, AbsentNodes, UnknownMembers];
-        self.texts(&TokenRangeSet::all(), range, &causes)
-    }
-
     fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
         self.0.catch_up.behind(unconfirmed)
     }
-}
-
-/// Converts gaps for the released methods, which only other programs call.
-impl ClusterReadRepair {
-    /// The nodes with gaps of some causes, starting with the one that lacks the latest day.
-    fn lacking_nodes(&self, range: TimeRange, causes: &[Cause]) -> Vec<(NodeId, TokenRangeSet)> {
-        let mut gaps = self.gaps(&Scope::of(range));
-        gaps.retain(|gap| causes.contains(&gap.cause));
-        gaps.sort_by_key(|gap| Reverse(gap.days.bounds()[1]));
-        gaps.into_iter().filter_map(|gap| Some((gap.node?.parse().ok()?, gap.ranges))).collect()
-    }
-
-    /// This node's warnings with some causes.
-    fn texts(&self, share: &TokenRangeSet, range: TimeRange, causes: &[Cause]) -> Vec<String> {
-        let mut gaps = self.gaps(&Scope { ranges: share.clone(), ..Scope::of(range) });
-        gaps.retain(|gap| causes.contains(&gap.cause) && gap.is_reported_by(self.0.owners.cluster.me()));
-        gaps.iter().map(Gap::to_string).collect()
-    }
-}
-
-fn with_texts((unconfirmed, warnings): (Vec<Unconfirmed>, Warnings)) -> UnconfirmedSet {
-    UnconfirmedSet { unconfirmed, warnings: warnings.into_texts() }
 }
 
 /// Collects the pushes and packs that are not known to be on all their replicas.

@@ -11,7 +11,7 @@ use grapevine_ingest::push::batch::PushBatch;
 use grapevine_querier::frontend::shard_assignment::ShardAssigner;
 use grapevine_querier::frontend::standby::Standby;
 use grapevine_querier::read_repair::{
-    FETCHED_MAX, Moment, ReadRepair, Unconfirmed, UnconfirmedItem, UnconfirmedSet,
+    FETCHED_MAX, Moment, ReadRepair, Readers, Unconfirmed, UnconfirmedItem,
 };
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::push_id::PushId;
@@ -22,6 +22,32 @@ use crate::replication::anti_entropy::StoredAt;
 use crate::replication::read_repair::{ClusterReadRepair, UnconfirmedHandler};
 use crate::replication::write::replica::IncomingPush;
 use crate::testbed::SECOND;
+
+/// What a node has collected for a query, with the texts of the warnings.
+#[derive(Debug, Default)]
+pub(super) struct UnconfirmedSet {
+    pub(super) unconfirmed: Vec<Unconfirmed>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Shorthands for queries of all times.
+impl ClusterReadRepair {
+    pub(super) async fn list(&self, readers: Readers<'_>, deadline: Instant) -> Option<UnconfirmedSet> {
+        let (unconfirmed, warnings) =
+            self.collect_unconfirmed(&["fake".into()], TimeRange::ALL, readers, deadline).await?;
+
+        Some(UnconfirmedSet { unconfirmed, warnings: warnings.into_texts() })
+    }
+
+    pub(super) async fn catch_up(
+        &self,
+        shard: &TokenRangeSet,
+        items: &[Unconfirmed],
+        deadline: Instant,
+    ) -> Vec<String> {
+        self.catch_up_within(shard, TimeRange::ALL, items, deadline).await
+    }
+}
 
 impl Trio {
     /// The read repair interface that queries on node `n` use.
@@ -35,8 +61,7 @@ impl Trio {
         let mut spread = ShardAssigner::new(cluster.me().clone(), &cluster.view(), 3);
         let passed = self.bed(passed).node.cluster.as_ref().unwrap().me();
         spread.handle_failure(passed, &TokenRangeSet::all(), "");
-        let tenants = ["fake".into()];
-        self.fresh(n).unconfirmed(&tenants, TimeRange::ALL, &spread, Instant::now() + SOON).await
+        self.fresh(n).list(Readers::All(&spread), Instant::now() + SOON).await.unwrap_or_default()
     }
 
     /// Pauses background repair on all nodes.
@@ -256,10 +281,10 @@ async fn a_replica_is_sent_only_the_unconfirmed_push_ids_that_it_is_missing() {
         trio.push_line(n, number, "s1", "with both").await;
     }
     trio.push_line(0, 5, "s2", "a part that one lacks").await;
-    let (fresh, tenants, until) = (trio.fresh(0), ["fake".into()], Instant::now() + SOON);
+    let (fresh, until) = (trio.fresh(0), Instant::now() + SOON);
     loop {
-        let reader = ("n1".parse().unwrap(), TokenRangeSet::all());
-        let found = fresh.unconfirmed_for(&tenants, TimeRange::ALL, reader, until).await.unwrap();
+        let reader = Readers::One("n1".parse().unwrap(), TokenRangeSet::all());
+        let found = fresh.list(reader, until).await.unwrap();
         let mut doubts: Vec<UnconfirmedItem> = found.unconfirmed.iter().map(|one| one.doubt).collect();
         doubts.retain(|doubt| matches!(doubt, UnconfirmedItem::Push(_)));
         // On a busy machine the first query does not wait for the check.

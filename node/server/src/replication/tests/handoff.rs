@@ -8,11 +8,12 @@ use grapevine_cluster::failures::liveness::LivenessHandler;
 use grapevine_cluster::rpc::methods::{ALIVE, UNCONFIRMED, UNCONFIRMED_TIMED};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::rpc::{Handler, NoMethods, Reply, Request, Served};
-use grapevine_querier::read_repair::{ReadRepair, Unconfirmed, UnconfirmedItem, UnconfirmedSet};
-use grapevine_storage::index::{Day, TimeRange};
+use grapevine_querier::read_repair::{Readers, Unconfirmed, UnconfirmedItem};
+use grapevine_storage::index::Day;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
+use super::fresh::UnconfirmedSet;
 use super::{NOW, SOON, Trio, batch, in_heads, in_packs};
 use crate::replication::anti_entropy::StoredAt;
 use crate::replication::read_repair::UnconfirmedHandler;
@@ -66,9 +67,8 @@ impl Trio {
 
     /// The data that `reader` may be missing, as collected by node `n`.
     async fn list_for(&self, reader: usize, n: usize) -> UnconfirmedSet {
-        let (tenants, reader) =
-            (["fake".into()], (format!("n{reader}").parse().unwrap(), TokenRangeSet::all()));
-        self.fresh(n).unconfirmed_for(&tenants, TimeRange::ALL, reader, Instant::now() + SOON).await.unwrap()
+        let reader = Readers::One(format!("n{reader}").parse().unwrap(), TokenRangeSet::all());
+        self.fresh(n).list(reader, Instant::now() + SOON).await.unwrap()
     }
 }
 

@@ -4,7 +4,6 @@
 
 mod any_value;
 mod memory;
-mod own_read_repair;
 mod sharing;
 mod slices;
 mod tails;
@@ -28,14 +27,11 @@ use grapevine_logql::eval_limits::EvalLimits;
 use grapevine_logql::parse::parse_selector;
 use grapevine_logql::range::Steps;
 use grapevine_querier::frontend::cluster_view::ClusterView;
-use grapevine_querier::frontend::shard_assignment::ShardAssigner;
 use grapevine_querier::label_queries::volume::{Grouping, Totals, Volumes};
-use grapevine_querier::read_repair::{
-    NoReadRepair, ReadRepair, Unconfirmed, UnconfirmedItem, UnconfirmedSet,
-};
+use grapevine_querier::read_repair::{NoReadRepair, ReadRepair, Readers, Unconfirmed, UnconfirmedItem};
 use grapevine_querier::response::diagnostics::unreached;
 use grapevine_querier::response::result::{QueryResult, Value};
-use grapevine_querier::response::warnings::texts_of;
+use grapevine_querier::response::warnings::{Warnings, texts_of};
 use grapevine_querier::subquery::handler::SubqueryHandler;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
@@ -414,18 +410,28 @@ fn unconfirmed() -> Vec<Unconfirmed> {
 
 #[async_trait::async_trait]
 impl ReadRepair for Hooked {
-    async fn unconfirmed(
+    async fn collect_unconfirmed(
         &self,
         tenants: &[Arc<str>],
         range: TimeRange,
-        spread: &ShardAssigner,
+        readers: Readers<'_>,
         _: Instant,
-    ) -> UnconfirmedSet {
-        assert_eq!((tenants.len(), range.first, spread.replicas()), (1, START, 3));
-        UnconfirmedSet { unconfirmed: unconfirmed(), warnings: vec!["who knows".into()] }
+    ) -> Option<(Vec<Unconfirmed>, Warnings)> {
+        let Readers::All(assigner) = readers else { return None };
+        assert_eq!((tenants.len(), range.first, assigner.replicas()), (1, START, 3));
+
+        let mut warnings = Warnings::default();
+        warnings.add("who knows".into());
+        Some((unconfirmed(), warnings))
     }
 
-    async fn catch_up(&self, _: &TokenRangeSet, unconfirmed: &[Unconfirmed], _: Instant) -> Vec<String> {
+    async fn catch_up_within(
+        &self,
+        _: &TokenRangeSet,
+        _: TimeRange,
+        unconfirmed: &[Unconfirmed],
+        _: Instant,
+    ) -> Vec<String> {
         let _ = self.told.send((self.node, unconfirmed.to_vec()));
         let _guard = OnDrop(self.dropped.clone(), self.node);
         if self.hangs {
@@ -512,17 +518,23 @@ struct ClientReporter(usize);
 
 #[async_trait::async_trait]
 impl ReadRepair for ClientReporter {
-    async fn unconfirmed(
+    async fn collect_unconfirmed(
         &self,
         _: &[Arc<str>],
         _: TimeRange,
-        _: &ShardAssigner,
+        _: Readers<'_>,
         _: Instant,
-    ) -> UnconfirmedSet {
-        UnconfirmedSet { unconfirmed: unconfirmed(), warnings: Vec::new() }
+    ) -> Option<(Vec<Unconfirmed>, Warnings)> {
+        Some((unconfirmed(), Warnings::default()))
     }
 
-    async fn catch_up(&self, _: &TokenRangeSet, _: &[Unconfirmed], _: Instant) -> Vec<String> {
+    async fn catch_up_within(
+        &self,
+        _: &TokenRangeSet,
+        _: TimeRange,
+        _: &[Unconfirmed],
+        _: Instant,
+    ) -> Vec<String> {
         vec![format!("{} {:?}", self.0, Client::current())]
     }
 }
