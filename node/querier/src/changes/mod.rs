@@ -7,7 +7,7 @@
 //! 5. If changes remain, two passes without the search find the first-time messages before them (`leads`).
 //! 6. The rows are joined into events in the order of time, and the first ones get a sample line.
 //!
-//! Only this file, `coverage`, `daily`, `leads` and `subquery` do I/O.
+//! Only this file, `coverage`, `daily`, `leads`, `pass` and `subquery` do I/O.
 
 mod by_host;
 mod counter;
@@ -22,6 +22,7 @@ mod findings;
 mod leads;
 pub(crate) mod naming;
 mod numbers;
+pub(crate) mod pass;
 mod ranking;
 mod report;
 pub(crate) mod selection;

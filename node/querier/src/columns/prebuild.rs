@@ -22,7 +22,7 @@ use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
 use crate::scan::cancellation::is_cancelled;
-use crate::scan::executor::{Job, Reading, Warnings, drive};
+use crate::scan::executor::{Job, Warnings, drive};
 use crate::scan::packs::Packs;
 use crate::select::PackedChunk;
 use crate::select::scan_task::{Fetched, ScanTask, Source, TaskStream, Unreadable};
@@ -181,18 +181,6 @@ impl Job for BuildJob {
         &self.filter
     }
 
-    fn reads_text(&self) -> bool {
-        true
-    }
-
-    fn reading(&self) -> Reading {
-        Reading::AnyOrder
-    }
-
-    fn is_done_before(&self, _: &ScanTask) -> bool {
-        false
-    }
-
     fn scanner((scanner, _): &mut Self::Local) -> &mut Scanner {
         scanner
     }
@@ -244,18 +232,6 @@ impl Job for ErrorJob {
 
     fn filter(&self) -> &LineFilter {
         self.scan.filter()
-    }
-
-    fn reads_text(&self) -> bool {
-        true
-    }
-
-    fn reading(&self) -> Reading {
-        Reading::AnyOrder
-    }
-
-    fn is_done_before(&self, _: &ScanTask) -> bool {
-        false
     }
 
     fn scanner((scanner, _): &mut Self::Local) -> &mut Scanner {

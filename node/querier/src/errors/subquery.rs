@@ -1,40 +1,34 @@
 //! The subquery that counts the errors of each service in one period on one shard.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use grapevine_base::runtime::budget;
-use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal};
-use grapevine_logql::ast::{Expr, LogExpr, Matcher};
+use grapevine_logql::ast::Stage;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
-use grapevine_storage::index::TimeRange;
 use grapevine_storage::scan::LineFilter;
 
 use super::surge::{HOUR, LOOKBACK};
 use super::table::{CLIENT_ERROR, Part, Table};
+use crate::Querier;
 use crate::changes::Period;
-use crate::changes::naming::{StreamSources, marked, unmarked};
+use crate::changes::naming::{StreamSources, unmarked};
+use crate::changes::pass::{CountingPass, PassSubquery};
 use crate::changes::table::Source;
 use crate::columns::ColumnWorker;
 use crate::columns::error_counts::ErrorCount;
 use crate::columns::error_summaries::ErrorScan;
-use crate::formats::rewrite::{checked_text, without_formats};
-use crate::request::memory::reserve_compiled;
 use crate::request::pipeline_options::OptionsOf;
-use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
-use crate::scan::executor::{Job, Reading, drive, reserve_blocks};
+use crate::scan::executor::{Job, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::{Scanner, Span, StoredLine};
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
-use crate::sites::subquery::SiteSubquery;
 use crate::subquery::selectors::invalid;
-use crate::subquery::{Subquery, SubqueryContext, Taken, runs};
-use crate::{Querier, QueryContext};
+use crate::subquery::{Taken, runs};
 
 /// The size from which a table keeps fewer messages of each service.
 pub(super) const TABLE_BYTES_MAX: usize = 32 << 20;
@@ -58,12 +52,8 @@ pub(crate) struct Pass {
     pub(super) table_bytes: usize,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct ErrorSubquery {
-    /// The errors among its lines are counted.
-    pub(super) log: LogExpr,
-    pub(super) pass: Pass,
-}
+/// It counts the errors among the lines of its query.
+pub(crate) type ErrorSubquery = PassSubquery<Pass>;
 
 /// A table and its memory.
 #[derive(Debug)]
@@ -97,75 +87,32 @@ impl ErrorSubquery {
         let log = parse_any_log(&query).map_err(|error| invalid(&error))?;
         Ok(ErrorSubquery { log: unmarked(log)?, pass })
     }
-
-    fn span(&self) -> Span {
-        Span { first: self.pass.period.start, last: self.pass.period.end.saturating_sub(1), forward: true }
-    }
-
-    fn compile(&self, querier: &Querier, options: OptionsOf) -> Result<PassJob, QueryError> {
-        let memory: Reservation = reserve_compiled(&self.log.to_string())?;
-        let scan = ErrorScan::new(&self.log.stages, self.span(), &querier.columns, options)?;
-
-        Ok(PassJob { scan, span: self.span(), detail: self.pass.detail, _memory: memory })
-    }
 }
 
-impl Subquery for ErrorSubquery {
+impl CountingPass for Pass {
     const METHOD: Method = methods::COUNT_ERRORS;
-    type Wire = (String, Pass);
-    type Found = ReservedTable;
+    type Table = ReservedTable;
     type Item = Vec<Part>;
+    type Job = PassJob;
 
-    fn wire(&self) -> Self::Wire {
-        (marked(&self.log), self.pass)
+    fn period(&self) -> Period {
+        self.period
     }
 
-    fn range(&self) -> TimeRange {
-        self.span().range()
+    fn table(&self, bytes_max: usize) -> ReservedTable {
+        ReservedTable::new(self.table_bytes.min(bytes_max))
     }
 
-    fn log(&self) -> Option<LogExpr> {
-        Some(self.log.clone())
-    }
-
-    fn with_log(&self, log: LogExpr) -> Result<Self, QueryError> {
-        checked_text(&Expr::Log(log.clone()))?;
-        Ok(ErrorSubquery { log, pass: self.pass })
-    }
-
-    fn nothing(&self, _: &QueryContext) -> ReservedTable {
-        ReservedTable::new(self.pass.table_bytes)
-    }
-
-    async fn read(
+    fn compile(
         &self,
+        stages: &[Stage],
         querier: &Querier,
-        context: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
-    ) -> Result<ReservedTable, QueryError> {
-        let exec = &querier.env.exec;
-        let subquery: ErrorSubquery = self.clone();
-        let options = OptionsOf::of_piece(context);
-        let own: Querier = querier.clone();
-        let job: Arc<PassJob> =
-            Arc::new(exec.run(Lane::Scan, move || subquery.compile(&own, options)).await?);
+        options: OptionsOf,
+        memory: Reservation,
+    ) -> Result<PassJob, QueryError> {
+        let scan = ErrorScan::new(stages, self.span(), &querier.columns, options)?;
 
-        let share: usize = exec.budget().query_bytes_max() / 4 / querier.worker_count();
-        let table = || ReservedTable::new(self.pass.table_bytes.min(share));
-        let mut workers = querier.workers(|| (Scanner::new(), querier.column_worker(), table()));
-
-        let mut batches = querier.choose(context, &self.log.selector, job.filter(), job.parsed_labels())?;
-        while let Some(tasks) = batches.next(self.span(), notes).await? {
-            workers = drive(exec, &querier.packs, &job, tasks, workers, &mut notes.warnings).await?;
-        }
-        workers.iter().for_each(|(scanner, ..)| notes.stats.merge(&scanner.stats));
-
-        let mut all: ReservedTable = self.nothing(&context.asker);
-        let merge = move || {
-            workers.into_iter().try_for_each(|(.., part)| all.add(part.table.into_parts()))?;
-            Ok(all)
-        };
-        exec.run(Lane::Scan, merge).await
+        Ok(PassJob { scan, span: self.span(), detail: self.detail, _memory: memory })
     }
 
     fn items(ReservedTable { table, memory }: ReservedTable) -> impl Iterator<Item = Self::Item> + Send {
@@ -184,29 +131,17 @@ impl Subquery for ErrorSubquery {
         Ok(Taken::More)
     }
 
-    fn merge(&self, part: ReservedTable, into: &mut ReservedTable) -> Result<(), QueryError> {
-        Ok(into.add(part.table.into_parts())?)
-    }
-}
-
-impl SiteSubquery for ErrorSubquery {
-    const IS_ADDITIVE: bool = true;
-
-    fn selectors(&self) -> &[Vec<Matcher>] {
-        std::slice::from_ref(&self.log.selector)
-    }
-
-    fn text(&self) -> String {
-        without_formats(&self.log).to_string()
+    fn merge(part: ReservedTable, into: &mut ReservedTable) -> Result<(), MemoryExhausted> {
+        into.add(part.table.into_parts())
     }
 
     /// A result names no site.
-    fn is_from(&self, _: &str, _: &ReservedTable) -> bool {
+    fn is_from(_: &str, _: &ReservedTable) -> bool {
         true
     }
 }
 
-struct PassJob {
+pub(crate) struct PassJob {
     scan: ErrorScan,
     span: Span,
     detail: Detail,
@@ -281,18 +216,6 @@ impl Job for PassJob {
 
     fn filter(&self) -> &LineFilter {
         self.scan.filter()
-    }
-
-    fn reads_text(&self) -> bool {
-        true
-    }
-
-    fn reading(&self) -> Reading {
-        Reading::AnyOrder
-    }
-
-    fn is_done_before(&self, _: &ScanTask) -> bool {
-        false
     }
 
     fn scanner(local: &mut Self::Local) -> &mut Scanner {

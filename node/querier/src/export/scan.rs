@@ -209,10 +209,6 @@ impl<C: Collector> Job for ExportJob<C> {
         &self.any_line
     }
 
-    fn reads_text(&self) -> bool {
-        true
-    }
-
     fn reading(&self) -> Reading {
         Reading::InOrder
     }

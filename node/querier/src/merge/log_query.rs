@@ -190,10 +190,6 @@ impl Job for LineJob {
         &self.parsed_labels
     }
 
-    fn reads_text(&self) -> bool {
-        true
-    }
-
     fn reading(&self) -> Reading {
         Reading::UntilEnough
     }

@@ -15,7 +15,7 @@ use crate::columns::result_cache::{CachedResult, LeafResults};
 use crate::columns::{ColumnReport, ColumnScan, ColumnWorker, PlainBlocks, ScanState};
 use crate::response::error::QueryError;
 use crate::scan::cancellation::is_cancelled;
-use crate::scan::executor::{Job, Reading, reserve_blocks};
+use crate::scan::executor::{Job, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::{Edges, Scanner};
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
@@ -226,14 +226,6 @@ impl Job for MetricJob {
 
     fn reads_text(&self) -> bool {
         self.needs_text
-    }
-
-    fn reading(&self) -> Reading {
-        Reading::AnyOrder
-    }
-
-    fn is_done_before(&self, _: &ScanTask) -> bool {
-        false
     }
 
     fn scanner(worker: &mut MetricWorker) -> &mut Scanner {

@@ -29,7 +29,7 @@ use crate::request::memory::reserve_compiled;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::{QueryError, stage_error};
-use crate::scan::executor::{Job, Reading, reserve_blocks};
+use crate::scan::executor::{Job, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::{Edges, Scanner, Span};
 use crate::select::batches::BATCHES_AT_ONCE;
@@ -93,14 +93,6 @@ impl Job for LeafJob {
 
     fn reads_text(&self) -> bool {
         self.reads_text
-    }
-
-    fn reading(&self) -> Reading {
-        Reading::AnyOrder
-    }
-
-    fn is_done_before(&self, _: &ScanTask) -> bool {
-        false
     }
 
     fn scanner(local: &mut LeafLocal) -> &mut Scanner {

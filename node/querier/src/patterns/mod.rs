@@ -309,16 +309,8 @@ impl Job for PatternJob {
         &self.parsed_labels
     }
 
-    fn reads_text(&self) -> bool {
-        true
-    }
-
     fn reading(&self) -> Reading {
         Reading::InOrder
-    }
-
-    fn is_done_before(&self, _: &ScanTask) -> bool {
-        false
     }
 
     fn scanner(local: &mut PatternLocal) -> &mut Scanner {

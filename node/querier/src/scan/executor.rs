@@ -43,11 +43,17 @@ pub trait Job: Send + Sync + 'static {
         &[]
     }
     /// Whether the job needs the text of the lines.
-    fn reads_text(&self) -> bool;
+    fn reads_text(&self) -> bool {
+        true
+    }
     /// The order in which tasks are read, and whether the job may stop early.
-    fn reading(&self) -> Reading;
+    fn reading(&self) -> Reading {
+        Reading::AnyOrder
+    }
     /// Whether this task and all later ones can be skipped.
-    fn is_done_before(&self, work: &ScanTask) -> bool;
+    fn is_done_before(&self, _: &ScanTask) -> bool {
+        false
+    }
     /// The worker's buffers.
     fn scanner(local: &mut Self::Local) -> &mut Scanner;
     /// Whether [`Self::process_cached`] can complete any task.

@@ -9,7 +9,7 @@ use grapevine_storage::scan::LineFilter;
 use crate::Querier;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
-use crate::scan::executor::{Job, Reading, drive, reserve_blocks};
+use crate::scan::executor::{Job, drive, reserve_blocks};
 use crate::scan::packs::Packs;
 use crate::scan::{Scanner, Span};
 use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
@@ -65,14 +65,6 @@ impl<T: Send + 'static> Job for Survey<T> {
 
     fn reads_text(&self) -> bool {
         self.reads_text
-    }
-
-    fn reading(&self) -> Reading {
-        Reading::AnyOrder
-    }
-
-    fn is_done_before(&self, _: &ScanTask) -> bool {
-        false
     }
 
     fn scanner((scanner, _): &mut Self::Local) -> &mut Scanner {
