@@ -31,6 +31,10 @@ pub trait ClusterView: Send + Sync + std::fmt::Debug {
     fn unheard(&self) -> Vec<NodeId> {
         Vec::new()
     }
+    /// Whether a node has promised this one that it is stopped cleanly. The other nodes may not confirm that.
+    fn holds_stop_promise(&self, _: &NodeId) -> bool {
+        false
+    }
     /// The liveness of the other nodes. With `None`, calls wait until their deadline.
     fn pulse(&self) -> Option<Arc<Liveness>> {
         None
@@ -68,6 +72,10 @@ impl ClusterView for Cluster {
 
     fn unheard(&self) -> Vec<NodeId> {
         Cluster::unheard(self)
+    }
+
+    fn holds_stop_promise(&self, node: &NodeId) -> bool {
+        self.stopped().held(&Cluster::view(self)).contains_key(node)
     }
 
     fn pulse(&self) -> Option<Arc<Liveness>> {

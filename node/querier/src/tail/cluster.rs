@@ -346,9 +346,7 @@ impl PeerTails {
                             tracing::info!(%node, "lost the live tail stream from a node; reconnecting");
                             self.ears.remove(&node);
                             self.review_stopped_nodes().await;
-                            if is_member(&self.neighbours.view(), &node) {
-                                lock(&self.gaps).on_lost(&node);
-                            }
+                            self.on_call_ended(&node);
                         }
                         // Retry at the next tick, because the node may reject every attempt immediately.
                         continue;
@@ -364,6 +362,17 @@ impl PeerTails {
         tokio::select! {
             () = tell_own => {}
             _ = keep => {}
+        }
+    }
+
+    fn on_call_ended(&self, node: &NodeId) {
+        if !is_member(&self.neighbours.view(), node) {
+            return;
+        }
+
+        match self.neighbours.holds_stop_promise(node) && !injected::is("warns-of-clean-stops") {
+            true => lock(&self.gaps).on_stopping(node, Instant::now()),
+            false => lock(&self.gaps).on_lost(node),
         }
     }
 

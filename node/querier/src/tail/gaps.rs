@@ -33,6 +33,13 @@ impl Gaps {
         }
     }
 
+    /// Like [`Self::on_lost`] for a node whose stop promise this node holds. The warning waits for the other nodes to confirm it.
+    pub(super) fn on_stopping(&mut self, member: &NodeId, now: Instant) {
+        if !self.unheard.contains(member) {
+            self.stopped.await_confirmation(member, now);
+        }
+    }
+
     /// Takes the nodes whose stop promises are confirmed now.
     pub(super) fn on_stopped(
         &mut self,
@@ -58,7 +65,9 @@ impl Gaps {
 
     /// The subscription to a node is established.
     pub(crate) fn on_subscribed(&mut self, member: &NodeId) {
-        self.stopped.retain(|node| node != member);
+        if self.stopped.remove(member) {
+            self.on_lost(member);
+        }
 
         if self.unheard.remove(member) {
             let warning = format!(
@@ -95,5 +104,65 @@ impl Gaps {
             .map(|(node, text)| Warning::about(Kind::TailGap, node.as_str(), text));
 
         of_nodes.chain(of_sites).filter(|_| !injected::is("hides-gaps")).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Gaps, Instant, NodeId};
+
+    enum Event {
+        /// The subscription to a node with a stop promise ends.
+        Stopping,
+        /// The subscription ends, or the node is seen to be down.
+        Lost,
+        Confirmed,
+        Unconfirmed,
+        Subscribed,
+    }
+    use Event::{Confirmed, Lost, Stopping, Subscribed, Unconfirmed};
+
+    /// The seconds of the events after which the client gets a warning.
+    fn warnings_at(events: &[(u64, Event)]) -> Vec<u64> {
+        let (mut gaps, start) = (Gaps::default(), Instant::now());
+        let node: NodeId = "a".parse().unwrap();
+        let mut seconds = Vec::new();
+
+        for (second, event) in events {
+            let now = start + Duration::from_secs(*second);
+            match event {
+                Stopping => gaps.on_stopping(&node, now),
+                Lost => gaps.on_lost(&node),
+                Confirmed => gaps.on_stopped(std::slice::from_ref(&node), |_| true, now),
+                Unconfirmed => gaps.on_stopped(&[], |_| true, now),
+                Subscribed => gaps.on_subscribed(&node),
+            }
+            seconds.extend(gaps.take_warnings().iter().map(|_| *second));
+        }
+        seconds
+    }
+
+    #[test]
+    fn a_clean_restart_causes_no_warning_even_if_its_promise_is_confirmed_late() {
+        let events = [
+            (0, Stopping),
+            (1, Lost),
+            (2, Unconfirmed),
+            (4, Confirmed),
+            (60, Confirmed),
+            (62, Unconfirmed),
+            (63, Subscribed),
+        ];
+
+        assert_eq!(warnings_at(&events), [0; 0]);
+    }
+
+    #[test]
+    fn a_crash_and_a_promise_that_is_never_confirmed_cause_warnings() {
+        assert_eq!(warnings_at(&[(0, Lost), (9, Subscribed)]), [0, 9]);
+        assert_eq!(warnings_at(&[(0, Stopping), (1, Unconfirmed), (2, Subscribed)]), [2]);
+        assert_eq!(warnings_at(&[(0, Stopping), (4, Stopping), (5, Unconfirmed), (6, Unconfirmed)]), [6]);
     }
 }

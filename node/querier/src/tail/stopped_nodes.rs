@@ -2,6 +2,8 @@
 //!
 //! Such a node acknowledges no push while its stop promise is confirmed. Right after its return, it acknowledges pushes only
 //! with other nodes, which send them to the tail. The tail therefore has a short time to subscribe to it again.
+//!
+//! The tail waits as long for the first confirmation, so that a slow node does not cause a warning.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,9 +15,16 @@ use tokio::time::Instant;
 /// right after its return could take the others for dead, and acknowledge pushes alone.
 const RETURN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The stopped nodes, each with the time at which its promise was last confirmed.
+#[derive(Clone, Copy, Debug)]
+struct Stop {
+    /// When its promise was last confirmed, or else when its subscription ended.
+    since: Instant,
+    is_confirmed: bool,
+}
+
+/// The stopped nodes.
 #[derive(Debug, Default)]
-pub(super) struct StoppedNodes(BTreeMap<NodeId, Instant>);
+pub(super) struct StoppedNodes(BTreeMap<NodeId, Stop>);
 
 impl StoppedNodes {
     pub(super) fn contains(&self, node: &NodeId) -> bool {
@@ -26,17 +35,27 @@ impl StoppedNodes {
         self.0.retain(|node, _| is_kept(node));
     }
 
+    /// Adds a node whose promise this node holds, but the others have yet to confirm.
+    pub(super) fn await_confirmation(&mut self, node: &NodeId, now: Instant) {
+        self.0.entry(node.clone()).or_insert(Stop { since: now, is_confirmed: false });
+    }
+
+    /// Removes a node that is back. Returns whether its promise was never confirmed, so that the tail may have missed entries.
+    pub(super) fn remove(&mut self, node: &NodeId) -> bool {
+        self.0.remove(node).is_some_and(|stop| !stop.is_confirmed)
+    }
+
     /// Takes the nodes whose promises are confirmed now. Returns those whose entries the tail may miss from now on.
     pub(super) fn update(&mut self, confirmed: &[NodeId], now: Instant) -> Vec<NodeId> {
-        self.0.extend(confirmed.iter().map(|node| (node.clone(), now)));
+        self.0.extend(confirmed.iter().map(|node| (node.clone(), Stop { since: now, is_confirmed: true })));
         if injected::is("trusts-ended-stop-promise") {
             return Vec::new();
         }
 
         // Two returning nodes could be the only ones that receive a push.
         let returning = self.0.keys().filter(|node| !confirmed.contains(node)).count();
-        let is_overdue = |node: &NodeId, last: &mut Instant| {
-            !confirmed.contains(node) && (returning > 1 || now > *last + RETURN_TIME_MAX)
+        let is_overdue = |node: &NodeId, stop: &mut Stop| {
+            !confirmed.contains(node) && (returning > 1 || now > stop.since + RETURN_TIME_MAX)
         };
         self.0.extract_if(.., is_overdue).map(|(node, _)| node).collect()
     }
