@@ -5,22 +5,28 @@
 pub mod changes;
 pub mod columns;
 pub mod errors;
+mod explain;
 pub mod export;
 pub mod formats;
 pub mod frontend;
 pub mod gaps;
+pub mod handler;
 pub mod label_queries;
 pub mod merge;
 pub mod patterns;
+mod plan;
 pub mod read_repair;
 pub mod request;
 pub mod response;
 pub mod scan;
 pub mod select;
+pub mod shard_assignment;
 mod sharing;
 pub mod sites;
 pub mod subquery;
 pub mod tail;
+pub mod upgrade;
+pub mod view;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -54,7 +60,7 @@ use self::sharing::SHARED_BYTES_MIN;
 use self::sharing::named_task::NamedTask;
 use self::sites::links::SiteLinks;
 use self::sites::progress::Progress;
-use self::sites::view::View;
+use self::view::View;
 use crate::columns::prebuild::ColumnPrebuilder;
 
 /// Executes queries.

@@ -15,9 +15,9 @@ use grapevine_storage::index::{Day, TimeRange};
 use grapevine_storage::push_id::PushId;
 use tokio::time::Instant;
 
-use super::frontend::shard_assignment::ShardAssigner;
 use super::gaps::{Gap, Scope};
 use super::response::warnings::Warnings;
+use crate::shard_assignment::ShardAssigner;
 
 /// The maximum number of unconfirmed pushes in one query, counted once for each holder. It is enough for
 /// 10,000 pushes a second with two other holders and confirmation within half a second. Beyond it, the result

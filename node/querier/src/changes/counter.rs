@@ -11,7 +11,7 @@ use super::table::{SERVICE_LABEL, Scale, Source, SourceWriter, Table, VALUE_BYTE
 use super::vocabulary::{is_comparable, is_identifier};
 use crate::columns::rows::Rows;
 use crate::patterns::timestamp;
-use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL};
+use crate::view::labels::{FORWARDED_LABEL, SITE_LABEL};
 
 /// If a block has more values of a field, only those in at least this fraction of its rows are counted.
 const FREQUENT_ONE_IN: u64 = 64;

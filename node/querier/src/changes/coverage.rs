@@ -11,7 +11,7 @@ use super::selection::equal;
 use super::surroundings::DAY;
 use crate::response::error::QueryError;
 use crate::response::warnings::Warning;
-use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL};
+use crate::view::labels::{FORWARDED_LABEL, SITE_LABEL};
 
 impl Run<'_> {
     async fn has_lines(&self, selector: &[Matcher], period: Period) -> Result<bool, QueryError> {

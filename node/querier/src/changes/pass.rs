@@ -18,9 +18,9 @@ use crate::request::pipeline_options::OptionsOf;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::scan::executor::{Job, drive};
+use crate::scan::scan_task::ScanTask;
 use crate::scan::{Scanner, Span};
-use crate::select::scan_task::ScanTask;
-use crate::sites::subquery::SiteSubquery;
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::{Subquery, SubqueryContext, Taken};
 use crate::{Querier, QueryContext};
 

@@ -3,19 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use grapevine_logql::ast::{Expr, LabelFilter, LogExpr, MatchOp, Matcher, Stage};
+use grapevine_logql::ast::{Expr, LogExpr, MatchOp, Matcher, Stage};
 use grapevine_logql::message::{ANY_END, ANY_WORD, Template};
 use grapevine_logql::parse::parse_log;
 use grapevine_logql::print::to_query;
 use grapevine_logql::quote::quote;
-use grapevine_logql::search::{self, SEARCH_LABEL};
+use grapevine_logql::search;
 use grapevine_logql::service::SERVICE_LABEL as DERIVED_LABEL;
 
 use super::by_host::{ByHost, Host};
 use super::counts::Series;
 use super::table::{SERVICE_LABEL, Source};
 use super::vocabulary::names_program;
-use crate::sites::labels::SITE_LABEL;
+use crate::formats::rewrite::search_stage;
+use crate::view::labels::SITE_LABEL;
 
 /// The maximum number of hosts that a query names.
 pub(super) const HOSTS_MAX: usize = 20;
@@ -214,10 +215,6 @@ pub(crate) fn as_search(mut log: LogExpr) -> LogExpr {
         log.stages.insert(0, search_stage(""));
     }
     log
-}
-
-pub(crate) fn search_stage(terms: &str) -> Stage {
-    Stage::LabelFilter(LabelFilter::Text(equal(SEARCH_LABEL, terms)))
 }
 
 pub(crate) fn all_services() -> Matcher {

@@ -11,7 +11,7 @@ use super::counts::{Counts, Series};
 use super::families;
 use super::selection::{Scope, equal};
 use super::table::{FieldCounts, SERVICE_LABEL, Scale, ServiceId, Source, Table};
-use crate::sites::labels::SITE_LABEL;
+use crate::view::labels::SITE_LABEL;
 
 /// The counts of one service.
 #[derive(Default)]

@@ -22,7 +22,7 @@ use crate::response::error::QueryError;
 use crate::scan::Scanner;
 use crate::scan::executor::Job;
 use crate::scan::packs::Packs;
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::subquery::selectors::{invalid, log_of};
 use crate::subquery::{Taken, runs};
 

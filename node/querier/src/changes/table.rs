@@ -12,8 +12,8 @@ use super::counts::Counts;
 use grapevine_logql::host_labels::HOST_LABELS;
 
 use super::families;
-use crate::sites::labels::SITE_LABEL;
 use crate::subquery::runs;
+use crate::view::labels::SITE_LABEL;
 
 pub(crate) const SERVICE_LABEL: &str = "service_name";
 /// It is accepted but not used: release 0.7.0 does not use it, and all replicas must name the same host for a stream.

@@ -11,7 +11,7 @@ use super::lazy::Decoded;
 use super::lines::BlockLines;
 use super::records::{BlockRecords, LAYOUT, Needs, Records, SHAPES, SUMMARY, TIMESTAMPS, find, key_of};
 use crate::response::result::Stats;
-use crate::select::stored_blocks::StoredBlock;
+use crate::scan::stored_blocks::StoredBlock;
 
 /// The messages and the shapes each take at most this percentage of their compressed block. Free text needs more.
 const TEXT_PERCENT_MAX: usize = 25;

@@ -11,7 +11,7 @@ use grapevine_storage::index::PackId;
 
 use super::cache::{ColumnCache, is_worth_caching};
 use super::records::{BUNDLES, Records, find};
-use crate::select::scan_task::ScanTask;
+use crate::scan::scan_task::ScanTask;
 
 /// The bundle of one block.
 #[derive(Clone, Debug)]

@@ -17,8 +17,8 @@ use super::records::{ERROR_SUMMARY, Records, SUMMARY};
 use super::report::RowReason;
 use crate::scan::lru::Cache;
 use crate::scan::packs::Packs;
-use crate::select::PackedChunk;
-use crate::select::scan_task::ScanTask;
+use crate::scan::scan_task::ScanTask;
+use crate::scan::stream_parts::PackedChunk;
 
 /// A chunk with less data is parsed about as fast as its columns and cached results are looked up.
 const CHUNK_BYTES_MIN: injected::Limit<u64> =

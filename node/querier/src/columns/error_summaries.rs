@@ -20,14 +20,14 @@ use super::open_parts;
 use super::records::{ERROR_SUMMARY, Records};
 use super::rows::{RowScan, Rows};
 use super::worker::ColumnWorker;
-use crate::changes::selection::search_stage;
+use crate::formats::rewrite::search_stage;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
 use crate::scan::executor::reserve_blocks;
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Scanner, Span};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
-use crate::sites::labels::SITE_LABEL;
+use crate::view::labels::SITE_LABEL;
 
 /// The search for errors: lines with a severe level, failed requests, and what a format marks as a failure.
 /// The web UI has a copy.

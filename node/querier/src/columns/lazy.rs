@@ -12,9 +12,9 @@ use super::builder::BlockBuilder;
 use super::records::{BlockRecords, SHAPES, TIMESTAMPS};
 use crate::response::result::Stats;
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::scan::stored_blocks::StoredBlock;
 use crate::scan::words::WordFilter;
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
-use crate::select::stored_blocks::StoredBlock;
 
 /// Lets the evaluator read the storage crate's columns.
 pub(super) struct Decoded(pub(super) Values);

@@ -7,8 +7,8 @@ use grapevine_storage::pack::column::Column;
 use grapevine_storage::pack::{BlockReader, FormatError, Lines, Metadata, TextBuffer};
 
 use crate::response::result::Stats;
+use crate::scan::stored_blocks::StoredBlock;
 use crate::scan::words::WordFilter;
-use crate::select::stored_blocks::StoredBlock;
 
 /// The current block.
 #[derive(Debug, Default)]

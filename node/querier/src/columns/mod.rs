@@ -51,7 +51,7 @@ use super::scan::executor::reserve_blocks;
 use super::scan::packs::Packs;
 use super::scan::words::WordFilter;
 use super::scan::{Scanner, Span};
-use super::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 
 /// The memory for each row while a task is evaluated, and for each row of a column.
 const ROW_BYTES: usize = 56;

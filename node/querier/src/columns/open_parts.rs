@@ -9,7 +9,7 @@ use std::sync::Arc;
 use grapevine_storage::pack::{Append, BlockText};
 
 use crate::scan::Span;
-use crate::select::scan_task::{ScanTask, Source};
+use crate::scan::scan_task::{ScanTask, Source};
 
 /// Fewer rows than this are parsed by each query. A lower value means more parts, each with its own overhead.
 const ROWS_MIN: injected::Limit<usize> = injected::Limit { real: 16, simulated: 2 };

@@ -20,12 +20,13 @@ use super::records::{BUNDLES, FORMER_BUNDLES, SUMMARY};
 use super::worker::ColumnWorker;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
+use crate::response::warnings::Warnings;
 use crate::scan::Scanner;
 use crate::scan::cancellation::is_cancelled;
-use crate::scan::executor::{Job, Warnings, drive};
+use crate::scan::executor::{Job, drive};
 use crate::scan::packs::Packs;
-use crate::select::PackedChunk;
-use crate::select::scan_task::{Fetched, ScanTask, Source, TaskStream, Unreadable};
+use crate::scan::scan_task::{Fetched, ScanTask, Source, TaskStream, Unreadable};
+use crate::scan::stream_parts::PackedChunk;
 
 /// The bytes of blocks in one step.
 const STEP_BYTES: u64 = 4 << 20;

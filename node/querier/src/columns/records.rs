@@ -9,7 +9,7 @@ use grapevine_storage::columns::{ColumnKey, striped_key};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::bundles::Bundle;
-use crate::select::scan_task::ScanTask;
+use crate::scan::scan_task::ScanTask;
 
 pub(super) static TIMESTAMPS: LazyLock<ColumnKey> = LazyLock::new(|| key_of("timestamps"));
 pub(super) static LAYOUT: LazyLock<ColumnKey> = LazyLock::new(|| key_of("layout"));

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 use super::cache::is_worth_caching;
 use crate::request::pipeline_options::OptionsOf;
 use crate::scan::lru::Cache;
-use crate::select::scan_task::ScanTask;
+use crate::scan::scan_task::ScanTask;
 
 /// The memory of an entry besides its fragment.
 const ENTRY_BYTES: usize = 160;

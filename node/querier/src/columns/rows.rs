@@ -30,9 +30,9 @@ use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::{QueryError, stage_error};
 use crate::scan::executor::reserve_blocks;
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::words::WordFilter;
 use crate::scan::{Scanner, Span};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
 
 /// The size at which a batch of lines is parsed. Its distinct messages always fit into a column.
 const BATCH_ROWS: usize = 2048;

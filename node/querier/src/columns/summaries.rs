@@ -16,7 +16,7 @@ use super::records::SUMMARY;
 use super::{ColumnScan, ColumnWorker, ScanState};
 use crate::response::error::QueryError;
 use crate::response::result::Stats;
-use crate::select::PackedChunk;
+use crate::scan::stream_parts::PackedChunk;
 
 /// The number of streams for which a worker remembers the series of each level. They take a few megabytes at most.
 const STREAMS_MAX: usize = 4096;

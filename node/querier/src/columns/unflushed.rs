@@ -14,8 +14,8 @@ use super::worker::ColumnWorker;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
 use crate::scan::Scanner;
-use crate::select::StreamParts;
-use crate::select::scan_task::{Fetched, ScanTask, add_tasks};
+use crate::scan::scan_task::{Fetched, ScanTask, add_tasks};
+use crate::scan::stream_parts::StreamParts;
 
 /// A query parses less unflushed data than this in a few milliseconds.
 const NODE_BYTES_MIN: u64 = 1 << 20;

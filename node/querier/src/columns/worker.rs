@@ -25,9 +25,9 @@ use crate::response::result::Stats;
 use crate::scan::cancellation::is_cancelled;
 use crate::scan::lru::Cache;
 use crate::scan::packs::Packs;
-use crate::select::PackedChunk;
-use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
-use crate::select::stored_blocks::StoredBlock;
+use crate::scan::scan_task::{Fetched, ScanTask, Source, Unreadable};
+use crate::scan::stored_blocks::StoredBlock;
+use crate::scan::stream_parts::PackedChunk;
 
 /// The maximum memory for the outcomes that a worker remembers. It holds about 100,000 combinations of values.
 const OUTCOME_BYTES_MAX: usize = 8 << 20;

@@ -10,10 +10,11 @@ use grapevine_logql::message::REQUEST_PREFIX;
 
 use super::surge::{self, Surge};
 use super::table::{CLIENT_ERROR, HISTORY, LEARNING, Occurrences, Service, Sighting, Table, Totals};
-use crate::changes::selection::{Scope, Subject, all_services, equal, search_stage};
+use crate::changes::selection::{Scope, Subject, all_services, equal};
 use crate::changes::table::SERVICE_LABEL;
 use crate::changes::{Period, families};
 use crate::columns::error_summaries::ERROR_TERMS;
+use crate::formats::rewrite::search_stage;
 use crate::response::warnings::Warning;
 
 /// The maximum number of rows. Services take turns, so that a varied one does not displace the others.

@@ -25,8 +25,8 @@ use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::QueryError;
 use crate::scan::executor::{Job, reserve_blocks};
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Scanner, Span, StoredLine};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::subquery::selectors::invalid;
 use crate::subquery::{Taken, runs};
 

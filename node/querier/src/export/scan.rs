@@ -25,11 +25,11 @@ use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::scan::executor::{Job, Reading, drive, reserve_blocks};
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Scanner, Span};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
-use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL, at_site};
 use crate::sites::rules::{ForwardRules, StreamRules};
 use crate::subquery::{Subquery, SubqueryContext};
+use crate::view::labels::{FORWARDED_LABEL, SITE_LABEL, at_site};
 
 /// The result of a subquery, with warnings if it may be partial.
 type Exported<T> = Result<(T, Vec<String>), QueryError>;

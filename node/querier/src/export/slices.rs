@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use crate::select::scan_task::{ScanTask, Source};
+use crate::scan::scan_task::{ScanTask, Source};
 
 /// A task stays whole if its slices would read its parts more often than this on average.
 const READS_PER_PART_MAX: usize = 4;

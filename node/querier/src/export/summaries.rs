@@ -23,7 +23,7 @@ use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::scan::cancellation::is_cancelled;
 use crate::scan::lru::Cache;
-use crate::select::scan_task::Source;
+use crate::scan::scan_task::Source;
 use crate::subquery::{Subquery, SubqueryContext, Taken, runs};
 
 /// The subquery.

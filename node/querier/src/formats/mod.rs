@@ -2,7 +2,6 @@
 //!
 //! Only the node that receives a query adds them, so all replicas and sites apply the same formats.
 
-pub mod older_releases;
 pub(crate) mod rewrite;
 pub mod summaries;
 

@@ -1,11 +1,19 @@
 //! Changes the log queries inside a subquery.
 
-use grapevine_logql::ast::{Expr, LogExpr, SampleExpr};
+use grapevine_logql::ast::{Expr, LabelFilter, LogExpr, MatchOp, Matcher, SampleExpr, Stage};
 use grapevine_logql::formats::is_stage;
 use grapevine_logql::limits::QUERY_BYTES_MAX;
 use grapevine_logql::print::to_query;
+use grapevine_logql::search::SEARCH_LABEL;
 
 use crate::response::error::QueryError;
+
+/// The stage that searches for some terms.
+pub(crate) fn search_stage(terms: &str) -> Stage {
+    let search = Matcher { name: SEARCH_LABEL.to_owned(), op: MatchOp::Equal, value: terms.to_owned() };
+
+    Stage::LabelFilter(LabelFilter::Text(search))
+}
 
 /// A log query without its custom formats.
 pub(crate) fn without_formats(log: &LogExpr) -> LogExpr {

@@ -21,15 +21,15 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::retry::Attempts;
-use super::shard_assignment::ShardAssignment;
 use super::shard_reader::{ShardError, ShardReader, ShardResult};
 use super::snapshot::{ClusterSnapshot, collect_unconfirmed};
 use crate::Querier;
+use crate::explain;
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
-use crate::response::explain;
 use crate::response::warnings::{Kind, Warning, Warnings};
+use crate::shard_assignment::ShardAssignment;
 use crate::subquery::{Subquery, SubqueryContext};
 
 /// The maximum number of multi-item responses that are received at once. The other nodes hold their results until
@@ -125,7 +125,7 @@ impl<'q> FanOut<'q> {
         }
     }
 
-    /// Runs a subquery once, with the current snapshot. Returns the result, and the diagnostics that are not in `notes` yet.
+    /// Runs a subquery once, with the current snapshot. Returns the result, and the diagnostics of this attempt.
     async fn read_shards<Q: Subquery>(
         &mut self,
         querier: &Querier,

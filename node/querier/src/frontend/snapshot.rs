@@ -13,13 +13,13 @@ use tokio::time::Instant;
 
 use super::cluster_view::ClusterView;
 use super::retry::are_transient;
-use super::shard_assignment::ShardAssigner;
 use super::standby::Standby;
 use crate::Querier;
 use crate::gaps::{Cause, Gap, Scope};
 use crate::read_repair::{Readers, Unconfirmed};
 use crate::request::context::QueryContext;
 use crate::response::warnings::{Kind, Warning, Warnings};
+use crate::shard_assignment::ShardAssigner;
 
 pub(super) struct ClusterSnapshot {
     pub(super) neighbours: Arc<dyn ClusterView>,

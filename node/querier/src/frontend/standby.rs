@@ -21,7 +21,7 @@ use grapevine_storage::index::{Day, TimeRange};
 use tokio::time::{Instant, sleep};
 
 use super::cluster_view::ClusterView;
-use super::shard_assignment::ShardAssigner;
+use crate::shard_assignment::ShardAssigner;
 
 /// How often a running query checks for replicas whose liveness probe is overdue.
 const CHECK_INTERVAL: Duration = Duration::from_millis(150);

@@ -17,9 +17,10 @@ use crate::request::context::{QueryContext, with_tenant};
 use crate::request::memory::reserve_compiled;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
-use crate::select::{STREAMS_MAX, compile_for, matches};
-use crate::sites::subquery::SiteSubquery;
+use crate::response::error::STREAMS_MAX;
+use crate::select::{compile_for, matches};
 use crate::subquery::selectors::{Bounds, LabelRequest, invalid, selector_text};
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::{Subquery, SubqueryContext, Taken};
 
 /// A subquery that counts the data that matches a selector.

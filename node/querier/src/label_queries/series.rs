@@ -21,14 +21,15 @@ use crate::request::context::{QueryContext, TENANT_LABEL, with_tenant};
 use crate::request::memory::{labels_bytes, reserve_compiled, string_bytes, within_budget};
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
+use crate::response::error::STREAMS_MAX;
 use crate::response::result::Pairs;
 use crate::response::warnings::Warning;
-use crate::select::{STREAMS_MAX, compile_for, matches};
+use crate::select::{compile_for, matches};
 use crate::sites::fan_out::SiteFanOut;
-use crate::sites::labels::{FORWARDED_LABEL, SITE_LABEL, name_at_hub, name_at_site};
-use crate::sites::subquery::SiteSubquery;
 use crate::subquery::selectors::{Bounds, LabelRequest, selector_text};
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::{Subquery, SubqueryContext, Taken, pairs_weight, runs};
+use crate::view::labels::{FORWARDED_LABEL, SITE_LABEL, name_at_hub, name_at_site};
 
 /// The maximum number of names or values in one result.
 const NAMES_MAX: usize = 200_000;

@@ -18,10 +18,10 @@ use grapevine_storage::stream::{Labels, StreamId};
 use crate::request::memory::pairs_bytes;
 use crate::response::error::QueryError;
 use crate::response::result::Pairs;
-use crate::sites::labels::SITE_LABEL;
-use crate::sites::site_label::SiteLabel;
 use crate::subquery::selectors::{Bounds, LabelRequest};
 use crate::subquery::{Taken, pairs_weight, runs};
+use crate::view::labels::SITE_LABEL;
+use crate::view::site_label::SiteLabel;
 
 /// The maximum number of groups in one query before the largest are selected. It limits memory use.
 const GROUPS_MAX: usize = 200_000;

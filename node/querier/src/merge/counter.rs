@@ -11,12 +11,12 @@ use super::metric_job::{MetricJob, MetricWorker};
 use super::metric_query::LeafLocal;
 use crate::columns::PlainBlocks;
 use crate::response::error::QueryError;
+use crate::response::warnings::Warnings;
 use crate::scan::Edges;
-use crate::scan::executor::Warnings;
 use crate::scan::packs::Packs;
-use crate::select::PackedChunk;
+use crate::scan::scan_task::{Unreadable, count_packed, local_or};
+use crate::scan::stream_parts::PackedChunk;
 use crate::select::batches::InPlace;
-use crate::select::scan_task::{Unreadable, count_packed, local_or};
 
 /// The maximum number of blocks of a stream's day whose timestamps are read in place. More are worth spreading over threads.
 const BLOCKS_READ_MAX: usize = 256;

@@ -11,7 +11,7 @@ use crate::columns::cache::is_worth_caching;
 use crate::response::error::QueryError;
 use crate::scan::executor::Job;
 use crate::scan::packs::Packs;
-use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
+use crate::scan::scan_task::{Fetched, ScanTask, Source, Unreadable};
 
 /// Processes each part as a task of its own. Returns `None`, and processes nothing, if the parts must be merged or would
 /// not benefit from a cache.

@@ -11,7 +11,7 @@ use crate::response::error::QueryError;
 use crate::scan::Scanner;
 use crate::scan::executor::{Job, Reading};
 use crate::scan::packs::Packs;
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 
 /// Wraps a job that processes lines.
 #[derive(Debug)]

@@ -32,13 +32,13 @@ use crate::response::error::{QueryError, stage_error};
 use crate::response::result::{LineLabels, LogLine, Stats};
 use crate::scan::executor::{Job, Reading, reserve_blocks};
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Scanner, Span};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::sharing::SharedScan;
-use crate::sites::site_label::SiteLabel;
-use crate::sites::subquery::SiteSubquery;
 use crate::subquery::selectors::log_of;
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::{ITEM_BYTES, Subquery, SubqueryContext, Taken, pairs_weight};
+use crate::view::site_label::SiteLabel;
 
 /// The maximum number of label sets that one task caches, so that lines with equal labels share them.
 const CACHED_LABELS_MAX: usize = 1024;

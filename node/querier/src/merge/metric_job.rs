@@ -17,9 +17,9 @@ use crate::response::error::QueryError;
 use crate::scan::cancellation::is_cancelled;
 use crate::scan::executor::{Job, reserve_blocks};
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::scan::stored_blocks::StoredBlock;
 use crate::scan::{Edges, Scanner};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
-use crate::select::stored_blocks::StoredBlock;
 
 /// After this many results in a row were too large to cache, a worker stops recording them.
 const OVERSIZED_MAX: u32 = 4;

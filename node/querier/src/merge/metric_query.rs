@@ -31,15 +31,15 @@ use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::{QueryError, stage_error};
 use crate::scan::executor::{Job, reserve_blocks};
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Edges, Scanner, Span};
 use crate::select::batches::BATCHES_AT_ONCE;
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::sharing::SharedScan;
-use crate::sites::labels::SITE_LABEL;
-use crate::sites::site_label::SiteLabel;
-use crate::sites::subquery::SiteSubquery;
 use crate::subquery::selectors::invalid;
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::{ITEM_BYTES, Subquery, SubqueryContext, Taken};
+use crate::view::labels::SITE_LABEL;
+use crate::view::site_label::SiteLabel;
 
 /// The scan job of one leaf.
 #[derive(Debug)]

@@ -44,12 +44,12 @@ use super::response::result::Stats;
 use super::scan::executor::{Job, Reading, drive, reserve_blocks};
 use super::scan::packs::Packs;
 use super::scan::{Scanner, Span};
-use super::select::scan_task::{Fetched, ScanTask, Unreadable};
-use super::sites::subquery::SiteSubquery;
 use super::subquery::selectors::{Bounds, LabelRequest, log_of};
 use super::subquery::{Subquery, SubqueryContext, Taken, runs};
 use crate::formats::rewrite::{checked_text, without_formats};
 use crate::response::warnings::Warning;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
+use crate::subquery::site::SiteSubquery;
 
 /// A pattern query.
 #[derive(Clone, Debug)]

@@ -4,9 +4,9 @@ use bincode::{Decode, Encode};
 use serde_json::json;
 
 use super::result::Stats;
+use super::warnings::Warnings;
 pub use super::warnings::unreached;
 use super::warnings::{Kind, Warning};
-use crate::scan::executor::Warnings;
 
 /// The maximum number of warnings, or of `explain` lines, that a node may send. Normal use stays far below it.
 const TEXTS_MAX: usize = 4096;

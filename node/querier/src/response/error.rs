@@ -8,7 +8,9 @@ use grapevine_logql::pipeline::{Pipeline, Wanted};
 use grapevine_logql::print::to_query;
 use grapevine_storage::index::IndexError;
 
-use crate::select::STREAMS_MAX;
+/// The maximum number of streams that a query holds at once. Log and metric queries read more in ranges of stream
+/// IDs.
+pub const STREAMS_MAX: usize = 200_000;
 
 /// The status of a [`QueryError::Elsewhere`] about intermediate results. Clients and other nodes get 400 instead.
 pub(crate) const TOO_LARGE: u16 = 413;

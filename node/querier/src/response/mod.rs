@@ -1,9 +1,9 @@
-//! What a query returns: its result or error, statistics, warnings and plan.
+//! What a query returns: its result or error, statistics and warnings.
 
 pub mod diagnostics;
 pub mod error;
-pub mod explain;
 #[cfg(test)]
 mod reference;
 pub mod result;
+pub mod site_warning;
 pub mod warnings;

@@ -6,8 +6,8 @@ use grapevine_gossip::ring::NodeId;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
 
+use super::site_warning::SiteWarning;
 use crate::gaps::Gap;
-use crate::sites::warnings::SiteWarning;
 
 /// The maximum number of warnings of one query. Further ones are only counted.
 const WARNINGS_MAX: usize = 20;

@@ -14,10 +14,10 @@ use grapevine_storage::scan::LineFilter;
 
 use super::cancellation::{CancelOnDrop, Cancellation, is_cancelled};
 use super::packs::{ChunkSource, Packs};
+use super::scan_task::{Fetched, ScanTask, Source, Unreadable};
 use super::{Scanner, readable_parts, remote};
 use crate::response::error::QueryError;
-pub use crate::response::warnings::Warnings;
-use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable};
+use crate::response::warnings::Warnings;
 
 /// The maximum bytes of text to scan in one turn on the pool. Queries take turns, so that a small query does not wait
 /// for a large one to finish.

@@ -2,14 +2,20 @@
 //!
 //! Each thread has one [`Scanner`], which reuses its buffers for every block.
 
+pub mod block_runs;
 pub(crate) mod cancellation;
 pub mod executor;
 pub mod lru;
+pub mod merge;
+pub(crate) mod overlap;
 pub mod packs;
 pub mod read_cache;
 mod readable_parts;
 mod remote;
 mod replica_fallback;
+pub mod scan_task;
+pub(crate) mod stored_blocks;
+pub mod stream_parts;
 pub(crate) mod words;
 
 use std::borrow::Cow;

@@ -26,7 +26,7 @@ use grapevine_storage::skip_index::BloomFilter;
 use super::lru::Cache;
 use super::read_cache::ReadCache;
 use super::replica_fallback::Fallback;
-use crate::select::PackedChunk;
+use super::stream_parts::PackedChunk;
 
 /// The size of the Bloom filter cache, which covers about 400 MB of packs. A miss costs a read of about 15 KB.
 const FILTER_CACHE_BYTES: usize = 32 << 20;

@@ -18,7 +18,7 @@ use grapevine_storage::columns::{ColumnKey, ColumnStore};
 use grapevine_storage::index::{Day, Index, PackId};
 use tokio::time::timeout;
 
-use crate::select::PackedChunk;
+use super::stream_parts::PackedChunk;
 
 /// The key of a pack's pages among its columns.
 pub const PAGES: ColumnKey = ColumnKey::PAGES;

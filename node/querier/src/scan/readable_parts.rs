@@ -1,8 +1,8 @@
 //! Removes the unreadable parts of a task, so that a missing pack does not hide the intact data that overlaps it.
 
 use super::packs::{ChunkSource, Packs, Wanted};
-use crate::select::PackedChunk;
-use crate::select::scan_task::{Fetched, ScanTask, Source, Unreadable, load, unfetched};
+use super::scan_task::{Fetched, ScanTask, Source, Unreadable, load, unfetched};
+use super::stream_parts::PackedChunk;
 
 /// Like [`ScanTask::fetch`], but leaves out the parts that fail, and returns their warnings too.
 pub(super) async fn fetch(packs: &Packs, task: &mut ScanTask, text: bool) -> (Fetched, Vec<Unreadable>) {

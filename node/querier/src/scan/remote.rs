@@ -14,9 +14,9 @@ use grapevine_base::runtime::exec::Exec;
 use super::executor::{Job, Queue, Reading, is_cached, leave_out, process_task, uses_bloom_filters};
 use super::packs::{ChunkSource, Packs, Wanted};
 use super::readable_parts;
+use super::scan_task::{Fetched, ScanTask, Unreadable, unfetched};
+use super::stream_parts::PackedChunk;
 use crate::response::error::QueryError;
-use crate::select::PackedChunk;
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable, unfetched};
 
 /// The maximum number of tasks in a batch. Larger batches save filter requests, but leave less for other workers.
 const TASKS_MAX: usize = 64;

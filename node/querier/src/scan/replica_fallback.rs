@@ -14,7 +14,7 @@ use grapevine_storage::pack::column::Column;
 use tokio::time::Instant;
 
 use super::packs::{ChunkSource, Wanted, blocks, columns, fetched};
-use crate::select::PackedChunk;
+use super::stream_parts::PackedChunk;
 
 /// How long a pack is read from other nodes after it was last needed. Meanwhile, all queries on this node take the
 /// slower path that is meant for remote packs.

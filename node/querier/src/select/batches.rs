@@ -21,18 +21,20 @@ use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use grapevine_storage::stream::StreamId;
 
-use super::scan_task::{ScanTask, add_tasks};
-use super::{PackedChunk, STREAMS_MAX, Scope, Search, SelectionMemory, StreamParts, compile_for};
+use super::{Scope, Search, SelectionMemory, compile_for};
 use crate::Querier;
 use crate::request::context::with_tenant;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
+use crate::response::error::STREAMS_MAX;
 use crate::scan::Span;
 use crate::scan::executor::FETCH_BYTES;
-use crate::sites::copies::ranges::subtract;
-use crate::sites::labels::FORWARDED_LABEL;
-use crate::sites::view::View;
+use crate::scan::scan_task::{ScanTask, add_tasks};
+use crate::scan::stream_parts::{PackedChunk, StreamParts};
 use crate::subquery::SubqueryContext;
+use crate::view::View;
+use crate::view::labels::FORWARDED_LABEL;
+use crate::view::ranges::subtract;
 
 /// The maximum number of concurrent requests of one query to a remote chunk store, where waiting dominates. More
 /// requests hide higher latency, but each holds chunks in memory. The scan pool limits how many are scanned at once.

@@ -2,9 +2,6 @@
 //! time range.
 
 pub(super) mod batches;
-pub mod block_runs;
-pub mod scan_task;
-pub(crate) mod stored_blocks;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,25 +11,19 @@ use std::sync::Arc;
 use grapevine_base::policy::stream_filter::StreamFilter;
 pub use grapevine_base::pushdown::{compile, matches};
 use grapevine_cluster::token_ranges::TokenRangeSet;
-use grapevine_ingest::deletes::matcher::Deletion;
 use grapevine_ingest::ingester::heads::Heads;
 use grapevine_logql::ast::Matcher as AstMatcher;
 use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use grapevine_storage::index::{
-    Among, BlockRecord, ChunkRecord, Day, Index, IndexError, Matcher, PackId, PackRecord, Snapshot,
-    StreamRef, TimeRange,
+    Among, BlockRecord, Day, Index, IndexError, Matcher, Snapshot, StreamRef, TimeRange,
 };
-use grapevine_storage::pack::{BlockText, SealedBlock};
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
 use grapevine_storage::stream::{Labels, StreamId};
 
 use super::request::context::TENANT_LABEL;
 use super::request::memory::labels_bytes;
-use super::response::error::QueryError;
-
-/// The maximum number of streams that a query holds at once. Log and metric queries read more in ranges of stream
-/// IDs.
-pub const STREAMS_MAX: usize = 200_000;
+use super::response::error::{QueryError, STREAMS_MAX};
+use super::scan::stream_parts::{PackedChunk, Selection, StreamParts};
 
 /// The memory of a selected stream, chunk or head block, including that of its scan task.
 const SELECTED_BYTES: usize = 400;
@@ -50,43 +41,6 @@ impl SelectionMemory {
         self.reservation.grow(bytes).inspect_err(|error| self.exhausted = Some(*error)).ok()
     }
 }
-
-/// A chunk and its pack.
-#[derive(Clone, Debug)]
-pub struct PackedChunk {
-    /// The chunk.
-    pub chunk: ChunkRecord,
-    /// The ID of the pack.
-    pub pack: PackId,
-    /// The index record of the pack.
-    pub record: Arc<PackRecord>,
-}
-
-/// The selected data of one stream.
-#[derive(Clone, Debug)]
-pub struct StreamParts {
-    /// Its labels.
-    pub labels: Labels,
-    /// Sealed blocks of its heads, in order of arrival.
-    pub sealed: Vec<SealedBlock>,
-    /// The uncompressed blocks of its heads, each sorted by time and without duplicates.
-    pub open: Vec<BlockText>,
-    /// Its chunks in packs.
-    pub packed: Vec<PackedChunk>,
-    /// The delete requests that hide some of its entries.
-    pub deletions: Vec<Arc<Deletion>>,
-}
-
-impl StreamParts {
-    /// Records which of the delete requests apply to this stream.
-    pub fn hide(&mut self, deletions: &[Arc<Deletion>]) {
-        let own = deletions.iter().filter(|deletion| deletion.selects(&self.labels));
-        self.deletions.extend(own.cloned());
-    }
-}
-
-/// Streams by id.
-pub type Selection = BTreeMap<StreamId, StreamParts>;
 
 /// Compiles a selector into the tenants that it selects and the matchers for their streams. In a multi-tenant query,
 /// matchers on [`TENANT_LABEL`] apply to the tenants.

@@ -9,9 +9,9 @@ use grapevine_gossip::ring::{NodeId, Token};
 use grapevine_storage::stream::StreamId;
 
 use crate::frontend::cluster_view::ClusterView;
-use crate::frontend::shard_assignment::serves_reads;
+use crate::scan::scan_task::{ScanTask, Source};
 use crate::select::batches::BatchCursor;
-use crate::select::scan_task::{ScanTask, Source};
+use crate::shard_assignment::serves_reads;
 
 /// A large stream has more than this percentage of a batch's text. The ring already spreads many similar streams evenly.
 const LARGE_PERCENT: u64 = 40;

@@ -12,7 +12,7 @@ use crate::Querier;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::scan::Span;
-use crate::select::scan_task::{ScanTask, Source};
+use crate::scan::scan_task::{ScanTask, Source};
 use crate::subquery::SubqueryContext;
 
 /// The request of [`grapevine_cluster::rpc::methods::SCAN_CHUNKS`]: a log or metric subquery, and the tasks to run it on.

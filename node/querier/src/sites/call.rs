@@ -11,11 +11,11 @@ use grapevine_logql::reservation::{MemoryExhausted, Reservation};
 use tokio::time::{Instant, timeout_at};
 
 use super::links::{SiteError, SiteResponse};
-use super::subquery::SiteSubquery;
 use super::target::Target;
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::wire::{Frame, Message};
 use crate::subquery::{SubqueryContext, Taken, failure};
 

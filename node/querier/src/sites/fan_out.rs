@@ -16,16 +16,16 @@ use super::call::{Failure, SiteCall};
 use super::copies::Copies;
 use super::links::SiteError;
 use super::progress::Progress;
-use super::subquery::SiteSubquery;
 use super::target::Target;
-use super::view::{Counted, View};
-use super::warnings::{SiteWarning, attributed};
 use crate::Querier;
 use crate::frontend::fan_out::FanOut;
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::result::Stats;
+use crate::response::site_warning::{SiteWarning, attributed};
+use crate::subquery::site::SiteSubquery;
+use crate::view::{Counted, View};
 
 /// The part of a query's remaining time that sites may use. The rest is for returning a partial result.
 const TIME_SHARE: f64 = 0.75;
@@ -247,12 +247,12 @@ impl Reports {
         }
     }
 
-    fn on_failure(&mut self, Target { links, site, .. }: &Target, failure: Failure) {
+    fn on_failure(&mut self, target: &Target, failure: Failure) {
         let error = match failure {
             Failure::Site(error) => error,
             Failure::Query(error) => SiteError::Failed(error.to_string()),
         };
         let effect = "results are missing the lines that it has not forwarded";
-        self.absent.insert(site.clone(), SiteWarning::absent(&**links, site, &error, effect));
+        self.absent.insert(target.site.clone(), target.absence(&error, effect));
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use grapevine_base::clock::rfc3339;
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::rpc::message::{MessageError, compressed, encode};
 use grapevine_cluster::rpc::methods;
@@ -14,13 +15,14 @@ use grapevine_ruler::recorded::LABEL as RECORDED;
 use grapevine_storage::index::Matcher;
 use tokio::time::Instant;
 
-use super::labels::{FORWARDED_LABEL, SITE_LABEL, filter_at_site};
 use super::links::{CallKind, SiteError, SiteLinks, SiteResponse};
 use super::request::SiteRequest;
 use crate::Querier;
 use crate::response::error::QueryError;
+use crate::response::site_warning::{Kind, SiteWarning, printable};
 use crate::select::compile_for;
 use crate::subquery::selectors::selector_text;
+use crate::view::labels::{FORWARDED_LABEL, SITE_LABEL, filter_at_site};
 
 /// One tenant of a site that a query reads.
 #[derive(Clone, Debug)]
@@ -91,6 +93,22 @@ impl Target {
             Ok(body) => self.links.call(&self.site, kind, compressed(body)),
             Err(error) => stream::iter([Err(SiteError::Failed(error.to_string()))]).boxed(),
         }
+    }
+
+    /// The warning that the site did not respond. `effect` says what is missing.
+    pub(crate) fn absence(&self, error: &SiteError, effect: &str) -> SiteWarning {
+        let last_seen = self.links.last_seen(&self.site).map(rfc3339);
+        let (kind, state, reason) = match error {
+            SiteError::Offline => (Kind::Offline, "is offline", String::new()),
+            SiteError::Silent => (Kind::NotResponding, "is not responding", String::new()),
+            SiteError::Failed(why) => (Kind::Failed, "failed", format!(": {}", printable(why))),
+        };
+        let seen = last_seen.as_deref().unwrap_or("at an unknown time");
+        let detail = format!("{state} (last seen {seen}){reason}; {effect}");
+
+        let mut warning = SiteWarning::new(&self.site, kind, &detail);
+        warning.last_seen = last_seen;
+        warning
     }
 
     fn wrap(&self, method: Method, body: Bytes, deadline: Instant) -> Result<Bytes, MessageError> {

@@ -19,7 +19,7 @@ pub(crate) fn wrap((method, body): (Method, Bytes)) -> Result<(Method, Bytes), M
 }
 
 /// Replaces a wrapped request with the inner one, and returns its client.
-pub(super) fn unwrap(request: &mut Request) -> Result<Client, MessageError> {
+pub(crate) fn unwrap(request: &mut Request) -> Result<Client, MessageError> {
     if request.method != WITH_CLIENT {
         return Ok(Client::Internal);
     }

@@ -5,11 +5,10 @@
 
 pub(crate) mod client;
 pub mod completeness;
-pub(super) mod dispatch;
 pub(crate) mod failure;
-pub mod handler;
 mod retry_damaged;
 pub mod selectors;
+pub(crate) mod site;
 pub mod wire;
 
 use std::future::Future;

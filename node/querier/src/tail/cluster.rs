@@ -44,7 +44,7 @@ use crate::read_repair::ReadRepair;
 use crate::response::error::QueryError;
 use crate::response::result::LogLine;
 use crate::response::warnings::Warning;
-use crate::sites::site_label::SiteLabel;
+use crate::view::site_label::SiteLabel;
 
 /// How long a new tail waits for the other nodes to confirm their subscriptions.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);

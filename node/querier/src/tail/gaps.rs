@@ -7,8 +7,8 @@ use grapevine_gossip::ring::NodeId;
 use tokio::time::Instant;
 
 use super::stopped_nodes::StoppedNodes;
+use crate::response::site_warning::SiteWarning;
 use crate::response::warnings::{Kind, Warning};
-use crate::sites::warnings::SiteWarning;
 
 /// The nodes and sites that a tail cannot reach, and the warnings that its client has not received yet.
 #[derive(Debug, Default)]

@@ -22,8 +22,8 @@ use crate::merge::log_query::share;
 use crate::response::error::{QueryError, stage_error};
 use crate::response::result::{LineLabels, LogLine};
 use crate::select::compile;
-use crate::sites::labels::FORWARDED_LABEL;
-use crate::sites::view::View;
+use crate::view::View;
+use crate::view::labels::FORWARDED_LABEL;
 
 /// The maximum number of lines that wait for their delay. Further lines are reported as dropped.
 const WAITING_MAX: usize = 20_000;

@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::gaps::Gaps;
 use super::wire::{Batch, CALL_TIMEOUT, SiteTailMessage, TailRequest, TailResponse};
+use crate::response::site_warning::SiteWarning;
 use crate::sites::links::SiteError;
-use crate::sites::site_label::SiteLabel;
 use crate::sites::target::Target;
-use crate::sites::warnings::SiteWarning;
+use crate::view::site_label::SiteLabel;
 
 /// The pause before the next attempt. An attempt for an offline site sends nothing.
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -51,13 +51,8 @@ impl SiteTail {
     }
 
     fn on_lost(&self, error: &SiteError) {
-        let Target { links, site, .. } = &self.target;
-        lock(&self.gaps).on_site_lost(SiteWarning::absent(
-            &**links,
-            site,
-            error,
-            "its new entries are missing from this tail",
-        ));
+        lock(&self.gaps)
+            .on_site_lost(self.target.absence(error, "its new entries are missing from this tail"));
     }
 
     /// Runs one subscription. It returns without an error when the tail has ended.

@@ -48,9 +48,9 @@ use grapevine_ingest::ingester::{Ingester, IngesterOptions, Loops, guard_uploads
 use grapevine_ingest::pipeline::PipelineFile;
 use grapevine_macros::compile_once;
 use grapevine_querier::Querier;
+use grapevine_querier::handler::SubqueryHandler;
 use grapevine_querier::scan::packs::Packs;
 use grapevine_querier::scan::read_cache::ReadCache;
-use grapevine_querier::subquery::handler::SubqueryHandler;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, Index, IndexOptions};
 use grapevine_storage::pack::Level;

@@ -10,8 +10,8 @@ use grapevine_cluster::rpc::capabilities::publishes_record;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
-use grapevine_querier::frontend::shard_assignment::ShardAssigner;
 use grapevine_querier::gaps::{Gap, Scope};
+use grapevine_querier::shard_assignment::ShardAssigner;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

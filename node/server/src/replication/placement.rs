@@ -11,7 +11,7 @@ use grapevine_cluster::rpc::capabilities::divides_packs;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::{Member, NodeId, Ring, RingHash, Token};
-use grapevine_querier::frontend::shard_assignment::serves_reads;
+use grapevine_querier::shard_assignment::serves_reads;
 use grapevine_storage::stream::StreamId;
 use xxhash_rust::xxh3::xxh3_64;
 

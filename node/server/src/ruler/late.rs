@@ -8,7 +8,7 @@ use grapevine_base::clock::nanos;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_logql::ast::Expr;
 use grapevine_querier::QueryContext;
-use grapevine_querier::sites::labels::SITE_LABEL;
+use grapevine_querier::view::labels::SITE_LABEL;
 use grapevine_ruler::evaluate::{ALERTS_MAX, Alert};
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::group::{Group, Rule};

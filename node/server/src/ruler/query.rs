@@ -11,7 +11,7 @@ use grapevine_logql::range::Steps;
 use grapevine_logql::series::QueryValue;
 use grapevine_querier::response::result::Value;
 
-use grapevine_querier::sites::labels::SITE_LABEL;
+use grapevine_querier::view::labels::SITE_LABEL;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_ruler::evaluate::{Alert, Context, Phase, Proof, Sample, evaluate_in};
 use grapevine_ruler::evidence::{Evidence, line};

@@ -9,8 +9,8 @@ use std::sync::Mutex;
 use grapevine_base::runtime::exec::lock;
 use grapevine_logql::ast::{Expr, Grouping, RangeOp, SampleExpr, VectorOp};
 use grapevine_querier::response::warnings::Warning;
-use grapevine_querier::sites::labels::SITE_LABEL;
-use grapevine_querier::sites::site_label::SiteLabel;
+use grapevine_querier::view::labels::SITE_LABEL;
+use grapevine_querier::view::site_label::SiteLabel;
 use grapevine_ruler::{Labels, SECOND};
 
 /// How long the absences of a rule that is no longer evaluated are kept, ns.

@@ -10,8 +10,8 @@ use grapevine_cluster::rpc::message::{compressed, decode, encode, plain_length};
 use grapevine_gossip::rpc::{Refusal, RefusalCode};
 use grapevine_logql::ast::{LogExpr, Matcher};
 use grapevine_logql::parse::parse_matchers;
-use grapevine_querier::sites::labels::filter_at_site;
 use grapevine_querier::sites::links::{CallKind, SiteError, SiteLinks};
+use grapevine_querier::view::labels::filter_at_site;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

@@ -7,7 +7,7 @@ use grapevine_base::config::limits::TenantLimits;
 use grapevine_cluster::rpc::message::decode;
 use grapevine_gossip::rpc::Refusal;
 use grapevine_querier::Querier;
-use grapevine_querier::sites::answer::{Observer, Readable};
+use grapevine_querier::handler::hub::{Observer, Readable};
 use grapevine_querier::sites::request::SiteRequest;
 use grapevine_storage::index::TimeRange;
 use tokio::sync::mpsc;

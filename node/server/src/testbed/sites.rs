@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use grapevine_cluster::rpc::message::decode;
-use grapevine_querier::sites::answer::{Observer, Readable};
+use grapevine_querier::handler::hub::{Observer, Readable};
 use grapevine_querier::sites::links::{CallKind, SiteError, SiteLinks, SiteResponse};
 use grapevine_querier::sites::request::SiteRequest;
 use grapevine_storage::index::TimeRange;

@@ -17,13 +17,13 @@ use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Edges, Scanner, Span};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
-use crate::sites::labels::{SITE_LABEL, at_site};
 use crate::sites::rules::ForwardRules;
-use crate::sites::subquery::SiteSubquery;
 use crate::subquery::selectors::{Bounds, selector_of, selector_text};
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::{Subquery, SubqueryContext, Taken, runs};
+use crate::view::labels::{SITE_LABEL, at_site};
 
 /// The number of buckets. Each costs a few bytes on the link, and narrows the search for gaps.
 const BUCKETS: usize = 32;

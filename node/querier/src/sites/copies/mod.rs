@@ -13,7 +13,6 @@
 //! if the site has lost it from between close neighbors. The query gets a warning if the numbers of lines suggest that.
 
 pub(crate) mod bucket_counts;
-pub(crate) mod ranges;
 pub(crate) mod stream_ranges;
 mod survey;
 
@@ -23,14 +22,15 @@ use grapevine_storage::index::TimeRange;
 use self::bucket_counts::{BucketCounts, CountsBySite};
 use self::stream_ranges::StreamRanges;
 use super::call::{Failure, SiteCall};
-use super::labels::FORWARDED_LABEL;
 use super::target::Target;
-use super::view::RangesByStream;
 use crate::Querier;
 use crate::frontend::fan_out::FanOut;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::subquery::selectors::Bounds;
+use crate::view::RangesByStream;
+use crate::view::labels::FORWARDED_LABEL;
+use crate::view::ranges;
 
 /// The copies that a subquery selects at the hub.
 #[derive(Debug)]

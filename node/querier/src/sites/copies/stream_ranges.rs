@@ -11,18 +11,18 @@ use grapevine_gossip::rpc::{Method, Refusal};
 use grapevine_logql::ast::Matcher;
 use grapevine_storage::index::TimeRange;
 
-use super::ranges::join;
 use super::survey::Survey;
 use crate::Querier;
 use crate::request::context::QueryContext;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::scan::Span;
-use crate::select::scan_task::ScanTask;
-use crate::sites::subquery::SiteSubquery;
-use crate::sites::view::RangesByStream;
+use crate::scan::scan_task::ScanTask;
 use crate::subquery::selectors::{Bounds, selector_of, selector_text};
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::{Subquery, SubqueryContext, Taken, runs};
+use crate::view::RangesByStream;
+use crate::view::ranges::join;
 
 /// Up to this many lines, every timestamp is listed.
 const EXACT_LINES_MAX: usize = 1024;

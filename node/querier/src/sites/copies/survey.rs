@@ -11,8 +11,8 @@ use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::scan::executor::{Job, drive, reserve_blocks};
 use crate::scan::packs::Packs;
+use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::{Scanner, Span};
-use crate::select::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::subquery::SubqueryContext;
 
 /// Adds a task to the result of a worker.

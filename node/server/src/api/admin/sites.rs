@@ -11,7 +11,7 @@ use grapevine_access::login::Denial;
 use grapevine_access::principal::{Principal, Privilege};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::policy;
-use grapevine_querier::sites::labels::filter_at_site;
+use grapevine_querier::view::labels::filter_at_site;
 
 use crate::api::codec::body::read_body;
 use crate::api::codec::error::ApiError;

@@ -8,7 +8,7 @@ use grapevine_logql::ast::Expr;
 use grapevine_logql::search::notes::{Checks, Note, may_have_notes};
 use grapevine_logql::search::text_of;
 use grapevine_querier::Querier;
-use grapevine_querier::formats::older_releases::upgrade_note;
+use grapevine_querier::upgrade::upgrade_note;
 use grapevine_storage::index::TimeRange;
 use serde_json::json;
 

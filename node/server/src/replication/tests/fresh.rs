@@ -8,11 +8,11 @@ use grapevine_cluster::rpc::methods::{ALIVE, UNCONFIRMED_TIMED};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::rpc::{Handler, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::push::batch::PushBatch;
-use grapevine_querier::frontend::shard_assignment::ShardAssigner;
 use grapevine_querier::frontend::standby::Standby;
 use grapevine_querier::read_repair::{
     FETCHED_MAX, Moment, ReadRepair, Readers, Unconfirmed, UnconfirmedItem,
 };
+use grapevine_querier::shard_assignment::ShardAssigner;
 use grapevine_storage::index::TimeRange;
 use grapevine_storage::push_id::PushId;
 use tokio::time::Instant;

@@ -19,7 +19,7 @@ use grapevine_querier::export::request::{Lines, Selection};
 use grapevine_querier::export::revisions::RevisionSubquery;
 use grapevine_querier::export::summaries::SummarySubquery;
 use grapevine_querier::export::window::Window;
-use grapevine_querier::sites::labels::of_copy;
+use grapevine_querier::view::labels::of_copy;
 use grapevine_querier::{Querier, QueryContext};
 use grapevine_storage::durable;
 use grapevine_storage::index::Day;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use grapevine_base::shell::quote;
 use grapevine_logql::parse::parse_log;
 use grapevine_logql::search::notes::{Note, may_have_notes};
-use grapevine_querier::formats::older_releases::depends_on_release;
+use grapevine_querier::upgrade::depends_on_release;
 use serde::Deserialize;
 use tokio::time::timeout;
 

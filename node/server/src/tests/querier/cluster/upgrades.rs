@@ -1,6 +1,6 @@
 //! Tests queries while some nodes run the previous release.
 
-use grapevine_querier::formats::older_releases::upgrade_note;
+use grapevine_querier::upgrade::upgrade_note;
 
 use super::{TestCluster, everything, id, some_lines};
 use crate::tests::querier::reference::asker;

@@ -10,8 +10,8 @@ use std::ops::ControlFlow;
 use grapevine_storage::pack::{BlockReader, FormatError};
 use grapevine_storage::scan::LineFilter;
 
-use super::{MergeBlock, merge_matching};
-use crate::scan::{Edges, Scanner, Span};
+use super::merge::{MergeBlock, merge_matching};
+use super::{Edges, Scanner, Span};
 
 /// The maximum number of simultaneously overlapping blocks to compare pairwise. For more, merging is faster.
 const COMPARED_MAX: usize = 16;
@@ -91,7 +91,7 @@ mod tests {
     use proptest::prelude::{any, proptest};
 
     use super::count;
-    use crate::merge::tests::block;
+    use crate::scan::merge::tests::block;
     use crate::scan::{Edges, Scanner};
 
     /// Returns the counts of two intervals, and the bytes of text that were read for them.

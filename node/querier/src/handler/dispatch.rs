@@ -7,9 +7,6 @@ use grapevine_cluster::rpc::message::decode;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal, RefusalCode};
 
-use super::SubqueryContext;
-use super::selectors::{LabelRequest, selector_of};
-use super::wire::Message;
 use crate::changes::subquery::ChangeSubquery;
 use crate::errors::subquery::ErrorSubquery;
 use crate::label_queries::count::CountSubquery;
@@ -19,7 +16,10 @@ use crate::merge::metric_query::MetricRequest;
 use crate::patterns::PatternSubquery;
 use crate::sites::copies::bucket_counts::BucketCounts;
 use crate::sites::copies::stream_ranges::StreamRanges;
-use crate::sites::subquery::SiteSubquery;
+use crate::subquery::SubqueryContext;
+use crate::subquery::selectors::{LabelRequest, selector_of};
+use crate::subquery::site::SiteSubquery;
+use crate::subquery::wire::Message;
 
 /// Runs a subquery of any kind, and sends its response.
 pub(crate) trait Runner: Send {

@@ -1,4 +1,7 @@
-//! The RPC handler that executes subqueries for other nodes.
+//! The RPC handler that executes subqueries for other nodes. [`hub`] does the same for the hub of a site.
+
+mod dispatch;
+pub mod hub;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -11,10 +14,7 @@ use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 use tokio::time::Instant;
 
-use super::dispatch::{Runner, dispatch, open};
-use super::selectors::invalid;
-use super::wire::{Frame, Message};
-use super::{Subquery, SubqueryContext};
+use self::dispatch::{Runner, dispatch, open};
 use crate::Querier;
 use crate::errors::samples::SampleSubquery;
 use crate::export::page::PageSubquery;
@@ -25,8 +25,12 @@ use crate::request::memory::naming_the_budget;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::sharing::named_task::ScanRequest;
-use crate::sites::subquery::SiteSubquery;
+use crate::subquery::client;
 use crate::subquery::failure::FailureKind;
+use crate::subquery::selectors::invalid;
+use crate::subquery::site::SiteSubquery;
+use crate::subquery::wire::{Frame, Message};
+use crate::subquery::{Subquery, SubqueryContext};
 
 /// The round-trip time from which results are compressed. Between sites, bandwidth costs more than CPU. Within a
 /// site, sending a thousand lines uncompressed is faster.
@@ -82,7 +86,7 @@ impl SubqueryHandler {
     }
 
     async fn respond(&self, mut request: Request, reply: &mut Reply) -> Result<(), Refusal> {
-        super::client::unwrap(&mut request)?.scope(Box::pin(self.execute(request, reply))).await
+        client::unwrap(&mut request)?.scope(Box::pin(self.execute(request, reply))).await
     }
 
     async fn execute(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {

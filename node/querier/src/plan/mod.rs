@@ -1,5 +1,8 @@
 //! The entry point for log and metric queries: plans a query, sends its subqueries, and merges their results.
 
+mod slice_length;
+mod slices;
+
 use std::sync::Arc;
 
 use grapevine_base::policy::selectors;
@@ -13,14 +16,14 @@ use grapevine_macros::compile_once;
 use grapevine_storage::index::TimeRange;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::slices::MetricQuery;
+use self::slices::MetricQuery;
+use crate::explain;
 use crate::merge::log_query::{LogSubquery, lines_bytes};
 use crate::merge::metric_query;
 use crate::request::context::QueryContext;
 use crate::request::memory::{reserve_compiled, within_budget};
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
-use crate::response::explain;
 use crate::response::result::{LogLine, QueryResult, Value};
 use crate::response::warnings::Warning;
 use crate::scan::Span;

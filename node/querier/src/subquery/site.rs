@@ -2,10 +2,10 @@
 
 use grapevine_logql::ast::Matcher;
 
+use super::Subquery;
+use super::selectors::selector_text;
 use crate::response::error::QueryError;
 use crate::response::result::LogLine;
-use crate::subquery::Subquery;
-use crate::subquery::selectors::selector_text;
 
 /// A subquery that a hub can send to its sites.
 pub(crate) trait SiteSubquery: Subquery {

@@ -1,17 +1,14 @@
 //! The warnings about sites. Code acts on their kinds and site names; only people read their texts.
 
-use grapevine_base::clock::rfc3339;
 use grapevine_ruler::cut;
 use serde::Serialize;
-
-use super::links::{SiteError, SiteLinks};
 
 /// The maximum size of a text from a site.
 const TEXT_BYTES_MAX: usize = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Kind {
+pub(crate) enum Kind {
     Offline,
     NotResponding,
     Failed,
@@ -27,7 +24,7 @@ pub struct SiteWarning {
     pub site: String,
     kind: Kind,
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_seen: Option<String>,
+    pub(crate) last_seen: Option<String>,
     /// The text without the name of the site.
     detail: String,
     /// The whole text.
@@ -39,7 +36,7 @@ pub struct SiteWarning {
 }
 
 impl SiteWarning {
-    fn new(site: &str, kind: Kind, detail: &str) -> Self {
+    pub(crate) fn new(site: &str, kind: Kind, detail: &str) -> Self {
         let warning = format!("site `{site}` {detail}");
         SiteWarning {
             site: site.to_owned(),
@@ -50,19 +47,6 @@ impl SiteWarning {
             is_gap: true,
             is_advisory: false,
         }
-    }
-
-    /// The site did not respond. `effect` says what is missing.
-    pub(crate) fn absent(links: &dyn SiteLinks, site: &str, error: &SiteError, effect: &str) -> Self {
-        let last_seen = links.last_seen(site).map(rfc3339);
-        let (kind, state, reason) = match error {
-            SiteError::Offline => (Kind::Offline, "is offline", String::new()),
-            SiteError::Silent => (Kind::NotResponding, "is not responding", String::new()),
-            SiteError::Failed(why) => (Kind::Failed, "failed", format!(": {}", printable(why))),
-        };
-        let seen = last_seen.as_deref().unwrap_or("at an unknown time");
-        let detail = format!("{state} (last seen {seen}){reason}; {effect}");
-        SiteWarning { last_seen, ..Self::new(site, kind, &detail) }
     }
 
     /// A live tail has reached the site again.

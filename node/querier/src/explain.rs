@@ -9,17 +9,17 @@ use grapevine_ingest::ingester::heads::Heads;
 use grapevine_logql::ast::{LineFilter, LogExpr, Matcher as AstMatcher, Stage};
 use grapevine_storage::index::{Day, Index, IndexError, Matcher, TimeRange};
 
-use super::diagnostics::QueryDiagnostics;
-use super::error::QueryError;
-use super::result::Stats;
 use crate::Querier;
+use crate::response::diagnostics::QueryDiagnostics;
+use crate::response::error::QueryError;
+use crate::response::result::Stats;
 use crate::scan::Span;
 use crate::select::{compile_for, matches};
 use crate::subquery::SubqueryContext;
 
 /// How much data the index and the heads hold for a selector, in total and within a time range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Census {
+struct Census {
     days: u64,
     days_in_range: u64,
     chunks: u64,

@@ -29,7 +29,7 @@ pub struct ShardAssigner {
     /// The nodes that failed during the query, with the reason.
     failed: BTreeMap<NodeId, String>,
     /// The gaps in the time range of the query. A node gets a range that it lacks only if no replica is better.
-    pub(super) gaps: Vec<Gap>,
+    pub(crate) gaps: Vec<Gap>,
     /// The running nodes that get only the ranges without a better replica.
     lagging: BTreeMap<NodeId, Lag>,
 }
@@ -115,7 +115,7 @@ impl ShardAssigner {
     }
 
     /// Reassigns the shard of a node that has rejected it. A range whose replicas have all done so goes to the best of them.
-    pub(super) fn handle_lag(&mut self, node: &NodeId, share: &TokenRangeSet) -> ShardAssignment {
+    pub(crate) fn handle_lag(&mut self, node: &NodeId, share: &TokenRangeSet) -> ShardAssignment {
         if !self.failed.contains_key(node) {
             self.lagging.insert(node.clone(), Lag::Current);
         }
@@ -123,12 +123,12 @@ impl ShardAssigner {
     }
 
     /// Whether a node has rejected a subquery, so that it must respond to the next one with what it has.
-    pub(super) fn is_last_resort(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_last_resort(&self, node: &NodeId) -> bool {
         self.lagging.get(node) == Some(&Lag::Current)
     }
 
     /// The part of its shard of which a node may lack lines that other nodes have, for example because it is no replica.
-    pub(super) fn lacking_ranges(&self, node: &NodeId, share: &TokenRangeSet) -> Option<TokenRangeSet> {
+    pub(crate) fn lacking_ranges(&self, node: &NodeId, share: &TokenRangeSet) -> Option<TokenRangeSet> {
         if self.is_last_resort(node) {
             return Some(share.clone());
         }
@@ -146,7 +146,7 @@ impl ShardAssigner {
     }
 
     /// Gives each running node those of the ranges that other nodes have read only in part.
-    pub(super) fn assign_to_others(
+    pub(crate) fn assign_to_others(
         &self,
         partial: &[(NodeId, TokenRangeSet)],
     ) -> Vec<(NodeId, TokenRangeSet)> {

@@ -1,5 +1,10 @@
 //! How a querier presents stored streams: under which labels, and without which forwarded copies.
 
+pub mod labels;
+pub(crate) mod ranges;
+pub(crate) mod restriction;
+pub mod site_label;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
@@ -7,7 +12,7 @@ use grapevine_logql::ast::{MatchOp, Matcher};
 use grapevine_storage::scan::ParsedLabel;
 use grapevine_storage::stream::{Labels, StreamId};
 
-use super::labels::{self, FORWARDED_LABEL, SITE_LABEL};
+use self::labels::{FORWARDED_LABEL, SITE_LABEL};
 use crate::request::context::{TENANT_LABEL, with_tenant};
 use crate::subquery::selectors::Bounds;
 

@@ -16,23 +16,23 @@ use grapevine_storage::index::TimeRange;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::request::SiteRequest;
-use super::subquery::SiteSubquery;
-use super::view::{SiteView, View};
+use super::dispatch::{Runner, dispatch};
 use crate::Querier;
 use crate::formats::rewrite::without_formats;
 use crate::request::context::QueryContext;
 use crate::request::memory::admission;
-use crate::request::restriction::narrow;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
+use crate::sites::request::SiteRequest;
 use crate::subquery::SubqueryContext;
-use crate::subquery::dispatch::{Runner, dispatch};
 use crate::subquery::failure::FailureKind;
 use crate::subquery::selectors::invalid;
+use crate::subquery::site::SiteSubquery;
 use crate::subquery::wire::Frame;
 use crate::tail::cluster::TailEvent;
 use crate::tail::wire::{Batch, SiteTailMessage, TailRequest};
+use crate::view::restriction::narrow;
+use crate::view::{SiteView, View};
 
 /// How often a tail without new lines checks for warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use crate::subquery::selectors::Bounds;
 
 /// Sorts ranges, joins those that touch, and then closes the shortest gaps until at most `most` ranges are left.
-pub(super) fn join(ranges: &mut Vec<Bounds>, most: usize) {
+pub(crate) fn join(ranges: &mut Vec<Bounds>, most: usize) {
     ranges.retain(|(first, last)| first <= last);
     ranges.sort_unstable();
     ranges.dedup_by(|next, kept| {

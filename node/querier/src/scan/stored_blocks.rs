@@ -8,8 +8,8 @@ use grapevine_storage::pack::block::{BlockHeader, Unit};
 use grapevine_storage::pack::{BlockEntry, BlockText, SealedBlock};
 use grapevine_storage::stream::StreamId;
 
+use super::packs::{Packs, columns};
 use super::scan_task::{Fetched, ScanTask, Source, Unreadable, load, local_or, unreadable, with_causes};
-use crate::scan::packs::{Packs, columns};
 
 /// A block, with or without its text.
 #[derive(Debug)]

@@ -15,10 +15,10 @@ use grapevine_gossip::rpc::{Method, Refusal, Request};
 use grapevine_ingest::tenant::AUDIT_TENANT;
 use grapevine_logql::ast::Matcher;
 
-use super::context::QueryContext;
+use super::View;
 use crate::Querier;
+use crate::request::context::QueryContext;
 use crate::response::error::QueryError;
-use crate::sites::view::View;
 use crate::subquery::selectors::{invalid, selector_of, selector_text};
 
 /// The request of [`methods::RESTRICTED`]: another request, and the streams that it may read.

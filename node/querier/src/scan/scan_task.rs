@@ -12,11 +12,12 @@ use grapevine_storage::scan::LineFilter;
 use grapevine_storage::stream::{Labels, StreamId};
 
 use super::block_runs::{BlockTimes, Unit, units};
+use super::merge::{MergeBlock, merge_matching};
+use super::overlap;
+use super::packs::{ChunkSource, Packs, Wanted, blocks, columns, with_source};
 use super::stored_blocks::header_of;
-use super::{PackedChunk, Selection, StreamParts};
-use crate::merge::{MergeBlock, merge_matching, overlap};
-use crate::scan::packs::{ChunkSource, Packs, Wanted, blocks, columns, with_source};
-use crate::scan::{Edges, Scanner, Span, StoredLine};
+use super::stream_parts::{PackedChunk, Selection, StreamParts};
+use super::{Edges, Scanner, Span, StoredLine};
 
 /// Where the blocks of a unit come from.
 #[derive(Clone, Debug)]
