@@ -19,18 +19,10 @@ const BROKEN: &[(&str, &str)] = &[];
 const CIRCLE_MAX: usize = 3;
 
 /// The crates whose top-level modules ARCHITECTURE.md puts in order.
-const ORDERED: [&str; 3] = ["node/base", "node/ingest", "node/server"];
+const ORDERED: [&str; 4] = ["node/base", "node/ingest", "node/querier", "node/server"];
 /// The further crates to which the cycle limit applies.
-const OTHERS: [&str; 8] = [
-    "node",
-    "node/access",
-    "node/agent",
-    "node/cluster",
-    "node/loki",
-    "node/pipeline",
-    "node/querier",
-    "node/ruler",
-];
+const OTHERS: [&str; 7] =
+    ["node", "node/access", "node/agent", "node/cluster", "node/loki", "node/pipeline", "node/ruler"];
 
 /// The import graph: each source file, by relative path, with the files that it imports.
 type Arrows = BTreeMap<String, BTreeSet<String>>;
