@@ -34,22 +34,22 @@ impl Querier {
     /// Adds the `explain` output for one selector and time range, if requested: the shard's data at each level.
     pub(crate) async fn explain(
         &self,
-        piece: &SubqueryContext,
+        context: &SubqueryContext,
         selector: &[AstMatcher],
         pushed: &[LineFilter],
         span: Span,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<(), QueryError> {
-        if !piece.asker.explain {
+        if !context.query.explain {
             return Ok(());
         }
         let mut census = Census::default();
-        let (asked, matchers) = compile_for(&piece.asker.tenants, &self.view.stored_selector(selector))?;
+        let (asked, matchers) = compile_for(&context.query.tenants, &self.view.stored_selector(selector))?;
         for tenant in &asked {
             let (ingester, index) = (self.ingester.clone(), self.index.clone());
             let (tenant, matchers) = (tenant.clone(), matchers.clone());
             let range = TimeRange { first: span.first, last: span.last };
-            let (share, visible) = (piece.share.clone(), self.visible(&tenant));
+            let (share, visible) = (context.share.clone(), self.visible(&tenant));
             let count = move || {
                 let mut census = count(&index, &tenant, &matchers, &visible, range, &share)?;
                 count_heads(ingester.heads(), &tenant, &matchers, &visible, range, &share, &mut census);
@@ -57,21 +57,21 @@ impl Querier {
             };
             census.add(&self.env.exec.run(Lane::Disk, count).await?);
         }
-        notes.explain.push(pushed_text(pushed));
-        notes.explain.extend(census.lines());
+        diagnostics.explain.push(pushed_text(pushed));
+        diagnostics.explain.extend(census.lines());
         Ok(())
     }
 }
 
 /// The `explain` lines for one node's shard. Empty if the node sent none.
-pub(crate) fn of_reader(node: &NodeId, share: &TokenRangeSet, notes: &QueryDiagnostics) -> Vec<String> {
-    if notes.explain.is_empty() {
+pub(crate) fn of_reader(node: &NodeId, share: &TokenRangeSet, diagnostics: &QueryDiagnostics) -> Vec<String> {
+    if diagnostics.explain.is_empty() {
         return Vec::new();
     }
     let percent = share.fraction() * 100.0;
     let head =
         format!("node `{node}` reads {percent:.1}% of the ring, in {} token ranges:", share.ranges().len());
-    let of_reader = notes.explain.iter().cloned().chain(read_lines(&notes.stats));
+    let of_reader = diagnostics.explain.iter().cloned().chain(read_lines(&diagnostics.stats));
     [head].into_iter().chain(of_reader.map(|line| format!("  {line}"))).collect()
 }
 

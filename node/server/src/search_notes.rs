@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The logs that a user can read in a time range.
 pub(crate) struct StoredLogs<'a> {
     pub(crate) querier: &'a Querier,
-    pub(crate) asker: &'a QueryContext,
+    pub(crate) query_context: &'a QueryContext,
     pub(crate) range: TimeRange,
 }
 
@@ -39,17 +39,17 @@ impl Evidence for StoredLogs<'_> {
         let query =
             LogQuery { log, start: first, end: last.saturating_add(1), limit, forward: false, interval: 0 };
 
-        let result = self.querier.lines(self.asker, query).await.ok()?;
+        let result = self.querier.lines(self.query_context, query).await.ok()?;
         let Value::Lines(lines) = result.value else { return None };
         (result.warnings.is_empty() || lines.len() == limit).then(|| lines.into_iter().map(example).collect())
     }
 
     async fn label_names(&self, selector: &[Matcher]) -> Option<Vec<String>> {
-        complete(self.querier.label_names(self.asker, selector, self.range).await.ok()?)
+        complete(self.querier.label_names(self.query_context, selector, self.range).await.ok()?)
     }
 
     async fn label_values(&self, selector: &[Matcher], name: &str) -> Option<Vec<String>> {
-        complete(self.querier.label_values(self.asker, name, selector, self.range).await.ok()?)
+        complete(self.querier.label_values(self.query_context, name, selector, self.range).await.ok()?)
     }
 }
 

@@ -107,10 +107,10 @@ impl<P: CountingPass> Subquery for PassSubquery<P> {
         &self,
         querier: &Querier,
         context: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<P::Table, QueryError> {
         let (exec, pass) = (&querier.env.exec, self.pass);
-        let (log, own, options) = (self.log.clone(), querier.clone(), OptionsOf::of_piece(context));
+        let (log, own, options) = (self.log.clone(), querier.clone(), OptionsOf::of_context(context));
         let compile = move || pass.compile(&log.stages, &own, options, reserve_compiled(&log.to_string())?);
         let job = Arc::new(exec.run(Lane::Scan, compile).await?);
 
@@ -118,15 +118,15 @@ impl<P: CountingPass> Subquery for PassSubquery<P> {
         let mut workers = querier.workers(|| (Scanner::new(), querier.column_worker(), pass.table(share)));
 
         let mut batches = querier.choose(context, &self.log.selector, job.filter(), job.parsed_labels())?;
-        while let Some(tasks) = batches.next(pass.span(), notes).await? {
+        while let Some(tasks) = batches.next(pass.span(), diagnostics).await? {
             if let Some(text) = pass.warning(querier, &tasks, context.now) {
-                notes.warnings.add(text);
+                diagnostics.warnings.add(text);
             }
-            workers = drive(exec, &querier.packs, &job, tasks, workers, &mut notes.warnings).await?;
+            workers = drive(exec, &querier.packs, &job, tasks, workers, &mut diagnostics.warnings).await?;
         }
-        workers.iter().for_each(|(scanner, ..)| notes.stats.merge(&scanner.stats));
+        workers.iter().for_each(|(scanner, ..)| diagnostics.stats.merge(&scanner.stats));
 
-        let mut all = self.nothing(&context.asker);
+        let mut all = self.nothing(&context.query);
         let merge = move || {
             workers.into_iter().try_for_each(|(.., part)| P::merge(part, &mut all))?;
             Ok(all)

@@ -54,8 +54,8 @@ struct OpenBundles {
 
 impl Bundles {
     /// The bundle of each block of a task, if they were built.
-    pub(super) fn of(&self, cache: &ColumnCache, work: &ScanTask) -> Option<Vec<Bundle>> {
-        let (packed, blocks) = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
+    pub(super) fn of(&self, cache: &ColumnCache, task: &ScanTask) -> Option<Vec<Bundle>> {
+        let (packed, blocks) = task.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
         let mut open = lock(&self.0);
 
         open.take_if(|open| open.pack != packed.pack);

@@ -103,8 +103,8 @@ impl ColumnCache {
     }
 
     /// Has the common columns of a task's pack built in the background, unless that needs a download, which costs money.
-    pub(super) fn request(&self, packs: &Packs, work: &ScanTask) {
-        work.chunk().into_iter().for_each(|chunk| self.request_pack_of(packs, chunk));
+    pub(super) fn request(&self, packs: &Packs, task: &ScanTask) {
+        task.chunk().into_iter().for_each(|chunk| self.request_pack_of(packs, chunk));
     }
 
     /// The same for the pack of a chunk.
@@ -123,8 +123,8 @@ impl ColumnCache {
     }
 
     /// Checks whether new columns of a task would be stored.
-    pub(super) fn accepts(&self, work: &ScanTask) -> Result<(), RowReason> {
-        work.chunk().map_or(Ok(()), |chunk| self.accepts_chunk(chunk))
+    pub(super) fn accepts(&self, task: &ScanTask) -> Result<(), RowReason> {
+        task.chunk().map_or(Ok(()), |chunk| self.accepts_chunk(chunk))
     }
 
     fn accepts_chunk(&self, chunk: &PackedChunk) -> Result<(), RowReason> {

@@ -140,14 +140,14 @@ impl ErrorScan {
     /// Visits the errors of a task if its summaries suffice, and returns whether they do.
     pub(crate) fn read_summaries(
         &self,
-        work: &ScanTask,
+        task: &ScanTask,
         worker: &mut ColumnWorker,
         visit: &mut Visit<'_>,
     ) -> bool {
-        let Some(records) = work.is_sealed_run().then(|| self.load(work, worker)).flatten() else {
+        let Some(records) = task.is_sealed_run().then(|| self.load(task, worker)).flatten() else {
             return false;
         };
-        let blocks = self.usable(&records, self.fingerprint(work, worker));
+        let blocks = self.usable(&records, self.fingerprint(task, worker));
         let Some(blocks): Option<Vec<Vec<ErrorCount<'_>>>> = blocks.into_iter().collect() else {
             return false;
         };
@@ -162,16 +162,16 @@ impl ErrorScan {
     /// The outer error ends the whole query. Unreadable data is the inner error.
     pub(crate) fn read(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
         visit: &mut Visit<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        if work.is_sealed_run() {
-            return self.read_blocks((packs, work, fetched), scanner, worker, visit);
+        if task.is_sealed_run() {
+            return self.read_blocks((packs, task, fetched), scanner, worker, visit);
         }
-        let Some(parts) = self.selects_all_lines.then(|| open_parts::of(work, self.span)).flatten() else {
-            return self.read_rows((packs, work, fetched), scanner, worker, visit);
+        let Some(parts) = self.selects_all_lines.then(|| open_parts::of(task, self.span)).flatten() else {
+            return self.read_rows((packs, task, fetched), scanner, worker, visit);
         };
 
         for part in parts {
@@ -197,26 +197,26 @@ impl ErrorScan {
     /// Reads blocks that do not change from their summaries, which it builds if necessary.
     fn read_blocks(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
         visit: &mut Visit<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let fingerprint: u64 = self.fingerprint(work, worker);
+        let fingerprint: u64 = self.fingerprint(task, worker);
         let is_current = |records: &Vec<Bytes>| {
             records.iter().all(|record| Summary::decode(record, fingerprint).is_some())
         };
-        let mut records: Option<Vec<Bytes>> = self.load(work, worker).filter(is_current);
+        let mut records: Option<Vec<Bytes>> = self.load(task, worker).filter(is_current);
 
-        if records.is_none() && self.selects_all_lines && self.cache.accepts(work).is_ok() {
+        if records.is_none() && self.selects_all_lines && self.cache.accepts(task).is_ok() {
             // If a block is unreadable, the scan below still counts those before it, and reports it.
-            records = self.build((packs, work, fetched), scanner, worker)?.ok();
+            records = self.build((packs, task, fetched), scanner, worker)?.ok();
         }
         let Some(records) = records else {
-            return self.read_rows((packs, work, fetched), scanner, worker, visit);
+            return self.read_rows((packs, task, fetched), scanner, worker, visit);
         };
 
-        for (counts, block) in self.usable(&records, fingerprint).into_iter().zip(blocks_of(work)) {
+        for (counts, block) in self.usable(&records, fingerprint).into_iter().zip(blocks_of(task)) {
             if let Some(counts) = counts {
                 counts.iter().for_each(&mut *visit);
             } else if let Err(unreadable) =
@@ -234,19 +234,19 @@ impl ErrorScan {
     /// As [`Self::read`].
     pub(super) fn build(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
     ) -> Result<Result<Vec<Bytes>, Unreadable>, QueryError> {
-        let fingerprint: u64 = self.fingerprint(work, worker);
+        let fingerprint: u64 = self.fingerprint(task, worker);
         let mut records: Vec<Bytes> = Vec::new();
-        if work.chunk().is_none() {
-            let _blocks = reserve_blocks(work)?;
-            let options = self.options.of(&work.stream.tenant);
-            worker.unflushed_bundle(&self.cache, (packs, work), &options, &mut scanner.stats);
+        if task.chunk().is_none() {
+            let _blocks = reserve_blocks(task)?;
+            let options = self.options.of(&task.stream.tenant);
+            worker.unflushed_bundle(&self.cache, (packs, task), &options, &mut scanner.stats);
         }
 
-        for block in blocks_of(work) {
+        for block in blocks_of(task) {
             let mut sums = Sums::default();
             let mut add = |rows: &Rows| sums.add(rows);
             if let Err(unreadable) = self.all.read((packs, &block, fetched), scanner, worker, &mut add)? {
@@ -255,7 +255,7 @@ impl ErrorScan {
             records.push(sums.encode(fingerprint));
         }
 
-        self.store(work, &records, worker);
+        self.store(task, &records, worker);
         Ok(Ok(records))
     }
 
@@ -263,11 +263,11 @@ impl ErrorScan {
     pub(super) fn build_from_bundles(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
     ) -> bool {
-        let fingerprint: u64 = self.fingerprint(work, worker);
+        let fingerprint: u64 = self.fingerprint(task, worker);
         let summarize = |block: ScanTask| {
             let mut sums = Sums::default();
             for rows in self.all.read_cached(packs, &block, scanner, worker)? {
@@ -277,25 +277,25 @@ impl ErrorScan {
             Some(sums.encode(fingerprint))
         };
 
-        let records: Option<Vec<Bytes>> = blocks_of(work).map(summarize).collect();
-        records.inspect(|records| self.store(work, records, worker)).is_some()
+        let records: Option<Vec<Bytes>> = blocks_of(task).map(summarize).collect();
+        records.inspect(|records| self.store(task, records, worker)).is_some()
     }
 
     /// Whether the background work should build the summaries of a task. It leaves those of other formats alone.
-    pub(super) fn lacks_summaries(&self, work: &ScanTask, worker: &mut ColumnWorker) -> bool {
-        self.cache.accepts(work).is_ok() && self.load(work, worker).is_none() && self.all.has_bundles(work)
+    pub(super) fn lacks_summaries(&self, task: &ScanTask, worker: &mut ColumnWorker) -> bool {
+        self.cache.accepts(task).is_ok() && self.load(task, worker).is_none() && self.all.has_bundles(task)
     }
 
-    fn store(&self, work: &ScanTask, records: &[Bytes], worker: &mut ColumnWorker) {
+    fn store(&self, task: &ScanTask, records: &[Bytes], worker: &mut ColumnWorker) {
         let built: Vec<Records> =
             records.iter().map(|record| vec![(*ERROR_SUMMARY, record.clone())]).collect();
 
-        worker.store(&self.cache, work, &built);
+        worker.store(&self.cache, task, &built);
     }
 
     /// The stored summary of each block. It may be outdated.
-    pub(super) fn load(&self, work: &ScanTask, worker: &mut ColumnWorker) -> Option<Vec<Bytes>> {
-        work.is_run().then(|| worker.error_summaries(&self.cache, work))?
+    pub(super) fn load(&self, task: &ScanTask, worker: &mut ColumnWorker) -> Option<Vec<Bytes>> {
+        task.is_run().then(|| worker.error_summaries(&self.cache, task))?
     }
 
     /// The errors that the query selects in each block, where its summary tells them.
@@ -314,16 +314,16 @@ impl ErrorScan {
     }
 
     /// Starting on a stream costs more than reading the summaries of a task, so the worker remembers the result.
-    fn fingerprint(&self, work: &ScanTask, worker: &mut ColumnWorker) -> u64 {
+    fn fingerprint(&self, task: &ScanTask, worker: &mut ColumnWorker) -> u64 {
         let known = &mut worker.fingerprints;
         if known.len() >= STREAMS_MAX {
             known.clear();
         }
 
-        *known.entry((work.stream.id, work.stream.tenant.clone())).or_insert_with(|| {
-            let mut labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        *known.entry((task.stream.id, task.stream.tenant.clone())).or_insert_with(|| {
+            let mut labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
             let columns: Vec<String> =
-                self.plan.stream(&labels, &self.options.of(&work.stream.tenant)).names().collect();
+                self.plan.stream(&labels, &self.options.of(&task.stream.tenant)).names().collect();
 
             // A hub and a query of several tenants add such labels, and must find the same summaries.
             labels.retain(|(name, _)| *name != SITE_LABEL && !name.starts_with("__"));
@@ -333,13 +333,13 @@ impl ErrorScan {
 }
 
 /// A task for each block of a run.
-fn blocks_of(work: &ScanTask) -> impl Iterator<Item = ScanTask> {
-    let (source, blocks) = &work.parts[0];
+fn blocks_of(task: &ScanTask) -> impl Iterator<Item = ScanTask> {
+    let (source, blocks) = &task.parts[0];
 
     blocks.clone().map(|block| ScanTask {
         parts: vec![(source.clone(), block..block + 1)],
-        stream: work.stream.clone(),
-        ..*work
+        stream: task.stream.clone(),
+        ..*task
     })
 }
 

@@ -49,7 +49,7 @@ impl Column for Decoded {
 /// What the blocks of a task that [is a run](ScanTask::is_run) share.
 pub(super) struct LazyTask<'a> {
     packs: &'a Packs,
-    work: &'a ScanTask,
+    task: &'a ScanTask,
     /// `None` before the task's data is fetched. Only the timestamps of a local pack are available then.
     fetched: Option<&'a Fetched>,
     words: Option<&'a WordFilter>,
@@ -61,7 +61,7 @@ pub(super) struct LazyTask<'a> {
 
 impl<'a> LazyTask<'a> {
     pub(super) fn new(
-        (packs, work, fetched): (&'a Packs, &'a ScanTask, Option<&'a Fetched>),
+        (packs, task, fetched): (&'a Packs, &'a ScanTask, Option<&'a Fetched>),
         words: Option<&'a WordFilter>,
         builder: &'a mut BlockBuilder,
         stats: &'a mut Stats,
@@ -70,7 +70,7 @@ impl<'a> LazyTask<'a> {
 
         LazyTask {
             packs,
-            work,
+            task,
             fetched,
             words,
             buffers,
@@ -80,7 +80,7 @@ impl<'a> LazyTask<'a> {
     }
 
     pub(super) fn blocks<'t>(&'t self, records: &'t [BlockRecords]) -> Vec<TaskBlock<'t, 'a>> {
-        let (source, range) = &self.work.parts[0];
+        let (source, range) = &self.task.parts[0];
         let times = source.times();
 
         let block = |(number, (records, rows)): (usize, (&'t BlockRecords, usize))| TaskBlock {
@@ -93,7 +93,7 @@ impl<'a> LazyTask<'a> {
             shapes: OnceCell::new(),
             timestamps: OnceCell::new(),
         };
-        records.iter().zip(self.work.block_entries()).enumerate().map(block).collect()
+        records.iter().zip(self.task.block_entries()).enumerate().map(block).collect()
     }
 
     /// Fails if a part was not available because the pack could not be read.
@@ -117,7 +117,7 @@ impl<'a> LazyTask<'a> {
 
         let fail = |unreadable: Unreadable| self.failure.get_or_init(|| unreadable);
         let load = || {
-            self.work
+            self.task
                 .stored_blocks(self.packs, self.fetched.unwrap_or(&Vec::new()), with_text)
                 .map_err(fail)
                 .ok()
@@ -127,7 +127,7 @@ impl<'a> LazyTask<'a> {
 
         let (builder, stats) = &mut *self.buffers.borrow_mut();
         read(blocks.as_ref()?.get(block)?, builder, stats)
-            .map_err(|error| fail(self.work.damaged(self.packs, error)))
+            .map_err(|error| fail(self.task.damaged(self.packs, error)))
             .ok()
     }
 }

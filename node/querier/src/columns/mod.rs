@@ -143,21 +143,21 @@ impl ColumnScan {
     ///
     /// # Errors
     /// The query has reached a limit.
-    pub(crate) fn scan_cached(&self, work: &ScanTask, state: &mut ScanState<'_>) -> Result<bool, QueryError> {
+    pub(crate) fn scan_cached(&self, task: &ScanTask, state: &mut ScanState<'_>) -> Result<bool, QueryError> {
         // The Bloom filter of a local chunk excludes a rare value sooner.
-        if self.has_literal && !self.packs.is_remote() || !work.is_sealed_run() {
+        if self.has_literal && !self.packs.is_remote() || !task.is_sealed_run() {
             return Ok(false);
         }
 
-        let Ok((_, mut needs)) = self.start(work) else { return Ok(false) };
-        let records = state.columns.load(&self.cache, &self.bundles, work, &needs);
+        let Ok((_, mut needs)) = self.start(task) else { return Ok(false) };
+        let records = state.columns.load(&self.cache, &self.bundles, task, &needs);
         if injected::is("trusts-missing-columns") && !records.iter().all(|block| block.is_complete(&needs)) {
             return Ok(true);
         }
 
         // The columns that exist may already exclude all rows.
-        let is_done = matches!(self.evaluate((work, None), &mut needs, &records, state)?, Ok(Verdict::Done));
-        state.columns.report.cached_blocks += if is_done { work.block_count() } else { 0 };
+        let is_done = matches!(self.evaluate((task, None), &mut needs, &records, state)?, Ok(Verdict::Done));
+        state.columns.report.cached_blocks += if is_done { task.block_count() } else { 0 };
         Ok(is_done)
     }
 
@@ -168,23 +168,23 @@ impl ColumnScan {
     /// The outer error ends the whole query. Unreadable data is the inner error.
     pub(crate) fn scan(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         span: Option<Span>,
         state: &mut ScanState<'_>,
         by_rows: &ByRows<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         state.scanner.words.clone_from(&self.words);
-        if self.plan.is_err() || work.is_sealed_run() || !work.is_run() {
-            return self.scan_blocks((packs, work, fetched), state, by_rows);
+        if self.plan.is_err() || task.is_sealed_run() || !task.is_run() {
+            return self.scan_blocks((packs, task, fetched), state, by_rows);
         }
 
         // Other queries read too few of the lines of an open block to gain from columns.
         let counts_all_lines =
             self.plan.as_deref().is_ok_and(ColumnPlan::aggregates) && !self.has_line_filter;
-        let Some(parts) = span.filter(|_| counts_all_lines).and_then(|span| open_parts::of(work, span))
+        let Some(parts) = span.filter(|_| counts_all_lines).and_then(|span| open_parts::of(task, span))
         else {
             state.columns.report.add_rows(RowReason::Head, 1);
-            return by_rows(work, state);
+            return by_rows(task, state);
         };
 
         for part in parts {
@@ -203,53 +203,53 @@ impl ColumnScan {
 
     fn scan_blocks(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         state: &mut ScanState<'_>,
         by_rows: &ByRows<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let rows = match self.build_and_evaluate((packs, work, fetched), state)? {
+        let rows = match self.build_and_evaluate((packs, task, fetched), state)? {
             Err(unreadable) => return Ok(Err(unreadable)),
             Ok(Verdict::Done) => return Ok(Ok(())),
             Ok(Verdict::Selected(rows)) => rows,
             Ok(Verdict::Rows(reason)) => {
-                state.columns.report.add_rows(reason, work.block_count());
-                return by_rows(work, state);
+                state.columns.report.add_rows(reason, task.block_count());
+                return by_rows(task, state);
             }
         };
-        let (blocks, timestamps) = match state.columns.timestamps_of((packs, work, fetched), &rows) {
+        let (blocks, timestamps) = match state.columns.timestamps_of((packs, task, fetched), &rows) {
             Ok(selected) => selected,
             Err(unreadable) => return Ok(Err(unreadable)),
         };
         state.scanner.restrict_to(Some(timestamps));
-        let scanned = by_rows(&narrowed(work, blocks), state);
+        let scanned = by_rows(&narrowed(task, blocks), state);
         state.scanner.restrict_to(None);
         scanned
     }
 
     fn build_and_evaluate(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         state: &mut ScanState<'_>,
     ) -> Result<Result<Verdict, Unreadable>, QueryError> {
-        let (plan, mut needs) = match self.start(work) {
+        let (plan, mut needs) = match self.start(task) {
             Ok(started) => started,
             Err(reason) => return Ok(Ok(Verdict::Rows(reason))),
         };
-        let mut records = state.columns.load(&self.cache, &self.bundles, work, &needs);
+        let mut records = state.columns.load(&self.cache, &self.bundles, task, &needs);
         let is_cached = records.iter().all(|block| block.is_complete(&needs));
 
         // One pass over an unflushed block serves all requests of a page.
         if !is_cached
-            && work.chunk().is_none()
+            && task.chunk().is_none()
             && plan.aggregates()
             && plan.parses_text()
             && !self.has_line_filter
         {
-            let _blocks = reserve_blocks(work)?;
-            let options = self.options.of(&work.stream.tenant);
+            let _blocks = reserve_blocks(task)?;
+            let options = self.options.of(&task.stream.tenant);
 
-            state.columns.unflushed_bundle(&self.cache, (packs, work), &options, &mut state.scanner.stats);
-            records = state.columns.load(&self.cache, &self.bundles, work, &needs);
+            state.columns.unflushed_bundle(&self.cache, (packs, task), &options, &mut state.scanner.stats);
+            records = state.columns.load(&self.cache, &self.bundles, task, &needs);
         }
 
         // A log query usually reads too little of a pack to justify building its columns.
@@ -257,20 +257,20 @@ impl ColumnScan {
             && (plan.parses_text() || plan.searches_text())
             && records.iter().any(|block| block.bundle.is_none())
         {
-            self.cache.request(packs, work);
+            self.cache.request(packs, task);
         }
 
-        let _blocks = reserve_blocks(work)?;
+        let _blocks = reserve_blocks(task)?;
         if !is_cached && !records.iter().all(|block| block.is_complete(&needs)) {
             // Columns that are used only once pay off only if they spare the text.
             let obstacle =
-                if self.has_line_filter { Err(RowReason::LineFilter) } else { self.cache.accepts(work) };
+                if self.has_line_filter { Err(RowReason::LineFilter) } else { self.cache.accepts(task) };
             if let Some(reason) = obstacle.err().filter(|_| plan.parses_text() || self.has_line_filter) {
                 return Ok(Ok(Verdict::Rows(reason)));
             }
-            let _memory = reserve(work, &needs)?;
+            let _memory = reserve(task, &needs)?;
             let built = match state.columns.complete(
-                (packs, work, fetched),
+                (packs, task, fetched),
                 &needs,
                 &mut records,
                 &mut state.scanner.stats,
@@ -279,16 +279,16 @@ impl ColumnScan {
                 Err(unreadable) => return Ok(Err(unreadable)),
             };
             if obstacle.is_ok() {
-                state.columns.store(&self.cache, work, &built);
+                state.columns.store(&self.cache, task, &built);
             }
         }
 
-        let verdict = self.evaluate((work, Some(fetched)), &mut needs, &records, state)?;
+        let verdict = self.evaluate((task, Some(fetched)), &mut needs, &records, state)?;
         let report = &mut state.columns.report;
         match verdict {
             Ok(Verdict::Rows(_)) | Err(_) => {}
-            _ if is_cached => report.cached_blocks += work.block_count(),
-            _ => report.built_blocks += work.block_count(),
+            _ if is_cached => report.cached_blocks += task.block_count(),
+            _ => report.built_blocks += task.block_count(),
         }
         Ok(verdict)
     }
@@ -351,16 +351,16 @@ impl ColumnScan {
     }
 
     /// Applies the plan to a task's stream, if the task can be evaluated on columns.
-    fn start(&self, work: &ScanTask) -> Result<(&ColumnPlan, Needs<'_>), RowReason> {
+    fn start(&self, task: &ScanTask) -> Result<(&ColumnPlan, Needs<'_>), RowReason> {
         let plan = self.plan.as_deref().map_err(|_| RowReason::NoPlan)?;
-        if work.has_deletions() {
+        if task.has_deletions() {
             return Err(RowReason::DeleteRequest);
         }
-        if !work.is_run() {
+        if !task.is_run() {
             return Err(RowReason::Overlap);
         }
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let stream = plan.stream(&labels, &self.options.of(&work.stream.tenant));
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+        let stream = plan.stream(&labels, &self.options.of(&task.stream.tenant));
         Ok((plan, Needs::new(stream, plan.aggregates() && self.packs.is_remote())))
     }
 
@@ -384,13 +384,13 @@ impl ColumnScan {
     }
 }
 
-fn reserve(work: &ScanTask, needs: &Needs<'_>) -> Result<Reservation, QueryError> {
-    Ok(budget::reserve(work.entries() as usize * (ROW_BYTES + CELL_BYTES * needs.keys.len()))?)
+fn reserve(task: &ScanTask, needs: &Needs<'_>) -> Result<Reservation, QueryError> {
+    Ok(budget::reserve(task.entries() as usize * (ROW_BYTES + CELL_BYTES * needs.keys.len()))?)
 }
 
 /// A task for some blocks of a task with one part. `blocks` counts from the first block of that part.
-fn narrowed(work: &ScanTask, blocks: Range<usize>) -> ScanTask {
-    let mut narrowed = work.clone();
+fn narrowed(task: &ScanTask, blocks: Range<usize>) -> ScanTask {
+    let mut narrowed = task.clone();
     for (_, range) in &mut narrowed.parts {
         *range = range.start + blocks.start..range.start + blocks.end;
     }

@@ -170,8 +170,8 @@ struct BuildJob {
 }
 
 impl BuildJob {
-    fn has_summaries(&self, worker: &mut ColumnWorker, work: &ScanTask, key: ColumnKey) -> bool {
-        work.chunk_blocks().is_some_and(|blocks| worker.summaries(&self.cache, key, blocks).is_some())
+    fn has_summaries(&self, worker: &mut ColumnWorker, task: &ScanTask, key: ColumnKey) -> bool {
+        task.chunk_blocks().is_some_and(|blocks| worker.summaries(&self.cache, key, blocks).is_some())
     }
 }
 
@@ -190,32 +190,32 @@ impl Job for BuildJob {
         true
     }
 
-    fn process_cached(&self, work: &ScanTask, (_, worker): &mut Self::Local) -> Result<bool, QueryError> {
+    fn process_cached(&self, task: &ScanTask, (_, worker): &mut Self::Local) -> Result<bool, QueryError> {
         let is_built =
-            self.bundles.of(&self.cache, work).is_some() && self.has_summaries(worker, work, *SUMMARY);
+            self.bundles.of(&self.cache, task).is_some() && self.has_summaries(worker, task, *SUMMARY);
 
-        Ok(is_built || self.cache.accepts(work).is_err())
+        Ok(is_built || self.cache.accepts(task).is_err())
     }
 
     fn process(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         (scanner, worker): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let built =
-            worker.build_bundles(&self.cache, (packs, work, fetched), &self.options, &mut scanner.stats);
+            worker.build_bundles(&self.cache, (packs, task, fetched), &self.options, &mut scanner.stats);
 
         Ok(built.map(|(bundles, mut summaries)| {
             // Eviction deletes the bundles first, and any file can be damaged.
             for records in &mut summaries {
-                records.retain(|(key, _)| !self.has_summaries(worker, work, *key));
+                records.retain(|(key, _)| !self.has_summaries(worker, task, *key));
             }
-            worker.store(&self.cache, work, &summaries);
+            worker.store(&self.cache, task, &summaries);
 
-            let is_wanted = !is_cancelled() && self.bundles.of(&self.cache, work).is_none();
-            if let Some(chunk) = work.chunk().filter(|_| is_wanted) {
+            let is_wanted = !is_cancelled() && self.bundles.of(&self.cache, task).is_none();
+            if let Some(chunk) = task.chunk().filter(|_| is_wanted) {
                 self.cache.write_bundles(self.pack, || lock(&self.writer).add(chunk.chunk.number, bundles));
             }
         }))
@@ -245,20 +245,20 @@ impl Job for ErrorJob {
 
     fn process_cached(
         &self,
-        work: &ScanTask,
+        task: &ScanTask,
         (scanner, worker): &mut Self::Local,
     ) -> Result<bool, QueryError> {
-        Ok(!self.scan.lacks_summaries(work, worker)
-            || self.scan.build_from_bundles(&self.packs, work, scanner, worker))
+        Ok(!self.scan.lacks_summaries(task, worker)
+            || self.scan.build_from_bundles(&self.packs, task, scanner, worker))
     }
 
     fn process(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         (scanner, worker): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        Ok(self.scan.build((packs, work, fetched), scanner, worker)?.map(drop))
+        Ok(self.scan.build((packs, task, fetched), scanner, worker)?.map(drop))
     }
 }

@@ -63,8 +63,8 @@ impl<'p> Needs<'p> {
 
 impl Needs<'static> {
     /// The queries whose inputs each bundle has.
-    pub(super) fn of_bundle(work: &ScanTask, options: &Options, has_timestamps: bool) -> [Self; 3] {
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+    pub(super) fn of_bundle(task: &ScanTask, options: &Options, has_timestamps: bool) -> [Self; 3] {
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
 
         [&LEVEL_PLANS[0], &LEVEL_PLANS[1], &*SERVICE_PLAN]
             .map(|plan| Needs::new(plan.stream(&labels, options), has_timestamps))

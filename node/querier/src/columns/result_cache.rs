@@ -78,19 +78,19 @@ pub(crate) struct ResultKey(u128);
 
 impl LeafResults {
     /// The key of a task's result, or `None` if the result is not cached.
-    pub(crate) fn key(&self, work: &ScanTask, windows: &Windows) -> Option<ResultKey> {
+    pub(crate) fn key(&self, task: &ScanTask, windows: &Windows) -> Option<ResultKey> {
         let (chunk, blocks) =
-            work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk) && work.is_run())?;
+            task.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk) && task.is_run())?;
         let mut hash = Xxh3::new();
         // The labels depend on the view.
-        work.stream.labels.hash(&mut hash);
+        task.stream.labels.hash(&mut hash);
         let place = [chunk.chunk.number as usize, blocks.start, blocks.end].map(|number| number as u128);
         let is_injected = injected::is("caches-across-packs");
         let pack = if is_injected { 0 } else { chunk.pack.0 };
         [self.query, pack].iter().chain(&place).for_each(|number| hash.update(&number.to_le_bytes()));
         // Hashing many small pieces is slow, and a quiet stream spans many windows.
         let mut edges: Vec<u8> = Vec::with_capacity(1024);
-        for (end, is_covered) in windows.division(work.first, work.last).filter(|_| !is_injected) {
+        for (end, is_covered) in windows.division(task.first, task.last).filter(|_| !is_injected) {
             edges.extend(end.to_le_bytes());
             edges.push(u8::from(is_covered));
         }
@@ -103,8 +103,8 @@ impl LeafResults {
     }
 
     /// The size of the largest fragment that is worth caching for a task.
-    pub(crate) fn fragment_bytes_max(&self, work: &ScanTask) -> usize {
-        (work.entries() as usize * FRAGMENT_BYTES_PER_LINE).max(FRAGMENT_BYTES).min(self.cache.bytes_max / 4)
+    pub(crate) fn fragment_bytes_max(&self, task: &ScanTask) -> usize {
+        (task.entries() as usize * FRAGMENT_BYTES_PER_LINE).max(FRAGMENT_BYTES).min(self.cache.bytes_max / 4)
     }
 
     pub(crate) fn put(&self, key: ResultKey, result: CachedResult) {

@@ -176,20 +176,20 @@ impl RowScan {
     /// The outer error ends the whole query. Unreadable data is the inner error.
     pub(crate) fn read(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
         visit: &mut Visit<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let _blocks = reserve_blocks(work)?;
-        let _rows = budget::reserve(ROW_BYTES * work.block_entries().max().unwrap_or(0))?;
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let options = self.options.of(&work.stream.tenant);
+        let _blocks = reserve_blocks(task)?;
+        let _rows = budget::reserve(ROW_BYTES * task.block_entries().max().unwrap_or(0))?;
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+        let options = self.options.of(&task.stream.tenant);
         let mut needs = Needs::new(self.plan.stream(&labels, &options), false);
 
-        if let Some(blocks) = self.of_bundles((packs, work, Some(fetched)), &mut needs, scanner, worker) {
-            scanner.stats.blocks += work.block_count();
-            scanner.stats.lines += work.entries();
+        if let Some(blocks) = self.of_bundles((packs, task, Some(fetched)), &mut needs, scanner, worker) {
+            scanner.stats.blocks += task.block_count();
+            scanner.stats.lines += task.entries();
             for block in blocks {
                 scanner.stats.lines_passed += block.rows.selected.len() as u64;
                 block.visit(visit)?;
@@ -209,7 +209,7 @@ impl RowScan {
         };
 
         scanner.words.clone_from(&self.words);
-        let read = work.lines(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
+        let read = task.lines(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
             if let Some(outcome) = stages.process(line.timestamp, line.line, line.metadata) {
                 let parsed = outcome.labels.visible().filter(|label| label.category == Category::Parsed);
                 batch.labels.push(&Vec::from_iter(parsed.map(|label| (label.name, label.value))));
@@ -238,23 +238,23 @@ impl RowScan {
     }
 
     /// Whether the blocks of a task have bundles.
-    pub(super) fn has_bundles(&self, work: &ScanTask) -> bool {
-        self.bundles.of(&self.cache, work).is_some()
+    pub(super) fn has_bundles(&self, task: &ScanTask) -> bool {
+        self.bundles.of(&self.cache, task).is_some()
     }
 
     /// The blocks that have selected rows, if that needs neither their text nor a download.
     pub(super) fn read_cached(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
     ) -> Option<Vec<BlockRows>> {
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let options = self.options.of(&work.stream.tenant);
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+        let options = self.options.of(&task.stream.tenant);
         let mut needs = Needs::new(self.plan.stream(&labels, &options), packs.is_remote());
 
-        self.of_bundles((packs, work, None), &mut needs, scanner, worker)
+        self.of_bundles((packs, task, None), &mut needs, scanner, worker)
     }
 
     /// The blocks that have selected rows, or `None` if the lines must be parsed.

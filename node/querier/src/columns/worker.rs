@@ -43,10 +43,10 @@ fn sealed_id(stream: StreamId, member: &[u8], column: &[u8]) -> u128 {
 }
 
 /// Identifies the block of a task that reads one unflushed block.
-fn unflushed_id(work: &ScanTask) -> Option<u128> {
-    match &work.parts[..] {
-        [(Source::Sealed(block), _)] => Some(sealed_id(work.stream.id, block.member(), block.column_bytes())),
-        [(Source::Open(block), _)] => Some(open_parts::hash(block) ^ work.stream.id.0),
+fn unflushed_id(task: &ScanTask) -> Option<u128> {
+    match &task.parts[..] {
+        [(Source::Sealed(block), _)] => Some(sealed_id(task.stream.id, block.member(), block.column_bytes())),
+        [(Source::Open(block), _)] => Some(open_parts::hash(block) ^ task.stream.id.0),
         _ => None,
     }
 }
@@ -137,10 +137,10 @@ impl ColumnWorker {
     }
 
     /// The summary of the errors of each block of a task. An unflushed block can have one too.
-    pub(super) fn error_summaries(&mut self, cache: &ColumnCache, work: &ScanTask) -> Option<Vec<Bytes>> {
-        match unflushed_id(work) {
+    pub(super) fn error_summaries(&mut self, cache: &ColumnCache, task: &ScanTask) -> Option<Vec<Bytes>> {
+        match unflushed_id(task) {
             Some(block) => Some(vec![find(&*cache.of_unflushed(block, *ERROR_SUMMARY)?, *ERROR_SUMMARY)?]),
-            None => self.summaries(cache, *ERROR_SUMMARY, work.chunk_blocks()?),
+            None => self.summaries(cache, *ERROR_SUMMARY, task.chunk_blocks()?),
         }
     }
 
@@ -149,24 +149,24 @@ impl ColumnWorker {
         &mut self,
         cache: &ColumnCache,
         bundles: &Bundles,
-        work: &ScanTask,
+        task: &ScanTask,
         needs: &Needs<'_>,
     ) -> Vec<BlockRecords> {
-        if let Some(block) = unflushed_id(work) {
+        if let Some(block) = unflushed_id(task) {
             let bundle: Option<Bundle> = cache.of_unflushed(block, *BUNDLES).map(Bundle::Unflushed);
             let mut read = |key: ColumnKey| find(&*cache.of_unflushed(block, key)?, key);
 
             return vec![BlockRecords::load(needs, bundle, &mut read)];
         }
 
-        let mut bundles = bundles.of(cache, work).unwrap_or_default().into_iter();
+        let mut bundles = bundles.of(cache, task).unwrap_or_default().into_iter();
         let mut read = |block: usize, key: ColumnKey| {
-            let (chunk, blocks) = work.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
+            let (chunk, blocks) = task.chunk_blocks().filter(|(chunk, _)| is_worth_caching(chunk))?;
             let number = blocks.start + block;
             self.open(cache, chunk).read(key, chunk.chunk.number, number..number + 1)?.pop()
         };
 
-        (0..work.block_count() as usize)
+        (0..task.block_count() as usize)
             .map(|block| BlockRecords::load(needs, bundles.next(), &mut |key| read(block, key)))
             .collect()
     }
@@ -177,18 +177,18 @@ impl ColumnWorker {
     /// The blocks cannot be read.
     pub(super) fn complete(
         &mut self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         needs: &Needs<'_>,
         records: &mut [BlockRecords],
         stats: &mut Stats,
     ) -> Result<Vec<Records>, Unreadable> {
         let missing: Vec<usize> = records.iter().flat_map(BlockRecords::missing).collect();
-        let blocks = work.stored_blocks(packs, fetched, needs.stream.extractor(&missing).may_need_text())?;
+        let blocks = task.stored_blocks(packs, fetched, needs.stream.extractor(&missing).may_need_text())?;
         let builder = self.builder();
 
         let built =
             blocks.iter().zip(records).map(|(block, records)| builder.complete(block, needs, records, stats));
-        built.collect::<Result<_, _>>().map_err(|error| work.damaged(packs, error))
+        built.collect::<Result<_, _>>().map_err(|error| task.damaged(packs, error))
     }
 
     /// Builds the bundle and the summaries of each block of a task.
@@ -198,17 +198,17 @@ impl ColumnWorker {
     pub(super) fn build_bundles(
         &mut self,
         cache: &ColumnCache,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         options: &Options,
         stats: &mut Stats,
     ) -> Result<(Vec<Records>, Vec<Records>), Unreadable> {
-        let queries = Needs::of_bundle(work, options, packs.is_remote());
-        let blocks = work.stored_blocks(packs, fetched, true)?;
+        let queries = Needs::of_bundle(task, options, packs.is_remote());
+        let blocks = task.stored_blocks(packs, fetched, true)?;
         let builder = self.builder();
 
         let built = blocks.iter().map(|block| -> Result<(Records, Records), FormatError> {
             let id: Option<u128> =
-                block.member.as_ref().map(|member| sealed_id(work.stream.id, member, &block.column));
+                block.member.as_ref().map(|member| sealed_id(task.stream.id, member, &block.column));
             let known: Option<Arc<Records>> = id.and_then(|id| cache.of_unflushed(id, *BUNDLES));
 
             let bundle =
@@ -216,22 +216,22 @@ impl ColumnWorker {
             let summaries: Records = builder.summaries(block, &queries, &bundle)?;
             Ok((bundle, summaries))
         });
-        built.collect::<Result<_, _>>().map_err(|error| work.damaged(packs, error))
+        built.collect::<Result<_, _>>().map_err(|error| task.damaged(packs, error))
     }
 
     /// Returns the bundle of a task that reads one unflushed block, and builds it if necessary. A damaged block has none.
     pub(super) fn unflushed_bundle(
         &mut self,
         cache: &ColumnCache,
-        (packs, work): (&Packs, &ScanTask),
+        (packs, task): (&Packs, &ScanTask),
         options: &Options,
         stats: &mut Stats,
     ) -> Option<Arc<Records>> {
-        let id: u128 = unflushed_id(work)?;
+        let id: u128 = unflushed_id(task)?;
 
         cache.of_unflushed(id, *BUNDLES).or_else(|| {
-            let block: StoredBlock = work.stored_blocks(packs, &Fetched::new(), true).ok()?.pop()?;
-            let queries = Needs::of_bundle(work, options, false);
+            let block: StoredBlock = task.stored_blocks(packs, &Fetched::new(), true).ok()?.pop()?;
+            let queries = Needs::of_bundle(task, options, false);
             let bundle =
                 self.builder().bundle(&block, &queries, options.levels.as_deref(), None, stats).ok()?;
 
@@ -240,18 +240,18 @@ impl ColumnWorker {
     }
 
     /// Adds the new records of each block of a task to the cache, unless a cancellation may have made them wrong.
-    pub(super) fn store(&mut self, cache: &ColumnCache, work: &ScanTask, built: &[Records]) {
+    pub(super) fn store(&mut self, cache: &ColumnCache, task: &ScanTask, built: &[Records]) {
         if is_cancelled() {
             return;
         }
 
-        if let Some(block) = unflushed_id(work) {
+        if let Some(block) = unflushed_id(task) {
             for record in built.iter().flatten() {
                 cache.put_unflushed(block, record.0, std::slice::from_ref(record));
             }
         }
 
-        let Some((chunk, blocks)) = work.chunk_blocks() else { return };
+        let Some((chunk, blocks)) = task.chunk_blocks() else { return };
         let Some(store) = &self.open(cache, chunk).store else { return };
         for (block, records) in blocks.zip(built) {
             records.iter().for_each(|(key, record)| cache.write(store, (chunk, block), *key, record));
@@ -264,13 +264,13 @@ impl ColumnWorker {
     /// The timestamps cannot be read.
     pub(super) fn timestamps_of(
         &mut self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         rows: &[Vec<usize>],
     ) -> Result<(Range<usize>, Vec<i64>), Unreadable> {
         let (builder, mut selected) = (self.builder(), Vec::new());
-        let blocks = work.stored_blocks(packs, fetched, false)?;
+        let blocks = task.stored_blocks(packs, fetched, false)?;
         for (block, rows) in blocks.iter().zip(rows).filter(|(_, rows)| !rows.is_empty()) {
-            let timestamps = builder.lines.timestamps(block).map_err(|error| work.damaged(packs, error))?;
+            let timestamps = builder.lines.timestamps(block).map_err(|error| task.damaged(packs, error))?;
             selected.extend(rows.iter().filter_map(|row| timestamps.get(*row)));
         }
         selected.sort_unstable();

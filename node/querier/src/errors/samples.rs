@@ -117,7 +117,7 @@ impl SampleSubquery {
             return Err(invalid(&format!("a request for samples needs 1 to {QUERIES_MAX} queries")));
         }
 
-        requests.into_iter().map(LogRequest::question).collect::<Result<_, _>>().map(SampleSubquery)
+        requests.into_iter().map(LogRequest::subquery).collect::<Result<_, _>>().map(SampleSubquery)
     }
 }
 
@@ -150,14 +150,15 @@ impl Subquery for SampleSubquery {
         &self,
         querier: &Querier,
         context: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Self::Found, QueryError> {
         // On a slow store, the first samples are worth returning without the rest.
-        let deadline = Instant::now() + context.asker.timeout / 4 * 3;
-        let mut found = self.nothing(&context.asker);
+        let deadline = Instant::now() + context.query.timeout / 4 * 3;
+        let mut found = self.nothing(&context.query);
 
         for (query, lines) in self.0.iter().zip(&mut found) {
-            let Ok(read) = timeout_at(deadline, Box::pin(query.read(querier, context, notes))).await else {
+            let Ok(read) = timeout_at(deadline, Box::pin(query.read(querier, context, diagnostics))).await
+            else {
                 break;
             };
             *lines = read?;

@@ -149,9 +149,9 @@ impl Subquery for PageSubquery {
         &self,
         querier: &Querier,
         context: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Page, QueryError> {
-        let page = scan((querier, context), &self.0, Page::default(), notes).await?;
+        let page = scan((querier, context), &self.0, Page::default(), diagnostics).await?;
         budget::hold(page.bytes)?;
         Ok(page)
     }

@@ -111,7 +111,7 @@ pub(super) async fn scan<C: Collector>(
     (querier, context): (&Querier, &SubqueryContext),
     selection: &Selection,
     collector: C,
-    notes: &mut QueryDiagnostics,
+    diagnostics: &mut QueryDiagnostics,
 ) -> Result<C, QueryError> {
     let range = selection.range();
     if range.first > range.last {
@@ -127,13 +127,14 @@ pub(super) async fn scan<C: Collector>(
     let mut scanned: BTreeSet<StreamId> = BTreeSet::new();
     for selector in job.selectors() {
         let mut batches = querier.choose(&context, &selector, &job.any_line, &[])?;
-        while let Some(mut tasks) = batches.next(span, notes).await? {
+        while let Some(mut tasks) = batches.next(span, diagnostics).await? {
             tasks.retain(|task| !scanned.contains(&task.stream.id));
             scanned.extend(tasks.iter().map(|task| task.stream.id));
             let tasks =
                 querier.env.exec.run(Lane::Scan, move || tasks.into_iter().flat_map(slices).collect()).await;
             workers =
-                drive(&querier.env.exec, &querier.packs, &job, tasks, workers, &mut notes.warnings).await?;
+                drive(&querier.env.exec, &querier.packs, &job, tasks, workers, &mut diagnostics.warnings)
+                    .await?;
         }
     }
     Ok(workers.pop().expect("the executor returns every worker").1)

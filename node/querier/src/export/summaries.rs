@@ -135,7 +135,7 @@ impl Subquery for SummarySubquery {
         &self,
         querier: &Querier,
         context: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Summaries, QueryError> {
         let summarizer = Summarizer {
             cache: querier.summaries.clone(),
@@ -143,7 +143,7 @@ impl Subquery for SummarySubquery {
             current: Summary::default(),
             found: Summaries::new(),
         };
-        let found = scan((querier, context), &self.0, summarizer, notes).await?.found;
+        let found = scan((querier, context), &self.0, summarizer, diagnostics).await?.found;
         budget::hold(found.len() * size_of::<(Position, Summary)>())?;
         Ok(found)
     }

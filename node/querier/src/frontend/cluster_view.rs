@@ -36,7 +36,7 @@ pub trait ClusterView: Send + Sync + std::fmt::Debug {
         false
     }
     /// The liveness of the other nodes. With `None`, calls wait until their deadline.
-    fn pulse(&self) -> Option<Arc<Liveness>> {
+    fn liveness(&self) -> Option<Arc<Liveness>> {
         None
     }
 }
@@ -78,7 +78,7 @@ impl ClusterView for Cluster {
         self.stopped().held(&Cluster::view(self)).contains_key(node)
     }
 
-    fn pulse(&self) -> Option<Arc<Liveness>> {
+    fn liveness(&self) -> Option<Arc<Liveness>> {
         Some(Cluster::pulse(self).clone())
     }
 }

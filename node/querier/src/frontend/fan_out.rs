@@ -39,40 +39,48 @@ const RECEIVING_MAX: usize = 2;
 /// The state of a running query.
 pub(crate) struct FanOut<'q> {
     querier: &'q Querier,
-    asker: Arc<QueryContext>,
+    query_context: Arc<QueryContext>,
     range: TimeRange,
     now: i64,
     deadline: Instant,
     fan: Option<ClusterSnapshot>,
     /// The diagnostics collected so far.
-    pub(crate) notes: QueryDiagnostics,
+    pub(crate) diagnostics: QueryDiagnostics,
 }
 
 type Reading<'a, F> = Pin<Box<dyn Future<Output = ShardResult<F>> + Send + 'a>>;
 
 impl<'q> FanOut<'q> {
     /// Starts a query over a time range: takes a snapshot of the cluster, and collects the unconfirmed pushes.
-    pub(crate) async fn begin(querier: &'q Querier, asker: &QueryContext, range: TimeRange) -> Self {
-        let deadline = Instant::now() + asker.timeout;
-        querier.freshness().await_start(deadline - asker.timeout / 2).await;
+    pub(crate) async fn begin(querier: &'q Querier, context: &QueryContext, range: TimeRange) -> Self {
+        let deadline = Instant::now() + context.timeout;
+        querier.freshness().await_start(deadline - context.timeout / 2).await;
 
         let mut fan = None;
         if let Some(neighbours) = querier.neighbours.get() {
             fan = Some(
-                Box::pin(ClusterSnapshot::take(neighbours.clone(), querier, asker, range, deadline)).await,
+                Box::pin(ClusterSnapshot::take(neighbours.clone(), querier, context, range, deadline)).await,
             );
         }
 
         // Peers give memory to subqueries in the order of this time, so it stays the same when a query is repeated.
         let now = budget::current().map_or_else(|| querier.env.clock.now(), |account| account.arrived());
-        let asker = Arc::new(asker.clone());
-        FanOut { querier, asker, range, now, deadline, fan, notes: QueryDiagnostics::default() }
+        let context = Arc::new(context.clone());
+        FanOut {
+            querier,
+            query_context: context,
+            range,
+            now,
+            deadline,
+            fan,
+            diagnostics: QueryDiagnostics::default(),
+        }
     }
 
     /// The context of the next subquery, for the whole ring.
     pub(crate) fn context(&self) -> SubqueryContext {
         SubqueryContext {
-            asker: self.asker.clone(),
+            query: self.query_context.clone(),
             share: TokenRangeSet::all(),
             now: self.now,
             unconfirmed: self.fan.as_ref().map(|fan| fan.unconfirmed.clone()).unwrap_or_default(),
@@ -80,18 +88,18 @@ impl<'q> FanOut<'q> {
     }
 
     /// Runs a subquery on all shards and merges the results.
-    pub(crate) async fn ask<Q: Subquery>(&mut self, question: &Q) -> Result<Q::Found, QueryError> {
-        self.run_through(self.querier, question).await
+    pub(crate) async fn ask<Q: Subquery>(&mut self, subquery: &Q) -> Result<Q::Found, QueryError> {
+        self.run_through(self.querier, subquery).await
     }
 
     /// Like [`Self::ask`], with a querier that has another view of the same data.
     pub(crate) async fn run_through<Q: Subquery>(
         &mut self,
         querier: &Querier,
-        question: &Q,
+        subquery: &Q,
     ) -> Result<Q::Found, QueryError> {
         // The other half of the time is for the remaining subqueries.
-        let mut attempts = Attempts::until(self.deadline - self.asker.timeout / 2);
+        let mut attempts = Attempts::until(self.deadline - self.query_context.timeout / 2);
 
         loop {
             // If the snapshot itself has a warning that will end, the scan would be wasted.
@@ -99,14 +107,14 @@ impl<'q> FanOut<'q> {
                 |fan: &ClusterSnapshot| fan.is_outdated(&fan.warnings_with(Warnings::default()));
             if !(attempts.has_time() && self.fan.as_ref().is_some_and(is_premature)) {
                 let held = budget::held();
-                let (found, mut notes) = self.read_shards(querier, question).await?;
+                let (found, mut diagnostics) = self.read_shards(querier, subquery).await?;
                 let Some(fan) = &mut self.fan else { return Ok(found) };
 
-                let warnings = fan.warnings_with(std::mem::take(&mut notes.warnings));
+                let warnings = fan.warnings_with(std::mem::take(&mut diagnostics.warnings));
                 if !(attempts.has_time() && fan.is_outdated(&warnings)) {
-                    fan.report(warnings, &mut self.notes.warnings);
-                    self.notes.stats.merge(&notes.stats);
-                    self.notes.explain.extend(notes.explain);
+                    fan.report(warnings, &mut self.diagnostics.warnings);
+                    self.diagnostics.stats.merge(&diagnostics.stats);
+                    self.diagnostics.explain.extend(diagnostics.explain);
                     return Ok(found);
                 }
 
@@ -118,8 +126,13 @@ impl<'q> FanOut<'q> {
             attempts.wait().await;
             if let Some(fan) = &mut self.fan {
                 let neighbours = fan.neighbours.clone();
-                let next =
-                    ClusterSnapshot::take(neighbours, self.querier, &self.asker, self.range, self.deadline);
+                let next = ClusterSnapshot::take(
+                    neighbours,
+                    self.querier,
+                    &self.query_context,
+                    self.range,
+                    self.deadline,
+                );
                 *fan = Box::pin(next).await;
             }
         }
@@ -129,16 +142,16 @@ impl<'q> FanOut<'q> {
     async fn read_shards<Q: Subquery>(
         &mut self,
         querier: &Querier,
-        question: &Q,
+        subquery: &Q,
     ) -> Result<(Q::Found, QueryDiagnostics), QueryError> {
-        let mut piece = self.context();
+        let mut context = self.context();
         let mut diagnostics = QueryDiagnostics::default();
         let Some(fan) = &mut self.fan else {
-            return Ok((querier.read_own(question, &piece, &mut self.notes).await?, diagnostics));
+            return Ok((querier.read_own(subquery, &context, &mut self.diagnostics).await?, diagnostics));
         };
-        let mut found = question.nothing(&self.asker);
+        let mut found = subquery.nothing(&self.query_context);
         let receiving = Semaphore::new(RECEIVING_MAX);
-        let ClusterSnapshot { neighbours, view, spread, pulse, unconfirmed, warnings, .. } = fan;
+        let ClusterSnapshot { neighbours, view, spread, liveness, unconfirmed, warnings, .. } = fan;
         let address = |node: &NodeId| view.peer(node).map(|peer| peer.address);
 
         let (me, deadline) = (neighbours.me(), self.deadline);
@@ -170,11 +183,11 @@ impl<'q> FanOut<'q> {
                     diagnostics.warnings.push(Warning::about(Kind::ReplicationLag, node.as_str(), text));
                 }
 
-                let piece = SubqueryContext { share, ..piece.clone() };
+                let context = SubqueryContext { share, ..context.clone() };
                 let address = address(&node).filter(|_| node != me);
-                let (peers, pulse) = (neighbours.peers(), pulse.clone());
-                let reader = ShardReader { node, address, peers, pulse, deadline, is_pressed };
-                reading.push(Box::pin(reader.read(querier, question, piece, &receiving)));
+                let (peers, liveness) = (neighbours.peers(), liveness.clone());
+                let reader = ShardReader { node, address, peers, liveness, deadline, is_pressed };
+                reading.push(Box::pin(reader.read(querier, subquery, context, &receiving)));
             }
             if read.is_empty() {
                 read.extend(reading.next().await);
@@ -182,14 +195,14 @@ impl<'q> FanOut<'q> {
             let Some(ShardResult { node, share, was_pressed, outcome }) = read.pop_front() else { break };
             assigned = ShardAssignment { readers: Vec::new(), orphaned: TokenRangeSet::of([]) };
             let fault = match outcome {
-                Ok((part, notes)) => {
-                    let is_partial = was_pressed || !notes.warnings.is_empty();
+                Ok((part, shard_diagnostics)) => {
+                    let is_partial = was_pressed || !shard_diagnostics.warnings.is_empty();
                     let lacking = is_partial.then(|| spread.lacking_ranges(&node, &share)).flatten();
                     partial.extend(lacking.map(|ranges| (node.clone(), ranges)));
 
-                    diagnostics.explain.extend(explain::of_reader(&node, &share, &notes));
-                    diagnostics.merge(notes);
-                    question.merge(part, &mut found)?;
+                    diagnostics.explain.extend(explain::of_reader(&node, &share, &shard_diagnostics));
+                    diagnostics.merge(shard_diagnostics);
+                    subquery.merge(part, &mut found)?;
                     continue;
                 }
                 Err(ShardError::Query(error)) => return Err(error),
@@ -199,8 +212,8 @@ impl<'q> FanOut<'q> {
             assigned = match fault {
                 ShardError::Busy(why) if !was_pressed => {
                     tracing::debug!(%node, why, "a replica is lagging; sending the subquery to the next replicas");
-                    if let (Some(pulse), Some(address)) = (pulse.as_ref(), address(&node)) {
-                        pulse.spare(address);
+                    if let (Some(liveness), Some(address)) = (liveness.as_ref(), address(&node)) {
+                        liveness.spare(address);
                     }
                     spread.handle_lag(&node, &share)
                 }
@@ -213,7 +226,7 @@ impl<'q> FanOut<'q> {
             // The unconfirmed pushes of the replacement replicas have not been collected yet.
             let readers = (&*spread, self.deadline);
             let mut collecting =
-                pin!(collect_unconfirmed(self.querier, &self.asker, self.range, readers, warnings));
+                pin!(collect_unconfirmed(self.querier, &self.query_context, self.range, readers, warnings));
             // Keep polling the other shards, because they may hold a permit that this call waits for.
             *unconfirmed = loop {
                 tokio::select! {
@@ -222,7 +235,7 @@ impl<'q> FanOut<'q> {
                     Some(one) = reading.next() => read.push_back(one),
                 }
             };
-            piece.unconfirmed = unconfirmed.clone();
+            context.unconfirmed = unconfirmed.clone();
         }
 
         // Fallback replicas and former ones may have what a reader lacks. The result has a warning already, so their failures
@@ -235,18 +248,18 @@ impl<'q> FanOut<'q> {
                     node,
                     address,
                     peers: neighbours.peers(),
-                    pulse: pulse.clone(),
+                    liveness: liveness.clone(),
                     deadline,
                     is_pressed: true,
                 };
-                let piece = SubqueryContext { share, ..piece.clone() };
-                reading.push(Box::pin(reader.read(querier, question, piece, &receiving)));
+                let context = SubqueryContext { share, ..context.clone() };
+                reading.push(Box::pin(reader.read(querier, subquery, context, &receiving)));
             }
 
             while let Ok(Some(result)) = timeout_at(deadline, reading.next()).await {
-                if let Ok((part, notes)) = result.outcome {
-                    diagnostics.stats.merge(&notes.stats);
-                    question.merge_overlapping(part, &mut found)?;
+                if let Ok((part, shard_diagnostics)) = result.outcome {
+                    diagnostics.stats.merge(&shard_diagnostics.stats);
+                    subquery.merge_overlapping(part, &mut found)?;
                 }
             }
         }
@@ -255,29 +268,29 @@ impl<'q> FanOut<'q> {
 
     /// Adds a line to the output of `explain`, if that is on.
     pub(crate) fn explain(&mut self, line: impl FnOnce() -> String) {
-        if self.asker.explain {
-            self.notes.explain.push(line());
+        if self.query_context.explain {
+            self.diagnostics.explain.push(line());
         }
     }
 
     /// Turns off `explain` for the remaining subqueries, which are like the earlier ones.
     pub(crate) fn explain_no_more(&mut self) {
-        if self.asker.explain {
-            Arc::make_mut(&mut self.asker).explain = false;
+        if self.query_context.explain {
+            Arc::make_mut(&mut self.query_context).explain = false;
         }
     }
 
     /// Sets the limits of the following subqueries.
     pub(crate) fn set_limits(&mut self, limits: EvalLimits) {
-        Arc::make_mut(&mut self.asker).limits = limits;
+        Arc::make_mut(&mut self.query_context).limits = limits;
     }
 
     /// Returns the final diagnostics, including warnings about unreachable nodes.
     pub(crate) fn finish(mut self) -> QueryDiagnostics {
         if let Some(fan) = self.fan.as_mut().filter(|fan| !fan.is_reported) {
             let warnings = fan.warnings_with(Warnings::default());
-            fan.report(warnings, &mut self.notes.warnings);
+            fan.report(warnings, &mut self.diagnostics.warnings);
         }
-        self.notes
+        self.diagnostics
     }
 }

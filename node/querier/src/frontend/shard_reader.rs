@@ -79,7 +79,7 @@ pub(crate) struct ShardReader {
     /// `None` for the local node.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) peers: Peers,
-    pub(crate) pulse: Option<Arc<Liveness>>,
+    pub(crate) liveness: Option<Arc<Liveness>>,
     pub(crate) deadline: Instant,
     /// The node is busy, but no other replicas cover the shard, so it must respond with the data that it has.
     pub(crate) is_pressed: bool,
@@ -89,18 +89,18 @@ impl ShardReader {
     pub(crate) async fn read<Q: Subquery>(
         self,
         querier: &Querier,
-        question: &Q,
-        mut piece: SubqueryContext,
+        subquery: &Q,
+        mut context: SubqueryContext,
         receiving: &Semaphore,
     ) -> ShardResult<Q::Found> {
-        let warnings = self.narrow(querier, question.range(), &mut piece).await;
+        let warnings = self.narrow(querier, subquery.range(), &mut context).await;
         let began = Instant::now();
         let mut outcome = match self.address {
-            None => read_here(querier, question, &piece, self.deadline).await,
+            None => read_here(querier, subquery, &context, self.deadline).await,
             Some(address) => {
-                let call = self.call(querier, address, question, &piece, receiving);
-                match &self.pulse {
-                    Some(pulse) => pulse
+                let call = self.call(querier, address, subquery, &context, receiving);
+                match &self.liveness {
+                    Some(liveness) => liveness
                         .while_alive(address, call)
                         .await
                         .unwrap_or_else(|why| Err(ShardError::Reader(why))),
@@ -109,37 +109,37 @@ impl ShardReader {
             }
         };
         if began.elapsed() >= SLOW {
-            tracing::debug!(node = %self.node, took = ?began.elapsed(), pushes = pushes(&piece), "a subquery was slow");
+            tracing::debug!(node = %self.node, took = ?began.elapsed(), pushes = pushes(&context), "a subquery was slow");
         }
-        if let Ok((_, notes)) = &mut outcome {
-            notes.warnings.merge(warnings);
-            notes.warnings.attribute_to(&self.node);
+        if let Ok((_, diagnostics)) = &mut outcome {
+            diagnostics.warnings.merge(warnings);
+            diagnostics.warnings.attribute_to(&self.node);
         }
-        ShardResult { node: self.node, share: piece.share, was_pressed: self.is_pressed, outcome }
+        ShardResult { node: self.node, share: context.share, was_pressed: self.is_pressed, outcome }
     }
 
     /// Narrows the unconfirmed pushes to those of this replica. Nodes first list what any replica may be missing. If
     /// that list is long, it is collected again for this replica alone, which would otherwise mistake another
     /// replica's backlog for its own. Returns warnings about data that may be missing.
     #[compile_once]
-    async fn narrow(&self, querier: &Querier, range: TimeRange, piece: &mut SubqueryContext) -> Warnings {
+    async fn narrow(&self, querier: &Querier, range: TimeRange, context: &mut SubqueryContext) -> Warnings {
         if self.is_pressed {
-            piece.unconfirmed = Arc::default();
+            context.unconfirmed = Arc::default();
         }
         let mut warnings = Warnings::default();
-        if pushes(piece) > UNCONFIRMED_USUAL {
-            let reader = Readers::One(self.node.clone(), piece.share.clone());
+        if pushes(context) > UNCONFIRMED_USUAL {
+            let reader = Readers::One(self.node.clone(), context.share.clone());
             let found = querier
                 .freshness()
-                .collect_unconfirmed(&piece.asker.tenants, range, reader, self.deadline)
+                .collect_unconfirmed(&context.query.tenants, range, reader, self.deadline)
                 .await;
             if let Some((unconfirmed, found)) = found {
-                piece.unconfirmed = unconfirmed.into();
+                context.unconfirmed = unconfirmed.into();
                 warnings = found;
             }
         }
-        if piece.unconfirmed.len() > UNCONFIRMED_MAX {
-            piece.unconfirmed = piece.unconfirmed[..UNCONFIRMED_MAX].into();
+        if context.unconfirmed.len() > UNCONFIRMED_MAX {
+            context.unconfirmed = context.unconfirmed[..UNCONFIRMED_MAX].into();
             warnings.add_replication_lag(
                 "too many pushes are not fully replicated yet; results may be missing recent entries",
             );
@@ -151,14 +151,14 @@ impl ShardReader {
         &self,
         querier: &Querier,
         address: SocketAddr,
-        question: &Q,
-        piece: &SubqueryContext,
+        subquery: &Q,
+        context: &SubqueryContext,
         receiving: &Semaphore,
     ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
-        let body = encode(&Message::new(piece, question.wire()))
+        let body = encode(&Message::new(context, subquery.wire()))
             .map_err(|error| ShardError::Reader(error.to_string()))?;
 
-        self.exchange(querier, address, (Q::METHOD, body), question, piece, receiving).await
+        self.exchange(querier, address, (Q::METHOD, body), subquery, context, receiving).await
     }
 
     /// Sends an encoded subquery with the querier's view and restriction, and receives its result.
@@ -167,22 +167,22 @@ impl ShardReader {
         querier: &Querier,
         address: SocketAddr,
         (method, body): (Method, Bytes),
-        question: &Q,
-        piece: &SubqueryContext,
+        subquery: &Q,
+        context: &SubqueryContext,
         receiving: &Semaphore,
     ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
-        let request = querier.restrict_request(&piece.asker.tenants, method, body).and_then(client::wrap);
+        let request = querier.restrict_request(&context.query.tenants, method, body).and_then(client::wrap);
         let (method, body) = request.map_err(|error| ShardError::Reader(error.to_string()))?;
         let call = self.peers.stream(address, method, body, self.deadline).await;
         let mut call = call.map_err(ShardError::from)?;
-        let mut found = question.nothing(&piece.asker);
-        let mut notes = None;
+        let mut found = subquery.nothing(&context.query);
+        let mut diagnostics = None;
         let mut kinds = None;
         let mut place = None;
         let mut items = 0;
         while let Some(bytes) = call.next().await.map_err(ShardError::from)? {
             match open::<Q>(&bytes)? {
-                Frame::Notes(sent) => kinds = notes.replace(sent),
+                Frame::Diagnostics(sent) => kinds = diagnostics.replace(sent),
                 Frame::Failed { status, text } => {
                     if let Some(account) = budget::current().filter(|_| status == Busy::STATUS) {
                         account.on_busy_peer();
@@ -195,7 +195,7 @@ impl ShardReader {
                     if items > 1 && place.is_none() {
                         place = receiving.acquire().await.ok();
                     }
-                    match question.take(item, &mut found)? {
+                    match subquery.take(item, &mut found)? {
                         Taken::More => {}
                         Taken::Enough => break,
                         Taken::Unfit(why) => return Err(ShardError::Reader(why)),
@@ -203,15 +203,15 @@ impl ShardReader {
                 }
             }
         }
-        let notes =
-            notes.ok_or_else(|| ShardError::Reader("the subquery response has no statistics".into()))?;
-        Ok((found, QueryDiagnostics::received(kinds, notes)))
+        let diagnostics = diagnostics
+            .ok_or_else(|| ShardError::Reader("the subquery response has no statistics".into()))?;
+        Ok((found, QueryDiagnostics::received(kinds, diagnostics)))
     }
 }
 
 /// The number of pushes that the shard's replica may be missing.
-fn pushes(piece: &SubqueryContext) -> usize {
-    let doubts = piece.unconfirmed.iter().map(|one| one.doubt);
+fn pushes(context: &SubqueryContext) -> usize {
+    let doubts = context.unconfirmed.iter().map(|one| one.doubt);
     doubts
         .filter(|doubt| matches!(doubt, UnconfirmedItem::Push(_) | UnconfirmedItem::Beyond(_)))
         .collect::<BTreeSet<_>>()
@@ -225,11 +225,11 @@ fn open<Q: Subquery>(bytes: &Bytes) -> Result<Frame<Q::Item>, ShardError> {
 /// Runs a shard on the local node, after read repair.
 async fn read_here<Q: Subquery>(
     querier: &Querier,
-    question: &Q,
-    piece: &SubqueryContext,
+    subquery: &Q,
+    context: &SubqueryContext,
     deadline: Instant,
 ) -> Result<(Q::Found, QueryDiagnostics), ShardError> {
-    let mut notes = QueryDiagnostics::default();
-    let found = querier.read_shard(question, piece, deadline, &mut notes).await?;
-    Ok((found, notes))
+    let mut diagnostics = QueryDiagnostics::default();
+    let found = querier.read_shard(subquery, context, deadline, &mut diagnostics).await?;
+    Ok((found, diagnostics))
 }

@@ -25,7 +25,7 @@ pub(super) struct ClusterSnapshot {
     pub(super) neighbours: Arc<dyn ClusterView>,
     pub(super) view: Arc<View>,
     pub(super) spread: ShardAssigner,
-    pub(super) pulse: Option<Arc<Liveness>>,
+    pub(super) liveness: Option<Arc<Liveness>>,
     pub(super) unconfirmed: Arc<[Unconfirmed]>,
     /// The warnings that apply to every subquery, apart from those about the unreachable nodes in `spread`.
     pub(super) warnings: Warnings,
@@ -45,7 +45,7 @@ impl ClusterSnapshot {
     pub(super) async fn take(
         neighbours: Arc<dyn ClusterView>,
         querier: &Querier,
-        asker: &QueryContext,
+        context: &QueryContext,
         range: TimeRange,
         deadline: Instant,
     ) -> Self {
@@ -63,7 +63,7 @@ impl ClusterSnapshot {
 
         let standby = Standby { exec: querier.env.exec.clone(), ingester: querier.ingester.clone() };
         let mut tasks = JoinSet::new();
-        tasks.spawn(standby.watch(neighbours.clone(), spread.clone(), asker.tenants.clone(), range));
+        tasks.spawn(standby.watch(neighbours.clone(), spread.clone(), context.tenants.clone(), range));
 
         let mut warnings = Warnings::default();
         if is_cut_off {
@@ -91,9 +91,9 @@ impl ClusterSnapshot {
         warnings.add_gaps(spread.gaps.iter().filter(is_absence).cloned());
 
         let unconfirmed =
-            collect_unconfirmed(querier, asker, range, (&spread, deadline), &mut warnings).await;
+            collect_unconfirmed(querier, context, range, (&spread, deadline), &mut warnings).await;
         ClusterSnapshot {
-            pulse: neighbours.pulse(),
+            liveness: neighbours.liveness(),
             neighbours,
             view,
             spread,
@@ -123,7 +123,9 @@ impl ClusterSnapshot {
 
     /// Whether a new snapshot may soon avoid some of these warnings.
     pub(super) fn is_outdated(&self, warnings: &Warnings) -> bool {
-        self.pulse.as_ref().is_some_and(|pulse| are_transient(warnings, Transitions::of(pulse), self.taken))
+        self.liveness
+            .as_ref()
+            .is_some_and(|liveness| are_transient(warnings, Transitions::of(liveness), self.taken))
     }
 
     /// Adds the outcome of [`Self::warnings_with`] to the warnings of the query.
@@ -151,11 +153,11 @@ fn assigner(neighbours: &dyn ClusterView, view: &View, gaps: Vec<Gap>) -> ShardA
     let mut spread = ShardAssigner::new(me.clone(), view, neighbours.replication_factor());
     spread.gaps = gaps;
 
-    let Some(pulse) = neighbours.pulse() else { return spread };
+    let Some(liveness) = neighbours.liveness() else { return spread };
     for peer in view.peers().values().filter(|peer| peer.live && peer.id != me) {
-        if pulse.is_silent(peer.address) && peer.profile.state != State::Left {
+        if liveness.is_silent(peer.address) && peer.profile.state != State::Left {
             spread.handle_failure(&peer.id, &TokenRangeSet::of([]), "the node is unresponsive");
-        } else if pulse.is_spared(peer) {
+        } else if liveness.is_spared(peer) {
             spread.pass_over(&peer.id, &TokenRangeSet::all());
         }
     }
@@ -165,13 +167,15 @@ fn assigner(neighbours: &dyn ClusterView, view: &View, gaps: Vec<Gap>) -> ShardA
 /// Collects the pushes that the assigned replicas may be missing, and adds any warnings from doing so.
 pub(super) async fn collect_unconfirmed(
     querier: &Querier,
-    asker: &QueryContext,
+    context: &QueryContext,
     range: TimeRange,
     (spread, deadline): (&ShardAssigner, Instant),
     warnings: &mut Warnings,
 ) -> Arc<[Unconfirmed]> {
-    let found =
-        querier.freshness().collect_unconfirmed(&asker.tenants, range, Readers::All(spread), deadline).await;
+    let found = querier
+        .freshness()
+        .collect_unconfirmed(&context.tenants, range, Readers::All(spread), deadline)
+        .await;
     let (unconfirmed, found) = found.unwrap_or_default();
 
     warnings.merge(found);

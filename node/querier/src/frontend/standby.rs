@@ -53,12 +53,12 @@ impl Standby {
         tenants: Vec<Arc<str>>,
         range: TimeRange,
     ) {
-        let Some(pulse) = neighbours.pulse() else { return };
+        let Some(liveness) = neighbours.liveness() else { return };
         loop {
             sleep(CHECK_INTERVAL).await;
             let (view, mut tokens) = (neighbours.view(), Vec::new());
             for (reader, share) in spread.assign(&TokenRangeSet::all()).readers {
-                if view.peer(&reader).is_some_and(|peer| pulse.is_doubtful(peer.address)) {
+                if view.peer(&reader).is_some_and(|peer| liveness.is_doubtful(peer.address)) {
                     tokens
                         .extend(spread.pass_over(&reader, &share).map(|_| share.arcs()).unwrap_or_default());
                 }

@@ -40,11 +40,11 @@ pub(crate) async fn dispatch(
     match method {
         methods::READ_LINES => {
             let (request, context) = open::<LogRequest>(body, timeout)?;
-            runner.run(request.question()?, context).await
+            runner.run(request.subquery()?, context).await
         }
         methods::READ_LEAF => {
             let (request, context) = open::<MetricRequest>(body, timeout)?;
-            runner.run(request.question()?, context).await
+            runner.run(request.subquery()?, context).await
         }
         methods::CATALOGUE => {
             let (request, context) = open(body, timeout)?;
@@ -75,8 +75,8 @@ pub(crate) async fn dispatch(
 /// Decodes the wire format of a subquery, and its context.
 pub(super) fn open<W: Decode<()>>(body: &[u8], timeout: Duration) -> Result<(W, SubqueryContext), Refusal> {
     let message: Message<W> = decode(body)?;
-    let context = message.piece(timeout)?;
-    Ok((message.question, context))
+    let context = message.context(timeout)?;
+    Ok((message.subquery, context))
 }
 
 async fn dispatch_label_query(

@@ -102,15 +102,16 @@ impl Runner for Responder<'_> {
     async fn run<Q: SiteSubquery>(&mut self, subquery: Q, context: SubqueryContext) -> Result<(), Refusal> {
         self.observer.on_query(&subquery.text(), subquery.range());
         let Some(Readable { tenant, .. }) = &self.readable else {
-            return self.send(Frame::<Q::Item>::Notes(QueryDiagnostics::default().into_sent())).await;
+            return self.send(Frame::<Q::Item>::Diagnostics(QueryDiagnostics::default().into_sent())).await;
         };
-        let levels = context.asker.levels.values().map(|levels| (tenant.clone(), levels.clone())).collect();
-        let asker = QueryContext { tenants: vec![tenant.clone()], levels, ..(*context.asker).clone() };
+        let levels = context.query.levels.values().map(|levels| (tenant.clone(), levels.clone())).collect();
+        let query_context =
+            QueryContext { tenants: vec![tenant.clone()], levels, ..(*context.query).clone() };
         let querier = &self.querier;
-        let read = || querier.gather(&asker, subquery.range(), &subquery);
-        let read = querier.env.exec.budget().run(admission(&querier.env, asker.timeout), read).await;
+        let read = || querier.gather(&query_context, subquery.range(), &subquery);
+        let read = querier.env.exec.budget().run(admission(&querier.env, query_context.timeout), read).await;
         // The account covers the result until it is sent.
-        let ((found, notes), _account) =
+        let ((found, diagnostics), _account) =
             match read.map_err(QueryError::from).and_then(|(read, account)| Ok((read?, account))) {
                 Ok(read) => read,
                 Err(error) => {
@@ -120,8 +121,8 @@ impl Runner for Responder<'_> {
                     return self.send(FailureKind::of(&error)).await;
                 }
             };
-        for sent in notes.into_sent_with_kinds() {
-            self.send(Frame::<Q::Item>::Notes(sent)).await?;
+        for sent in diagnostics.into_sent_with_kinds() {
+            self.send(Frame::<Q::Item>::Diagnostics(sent)).await?;
         }
         for item in Q::items(found) {
             self.send(Frame::Item(item)).await?;

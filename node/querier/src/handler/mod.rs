@@ -99,8 +99,8 @@ impl SubqueryHandler {
         let timeout = request.deadline.saturating_duration_since(Instant::now());
         if request.method == methods::EXPORT {
             let message: Message<ExportRequest> = decode(&request.body)?;
-            let context = message.piece(timeout)?;
-            return match message.question {
+            let context = message.context(timeout)?;
+            return match message.subquery {
                 ExportRequest::Revisions => responder.put(RevisionSubquery, context).await,
                 ExportRequest::Summaries(selection) => {
                     responder.put(SummarySubquery(selection), context).await
@@ -132,26 +132,27 @@ impl Runner for Responder<'_> {
 
 impl Responder<'_> {
     /// Executes a subquery, and sends the diagnostics followed by the result items.
-    async fn put<Q: Subquery>(&mut self, question: Q, piece: SubqueryContext) -> Result<(), Refusal> {
+    async fn put<Q: Subquery>(&mut self, subquery: Q, context: SubqueryContext) -> Result<(), Refusal> {
         let Responder { querier, reply, deadline, round_trip } = self;
         // The account covers the result until it is sent.
-        let (found, notes, _account) = match read_within_budget(querier, &question, &piece, *deadline).await {
-            Ok(read) => read,
-            // The node is healthy, but another replica should serve the shard.
-            Err(QueryError::Unlearnt(why)) => return Err(Refusal::new(RefusalCode::Busy, why)),
-            // The failure of a helper never ends the query, because the caller scans the tasks itself.
-            Err(error) if error.is_of_one_node() || querier.delegated.is_some() => {
-                return Err(Refusal::new(RefusalCode::Failed, error.to_string()));
-            }
-            Err(error) => {
-                let failed = Frame::<Q::Item>::Failed { status: error.status(), text: error.to_string() };
-                reply.send(encode(&failed)?).await?;
-                return Ok(reply.send(encode(&FailureKind::of(&error))?).await?);
-            }
-        };
+        let (found, diagnostics, _account) =
+            match read_within_budget(querier, &subquery, &context, *deadline).await {
+                Ok(read) => read,
+                // The node is healthy, but another replica should serve the shard.
+                Err(QueryError::Unlearnt(why)) => return Err(Refusal::new(RefusalCode::Busy, why)),
+                // The failure of a helper never ends the query, because the caller scans the tasks itself.
+                Err(error) if error.is_of_one_node() || querier.delegated.is_some() => {
+                    return Err(Refusal::new(RefusalCode::Failed, error.to_string()));
+                }
+                Err(error) => {
+                    let failed = Frame::<Q::Item>::Failed { status: error.status(), text: error.to_string() };
+                    reply.send(encode(&failed)?).await?;
+                    return Ok(reply.send(encode(&FailureKind::of(&error))?).await?);
+                }
+            };
 
-        for sent in notes.into_sent_with_kinds() {
-            reply.send(encode(&Frame::<Q::Item>::Notes(sent))?).await?;
+        for sent in diagnostics.into_sent_with_kinds() {
+            reply.send(encode(&Frame::<Q::Item>::Diagnostics(sent))?).await?;
         }
         for item in Q::items(found) {
             let item = encode(&Frame::Item(item))?;
@@ -164,24 +165,24 @@ impl Responder<'_> {
 /// Runs a subquery with the priority that its query has on all nodes.
 async fn read_within_budget<Q: Subquery>(
     querier: &Querier,
-    question: &Q,
-    piece: &SubqueryContext,
+    subquery: &Q,
+    context: &SubqueryContext,
     deadline: Instant,
 ) -> Result<(Q::Found, QueryDiagnostics, Arc<Account>), QueryError> {
     let attempt = || async {
-        let mut notes = QueryDiagnostics::default();
+        let mut diagnostics = QueryDiagnostics::default();
         let found = match querier.delegated {
             // The caller has done the read repair, and has its own copy of a damaged pack.
-            Some(_) => question.read(querier, piece, &mut notes).await,
-            None => querier.read_shard(question, piece, deadline, &mut notes).await,
+            Some(_) => subquery.read(querier, context, &mut diagnostics).await,
+            None => querier.read_shard(subquery, context, deadline, &mut diagnostics).await,
         };
-        (found, notes)
+        (found, diagnostics)
     };
     // A helper never waits for memory. Its caller holds memory, so two replicas could wait for each other.
     let deadline = if querier.delegated.is_some() { Instant::now() } else { deadline };
-    let admission = Admission { arrived: piece.now, deadline, is_subquery: true };
+    let admission = Admission { arrived: context.now, deadline, is_subquery: true };
     match querier.env.exec.budget().run(admission, attempt).await? {
-        ((Ok(found), notes), account) => Ok((found, notes, account)),
+        ((Ok(found), diagnostics), account) => Ok((found, diagnostics, account)),
         ((Err(error), _), account) => {
             account.on_failure();
             Err(naming_the_budget(&querier.env, error))

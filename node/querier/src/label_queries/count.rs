@@ -85,15 +85,15 @@ impl<T: Tally> Subquery for CountSubquery<T> {
     async fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
+        context: &SubqueryContext,
         _: &mut QueryDiagnostics,
     ) -> Result<T, QueryError> {
-        let tenants = &piece.asker.tenants;
+        let tenants = &context.query.tenants;
         let several = tenants.len() > 1;
         let _compiled = reserve_compiled(&selector_text(&self.selector))?;
         let (asked, of_stream) = compile_for(tenants, &querier.view.stored_selector(&self.selector))?;
         let (ingester, index, view) = (querier.ingester.clone(), querier.index.clone(), querier.view.clone());
-        let (mut tally, range, share) = (self.tally.clone(), self.range, piece.share.clone());
+        let (mut tally, range, share) = (self.tally.clone(), self.range, context.share.clone());
         let filters: Vec<StreamFilter> = asked.iter().map(|tenant| querier.visible(tenant)).collect();
         let work = move || {
             for (tenant, visible) in asked.iter().zip(&filters) {
@@ -156,13 +156,13 @@ impl Querier {
     /// A limit is exceeded, or the index cannot be read.
     pub async fn count<T: Tally>(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         selector: &[AstMatcher],
         range: TimeRange,
         tally: T,
     ) -> Result<LabelResult<T>, QueryError> {
-        let (querier, asker) = &self.route(asker, [selector])?;
-        querier.look_up(asker, range, &CountSubquery { selector: selector.to_vec(), range, tally }).await
+        let (querier, context) = &self.route(context, [selector])?;
+        querier.look_up(context, range, &CountSubquery { selector: selector.to_vec(), range, tally }).await
     }
 }
 

@@ -54,13 +54,13 @@ impl Querier {
     #[compile_once]
     pub async fn label_names(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         selector: &[AstMatcher],
         range: TimeRange,
     ) -> Result<LabelResult<BTreeSet<String>>, QueryError> {
-        let question = NamesSubquery::new(None, selector.to_vec(), (range.first, range.last));
-        let (querier, asker) = &self.route(asker, [selector])?;
-        querier.look_up(asker, range, &question).await
+        let subquery = NamesSubquery::new(None, selector.to_vec(), (range.first, range.last));
+        let (querier, context) = &self.route(context, [selector])?;
+        querier.look_up(context, range, &subquery).await
     }
 
     /// Returns the values of a label in the matching streams that have entries in the range.
@@ -70,19 +70,19 @@ impl Querier {
     #[compile_once]
     pub async fn label_values(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         name: &str,
         selector: &[AstMatcher],
         range: TimeRange,
     ) -> Result<LabelResult<BTreeSet<String>>, QueryError> {
-        if name == TENANT_LABEL && asker.tenants.len() > 1 {
-            let found = asker.tenants.iter().map(|tenant| tenant.to_string()).collect();
+        if name == TENANT_LABEL && context.tenants.len() > 1 {
+            let found = context.tenants.iter().map(|tenant| tenant.to_string()).collect();
             return Ok(LabelResult { found, warnings: Vec::new() });
         }
         let bounds = (range.first, range.last);
-        let (querier, asker) = &self.route(asker, [selector])?;
+        let (querier, context) = &self.route(context, [selector])?;
         querier
-            .look_up(asker, range, &NamesSubquery::new(Some(name.to_owned()), selector.to_vec(), bounds))
+            .look_up(context, range, &NamesSubquery::new(Some(name.to_owned()), selector.to_vec(), bounds))
             .await
     }
 
@@ -93,40 +93,40 @@ impl Querier {
     #[compile_once]
     pub async fn series(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         groups: &[Vec<AstMatcher>],
         range: TimeRange,
     ) -> Result<LabelResult<BTreeSet<Labels>>, QueryError> {
-        let question = SeriesSubquery::new(groups.to_vec(), (range.first, range.last));
-        let (querier, asker) = &self.route(asker, groups.iter().map(Vec::as_slice))?;
-        querier.look_up(asker, range, &question).await
+        let subquery = SeriesSubquery::new(groups.to_vec(), (range.first, range.last));
+        let (querier, context) = &self.route(context, groups.iter().map(Vec::as_slice))?;
+        querier.look_up(context, range, &subquery).await
     }
 
     /// Runs one subquery on all shards and sites, within the query timeout.
     pub(crate) async fn look_up<Q: SiteSubquery>(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         range: TimeRange,
-        question: &Q,
+        subquery: &Q,
     ) -> Result<LabelResult<Q::Found>, QueryError> {
-        let (found, notes) = self.gather(asker, range, question).await?;
-        Ok(LabelResult { found, warnings: self.warnings(notes).0 })
+        let (found, diagnostics) = self.gather(context, range, subquery).await?;
+        Ok(LabelResult { found, warnings: self.warnings(diagnostics).0 })
     }
 
     /// Like [`Self::look_up`], but returns the statistics too.
     pub(crate) async fn gather<Q: SiteSubquery>(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         range: TimeRange,
-        question: &Q,
+        subquery: &Q,
     ) -> Result<(Q::Found, QueryDiagnostics), QueryError> {
         let run = || async {
-            let mut scatter = SiteFanOut::begin(self, asker, range).await;
-            let found = scatter.ask(question).await?;
+            let mut scatter = SiteFanOut::begin(self, context, range).await;
+            let found = scatter.ask(subquery).await?;
             Ok::<_, QueryError>((found, scatter.finish()))
         };
-        let attempt = || async { timeout(asker.timeout, run()).await.map_err(|_| QueryError::TimedOut)? };
-        within_budget(&self.env, asker.timeout, attempt).await
+        let attempt = || async { timeout(context.timeout, run()).await.map_err(|_| QueryError::TimedOut)? };
+        within_budget(&self.env, context.timeout, attempt).await
     }
 
     /// Runs a lookup on each tenant's heads and index, on the disk pool, and merges the results.
@@ -239,10 +239,10 @@ impl Subquery for NamesSubquery {
     async fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
+        context: &SubqueryContext,
         _: &mut QueryDiagnostics,
     ) -> Result<BTreeSet<String>, QueryError> {
-        let (tenants, value_of) = (&piece.asker.tenants, self.value_of.as_deref());
+        let (tenants, value_of) = (&context.query.tenants, self.value_of.as_deref());
         let Some(view) = querier.view.for_hub() else { return self.stored(querier, tenants, value_of).await };
         let stored = self.stored(querier, tenants, value_of.and_then(name_at_site)).await?;
         Ok(match value_of {
@@ -321,14 +321,14 @@ impl Subquery for SeriesSubquery {
     async fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
+        context: &SubqueryContext,
         _: &mut QueryDiagnostics,
     ) -> Result<BTreeSet<Labels>, QueryError> {
-        let (tenants, range) = (&piece.asker.tenants, self.range);
+        let (tenants, range) = (&context.query.tenants, self.range);
         let several = tenants.len() > 1;
         let mut all = BTreeSet::new();
         for group in &self.groups {
-            let (share, view) = (piece.share.clone(), querier.view.clone());
+            let (share, view) = (context.share.clone(), querier.view.clone());
             let found = querier.each(tenants, group, move |heads, index, tenant, matchers, visible| {
                 let mut found = BTreeSet::new();
                 let mut add = |labels: Labels| {

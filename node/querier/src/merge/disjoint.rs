@@ -20,14 +20,14 @@ use crate::scan::scan_task::{Fetched, ScanTask, Source, Unreadable};
 /// The outer error ends the whole query. The inner error is that of the first unreadable part.
 pub(super) fn process_parts<J: Job>(
     job: &J,
-    (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+    (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
     local: &mut J::Local,
 ) -> Result<Option<Result<(), Unreadable>>, QueryError> {
-    if work.parts.len() < 2 || work.has_deletions() || !work.chunks().any(is_worth_caching) {
+    if task.parts.len() < 2 || task.has_deletions() || !task.chunks().any(is_worth_caching) {
         return Ok(None);
     }
-    let memory = budget::reserve(work.entries() as usize * size_of::<i64>())?;
-    let Some(parts) = disjoint_parts(packs, work, fetched) else { return Ok(None) };
+    let memory = budget::reserve(task.entries() as usize * size_of::<i64>())?;
+    let Some(parts) = disjoint_parts(packs, task, fetched) else { return Ok(None) };
     drop(memory);
     let mut result = Ok(());
     for (part, fetched) in parts {

@@ -61,8 +61,8 @@ impl<J: Job<Local = Scanner>> Job for LogJob<J> {
         self.rows.reading()
     }
 
-    fn is_done_before(&self, work: &ScanTask) -> bool {
-        self.rows.is_done_before(work)
+    fn is_done_before(&self, task: &ScanTask) -> bool {
+        self.rows.is_done_before(task)
     }
 
     fn scanner(worker: &mut LogWorker) -> &mut Scanner {
@@ -73,25 +73,25 @@ impl<J: Job<Local = Scanner>> Job for LogJob<J> {
         self.columns.is_planned()
     }
 
-    fn process_cached(&self, work: &ScanTask, worker: &mut LogWorker) -> Result<bool, QueryError> {
-        self.columns.scan_cached(work, &mut worker.state())
+    fn process_cached(&self, task: &ScanTask, worker: &mut LogWorker) -> Result<bool, QueryError> {
+        self.columns.scan_cached(task, &mut worker.state())
     }
 
     fn process(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         worker: &mut LogWorker,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         if self.uses_caches()
-            && let Some(scanned) = process_parts(self, (packs, work, fetched), worker)?
+            && let Some(scanned) = process_parts(self, (packs, task, fetched), worker)?
         {
             return Ok(scanned);
         }
-        let by_rows = |work: &ScanTask, state: &mut ScanState<'_>| {
-            self.rows.process(packs, work, fetched, state.scanner)
+        let by_rows = |task: &ScanTask, state: &mut ScanState<'_>| {
+            self.rows.process(packs, task, fetched, state.scanner)
         };
-        self.columns.scan((packs, work, fetched), None, &mut worker.state(), &by_rows)
+        self.columns.scan((packs, task, fetched), None, &mut worker.state(), &by_rows)
     }
 }

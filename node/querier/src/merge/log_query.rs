@@ -64,10 +64,10 @@ pub struct LineJob {
 
 impl OptionsOf {
     /// Creates the options for the tenants of a subquery.
-    pub fn of_piece(piece: &SubqueryContext) -> Self {
-        let levels = piece.asker.levels.iter();
+    pub fn of_context(context: &SubqueryContext) -> Self {
+        let levels = context.query.levels.iter();
         let of = |(tenant, levels): (&Arc<str>, &Option<Arc<LevelSources>>)| {
-            (tenant.clone(), Options { levels: levels.clone(), now: piece.now })
+            (tenant.clone(), Options { levels: levels.clone(), now: context.now })
         };
         OptionsOf { by_tenant: levels.map(of).collect() }
     }
@@ -195,10 +195,10 @@ impl Job for LineJob {
     }
 
     /// Tasks are ordered by the timestamp that the scan reaches first.
-    fn is_done_before(&self, work: &ScanTask) -> bool {
+    fn is_done_before(&self, task: &ScanTask) -> bool {
         let forward = self.span.forward;
         let bound = self.best().bound(self.limit, forward);
-        bound.is_some_and(|bound| if forward { work.first > bound } else { work.last < bound })
+        bound.is_some_and(|bound| if forward { task.first > bound } else { task.last < bound })
     }
 
     fn scanner(local: &mut Scanner) -> &mut Scanner {
@@ -208,20 +208,20 @@ impl Job for LineJob {
     fn process(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         scanner: &mut Scanner,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let mut stages = self.pipeline.stream(&labels, &self.options.of(&work.stream.tenant));
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+        let mut stages = self.pipeline.stream(&labels, &self.options.of(&task.stream.tenant));
         let mut known: BTreeMap<u128, Arc<LineLabels>> = BTreeMap::new();
-        let (mut found, mut memory, _blocks) = (Vec::new(), budget::reservation(), reserve_blocks(work)?);
+        let (mut found, mut memory, _blocks) = (Vec::new(), budget::reservation(), reserve_blocks(task)?);
         let mut passed = 0;
         let forward = self.span.forward;
         let bound = self.best().bound(self.limit, forward);
         let is_beyond =
             |timestamp| bound.is_some_and(|b| if forward { timestamp > b } else { timestamp < b });
-        let read = work.lines::<Option<MemoryExhausted>>(
+        let read = task.lines::<Option<MemoryExhausted>>(
             packs,
             fetched,
             scanner,
@@ -241,7 +241,7 @@ impl Job for LineJob {
                     return ControlFlow::Break(Some(error));
                 }
                 let line = LogLine { timestamp: line.timestamp, line: outcome.line.to_vec(), labels };
-                found.push((work.stream.id, line));
+                found.push((task.stream.id, line));
                 if found.len() >= self.limit { ControlFlow::Break(None) } else { ControlFlow::Continue(()) }
             },
         );
@@ -367,7 +367,7 @@ impl LogRequest {
     ///
     /// # Errors
     /// This node cannot parse the query.
-    pub fn question(self) -> Result<LogSubquery, Refusal> {
+    pub fn subquery(self) -> Result<LogSubquery, Refusal> {
         let span = Span { first: self.first, last: self.last, forward: self.forward };
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
         Ok(LogSubquery::new(Arc::new(log_of(&self.query)?), span, limit))
@@ -422,8 +422,8 @@ impl Subquery for LogSubquery {
     async fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        context: &SubqueryContext,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Self::Found, QueryError> {
         let LogSubquery { log, span, limit, .. } = self;
         let (span, limit) = (*span, *limit);
@@ -434,49 +434,50 @@ impl Subquery for LogSubquery {
         if span.first > span.last || limit == 0 {
             return Ok(Vec::new());
         }
-        let options = OptionsOf::of_piece(piece);
+        let options = OptionsOf::of_context(context);
         let (parsed_labels, best) = (pushdown::parsed_labels(&log.stages)?, Mutex::default());
         let job = Arc::new(LineJob { pipeline, filter, parsed_labels, span, limit, options, best });
         let columns = ColumnScan::of_stages(&log.stages, querier, job.options.clone());
         let scan_job = Arc::new(LogJob { rows: job.clone(), columns });
         let workers =
             querier.workers(|| LogWorker { scanner: Scanner::new(), columns: querier.column_worker() });
-        let (streams_before, mut streams) = (notes.stats.streams, Vec::new());
-        let mut scan = SharedScan::new(querier, (self, piece), &scan_job, workers, Some(limit as u64));
-        let parts = match querier.delegated_tasks(piece, &log.selector).await? {
-            Some(works) => {
-                scan.run_locally(works, &mut notes.warnings).await?;
+        let (streams_before, mut streams) = (diagnostics.stats.streams, Vec::new());
+        let mut scan = SharedScan::new(querier, (self, context), &scan_job, workers, Some(limit as u64));
+        let parts = match querier.delegated_tasks(context, &log.selector).await? {
+            Some(tasks) => {
+                scan.run_locally(tasks, &mut diagnostics.warnings).await?;
                 Vec::new()
             }
             None => querier.split_span(span).await?,
         };
         for part in parts {
-            let mut choice = querier.choose(piece, &log.selector, &job.filter, &job.parsed_labels)?;
-            while let Some(mut works) = choice.next(job.remaining_span(part), notes).await? {
-                streams.extend(works.iter().filter(|_| part != span).map(|work| work.stream.id));
+            let mut choice = querier.choose(context, &log.selector, &job.filter, &job.parsed_labels)?;
+            while let Some(mut tasks) = choice.next(job.remaining_span(part), diagnostics).await? {
+                streams.extend(tasks.iter().filter(|_| part != span).map(|task| task.stream.id));
                 match span.forward {
-                    true => works.sort_by_key(|work| work.first),
-                    false => works.sort_by_key(|work| std::cmp::Reverse(work.last)),
+                    true => tasks.sort_by_key(|task| task.first),
+                    false => tasks.sort_by_key(|task| std::cmp::Reverse(task.last)),
                 }
-                scan.run(works, &choice, &mut notes.warnings, &mut |lines| job.add_received(lines)).await?;
+                scan.run(tasks, &choice, &mut diagnostics.warnings, &mut |lines| job.add_received(lines))
+                    .await?;
             }
             if part != span {
                 // Count each stream once, even if it has lines in several parts of the span.
                 streams.sort();
                 streams.dedup();
-                notes.stats.streams = streams_before + streams.len() as u64;
+                diagnostics.stats.streams = streams_before + streams.len() as u64;
             }
             if job.best().bound(limit, span.forward).is_some() {
                 break;
             }
         }
-        let workers = scan.finish(notes);
-        if piece.asker.explain {
-            notes.explain.extend(scan_job.explain(&workers));
+        let workers = scan.finish(diagnostics);
+        if context.query.explain {
+            diagnostics.explain.extend(scan_job.explain(&workers));
         }
-        notes.stats.merge(&stats_of(workers.into_iter().map(|worker| worker.scanner)));
+        diagnostics.stats.merge(&stats_of(workers.into_iter().map(|worker| worker.scanner)));
         let (pushed, _) = split_leading(&log.stages);
-        querier.explain(piece, &log.selector, &pushed, span, notes).await?;
+        querier.explain(context, &log.selector, &pushed, span, diagnostics).await?;
         let found = job.finish();
         budget::hold(lines_bytes(found.iter().map(|(_, line)| line)))?;
         Ok(found)

@@ -61,14 +61,14 @@ impl MetricWorker {
 
 impl MetricJob {
     /// Whether the labels of a task's stream determine the series, so that its lines only have to be counted.
-    fn is_settled(&self, work: &ScanTask) -> bool {
+    fn is_settled(&self, task: &ScanTask) -> bool {
         self.leaf.hit_filters.is_some()
-            && self.leaf.is_settled_by(&work.stream.labels.iter().collect::<Vec<_>>())
+            && self.leaf.is_settled_by(&task.stream.labels.iter().collect::<Vec<_>>())
     }
 
     /// The result cache, unless the task only counts timestamps, which is as fast as a lookup.
-    fn results_for(&self, work: &ScanTask) -> Option<&LeafResults> {
-        self.results.as_ref().filter(|_| self.needs_text || !self.is_settled(work))
+    fn results_for(&self, task: &ScanTask) -> Option<&LeafResults> {
+        self.results.as_ref().filter(|_| self.needs_text || !self.is_settled(task))
     }
 
     /// Whether [`Self::count_summaries`] can count anything.
@@ -106,19 +106,19 @@ impl MetricJob {
 
     fn count_summaries_of_task(
         &self,
-        work: &ScanTask,
+        task: &ScanTask,
         worker: &mut MetricWorker,
     ) -> Result<bool, QueryError> {
-        let Some(chunk) = work.chunk_blocks().filter(|_| self.may_use_summaries() && !work.has_deletions())
+        let Some(chunk) = task.chunk_blocks().filter(|_| self.may_use_summaries() && !task.has_deletions())
         else {
             return Ok(false);
         };
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
 
         self.count_summaries(
             &PlainBlocks {
-                tenant: &work.stream.tenant,
-                id: work.stream.id,
+                tenant: &task.stream.tenant,
+                id: task.stream.id,
                 labels: &labels,
                 chunks: &[chunk],
             },
@@ -129,21 +129,21 @@ impl MetricJob {
     /// Runs `scan`, and caches what it adds to the result if it reports that the task is complete and was not cancelled.
     fn recorded<T>(
         &self,
-        work: &ScanTask,
+        task: &ScanTask,
         worker: &mut MetricWorker,
         scan: impl FnOnce(&mut MetricWorker) -> Result<(T, bool), QueryError>,
     ) -> Result<T, QueryError> {
-        worker.rows.sums.set_origin(work.stream.id.token());
-        let results = self.results_for(work).filter(|_| worker.oversized < OVERSIZED_MAX);
+        worker.rows.sums.set_origin(task.stream.id.token());
+        let results = self.results_for(task).filter(|_| worker.oversized < OVERSIZED_MAX);
         let Some((results, key)) =
-            results.and_then(|results| Some((results, results.key(work, worker.rows.sums.windows())?)))
+            results.and_then(|results| Some((results, results.key(task, worker.rows.sums.windows())?)))
         else {
             return Ok(scan(worker)?.0);
         };
         let passed_before = worker.rows.scanner.stats.lines_passed;
         worker.rows.sums.begin_fragment();
         let (scanned, is_complete) = scan(worker)?;
-        match worker.rows.sums.end_fragment(work.first, results.fragment_bytes_max(work))? {
+        match worker.rows.sums.end_fragment(task.first, results.fragment_bytes_max(task))? {
             _ if !is_complete || is_cancelled() => {}
             None => worker.oversized += 1,
             Some(fragment) => {
@@ -158,23 +158,23 @@ impl MetricJob {
     /// Processes the lines of a task.
     fn by_rows(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         state: &mut ScanState<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let ScanState { scanner, sums: Some(sums), .. } = state else {
             unreachable!("a metric query has a result")
         };
-        if self.needs_text || !work.is_sealed_run() || self.is_settled(work) {
-            return self.rows.scan_task((packs, work, fetched), scanner, sums);
+        if self.needs_text || !task.is_sealed_run() || self.is_settled(task) {
+            return self.rows.scan_task((packs, task, fetched), scanner, sums);
         }
         // The text was not fetched, and is not needed.
-        let _blocks = reserve_blocks(work)?;
-        let blocks = match work.stored_blocks(packs, fetched, false) {
+        let _blocks = reserve_blocks(task)?;
+        let blocks = match task.stored_blocks(packs, fetched, false) {
             Ok(blocks) => blocks,
             Err(unreadable) => return Ok(Err(unreadable)),
         };
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let mut stream = self.rows.scan.stream(&labels, &self.rows.options.of(&work.stream.tenant));
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+        let mut stream = self.rows.scan.stream(&labels, &self.rows.options.of(&task.stream.tenant));
         let (mut reader, mut timestamps) = (BlockReader::new(), Vec::new());
         for StoredBlock { header, column, .. } in &blocks {
             let mut decode = || -> Result<_, FormatError> {
@@ -184,7 +184,7 @@ impl MetricJob {
             };
             let metadata = match decode() {
                 Ok(metadata) => metadata,
-                Err(error) => return Ok(Err(work.damaged(packs, error))),
+                Err(error) => return Ok(Err(task.damaged(packs, error))),
             };
             let stats = &mut scanner.stats;
             (stats.blocks, stats.lines) = (stats.blocks + 1, stats.lines + u64::from(header.entries));
@@ -236,49 +236,49 @@ impl Job for MetricJob {
         self.columns.is_planned() || self.results.is_some() || !self.rows.reads_text
     }
 
-    fn process_cached(&self, work: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
-        if self.count_summaries_of_task(work, worker)? {
+    fn process_cached(&self, task: &ScanTask, worker: &mut MetricWorker) -> Result<bool, QueryError> {
+        if self.count_summaries_of_task(task, worker)? {
             return Ok(true);
         }
 
         let sums = &mut worker.rows.sums;
         if let Some(cached) =
-            self.results_for(work).and_then(|results| results.get(results.key(work, sums.windows())?))
+            self.results_for(task).and_then(|results| results.get(results.key(task, sums.windows())?))
         {
-            sums.add_fragment(work.first, &cached.fragment)?;
+            sums.add_fragment(task.first, &cached.fragment)?;
             worker.rows.scanner.stats.lines_passed += cached.lines_passed;
             worker.cached_results += 1;
             return Ok(true);
         }
-        if !self.columns.is_planned() || self.is_settled(work) {
+        if !self.columns.is_planned() || self.is_settled(task) {
             return Ok(false);
         }
-        self.recorded(work, worker, |worker| {
-            self.columns.scan_cached(work, &mut worker.state()).map(|is_done| (is_done, is_done))
+        self.recorded(task, worker, |worker| {
+            self.columns.scan_cached(task, &mut worker.state()).map(|is_done| (is_done, is_done))
         })
     }
 
     fn process(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         worker: &mut MetricWorker,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let only_counts = !self.needs_text && self.is_settled(work);
+        let only_counts = !self.needs_text && self.is_settled(task);
         if self.uses_caches()
             && !only_counts
-            && let Some(scanned) = process_parts(self, (packs, work, fetched), worker)?
+            && let Some(scanned) = process_parts(self, (packs, task, fetched), worker)?
         {
             return Ok(scanned);
         }
-        self.recorded(work, worker, |worker| {
+        self.recorded(task, worker, |worker| {
             let by_rows =
-                |work: &ScanTask, state: &mut ScanState<'_>| self.by_rows((packs, work, fetched), state);
-            let scanned = match self.is_settled(work) {
-                true => by_rows(work, &mut worker.state())?,
+                |task: &ScanTask, state: &mut ScanState<'_>| self.by_rows((packs, task, fetched), state);
+            let scanned = match self.is_settled(task) {
+                true => by_rows(task, &mut worker.state())?,
                 false => self.columns.scan(
-                    (packs, work, fetched),
+                    (packs, task, fetched),
                     Some(self.rows.span),
                     &mut worker.state(),
                     &by_rows,

@@ -102,11 +102,11 @@ impl Job for LeafJob {
     fn process(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         local: &mut LeafLocal,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        self.scan_task((packs, work, fetched), &mut local.scanner, &mut local.sums)
+        self.scan_task((packs, task, fetched), &mut local.scanner, &mut local.sums)
     }
 }
 
@@ -114,37 +114,37 @@ impl LeafJob {
     /// Counts or processes the lines of one task.
     pub(super) fn scan_task(
         &self,
-        (packs, work, fetched): (&Packs, &ScanTask, &Fetched),
+        (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
         scanner: &mut Scanner,
         sums: &mut Accumulator,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let _blocks = reserve_blocks(work)?;
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let options = self.options.of(&work.stream.tenant);
+        let _blocks = reserve_blocks(task)?;
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+        let options = self.options.of(&task.stream.tenant);
         // Lines with the same stream and timestamp are in one task. Streams are identified by their token, so the
         // result does not depend on which worker or node reads them.
-        sums.set_origin(work.stream.id.token());
+        sums.set_origin(task.stream.id.token());
         match self.scan.settle(&labels, &options, sums)? {
             Fate::Dropped => Ok(Ok(())),
-            Fate::Series(series) if !self.reads_text && !work.has_deletions() => {
+            Fate::Series(series) if !self.reads_text && !task.has_deletions() => {
                 self.count(sums, series, scanner, |scanner, edges, add| {
-                    work.count_entries(packs, fetched, scanner, edges, add)
+                    task.count_entries(packs, fetched, scanner, edges, add)
                 })
             }
-            Fate::Series(series) if self.pushed.exact && work.is_sealed_run() => {
+            Fate::Series(series) if self.pushed.exact && task.is_sealed_run() => {
                 self.count(sums, series, scanner, |scanner, edges, add| {
-                    work.count_matches(packs, fetched, scanner, &self.pushed.filter, edges, add)
+                    task.count_matches(packs, fetched, scanner, &self.pushed.filter, edges, add)
                 })
             }
             Fate::Series(series) if self.pushed.exact => {
-                self.each_line(packs, work, fetched, scanner, |ts, _, _| {
+                self.each_line(packs, task, fetched, scanner, |ts, _, _| {
                     sums.add(series, ts, 1.0)?;
                     Ok(sums.wants(ts))
                 })
             }
             Fate::Series(_) | Fate::Lines => {
                 let mut stream = self.scan.stream(&labels, &options);
-                self.each_line(packs, work, fetched, scanner, |ts, line, metadata| {
+                self.each_line(packs, task, fetched, scanner, |ts, line, metadata| {
                     stream.add(sums, ts, line, metadata)
                 })
             }
@@ -175,13 +175,13 @@ impl LeafJob {
     fn each_line(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         scanner: &mut Scanner,
         mut add: impl FnMut(i64, &[u8], &[(&str, &str)]) -> Result<bool, EvalError>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let mut passed = 0;
-        let read = work.lines(packs, fetched, scanner, &self.pushed.filter, self.span, &mut |line| {
+        let read = task.lines(packs, fetched, scanner, &self.pushed.filter, self.span, &mut |line| {
             let added = add(line.timestamp, line.line, line.metadata);
             passed += u64::from(matches!(added, Ok(true)));
             added.map_or_else(ControlFlow::Break, |_| ControlFlow::Continue(()))
@@ -232,7 +232,7 @@ impl MetricRequest {
     ///
     /// # Errors
     /// This node cannot parse the query, or builds a different plan.
-    pub fn question(self) -> Result<MetricSubquery, Refusal> {
+    pub fn subquery(self) -> Result<MetricSubquery, Refusal> {
         let expr = parse(&self.query).map_err(|error| invalid(&error))?;
         let Expr::Sample(sample) = &expr else {
             return Err(invalid(&"expected a metric query, but got a log query"));
@@ -314,16 +314,16 @@ impl Subquery for MetricSubquery {
         Ok(Self::new(text.into(), &after, self.number, self.steps, self.options))
     }
 
-    fn nothing(&self, asker: &QueryContext) -> Accumulator {
-        Accumulator::new(&self.leaf, self.leaf.windows(&self.steps), asker.limits)
+    fn nothing(&self, context: &QueryContext) -> Accumulator {
+        Accumulator::new(&self.leaf, self.leaf.windows(&self.steps), context.limits)
             .with_reservation(budget::reservation())
     }
 
     async fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        context: &SubqueryContext,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Accumulator, QueryError> {
         let leaf = &Arc::new(self.leaf.simplified(self.options));
         // The querying node has reserved this already, unless it is another node.
@@ -343,9 +343,9 @@ impl Subquery for MetricSubquery {
             parsed_labels: pushdown::parsed_labels(&leaf.stages)?,
             span,
             edges: edges(&windows),
-            options: OptionsOf::of_piece(piece),
+            options: OptionsOf::of_context(context),
         });
-        let local = || LeafLocal { scanner: Scanner::new(), sums: self.nothing(&piece.asker) };
+        let local = || LeafLocal { scanner: Scanner::new(), sums: self.nothing(&context.query) };
         let scan_job = Arc::new(MetricJob {
             leaf: leaf.clone(),
             rows: job.clone(),
@@ -354,45 +354,46 @@ impl Subquery for MetricSubquery {
             needs_text: job.scan.needs_text(self.options.discover_levels),
         });
         let workers = querier.workers(|| MetricWorker::new(local(), querier.column_worker()));
-        let mut scan = SharedScan::new(querier, (self, piece), &scan_job, workers, None);
+        let mut scan = SharedScan::new(querier, (self, context), &scan_job, workers, None);
         let counter = |tenant: &Arc<str>| {
             let worker = MetricWorker::new(local(), querier.column_worker());
             Counter::new(scan_job.clone(), querier.packs.clone(), tenant.clone(), worker)
         };
-        let new_counters = || match &piece.asker.tenants[..] {
+        let new_counters = || match &context.query.tenants[..] {
             [tenant] if scan_job.may_use_summaries() => {
                 (0..BATCHES_AT_ONCE).map(|_| counter(tenant)).collect()
             }
             _ => Vec::new(),
         };
         let mut counters: Vec<Counter> = new_counters();
-        let mut total = self.nothing(&piece.asker);
-        if let Some(works) = querier.delegated_tasks(piece, &leaf.selector).await? {
-            scan.run_locally(works, &mut notes.warnings).await?;
+        let mut total = self.nothing(&context.query);
+        if let Some(tasks) = querier.delegated_tasks(context, &leaf.selector).await? {
+            scan.run_locally(tasks, &mut diagnostics.warnings).await?;
         } else {
-            let mut choice = querier.choose(piece, &leaf.selector, &job.pushed.filter, &job.parsed_labels)?;
-            while let Some(works) = choice.next_reading(span, notes, &mut counters).await? {
+            let mut choice =
+                querier.choose(context, &leaf.selector, &job.pushed.filter, &job.parsed_labels)?;
+            while let Some(tasks) = choice.next_reading(span, diagnostics, &mut counters).await? {
                 if counters.iter().any(|counter| counter.is_discarded) {
                     counters = new_counters();
                 }
                 counters.iter_mut().find_map(|counter| counter.failed.take()).map_or(Ok(()), Err)?;
-                scan.run(works, &choice, &mut notes.warnings, &mut |part| self.merge(part, &mut total))
+                scan.run(tasks, &choice, &mut diagnostics.warnings, &mut |part| self.merge(part, &mut total))
                     .await?;
             }
         }
-        let mut workers = scan.finish(notes);
+        let mut workers = scan.finish(diagnostics);
         for Counter { worker, warnings, .. } in counters {
-            warnings.into_texts().into_iter().for_each(|text| notes.warnings.add(text));
+            warnings.into_texts().into_iter().for_each(|text| diagnostics.warnings.add(text));
             workers.push(worker);
         }
-        if piece.asker.explain {
-            notes.explain.extend(scan_job.explain(&workers));
+        if context.query.explain {
+            diagnostics.explain.extend(scan_job.explain(&workers));
         }
         for local in workers.into_iter().map(|worker| worker.rows) {
-            notes.stats.merge(&local.scanner.stats);
+            diagnostics.stats.merge(&local.scanner.stats);
             total.merge(local.sums)?;
         }
-        querier.explain(piece, &leaf.selector, &filters, span, notes).await?;
+        querier.explain(context, &leaf.selector, &filters, span, diagnostics).await?;
         Ok(total)
     }
 

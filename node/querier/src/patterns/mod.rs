@@ -185,8 +185,8 @@ impl Subquery for PatternSubquery {
     async fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        context: &SubqueryContext,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Mined, QueryError> {
         let (log, span) = (&self.log, self.span);
         let _compiled = reserve_compiled(&log.to_string())?;
@@ -194,23 +194,23 @@ impl Subquery for PatternSubquery {
             .map_err(|error| QueryError::Bad(stage_error(&log.stages, &error)))?;
         let filter = pushdown::of_stages(&log.stages)?.filter;
         let parsed_labels = pushdown::parsed_labels(&log.stages)?;
-        let mut works =
-            querier.choose(piece, &log.selector, &filter, &parsed_labels)?.all(span, notes).await?;
-        works.sort_by_key(|work| (work.stream.tenant.clone(), work.stream.id, work.first));
+        let mut tasks =
+            querier.choose(context, &log.selector, &filter, &parsed_labels)?.all(span, diagnostics).await?;
+        tasks.sort_by_key(|task| (task.stream.tenant.clone(), task.stream.id, task.first));
         let sampler = Sampler::new(
-            works.iter().map(ScanTask::entries).sum(),
+            tasks.iter().map(ScanTask::entries).sum(),
             log.stages.iter().any(|stage| search::text_of(stage) != Some("") && !is_stage(stage)),
         );
-        let options = OptionsOf::of_piece(piece);
+        let options = OptionsOf::of_context(context);
         let job = Arc::new(PatternJob { pipeline, filter, span, parsed_labels, options, sampler });
         let (miner, memory) = (Miner::new(self.step), budget::reservation());
         let local = PatternLocal { scanner: Scanner::new(), miner, memory, passed: 0 };
         let (exec, packs) = (&querier.env.exec, &querier.packs);
-        let done = drive(exec, packs, &job, works, vec![local], &mut notes.warnings).await?;
-        let mut mined = self.nothing(&piece.asker);
+        let done = drive(exec, packs, &job, tasks, vec![local], &mut diagnostics.warnings).await?;
+        let mut mined = self.nothing(&context.query);
         for local in done {
             mined.one_in = sampler.weight_max(local.passed);
-            notes.stats.merge(&local.scanner.stats);
+            diagnostics.stats.merge(&local.scanner.stats);
             budget::hold(local.miner.bytes())?;
             for Pattern { text, level, counts } in local.miner.finish() {
                 mined.add(level, text, counts);
@@ -280,16 +280,16 @@ impl Querier {
     #[compile_once]
     pub async fn patterns(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         query: PatternQuery,
     ) -> Result<PatternResult, QueryError> {
         let began = Instant::now();
         let span = Span { first: query.start, last: query.end.saturating_sub(1), forward: true };
-        let (querier, asker) = &self.route(asker, [&query.log.selector[..]])?;
-        let question = PatternSubquery { log: Arc::new(query.log), span, step: query.step };
+        let (querier, context) = &self.route(context, [&query.log.selector[..]])?;
+        let subquery = PatternSubquery { log: Arc::new(query.log), span, step: query.step };
         let range = TimeRange { first: span.first, last: span.last };
-        let (mined, notes) = querier.gather(asker, range, &question).await?;
-        let (warnings, QueryDiagnostics { mut stats, .. }) = self.warnings(notes);
+        let (mined, diagnostics) = querier.gather(context, range, &subquery).await?;
+        let (warnings, QueryDiagnostics { mut stats, .. }) = self.warnings(diagnostics);
         let one_in = mined.one_in;
         let patterns = mined.into_patterns();
         stats.returned = patterns.len() as u64;
@@ -320,19 +320,19 @@ impl Job for PatternJob {
     fn process(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         local: &mut PatternLocal,
     ) -> Result<Result<(), Unreadable>, QueryError> {
         let PatternLocal { scanner, miner, memory, passed } = local;
-        let _blocks = reserve_blocks(work)?;
-        let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let options = self.options.of(&work.stream.tenant);
+        let _blocks = reserve_blocks(task)?;
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+        let options = self.options.of(&task.stream.tenant);
         let mut stages = self.pipeline.stream(&labels, &options);
         let (levels, mut buffer) = (options.levels.unwrap_or_else(LevelSources::usual), Vec::new());
         let before = *passed;
         let read =
-            work.lines::<MemoryExhausted>(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
+            task.lines::<MemoryExhausted>(packs, fetched, scanner, &self.filter, self.span, &mut |line| {
                 let Some(outcome) = stages.process(line.timestamp, line.line, line.metadata) else {
                     return ControlFlow::Continue(());
                 };

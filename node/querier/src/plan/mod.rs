@@ -39,27 +39,28 @@ impl Querier {
     /// # Errors
     /// The query is invalid or exceeds a limit. Unreadable data causes a warning in the result instead.
     #[compile_once]
-    pub async fn lines(&self, asker: &QueryContext, query: LogQuery) -> Result<QueryResult, QueryError> {
-        let (querier, asker) = &self.route(asker, [&query.log.selector[..]])?;
-        within_budget(&self.env, asker.timeout, || querier.find_lines(asker, &query)).await
+    pub async fn lines(&self, context: &QueryContext, query: LogQuery) -> Result<QueryResult, QueryError> {
+        let (querier, context) = &self.route(context, [&query.log.selector[..]])?;
+        within_budget(&self.env, context.timeout, || querier.find_lines(context, &query)).await
     }
 
-    async fn find_lines(&self, asker: &QueryContext, query: &LogQuery) -> Result<QueryResult, QueryError> {
+    async fn find_lines(&self, context: &QueryContext, query: &LogQuery) -> Result<QueryResult, QueryError> {
         let began = Instant::now();
         let range = TimeRange { first: query.start, last: query.end.saturating_sub(1) };
         let run = async {
-            let mut scatter = SiteFanOut::begin(self, asker, range).await;
-            if asker.explain {
+            let mut scatter = SiteFanOut::begin(self, context, range).await;
+            if context.explain {
                 let order = if query.forward { "oldest" } else { "newest" };
                 let head = format!("log query, limit {}, {order} first: {}", query.limit, query.log);
-                scatter.ring.notes.explain.push(head);
+                scatter.ring.diagnostics.explain.push(head);
             }
             let lines = collect_lines(&mut scatter, query).await?;
             Ok::<_, QueryError>((lines, scatter.finish()))
         };
-        let (lines, mut notes) = timeout(asker.timeout, run).await.map_err(|_| QueryError::TimedOut)??;
-        notes.stats.returned = lines.len() as u64;
-        Ok(self.answer(Value::Lines(lines), asker, notes, began))
+        let (lines, mut diagnostics) =
+            timeout(context.timeout, run).await.map_err(|_| QueryError::TimedOut)??;
+        diagnostics.stats.returned = lines.len() as u64;
+        Ok(self.answer(Value::Lines(lines), context, diagnostics, began))
     }
 
     /// Runs a metric query.
@@ -69,17 +70,18 @@ impl Querier {
     #[compile_once]
     pub async fn numbers(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         expr: &Expr,
         steps: &Steps,
     ) -> Result<QueryResult, QueryError> {
-        let (querier, asker) = &self.route(asker, selectors(expr))?;
-        within_budget(&self.env, asker.timeout, || querier.evaluate_metric_query(asker, expr, steps)).await
+        let (querier, context) = &self.route(context, selectors(expr))?;
+        within_budget(&self.env, context.timeout, || querier.evaluate_metric_query(context, expr, steps))
+            .await
     }
 
     async fn evaluate_metric_query(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         expr: &Expr,
         steps: &Steps,
     ) -> Result<QueryResult, QueryError> {
@@ -89,47 +91,53 @@ impl Querier {
         };
         let query: Arc<str> = to_query(expr).into();
         let _compiled = reserve_compiled(&query)?;
-        let options = PlanOptions { discover_levels: asker.levels.values().any(Option::is_some) };
+        let options = PlanOptions { discover_levels: context.levels.values().any(Option::is_some) };
         let plan = MetricPlan::new(sample, options).map_err(|error| QueryError::Bad(error.to_string()))?;
         let spans = plan.leaves.iter().map(|leaf| metric_query::span(leaf, steps));
         let range = spans.fold(TimeRange { first: i64::MAX, last: i64::MIN }, |all, span| TimeRange {
             first: all.first.min(span.first),
             last: all.last.max(span.last),
         });
-        let deadline = began + asker.timeout;
-        let scatter = timeout_at(deadline, SiteFanOut::begin(self, asker, range)).await;
+        let deadline = began + context.timeout;
+        let scatter = timeout_at(deadline, SiteFanOut::begin(self, context, range)).await;
         let mut scatter = scatter.map_err(|_| QueryError::TimedOut)?;
-        if asker.explain {
-            scatter.ring.notes.explain.extend(plan.to_string().lines().map(str::to_owned));
+        if context.explain {
+            scatter.ring.diagnostics.explain.extend(plan.to_string().lines().map(str::to_owned));
         }
-        let query =
-            MetricQuery { querier: self, asker, text: query, plan: Arc::new(plan), options, deadline };
+        let query = MetricQuery {
+            querier: self,
+            query_context: context,
+            text: query,
+            plan: Arc::new(plan),
+            options,
+            deadline,
+        };
         let value = query.evaluate(&mut scatter, steps).await?;
-        Ok(self.answer(Value::Numbers(value), asker, scatter.finish(), began))
+        Ok(self.answer(Value::Numbers(value), context, scatter.finish(), began))
     }
 
     fn answer(
         &self,
         value: Value,
-        asker: &QueryContext,
-        mut notes: QueryDiagnostics,
+        context: &QueryContext,
+        mut diagnostics: QueryDiagnostics,
         began: Instant,
     ) -> QueryResult {
-        notes.stats.elapsed = began.elapsed();
-        if asker.explain {
-            notes.explain.extend(explain::read_lines(&notes.stats));
+        diagnostics.stats.elapsed = began.elapsed();
+        if context.explain {
+            diagnostics.explain.extend(explain::read_lines(&diagnostics.stats));
         }
-        let (warnings, notes) = self.warnings(notes);
-        QueryResult { value, warnings, stats: notes.stats, explain: notes.explain }
+        let (warnings, diagnostics) = self.warnings(diagnostics);
+        QueryResult { value, warnings, stats: diagnostics.stats, explain: diagnostics.explain }
     }
 
     /// Takes the final warnings out of the diagnostics, and counts a partial result in the metrics.
-    pub(crate) fn warnings(&self, mut notes: QueryDiagnostics) -> (Vec<Warning>, QueryDiagnostics) {
-        let warnings = Vec::from_iter(std::mem::take(&mut notes.warnings).into_details());
+    pub(crate) fn warnings(&self, mut diagnostics: QueryDiagnostics) -> (Vec<Warning>, QueryDiagnostics) {
+        let warnings = Vec::from_iter(std::mem::take(&mut diagnostics.warnings).into_details());
         if !warnings.is_empty() {
             self.metrics.incomplete_answers.inc();
         }
-        (warnings, notes)
+        (warnings, diagnostics)
     }
 }
 
@@ -139,9 +147,9 @@ async fn collect_lines(scatter: &mut SiteFanOut<'_>, query: &LogQuery) -> Result
     let forward = query.forward;
     let mut span = Span { first: query.start, last: query.end.saturating_sub(1), forward };
     let log = Arc::new(query.log.clone());
-    let question = |span, limit| LogSubquery::new(log.clone(), span, limit);
+    let subquery = |span, limit| LogSubquery::new(log.clone(), span, limit);
     if query.interval == 0 {
-        let found = scatter.ask(&question(span, query.limit)).await?;
+        let found = scatter.ask(&subquery(span, query.limit)).await?;
         return Ok(found.into_iter().map(|(_, line)| line).collect());
     }
     let direction = if forward { Direction::Forward } else { Direction::Backward };
@@ -149,7 +157,7 @@ async fn collect_lines(scatter: &mut SiteFanOut<'_>, query: &LogQuery) -> Result
     let most = query.limit.max(ROUND_LINES);
     let mut chosen: Vec<LogLine> = Vec::new();
     loop {
-        let found = scatter.ask(&question(span, most)).await?;
+        let found = scatter.ask(&subquery(span, most)).await?;
         scatter.ring.explain_no_more();
         let is_last = found.len() < most;
         let found = found.into_iter().map(|(_, line)| line);

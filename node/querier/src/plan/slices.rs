@@ -39,7 +39,7 @@ const RELEASE_POLL: Duration = Duration::from_millis(5);
 /// A planned metric query.
 pub(super) struct MetricQuery<'a> {
     pub(super) querier: &'a Querier,
-    pub(super) asker: &'a QueryContext,
+    pub(super) query_context: &'a QueryContext,
     pub(super) text: Arc<str>,
     pub(super) plan: Arc<MetricPlan>,
     pub(super) options: PlanOptions,
@@ -71,17 +71,18 @@ impl MetricQuery<'_> {
     ) -> Result<QueryValue, QueryError> {
         let window = self.plan.leaves.iter().map(|leaf| leaf.interval).max().unwrap_or(0);
         let mut length = SliceLength::new(steps.count(), window, steps.step());
-        let (account, mut result) = (budget::current(), Combined::new(self.asker.limits.answer_series_max));
+        let (account, mut result) =
+            (budget::current(), Combined::new(self.query_context.limits.answer_series_max));
         let (mut done, mut state_bytes, mut split) = (0, SLICE_STATE_BYTES, Split::default());
         while done < steps.count() {
             let slice = steps.slice(done, length.steps());
-            let mut limits = self.asker.limits;
+            let mut limits = self.query_context.limits;
             if slice.count() > 1 {
                 limits.leaf_bytes_max = limits.leaf_bytes_max.min(state_bytes);
             }
             account.iter().for_each(|account| account.begin_part());
             let held = account.as_deref().map_or(0, Account::used);
-            let (stats, explained) = (scatter.ring.notes.stats, scatter.ring.notes.explain.len());
+            let (stats, explained) = (scatter.ring.diagnostics.stats, scatter.ring.diagnostics.explain.len());
             let Slice { value, memory, usage } = match self.slice(scatter, slice, limits).await {
                 Ok(evaluated) => evaluated,
                 Err(error) => {
@@ -89,8 +90,8 @@ impl MetricQuery<'_> {
                     if slice.count() == 1 || will_restart || !error.is_too_large() {
                         return Err(error);
                     }
-                    scatter.ring.notes.stats = stats;
-                    scatter.ring.notes.explain.truncate(explained);
+                    scatter.ring.diagnostics.stats = stats;
+                    scatter.ring.diagnostics.explain.truncate(explained);
                     split.on_failure(&naming_the_budget(&self.querier.env, error));
                     length.on_failure(slice.count());
                     self.released(account.as_deref(), held).await?;
@@ -104,7 +105,7 @@ impl MetricQuery<'_> {
             if slice.count() == 1 {
                 state_bytes = state_bytes.max(usage.state_bytes.saturating_mul(STEP_STATE_FACTOR));
             }
-            limits.leaf_bytes_max = self.asker.limits.leaf_bytes_max.min(state_bytes);
+            limits.leaf_bytes_max = self.query_context.limits.leaf_bytes_max.min(state_bytes);
             let peak = account.as_deref().map_or(0, Account::peak).saturating_sub(held);
             let bytes = memory.bytes();
             drop(memory);
@@ -113,14 +114,14 @@ impl MetricQuery<'_> {
             let free = free.saturating_sub(account.as_deref().map_or(0, Account::used));
             length.on_success(usage.load(&limits).max(fraction(peak, free)));
             // Most streams are selected by every slice.
-            scatter.ring.notes.stats.streams =
-                stats.streams.max(scatter.ring.notes.stats.streams - stats.streams);
+            scatter.ring.diagnostics.stats.streams =
+                stats.streams.max(scatter.ring.diagnostics.stats.streams - stats.streams);
             scatter.ring.explain_no_more();
             split.on_success(slice.count());
             done += slice.count();
         }
-        if self.asker.explain {
-            scatter.ring.notes.explain.extend(split.lines());
+        if self.query_context.explain {
+            scatter.ring.diagnostics.explain.extend(split.lines());
         }
         result.finish()
     }
@@ -138,9 +139,9 @@ impl MetricQuery<'_> {
             let mut matrices = Vec::with_capacity(self.plan.leaves.len());
             for number in 0..self.plan.leaves.len() {
                 scatter.ring.explain(|| format!("leaf {number} reads:"));
-                let question =
+                let subquery =
                     MetricSubquery::new(self.text.clone(), &self.plan, number, steps, self.options);
-                let sums = scatter.ask(&question).await?;
+                let sums = scatter.ask(&subquery).await?;
                 usage.series = usage.series.max(sums.series_count());
                 usage.state_bytes = usage.state_bytes.max(sums.bytes());
                 let size = sums.bytes() + sums.series_count() * steps.count() as usize;

@@ -91,9 +91,10 @@ mod tests {
     #[test]
     fn the_receiver_words_a_gap_and_uses_the_text_of_an_unknown_one() {
         let gap = Gap::new(Cause::UnfinishedRestore, Days::Span(None, Some(1)));
-        let mut notes = QueryDiagnostics::default();
-        notes.warnings.add_gaps([gap.clone()]);
-        let [mut first, mut last] = <[_; 2]>::try_from(Vec::from_iter(notes.into_sent_with_kinds())).unwrap();
+        let mut diagnostics = QueryDiagnostics::default();
+        diagnostics.warnings.add_gaps([gap.clone()]);
+        let [mut first, mut last] =
+            <[_; 2]>::try_from(Vec::from_iter(diagnostics.into_sent_with_kinds())).unwrap();
         assert_eq!(last.warnings, [gap.to_string()]);
 
         last.warnings = vec!["reworded".to_owned()];
@@ -112,9 +113,10 @@ mod tests {
 
     #[test]
     fn kinds_reach_the_hub_and_the_last_message_alone_has_the_texts() {
-        let mut notes = QueryDiagnostics::default();
-        notes.warnings.push(Warning::new(Kind::NodeUnreachable, "reworded"));
-        let [mut kinds, sent] = <[_; 2]>::try_from(Vec::from_iter(notes.into_sent_with_kinds())).unwrap();
+        let mut diagnostics = QueryDiagnostics::default();
+        diagnostics.warnings.push(Warning::new(Kind::NodeUnreachable, "reworded"));
+        let [mut kinds, sent] =
+            <[_; 2]>::try_from(Vec::from_iter(diagnostics.into_sent_with_kinds())).unwrap();
         let receive =
             |kinds| Vec::from_iter(QueryDiagnostics::received(kinds, sent.clone()).warnings.into_details());
 

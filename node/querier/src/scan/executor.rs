@@ -74,7 +74,7 @@ pub trait Job: Send + Sync + 'static {
     fn process(
         &self,
         packs: &Packs,
-        work: &ScanTask,
+        task: &ScanTask,
         fetched: &Fetched,
         local: &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError>;
@@ -95,7 +95,7 @@ pub enum Reading {
 pub(crate) struct Queue {
     /// The tenant whose turns the scan uses.
     pub(crate) tenant: Arc<str>,
-    works: Mutex<VecDeque<ScanTask>>,
+    tasks: Mutex<VecDeque<ScanTask>>,
     warnings: Mutex<Warnings>,
     /// Held by the worker that prefetches Bloom filters for all workers.
     pub(crate) ahead: tokio::sync::Mutex<()>,
@@ -113,21 +113,21 @@ pub async fn drive<J: Job>(
     exec: &Exec,
     packs: &Arc<Packs>,
     job: &Arc<J>,
-    mut works: Vec<ScanTask>,
+    mut tasks: Vec<ScanTask>,
     locals: Vec<J::Local>,
     warnings: &mut Warnings,
 ) -> Result<Vec<J::Local>, QueryError> {
-    let is_remote = packs.is_remote_from(works.iter().map(|work| work.first).min().unwrap_or(0));
+    let is_remote = packs.is_remote_from(tasks.iter().map(|task| task.first).min().unwrap_or(0));
     // Adjacent chunks are fetched together, and share their column files.
     if (is_remote || job.uses_caches()) && job.reading() == Reading::AnyOrder {
-        works.sort_by_cached_key(ScanTask::place);
+        tasks.sort_by_cached_key(ScanTask::place);
     }
-    let busy_workers = locals.len().min(works.len());
-    let fetched = if is_remote { fetched_bytes(&**job, &works, busy_workers) } else { 0 };
+    let busy_workers = locals.len().min(tasks.len());
+    let fetched = if is_remote { fetched_bytes(&**job, &tasks, busy_workers) } else { 0 };
     let _buffers = budget::reserve(busy_workers * WORKER_BYTES + fetched)?;
     let queue = Arc::new(Queue {
-        tenant: works.first().map(|work| work.stream.tenant.clone()).unwrap_or_default(),
-        works: Mutex::new(works.into()),
+        tenant: tasks.first().map(|task| task.stream.tenant.clone()).unwrap_or_default(),
+        tasks: Mutex::new(tasks.into()),
         warnings: Mutex::default(),
         ahead: tokio::sync::Mutex::default(),
         cancellation: Cancellation::default(),
@@ -140,7 +140,7 @@ pub async fn drive<J: Job>(
             false => run_local(exec, packs, job, &queue, local).await,
         };
         // The query has failed, so the other workers stop too.
-        done.inspect_err(|_| queue.works.lock().expect(POISON).clear())
+        done.inspect_err(|_| queue.tasks.lock().expect(POISON).clear())
     });
     let done: Result<Vec<_>, QueryError> = join_all(workers).await.into_iter().collect();
     let found = std::mem::take(&mut *queue.warnings.lock().expect(POISON));
@@ -149,8 +149,8 @@ pub async fn drive<J: Job>(
 }
 
 /// The bytes of data from a remote chunk store that this many workers hold together.
-fn fetched_bytes<J: Job>(job: &J, works: &[ScanTask], workers: usize) -> usize {
-    let sizes = works.iter().map(|work| work.block_bytes() as usize);
+fn fetched_bytes<J: Job>(job: &J, tasks: &[ScanTask], workers: usize) -> usize {
+    let sizes = tasks.iter().map(|task| task.block_bytes() as usize);
     let (total, largest) = sizes.fold((0, 0), |(total, largest), bytes| (total + bytes, bytes.max(largest)));
     let each = if job.reading() == Reading::UntilEnough { largest } else { FETCH_BYTES };
     if job.reads_text() { total.min(workers * each) } else { 0 }
@@ -158,7 +158,7 @@ fn fetched_bytes<J: Job>(job: &J, works: &[ScanTask], workers: usize) -> usize {
 
 /// Reserves the memory that a task needs beyond the worker's own buffers: its compressed blocks, and one decompressed
 /// block of each part, since parts that overlap in time are merged.
-pub(crate) fn reserve_blocks(work: &ScanTask) -> Result<Reservation, MemoryExhausted> {
+pub(crate) fn reserve_blocks(task: &ScanTask) -> Result<Reservation, MemoryExhausted> {
     /// Timestamp and line offset of a decompressed entry.
     const ENTRY_BYTES: usize = 16;
     let of_part = |(source, range): &(Source, std::ops::Range<usize>)| match source {
@@ -171,7 +171,7 @@ pub(crate) fn reserve_blocks(work: &ScanTask) -> Result<Reservation, MemoryExhau
         Source::Sealed(block) => block.text_bytes() as usize + block.header().entries as usize * ENTRY_BYTES,
         Source::Open(block) => block.text_bytes() + block.entries() * ENTRY_BYTES,
     };
-    match work.parts.iter().map(of_part).sum::<usize>().saturating_sub(WORKER_BYTES) {
+    match task.parts.iter().map(of_part).sum::<usize>().saturating_sub(WORKER_BYTES) {
         0 => Ok(Reservation::default()),
         bytes => budget::reserve(bytes),
     }
@@ -179,29 +179,29 @@ pub(crate) fn reserve_blocks(work: &ScanTask) -> Result<Reservation, MemoryExhau
 
 impl Queue {
     pub(crate) fn next<J: Job>(&self, job: &J) -> Option<ScanTask> {
-        let mut works = self.works.lock().expect(POISON);
-        let done = works.front().is_none_or(|work| job.is_done_before(work));
+        let mut tasks = self.tasks.lock().expect(POISON);
+        let done = tasks.front().is_none_or(|task| job.is_done_before(task));
         if done {
-            works.clear();
+            tasks.clear();
         }
-        works.pop_front()
+        tasks.pop_front()
     }
 
     fn is_empty(&self) -> bool {
-        self.works.lock().expect(POISON).is_empty()
+        self.tasks.lock().expect(POISON).is_empty()
     }
 
     /// Takes the next task if it satisfies the predicate.
     pub(crate) fn next_if(&self, wanted: impl FnOnce(&ScanTask) -> bool) -> Option<ScanTask> {
-        let mut works = self.works.lock().expect(POISON);
-        if works.front().is_some_and(wanted) { works.pop_front() } else { None }
+        let mut tasks = self.tasks.lock().expect(POISON);
+        if tasks.front().is_some_and(wanted) { tasks.pop_front() } else { None }
     }
 
     /// Returns copies of up to `most` upcoming single-chunk tasks of a pack, and leaves them in the queue.
     pub(crate) fn next_of(&self, pack: PackId, most: usize) -> Vec<ScanTask> {
-        let works = self.works.lock().expect(POISON);
-        let is_of_it = |work: &&ScanTask| work.chunk().is_some_and(|chunk| chunk.pack == pack);
-        works.iter().take(4 * most).filter(is_of_it).take(most).cloned().collect()
+        let tasks = self.tasks.lock().expect(POISON);
+        let is_of_it = |task: &&ScanTask| task.chunk().is_some_and(|chunk| chunk.pack == pack);
+        tasks.iter().take(4 * most).filter(is_of_it).take(most).cloned().collect()
     }
 
     pub(crate) fn warn(&self, unreadable: Unreadable) {
@@ -235,12 +235,12 @@ fn turn<J: Job>(packs: &Packs, job: &J, queue: &Queue, mut local: J::Local) -> R
         if stats.text_bytes - text_bytes > TURN_TEXT_BYTES || stats.lines - lines > TURN_LINES {
             break;
         }
-        let Some(mut work) = queue.next(job) else { break };
-        if is_cached(job, &work, &mut local)? || !leave_out(packs, job, &mut work, None, &mut local) {
+        let Some(mut task) = queue.next(job) else { break };
+        if is_cached(job, &task, &mut local)? || !leave_out(packs, job, &mut task, None, &mut local) {
             continue;
         }
-        let fetched = vec![None; work.parts.len()];
-        process_task(packs, job, queue, (work, fetched), &mut local)?;
+        let fetched = vec![None; task.parts.len()];
+        process_task(packs, job, queue, (task, fetched), &mut local)?;
     }
     Ok(local)
 }
@@ -250,7 +250,7 @@ pub(super) fn process_task<J: Job>(
     packs: &Packs,
     job: &J,
     queue: &Queue,
-    (mut work, mut fetched): (ScanTask, Fetched),
+    (mut task, mut fetched): (ScanTask, Fetched),
     local: &mut J::Local,
 ) -> Result<(), QueryError> {
     if is_cancelled() {
@@ -258,12 +258,12 @@ pub(super) fn process_task<J: Job>(
         return Err(QueryError::TimedOut);
     }
 
-    for unreadable in readable_parts::retain(packs, &mut work, &mut fetched) {
+    for unreadable in readable_parts::retain(packs, &mut task, &mut fetched) {
         queue.warn(unreadable);
     }
 
-    if !work.parts.is_empty()
-        && let Err(unreadable) = job.process(packs, &work, &fetched, local)?
+    if !task.parts.is_empty()
+        && let Err(unreadable) = job.process(packs, &task, &fetched, local)?
     {
         queue.warn(unreadable);
     }
@@ -271,9 +271,9 @@ pub(super) fn process_task<J: Job>(
 }
 
 /// Completes a task from local caches if possible, and returns whether it did.
-pub(crate) fn is_cached<J: Job>(job: &J, work: &ScanTask, local: &mut J::Local) -> Result<bool, QueryError> {
-    let is_done = job.uses_caches() && job.process_cached(work, local)?;
-    J::scanner(local).stats.chunks += if is_done { work.chunks().count() as u64 } else { 0 };
+pub(crate) fn is_cached<J: Job>(job: &J, task: &ScanTask, local: &mut J::Local) -> Result<bool, QueryError> {
+    let is_done = job.uses_caches() && job.process_cached(task, local)?;
+    J::scanner(local).stats.chunks += if is_done { task.chunks().count() as u64 } else { 0 };
     Ok(is_done)
 }
 
@@ -286,14 +286,14 @@ pub(crate) fn uses_bloom_filters<J: Job>(job: &J) -> bool {
 pub(crate) fn leave_out<J: Job>(
     packs: &Packs,
     job: &J,
-    work: &mut ScanTask,
+    task: &mut ScanTask,
     fetched: Option<&ChunkSource>,
     local: &mut J::Local,
 ) -> bool {
     let stats = &mut J::scanner(local).stats;
-    stats.chunks += work.chunks().count() as u64;
+    stats.chunks += task.chunks().count() as u64;
     if uses_bloom_filters(job) {
-        stats.chunks_skipped += work.leave_out(packs, (job.filter(), job.parsed_labels()), fetched);
+        stats.chunks_skipped += task.leave_out(packs, (job.filter(), job.parsed_labels()), fetched);
     }
-    !work.parts.is_empty()
+    !task.parts.is_empty()
 }

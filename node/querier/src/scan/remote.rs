@@ -53,12 +53,12 @@ pub(crate) async fn run<J: Job>(
         prune_chunks(packs, &**job, &mut batch, &mut local).await;
         while !batch.is_empty() {
             let rest = batch.split_off(batch_len(&**job, &batch));
-            let mut works = std::mem::replace(&mut batch, rest);
-            if works.iter().all(|work| job.is_done_before(work)) {
+            let mut tasks = std::mem::replace(&mut batch, rest);
+            if tasks.iter().all(|task| job.is_done_before(task)) {
                 continue;
             }
-            let fetched = fetch(packs, &**job, queue, &mut works).await;
-            local = process(exec, packs, job, queue, works, fetched, local).await?;
+            let fetched = fetch(packs, &**job, queue, &mut tasks).await;
+            local = process(exec, packs, job, queue, tasks, fetched, local).await?;
         }
     }
 }
@@ -75,9 +75,9 @@ async fn uncached<J: Job>(
     let job = job.clone();
     let sift = move || {
         let mut rest = Vec::new();
-        for work in batch {
-            if !is_cached(&*job, &work, &mut local)? {
-                rest.push(work);
+        for task in batch {
+            if !is_cached(&*job, &task, &mut local)? {
+                rest.push(task);
             }
         }
         Ok((rest, local))
@@ -87,8 +87,8 @@ async fn uncached<J: Job>(
 
 /// Prefetches the Bloom filters of a task and the following tasks in one request. A filter that cannot be fetched is
 /// requested again when its task runs.
-async fn prefetch_filters(packs: &Packs, queue: &Queue, work: &ScanTask) {
-    let Some(chunk) = work.chunk() else { return };
+async fn prefetch_filters(packs: &Packs, queue: &Queue, task: &ScanTask) {
+    let Some(chunk) = task.chunk() else { return };
     // A worker that waits for the lock then finds the filter in the cache.
     let _turn = queue.ahead.lock().await;
     if packs.knows_filter(chunk) {
@@ -102,9 +102,9 @@ async fn prefetch_filters(packs: &Packs, queue: &Queue, work: &ScanTask) {
 }
 
 /// Prefetches the Bloom filters of overlapping chunks. They are in different packs, so the requests run concurrently.
-async fn prefetch_overlapping_filters(packs: &Packs, work: &ScanTask) {
+async fn prefetch_overlapping_filters(packs: &Packs, task: &ScanTask) {
     let fetch = |chunk| async move { (chunk, packs.fetch_filters(&[chunk]).await) };
-    let fetches: Vec<_> = work.chunks().map(fetch).collect();
+    let fetches: Vec<_> = task.chunks().map(fetch).collect();
     for (chunk, filters) in join_all(fetches).await {
         cache_filters(packs, vec![chunk], filters.unwrap_or_default());
     }
@@ -122,8 +122,8 @@ fn cache_filters(packs: &Packs, chunks: Vec<&PackedChunk>, filters: Vec<Option<C
 fn batch_len<J: Job>(job: &J, batch: &[ScanTask]) -> usize {
     let wants_text = job.reads_text();
     let mut bytes = 0;
-    let fits = |work: &&ScanTask| {
-        bytes += if wants_text { work.block_bytes() } else { 0 };
+    let fits = |task: &&ScanTask| {
+        bytes += if wants_text { task.block_bytes() } else { 0 };
         bytes <= BLOCK_BYTES_MAX
     };
     batch.iter().take_while(fits).count().max(1)
@@ -133,10 +133,10 @@ fn batch_len<J: Job>(job: &J, batch: &[ScanTask]) -> usize {
 async fn prune_chunks<J: Job>(packs: &Packs, job: &J, batch: &mut Vec<ScanTask>, local: &mut J::Local) {
     let wanted = uses_bloom_filters(job);
     if wanted
-        && let [work] = &batch[..]
-        && work.chunk().is_none()
+        && let [task] = &batch[..]
+        && task.chunk().is_none()
     {
-        prefetch_overlapping_filters(packs, work).await;
+        prefetch_overlapping_filters(packs, task).await;
     }
     let chunks: Vec<&PackedChunk> = batch.iter().filter_map(ScanTask::chunk).collect();
     let filters = match wanted && chunks.len() == batch.len() {
@@ -147,7 +147,7 @@ async fn prune_chunks<J: Job>(packs: &Packs, job: &J, batch: &mut Vec<ScanTask>,
         false => Vec::new(),
     };
     let mut filters = filters.into_iter();
-    batch.retain_mut(|work| leave_out(packs, job, work, filters.next().flatten().as_ref(), local));
+    batch.retain_mut(|task| leave_out(packs, job, task, filters.next().flatten().as_ref(), local));
 }
 
 /// Fetches the data that each task needs and that is not available locally.
@@ -155,25 +155,25 @@ async fn fetch<J: Job>(
     packs: &Packs,
     job: &J,
     queue: &Queue,
-    works: &mut [ScanTask],
+    tasks: &mut [ScanTask],
 ) -> Vec<Result<Fetched, Unreadable>> {
-    let wants_text = |work: &ScanTask| job.reads_text() || !work.is_run();
-    if let [work] = works {
-        let text = wants_text(work);
-        let (fetched, warnings) = readable_parts::fetch(packs, work, text).await;
+    let wants_text = |task: &ScanTask| job.reads_text() || !task.is_run();
+    if let [task] = tasks {
+        let text = wants_text(task);
+        let (fetched, warnings) = readable_parts::fetch(packs, task, text).await;
         warnings.into_iter().for_each(|unreadable| queue.warn(unreadable));
         return vec![Ok(fetched)];
     }
 
-    let wanted: Vec<(&PackedChunk, Wanted)> = works
+    let wanted: Vec<(&PackedChunk, Wanted)> = tasks
         .iter()
-        .filter_map(|work| {
-            let (chunk, blocks) = work.chunk_blocks()?;
-            Some((chunk, Wanted { blocks, text: wants_text(work) }))
+        .filter_map(|task| {
+            let (chunk, blocks) = task.chunk_blocks()?;
+            Some((chunk, Wanted { blocks, text: wants_text(task) }))
         })
         .collect();
     if wanted.first().is_some_and(|(chunk, _)| !packs.needs_fetch(chunk)) {
-        return works.iter().map(|_| Ok(vec![None])).collect();
+        return tasks.iter().map(|_| Ok(vec![None])).collect();
     }
     match packs.fetch_chunks(&wanted).await {
         Ok(sources) => sources.into_iter().map(|source: ChunkSource| Ok(vec![Some(source)])).collect(),
@@ -186,7 +186,7 @@ async fn process<J: Job>(
     packs: &Arc<Packs>,
     job: &Arc<J>,
     queue: &Arc<Queue>,
-    works: Vec<ScanTask>,
+    tasks: Vec<ScanTask>,
     fetched: Vec<Result<Fetched, Unreadable>>,
     mut local: J::Local,
 ) -> Result<J::Local, QueryError> {
@@ -194,9 +194,9 @@ async fn process<J: Job>(
     let cancellation = queue.cancellation.clone();
     let (packs, job, queue) = (packs.clone(), job.clone(), queue.clone());
     let read = move || {
-        for (work, fetched) in works.into_iter().zip(fetched) {
+        for (task, fetched) in tasks.into_iter().zip(fetched) {
             match fetched {
-                Ok(fetched) => process_task(&packs, &*job, &queue, (work, fetched), &mut local)?,
+                Ok(fetched) => process_task(&packs, &*job, &queue, (task, fetched), &mut local)?,
                 Err(unreadable) => queue.warn(unreadable),
             }
         }
@@ -212,12 +212,12 @@ impl Queue {
         let Some(pack) = batch.first().and_then(ScanTask::chunk).map(|chunk| chunk.pack) else {
             return batch;
         };
-        let fits = |work: &ScanTask, count: usize| {
-            let is_of_it = work.chunk().is_some_and(|chunk| chunk.pack == pack);
-            is_of_it && count < TASKS_MAX && !job.is_done_before(work)
+        let fits = |task: &ScanTask, count: usize| {
+            let is_of_it = task.chunk().is_some_and(|chunk| chunk.pack == pack);
+            is_of_it && count < TASKS_MAX && !job.is_done_before(task)
         };
-        while let Some(work) = self.next_if(|work| fits(work, batch.len())) {
-            batch.push(work);
+        while let Some(task) = self.next_if(|task| fits(task, batch.len())) {
+            batch.push(task);
         }
         batch
     }

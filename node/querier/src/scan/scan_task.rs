@@ -65,10 +65,10 @@ pub struct Unreadable(pub String);
 pub type Fetched = Vec<Option<ChunkSource>>;
 
 /// Divides a selection into scan tasks, in ascending time order within each stream.
-pub fn works(tenant: &Arc<str>, selection: Selection, span: Span) -> Vec<ScanTask> {
-    let mut works = Vec::with_capacity(selection.len());
-    selection.into_iter().for_each(|stream| add_tasks(tenant, stream, span, &mut works));
-    works
+pub fn tasks(tenant: &Arc<str>, selection: Selection, span: Span) -> Vec<ScanTask> {
+    let mut tasks = Vec::with_capacity(selection.len());
+    selection.into_iter().for_each(|stream| add_tasks(tenant, stream, span, &mut tasks));
+    tasks
 }
 
 /// Adds the scan tasks of one stream.
@@ -76,7 +76,7 @@ pub(crate) fn add_tasks(
     tenant: &Arc<str>,
     (id, parts): (StreamId, StreamParts),
     span: Span,
-    works: &mut Vec<ScanTask>,
+    tasks: &mut Vec<ScanTask>,
 ) {
     let stream =
         Arc::new(TaskStream { tenant: tenant.clone(), id, labels: parts.labels, deletions: parts.deletions });
@@ -86,7 +86,7 @@ pub(crate) fn add_tasks(
     if let Some(chunk) = packed.pop_if(|only| is_alone && only.chunk.blocks.len() == 1) {
         let BlockRecord { first_ts: first, last_ts: last, .. } = chunk.chunk.blocks[0];
         let parts = vec![(Source::Packed(Arc::new(chunk)), 0..1)];
-        return works.extend(span.overlaps(first, last).then(|| ScanTask {
+        return tasks.extend(span.overlaps(first, last).then(|| ScanTask {
             stream: stream.clone(),
             parts,
             first,
@@ -112,7 +112,7 @@ pub(crate) fn add_tasks(
             Unit::Run { source, blocks } => vec![(sources[source].clone(), blocks)],
             Unit::Merge(blocks) => gather(&sources, blocks),
         };
-        works.push(ScanTask { stream: stream.clone(), parts, first: timed.first, last: timed.last });
+        tasks.push(ScanTask { stream: stream.clone(), parts, first: timed.first, last: timed.last });
     }
 }
 

@@ -92,8 +92,8 @@ struct Batch {
 }
 
 enum SelectedStreams {
-    Works {
-        works: Vec<ScanTask>,
+    Tasks {
+        tasks: Vec<ScanTask>,
         streams: usize,
         renamed: Vec<(StreamId, StreamId)>,
         memory: Reservation,
@@ -129,7 +129,7 @@ struct BatchSelector {
     ingester: Arc<Ingester>,
     index: Arc<Index>,
     deletes: Arc<Deletes>,
-    piece: SubqueryContext,
+    context: SubqueryContext,
     matchers: Vec<Matcher>,
     visible: BTreeMap<Arc<str>, StreamFilter>,
     view: Arc<View>,
@@ -144,7 +144,7 @@ impl BatchSelector {
         span: Span,
         in_place: Option<&mut dyn InPlace>,
     ) -> Result<SelectedStreams, QueryError> {
-        let BatchSelector { matchers, sought, parsed, piece, .. } = self;
+        let BatchSelector { matchers, sought, parsed, context, .. } = self;
         let range = span.range();
         let scope = match ids {
             Some(ids) => Scope::Ids(ids),
@@ -171,8 +171,16 @@ impl BatchSelector {
             is_read
         };
         let visible = &self.visible[&tenant];
-        let search =
-            Search { tenant: &tenant, matchers, visible, range, share: &piece.share, sought, parsed, scope };
+        let search = Search {
+            tenant: &tenant,
+            matchers,
+            visible,
+            range,
+            share: &context.share,
+            sought,
+            parsed,
+            scope,
+        };
         let mut memory = SelectionMemory { reservation: budget::reservation(), exhausted: None };
         let selection = match search.select(self.ingester.heads(), &self.index, &mut shortcut, &mut memory) {
             Err(QueryError::TooManyStreams) if matches!(search.scope, Scope::Few { .. }) => {
@@ -187,17 +195,17 @@ impl BatchSelector {
         read.sort();
         read.dedup();
         read.retain(|id| !selection.contains_key(id));
-        let (mut streams, mut works) = (read.len(), Vec::with_capacity(selection.len()));
+        let (mut streams, mut tasks) = (read.len(), Vec::with_capacity(selection.len()));
         let mut renamed = Vec::new();
         for (stored, mut parts) in selection {
             parts.hide(&deletions);
             if let Some(id) = self.apply_view(&tenant, stored, &mut parts) {
                 renamed.extend((id != stored).then_some((id, stored)));
                 streams += 1;
-                add_tasks(&tenant, (id, parts), span, &mut works);
+                add_tasks(&tenant, (id, parts), span, &mut tasks);
             }
         }
-        Ok(SelectedStreams::Works { streams, works, renamed, memory: memory.reservation })
+        Ok(SelectedStreams::Tasks { streams, tasks, renamed, memory: memory.reservation })
     }
 
     /// Gives a stream the labels that the query shows, and hides the lines that a site has counted. Returns the ID of the
@@ -218,7 +226,7 @@ impl BatchSelector {
             let hidden = subtract(&[(i64::MIN, i64::MAX)], visible);
             parts.deletions.extend(hidden.into_iter().map(|range| Arc::new(Deletion::of_range(range))));
         }
-        if self.piece.asker.tenants.len() > 1 {
+        if self.context.query.tenants.len() > 1 {
             parts.labels = with_tenant(&parts.labels, tenant);
         }
         Some(id)
@@ -256,16 +264,16 @@ impl BatchCursor<'_> {
     pub(crate) async fn next(
         &mut self,
         span: Span,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Option<Vec<ScanTask>>, QueryError> {
-        self.next_reading(span, notes, &mut Vec::<()>::new()).await
+        self.next_reading(span, diagnostics, &mut Vec::<()>::new()).await
     }
 
     /// Like `next`, but omits what `readers` read in place. Each concurrently selected batch uses one reader.
     pub(crate) async fn next_reading<R: InPlace>(
         &mut self,
         span: Span,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
         readers: &mut Vec<R>,
     ) -> Result<Option<Vec<ScanTask>>, QueryError> {
         self.memory = Reservation::default();
@@ -284,11 +292,11 @@ impl BatchCursor<'_> {
             readers.extend(reader);
             match chosen? {
                 SelectedStreams::Split(batches) => self.batches.extend(batches),
-                SelectedStreams::Works { works, streams, renamed, memory } => {
+                SelectedStreams::Tasks { tasks, streams, renamed, memory } => {
                     self.renamed.extend(renamed);
                     self.memory.absorb(memory);
-                    notes.stats.streams += streams as u64;
-                    all.extend(works);
+                    diagnostics.stats.streams += streams as u64;
+                    all.extend(tasks);
                 }
             }
         }
@@ -299,16 +307,16 @@ impl BatchCursor<'_> {
     pub(crate) async fn all(
         mut self,
         span: Span,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Vec<ScanTask>, QueryError> {
-        let (mut all, before) = (Vec::new(), notes.stats.streams);
-        while let Some(works) = self.next(span, notes).await? {
-            if notes.stats.streams - before > STREAMS_MAX as u64 {
+        let (mut all, before) = (Vec::new(), diagnostics.stats.streams);
+        while let Some(tasks) = self.next(span, diagnostics).await? {
+            if diagnostics.stats.streams - before > STREAMS_MAX as u64 {
                 return Err(QueryError::TooManyStreams);
             }
             let bytes = std::mem::take(&mut self.memory).bytes();
             budget::hold(bytes)?;
-            all.extend(works);
+            all.extend(tasks);
         }
         Ok(all)
     }
@@ -328,18 +336,18 @@ impl Querier {
     /// match `sought` and have the `parsed` labels.
     pub(crate) fn choose(
         &self,
-        piece: &SubqueryContext,
+        context: &SubqueryContext,
         selector: &[AstMatcher],
         sought: &LineFilter,
         parsed: &[ParsedLabel],
     ) -> Result<BatchCursor<'_>, QueryError> {
         let selector = without_recorded(&self.view.stored_selector(selector));
-        let (asked, matchers) = compile_for(&piece.asker.tenants, &selector)?;
+        let (asked, matchers) = compile_for(&context.query.tenants, &selector)?;
         let chooser = BatchSelector {
             ingester: self.ingester.clone(),
             index: self.index.clone(),
             deletes: self.deletes.clone(),
-            piece: piece.clone(),
+            context: context.clone(),
             matchers,
             visible: asked.iter().map(|tenant| (tenant.clone(), self.visible(tenant))).collect(),
             sought: sought.clone(),

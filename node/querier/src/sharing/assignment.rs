@@ -67,12 +67,13 @@ pub(super) fn assign(
     bytes_min: u64,
     tasks: &mut Vec<ScanTask>,
 ) -> BTreeMap<NodeId, Assignment> {
-    let (view, me, pulse) = (cluster.view(), cluster.me(), cluster.pulse());
+    let (view, me, liveness) = (cluster.view(), cluster.me(), cluster.liveness());
     let ring = view.ring_where(serves_reads);
     let round_trip_max = ROUND_TRIP_MAX.mul_f64(text_bytes(tasks) as f64 / bytes_min.max(1) as f64);
     let can_help = |peer: &&Peer| {
-        let is_avoided =
-            pulse.as_ref().is_some_and(|pulse| pulse.is_silent(peer.address) || pulse.is_spared(peer));
+        let is_avoided = liveness
+            .as_ref()
+            .is_some_and(|liveness| liveness.is_silent(peer.address) || liveness.is_spared(peer));
         let is_near = cluster.peers().round_trip(peer.address).is_none_or(|time| time <= round_trip_max);
         peer.live && is_near && !is_avoided && !failed.contains(&peer.id)
     };

@@ -181,7 +181,7 @@ impl<'a, Q: Subquery, J: Job> SharedScan<'a, Q, J> {
                 }
             }
         }
-        let deadline = Instant::now() + began.elapsed() * 2 + context.asker.timeout / TIMEOUT_DIVISOR;
+        let deadline = Instant::now() + began.elapsed() * 2 + context.query.timeout / TIMEOUT_DIVISOR;
         while let Ok(Some(response)) = timeout_at(deadline, calls.next()).await {
             responses.extend(response);
         }
@@ -203,13 +203,13 @@ impl<'a, Q: Subquery, J: Job> SharedScan<'a, Q, J> {
     }
 
     /// Adds the statistics of the helpers, and returns the local workers.
-    pub(crate) fn finish(self, notes: &mut QueryDiagnostics) -> Vec<J::Local> {
-        self.helped.values().for_each(|stats| notes.stats.merge(stats));
-        if self.context.asker.explain {
-            notes.explain.extend(self.helped.iter().map(|(node, stats)| {
+    pub(crate) fn finish(self, diagnostics: &mut QueryDiagnostics) -> Vec<J::Local> {
+        self.helped.values().for_each(|stats| diagnostics.stats.merge(stats));
+        if self.context.query.explain {
+            diagnostics.explain.extend(self.helped.iter().map(|(node, stats)| {
                 format!("chunk sections delegated to replica `{node}`: {}", stats.chunks)
             }));
-            notes.explain.extend(self.failed.iter().map(|node| {
+            diagnostics.explain.extend(self.failed.iter().map(|node| {
                 format!("replica `{node}` did not complete its part, which was scanned locally")
             }));
         }
@@ -232,7 +232,7 @@ async fn call<Q: Subquery>(
     }
 
     let context = SubqueryContext {
-        asker: Arc::new(QueryContext { explain: false, ..(*context.asker).clone() }),
+        query: Arc::new(QueryContext { explain: false, ..(*context.query).clone() }),
         share: TokenRangeSet::of(
             assignment.tokens.iter().map(|token| TokenRange { first: *token, last: *token }),
         ),
@@ -250,15 +250,15 @@ async fn call<Q: Subquery>(
         node: node.clone(),
         address: Some(address),
         peers: cluster.peers(),
-        pulse: cluster.pulse(),
-        deadline: Instant::now() + context.asker.timeout,
+        liveness: cluster.liveness(),
+        deadline: Instant::now() + context.query.timeout,
         is_pressed: false,
     };
     let response = Box::pin(reader.exchange(querier, address, request, subquery, &context, &receiving));
-    let response = match &reader.pulse {
-        Some(pulse) => pulse.while_alive(address, response).await.ok()?,
+    let response = match &reader.liveness {
+        Some(liveness) => liveness.while_alive(address, response).await.ok()?,
         None => response.await,
     };
-    let (found, notes) = response.ok()?;
-    notes.warnings.is_empty().then_some((node, found, notes.stats))
+    let (found, diagnostics) = response.ok()?;
+    diagnostics.warnings.is_empty().then_some((node, found, diagnostics.stats))
 }

@@ -61,12 +61,12 @@ pub(super) struct Response {
 impl<'a> SiteCall<'a> {
     pub(super) fn new(target: Target, exec: &'a Exec, context: &SubqueryContext, deadline: Instant) -> Self {
         // A site learns nothing about other tenants, or about the hub's nodes.
-        let asker =
-            Arc::new(QueryContext { tenants: vec![target.tenant.clone()], ..(*context.asker).clone() });
+        let query_context =
+            Arc::new(QueryContext { tenants: vec![target.tenant.clone()], ..(*context.query).clone() });
         SiteCall {
             target,
             exec,
-            context: SubqueryContext { asker, unconfirmed: Arc::default(), ..context.clone() },
+            context: SubqueryContext { query: query_context, unconfirmed: Arc::default(), ..context.clone() },
             deadline,
         }
     }
@@ -108,13 +108,13 @@ impl<'a> SiteCall<'a> {
         subquery: &Q,
         response: Response,
     ) -> Result<(Q::Found, QueryDiagnostics), Failure> {
-        let (subquery, asker, site) =
-            (subquery.clone(), self.context.asker.clone(), self.target.site.clone());
+        let (subquery, context, site) =
+            (subquery.clone(), self.context.query.clone(), self.target.site.clone());
         let open = move || {
             let held = budget::held();
             // What a rejected response has charged must not make the whole query fail.
             response
-                .decode(&subquery, &asker, &site)
+                .decode(&subquery, &context, &site)
                 .inspect_err(|_| budget::release(budget::held().saturating_sub(held)))
         };
         self.exec.run(Lane::Scan, open).await
@@ -133,17 +133,17 @@ impl Response {
     fn decode<Q: SiteSubquery>(
         self,
         subquery: &Q,
-        asker: &QueryContext,
+        context: &QueryContext,
         site: &str,
     ) -> Result<(Q::Found, QueryDiagnostics), Failure> {
-        let mut found = subquery.nothing(asker);
-        let mut notes = None;
+        let mut found = subquery.nothing(context);
+        let mut diagnostics = None;
         let mut kinds = None;
 
         let mut messages = self.messages.iter().map(|message| &**message);
         while let Some(message) = messages.next() {
             match decode::<Frame<Q::Item>>(message).map_err(invalid)? {
-                Frame::Notes(sent) => kinds = notes.replace(sent),
+                Frame::Diagnostics(sent) => kinds = diagnostics.replace(sent),
                 Frame::Failed { status, text } => {
                     return Err(failure::received(status, text, messages.next()).into());
                 }
@@ -157,9 +157,9 @@ impl Response {
         if !subquery.is_from(site, &found) {
             return Err(Failure::Site(SiteError::forged()));
         }
-        let notes = notes
+        let diagnostics = diagnostics
             .map(|sent| QueryDiagnostics::received(kinds, sent))
-            .filter(|notes| notes.stats.is_plausible());
-        Ok((found, notes.ok_or_else(|| invalid("its statistics are missing or out of range"))?))
+            .filter(|diagnostics| diagnostics.stats.is_plausible());
+        Ok((found, diagnostics.ok_or_else(|| invalid("its statistics are missing or out of range"))?))
     }
 }

@@ -57,10 +57,10 @@ struct Reports {
 
 impl<'q> SiteFanOut<'q> {
     /// Starts a query over a time range.
-    pub(crate) async fn begin(querier: &'q Querier, asker: &QueryContext, range: TimeRange) -> Self {
-        let deadline = Instant::now() + asker.timeout;
+    pub(crate) async fn begin(querier: &'q Querier, context: &QueryContext, range: TimeRange) -> Self {
+        let deadline = Instant::now() + context.timeout;
         SiteFanOut {
-            ring: FanOut::begin(querier, asker, range).await,
+            ring: FanOut::begin(querier, context, range).await,
             querier,
             deadline,
             reports: Reports::default(),
@@ -69,9 +69,11 @@ impl<'q> SiteFanOut<'q> {
 
     /// Runs a subquery with the custom log formats of its tenants.
     pub(crate) async fn ask<Q: SiteSubquery>(&mut self, subquery: &Q) -> Result<Q::Found, QueryError> {
-        let asker = self.ring.context().asker;
+        let context = self.ring.context().query;
         let parts = match subquery.log() {
-            Some(log) => self.querier.add_formats(&asker.tenants, &log, &mut self.ring.notes.warnings).await,
+            Some(log) => {
+                self.querier.add_formats(&context.tenants, &log, &mut self.ring.diagnostics.warnings).await
+            }
             None => Vec::new(),
         };
         let mut parts = parts.into_iter().map(|log| subquery.with_log(log));
@@ -88,7 +90,7 @@ impl<'q> SiteFanOut<'q> {
     /// Runs a subquery on the ring and at the sites that it selects.
     async fn run<Q: SiteSubquery>(&mut self, subquery: &Q) -> Result<Q::Found, QueryError> {
         let (querier, context) = (self.querier, self.ring.context());
-        let mut targets = querier.targets(&context.asker.tenants, subquery.selectors())?;
+        let mut targets = querier.targets(&context.query.tenants, subquery.selectors())?;
         targets.retain(|target| !self.reports.absent.contains_key(&target.site));
         if targets.is_empty() {
             return self.ring.ask(subquery).await;
@@ -99,12 +101,12 @@ impl<'q> SiteFanOut<'q> {
             .into_iter()
             .map(|target| SiteCall::new(target, &querier.env.exec, &context, deadline))
             .collect();
-        let mut found = subquery.nothing(&context.asker);
+        let mut found = subquery.nothing(&context.query);
         let asked = match Q::IS_ADDITIVE {
             true => self.add_up(subquery, &calls, &mut found).boxed().await,
             false => self.unite(subquery, &calls, &mut found).boxed().await,
         };
-        self.ring.notes.stats.merge(&std::mem::take(&mut self.reports.stats));
+        self.ring.diagnostics.stats.merge(&std::mem::take(&mut self.reports.stats));
         for line in std::mem::take(&mut self.reports.explain) {
             self.ring.explain(|| line);
         }
@@ -137,9 +139,9 @@ impl<'q> SiteFanOut<'q> {
                 else => return Ok(()),
             };
             match async { call.open(subquery, response?).await }.await {
-                Ok((part, notes)) => {
+                Ok((part, diagnostics)) => {
                     subquery.unite(part, found)?;
-                    self.reports.on_response(&call.target, notes);
+                    self.reports.on_response(&call.target, diagnostics);
                 }
                 Err(failure) => self.reports.on_failure(&call.target, failure),
             }
@@ -171,10 +173,10 @@ impl<'q> SiteFanOut<'q> {
                 Ok::<_, Failure>((call.open(subquery, response).await?, gaps))
             };
             match opened.await {
-                Ok(((part, mut notes), gaps)) => {
-                    notes.merge(gaps.notes);
+                Ok(((part, mut diagnostics), gaps)) => {
+                    diagnostics.merge(gaps.diagnostics);
                     subquery.unite(part, found)?;
-                    self.reports.on_response(&call.target, notes);
+                    self.reports.on_response(&call.target, diagnostics);
                     counted
                         .sites
                         .entry(call.target.tenant.to_string())
@@ -204,11 +206,11 @@ impl<'q> SiteFanOut<'q> {
 
     /// Returns the final diagnostics.
     pub(crate) fn finish(self) -> QueryDiagnostics {
-        let mut notes = self.ring.finish();
+        let mut diagnostics = self.ring.finish();
         let absent = self.reports.absent.into_values().filter(|_| !injected::is("hides-absent-sites"));
         let warnings = absent.chain(self.reports.warnings.into_values().flatten());
-        notes.warnings.add_all(warnings.map(Into::into));
-        notes
+        diagnostics.warnings.add_all(warnings.map(Into::into));
+        diagnostics
     }
 }
 
@@ -222,11 +224,12 @@ fn report_progress<Q: SiteSubquery>(querier: &Querier, found: &Q::Found, pending
 }
 
 impl Reports {
-    fn on_response(&mut self, Target { site, .. }: &Target, notes: QueryDiagnostics) {
-        self.stats.merge(&notes.stats);
-        self.explain.extend(notes.explain.iter().take(EXPLAIN_LINES_MAX).map(|line| attributed(site, line)));
+    fn on_response(&mut self, Target { site, .. }: &Target, diagnostics: QueryDiagnostics) {
+        self.stats.merge(&diagnostics.stats);
+        self.explain
+            .extend(diagnostics.explain.iter().take(EXPLAIN_LINES_MAX).map(|line| attributed(site, line)));
         let known = self.warnings.entry(site.clone()).or_default();
-        for sent in notes.warnings.into_details() {
+        for sent in diagnostics.warnings.into_details() {
             // Subqueries can report one node differently. The result lists it once, with the worse kind.
             let gap = SiteWarning::relayed(site, &sent.text);
             let covered = gap.covered();

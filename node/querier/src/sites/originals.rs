@@ -21,11 +21,11 @@ impl Querier {
     #[compile_once]
     pub async fn sites_with_lines(
         &self,
-        asker: &QueryContext,
+        query_context: &QueryContext,
         log: &LogExpr,
         range: TimeRange,
     ) -> Result<Vec<Arc<str>>, QueryError> {
-        let targets = self.targets(&asker.tenants, std::slice::from_ref(&log.selector))?;
+        let targets = self.targets(&query_context.tenants, std::slice::from_ref(&log.selector))?;
         if targets.is_empty() {
             return Ok(Vec::new());
         }
@@ -34,15 +34,17 @@ impl Querier {
             Span { first: range.first, last: range.last, forward: true },
             1,
         );
-        let (context, deadline) =
-            (FanOut::begin(self, asker, range).await.context(), Instant::now() + asker.timeout);
+        let (context, deadline) = (
+            FanOut::begin(self, query_context, range).await.context(),
+            Instant::now() + query_context.timeout,
+        );
         let mut calls = Vec::new();
         for target in targets {
             let call = SiteCall::new(target, &self.env.exec, &context, deadline);
             calls.push(async move {
                 let response = call.ask(subquery).await;
-                let has_none =
-                    response.is_ok_and(|(lines, notes)| lines.is_empty() && notes.warnings.is_empty());
+                let has_none = response
+                    .is_ok_and(|(lines, diagnostics)| lines.is_empty() && diagnostics.warnings.is_empty());
                 (!has_none).then(|| call.target.site.clone())
             });
         }

@@ -38,7 +38,7 @@ pub const ITEM_BYTES: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct SubqueryContext {
     /// The tenants and limits.
-    pub asker: Arc<QueryContext>,
+    pub query: Arc<QueryContext>,
     /// The token ranges to read.
     pub share: TokenRangeSet,
     /// The current time for pipeline stages, in nanoseconds. It is the same on all nodes.
@@ -90,14 +90,14 @@ pub trait Subquery: Clone + Send + Sync + 'static {
     }
 
     /// Returns an empty result.
-    fn nothing(&self, asker: &QueryContext) -> Self::Found;
+    fn nothing(&self, context: &QueryContext) -> Self::Found;
 
     /// Executes the subquery on the local data.
     fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        context: &SubqueryContext,
+        diagnostics: &mut QueryDiagnostics,
     ) -> impl Future<Output = Result<Self::Found, QueryError>> + Send;
 
     /// Splits a result into items of about [`ITEM_BYTES`].
@@ -123,7 +123,7 @@ pub trait Subquery: Clone + Send + Sync + 'static {
 
 impl SubqueryContext {
     fn scope(&self, time: TimeRange) -> Scope<'_> {
-        Scope { tenants: Some(&self.asker.tenants), time, ranges: self.share.clone() }
+        Scope { tenants: Some(&self.query.tenants), time, ranges: self.share.clone() }
     }
 }
 
@@ -131,40 +131,40 @@ impl Querier {
     /// Runs read repair for a shard, and then executes a subquery on the local data.
     pub(crate) async fn read_shard<Q: Subquery>(
         &self,
-        question: &Q,
-        piece: &SubqueryContext,
+        subquery: &Q,
+        context: &SubqueryContext,
         deadline: Instant,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Q::Found, QueryError> {
         let freshness = self.freshness();
         let began = Instant::now();
 
         // The querying node sends no unconfirmed items if it has found no better replica.
         let unsynced =
-            match freshness.unreadable(&piece.share).or_else(|| freshness.behind(&piece.unconfirmed)) {
-                Some(why) if !piece.unconfirmed.is_empty() => return Err(QueryError::Unlearnt(why)),
+            match freshness.unreadable(&context.share).or_else(|| freshness.behind(&context.unconfirmed)) {
+                Some(why) if !context.unconfirmed.is_empty() => return Err(QueryError::Unlearnt(why)),
                 Some(why) => Some(freshness.unsynced_warning().ok_or(QueryError::Unlearnt(why))?),
                 None => None,
             };
 
         let missing =
-            freshness.catch_up_within(&piece.share, question.range(), &piece.unconfirmed, deadline).await;
+            freshness.catch_up_within(&context.share, subquery.range(), &context.unconfirmed, deadline).await;
         if !missing.is_empty()
-            && let Some(why) = freshness.behind(&piece.unconfirmed)
+            && let Some(why) = freshness.behind(&context.unconfirmed)
         {
             return Err(QueryError::Unlearnt(why));
         }
 
-        let scope = piece.scope(question.range());
-        notes.warnings.add_gaps(self.reported_gaps(&scope));
-        unsynced.into_iter().chain(missing).for_each(|text| notes.warnings.add(text));
-        let found = self.read_own(question, piece, notes).await?;
+        let scope = context.scope(subquery.range());
+        diagnostics.warnings.add_gaps(self.reported_gaps(&scope));
+        unsynced.into_iter().chain(missing).for_each(|text| diagnostics.warnings.add(text));
+        let found = self.read_own(subquery, context, diagnostics).await?;
 
         // Copies can go during the read. A change of the ring matters only if packs were released for it.
         let mut later = self.reported_gaps(&scope);
         later.retain(|gap| !matches!(gap.cause, Cause::Unsynced | Cause::NotAReplica));
-        notes.warnings.add_gaps(later);
-        if freshness.has_released(&piece.share, began) {
+        diagnostics.warnings.add_gaps(later);
+        if freshness.has_released(&context.share, began) {
             return Err(QueryError::Unlearnt("the node handed packs off during the query".to_owned()));
         }
         Ok(found)
@@ -182,13 +182,13 @@ impl Querier {
     /// Executes a subquery on the local data, and adds warnings about stored data that may be missing.
     pub(crate) async fn read_own<Q: Subquery>(
         &self,
-        question: &Q,
-        piece: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        subquery: &Q,
+        context: &SubqueryContext,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Q::Found, QueryError> {
         let began = self.index.moment();
-        let found = self.read_with_repair(question, piece, notes).await?;
-        self.warn_about_storage(question.range(), piece, began, notes).await?;
+        let found = self.read_with_repair(subquery, context, diagnostics).await?;
+        self.warn_about_storage(subquery.range(), context, began, diagnostics).await?;
         Ok(found)
     }
 
@@ -197,30 +197,30 @@ impl Querier {
     async fn warn_about_storage(
         &self,
         range: TimeRange,
-        piece: &SubqueryContext,
+        context: &SubqueryContext,
         began: u64,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<(), QueryError> {
         for loss in self.packs.damage().wal_losses(range) {
             let days = Days::Span(loss.first.map(|time| Day::of(time).0), Some(Day::of(loss.last).0));
-            notes.warnings.add_gaps([Gap::new(Cause::DamagedWal, days).naming([loss.description()])]);
+            diagnostics.warnings.add_gaps([Gap::new(Cause::DamagedWal, days).naming([loss.description()])]);
         }
 
         let restore = lock(&self.unfinished_restore).clone();
-        notes.warnings.add_gaps(restore.and_then(|gap| piece.scope(range).overlap(gap)));
+        diagnostics.warnings.add_gaps(restore.and_then(|gap| context.scope(range).overlap(gap)));
 
         let is_read = |tenant: &str, held: TimeRange| {
-            piece.asker.tenants.iter().any(|read| **read == *tenant)
+            context.query.tenants.iter().any(|read| **read == *tenant)
                 && held.first <= range.last
                 && range.first <= held.last
         };
-        self.deletes.held(is_read).into_iter().for_each(|text| notes.warnings.add(text));
+        self.deletes.held(is_read).into_iter().for_each(|text| diagnostics.warnings.add(text));
 
         // Check after the read, so that days that it found corrupt are reported as incomplete.
         let index = self.index.clone();
-        let piece = piece.clone();
-        let look = move || index_gaps(&index, &piece.scope(range), began);
-        notes.warnings.add_gaps(self.env.exec.run(Lane::Disk, look).await?);
+        let context = context.clone();
+        let look = move || index_gaps(&index, &context.scope(range), began);
+        diagnostics.warnings.add_gaps(self.env.exec.run(Lane::Disk, look).await?);
         Ok(())
     }
 }

@@ -22,16 +22,16 @@ impl Querier {
     /// Reads from this node's data. If a pack is not repaired in time, the result has a warning about it.
     pub(crate) async fn read_with_repair<Q: Subquery>(
         &self,
-        question: &Q,
-        piece: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        subquery: &Q,
+        context: &SubqueryContext,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Q::Found, QueryError> {
-        let (damage, deadline) = (self.packs.damage(), Instant::now() + piece.asker.timeout / 2);
+        let (damage, deadline) = (self.packs.damage(), Instant::now() + context.query.timeout / 2);
         let (mut reads, mut failed, mut awaited) = (0, BTreeSet::new(), BTreeSet::new());
         loop {
-            let (failures, mut attempt) = (damage.query_failures(), notes.clone());
+            let (failures, mut attempt) = (damage.query_failures(), diagnostics.clone());
             let began = self.index.moment();
-            let found = question.read(self, piece, &mut attempt).await?;
+            let found = subquery.read(self, context, &mut attempt).await?;
             reads += 1;
             // This includes failures of concurrent queries, which cost an unnecessary read at worst.
             let mut keys = damage.query_failures_since(failures);
@@ -53,7 +53,7 @@ impl Querier {
                     continue;
                 }
             }
-            *notes = attempt;
+            *diagnostics = attempt;
             return Ok(found);
         }
     }

@@ -21,9 +21,9 @@ use crate::response::diagnostics::WireDiagnostics;
 /// A subquery and its context.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Message<W> {
-    piece: WireContext,
+    context: WireContext,
     /// The subquery.
-    pub question: W,
+    pub subquery: W,
 }
 
 /// The wire format of [`SubqueryContext`].
@@ -43,7 +43,7 @@ struct WireContext {
 #[derive(Debug, Encode, Decode)]
 pub enum Frame<I> {
     /// The diagnostics, which are sent first.
-    Notes(WireDiagnostics),
+    Diagnostics(WireDiagnostics),
     /// Part of the result.
     Item(I),
     /// The query itself failed, and would fail on any other node.
@@ -57,29 +57,33 @@ pub enum Frame<I> {
 
 impl<W> Message<W> {
     /// Creates the message for a subquery and its context.
-    pub fn new(piece: &SubqueryContext, question: W) -> Self {
-        let asker = &piece.asker;
-        let levels = |tenant: &Arc<str>| asker.levels.get(tenant)?.as_deref().map(WireLevels::from);
-        let limits = &asker.limits;
+    pub fn new(context: &SubqueryContext, subquery: W) -> Self {
+        let query_context = &context.query;
+        let levels = |tenant: &Arc<str>| query_context.levels.get(tenant)?.as_deref().map(WireLevels::from);
+        let limits = &query_context.limits;
         let limits =
             [limits.answer_series_max, limits.leaf_series_max, limits.points_max, limits.leaf_bytes_max];
-        let piece = WireContext {
-            tenants: asker.tenants.iter().map(|tenant| (tenant.to_string(), levels(tenant))).collect(),
-            explain: asker.explain,
+        let context = WireContext {
+            tenants: query_context
+                .tenants
+                .iter()
+                .map(|tenant| (tenant.to_string(), levels(tenant)))
+                .collect(),
+            explain: query_context.explain,
             limits: limits.map(|limit| limit as u64),
-            ranges: piece.share.arcs(),
-            now: piece.now,
-            unconfirmed: piece.unconfirmed.iter().map(sent).collect(),
+            ranges: context.share.arcs(),
+            now: context.now,
+            unconfirmed: context.unconfirmed.iter().map(sent).collect(),
         };
-        Message { piece, question }
+        Message { context, subquery }
     }
 
     /// Validates and returns the context. `timeout` is the query's remaining time.
     ///
     /// # Errors
     /// The message contains invalid values.
-    pub fn piece(&self, timeout: Duration) -> Result<SubqueryContext, MessageError> {
-        let sent = &self.piece;
+    pub fn context(&self, timeout: Duration) -> Result<SubqueryContext, MessageError> {
+        let sent = &self.context;
         let ascend = |pair: &[(String, Option<WireLevels>)]| pair[0].0 < pair[1].0;
         if sent.tenants.is_empty() || !sent.tenants.windows(2).all(ascend) {
             return Err(malformed("the tenants are not in ascending order"));
@@ -94,9 +98,9 @@ impl<W> Message<W> {
         // This node's memory budget applies too, regardless of the request.
         let limits = EvalLimits { answer_series_max, leaf_series_max, points_max, leaf_bytes_max };
         let levels = tenants.iter().cloned().zip(levels).collect();
-        let asker = QueryContext { tenants, levels, limits, timeout, explain: sent.explain };
+        let context = QueryContext { tenants, levels, limits, timeout, explain: sent.explain };
         Ok(SubqueryContext {
-            asker: Arc::new(asker),
+            query: Arc::new(context),
             share: TokenRangeSet::of_arcs(&sent.ranges),
             now: sent.now,
             unconfirmed: sent.unconfirmed.iter().map(received).collect::<Result<_, _>>()?,
@@ -181,26 +185,26 @@ mod tests {
     use crate::subquery::selectors::LabelRequest;
     use crate::tail::cluster::{TailRequest, TailResponse};
 
-    fn piece() -> SubqueryContext {
+    fn context() -> SubqueryContext {
         let tenants: Vec<Arc<str>> = vec!["a".into(), "b".into()];
         let sources = LevelSources::new(vec!["prio".into()], 3);
         let levels = BTreeMap::from([(tenants[0].clone(), Some(sources.into())), (tenants[1].clone(), None)]);
         let timeout = Duration::from_secs(7);
-        let asker = QueryContext { tenants, levels, limits: EvalLimits::DEFAULT, timeout, explain: true };
+        let context = QueryContext { tenants, levels, limits: EvalLimits::DEFAULT, timeout, explain: true };
         let share = TokenRangeSet::of([TokenRange { first: Token(5), last: Token(9) }]);
         let push = PushId { origin: u64::MAX, sequence: 3 };
         let doubt = UnconfirmedItem::Push(push);
         let unconfirmed = vec![Unconfirmed { doubt, holder: "n1".parse().unwrap() }].into();
-        SubqueryContext { asker: Arc::new(asker), share, now: -1, unconfirmed }
+        SubqueryContext { query: Arc::new(context), share, now: -1, unconfirmed }
     }
 
     #[test]
     fn a_subquery_context_round_trips() {
-        let bytes = encode(&Message::new(&piece(), "what".to_owned())).unwrap();
+        let bytes = encode(&Message::new(&context(), "what".to_owned())).unwrap();
         let message: Message<String> = decode(&bytes).unwrap();
-        let read = message.piece(Duration::from_secs(7)).unwrap();
-        assert_eq!(format!("{read:?}"), format!("{:?}", piece()));
-        assert_eq!(message.question, "what");
+        let read = message.context(Duration::from_secs(7)).unwrap();
+        assert_eq!(format!("{read:?}"), format!("{:?}", context()));
+        assert_eq!(message.subquery, "what");
         let mut bytes = bytes.to_vec();
         for cut in 0..bytes.len() {
             assert!(decode::<Message<String>>(&bytes[..cut]).is_err());
@@ -211,13 +215,14 @@ mod tests {
 
     #[test]
     fn unsorted_tenants_are_rejected() {
-        let asker = QueryContext { tenants: vec!["b".into(), "a".into()], ..(*piece().asker).clone() };
-        let message = Message::new(&SubqueryContext { asker: Arc::new(asker), ..piece() }, ());
-        assert!(message.piece(Duration::ZERO).is_err());
-        let asker = QueryContext { tenants: Vec::new(), ..(*piece().asker).clone() };
+        let query_context =
+            QueryContext { tenants: vec!["b".into(), "a".into()], ..(*context().query).clone() };
+        let message = Message::new(&SubqueryContext { query: Arc::new(query_context), ..context() }, ());
+        assert!(message.context(Duration::ZERO).is_err());
+        let query_context = QueryContext { tenants: Vec::new(), ..(*context().query).clone() };
         assert!(
-            Message::new(&SubqueryContext { asker: Arc::new(asker), ..piece() }, ())
-                .piece(Duration::ZERO)
+            Message::new(&SubqueryContext { query: Arc::new(query_context), ..context() }, ())
+                .context(Duration::ZERO)
                 .is_err()
         );
     }
@@ -226,7 +231,7 @@ mod tests {
         #[test]
         fn any_bytes_are_decoded_within_bounds_or_rejected(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let bytes = [vec![1], bytes].concat();
-            let _ = decode::<Message<LogRequest>>(&bytes).map(|message| message.piece(Duration::ZERO));
+            let _ = decode::<Message<LogRequest>>(&bytes).map(|message| message.context(Duration::ZERO));
             let _ = decode::<Message<MetricRequest>>(&bytes);
             let _ = decode::<Message<LabelRequest>>(&bytes);
             let _ = decode::<Frame<FoundLines>>(&bytes);

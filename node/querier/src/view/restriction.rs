@@ -58,12 +58,12 @@ impl Querier {
     /// for it and the policy allows that, and otherwise the given ones.
     pub(crate) fn route<'s>(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         selectors: impl IntoIterator<Item = &'s [Matcher]>,
     ) -> Result<(Querier, QueryContext), QueryError> {
         let is_audit: Vec<bool> = selectors.into_iter().map(selects_audit).collect();
-        let Some(querier) = self.for_audit(&asker.tenants).filter(|_| is_audit.contains(&true)) else {
-            return Ok((self.clone(), asker.clone()));
+        let Some(querier) = self.for_audit(&context.tenants).filter(|_| is_audit.contains(&true)) else {
+            return Ok((self.clone(), context.clone()));
         };
         if is_audit.contains(&false) {
             return Err(QueryError::Bad(
@@ -72,8 +72,8 @@ impl Querier {
             ));
         }
         let tenant: Arc<str> = AUDIT_TENANT.into();
-        let levels = [(tenant.clone(), asker.levels.values().next().cloned().flatten())].into();
-        Ok((querier, QueryContext { tenants: vec![tenant], levels, ..asker.clone() }))
+        let levels = [(tenant.clone(), context.levels.values().next().cloned().flatten())].into();
+        Ok((querier, QueryContext { tenants: vec![tenant], levels, ..context.clone() }))
     }
 
     /// A querier for the audit records of these tenants, if the policy allows reading them.

@@ -81,13 +81,13 @@ impl Ruler {
             }
         };
         let mut trial = Trial { doubts: self.lint_warnings((group, rule), &expr), ..Trial::default() };
-        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
+        let context = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
         for log in log_queries(&expr) {
             // A recorded series may not exist until its rule has run.
             if log.selector.iter().any(|matcher| matcher.name == LABEL) {
                 continue;
             }
-            let missing = self.missing(&asker, log, TimeRange { first: from, last: to }).await;
+            let missing = self.missing(&context, log, TimeRange { first: from, last: to }).await;
             trial.doubts.extend(missing.filter(|missing| !trial.doubts.contains(missing)));
         }
         if rule.alert.is_empty() {
@@ -104,14 +104,14 @@ impl Ruler {
         // Align the last evaluation with the end of the range, so that the most recent lines count.
         let to = to.saturating_add(MILLISECOND - 1) / MILLISECOND * MILLISECOND;
         let from = to.saturating_sub(to.saturating_sub(from) / step * step);
-        let series = match self.past_series(&asker, &expr, (from, to, step)).await {
+        let series = match self.past_series(&context, &expr, (from, to, step)).await {
             Ok((series, missing)) => {
                 trial.is_incomplete = !missing.is_empty();
                 series
             }
             Err(problem) => return Trial { problem, ..trial },
         };
-        trial.doubts.extend(Box::pin(self.unused_grouping(&asker, &expr, &series, (from, to, step))).await);
+        trial.doubts.extend(Box::pin(self.unused_grouping(&context, &expr, &series, (from, to, step))).await);
         match self.replay((group, rule), series, (from, to, step)).await {
             Ok(rehearsal) => trial.rehearsal = rehearsal,
             Err(problem) => return Trial { problem, ..trial },
@@ -119,7 +119,7 @@ impl Ruler {
         let last: &mut [Alert] = &mut trial.rehearsal.alerts;
         let skipped = last.len().saturating_sub(EVIDENCE_MAX);
         for alert in &mut last[skipped..] {
-            if let Some(proof) = self.proof(&asker, &expr, alert, alert.fired_at).await {
+            if let Some(proof) = self.proof(&context, &expr, alert, alert.fired_at).await {
                 alert.proof = proof;
             }
         }
@@ -152,7 +152,7 @@ impl Ruler {
     /// The query failed.
     pub(super) async fn past_series(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         expr: &Expr,
         (from, to, step): (i64, i64, i64),
     ) -> Result<(Vec<Series>, Missing), String> {
@@ -160,8 +160,8 @@ impl Ruler {
         while start <= to {
             let end = to.min(start.saturating_add(step.saturating_mul(i64::from(STEPS_MAX) - 1)));
             let steps = Steps::range(start, end, step).map_err(|error| error.to_string())?;
-            let querier = self.querier(asker);
-            let answer = querier.numbers(asker, expr, &steps).await.map_err(|error| error.to_string())?;
+            let querier = self.querier(context);
+            let answer = querier.numbers(context, expr, &steps).await.map_err(|error| error.to_string())?;
             missing.add(&answer.warnings);
             if let Value::Numbers(QueryValue::Matrix(matrix)) = answer.value {
                 series.extend(matrix);

@@ -195,9 +195,9 @@ impl Ruler {
         };
         let until: i64 = self.parts.env.clock.now().max(end).saturating_add(CLOCK_LEAD);
         let query = LogQuery { log, start, end: until, limit: RECORDS_MAX, forward: false, interval: 0 };
-        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(AUDIT_TENANT)]);
+        let context = QueryContext::of(&self.parts.limits, &[Arc::from(AUDIT_TENANT)]);
         let querier: Querier = self.parts.querier.restricted(Arc::new(Policy::unrestricted()));
-        let result = Box::pin(querier.lines(&asker, query)).await?;
+        let result = Box::pin(querier.lines(&context, query)).await?;
 
         let mut warnings = texts_of(&result.warnings);
         warnings.extend(dropped_at.filter(|at| *at >= start).map(|at| {
@@ -222,16 +222,16 @@ impl Ruler {
 
     /// The alerts of these records with the lines that are still stored, and warnings about lines that could not be read.
     pub(crate) async fn with_lines(&self, tenant: &str, records: Vec<Record>) -> (Vec<Alert>, Vec<String>) {
-        let asker = &QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
+        let context = &QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
         let lookups =
-            stream::iter(records).map(|record: Record| Box::pin(self.alert_with_lines(asker, record)));
+            stream::iter(records).map(|record: Record| Box::pin(self.alert_with_lines(context, record)));
         let (alerts, warnings): (Vec<Alert>, Vec<Vec<String>>) =
             lookups.buffered(LOOKUPS_AT_ONCE).unzip().await;
 
         (alerts, warnings.concat())
     }
 
-    async fn alert_with_lines(&self, asker: &QueryContext, record: Record) -> (Alert, Vec<String>) {
+    async fn alert_with_lines(&self, context: &QueryContext, record: Record) -> (Alert, Vec<String>) {
         let mut alert: Alert = record.alert();
         let (Ok(Expr::Log(log)), Some(&start), Some(last)) =
             (Querier::parse(&record.query), record.lines.first(), record.lines.last())
@@ -241,7 +241,7 @@ impl Ruler {
 
         let end: i64 = last.saturating_add(1);
         let query = LogQuery { log, start, end, limit: record.lines.len(), forward: false, interval: 0 };
-        match self.querier(asker).lines(asker, query).await {
+        match self.querier(context).lines(context, query).await {
             Ok(result) => {
                 if let Value::Lines(lines) = result.value {
                     alert.proof.lines =

@@ -186,8 +186,8 @@ impl Ruler {
         at: i64,
     ) -> Result<bool, String> {
         let interval = self.interval(group);
-        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
-        let (mut series, missing) = self.past_series(&asker, expr, (from, to, interval)).await?;
+        let context = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
+        let (mut series, missing) = self.past_series(&context, expr, (from, to, interval)).await?;
         if !fires_on_partial(expr) {
             if missing.affects_all(expr) {
                 return Ok(true);
@@ -203,7 +203,7 @@ impl Ruler {
             (alert.late_at == at || is_replaying && alert.fired_at == at) && alert.proof.query.is_empty()
         };
         for alert in state.alerts.values_mut().filter(lacks_proof).take(EVIDENCE_MAX) {
-            if let Some(proof) = self.proof(&asker, expr, alert, alert.fired_at).await {
+            if let Some(proof) = self.proof(&context, expr, alert, alert.fired_at).await {
                 alert.proof = proof;
             }
         }

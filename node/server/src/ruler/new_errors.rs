@@ -250,9 +250,9 @@ impl Ruler {
     }
 
     async fn error_report(&self, tenant: &str, query: ErrorQuery) -> Result<ErrorReport, QueryError> {
-        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
+        let context = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
 
-        Client::Ruler.scope(Box::pin(errors::find(&self.querier(&asker), &asker, query))).await
+        Client::Ruler.scope(Box::pin(errors::find(&self.querier(&context), &context, query))).await
     }
 
     /// The query of a check or a sweep, and the held services. A sweep leaves those out, unless their wait is over.

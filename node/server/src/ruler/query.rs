@@ -65,10 +65,10 @@ pub(super) fn fires_on_partial(expr: &Expr) -> bool {
 impl Ruler {
     /// The querier for a rule. A backtest has the policy of its request. A stored rule reads all streams of its tenant and
     /// their audit records, because the API has checked its selectors against the policy of the user who saved it.
-    pub(super) fn querier(&self, asker: &QueryContext) -> Querier {
+    pub(super) fn querier(&self, context: &QueryContext) -> Querier {
         self.parts.querier.restricted(policy::current().unwrap_or_else(|| {
             let mut policy = Policy::default();
-            for tenant in &asker.tenants {
+            for tenant in &context.tenants {
                 policy.allow(tenant.clone(), StreamFilter::default());
                 if self.parts.distributor.reserves_audit_label() {
                     policy.allow_audit(tenant.clone());
@@ -87,11 +87,11 @@ impl Ruler {
         at: i64,
     ) -> Result<Vec<Recorded>, EvaluationError> {
         let asked_at = at.saturating_sub(group.query_offset.unwrap_or(0));
-        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
+        let query_context = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
 
         // Recording rules that refer to each other would otherwise stay partial forever.
         let gaps = if rule.alert.is_empty() { Vec::new() } else { self.recorded_gaps(&name.tenant, expr) };
-        let (mut samples, warnings, missing) = self.samples(&asker, expr, asked_at, gaps).await?;
+        let (mut samples, warnings, missing) = self.samples(&query_context, expr, asked_at, gaps).await?;
 
         if let Some(since) = self.absences.update((&name.tenant, &rule.expr), &missing, asked_at) {
             self.note_returned_site(&name.tenant, since.saturating_sub(self.interval(group)), asked_at);
@@ -132,7 +132,7 @@ impl Ruler {
                 && alert.proof.to.saturating_add(EVIDENCE_TTL) <= at
         };
         for alert in state.alerts.values_mut().filter(lacks_proof).take(EVIDENCE_LOOKUPS_MAX) {
-            if let Some(proof) = self.proof(&asker, expr, alert, asked_at).await {
+            if let Some(proof) = self.proof(&query_context, expr, alert, asked_at).await {
                 alert.proof = proof;
             }
         }
@@ -164,11 +164,11 @@ impl Ruler {
         if !state.alerts.is_empty() {
             state.missing.clear();
         } else if state.missing_at.saturating_add(STREAM_CHECK_INTERVAL) <= at {
-            let asker = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
+            let context = QueryContext::of(&self.parts.limits, &[Arc::from(name.tenant.as_str())]);
             let range = TimeRange { first: at.saturating_sub(STREAM_CHECK_LOOKBACK), last: at };
             let mut missing = Vec::new();
             for log in log_queries(expr) {
-                missing.extend(self.missing(&asker, log, range).await);
+                missing.extend(self.missing(&context, log, range).await);
             }
             let missing = missing.join("; ");
             if missing != state.missing && !missing.is_empty() {
@@ -185,13 +185,13 @@ impl Ruler {
     /// The result of an expression at a time, and its warnings after the given ones.
     async fn samples(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         expr: &Expr,
         at: i64,
         mut warnings: Vec<String>,
     ) -> Result<(Vec<Sample>, Vec<String>, Missing), EvaluationError> {
-        let querier = self.querier(asker);
-        let answer = Client::Ruler.scope(querier.numbers(asker, expr, &Steps::instant(at))).await;
+        let querier = self.querier(context);
+        let answer = Client::Ruler.scope(querier.numbers(context, expr, &Steps::instant(at))).await;
         let answer = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
 
         let samples = match answer.value {
@@ -218,7 +218,7 @@ impl Ruler {
     /// The most recent lines of an alert. Returns `None` if they are unavailable; the alert is then sent without them.
     pub(super) async fn proof(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         expr: &Expr,
         alert: &Alert,
         at: i64,
@@ -227,7 +227,7 @@ impl Ruler {
         let evidence = Evidence::of(expr, &alert.series, at).filter(|_| limit > 0)?;
         let (query, from, to) = (evidence.query(), evidence.start, evidence.end);
         let asked = LogQuery { log: evidence.log, start: from, end: to, limit, forward: false, interval: 0 };
-        let lines = match self.querier(asker).lines(asker, asked).await.map(|answer| answer.value) {
+        let lines = match self.querier(context).lines(context, asked).await.map(|answer| answer.value) {
             Ok(Value::Lines(lines)) => {
                 lines.iter().rev().map(|found| line(found.timestamp, &found.line)).collect()
             }

@@ -19,9 +19,9 @@ impl Ruler {
     /// The label names of all streams of a tenant, or `None` if some may be missing. They must not be sent to a client,
     /// because its policy does not apply.
     pub(crate) async fn stored_labels(&self, tenant: Arc<str>) -> Option<BTreeSet<String>> {
-        let asker = QueryContext::of(&self.parts.limits, &[tenant]);
+        let context = QueryContext::of(&self.parts.limits, &[tenant]);
         let querier = self.parts.querier.restricted(Arc::new(Policy::unrestricted()));
-        let names = querier.label_names(&asker, &[], TimeRange::ALL).await.ok()?;
+        let names = querier.label_names(&context, &[], TimeRange::ALL).await.ok()?;
 
         names.warnings.is_empty().then_some(names.found)
     }
@@ -29,18 +29,18 @@ impl Ruler {
     /// Returns a warning if the selector, or a search term on a label, matches no stream.
     pub(super) async fn missing(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         log: &LogExpr,
         range: TimeRange,
     ) -> Option<String> {
-        match Box::pin(self.missing_stream(asker, &log.selector, range)).await {
-            None => Box::pin(self.missing_value(asker, log, range)).await,
+        match Box::pin(self.missing_stream(context, &log.selector, range)).await {
+            None => Box::pin(self.missing_value(context, log, range)).await,
             warning => warning,
         }
     }
 
     /// Whether a query is sure to have no lines.
-    async fn is_empty(&self, asker: &QueryContext, log: LogExpr, range: TimeRange) -> bool {
+    async fn is_empty(&self, context: &QueryContext, log: LogExpr, range: TimeRange) -> bool {
         let any = LogQuery {
             log,
             start: range.first,
@@ -49,7 +49,7 @@ impl Ruler {
             forward: false,
             interval: 0,
         };
-        let result = self.querier(asker).lines(asker, any).await;
+        let result = self.querier(context).lines(context, any).await;
         result.is_ok_and(|result| {
             result.warnings.is_empty() && matches!(result.value, Value::Lines(lines) if lines.is_empty())
         })
@@ -57,16 +57,22 @@ impl Ruler {
 
     async fn missing_stream(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         selector: &[Matcher],
         range: TimeRange,
     ) -> Option<String> {
-        if !self.is_empty(asker, LogExpr { selector: selector.to_vec(), stages: Vec::new() }, range).await {
+        if !self.is_empty(context, LogExpr { selector: selector.to_vec(), stages: Vec::new() }, range).await {
             return None;
         }
         for matcher in selector.iter().filter(|matcher| matches!(matcher.op, MatchOp::Equal | MatchOp::Regex))
         {
-            if self.querier(asker).series(asker, &[vec![matcher.clone()]], range).await.ok()?.found.is_empty()
+            if self
+                .querier(context)
+                .series(context, &[vec![matcher.clone()]], range)
+                .await
+                .ok()?
+                .found
+                .is_empty()
             {
                 return Some(unmatched(matcher));
             }
@@ -77,9 +83,10 @@ impl Ruler {
         ))
     }
 
-    async fn missing_value(&self, asker: &QueryContext, log: &LogExpr, range: TimeRange) -> Option<String> {
-        let querier = self.querier(asker);
-        let notes = StoredLogs { querier: &querier, asker, range }.notes(log, Checks::Labels).await;
+    async fn missing_value(&self, context: &QueryContext, log: &LogExpr, range: TimeRange) -> Option<String> {
+        let querier = self.querier(context);
+        let notes =
+            StoredLogs { querier: &querier, query_context: context, range }.notes(log, Checks::Labels).await;
 
         notes.into_iter().next().map(|note| note.message)
     }
@@ -87,9 +94,9 @@ impl Ruler {
     /// The notes for the searches of a rule. Unlike its lint warnings, they do not show that it is wrong.
     pub(crate) async fn search_notes(&self, tenant: &str, expr: &str, range: TimeRange) -> Vec<Note> {
         let Ok(expr) = Querier::parse(expr) else { return Vec::new() };
-        let asker = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
-        let querier = self.querier(&asker);
-        let logs = StoredLogs { querier: &querier, asker: &asker, range };
+        let context = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
+        let querier = self.querier(&context);
+        let logs = StoredLogs { querier: &querier, query_context: &context, range };
 
         let mut notes: Vec<Note> = Vec::new();
         for part in parts(&expr) {
@@ -107,7 +114,7 @@ impl Ruler {
     /// Returns a warning if a rule groups by a label that no series has. `result` is that of the whole expression.
     pub(super) async fn unused_grouping(
         &self,
-        asker: &QueryContext,
+        context: &QueryContext,
         expr: &Expr,
         result: &[Series],
         times: (i64, i64, i64),
@@ -125,7 +132,7 @@ impl Ruler {
         };
         absent(result)?;
         let (series, missing) =
-            self.past_series(asker, &Expr::Sample(aggregation.clone()), times).await.ok()?;
+            self.past_series(context, &Expr::Sample(aggregation.clone()), times).await.ok()?;
         let label = absent(&series).filter(|_| !series.is_empty() && missing.is_empty())?;
         Some(format!(
             "no series has the grouping label `{label}`, so it does not separate the lines; if it is a \

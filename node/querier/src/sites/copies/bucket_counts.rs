@@ -160,8 +160,8 @@ impl Subquery for BucketCounts {
     async fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        context: &SubqueryContext,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<CountsBySite, QueryError> {
         let (site, all_lines) = (querier.view.for_hub(), ["{}".to_owned()]);
         let span = Span { first: self.range.first, last: self.range.last.min(self.until), forward: true };
@@ -176,7 +176,7 @@ impl Subquery for BucketCounts {
             Box::new(move |task, scanner, into| counter.count(task, scanner, into)),
         )?;
         let mut found = CountsBySite::new();
-        for part in survey.run((querier, piece), (&self.selector, span), |_| true, notes).await? {
+        for part in survey.run((querier, context), (&self.selector, span), |_| true, diagnostics).await? {
             self.merge(part, &mut found)?;
         }
         Ok(found)

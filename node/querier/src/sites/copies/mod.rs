@@ -46,7 +46,7 @@ pub(super) struct Gaps {
     pub(super) ranges: RangesByStream,
     /// The site seems to have lost this many lines, so the ranges should contain as many copies.
     pub(super) lost_lines: u64,
-    pub(super) notes: QueryDiagnostics,
+    pub(super) diagnostics: QueryDiagnostics,
 }
 
 fn key(target: &Target) -> (String, String) {
@@ -88,7 +88,7 @@ impl Copies {
         }
         ranges::join(&mut within, usize::MAX);
         let subquery = StreamRanges { selector: originals.selector, streams: at_hub.streams.clone(), within };
-        let (held, notes) = call.ask(&subquery).await?;
+        let (held, diagnostics) = call.ask(&subquery).await?;
         let gaps = |token: &u64| {
             (*token, ranges::subtract(&subquery.within, held.ranges.get(token).map_or(&[], Vec::as_slice)))
         };
@@ -102,6 +102,6 @@ impl Copies {
                 .map(|(copies, originals)| copies.saturating_sub(originals))
                 .sum(),
         };
-        Ok(Gaps { ranges: at_hub.streams.iter().map(gaps).collect(), lost_lines, notes })
+        Ok(Gaps { ranges: at_hub.streams.iter().map(gaps).collect(), lost_lines, diagnostics })
     }
 }

@@ -141,15 +141,17 @@ impl Subquery for StreamRanges {
     async fn read(
         &self,
         querier: &Querier,
-        piece: &SubqueryContext,
-        notes: &mut QueryDiagnostics,
+        context: &SubqueryContext,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Coverage, QueryError> {
         let mut found = Coverage::default();
         for &(first, last) in &self.within {
             let span = Span { first, last, forward: true };
             let is_wanted = |task: &ScanTask| self.streams.contains(&task.stream.id.token());
-            let parts =
-                self.survey(span)?.run((querier, piece), (&self.selector, span), is_wanted, notes).await?;
+            let parts = self
+                .survey(span)?
+                .run((querier, context), (&self.selector, span), is_wanted, diagnostics)
+                .await?;
             parts.into_iter().try_for_each(|part| found.add(part.lines, part.ranges))?;
         }
         let share = self.share();

@@ -38,20 +38,21 @@ impl<T: Default + Send + 'static> Survey<T> {
         (querier, context): (&Querier, &SubqueryContext),
         (selector, span): (&[Matcher], Span),
         is_wanted: impl Fn(&ScanTask) -> bool + Send,
-        notes: &mut QueryDiagnostics,
+        diagnostics: &mut QueryDiagnostics,
     ) -> Result<Vec<T>, QueryError> {
         if span.first > span.last {
             return Ok(Vec::new());
         }
-        let (job, stats) = (Arc::new(self), notes.stats);
+        let (job, stats) = (Arc::new(self), diagnostics.stats);
         let mut workers = querier.workers(|| (Scanner::new(), T::default()));
         let mut batches = querier.choose(context, selector, &job.any_line, &[])?;
-        while let Some(mut tasks) = batches.next(span, notes).await? {
+        while let Some(mut tasks) = batches.next(span, diagnostics).await? {
             tasks.retain(&is_wanted);
             workers =
-                drive(&querier.env.exec, &querier.packs, &job, tasks, workers, &mut notes.warnings).await?;
+                drive(&querier.env.exec, &querier.packs, &job, tasks, workers, &mut diagnostics.warnings)
+                    .await?;
         }
-        notes.stats = stats;
+        diagnostics.stats = stats;
         Ok(workers.into_iter().map(|(_, result)| result).collect())
     }
 }

@@ -14,7 +14,7 @@ use grapevine_querier::changes::{
 use serde_json::{Value, json};
 
 use super::guard::{self, strictest};
-use super::query::asker;
+use super::query::query_context;
 use super::{estimate, partial};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::{Bounds, Params};
@@ -37,9 +37,15 @@ pub(crate) async fn changes(
     check_period(&service, &tenants, &log, selected).await?;
 
     let surroundings = Box::pin(surroundings(&service, &tenants, &headers, &log, selected, baseline)).await;
-    let report =
-        changes::compare(&service.querier, &asker(&service, &tenants), log, selected, baseline, surroundings)
-            .await?;
+    let report = changes::compare(
+        &service.querier,
+        &query_context(&service, &tenants),
+        log,
+        selected,
+        baseline,
+        surroundings,
+    )
+    .await?;
     let rows = |is_significant: bool| -> Value {
         let all = report
             .groups
@@ -111,7 +117,7 @@ pub(crate) async fn messages(
     let report = match selected.length() {
         ..=0 => Report::default(),
         _ => {
-            let context = asker(&service, &tenants);
+            let context = query_context(&service, &tenants);
             changes::messages(&service.querier, &context, log, selected, is_allowed.then_some(baseline))
                 .await?
         }

@@ -15,7 +15,7 @@ use grapevine_querier::response::warnings::add_distinct;
 use url::form_urlencoded::Serializer;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::query::{answer_range, asker, log_query};
+use super::query::{answer_range, log_query, query_context};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::{Bounds, Direction, Params, RangeParams};
 use crate::api::codec::request::Tenants;
@@ -114,7 +114,7 @@ pub async fn page(
             limit: MOMENT_LINES_MAX as u32,
             ..params.clone()
         };
-        let whole = service.querier.lines(&asker(service, tenants), log_query(log, &moment)).await?;
+        let whole = service.querier.lines(&query_context(service, tenants), log_query(log, &moment)).await?;
         *lines = lines_at_timestamp(whole.value)?;
         add_distinct(&mut answer.warnings, whole.warnings);
     } else {

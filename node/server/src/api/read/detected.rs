@@ -15,7 +15,7 @@ use grapevine_querier::{LogQuery, Querier};
 use serde_json::{Value as Json, json};
 
 use super::guard::{self, strictest};
-use super::query::{asker, selector, time_range};
+use super::query::{query_context, selector, time_range};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::{Bounds, Params};
 use crate::api::codec::request::Tenants;
@@ -95,7 +95,7 @@ async fn find(
     let Bounds { start, end } = guard::check_time(&limits, bounds, now)?;
     let limit_of_lines = line_limit.min(LINE_LIMIT_MAX) as usize;
     let query = LogQuery { log: log.clone(), start, end, limit: limit_of_lines, forward: false, interval: 0 };
-    let answer = service.querier.lines(&asker(service, tenants), query).await?;
+    let answer = service.querier.lines(&query_context(service, tenants), query).await?;
     let fields_max = match limited {
         Limited::Fields => limit as usize,
         // The requested field may be the last one. The memory budget still limits their number.
@@ -133,7 +133,7 @@ pub async fn labels(
 ) -> Result<Response, ApiError> {
     let range = time_range(&service, &tenants, &params)?;
     let LabelResult { found, warnings } =
-        service.querier.series(&asker(&service, &tenants), &[selector(&params)?], range).await?;
+        service.querier.series(&query_context(&service, &tenants), &[selector(&params)?], range).await?;
     hold_text(found.iter().map(|labels| labels.len() * size_of::<&str>()).sum())?;
     let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (name, value) in found.iter().flat_map(|labels| labels.iter()) {

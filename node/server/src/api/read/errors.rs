@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::changes::check_size;
 use super::guard::{self, strictest};
-use super::query::asker;
+use super::query::query_context;
 use super::{estimate, partial};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::{Bounds, Params};
@@ -49,7 +49,8 @@ pub(crate) async fn errors(
         Err(_) => start,
     };
 
-    let report: ErrorReport = errors::find(&service.querier, &asker(&service, &tenants), query).await?;
+    let report: ErrorReport =
+        errors::find(&service.querier, &query_context(&service, &tenants), query).await?;
     let body: Value = with_warning_fields(body(&report)?, &report.warnings);
     Ok(respond(&service.env.exec, &headers, &body).await)
 }

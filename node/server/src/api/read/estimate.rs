@@ -9,7 +9,7 @@ use grapevine_querier::label_queries::volume::Totals;
 use grapevine_storage::index::TimeRange;
 
 use super::guard::strictest;
-use super::query::asker;
+use super::query::query_context;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Bounds;
 use crate::api::codec::request::Tenants;
@@ -102,10 +102,10 @@ pub async fn check(
     if most == ReadLimits::default() {
         return Ok(());
     }
-    let asker = asker(service, tenants);
+    let context = query_context(service, tenants);
     let (mut bytes, mut chunks) = (0u64, 0u64);
     for SelectorRange { selector, range } in selector_ranges(expr, bounds) {
-        let found = service.querier.local().count(&asker, selector, range, Totals::new(range)).await?.found;
+        let found = service.querier.local().count(&context, selector, range, Totals::new(range)).await?.found;
         most.check_one(selector, &found)?;
         bytes = bytes.saturating_add(found.bytes);
         chunks = chunks.saturating_add(found.chunks);

@@ -11,7 +11,7 @@ use grapevine_querier::patterns::{PatternQuery, PatternResult};
 use serde_json::{Value, json};
 
 use super::guard::{self, strictest};
-use super::query::asker;
+use super::query::query_context;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
 use crate::api::codec::request::Tenants;
@@ -54,7 +54,7 @@ pub async fn patterns(
         }
     };
     let query = PatternQuery { log, start: bounds.start, end: bounds.end, step };
-    let answer = service.querier.patterns(&asker(&service, &tenants), query).await?;
+    let answer = service.querier.patterns(&query_context(&service, &tenants), query).await?;
     for pattern in answer.patterns.iter().take(PATTERNS_MAX) {
         hold_tree(8 + 2 * pattern.counts.len(), json_bytes_of(pattern.text.as_bytes()))?;
     }

@@ -41,7 +41,7 @@ impl From<QueryError> for ApiError {
 }
 
 /// Builds the query context: the tenants and their limits.
-pub fn asker(service: impl Into<QueryService>, tenants: &Tenants) -> QueryContext {
+pub fn query_context(service: impl Into<QueryService>, tenants: &Tenants) -> QueryContext {
     QueryContext::of(&service.into().limits, &tenants.0)
 }
 
@@ -68,7 +68,7 @@ pub async fn range(
         Some(cursor) => cursor::page(&service, &tenants, range, &cursor).await?,
     };
     strict::check_answer(&service, &answer)?;
-    partial::cut(&mut answer, asker(&service, &tenants).limits.answer_series_max);
+    partial::cut(&mut answer, query_context(&service, &tenants).limits.answer_series_max);
     volume_chart::name_levels(&mut answer, tags);
     let body = encode(
         &service,
@@ -138,21 +138,21 @@ pub async fn answer_range(
     params.bounds = guard::look_back(&limits, params.bounds, service.env.clock.now());
     guard::check_length(&limits, params.bounds)?;
     reach::check(service, tenants, &expr, params.bounds).await?;
-    let mut asker = QueryContext { explain: params.explain, ..asker(service, tenants) };
+    let mut context = QueryContext { explain: params.explain, ..query_context(service, tenants) };
     if params.in_part {
-        asker.limits.answer_series_max = usize::MAX;
+        context.limits.answer_series_max = usize::MAX;
     }
     match &expr {
         Expr::Log(log) => {
             guard::check_entries(&limits, params.limit)?;
             let query = log_query(log.clone(), &params);
-            Ok(service.querier.lines(&asker, query).await?)
+            Ok(service.querier.lines(&context, query).await?)
         }
         Expr::Sample(_) if params.bounds.end < params.bounds.start => Ok(QueryResult::nothing()),
         Expr::Sample(_) => {
             let bounds = align(params.bounds, params.step);
             let steps = Steps::range(bounds.start, bounds.end, params.step).map_err(QueryError::from)?;
-            Ok(service.querier.numbers(&asker, &expr, &steps).await?)
+            Ok(service.querier.numbers(&context, &expr, &steps).await?)
         }
     }
 }
@@ -195,11 +195,11 @@ pub async fn instant(
     guard::check_query(&limits, &expr)?;
     let at = Bounds { start: params.time, end: params.time };
     reach::check(&service, &tenants, &expr, at).await?;
-    let asker = QueryContext { explain: params.explain, ..asker(&service, &tenants) };
+    let context = QueryContext { explain: params.explain, ..query_context(&service, &tenants) };
     let answer = if guard::look_back(&limits, at, service.env.clock.now()).start > params.time {
         QueryResult::empty_vector()
     } else {
-        service.querier.numbers(&asker, &expr, &Steps::instant(params.time)).await?
+        service.querier.numbers(&context, &expr, &Steps::instant(params.time)).await?
     };
     strict::check_answer(&service, &answer)?;
     Ok(json_bytes(&service.env.exec, &headers, encode(&service, &headers, answer, false, None, None).await?)
@@ -242,7 +242,7 @@ pub async fn names(
     let service = &service.into();
     let range = time_range(service, tenants, params)?;
     let selector = selector(params)?;
-    Ok(service.querier.label_names(&asker(service, tenants), &selector, range).await?)
+    Ok(service.querier.label_names(&query_context(service, tenants), &selector, range).await?)
 }
 
 /// `/loki/api/v1/label/{name}/values`
@@ -267,7 +267,7 @@ pub async fn values(
     let service = &service.into();
     let range = time_range(service, tenants, params)?;
     let selector = selector(params)?;
-    Ok(service.querier.label_values(&asker(service, tenants), name, &selector, range).await?)
+    Ok(service.querier.label_values(&query_context(service, tenants), name, &selector, range).await?)
 }
 
 /// Builds the response. As in Loki, `data` is omitted if it is empty.
@@ -295,7 +295,7 @@ pub async fn series(
     let range = time_range(&service, &tenants, &params)?;
     let groups = selectors(&params)?;
     let LabelResult { found, warnings } =
-        service.querier.series(&asker(&service, &tenants), &groups, range).await?;
+        service.querier.series(&query_context(&service, &tenants), &groups, range).await?;
     hold_text(found.iter().map(|labels| labels_json_bytes(labels.iter())).sum())?;
     service.check_strict(&warnings)?;
 

@@ -13,7 +13,7 @@ use grapevine_storage::index::TimeRange;
 use serde_json::json;
 
 use super::guard::{self, strictest};
-use super::query::asker;
+use super::query::query_context;
 use super::{estimate, partial};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
@@ -43,13 +43,15 @@ pub(crate) async fn search_notes(
     if bounds.start < bounds.end && may_have_notes(log) {
         Box::pin(estimate::check(&service, &tenants, &expr, bounds)).await?;
 
-        let asker = asker(&service, &tenants);
+        let context = query_context(&service, &tenants);
         let range = TimeRange { first: bounds.start, last: bounds.end - 1 };
-        notes = StoredLogs { querier: &service.querier, asker: &asker, range }.notes(log, Checks::All).await;
+        notes = StoredLogs { querier: &service.querier, query_context: &context, range }
+            .notes(log, Checks::All)
+            .await;
     }
 
     let mut notes = Vec::from_iter(notes.iter().map(|note| json!(note)));
-    if let Some(message) = upgrade_note(&service.querier, &asker(&service, &tenants).tenants, log) {
+    if let Some(message) = upgrade_note(&service.querier, &query_context(&service, &tenants).tenants, log) {
         let search: &str = log.stages.iter().find_map(text_of).unwrap_or_default();
         notes.push(json!({"search": search, "message": message}));
     }

@@ -26,7 +26,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use super::guard::{self, strictest};
 use super::legacy;
-use super::query::{asker, categorize};
+use super::query::{categorize, query_context};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
 use crate::api::codec::request::Tenants;
@@ -204,7 +204,7 @@ async fn history(
     let start = guard::look_back(&strictest(service, tenants), bounds, now).start;
     let limit = tail_params.limit as usize;
     let query = LogQuery { log, start, end: i64::MAX, limit, forward: false, interval: 0 };
-    let answer = service.querier.lines(&asker(service, tenants), query).await;
+    let answer = service.querier.lines(&query_context(service, tenants), query).await;
     let answer = answer.map_err(|error| EndReason::Said(error.to_string()))?;
     match answer.value {
         Value::Lines(mut lines) => {

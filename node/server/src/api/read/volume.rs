@@ -19,7 +19,7 @@ use grapevine_storage::index::TimeRange;
 use serde_json::{Value as Json, json};
 
 use super::guard::{self, strictest};
-use super::query::asker;
+use super::query::query_context;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::{Bounds, Params};
 use crate::api::codec::request::Tenants;
@@ -48,7 +48,7 @@ async fn totals(service: &QueryService, tenants: &Tenants, params: &Params) -> R
     let range = params.range(service.env.clock.now())?;
     let selector = selector(params)?;
     let range = guarded(service, tenants, range.bounds)?;
-    Ok(service.querier.count(&asker(service, tenants), &selector, range, Totals::new(range)).await?)
+    Ok(service.querier.count(&query_context(service, tenants), &selector, range, Totals::new(range)).await?)
 }
 
 fn stats_of(totals: &Totals) -> Json {
@@ -142,8 +142,10 @@ pub async fn instant(
     let bounds = params.ascending_bounds(now)?;
     let range = guarded(&service, &tenants, bounds)?;
     let volumes = Volumes::new(volume_params.grouping, vec![range]);
-    let LabelResult { found, warnings } =
-        service.querier.count(&asker(&service, &tenants), &volume_params.selector, range, volumes).await?;
+    let LabelResult { found, warnings } = service
+        .querier
+        .count(&query_context(&service, &tenants), &volume_params.selector, range, volumes)
+        .await?;
     let body = volume_response(largest(found, volume_params.limit)?, &[bounds.end]);
     Ok(respond(&service.env.exec, &headers, &service.warn_unless_strict(body, &warnings)?).await)
 }
@@ -161,8 +163,10 @@ pub async fn range(
     let parts = parts(range, read.step);
     let ends: Vec<i64> = parts.iter().map(|part| part.last).collect();
     let volumes = Volumes::new(volume_params.grouping, parts);
-    let LabelResult { found, warnings } =
-        service.querier.count(&asker(&service, &tenants), &volume_params.selector, range, volumes).await?;
+    let LabelResult { found, warnings } = service
+        .querier
+        .count(&query_context(&service, &tenants), &volume_params.selector, range, volumes)
+        .await?;
     let body = volume_response(largest(found, volume_params.limit)?, &ends);
     Ok(respond(&service.env.exec, &headers, &service.warn_unless_strict(body, &warnings)?).await)
 }

@@ -10,7 +10,7 @@ use grapevine_storage::index::Day;
 use proptest::prelude::{ProptestConfig, prop, proptest};
 use serde_json::{Value, json};
 
-use super::reference::{LABELS, NOW, Stored, asker, push};
+use super::reference::{LABELS, NOW, Stored, push, query_context};
 use crate::testbed::{SECOND, Testbed, with_params};
 
 const HOUR: i64 = 3600 * SECOND;
@@ -79,7 +79,7 @@ async fn an_error_is_new_unless_its_own_service_has_logged_it_on_some_host() {
     assert_eq!(rows(&bed, "").await, [&rare, SHOP[0], SHOP[1], &young]);
 
     let query = ErrorQuery { only_unusual: true, ..ErrorQuery::all(Period { start: NOW - HOUR, end: NOW }) };
-    let report = errors::find(&bed.node.querier, &asker(), query).await.unwrap();
+    let report = errors::find(&bed.node.querier, &query_context(), query).await.unwrap();
     assert_eq!(Vec::from_iter(report.rows.iter().map(|row| &row.service)), ["a.b|(c", "shop"]);
     assert!(report.is_complete && report.services.len() == 2, "{report:?}");
 }

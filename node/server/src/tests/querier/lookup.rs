@@ -9,7 +9,7 @@ use grapevine_querier::{LogQuery, Querier};
 use grapevine_storage::index::Day;
 use grapevine_storage::testdata::Random;
 
-use super::reference::asker;
+use super::reference::query_context;
 use crate::testbed::{Entry, SECOND, Testbed, with_params};
 
 pub(super) const NOW: i64 = 1_700_000_000 * SECOND;
@@ -50,7 +50,7 @@ pub(super) async fn lookup(bed: &Testbed, stages: &str) -> (Vec<i64>, u64) {
     let query = format!(r#"{{app=~".+"}} {stages}"#);
     let Expr::Log(log) = Querier::parse(&query).unwrap() else { panic!("{query} is a log query") };
     let query = LogQuery { log, start: START, end: NOW, limit: 100_000, forward: true, interval: 0 };
-    let result = bed.node.querier.lines(&asker(), query).await.unwrap();
+    let result = bed.node.querier.lines(&query_context(), query).await.unwrap();
     assert!(result.warnings.is_empty(), "{:?}", result.warnings);
     let Value::Lines(lines) = result.value else { panic!("a log query returns lines") };
     let mut timestamps = Vec::from_iter(lines.iter().map(|line| line.timestamp));

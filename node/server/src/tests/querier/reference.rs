@@ -134,7 +134,7 @@ pub(crate) const METRIC_QUERIES: [&str; 29] = [
     r#"sum by (u, l) (count_over_time({app=~".+"} | json u="user.id" | logfmt l="level" | drop __error__ [4m]))"#,
 ];
 
-pub(crate) fn asker() -> QueryContext {
+pub(crate) fn query_context() -> QueryContext {
     let tenant: Arc<str> = "fake".into();
     QueryContext {
         tenants: vec![tenant.clone()],
@@ -239,7 +239,7 @@ pub(crate) async fn check_lines(bed: &Testbed, reference: &[MemoryStream], query
         forward: window.direction == Direction::Forward,
         interval: window.interval as i64,
     };
-    let found = bed.node.querier.lines(&asker(), asked).await.unwrap();
+    let found = bed.node.querier.lines(&query_context(), asked).await.unwrap();
     let (found, expected) = (comparable(shown(found), &window), comparable(expected.collect(), &window));
     assert_eq!(found, expected, "{query} {window:?}");
 }
@@ -272,7 +272,7 @@ pub(crate) async fn check_numbers_of(
     let Expr::Sample(sample) = &expr else { panic!("{query} asks for numbers") };
     let plan = MetricPlan::new(sample, PlanOptions { discover_levels: true }).unwrap();
     let expected = metric_query(&plan, reference, steps, &LIMITS, &options());
-    let answer = querier.numbers(&asker(), &expr, steps).await;
+    let answer = querier.numbers(&query_context(), &expr, steps).await;
     let (expected, answer) = match (expected, answer) {
         (Ok(expected), Ok(answer)) => (expected, answer),
         (expected, answer) => {

@@ -9,7 +9,7 @@ use grapevine_querier::{LogQuery, Querier};
 use grapevine_storage::index::Day;
 use grapevine_storage::testdata::Random;
 
-use super::reference::asker;
+use super::reference::query_context;
 use crate::testbed::{Entry, SECOND, Testbed};
 
 const NOW: i64 = 1_700_000_000 * SECOND;
@@ -66,7 +66,7 @@ async fn run_query(bed: &Testbed, stage: &str, forward: bool) -> QueryResult {
     let query = format!(r#"{{app=~".+"}} {stage}"#);
     let Expr::Log(log) = Querier::parse(&query).unwrap() else { panic!("{query} asks for lines") };
     let asked = LogQuery { log, start: START, end: NOW, limit: 100_000, forward, interval: 0 };
-    let answer = bed.node.querier.lines(&asker(), asked).await.unwrap();
+    let answer = bed.node.querier.lines(&query_context(), asked).await.unwrap();
     assert!(answer.warnings.is_empty(), "{:?}", answer.warnings);
     answer
 }
@@ -242,7 +242,7 @@ async fn a_limited_query_reads_only_as_many_days_as_it_needs() {
     for (limit, forward) in (1..=times.len()).flat_map(|limit| [(limit, true), (limit, false)]) {
         let asked =
             LogQuery { log: log.clone(), start: NOW - 20 * DAY, end: NOW, limit, forward, interval: 0 };
-        let answer = bed.node.querier.lines(&asker(), asked).await.unwrap();
+        let answer = bed.node.querier.lines(&query_context(), asked).await.unwrap();
         assert!(
             answer.stats.streams < 3 * limit as u64,
             "{} streams for {limit} lines",
@@ -347,7 +347,7 @@ async fn streams_that_fill_several_batches_count_once_and_give_their_first_and_l
     let Expr::Log(log) = Querier::parse(r#"{app=~".+"}"#).unwrap() else { panic!("it asks for lines") };
     for (forward, expected) in [(true, 0..5), (false, STREAMS - 5..STREAMS)] {
         let asked = LogQuery { log: log.clone(), start: START, end: NOW, limit: 5, forward, interval: 0 };
-        let answer = bed.node.querier.lines(&asker(), asked).await.unwrap();
+        let answer = bed.node.querier.lines(&query_context(), asked).await.unwrap();
         assert!(answer.stats.streams < STREAMS as u64, "later batches leave out what is too old or too new");
         let Value::Lines(lines) = answer.value else { panic!("lines were asked for") };
         let found: BTreeSet<i64> = lines.iter().map(|line| line.timestamp - START).collect();

@@ -325,7 +325,7 @@ async fn a_site_that_lies_or_floods_adds_a_warning_and_nothing_else() {
         QueryDiagnostics { stats: Stats { lines: u64::MAX, ..Stats::default() }, ..Default::default() };
     for (behavior, reason) in [
         (Behavior::Serves(fleet.sites[0].node.clone(), "south", &[]), "does not name this site"),
-        (Behavior::Repeats(encode(&Frame::<()>::Notes(notes.into_sent())).unwrap()), "needs more than"),
+        (Behavior::Repeats(encode(&Frame::<()>::Diagnostics(notes.into_sent())).unwrap()), "needs more than"),
         (Behavior::Fails(SiteError::Failed("\x1b[2J".repeat(9_999))), " [2J [2J"),
     ] {
         fleet.links.set("evil", behavior);

@@ -15,7 +15,7 @@ use proptest::prelude::{ProptestConfig, Strategy, prop, prop_oneof, proptest};
 use proptest::sample::select;
 
 use super::reference::{
-    LABELS, LENGTH, LIMITS, METRIC_QUERIES, NOW, START, STREAMS, Stored, asker, near, push, stored,
+    LABELS, LENGTH, LIMITS, METRIC_QUERIES, NOW, START, STREAMS, Stored, near, push, query_context, stored,
 };
 use crate::testbed::{SECOND, Testbed};
 
@@ -43,8 +43,8 @@ pub(super) async fn run_query(
     query: &str,
     steps: &Steps,
 ) -> Result<QueryResult, QueryError> {
-    let asker = QueryContext { limits, explain: true, ..asker() };
-    bed.node.querier.numbers(&asker, &Querier::parse(query).unwrap(), steps).await
+    let context = QueryContext { limits, explain: true, ..query_context() };
+    bed.node.querier.numbers(&context, &Querier::parse(query).unwrap(), steps).await
 }
 
 fn matrix(result: &QueryResult) -> &[Series] {

@@ -9,7 +9,7 @@ use grapevine_querier::response::result::Value;
 
 use super::tails::{follow, receive};
 use super::{TestCluster, everything, id, texts};
-use crate::tests::querier::reference::{LABELS, NOW, START, asker};
+use crate::tests::querier::reference::{LABELS, NOW, START, query_context};
 
 #[tokio::test]
 async fn queries_and_tails_find_a_value_on_every_node() {
@@ -27,9 +27,10 @@ async fn queries_and_tails_find_a_value_on_every_node() {
     assert_eq!(receive(&mut tail, expected.len()).await, expected);
     let count = Querier::parse(&format!("sum(count_over_time({query} [1d]))")).unwrap();
     for n in 0..3 {
-        let result = cluster.querier(n).lines(&asker(), everything(query, 100)).await.unwrap();
+        let result = cluster.querier(n).lines(&query_context(), everything(query, 100)).await.unwrap();
         assert_eq!(Vec::from_iter(texts(&result).into_iter().rev().map(|(_, line)| line)), expected);
-        let result = cluster.querier(n).numbers(&asker(), &count, &Steps::instant(NOW)).await.unwrap();
+        let result =
+            cluster.querier(n).numbers(&query_context(), &count, &Steps::instant(NOW)).await.unwrap();
         let Value::Numbers(QueryValue::Vector(samples)) = &result.value else { panic!("expected a vector") };
         assert_eq!((samples[0].value, result.warnings.len()), (expected.len() as f64, 0));
     }

@@ -24,9 +24,10 @@ async fn queries_that_need_each_others_memory_all_return_complete_results() {
     }
     let expr =
         Querier::parse(r#"count(sum by (user) (count_over_time({pod=~".+"} | logfmt [1m])))"#).unwrap();
-    let asker = QueryContext::of(&cluster.beds[0].node.limits, &["fake".into()]);
-    let (asker, steps) = (QueryContext { timeout: Duration::from_secs(300), ..asker }, Steps::instant(NOW));
-    let queries = (0..12).map(|n| cluster.querier(n % 2).numbers(&asker, &expr, &steps));
+    let context = QueryContext::of(&cluster.beds[0].node.limits, &["fake".into()]);
+    let (context, steps) =
+        (QueryContext { timeout: Duration::from_secs(300), ..context }, Steps::instant(NOW));
+    let queries = (0..12).map(|n| cluster.querier(n % 2).numbers(&context, &expr, &steps));
     for answer in join_all(queries).await {
         let answer = answer.unwrap();
         let Value::Numbers(grapevine_logql::series::QueryValue::Vector(samples)) = &answer.value else {

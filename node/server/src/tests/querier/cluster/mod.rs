@@ -43,8 +43,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::reference::{
-    Event, LABELS, LOG_QUERIES, METRIC_QUERIES, NOW, START, Stored, asker, check_lines, check_numbers, event,
-    push, reference, steps, stored, window,
+    Event, LABELS, LOG_QUERIES, METRIC_QUERIES, NOW, START, Stored, check_lines, check_numbers, event, push,
+    query_context, reference, steps, stored, window,
 };
 use crate::testbed::{SECOND, Testbed};
 
@@ -260,21 +260,21 @@ async fn label_queries_return_the_same_result_on_every_node() {
     ];
     let volumes = || Volumes::new(grouping.clone(), parts.clone());
     for n in 0..3 {
-        let (querier, asker) = (cluster.querier(n), asker());
-        let found = querier.label_names(&asker, &[], ALL).await.unwrap();
-        assert_eq!(found, alone.label_names(&asker, &[], ALL).await.unwrap());
-        let found = querier.label_values(&asker, "app", &selector, ALL).await.unwrap();
+        let (querier, context) = (cluster.querier(n), query_context());
+        let found = querier.label_names(&context, &[], ALL).await.unwrap();
+        assert_eq!(found, alone.label_names(&context, &[], ALL).await.unwrap());
+        let found = querier.label_values(&context, "app", &selector, ALL).await.unwrap();
         assert_eq!(found.found, ["api", "db", "web"].map(str::to_owned).into());
         let groups = [selector.clone(), Vec::new()];
-        let found = querier.series(&asker, &groups, ALL).await.unwrap();
-        assert_eq!(found, alone.series(&asker, &groups, ALL).await.unwrap());
+        let found = querier.series(&context, &groups, ALL).await.unwrap();
+        assert_eq!(found, alone.series(&context, &groups, ALL).await.unwrap());
         assert_eq!(found.found.len(), LABELS.len());
-        let found = querier.count(&asker, &selector, ALL, Totals::new(ALL)).await.unwrap().found;
-        let expected = alone.count(&asker, &selector, ALL, Totals::new(ALL)).await.unwrap().found;
+        let found = querier.count(&context, &selector, ALL, Totals::new(ALL)).await.unwrap().found;
+        let expected = alone.count(&context, &selector, ALL, Totals::new(ALL)).await.unwrap().found;
         assert_eq!(found.streams(), LABELS.len() as u64);
         assert_eq!((found.entries, found.bytes), (expected.entries, expected.bytes));
-        let found = querier.count(&asker, &selector, ALL, volumes()).await.unwrap().found.largest(9);
-        let expected = alone.count(&asker, &selector, ALL, volumes()).await.unwrap().found.largest(9);
+        let found = querier.count(&context, &selector, ALL, volumes()).await.unwrap().found.largest(9);
+        let expected = alone.count(&context, &selector, ALL, volumes()).await.unwrap().found.largest(9);
         let total = |volumes: &[grapevine_querier::label_queries::volume::Volume]| -> BTreeMap<_, u64> {
             volumes.iter().map(|(labels, parts)| (labels.clone(), parts.values().sum())).collect()
         };
@@ -294,8 +294,8 @@ async fn patterns_of_all_shards_are_merged() {
         end: NOW,
         step: 60 * SECOND,
     };
-    let expected = cluster.alone.node.querier.patterns(&asker(), query()).await.unwrap();
-    let found = cluster.querier(2).patterns(&asker(), query()).await.unwrap();
+    let expected = cluster.alone.node.querier.patterns(&query_context(), query()).await.unwrap();
+    let found = cluster.querier(2).patterns(&query_context(), query()).await.unwrap();
     assert_eq!(found.patterns, expected.patterns);
     assert_eq!(found.patterns[0].counts.values().sum::<u64>(), 200);
     assert_eq!(found.stats.lines_passed, 200);
@@ -305,19 +305,20 @@ async fn patterns_of_all_shards_are_merged() {
 async fn a_failed_node_is_replaced_by_the_next_replica_and_reported() {
     let mut cluster = TestCluster::of_three(2).await;
     cluster.push(some_lines(100), None).await;
-    let expected =
-        texts(&cluster.alone.node.querier.lines(&asker(), everything(r#"{app=~".+"}"#, 500)).await.unwrap());
+    let expected = texts(
+        &cluster.alone.node.querier.lines(&query_context(), everything(r#"{app=~".+"}"#, 500)).await.unwrap(),
+    );
     assert_eq!(expected.len(), 100);
     let retried = || cluster.beds[0].node.metrics.pieces_retried.get();
     // The cluster still considers the node alive.
     cluster.peers[2].close().await;
-    let answer = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 500)).await.unwrap();
+    let answer = cluster.querier(0).lines(&query_context(), everything(r#"{app=~".+"}"#, 500)).await.unwrap();
     assert_eq!(texts(&answer), expected);
     let lost = unreached(&id(2));
     assert_eq!(texts_of(&answer.warnings), std::slice::from_ref(&lost));
     assert_eq!(retried(), 1);
     let sum = Querier::parse(r#"sum(count_over_time({app=~".+"}[1h]))"#).unwrap();
-    let answer = cluster.querier(0).numbers(&asker(), &sum, &Steps::instant(NOW)).await.unwrap();
+    let answer = cluster.querier(0).numbers(&query_context(), &sum, &Steps::instant(NOW)).await.unwrap();
     let Value::Numbers(grapevine_logql::series::QueryValue::Vector(samples)) = &answer.value else {
         panic!()
     };
@@ -325,7 +326,7 @@ async fn a_failed_node_is_replaced_by_the_next_replica_and_reported() {
     // Once the node is known to be dead, queries do not wait for it, but they still warn.
     cluster.see(|peer| peer.live &= peer.id != id(2));
     let before = retried();
-    let found = cluster.querier(0).label_names(&asker(), &[], ALL).await.unwrap();
+    let found = cluster.querier(0).label_names(&query_context(), &[], ALL).await.unwrap();
     assert_eq!((texts_of(&found.warnings), retried()), (vec![lost], before));
 }
 
@@ -336,7 +337,8 @@ async fn data_held_only_by_dead_nodes_is_missing_and_they_are_reported() {
     let dead = cluster.owners(0)[0];
     cluster.see(|peer| peer.live &= peer.id != id(dead));
     let asked = (dead + 1) % 3;
-    let answer = cluster.querier(asked).lines(&asker(), everything(r#"{app=~".+"}"#, 500)).await.unwrap();
+    let answer =
+        cluster.querier(asked).lines(&query_context(), everything(r#"{app=~".+"}"#, 500)).await.unwrap();
     assert!(texts(&answer).len() < 100);
     assert_eq!(texts_of(&answer.warnings), [unreached(&id(dead))]);
 }
@@ -350,9 +352,12 @@ async fn results_with_many_items_arrive_complete_and_in_order() {
     cluster.push((0..800).map(long).collect(), None).await;
     for limit in [800, 70] {
         let query = || everything(r#"{app=~".+"}"#, limit);
-        let expected = texts(&cluster.alone.node.querier.lines(&asker(), query()).await.unwrap());
+        let expected = texts(&cluster.alone.node.querier.lines(&query_context(), query()).await.unwrap());
         assert_eq!(expected.len(), limit);
-        assert!(texts(&cluster.querier(1).lines(&asker(), query()).await.unwrap()) == expected, "{limit}");
+        assert!(
+            texts(&cluster.querier(1).lines(&query_context(), query()).await.unwrap()) == expected,
+            "{limit}"
+        );
     }
 }
 
@@ -361,12 +366,12 @@ async fn an_invalid_query_is_rejected_as_on_a_single_node() {
     let mut cluster = TestCluster::of_three(1).await;
     cluster.push(some_lines(100), None).await;
     let limits = EvalLimits { leaf_series_max: 2, ..EvalLimits::DEFAULT };
-    let asker = QueryContext { limits, ..asker() };
+    let context = QueryContext { limits, ..query_context() };
     let expr = Querier::parse(r#"count_over_time({app=~".+"}[1h])"#).unwrap();
     let steps = Steps::instant(NOW);
-    let expected = cluster.alone.node.querier.numbers(&asker, &expr, &steps).await.unwrap_err();
+    let expected = cluster.alone.node.querier.numbers(&context, &expr, &steps).await.unwrap_err();
     for n in 0..3 {
-        let found = cluster.querier(n).numbers(&asker, &expr, &steps).await.unwrap_err();
+        let found = cluster.querier(n).numbers(&context, &expr, &steps).await.unwrap_err();
         assert_eq!((found.status(), found.to_string()), (expected.status(), expected.to_string()));
     }
 }
@@ -375,8 +380,8 @@ async fn an_invalid_query_is_rejected_as_on_a_single_node() {
 async fn explain_reports_what_each_node_read() {
     let mut cluster = TestCluster::of_three(3).await;
     cluster.push(some_lines(100), None).await;
-    let asker = QueryContext { explain: true, ..asker() };
-    let answer = cluster.querier(0).lines(&asker, everything(r#"{app=~".+"}"#, 500)).await.unwrap();
+    let context = QueryContext { explain: true, ..query_context() };
+    let answer = cluster.querier(0).lines(&context, everything(r#"{app=~".+"}"#, 500)).await.unwrap();
     for n in 0..3 {
         let head = format!("node `{}` reads 33.3% of the ring, in ", id(n));
         assert!(answer.explain.iter().any(|line| line.starts_with(&head)), "{:#?}", answer.explain);
@@ -457,7 +462,7 @@ async fn hooked(
 #[tokio::test]
 async fn every_replica_gets_the_unconfirmed_pushes_before_it_reads() {
     let (cluster, mut heard, _drops) = hooked(false).await;
-    let answer = cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 5)).await.unwrap();
+    let answer = cluster.querier(0).lines(&query_context(), everything(r#"{app=~".+"}"#, 5)).await.unwrap();
     assert_eq!(texts_of(&answer.warnings), ["who knows", "a holder is gone"]);
     let mut told = Vec::new();
     for _ in 0..3 {
@@ -470,8 +475,8 @@ async fn every_replica_gets_the_unconfirmed_pushes_before_it_reads() {
 #[tokio::test]
 async fn cancelling_a_query_cancels_its_subqueries() {
     let (cluster, mut heard, mut drops) = hooked(true).await;
-    let asker = asker();
-    let query = cluster.querier(0).lines(&asker, everything(r#"{app=~".+"}"#, 5));
+    let context = query_context();
+    let query = cluster.querier(0).lines(&context, everything(r#"{app=~".+"}"#, 5));
     let mut reading = BTreeSet::new();
     {
         tokio::pin!(query);
@@ -492,8 +497,8 @@ async fn cancelling_a_query_cancels_its_subqueries() {
 #[tokio::test]
 async fn a_hanging_node_delays_a_query_only_until_its_timeout() {
     let (cluster, ..) = hooked(true).await;
-    let asker = QueryContext { timeout: Duration::from_millis(300), ..asker() };
-    let error = cluster.querier(0).lines(&asker, everything(r#"{app=~".+"}"#, 5)).await.unwrap_err();
+    let context = QueryContext { timeout: Duration::from_millis(300), ..query_context() };
+    let error = cluster.querier(0).lines(&context, everything(r#"{app=~".+"}"#, 5)).await.unwrap_err();
     assert_eq!(error.status(), 504);
 }
 
@@ -506,8 +511,8 @@ async fn a_node_that_does_not_serve_reads_yet_queries_the_others() {
             peer.profile.state = State::Joining;
         }
     });
-    let asker = QueryContext { explain: true, ..asker() };
-    let answer = cluster.querier(0).lines(&asker, everything(r#"{app=~".+"}"#, 500)).await.unwrap();
+    let context = QueryContext { explain: true, ..query_context() };
+    let answer = cluster.querier(0).lines(&context, everything(r#"{app=~".+"}"#, 500)).await.unwrap();
     assert_eq!((texts(&answer).len(), &texts_of(&answer.warnings)[..]), (60, &[][..]));
     assert!(!answer.explain.iter().any(|line| line.starts_with("`n1`")), "{:#?}", answer.explain);
 }
@@ -545,8 +550,10 @@ async fn subqueries_keep_their_client() {
     let cluster =
         TestCluster::with(&tokens, 3, |n| -> Arc<dyn ReadRepair> { Arc::new(ClientReporter(n)) }).await;
     for client in [Client::Ruler, Client::user("reader")] {
-        let result =
-            client.scope(cluster.querier(0).lines(&asker(), everything(r#"{app=~".+"}"#, 5))).await.unwrap();
+        let result = client
+            .scope(cluster.querier(0).lines(&query_context(), everything(r#"{app=~".+"}"#, 5)))
+            .await
+            .unwrap();
         let mut warnings = texts_of(&result.warnings);
         warnings.sort();
         assert_eq!(warnings, [0, 1, 2].map(|node| format!("{node} {client:?}")));

@@ -6,7 +6,8 @@ use grapevine_logql::series::QueryValue;
 
 use super::{
     LOG_QUERIES, METRIC_QUERIES, NOW, Querier, QueryContext, QueryResult, SECOND, START, Steps, Stored,
-    TestCluster, Value, asker, check_lines, check_numbers, everything, id, push, reference, stored, texts,
+    TestCluster, Value, check_lines, check_numbers, everything, id, push, query_context, reference, stored,
+    texts,
 };
 
 /// Three replicas that share scans of any size.
@@ -31,7 +32,7 @@ fn long_lines(count: i64) -> Vec<Stored> {
 }
 
 fn explaining() -> QueryContext {
-    QueryContext { explain: true, ..asker() }
+    QueryContext { explain: true, ..query_context() }
 }
 
 /// Counts all lines by their text, and checks the number.
