@@ -422,7 +422,7 @@ fn every_relative_link_leads_to_a_file_and_a_heading() {
             if !heading.is_empty() {
                 let text = prose(&std::fs::read_to_string(target).unwrap());
                 let is_heading = text.lines().any(|line| line.starts_with('#') && anchor(line) == heading);
-                assert!(is_heading || text.contains(&format!("<a id=\"{heading}\">")), "{name}: {link}");
+                assert!(is_heading, "{name}: {link}");
             }
         }
     }

@@ -25,8 +25,6 @@ pub(crate) fn page(arguments: &[String]) -> Option<Exit> {
     }
 
     let page = text(topic).filter(|_| help == "help")?;
-    // Anchors keep old links working in a browser, but a terminal would show them as text.
-    let page: String = page.split_inclusive('\n').filter(|line| !line.starts_with("<a id=")).collect();
     let mut command = definition();
     command.build();
     let own = command.find_subcommand_mut(topic).map(Command::render_long_help);
