@@ -1,4 +1,4 @@
-//! What the tests of all crates share. This crate is internal and has no stable API.
+//! What the tests of all crates share.
 //!
 //! It depends on every third-party crate of the workspace. Cargo selects the features of a dependency from the
 //! packages that it builds, so `cargo test -p A` and `cargo test -p B` would each compile their own variant. Every

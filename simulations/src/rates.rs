@@ -1,6 +1,4 @@
 //! The result of a seed search: how often each invariant is violated, and the exit code.
-//!
-//! This module serves the executable, and has no stable API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,6 +1,4 @@
 //! Authentication and authorization for the HTTP API: passwords, tokens, tenants and permissions.
-//!
-//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
 
 pub mod cookies;
 mod dn;

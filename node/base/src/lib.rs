@@ -1,6 +1,4 @@
 //! What all parts of a node share: the configuration, the runtime, telemetry and state files.
-//!
-//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
 
 pub mod clock;
 pub mod config;

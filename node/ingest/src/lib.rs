@@ -1,6 +1,4 @@
 //! The write path of one node: decoding and validating pushes, the WAL, heads, flushes and delete requests.
-//!
-//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
 
 pub mod deletes;
 pub mod ingester;

@@ -1,6 +1,4 @@
 //! The querier: plans queries, selects streams and chunks, scans them, and merges the results.
-//!
-//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
 
 pub mod changes;
 pub mod columns;

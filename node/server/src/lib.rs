@@ -1,6 +1,4 @@
 //! A whole node: replication, the compactor, the ruler, sites, backups and the HTTP API.
-//!
-//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
 
 pub mod api;
 pub(crate) mod audit;

@@ -1,7 +1,5 @@
 //! Selects the cryptography provider for the whole process, and verifies servers against a CA file. It also decodes text,
 //! which every crate that reads a credential or a log needs.
-//!
-//! This crate is internal and has no stable API. The node, the commands and the agent share it.
 
 pub mod advice;
 pub mod encoding;

@@ -1,6 +1,4 @@
 //! The attribute `#[compile_once]`.
-//!
-//! This crate is internal and has no stable API.
 
 use proc_macro::TokenStream;
 use quote::{format_ident, quote};

@@ -2,8 +2,6 @@
 //!
 //! `draw` makes a [`Plan`], and `site` runs it. Every response is compared with `model`, which has the promises of the
 //! manual, and knows the stored data only as `zgrep` would find it (`census`). `search` runs and shrinks many plans.
-//!
-//! This module serves the executable, and has no stable API.
 
 mod census;
 mod coverage;
