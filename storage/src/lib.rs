@@ -5,6 +5,7 @@
 #[cfg(not(target_pointer_width = "64"))]
 compile_error!("the index is memory-mapped and needs a 64-bit address space; build for a 64-bit target");
 
+pub mod backoff;
 pub mod chunk_store;
 pub mod columns;
 pub mod durable;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use tokio::time::Instant;
 
 use crate::{
@@ -9,11 +10,15 @@ use crate::{
     ring::Draw,
 };
 
+/// The delays before jitter. After these, it stays at the maximum.
+const DELAYS: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(BACKOFF_MIN).with_max_delay(BACKOFF_MAX).with_max_times(32);
+
 /// Exponential backoff with a limit. The wait is randomized over the upper half of its range, so that nodes that lost a
 /// peer at the same time do not all reconnect at once.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff {
-    failures: u32,
+    failures: usize,
     until: Option<Instant>,
 }
 
@@ -24,8 +29,7 @@ impl Backoff {
     }
 
     pub(crate) fn on_failure(&mut self, now: Instant, draw: &mut Draw) {
-        let full = BACKOFF_MIN.saturating_mul(1 << self.failures.min(16)).min(BACKOFF_MAX);
-        let half = full / 2;
+        let half = DELAYS.build().nth(self.failures).unwrap_or(BACKOFF_MAX) / 2;
         let spread = Duration::from_nanos(draw.below(half.as_nanos() as u64 + 1));
         self.failures = self.failures.saturating_add(1);
         self.until = Some(now + half + spread);

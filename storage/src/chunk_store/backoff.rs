@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::backoff;
+
 /// How often and for how long a request is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackoffPolicy {
@@ -43,9 +45,9 @@ impl Backoff {
     /// wait is between half of the current maximum and all of it, so that clients that failed together do not retry
     /// together.
     pub fn on_failure(&mut self, now: Duration, random: u64) -> Option<Duration> {
-        let doubled = 1u32.checked_shl(self.failures).unwrap_or(u32::MAX);
+        let bound = backoff::delay(self.policy.first, self.policy.longest, self.failures);
         self.failures = self.failures.saturating_add(1);
-        let bound = self.policy.first.saturating_mul(doubled).min(self.policy.longest);
+
         let wait = bound / 2 + (bound / 2).mul_f64(random as f64 / u64::MAX as f64);
         let waited = now.saturating_sub(self.began).saturating_add(wait);
         (waited <= self.policy.give_up_after).then_some(wait)

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grapevine_pipeline::host_protocol::CREDENTIAL_PREFIX;
@@ -60,13 +61,22 @@ pub struct Tls {
     pub trusts_anyone: bool,
 }
 
-/// The retry delays for a batch that failed.
+/// The delays between retries, such as those of a batch that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     /// The first wait; each further one is twice as long.
     pub min: Duration,
     /// The maximum delay.
     pub max: Duration,
+}
+
+impl Backoff {
+    /// The delay after a failure, without jitter.
+    pub(crate) fn delay(self, earlier_failures: usize) -> Duration {
+        let delays = ExponentialBuilder::new().with_min_delay(self.min).with_max_delay(self.max);
+
+        delays.with_max_times(32).build().nth(earlier_failures).unwrap_or(self.max)
+    }
 }
 
 /// A destination.

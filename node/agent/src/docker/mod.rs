@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::api::{Api, NotFound, TIMEOUT};
 use self::labels::{labels_of, text};
 use self::log::{Log, Outcome};
-use crate::config::Docker;
+use crate::config::{Backoff, Docker};
 use crate::run::book::{Book, Cursor};
 use crate::run::worker::Shared;
 
@@ -115,7 +115,8 @@ struct Container {
     status: String,
     /// When it is looked at again if nothing changes.
     due: Instant,
-    pause: Duration,
+    /// How many requests in a row failed or returned no new lines.
+    failures: usize,
 }
 
 struct Follower {
@@ -220,11 +221,11 @@ impl Follower {
             let backlog = daemon.shared.metrics.health.stream_gauge(&daemon.client);
             let mut log = Log::new(id.clone(), daemon.cursor(name, place), backlog);
             log.stopped_after = first_start;
-            Container { log: Some(log), status: String::new(), due: Instant::now(), pause: PAUSE_MIN }
+            Container { log: Some(log), status: String::new(), due: Instant::now(), failures: 0 }
         });
         // After an error the pause applies even to a container whose status keeps changing.
         let has_changed =
-            container.status != status && (container.pause == PAUSE_MIN || container.status.is_empty());
+            container.status != status && (container.failures == 0 || container.status.is_empty());
         let log = container.log.take_if(|_| has_changed || container.due <= Instant::now())?;
         container.status = status;
         Some(log)
@@ -254,7 +255,7 @@ impl Follower {
             Ok(_) => {}
         }
         let Some(container) = self.containers.get_mut(&log.id) else { return };
-        let pause = container.pause;
+        let pause = Backoff { min: PAUSE_MIN, max: PAUSE_MAX }.delay(container.failures);
         if let Some(error) = outcome.as_ref().err().filter(|error| !error.is::<NotFound>()) {
             let source = format!("the log of the container {}", log.name.trim_start_matches('/'));
             self.daemon.shared.metrics.health.handle_unreadable(
@@ -264,14 +265,15 @@ impl Follower {
             );
         }
 
-        let (wait, pause) = match outcome {
-            Ok(Outcome::Stopped) => (PAUSE_MAX, PAUSE_MIN),
-            Ok(Outcome::NoLog) => (100 * PAUSE_MAX, PAUSE_MAX),
-            Ok(Outcome::Running(true)) => (PAUSE_MIN, PAUSE_MIN),
-            Ok(Outcome::Running(false)) => (pause.min(self.daemon.config.period), (2 * pause).min(PAUSE_MAX)),
-            Err(_) => (pause, (2 * pause).min(PAUSE_MAX)),
+        let failures = container.failures.saturating_add(1);
+        let (wait, failures) = match outcome {
+            Ok(Outcome::Stopped) => (PAUSE_MAX, 0),
+            Ok(Outcome::NoLog) => (100 * PAUSE_MAX, usize::MAX),
+            Ok(Outcome::Running(true)) => (PAUSE_MIN, 0),
+            Ok(Outcome::Running(false)) => (pause.min(self.daemon.config.period), failures),
+            Err(_) => (pause, failures),
         };
-        (container.log, container.due, container.pause) = (Some(log), Instant::now() + wait, pause);
+        (container.log, container.due, container.failures) = (Some(log), Instant::now() + wait, failures);
     }
 
     /// Drops the positions of containers that were removed. One that merely fails a filter for a while keeps its own.

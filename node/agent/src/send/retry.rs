@@ -11,20 +11,21 @@ use crate::config::Backoff;
 #[derive(Debug)]
 pub struct Retry {
     backoff: Backoff,
-    next: Duration,
+    failures: usize,
     random: StdRng,
 }
 
 impl Retry {
     /// Starts at the minimum delay.
     pub fn new(backoff: Backoff, seed: u64) -> Retry {
-        Retry { backoff, next: backoff.min, random: StdRng::seed_from_u64(seed) }
+        Retry { backoff, failures: 0, random: StdRng::seed_from_u64(seed) }
     }
 
     /// Returns the delay after a failed attempt.
     pub fn wait(&mut self) -> Duration {
-        let wait = self.next;
-        self.next = (self.next * 2).min(self.backoff.max);
+        let wait = self.backoff.delay(self.failures);
+        self.failures = self.failures.saturating_add(1);
+
         wait.mul_f64(self.random.random_range(0.5..1.0))
     }
 }

@@ -9,6 +9,7 @@ use grapevine_cluster::rpc::message::{decode, plain_length};
 use grapevine_cluster::rpc::methods;
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::pipeline::Options;
+use grapevine_storage::backoff;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -41,12 +42,12 @@ pub(super) struct SiteTail {
 impl SiteTail {
     /// Stays subscribed until the tail ends. `ready` is dropped once the first attempt has succeeded or failed.
     pub(super) async fn run(self, ready: oneshot::Sender<()>) {
-        let (mut ready, mut pause) = (Some(ready), RETRY_MIN);
+        let (mut ready, mut failures) = (Some(ready), 0);
         while let Err(error) = self.listen(&mut ready).await {
             self.on_lost(&error);
             ready = None;
-            pause = if matches!(error, SiteError::Failed(_)) { RETRY_MAX.min(pause * 2) } else { RETRY_MIN };
-            sleep(pause).await;
+            failures = if matches!(error, SiteError::Failed(_)) { failures + 1 } else { 0 };
+            sleep(backoff::delay(RETRY_MIN, RETRY_MAX, failures)).await;
         }
     }
 

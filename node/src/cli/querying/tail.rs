@@ -12,6 +12,7 @@ use clap::Args;
 use futures_util::StreamExt;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_base::tls::trust;
+use grapevine_storage::backoff;
 use reqwest::StatusCode;
 use serde::Deserialize;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
@@ -96,22 +97,22 @@ pub(crate) async fn run(mut args: TailArgs) -> Result<Exit> {
     let mut tail =
         Tail { printer: Printer::for_stdout(args.format()), resume: Resume::new(SystemClock.now()) };
     let mut start = None;
-    let mut wait = RETRY_FIRST;
+    let mut failures = 0;
     loop {
         match tail.follow(&client, &args, start).await {
             Ok(()) => {}
             Err(Ended::Fatal(error)) => return Err(error),
             Err(Ended::Broken(error)) if start.is_none() && !tail.resume.has_begun() => return Err(error),
             Err(Ended::Broken(error)) => {
-                if wait == RETRY_FIRST {
+                if failures == 0 {
                     eprint_row(&format!("{error:#}; reconnecting"));
                 }
-                tokio::time::sleep(wait).await;
-                wait = (wait * 2).min(RETRY_MAX);
+                tokio::time::sleep(backoff::delay(RETRY_FIRST, RETRY_MAX, failures)).await;
+                failures += 1;
             }
         }
         if tail.resume.take_progress() {
-            wait = RETRY_FIRST;
+            failures = 0;
         }
         start = Some(tail.resume.begin_again());
     }

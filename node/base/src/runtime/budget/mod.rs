@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use grapevine_storage::backoff;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -199,7 +200,7 @@ impl Budget {
 
     /// Exponential backoff with jitter.
     fn pause(&self, ticket: Ticket) -> Duration {
-        let longest = (Duration::from_millis(50) * (1 << ticket.attempt.min(8))).min(PEER_PAUSE_MAX);
+        let longest = backoff::delay(Duration::from_millis(50), PEER_PAUSE_MAX, ticket.attempt);
         let dice = xxh3_64_with_seed(&ticket.request.to_le_bytes(), self.seed ^ u64::from(ticket.attempt));
         longest * (128 + u32::from(dice as u8 / 2)) / 256
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use grapevine_storage::backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -145,7 +146,8 @@ impl PackStates {
         let entry = self.damaged.entry(key.to_owned()).or_default();
         let is_new = entry.pack.reason.is_none() && reason.is_some();
         entry.pack.reason = reason.or(entry.pack.reason.take());
-        entry.delay = (entry.delay * 2).clamp(RETRY_MIN, delay_max);
+        // The limit depends on the verdict, so the backoff continues from the last delay.
+        entry.delay = backoff::delay(entry.delay, delay_max, 1).max(RETRY_MIN);
         entry.retry_at = Some(now + if entry.pack.acknowledged { RETRY_ACKNOWLEDGED } else { entry.delay });
         is_new
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use grapevine_ingest::ingester::Ingester;
+use grapevine_storage::backoff;
 use tokio::time::sleep;
 
 use super::DiskSpace;
@@ -13,7 +14,8 @@ use crate::packs::storage::Place;
 
 /// How long a replica may take to free its WAL after a flush, in seconds.
 const RECLAIM_SECONDS: u32 = 5;
-/// The wait after a flush that has freed nothing doubles up to this.
+/// The first and the longest wait after a flush that has freed nothing. The first such flush is repeated at once.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 impl DiskSpace {
@@ -24,7 +26,7 @@ impl DiskSpace {
 
     /// Flushes whenever a measurement of the disk asks for it, until the future is dropped.
     pub(crate) async fn flush_on_demand(&self, ingester: &Ingester) {
-        let mut delay = Duration::ZERO;
+        let mut failures = 0_u32;
 
         loop {
             self.flush_wanted.notified().await;
@@ -36,10 +38,11 @@ impl DiskSpace {
                 );
             }
             if self.awaits_wal_below(before).await {
-                delay = Duration::ZERO;
+                failures = 0;
             } else {
-                sleep(delay).await;
-                delay = (2 * delay).clamp(Duration::from_secs(5), RETRY_DELAY_MAX);
+                let delay = |earlier| backoff::delay(RETRY_DELAY_MIN, RETRY_DELAY_MAX, earlier);
+                sleep(failures.checked_sub(1).map_or(Duration::ZERO, delay)).await;
+                failures += 1;
             }
 
             // Pushes can resume at once. The worker reports a failed measurement.

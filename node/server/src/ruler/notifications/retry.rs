@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use grapevine_storage::backoff;
 use tokio::time::Instant;
 
 use super::history::DeliveryError;
@@ -94,7 +95,7 @@ impl DestinationStates {
         }
         let (failures, rejections) =
             self.outages.get(destination).map_or((0, 0), |outage| (outage.failures, outage.rejections));
-        let pause = (RETRY.0 * (1 << failures.min(10))).min(RETRY.1);
+        let pause = backoff::delay(RETRY.0, RETRY.1, failures);
         let outage = Outage {
             failures: failures.saturating_add(1),
             error: failure.into(),

@@ -5,6 +5,7 @@ pub(super) mod queue;
 use std::time::Duration;
 
 use grapevine_base::runtime::exec::Lane;
+use grapevine_storage::backoff;
 use tokio::time::sleep;
 
 use self::queue::Queue;
@@ -19,7 +20,7 @@ impl Ruler {
     pub(super) async fn send_series(&self) {
         let Some(queue) = &self.remote else { return };
         let exec = &self.parts.env.exec;
-        let mut pause = RETRY.0;
+        let mut failures = 0;
         loop {
             if let Err(error) = queue.open(exec).await {
                 tracing::warn!(
@@ -34,16 +35,16 @@ impl Ruler {
                 continue;
             };
             match self.send_write(queue, &name).await {
-                Ok(()) => pause = RETRY.0,
+                Ok(()) => failures = 0,
                 Err(SendError { is_final: true, reason }) => {
                     tracing::warn!(reason, "a remote write request failed permanently; dropped its samples");
                 }
                 Err(SendError { reason, .. }) => {
-                    if pause == RETRY.0 {
+                    if failures == 0 {
                         tracing::warn!(reason, "a remote write request failed; retrying");
                     }
-                    sleep(pause).await;
-                    pause = (pause * 2).min(RETRY.1);
+                    sleep(backoff::delay(RETRY.0, RETRY.1, failures)).await;
+                    failures += 1;
                     continue;
                 }
             }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_cluster::rpc::message::decode;
 use grapevine_querier::response::error::QueryError;
+use grapevine_storage::backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -56,15 +57,19 @@ impl Failure {
 
 /// A wait that doubles with each failure.
 #[derive(Debug, Default)]
-pub(super) struct Backoff(Option<(Instant, Duration)>);
+pub(super) struct Backoff {
+    failures: u32,
+    until: Option<Instant>,
+}
 
 impl Backoff {
     pub(super) fn on_failure(&mut self, longest: Duration) {
-        self.0 = Some((Instant::now(), self.0.map_or(BACKOFF_FIRST, |(_, wait)| longest.min(2 * wait))));
+        self.until = Some(Instant::now() + backoff::delay(BACKOFF_FIRST, longest, self.failures));
+        self.failures = self.failures.saturating_add(1);
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.0.is_none_or(|(since, wait)| since.elapsed() >= wait)
+        self.until.is_none_or(|until| Instant::now() >= until)
     }
 }
 
