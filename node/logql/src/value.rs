@@ -227,7 +227,8 @@ fn bytes(text: &str) -> Option<u64> {
     (number < 18_446_744_073_709_551_616.0).then_some(number as u64)
 }
 
-fn size_unit(unit: &str) -> Option<f64> {
+/// The bytes of a unit of size, such as `kB` or `Mi`.
+pub(crate) fn size_unit(unit: &str) -> Option<f64> {
     let mut chars = unit.chars().map(|c| c.to_ascii_lowercase());
     let exponent = match chars.next() {
         None => return Some(1.0),

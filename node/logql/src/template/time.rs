@@ -9,6 +9,7 @@ use jiff::{
 };
 
 use super::{layout, value::IntType};
+use crate::quantity::format_go_duration;
 
 pub(super) const NANOS_PER_SECOND: i64 = 1_000_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
@@ -267,41 +268,13 @@ pub(super) fn integer_name(number: i64, kind: IntType) -> Option<String> {
         IntType::Int | IntType::Int64 | IntType::Byte => None,
         IntType::Month => Some(name(&MONTHS, number.wrapping_sub(1), "Month")),
         IntType::Weekday => Some(name(&WEEKDAYS, number, "Weekday")),
-        IntType::Duration => Some(duration_text(number)),
+        IntType::Duration => Some(format_go_duration(number)),
     }
-}
-
-/// Go's `Duration.String`: `1h30m0s`, `1.5s`, `2ms`, `0s`.
-pub(super) fn duration_text(nanos: i64) -> String {
-    let sign = if nanos < 0 { "-" } else { "" };
-    let magnitude = nanos.unsigned_abs();
-    let unit = |per: u64, name: &str| format!("{sign}{}{name}", decimal(magnitude, per));
-    match magnitude {
-        0 => return "0s".to_owned(),
-        1..=999 => return unit(1, "ns"),
-        1_000..=999_999 => return unit(1_000, "µs"),
-        1_000_000..=999_999_999 => return unit(1_000_000, "ms"),
-        _ => {}
-    }
-    let seconds = format!("{}s", decimal(magnitude % 60_000_000_000, 1_000_000_000));
-    let minutes = magnitude / 60_000_000_000;
-    match (minutes / 60, minutes % 60) {
-        (0, 0) => format!("{sign}{seconds}"),
-        (0, minutes) => format!("{sign}{minutes}m{seconds}"),
-        (hours, minutes) => format!("{sign}{hours}h{minutes}m{seconds}"),
-    }
-}
-
-/// `value / per` without trailing zeros.
-fn decimal(value: u64, per: u64) -> String {
-    let width = per.ilog10() as usize;
-    let text = format!("{}.{:0width$}", value / per, value % per);
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Time, Zone, date_of, days_in, days_of, duration_text};
+    use super::{Time, Zone, date_of, days_in, days_of, format_go_duration};
 
     #[test]
     fn dates_and_days_are_inverse_over_four_centuries() {
@@ -340,7 +313,7 @@ mod tests {
 
     #[test]
     fn durations_print_as_in_go() {
-        let check = |nanos: i64, want: &str| assert_eq!(duration_text(nanos), want);
+        let check = |nanos: i64, want: &str| assert_eq!(format_go_duration(nanos), want);
         check(0, "0s");
         check(1, "1ns");
         check(1_100, "1.1µs");

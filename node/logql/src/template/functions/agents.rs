@@ -8,8 +8,9 @@ use super::collections::{entries, joined, list, text};
 use super::convert::to_int;
 use super::regex::{is_match, with_regex};
 use super::{Args, Env, Function, check_size, function, json, part, variadic};
+use crate::quantity::format_go_duration;
 use crate::quote::quote;
-use crate::template::time::{Time, Zone, duration_text};
+use crate::template::time::{Time, Zone};
 use crate::template::value::{
     IntType,
     Param::{self, Any, Int, Text},
@@ -154,7 +155,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     function("ago", &[Any], |env, args| {
         let nanos = Time::from_nanos(env.context.now()).nanos_since(&to_time(env, args.any(0)));
-        Ok(Value::owned(duration_text(nanos.saturating_add(500_000_000) / 1_000_000_000 * 1_000_000_000)))
+        Ok(Value::owned(format_go_duration(
+            nanos.saturating_add(500_000_000) / 1_000_000_000 * 1_000_000_000,
+        )))
     }),
 ];
 

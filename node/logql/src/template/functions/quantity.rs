@@ -5,7 +5,7 @@ use crate::template::{
     number,
     value::{Param::Text, Value},
 };
-use crate::value::parse_duration;
+use crate::value::{parse_duration, size_unit};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     function("bytes", &[Text], |_, args| parse_bytes(&lossy(args.text(0))).map(Value::Float)),
@@ -23,26 +23,12 @@ fn parse_bytes(text: &str) -> Result<f64, String> {
     let digits = text[..end].replace(',', "");
     let count = number::parse_float(&digits).ok_or_else(|| format!("parsing `{digits}`: invalid syntax"))?;
     let unit = text[end..].trim().to_lowercase();
-    let factor = unit_bytes(&unit).ok_or_else(|| format!("unhandled size name: `{unit}`"))?;
+    let factor = size_unit(&unit).ok_or_else(|| format!("unhandled size name: `{unit}`"))?;
     let bytes = count * factor;
     if bytes >= u64::MAX as f64 {
         return Err(format!("too large: `{text}`"));
     }
     Ok(bytes.trunc())
-}
-
-fn unit_bytes(unit: &str) -> Option<f64> {
-    if matches!(unit, "" | "b") {
-        return Some(1.0);
-    }
-    let (letter, rest) = unit.split_at_checked(1)?;
-    let power = 1 + "kmgtpe".find(letter)?;
-    let base: f64 = match rest {
-        "" | "b" => 1000.0,
-        "i" | "ib" => 1024.0,
-        _ => return None,
-    };
-    base.powi(i32::try_from(power).ok()?).into()
 }
 
 /// A Go duration in seconds.

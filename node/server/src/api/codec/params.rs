@@ -1,8 +1,10 @@
 //! Parses the parameters that the query endpoints share, from the URL or a form body. Defaults, limits, error texts and the
 //! order of the checks are Loki's, so a request with two mistakes gets the same error as from Loki.
 
+use grapevine_logql::quantity::parse_prometheus_duration;
+
 use super::error::ApiError;
-use super::time::{go_error, parse_duration, parse_step, parse_time};
+use super::time::{go_error, parse_step, parse_time};
 
 const SECOND: i64 = 1_000_000_000;
 /// The default length of a query's time range.
@@ -95,7 +97,8 @@ impl Params {
             |name: &str, why: String| ApiError::bad(format!("could not parse '{name}' parameter: {why}"));
         let time =
             |name: &str| self.get(name).map(|t| parse_time(t).map_err(|why| wrong(name, why))).transpose();
-        let since = self.get("since").map(parse_duration).transpose().map_err(|why| wrong("since", why))?;
+        let since = self.get("since").map(parse_prometheus_duration).transpose();
+        let since = since.map_err(|error| wrong("since", error.to_string()))?;
         let end = time("end")?;
         let default_start = end.unwrap_or(now).min(now).saturating_sub(since.unwrap_or(DEFAULT_SINCE));
         let start = time("start")?.unwrap_or(default_start);

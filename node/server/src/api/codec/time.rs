@@ -7,6 +7,7 @@
 use std::num::{IntErrorKind, ParseIntError};
 
 use grapevine_ingest::push::checks::time_units::{self, NANOSECONDS_FROM};
+use grapevine_logql::quantity::parse_prometheus_duration;
 use jiff::Timestamp;
 
 const SECOND: i64 = 1_000_000_000;
@@ -89,60 +90,12 @@ pub fn parse_step(text: &str) -> Result<i64, String> {
         }
         return Ok(ns as i64);
     }
-    parse_duration(text).map_err(|_| format!("cannot parse {text:?} to a valid duration"))
-}
-
-/// The units of a duration, in their required order from longest to shortest.
-const UNITS: [(&str, i64); 7] = [
-    ("y", 365 * 86_400_000),
-    ("w", 7 * 86_400_000),
-    ("d", 86_400_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1000),
-    ("ms", 1),
-];
-const NS_PER_MS: i64 = 1_000_000;
-
-/// Parses a Prometheus duration into nanoseconds (`1h30m`, units descending, `0` allowed).
-///
-/// # Errors
-/// Prometheus' error messages for an invalid duration.
-pub fn parse_duration(text: &str) -> Result<i64, String> {
-    let bad = || format!("not a valid duration string: {text:?}");
-    match text {
-        "0" => return Ok(0),
-        "" => return Err("empty duration string".into()),
-        _ => {}
-    }
-    let mut rest = text;
-    let mut total_ms: i64 = 0;
-    let mut last_unit: Option<usize> = None;
-    while !rest.is_empty() {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let value: i64 = rest[..digits].parse().map_err(|_| bad())?;
-        rest = &rest[digits..];
-        let letters = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        let unit_text = &rest[..letters];
-        let unit = UNITS.iter().position(|(name, _)| *name == unit_text);
-        let unit = unit.ok_or_else(|| format!("unknown unit {unit_text:?} in duration {text:?}"))?;
-        if last_unit.is_some_and(|last| last >= unit) {
-            return Err(bad());
-        }
-        last_unit = Some(unit);
-        rest = &rest[letters..];
-        total_ms = value
-            .checked_mul(UNITS[unit].1)
-            .and_then(|ms| total_ms.checked_add(ms))
-            .filter(|ms| *ms <= i64::MAX / NS_PER_MS)
-            .ok_or("duration out of range")?;
-    }
-    Ok(total_ms * NS_PER_MS)
+    parse_prometheus_duration(text).map_err(|_| format!("cannot parse {text:?} to a valid duration"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{parse_duration, parse_step, parse_time};
+    use super::{parse_step, parse_time};
 
     #[test]
     fn the_time_format_is_detected_from_the_text() {
@@ -209,11 +162,10 @@ mod tests {
         for (text, ms) in
             [("1h30m", 5_400_000), ("1w2d", 777_600_000), ("1y", 31_536_000_000), ("5ms", 5), ("0", 0)]
         {
-            assert_eq!(parse_duration(text), Ok(ms * 1_000_000), "{text}");
+            assert_eq!(parse_step(text), Ok(ms * 1_000_000), "{text}");
         }
         for text in ["30m1h", "1h1h", "h", "-1h", "1.5h", "99999999999999999999h", "999999999y"] {
-            assert!(parse_duration(text).is_err(), "{text}");
+            assert!(parse_step(text).is_err(), "{text}");
         }
-        assert_eq!(parse_duration("1x"), Err(r#"unknown unit "x" in duration "1x""#.into()));
     }
 }
