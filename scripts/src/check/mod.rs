@@ -9,6 +9,7 @@ pub(crate) mod demo;
 mod dependencies;
 pub(crate) mod lint;
 mod long;
+mod properties;
 mod quick;
 mod scratch;
 mod suite;
@@ -130,7 +131,7 @@ fn test_product(timings: &Timings, level: Level, filters: &[&str]) -> Result<()>
 fn test_properties(timings: &Timings, filters: &[&str]) -> Result<()> {
     let _turn = Suite::Product.await_turn()?;
     let outcomes = long::PROPERTY_SEEDS.map(|seed| {
-        let name = format!("unit tests with PROPTEST_RNG_SEED={seed}");
+        let name = format!("property tests with PROPTEST_RNG_SEED={seed}");
         timings.step(&name, || Suite::Properties(seed).run(Level::Long, filters, timings))
     });
 

@@ -8,7 +8,7 @@ use anyhow::Result;
 
 use super::lint::ALL_OF_XTASK;
 use super::timings::Timings;
-use super::{long, quick, scratch};
+use super::{long, properties, quick, scratch};
 use crate::run::{command, lock, root, run, target_dir, tools_dir};
 use crate::tools;
 
@@ -74,17 +74,17 @@ pub(super) enum Suite {
     Product,
     /// Its tests do not depend on real time, so they run at low priority.
     Simulator,
-    /// The unit tests, with this seed for the property tests among them. Their names do not tell those apart.
+    /// The property tests, with this seed.
     Properties(u64),
 }
 
 impl Suite {
     /// The filterset of `cargo nextest`.
-    fn filterset(self, level: Level) -> String {
+    fn filterset(self, level: Level) -> Result<String> {
         let simulator = "package(grapevine-simulations)";
         let (long, quick) = (long::filterset(), quick::filterset());
 
-        match (self, level) {
+        Ok(match (self, level) {
             (Suite::Simulator, Level::Quick) => "none()".to_owned(),
             (Suite::Simulator, Level::Remaining | Level::Regular) => format!("{simulator} and not {long}"),
             (Suite::Simulator, Level::Long) => format!("{simulator} and {long}"),
@@ -94,8 +94,8 @@ impl Suite {
             (Suite::Product, Level::Regular) => format!("not {simulator} and not {long}"),
             (Suite::Product, Level::Long) => format!("not {simulator} and {long}"),
             (Suite::Product, Level::All) => format!("not {simulator}"),
-            (Suite::Properties(_), _) => format!("kind(lib) and not {long}"),
-        }
+            (Suite::Properties(_), _) => properties::filterset()?,
+        })
     }
 
     /// The profile in `.config/nextest.toml`.
@@ -125,7 +125,7 @@ impl Suite {
         let mut tests =
             self.nextest(&["run", "--profile", self.profile(), "--no-tests=pass", "--hide-progress-bar"]);
         tests.arg("--binaries-metadata").arg(level.binaries()).args(filters);
-        tests.arg(format!("--filterset={}", self.filterset(level)));
+        tests.arg(format!("--filterset={}", self.filterset(level)?));
         set_environment(&mut tests, level)?;
         if let Suite::Properties(seed) = self {
             tests.env("PROPTEST_RNG_SEED", seed.to_string());
