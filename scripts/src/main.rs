@@ -26,14 +26,14 @@ usage: cargo xtask COMMAND
                       run the unit tests and the end-to-end tests that need only the binary; it needs no root,
                       --optimized uses the build of `check`, and a FILTER selects tests by a part of their name
   check [--install] [--seeds N] [--skip-quick] [FILTER...]
-                      check formatting, lints, docs and house rules, and run all tests but the long ones;
+                      check formatting, lints and house rules, and run all tests but the long ones;
                       --install first installs the test dependencies, --seeds also runs N simulation seeds twice each,
                       --skip-quick leaves out what `test` runs, and with a FILTER only the matching tests run
   check --long [FILTER...]
                       run what `check` leaves out: the searches for injected bugs, more replays, 20 more seeds of the
-                      simulator and three of the property tests, and the slowest end-to-end tests
+                      simulator and three of the property tests, the slowest end-to-end tests, and the doc comments
   cached COMMAND...   run a command in a copy of this checkout that keeps its build in ~/.cache/grapevine, as CI does
-  lint                run only the checks of `check` that run no Rust test
+  lint                run the checks that run no Rust test, including that of the doc comments
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
   binary              build the optimized binary that `check` tests, and print its path
   cost [--record]     count the instructions of ingestion and of the web UI's first page on that binary, and compare them

@@ -9,10 +9,10 @@ use crate::{order, tidy, tools, version};
 /// The checks run from a minimal build of this program, but check it with all features.
 pub(super) const ALL_OF_XTASK: &str = "--features=xtask/nodes";
 
-type Step = (&'static str, fn() -> Result<()>);
+pub(super) type Step = (&'static str, fn() -> Result<()>);
 
 /// The steps, the quick ones first.
-pub(super) const STEPS: [Step; 7] = [
+pub(super) const STEPS: [Step; 6] = [
     ("formatting", || cargo(&["fmt", "--all", "--check"])),
     ("house rules", house_rules),
     ("dependency graph", dependencies::check),
@@ -21,8 +21,10 @@ pub(super) const STEPS: [Step; 7] = [
     ("clippy", || {
         cargo(&["clippy", "--workspace", ALL_OF_XTASK, "--all-targets", "--locked", "--", "-D", "warnings"])
     }),
-    ("documentation", documentation),
 ];
+
+/// The steps that CI leaves to `check --long`.
+pub(super) const LONG_STEPS: [Step; 1] = [("documentation", documentation)];
 
 /// Checks the rules for source files, the order of imports and the version, without compiling the workspace.
 pub(crate) fn house_rules() -> Result<()> {

@@ -154,18 +154,18 @@ fn simulate_and_lint(timings: &Timings, level: Level, options: &Options<'_>) -> 
         timings.step("simulator tests", || Suite::Simulator.run(level, &options.filters, timings))?;
         options.seeds().map_or(Ok(()), |seeds| timings.step("seed search", || search_seeds(seeds)))
     };
-    let has_linters = options.filters.is_empty() && !options.long;
+    let linters = if options.long { &lint::LONG_STEPS[..] } else { &lint::STEPS[..] };
 
-    concurrently(simulate, || if has_linters { run_linters(timings) } else { Ok(()) })
+    concurrently(simulate, || if options.filters.is_empty() { run_linters(timings, linters) } else { Ok(()) })
 }
 
 /// Runs the checks that run no Rust test.
 pub(crate) fn lint() -> Result<()> {
-    Timings::report(run_linters)
+    Timings::report(|timings| run_linters(timings, &[&lint::STEPS[..], &lint::LONG_STEPS[..]].concat()))
 }
 
-fn run_linters(timings: &Timings) -> Result<()> {
-    let outcomes = lint::STEPS.map(|(name, step)| timings.step(name, step));
+fn run_linters(timings: &Timings, steps: &[lint::Step]) -> Result<()> {
+    let outcomes = Vec::from_iter(steps.iter().map(|&(name, step)| timings.step(name, step)));
     outcomes.into_iter().collect()
 }
 
