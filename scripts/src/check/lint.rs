@@ -71,6 +71,6 @@ fn deny() -> Result<()> {
 }
 
 /// Whether this is a CI run, in which nothing may be skipped.
-pub(super) fn is_ci() -> bool {
+fn is_ci() -> bool {
     std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()))
 }

@@ -17,7 +17,6 @@ use anyhow::{Context, Result, ensure};
 use self::lines::{Hour, KINDS, Kind};
 use self::node::Node;
 use self::records::{Counts, Records};
-use super::lint::is_ci;
 use super::suite::is_incremental;
 use crate::run::{present, root, target_dir};
 
@@ -28,23 +27,15 @@ const NO_VALGRIND: &str = "valgrind is not installed; run `cargo xtask tools`";
 const TEXT_BYTES: usize = 1_200_000;
 const DAY_S: i64 = 86_400;
 
-/// Fails if a count of the optimized test binary is far from the recorded one.
+/// Fails if a count of the optimized test binary is far from the recorded one, or if none is recorded.
 pub(super) fn check() -> Result<()> {
     let records = read_records()?;
     let prefix = if is_incremental() { "" } else { "CARGO_INCREMENTAL=0 " };
     let advice =
         format!("run `{prefix}cargo xtask cost --record`, and commit {RECORDS} alone with the reason");
 
-    let obstacle = match records.of(&build()) {
-        _ if !present("valgrind") => Some(NO_VALGRIND.to_owned()),
-        None => Some(format!("the build `{}` has no counts; {advice}", build())),
-        Some(_) => None,
-    };
-    if let Some(obstacle) = obstacle {
-        ensure!(!is_ci(), "{obstacle}");
-        eprintln!("SKIPPED instruction counts: {obstacle}");
-        return Ok(());
-    }
+    ensure!(records.of(&build()).is_some(), "the build `{}` has no counts; {advice}", build());
+    ensure!(present("valgrind"), NO_VALGRIND);
 
     let counts = measure()?;
     eprint!("{}", records.table(&build(), &counts));
@@ -116,4 +107,19 @@ fn measure() -> Result<Counts> {
     let load_pages = || hours.iter().try_for_each(|&(hour, lines)| first_page::load(&node, hour, lines));
     counts.insert("first-page".to_owned(), node.count("first-page", load_pages)?);
     Ok(counts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::read_records;
+
+    /// CI compares only its own counts, and would not miss the others.
+    #[test]
+    fn both_builds_have_recorded_counts() {
+        let records = read_records().unwrap();
+
+        for build in ["x86_64-ci", "x86_64-incremental"] {
+            assert!(records.of(build).is_some(), "`{build}` has no counts; see CONTRIBUTING.md");
+        }
+    }
 }
