@@ -205,14 +205,24 @@ fn a_disk_that_is_nine_tenths_full_is_relieved_by_a_new_node_and_keeps_accepting
     nodes.push(start(3));
     agreed(&nodes);
     nodes[1].run(&["workers", "resume", "merge"]);
+
+    let now = nodes[1].now_ns();
+    let mut pushed = 0;
     until("free space", || {
         // Splits go on near `disk.refuse_percent`, and each takes 1 % of this disk. Their files must reject no push.
         assert!(used() < (60 << 20) * 94 / 100, "{} bytes are in use", used());
         assert!(nodes[1].run(&["workers", "run", "disk"]).status.success());
         assert!(nodes[1].metric("grapevine_disk_watermark") < 2.0, "pushes are rejected");
 
+        // The streams take turns, so that a part of the pushes is stored on the full disk.
+        let stream = (pushed % 16).to_string();
+        nodes[1]
+            .push(Form::Protobuf, &[Push::new([("probe", &stream)], vec![(now + pushed, "x".to_owned())])]);
+        pushed += 1;
+
         (used() < (54 << 20) - (400 << 10)).then_some(())
     });
     let all = forward(r#"{app=~".+"}"#, 1_740_000_000_000_000_000, 1_740_000_001_000_000_000);
     assert_eq!(nodes[2].lines(&all).all().len(), 1200);
+    assert_eq!(nodes[2].lines(&forward(r#"{probe=~".+"}"#, now, now + pushed)).all().len() as i64, pushed);
 }
