@@ -27,7 +27,7 @@ usage: cargo xtask COMMAND
                       --optimized uses the build of `check`, and a FILTER selects tests by a part of their name
   check [--install] [--seeds N] [--skip-quick] [FILTER...]
                       check formatting, lints and house rules, and run all tests but the long ones;
-                      --install first installs the test dependencies, --seeds also runs N simulation seeds twice each,
+                      --install first installs the test dependencies, --seeds also runs N simulation seeds,
                       --skip-quick leaves out what `test` runs, and with a FILTER only the matching tests run
   check --long [FILTER...]
                       run what `check` leaves out: the searches for injected bugs, more replays, 20 more seeds of the

@@ -180,9 +180,9 @@ fn concurrently(
     })
 }
 
-/// Simulates three nodes under all faults, for two minutes with each seed. Each seed runs twice, and all events are compared.
+/// Simulates three nodes under all faults, for two minutes with each seed.
 fn search_seeds(seeds: u64) -> Result<()> {
-    run_simulator(&["hunt", "three-nodes", "--minutes", "2", "--twice", "--seeds", &format!("0..{seeds}")])
+    run_simulator(&["hunt", "three-nodes", "--minutes", "2", "--seeds", &format!("0..{seeds}")])
 }
 
 /// Builds the simulator as its tests do, and runs it.

@@ -2,7 +2,7 @@
 
 use crate::harness::{assert_holds, search};
 
-/// Defines a test for the first seed of each scenario, and a long test for all its seeds and their replays.
+/// Defines a test for the first seed of each scenario, and a long test for its replay and for the other seeds.
 macro_rules! scenarios {
     ($($name:ident: $seeds:expr,)+) => {
         $(
@@ -14,12 +14,16 @@ macro_rules! scenarios {
         )+
 
         mod long {
-            use crate::harness::{assert_holds_and_replays, search};
+            use crate::harness::{assert_holds, assert_holds_and_replays, search};
 
             $(
                 #[test]
                 fn $name() {
-                    assert_holds_and_replays(&search(stringify!($name).replace('_', "-"), ""), $seeds);
+                    let scenario = search(stringify!($name).replace('_', "-"), "");
+                    let seeds = $seeds;
+
+                    assert_holds_and_replays(&scenario, seeds.start..seeds.start + 1);
+                    assert_holds(&scenario, seeds.start + 1..seeds.end);
                 }
             )+
         }

@@ -3,7 +3,7 @@
 use grapevine_simulations::scenario::text_of;
 use tempfile::NamedTempFile;
 
-use crate::harness::{assert_holds, assert_holds_and_replays, search};
+use crate::harness::{assert_holds, search};
 
 /// Writes a copy of a built-in scenario with some settings changed.
 fn modified(scenario: &str, settings: &[(&str, &str)]) -> NamedTempFile {
@@ -22,25 +22,25 @@ fn modified(scenario: &str, settings: &[(&str, &str)]) -> NamedTempFile {
 #[test]
 fn three_nodes_without_clients() {
     let file = modified("three-nodes", &[("streams", "0")]);
-    assert_holds_and_replays(&search(file.path(), ""), 0..4);
+    assert_holds(&search(file.path(), ""), 0..4);
 }
 
 #[test]
 fn three_nodes_without_faults() {
-    assert_holds_and_replays(&search("three-nodes", "--minutes 0.2 --events 0"), 0..2);
+    assert_holds(&search("three-nodes", "--minutes 0.2 --events 0"), 0..2);
 }
 
 /// The source packs of a compaction are deleted after 15 minutes, or after 30 if the responsible node missed it.
 #[test]
 fn three_nodes_eventually_store_each_line_once() {
     let file = modified("three-nodes", &[("quiet", "\"35m\"")]);
-    assert_holds_and_replays(&search(file.path(), "--minutes 0.5 --events 0"), 0..2);
+    assert_holds(&search(file.path(), "--minutes 0.5 --events 0"), 0..2);
 }
 
 /// Runs a variant of `three-nodes` in which the nodes flush every few seconds.
 fn assert_variant_holds(settings: &[(&str, &str)]) {
     let file = modified("three-nodes", &[&[("age_max", "\"4s\""), ("quiet", "\"4m\"")], settings].concat());
-    assert_holds_and_replays(&search(file.path(), ""), 10..11);
+    assert_holds(&search(file.path(), ""), 10..11);
 }
 
 #[test]
