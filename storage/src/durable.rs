@@ -60,6 +60,10 @@ pub fn read(path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
 
 /// Repeats a read after an I/O error, so that a brief failure of a cable or a controller does not count as damage.
 pub(crate) fn retry_read(mut read: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    if injected::is("never-retries-reads") {
+        return read();
+    }
+
     for _ in 1..READ_ATTEMPTS {
         match read() {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {}

@@ -1,11 +1,16 @@
 //! Runs the sites in `fixed_faults/`, each of which reproduces a former fault.
 
-use std::io::{Write as _, stderr};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
-use crate::harness::{assert_detects, search, simulate};
+use crate::harness::{first_detection, search, simulate};
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulator/fixed_faults");
 
 /// How many seeds are tried until an injected bug shows, beginning with the one in the site file.
 const ATTEMPTS: u64 = 32;
+/// The same with `UPDATE_SEEDS`, which writes the seed that it finds to the file.
+const UPDATE_ATTEMPTS: u64 = 256;
 
 /// Defines the tests of each site file. CI runs those that have lost lines, and leaves the injected bugs to the long tests.
 macro_rules! sites {
@@ -15,6 +20,14 @@ macro_rules! sites {
         others { $($other:ident,)+ }
         others_without_bug { $($plain_other:ident,)+ }
     ) => {
+        /// The name of each test, and whether it injects a bug.
+        const TESTS: &[(&str, bool)] = &[
+            $((stringify!($loss), true),)+
+            $((stringify!($plain_loss), false),)+
+            $((stringify!($other), true),)+
+            $((stringify!($plain_other), false),)+
+        ];
+
         $(
             #[test]
             fn $plain_loss() {
@@ -119,12 +132,20 @@ sites! {
         new_disks_warn_until_they_have_scanned_a_cold_store_that_was_mounted_late,
     }
     others {
+        a_brief_read_error_is_not_reported_as_lost_data,
         a_change_of_the_ring_rewrites_no_cold_day,
         a_compaction_is_retried_after_a_read_error,
         a_fallback_replica_does_not_fetch_the_pack_that_its_late_line_is_compacted_into,
+        a_forgotten_node_is_not_subtracted_from_the_copies_that_remained_without_it,
+        a_lost_disk_is_no_loss_while_a_former_replica_has_its_packs,
         a_majority_stops_warning_about_forgotten_nodes,
         a_node_saves_its_cluster_after_its_disk_was_full,
+        a_node_that_has_its_whole_share_needs_no_room_for_more,
+        a_node_that_starts_behind_a_partition_scans_the_shared_store_while_the_cold_one_hangs,
+        a_pack_in_the_spool_of_one_replica_is_read_during_an_outage_of_the_store,
         a_power_failure_brings_back_no_replaced_pack_in_the_spool,
+        a_recent_query_does_not_wait_for_the_read_repair_of_a_cold_day,
+        a_shared_store_is_scanned_while_the_cold_store_is_unavailable,
         blocked_leave,
         blocked_pair,
         cold_copies,
@@ -152,50 +173,42 @@ sites! {
         lost_and_found,
         missed_late_lines,
         missed_leave,
+        new_disks_serve_the_cold_days_while_the_chunk_store_is_not_mounted,
         new_disks_upload_nothing_to_a_mount_point,
         nodes_of_one_zone_that_drop_out_in_turn_cause_no_warning,
         outdated_cold_packs,
         outdated_memos,
         partial_ring,
         paused_and_forgotten,
+        postdated_deletion,
         previous_store_copied_by_join,
         previous_store_left,
         queries_wait_for_copies,
         replicas_down,
         restart_rewrites,
+        restored_cold_packs_are_merged_with_their_newer_versions,
         second_addresses,
         start_on_full_disk,
         the_transfer_rate_does_not_limit_a_query_for_the_packs_of_absent_replicas,
-        waiting_copies,
-        zone_outage_warning,
-        postdated_deletion,
-    }
-    others_without_bug {
-        a_brief_read_error_is_not_reported_as_lost_data,
-        a_cold_store_that_two_nodes_have_claimed_causes_no_warning_in_an_outage_of_the_chunk_store,
-        a_forgotten_node_is_not_subtracted_from_the_copies_that_remained_without_it,
-        a_lost_disk_is_no_loss_after_the_lines_of_a_dead_node_were_copied_again,
-        a_lost_disk_is_no_loss_while_a_former_replica_has_its_packs,
-        a_node_that_has_its_whole_share_needs_no_room_for_more,
-        a_node_that_misses_a_cold_pack_asks_for_its_replacement,
-        a_node_that_starts_behind_a_partition_scans_the_shared_store_while_the_cold_one_hangs,
-        a_pack_in_the_spool_of_one_replica_is_read_during_an_outage_of_the_store,
-        a_recent_query_does_not_wait_for_the_read_repair_of_a_cold_day,
-        a_shared_store_is_scanned_while_the_cold_store_is_unavailable,
-        announcements_do_not_wait_for_the_transfers_of_a_join,
-        moves_continue_soon_after_a_replaced_node_has_mounted_the_cold_store,
-        new_disks_serve_the_cold_days_while_the_chunk_store_is_not_mounted,
-        restored_cold_packs_are_merged_with_their_newer_versions,
-        retention_continues_on_a_reinstalled_node,
-        the_packs_that_a_drill_puts_back_are_deleted_again,
         the_warning_of_a_restarted_survivor_ends_when_its_only_peer_is_forgotten,
         the_warning_of_the_last_of_three_replicas_ends_when_the_others_are_forgotten,
+        waiting_copies,
+        zone_outage_warning,
+    }
+    others_without_bug {
+        a_cold_store_that_two_nodes_have_claimed_causes_no_warning_in_an_outage_of_the_chunk_store,
+        a_lost_disk_is_no_loss_after_the_lines_of_a_dead_node_were_copied_again,
+        a_node_that_misses_a_cold_pack_asks_for_its_replacement,
+        announcements_do_not_wait_for_the_transfers_of_a_join,
+        moves_continue_soon_after_a_replaced_node_has_mounted_the_cold_store,
+        retention_continues_on_a_reinstalled_node,
+        the_packs_that_a_drill_puts_back_are_deleted_again,
     }
 }
 
 /// What the first line of a site file says: the site holds with a seed, unless a bug is injected.
 struct Claim {
-    path: String,
+    path: PathBuf,
     seed: u64,
     /// The injected bug, and the invariant that it violates.
     bug: Option<(String, String)>,
@@ -203,31 +216,50 @@ struct Claim {
 
 impl Claim {
     fn of(test: &str) -> Self {
-        let name = test.replace('_', "-");
-        let path = format!("{}/tests/simulator/fixed_faults/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+        let path = Path::new(FOLDER).join(test.replace('_', "-")).with_extension("toml");
         let text = std::fs::read_to_string(&path).unwrap();
 
-        let claim = text.split('.').next().unwrap();
+        Claim::parse(&path, &text).unwrap_or_else(|| {
+            panic!(
+                "invalid first line in `{}`; write `# This site violates INVARIANT with --seed N --canary BUG.` \
+                 or `# This site holds with --seed N. It has no injected bug, because REASON`",
+                path.display()
+            )
+        })
+    }
+
+    fn parse(path: &Path, text: &str) -> Option<Self> {
+        let (claim, remark) = text.lines().next()?.split_once('.')?;
+        let path = path.to_owned();
+
         if let Some(seed) = claim.strip_prefix("# This site holds with --seed ") {
-            return Claim { path, seed: seed.parse().unwrap(), bug: None };
+            remark.trim_end().strip_prefix(" It has no injected bug, because ")?;
+            return Some(Claim { path, seed: seed.parse().ok()?, bug: None });
         }
 
-        let claim = claim.strip_prefix("# This site violates ").unwrap();
-        let (invariant, options) = claim.split_once(" with --seed ").unwrap();
-        let (seed, bug) = options.split_once(" --canary ").unwrap();
-        Claim { path, seed: seed.parse().unwrap(), bug: Some((bug.to_owned(), invariant.to_owned())) }
+        let (invariant, options) =
+            claim.strip_prefix("# This site violates ")?.split_once(" with --seed ")?;
+        let (seed, bug) = options.split_once(" --canary ")?;
+        Some(Claim { path, seed: seed.parse().ok()?, bug: Some((bug.to_owned(), invariant.to_owned())) })
     }
 
     /// The first seed with which the site reaches its fault. Any change of timing can move it.
     fn find_seed(&self) -> u64 {
         let (bug, invariant) = self.bug.as_ref().unwrap();
-        let seed = assert_detects(&search(&self.path, ""), self.seed..self.seed + ATTEMPTS, bug, invariant);
+        let is_updating = std::env::var_os("UPDATE_SEEDS").is_some();
+        let seeds = self.seed..self.seed + if is_updating { UPDATE_ATTEMPTS } else { ATTEMPTS };
+        let update = "run `UPDATE_SEEDS=1 cargo xtask check --long fixed_faults`";
 
-        if seed != self.seed {
-            let note = format!("note: write --seed {seed} into the first line of `{}`\n", self.path);
+        let seed = first_detection(&search(&self.path, ""), seeds, bug, invariant).unwrap_or_else(|| {
+            panic!("`{bug}` did not violate {invariant} in any seed; {update}, or change the site")
+        });
 
-            // Unlike `eprintln!`, this is also shown if the test passes.
-            stderr().write_all(note.as_bytes()).unwrap();
+        if seed != self.seed && is_updating {
+            let text = std::fs::read_to_string(&self.path).unwrap();
+            let option = |seed: u64| format!("--seed {seed} ");
+            std::fs::write(&self.path, text.replacen(&option(self.seed), &option(seed), 1)).unwrap();
+        } else if seed != self.seed {
+            println!("the seed in `{}` no longer reaches its fault; {update}", self.path.display());
         }
         seed
     }
@@ -238,7 +270,31 @@ impl Claim {
 
     fn assert_holds_with(&self, seed: u64) {
         let seeds = format!("--seeds={seed}..{}", seed + 1);
-        let (code, output) = simulate(&["hunt", &self.path, &seeds, "--all"]);
+        let (code, output) = simulate(&["hunt", self.path.to_str().unwrap(), &seeds, "--all"]);
         assert_eq!(code, 0, "{output}");
     }
+}
+
+#[test]
+fn each_site_file_has_a_test_that_matches_its_first_line() {
+    let claims = std::fs::read_dir(FOLDER).unwrap().map(|entry| {
+        let test = entry.unwrap().path().file_stem().unwrap().to_str().unwrap().replace('-', "_");
+        let has_bug = Claim::of(&test).bug.is_some();
+        (test, has_bug)
+    });
+    let tests = BTreeSet::from_iter(TESTS.iter().map(|&(test, has_bug)| (test.to_owned(), has_bug)));
+
+    let differences = Vec::from_iter(&BTreeSet::from_iter(claims) ^ &tests);
+    assert!(differences.is_empty(), "{differences:?}");
+}
+
+#[test]
+fn a_site_without_an_injected_bug_must_give_a_reason() {
+    let is_valid = |remark| {
+        Claim::parse(Path::new(""), &format!("# This site holds with --seed 1.{remark}\n")).is_some()
+    };
+
+    assert!(is_valid(" It has no injected bug, because the fault was in the model."));
+    assert!(!is_valid(" It has no injected bug, because "));
+    assert!(!is_valid(""));
 }

@@ -39,6 +39,12 @@ pub(crate) fn violates(verdict: &Verdict, invariant: &str) -> bool {
 
 /// Asserts that an injected bug violates an invariant, and returns the first seed in which it does.
 pub(crate) fn assert_detects(search: &Hunt, seeds: Range<u64>, bug: &str, invariant: &str) -> u64 {
+    first_detection(search, seeds, bug, invariant)
+        .unwrap_or_else(|| panic!("`{bug}` did not violate {invariant} in any seed"))
+}
+
+/// The first seed in which an injected bug violates an invariant.
+pub(crate) fn first_detection(search: &Hunt, seeds: Range<u64>, bug: &str, invariant: &str) -> Option<u64> {
     let mut search = search.clone();
     search.arguments.extend(["--canary".into(), bug.into()]);
     for seed in seeds {
@@ -46,10 +52,10 @@ pub(crate) fn assert_detects(search: &Hunt, seeds: Range<u64>, bug: &str, invari
         println!("seed {seed}: {verdict}");
         assert!(matches!(verdict, Verdict::Held(_) | Verdict::Broken(_)), "the simulator failed");
         if violates(&verdict, invariant) {
-            return seed;
+            return Some(seed);
         }
     }
-    panic!("`{bug}` did not violate {invariant} in any seed");
+    None
 }
 
 /// A temporary site file.

@@ -60,7 +60,7 @@ impl Cluster {
 
     /// Whether a node that has seen no other since its start serves all token ranges, as it would without the restart.
     pub fn has_taken_over(&self) -> bool {
-        if !self.unheard().is_empty() {
+        if !self.unheard().is_empty() || injected::is("survivor-never-takes-over") {
             return false;
         }
 

@@ -151,7 +151,9 @@ impl Replication {
         let evicts_early =
             has_evicted && self.owners.placements.members().evicts_before_others(placement.me());
 
-        self.synced_ranges().covers(placement.kept()) && !evicts_early
+        self.synced_ranges().covers(placement.kept())
+            && !evicts_early
+            && !injected::is("trusts-share-estimate")
     }
 
     /// Sets the limits below which copies must stay.

@@ -33,6 +33,13 @@ fn results_warn_about_copies_that_wait_for_room() {
 }
 
 #[test]
+fn primaries_take_turns_to_merge_cold_duplicates() {
+    let site =
+        file(include_str!("../fixed_faults/restored-cold-packs-are-merged-with-their-newer-versions.toml"));
+    assert_detects(&search(site.path(), ""), 4038..4046, "merges-cold-packs-at-once", "Amplification");
+}
+
+#[test]
 fn cold_duplicates_are_compacted() {
     let site = file(
         "steps = [
@@ -53,8 +60,9 @@ fn cold_duplicates_are_compacted() {
          'cluster.forget_after' = '30s'",
     );
 
-    // The site has a known fault; see ANY-SITE.md.
-    let (_, output) = simulate(&["run", path(&site), "--seed=21634"]);
+    // Most seeds have a known fault; see ANY-SITE.md.
+    let failures = search(site.path(), "").run(21634..21642, false, &|_, _| ()).unwrap();
+    let output = failures[0].1.to_string();
     assert!(output.lines().any(|line| line.ends_with(" violated=Amplification")), "{output}");
 }
 

@@ -110,6 +110,9 @@ impl Reconciler {
         let Storage { index, store, ownership, scans, .. } = &*self.storage;
         let primary = self.storage.shared_name(Place::Primary).unwrap_or_default();
         let is_due = index.is_search_due() || (!ownership.sees_all() && scans.is_pending(primary));
+        if injected::is("scans-all-stores-or-none") {
+            return Ok(());
+        }
         if !is_due || store.cold().is_none() || ownership.has_own_store() || store.folders("").await.is_ok() {
             return Ok(());
         }

@@ -36,6 +36,10 @@ impl PackCompaction {
         if self.storage.store.is_cold(day) && !injected::is("keeps-cold-copies") {
             let usable: Pairs =
                 pairs.into_iter().filter(|(pair, _)| pair.iter().all(|id| roles.contains_key(id))).collect();
+            if injected::is("merges-cold-packs-at-once") {
+                let own = usable.into_iter().filter(|(_, stream)| self.storage.ownership.packs(*stream));
+                return batches(packs, own, |_| true);
+            }
             let ours = batches(packs, usable.clone().into_iter(), |last| self.storage.ownership.packs(last));
 
             return if ours.is_empty() {
@@ -100,7 +104,11 @@ pub(super) fn duplicate_pairs(
         gone.entry(id).or_default().extend(by);
     }
     let equal = index.read(|snapshot| snapshot.packs_with_equal_chunks())?;
-    let restored = if with_restored && live.len() > 1 { restored_pairs(index)? } else { Pairs::new() };
+    let restored = if with_restored && live.len() > 1 && !injected::is("ignores-restored-duplicates") {
+        restored_pairs(index)?
+    } else {
+        Pairs::new()
+    };
 
     let mut all = pairs(index.read(|snapshot| snapshot.covers(None))?, &gone, live);
     for (pair, stream) in equal.into_iter().chain(restored) {

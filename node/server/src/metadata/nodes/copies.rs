@@ -92,6 +92,7 @@ impl Members {
             _ if record.has_lost_again => record.copies.min(Some(self.replication_factor)),
             Some(shortfall) if shortfall.nodes.iter().all(is_counted) => Some(shortfall.wanted),
             Some(_) => record.copies,
+            None if injected::is("subtracts-nodes-twice") => record.copies,
             None => {
                 let uncounted =
                     lacking.keys().filter(|node| record.absent_at_loss.contains(node.as_str())).count();

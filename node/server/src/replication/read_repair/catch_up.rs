@@ -179,6 +179,10 @@ impl CatchUp {
     /// Syncs a holder's packs of a day, or waits for another sync that began after this call.
     async fn sync_day_with(&self, holder: &NodeId, day: Day) -> Result<()> {
         let asked = Instant::now();
+        let _all_days = match injected::is("repairs-one-day-at-a-time") {
+            true => Some(self.fetching.of_pushes(holder).lock_owned().await),
+            false => None,
+        };
         let mut last_sync = self.fetching.of_packs(holder, day).lock_owned().await;
         if *last_sync >= Some(asked) {
             return Ok(());

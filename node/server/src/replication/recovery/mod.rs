@@ -166,6 +166,10 @@ impl Replicas for Recovery {
     }
 
     async fn find_reader(&self, key: &str) -> Option<SocketAddr> {
+        if injected::is("reads-only-own-mount") {
+            return None;
+        }
+
         let probe = |from: SocketAddr| async move {
             let first_byte =
                 timeout(PROBE_MAX, self.read_ranges(from, key, std::slice::from_ref(&(0..1)))).await;

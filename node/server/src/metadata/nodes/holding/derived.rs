@@ -99,7 +99,9 @@ impl Holding {
     /// Adds which token ranges the node stores, for whom, and in how many copies.
     pub(crate) fn describe_ranges(&self, record: &mut NodeRecord, members: &Members, ring: SyncedRing<'_>) {
         record.set_ranges(ring.kept);
-        record.former_ranges = self.former().and(&members.waiting_ranges()).arcs();
+        if !injected::is("ignores-former-replicas") {
+            record.former_ranges = self.former().and(&members.waiting_ranges()).arcs();
+        }
 
         // A leaving node keeps its copies until the others have room for them.
         if record.lost_days.is_empty() && !(record.copies.is_some() && ring.is_any_leaving) {
