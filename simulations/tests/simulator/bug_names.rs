@@ -21,7 +21,7 @@ fn names_below(folder: &Path, names: &mut BTreeSet<String>) {
 fn the_list_of_injected_bugs_has_exactly_the_names_in_the_code() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let mut used = BTreeSet::new();
-    for folder in ["node", "simulations/src"] {
+    for folder in ["node", "simulations/src", "storage"] {
         names_below(&root.join(folder), &mut used);
     }
 
