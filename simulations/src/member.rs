@@ -267,10 +267,10 @@ async fn serve(
         following.inspect(|following| following.abort());
         left
     };
-    let superseded = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.superseded()));
+    let must_stop = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.must_stop()));
     tokio::select! {
         biased;
-        Some(reason) = superseded => {
+        Some(reason) = must_stop => {
             nodes.let_go(host);
             Err(anyhow::Error::msg(reason))
         }

@@ -104,13 +104,13 @@ pub struct Cluster {
     own_address: OwnAddress,
     links: Mutex<Links>,
     /// Why this node must stop, once another instance of it has taken its place.
-    superseded: watch::Sender<Option<String>>,
+    stop_reason: watch::Sender<Option<String>>,
 }
 
 grapevine_base::thread_safe! {
     Cluster: settings replication_factor write_acks strict_quorum exec time peers pulse methods home views
     running asked is_leaving discovery knew_others has_own_store stored_ranges is_resuming heard unheard
-    awake forgotten stopped superseded absent last_ring had_member_list own_address links has_joined_itself
+    awake forgotten stopped stop_reason absent last_ring had_member_list own_address links has_joined_itself
 }
 
 /// The state that exists once gossip has started.
@@ -250,7 +250,7 @@ impl Cluster {
             absent: Mutex::new(AbsentNodes::new(absent)),
             last_ring: Arc::new(Mutex::new(last_ring)),
             awake: Mutex::new(Uptime::new(Instant::now())),
-            superseded: watch::Sender::new(None),
+            stop_reason: watch::Sender::new(None),
         })))
     }
 
@@ -288,7 +288,7 @@ impl Cluster {
             peers: self.peers.clone(),
             home: self.home.clone(),
             exec: self.exec.clone(),
-            superseded: self.superseded.clone(),
+            stop_reason: self.stop_reason.clone(),
         };
         self.run_beside(clones.run(self.watch()));
         self.run_beside(self.forgotten.clone().watch(self.watch(), self.unheard.clone()));
@@ -335,8 +335,8 @@ impl Cluster {
 
     /// Completes, with the reason, once another instance of this node has taken its place in the cluster. The node has
     /// then closed its connections to the others, and must be stopped without a flush.
-    pub async fn superseded(&self) -> String {
-        let mut reason = self.superseded.subscribe();
+    pub async fn must_stop(&self) -> String {
+        let mut reason = self.stop_reason.subscribe();
         let reason = reason.wait_for(Option::is_some).await.expect("`self` holds the sender");
         reason.clone().unwrap_or_default()
     }

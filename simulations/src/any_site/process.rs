@@ -163,10 +163,10 @@ impl Process {
             ended
         };
 
-        let superseded = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.superseded()));
+        let must_stop = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.must_stop()));
         tokio::select! {
             biased;
-            Some(reason) = superseded => Err(anyhow::Error::msg(reason)),
+            Some(reason) = must_stop => Err(anyhow::Error::msg(reason)),
             ended = run(&node, loops, serve) => ended,
         }
     }

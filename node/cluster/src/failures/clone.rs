@@ -62,7 +62,7 @@ pub(crate) struct CloneWatch {
     pub(crate) home: Arc<Mutex<NodeState>>,
     pub(crate) exec: Exec,
     /// Receives the reason why the node must stop.
-    pub(crate) superseded: watch::Sender<Option<String>>,
+    pub(crate) stop_reason: watch::Sender<Option<String>>,
 }
 
 impl CloneWatch {
@@ -92,6 +92,6 @@ impl CloneWatch {
         if let Err(error) = noted {
             tracing::warn!(%error, "failed to store the address of the other instance");
         }
-        self.superseded.send_replace(Some(reason));
+        self.stop_reason.send_replace(Some(reason));
     }
 }

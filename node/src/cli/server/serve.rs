@@ -197,11 +197,11 @@ async fn serve_with(
         collecting.stop().await;
         served_grpc.and(served)
     };
-    let superseded = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.superseded()));
+    let must_stop = OptionFuture::from(node.cluster.as_ref().map(|cluster| cluster.must_stop()));
     let ended = tokio::select! {
         ended = run_node(&node, loops, served) => ended,
         () = hurried(ends) => Ok(()),
-        Some(reason) = superseded => Err(anyhow::Error::msg(reason)),
+        Some(reason) = must_stop => Err(anyhow::Error::msg(reason)),
     };
     watching.into_iter().for_each(|task| task.abort());
     ended.and_then(|()| shutdown::outcome(&node))
