@@ -226,6 +226,7 @@ pub(crate) fn environment(birth: &Birth) -> Env {
         exec: Exec::inline().over_disk(DISK_BYTES).with_disk_latency(birth.latency.clone()),
         data_dir: birth.data_dir.clone(),
         seed: birth.seed,
+        version: env!("CARGO_PKG_VERSION"),
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) struct Links {
     pub(super) expected: BTreeMap<SocketAddr, NodeId>,
     /// The address at which each node is called.
     pub(super) advertised: BTreeMap<NodeId, SocketAddr>,
+    /// The nodes with which no calls are exchanged, each with its address and the reason.
+    pub(super) excluded: BTreeMap<NodeId, (SocketAddr, String)>,
     draw: Draw,
 }
 
@@ -73,6 +75,7 @@ impl Links {
             table: BTreeMap::new(),
             expected: BTreeMap::new(),
             advertised: BTreeMap::new(),
+            excluded: BTreeMap::new(),
             draw: Draw::new(seed),
         }
     }
@@ -102,6 +105,17 @@ impl Links {
     pub(super) fn unexpected_at(&self, peer: SocketAddr) -> Option<&NodeId> {
         let expected = self.expected.get(&peer)?;
         self.name_at(peer).filter(|name| *name != expected)
+    }
+
+    /// Why the node at an address is excluded, if it is. A connection tells who has the address now.
+    pub(super) fn exclusion_at(&self, peer: SocketAddr) -> Option<String> {
+        let is_there = |name: &NodeId, address: SocketAddr| {
+            self.name_at(peer).map_or(address == peer, |connected| connected == name)
+        };
+
+        self.excluded
+            .iter()
+            .find_map(|(name, (address, reason))| is_there(name, *address).then(|| reason.clone()))
     }
 
     pub(super) fn is_advertised(&self, peer: SocketAddr) -> bool {

@@ -203,6 +203,11 @@ impl Peers {
         lock(&self.shared.links).advertised = addresses;
     }
 
+    /// Sets the nodes to and from which all calls fail, each with its address and the reason. Gossip with them continues.
+    pub fn exclude(&self, nodes: BTreeMap<NodeId, (SocketAddr, String)>) {
+        lock(&self.shared.links).excluded = nodes;
+    }
+
     /// Sends later calls to each of these peers through another node. That node can read them.
     pub fn set_relays(&self, relays: BTreeMap<SocketAddr, SocketAddr>) {
         *lock(&self.shared.relays) = relays;
@@ -250,6 +255,10 @@ impl Peers {
         body: Bytes,
         deadline: Instant,
     ) -> Result<Call, CallError> {
+        if let Some(reason) = lock(&self.shared.links).exclusion_at(peer) {
+            return Err(CallError::Unreachable { peer, reason });
+        }
+
         let relay = match self.route {
             Route::Current => lock(&self.shared.relays).get(&peer).copied(),
             Route::Direct => None,

@@ -73,7 +73,7 @@ pub(super) async fn open(
     Ok(call)
 }
 
-/// Serves the two methods of relaying, and passes all others on.
+/// Serves the two methods of relaying, and passes all others on unless the caller is excluded.
 pub(super) struct Relay {
     pub(super) shared: Weak<Shared>,
     pub(super) handler: Arc<dyn Handler>,
@@ -84,12 +84,20 @@ impl Handler for Relay {
         match request.method {
             FORWARD => Box::pin(self.forward(request, reply)),
             DELIVER => Box::pin(self.deliver(request, reply)),
-            _ => self.handler.serve(request, reply),
+            _ => self.pass_on(request, reply),
         }
     }
 }
 
 impl Relay {
+    fn pass_on<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+        match self.shared.upgrade().and_then(|shared| lock(&shared.links).exclusion_at(request.peer)) {
+            // With this code, the caller counts this node as unresponsive. Any other would show that it is alive.
+            Some(reason) => Box::pin(async move { Err(Refusal::new(RefusalCode::Unavailable, reason)) }),
+            None => self.handler.serve(request, reply),
+        }
+    }
+
     async fn forward(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
         let inner = envelope_of(&request)?;
         let target = inner.address;
@@ -124,7 +132,7 @@ impl Relay {
         let Envelope { address, method, body } = envelope_of(&request)?;
 
         reply.send(Bytes::new()).await?;
-        self.handler.serve(Request { peer: address, method, body, ..request }, reply).await
+        self.pass_on(Request { peer: address, method, body, ..request }, reply).await
     }
 }
 

@@ -76,7 +76,7 @@ pub struct Profile {
     pub weight: Weight,
     /// Its tokens. Empty until it is placed.
     pub tokens: Vec<Token>,
-    /// The software version, for display. At most [`BUILD_BYTES_MAX`] bytes.
+    /// The software version. At most [`BUILD_BYTES_MAX`] bytes.
     pub build: String,
 }
 

@@ -23,7 +23,7 @@ pub mod rpc;
 mod seeds;
 pub mod token_ranges;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -103,7 +103,7 @@ pub struct Cluster {
     stopped: Stopped,
     own_address: OwnAddress,
     links: Mutex<Links>,
-    /// Why this node must stop, once another instance of it has taken its place.
+    /// See [`Cluster::must_stop`].
     stop_reason: watch::Sender<Option<String>>,
 }
 
@@ -127,6 +127,8 @@ struct Running {
     waiting: String,
     /// Whether the last attempt to save the cluster state failed.
     has_unsaved_state: bool,
+    /// The members that were found alive and too old, each with the incarnation that has been reported.
+    old_nodes: BTreeMap<NodeId, u64>,
 }
 
 impl Cluster {
@@ -201,7 +203,7 @@ impl Cluster {
                 zone: meant.zone,
                 weight: meant.weight,
                 tokens,
-                build: env!("CARGO_PKG_VERSION").to_owned(),
+                build: env.version.to_owned(),
             },
             replicas: meant.replication_factor,
             tuning: Tuning { grace: meant.forget_after, ..Tuning::default() },
@@ -333,8 +335,8 @@ impl Cluster {
         self.forgotten.dismiss(name, &self.peers, &self.view(), self.me()).await
     }
 
-    /// Completes, with the reason, once another instance of this node has taken its place in the cluster. The node has
-    /// then closed its connections to the others, and must be stopped without a flush.
+    /// Completes, with the reason, once this node must be stopped without a flush: another instance of it has taken its place,
+    /// or it has started while a live member is more than one release behind.
     pub async fn must_stop(&self) -> String {
         let mut reason = self.stop_reason.subscribe();
         let reason = reason.wait_for(Option::is_some).await.expect("`self` holds the sender");

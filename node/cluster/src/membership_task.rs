@@ -125,6 +125,7 @@ pub(super) async fn run(
 impl Cluster {
     /// Publishes a view, and saves the state that follows from it. If that fails, it returns false and must be called again.
     pub(super) async fn on_view(&self, view: Arc<View>) -> bool {
+        let view = self.exclude_old_nodes(view);
         let me = self.own_peer(&view).map(|me| me.profile.clone()).unwrap_or_default();
         let others = view.peers().values().filter(|peer| peer.id != *self.me());
         let (left, there): (Vec<_>, Vec<_>) = others.partition(|peer| peer.profile.state == State::Left);

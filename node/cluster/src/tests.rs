@@ -45,7 +45,7 @@ impl NodeSetup {
         self.open_in(&Env::system(self.dir.path().to_owned())).await
     }
 
-    async fn open_in(&self, env: &Env) -> anyhow::Result<Option<Arc<Cluster>>> {
+    pub(super) async fn open_in(&self, env: &Env) -> anyhow::Result<Option<Arc<Cluster>>> {
         let config = Config::load("", [], self.flags.clone()).unwrap();
         Cluster::open(env, &config).await
     }
@@ -89,7 +89,7 @@ pub(super) async fn until_free(address: SocketAddr) {
     timeout(Duration::from_secs(180), free).await.expect("the port is given back");
 }
 
-fn placed(view: &View, count: usize) -> bool {
+pub(super) fn placed(view: &View, count: usize) -> bool {
     view.peers().values().filter(|peer| peer.live && !peer.profile.tokens.is_empty()).count() == count
         && view.ring().members().len() == count
 }

@@ -1,5 +1,5 @@
-//! The node's environment: the wall clock, the network, the blocking pools, the data directory and a random
-//! seed.
+//! The node's environment: the wall clock, the network, the blocking pools, the data directory, a random
+//! seed and the version.
 //!
 //! Production and the simulator run the same node with a different [`Env`]. Monotonic time is `tokio::time`,
 //! which the simulator pauses.
@@ -169,6 +169,8 @@ pub struct Env {
     pub data_dir: PathBuf,
     /// The seed of the node's random number generators.
     pub seed: u64,
+    /// The version that the node gossips. Tests of mixed releases change it.
+    pub version: &'static str,
 }
 
 impl Env {
@@ -180,6 +182,7 @@ impl Env {
             exec: Exec::threads(),
             data_dir,
             seed: rand::random(),
+            version: env!("CARGO_PKG_VERSION"),
         }
     }
 }

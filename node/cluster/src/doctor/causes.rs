@@ -125,6 +125,7 @@ pub(super) static RULES: &[Rule] = {
         (&["cluster_key_rejected", "address_changed", "isolated_node"], ABSENT, &[]),
         (&["cluster_key_rejected", "address_changed", "isolated_node"], &["many_nodes_down"], &[]),
         (&["many_nodes_down"], ABSENT, &[]),
+        (&["old_version"], &["node_down"], &[SameNode]),
         (&["node_down"], &["forgotten_node"], &[SameSubject]),
         (&["address_changed", "loopback_address", "cloned_node"], &["broken_link"], &[]),
         (&["node_down"], &["broken_link"], &[NamesNode]),

@@ -32,7 +32,7 @@ use self::causes::Observation;
 use self::certificate::{Expiring, NOTICE_MAX};
 use self::facts::Facts;
 use crate::Cluster;
-use crate::rpc::capabilities::release;
+use crate::rpc::capabilities::{is_too_old, release};
 use crate::rpc::methods;
 use crate::rpc::typed::Rpc;
 
@@ -113,7 +113,7 @@ impl Doctor {
         };
         let marker = probe.clone().unwrap_or_default();
         let own = facts::facts(&self.env, &self.config, &self.store, &marker).await;
-        let build = env!("CARGO_PKG_VERSION").to_owned();
+        let build = self.env.version.to_owned();
         let (name, address) = match cluster {
             Some(cluster) => (cluster.me().to_string(), cluster.address().to_string()),
             None => (host_name(), String::new()),
@@ -253,9 +253,9 @@ fn check_nodes(members: &[Seen], now: i64) -> Vec<Observation> {
             found.push(Observation::new(kind, subject, Finding::new(name, problem, fix)));
         };
 
-        // Only adjacent releases are supported in one cluster.
+        // Only adjacent releases work together. This node does not know which one precedes a later major release.
         if let Some(((major, minor), own)) = newest.zip(release(build))
-            && (own.0 != major || own.1.saturating_add(1) < minor)
+            && (is_too_old(build) || (own.0, own.1.saturating_add(1)) < (major, minor) && minor > 0)
         {
             let problem =
                 format!("it runs version {build}, which is too old for the nodes that run {major}.{minor}");
@@ -430,7 +430,7 @@ mod tests {
             &[
                 member("a", "1.5.0", well(), 0),
                 member("bb", "1.3.9", odd, 0),
-                member("ccc", "2.0.0", ended, 0),
+                member("ccc", "1.7.0", ended, 0),
                 lost,
                 shy,
             ],
@@ -450,6 +450,15 @@ mod tests {
                 ("ccc", "stores its packs locally"),
             ],
         );
+    }
+
+    #[test]
+    fn the_first_release_of_a_major_version_works_with_the_last_before_it() {
+        let members = |old: &str, new: &str| [member("a", old, well(), 0), member("bb", new, well(), 0)];
+
+        check(&members("1.9.3", "2.0.1"), &[]);
+        check(&members("1.9.3", "2.1.0"), &[("a", "too old")]);
+        check(&members("0.6.0", "1.0.0"), &[("a", "too old")]);
     }
 
     #[test]

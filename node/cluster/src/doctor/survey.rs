@@ -15,6 +15,7 @@ use super::causes::Observation;
 use super::checkup::{Checkup, TYPED_PROBLEMS, of_cluster, of_node};
 use super::{host_name, isolation, node_down};
 use crate::Cluster;
+use crate::failures::old_nodes::exclusion;
 use crate::rpc::capabilities::lacks_method;
 use crate::rpc::methods;
 use crate::rpc::typed::Rpc;
@@ -86,7 +87,11 @@ impl Surveyor {
 
         let absent = |peer: &Peer, error: &str| node_down(peer.id.as_str(), &peer.address.to_string(), error);
         survey.unanswered.extend(cluster.roster().iter().chain(&cluster.unheard()).map(ToString::to_string));
-        survey.observations.extend(down.into_iter().map(|peer| absent(peer, "it is down or cut off")));
+        for peer in down {
+            survey
+                .observations
+                .push(absent(peer, exclusion(peer).as_deref().unwrap_or("it is down or cut off")));
+        }
         survey.add(cluster.me().as_str(), self.own_problems());
 
         let mut is_alone = true;

@@ -1,4 +1,4 @@
-//! Tracks nodes that are unresponsive, paused, stopped, forgotten, moved or cloned, and the links between them.
+//! Tracks nodes that are unresponsive, paused, stopped, forgotten, moved, cloned or too old, and the links between them.
 
 pub(crate) mod absent;
 pub(crate) mod address_change;
@@ -7,6 +7,7 @@ pub(crate) mod clone;
 pub(crate) mod forgotten;
 pub mod liveness;
 mod minority;
+pub(crate) mod old_nodes;
 pub(crate) mod reconnect;
 pub mod stopped;
 pub mod transitions;

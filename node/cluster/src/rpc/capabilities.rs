@@ -16,6 +16,9 @@ use tokio::time::Instant;
 
 use super::methods;
 
+/// The major and the minor number of the oldest release that works with this one. For 1.0, it could not be computed.
+pub(crate) const PREVIOUS_RELEASE: (u64, u64) = (0, 7);
+
 /// How long a node has to respond to a call that tests a capability.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -82,6 +85,11 @@ pub fn is_before_release_0_7(version: &str) -> bool {
     lacks_current_formats(version) || version.starts_with("0.6.")
 }
 
+/// Whether a node or a site with this version is known to be more than one release behind. Patch releases do not count.
+pub fn is_too_old(version: &str) -> bool {
+    release(version).is_some_and(|theirs| theirs < PREVIOUS_RELEASE)
+}
+
 /// Whether a node or a site with this version is known to run an earlier release than this one. Patch releases do not count.
 pub fn is_earlier_release(version: &str) -> bool {
     release(version).is_some_and(|theirs| Some(theirs) < release(env!("CARGO_PKG_VERSION")))
@@ -124,7 +132,36 @@ mod tests {
     use grapevine_gossip::membership::{Peer, Profile};
     use grapevine_gossip::rpc::{CallError, Refusal, RefusalCode};
 
-    use super::{is_unsupported, lacks_method, sends_tail_entry_ids};
+    use super::{
+        PREVIOUS_RELEASE, is_earlier_release, is_too_old, is_unsupported, lacks_method, release,
+        sends_tail_entry_ids,
+    };
+
+    #[test]
+    fn this_release_follows_the_previous_one() {
+        let (major, minor) = PREVIOUS_RELEASE;
+        let own = release(env!("CARGO_PKG_VERSION")).unwrap();
+
+        assert!([(major, minor + 1), (major + 1, 0)].contains(&own), "see \"Releasing\" in CONTRIBUTING.md");
+    }
+
+    #[test]
+    fn only_a_version_before_the_previous_release_is_too_old() {
+        let (major, minor) = PREVIOUS_RELEASE;
+        let kind = |version: &str| (is_too_old(version), is_earlier_release(version));
+
+        for old in ["0.1.0", "0.1.1", "0.6.0", "0.6.99"] {
+            assert_eq!(kind(old), (true, true), "{old}");
+        }
+        for patch in ["0-rc.1", "0", "12"] {
+            assert_eq!(kind(&format!("{major}.{minor}.{patch}")), (false, true), "{patch}");
+        }
+        for other in
+            [env!("CARGO_PKG_VERSION"), &format!("{major}.{}.0", minor + 2), "0.100.0", "99.0.0", "", "main"]
+        {
+            assert_eq!(kind(other), (false, false), "{other}");
+        }
+    }
 
     #[test]
     fn only_an_unknown_method_or_version_means_a_missing_capability() {

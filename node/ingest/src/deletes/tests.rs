@@ -48,6 +48,7 @@ impl Bed {
             exec: Exec::inline(),
             data_dir: dir.path().to_owned(),
             seed: 1,
+            version: env!("CARGO_PKG_VERSION"),
         };
         let limits = Arc::new(config.tenant_limits());
         let retention = Arc::new(Retention::new(&limits).unwrap());

@@ -1,6 +1,6 @@
 //! Shows the hosts of sites in the list of their hub.
 //!
-//! The request travels as a query, so that the nodes of any release relay it. An older site rejects its first byte.
+//! The request travels as a query, and its first byte tells it apart from one.
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
@@ -81,7 +81,7 @@ pub(crate) async fn add_hosts_of_sites(
             }
             Err(SiteError::Offline) => "it is offline".to_owned(),
             Err(SiteError::Silent) => "it does not respond".to_owned(),
-            Err(SiteError::Failed(text)) => format!("{text:.200} (it needs release 0.5.0 or later)"),
+            Err(SiteError::Failed(text)) => format!("{text:.200}"),
         };
         list.warnings.push(format!("the hosts of site `{site}` are missing: {reason}"));
     }

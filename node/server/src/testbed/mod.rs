@@ -74,6 +74,17 @@ impl Testbed {
         flags: Vec<(String, String)>,
         store: Option<ChunkStore>,
     ) -> Self {
+        Self::open_as(env!("CARGO_PKG_VERSION"), dir, now, flags, store).await
+    }
+
+    /// The same for a node that gossips another version.
+    pub(crate) async fn open_as(
+        version: &'static str,
+        dir: TempDir,
+        now: i64,
+        flags: Vec<(String, String)>,
+        store: Option<ChunkStore>,
+    ) -> Self {
         let file = format!("data_dir = {:?}\n", dir.path().to_str().unwrap());
         let config = Config::load(&file, [], flags.clone()).unwrap();
         let clock = Arc::new(TestClock(AtomicI64::new(now)));
@@ -84,6 +95,7 @@ impl Testbed {
             exec: Exec::threads().over_disk(100 << 30),
             data_dir: dir.path().to_owned(),
             seed: 1,
+            version,
         };
         let store = store.unwrap_or_else(|| open_store(&config, 1, |_| None).unwrap());
         crate::stores::open::record_stores(&config, &|_| None).unwrap();

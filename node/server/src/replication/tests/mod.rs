@@ -9,6 +9,7 @@ mod fresh;
 mod handoff;
 mod heard;
 mod lost;
+mod old_nodes;
 mod overhead;
 mod overload;
 mod policy;

@@ -10,7 +10,8 @@ use futures_util::future::maybe_done;
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
 use grapevine_base::runtime::env::WallClock;
-use grapevine_querier::sites::links::{CallKind, SiteLinks, SiteResponse};
+use grapevine_cluster::rpc::capabilities::is_too_old;
+use grapevine_querier::sites::links::{CallKind, SiteError, SiteLinks, SiteResponse};
 use grapevine_ruler::SECOND;
 use tokio::time::sleep;
 
@@ -145,7 +146,19 @@ impl SiteLinks for Fleet {
     }
 
     fn call(&self, site: &str, kind: CallKind, body: Bytes) -> SiteResponse {
-        let response = self.clone().call_any(self.routes(site), Operation::Call(kind, body.into()));
+        let presence = self.presence(site);
+        let routes = presence.as_ref().map(Presence::routes).unwrap_or_default();
+        let version = presence.as_ref().map_or("", Presence::version);
+
+        // It may select other lines, or read the query differently. Its link stays open for the lines that it forwards.
+        if is_too_old(version) && !routes.is_empty() {
+            let reason = format!(
+                "it runs version {version}, which is more than one release behind the hub; upgrade it"
+            );
+            return stream::iter([Err(SiteError::Failed(reason))]).boxed();
+        }
+
+        let response = self.clone().call_any(routes, Operation::Call(kind, body.into()));
         stream::once(response).try_flatten().map_err(|failure| failure.error).boxed()
     }
 }

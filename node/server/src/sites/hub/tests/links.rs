@@ -110,3 +110,21 @@ async fn a_clock_difference_is_reported_until_either_clock_is_corrected() {
     hub.bed.set_clock(NOW + 7200 * SECOND);
     assert_eq!(hub.status("shop").await.clock_skew_seconds, None);
 }
+
+#[tokio::test]
+async fn a_site_that_is_more_than_one_release_behind_stays_connected_but_gets_no_query() {
+    let hub = HubNode::new(&[]).await;
+    let site = hub.connect(&hub.invite("shop", &[]).await, process(1)).await.unwrap();
+    let status = |version: &str| Status { version: version.to_owned(), ..Status::default() };
+
+    site.send_status(&status("0.6.0")).await;
+    let response = hub.query("shop").await;
+    assert!(
+        matches!(&response, Err(SiteError::Failed(why)) if why.contains("version 0.6.0")),
+        "{response:?}"
+    );
+    assert_eq!(hub.queried_sites("fake"), "shop", "queries warn about it");
+
+    site.send_status(&status(env!("CARGO_PKG_VERSION"))).await;
+    assert_eq!(hub.query("shop").await.unwrap(), "from process 1");
+}

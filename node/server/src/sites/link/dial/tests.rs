@@ -134,8 +134,14 @@ impl World {
     /// Dials, and checks that the link carries a call.
     async fn dial(&self, url: &str) -> Result<(), DialError> {
         let world = Arc::new(self.clone());
-        let env =
-            Env { clock: world.clone(), net: world, exec: Exec::inline(), data_dir: "".into(), seed: 0 };
+        let env = Env {
+            clock: world.clone(),
+            net: world,
+            exec: Exec::inline(),
+            data_dir: "".into(),
+            seed: 0,
+            version: "",
+        };
         let link = dial(&env, &url.parse().unwrap(), &self.options, Arc::new(Echo::default())).await?;
         assert_eq!(link.request(Service::Query, "q".into(), None).await.unwrap(), "q");
         Ok(())
