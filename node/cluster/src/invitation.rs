@@ -13,7 +13,6 @@ use grapevine_gossip::rpc::{CallError, Handler, NoMethods, Refusal, RefusalCode,
 use grapevine_macros::compile_once;
 use tokio::time::{Instant, sleep};
 
-use super::rpc::capabilities::lacks_method;
 use super::rpc::{message, methods};
 use super::{Cluster, lock};
 
@@ -66,12 +65,6 @@ pub enum JoinError {
          UDP port is open, that both clocks are correct, and that the token is newer than the last key rotation"
     )]
     Unreachable(String),
-    /// The node's version does not support invitations.
-    #[error(
-        "the node at `{0}` is too old to support invitations; upgrade it, or join with the token that \
-         `grapevine cluster token` prints on that node"
-    )]
-    Old(SocketAddr),
     /// The response does not contain a valid key.
     #[error("invalid response from the node at `{0}`: {1}")]
     Malformed(SocketAddr, String),
@@ -97,9 +90,6 @@ pub async fn ask(env: &Env, invitation: &Invitation, patience: Duration) -> Resu
             for address in addresses {
                 match call(env, invitation, address).await {
                     Ok(answer) => return read(&answer, address, invitation),
-                    Err(error) if lacks_method(&error) => {
-                        return Err(JoinError::Old(address));
-                    }
                     Err(error) => reasons.push(error.to_string()),
                 }
             }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Finding;
 
-/// One problem of one node, and an element of the response of `POST /doctor`. Release 0.4.0 has only `finding`.
+/// One problem of one node, and an element of the response of `POST /doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
     #[serde(flatten)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grapevine_base::disk::Watermark;
 use grapevine_base::telemetry::metrics::Metrics;
-use grapevine_base::telemetry::problems::{ACCEPTED_LOSS, Problem};
+use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
 use grapevine_base::workers::failure::{current_error, recheck};
 use grapevine_gossip::membership::{Peer, State};
@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep};
 
 use super::causes::Observation;
 use super::{CALL_TIMEOUT, Finding, host_name, restart_advice};
-use crate::rpc::capabilities::shows_information;
 use crate::rpc::methods;
 use crate::rpc::typed::Rpc;
 use crate::{Cluster, lock};
@@ -35,8 +34,7 @@ const REPLACE_TOKEN: &str = "grapevine cluster invite # on another node; if this
                              move `cluster` out of its data directory, and start it with the new token; otherwise check \
                              the clocks";
 
-const PROBLEMS: Rpc<(), Vec<Problem>> = Rpc::new(methods::PROBLEMS);
-pub(super) const TYPED_PROBLEMS: Rpc<(), Vec<TypedProblem>> = Rpc::new(methods::TYPED_PROBLEMS);
+const TYPED_PROBLEMS: Rpc<(), Vec<TypedProblem>> = Rpc::new(methods::TYPED_PROBLEMS);
 
 /// A problem with its kind and its subject.
 #[derive(Debug, bincode::Encode, bincode::Decode)]
@@ -55,17 +53,7 @@ impl TypedProblem {
     fn on(self, node: &str) -> Observation {
         let Problem { description, fix } = self.problem;
 
-        // Release 0.4.0 tells these kinds apart only by their text.
-        let worker = description.split('`').nth(1).unwrap_or_default().to_owned();
-        let (kind, subject) = match self.kind.as_str() {
-            "lost_days" if description.starts_with("some nodes have evicted") => ("evicted_days", ""),
-            "node_state" if description.starts_with("pushes are rejected") => ("disk_full", ""),
-            "node_state" if !description.starts_with("the worker") => ("missing_packs", ""),
-            "node_state" if description.ends_with("` is paused") => ("worker_paused", worker.as_str()),
-            "node_state" => ("worker_failed", worker.as_str()),
-            kind => (kind, self.subject.as_str()),
-        };
-        Observation::new(kind, subject, Finding::new(node, description, fix))
+        Observation::new(&self.kind, &self.subject, Finding::new(node, description, fix))
     }
 }
 
@@ -210,34 +198,14 @@ impl Checkup {
     }
 }
 
-/// Handles the methods `PROBLEMS` and `TYPED_PROBLEMS`.
+/// Handles the method `TYPED_PROBLEMS`.
 impl Handler for Checkup {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        let problems = async move {
+        TYPED_PROBLEMS.serve(request, reply, move |()| async move {
             recheck(&self.workers).await;
-            let view = self.cluster.upgrade().map(|cluster| cluster.view());
-
-            understood_by(view.iter().flat_map(|view| view.peers().values()), self.problems())
-        };
-
-        if request.method == methods::TYPED_PROBLEMS {
-            return TYPED_PROBLEMS.serve(request, reply, move |()| async move { Ok(problems.await) });
-        }
-        PROBLEMS.serve(request, reply, move |()| async move {
-            Ok(problems.await.into_iter().map(|typed| typed.problem).collect())
+            Ok(self.problems())
         })
     }
-}
-
-/// Leaves out the information that a node of an older release would report as a problem.
-fn understood_by<'a>(
-    mut peers: impl Iterator<Item = &'a Peer>,
-    mut problems: Vec<TypedProblem>,
-) -> Vec<TypedProblem> {
-    if !peers.all(shows_information) {
-        problems.retain(|problem| problem.kind != ACCEPTED_LOSS);
-    }
-    problems
 }
 
 pub(super) fn of_node(node: &str, problems: Vec<TypedProblem>) -> Vec<Observation> {
@@ -283,44 +251,4 @@ pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
         observe("too_few_nodes", me, problem, fix);
     }
     found
-}
-
-#[cfg(test)]
-mod tests {
-    use grapevine_gossip::membership::{Peer, Profile};
-
-    use super::{TypedProblem, understood_by};
-
-    #[test]
-    fn accepted_losses_are_not_sent_while_a_node_runs_release_0_4() {
-        let kinds = ["disk_full", "accepted_loss"];
-        let peer = |build: &str| Peer {
-            id: "n1".parse().unwrap(),
-            incarnation: 1,
-            address: ([127, 0, 0, 1], 1).into(),
-            profile: Profile { build: build.into(), ..Profile::default() },
-            live: true,
-        };
-
-        for (other, expected) in [("0.4.0", &kinds[..1]), ("0.5.0", &kinds[..])] {
-            let problems = kinds.map(|kind| TypedProblem::new(kind, "", String::new(), ""));
-            let sent = understood_by(["0.5.0", other].map(peer).iter(), problems.into());
-
-            assert_eq!(Vec::from_iter(sent.into_iter().map(|problem| problem.kind)), expected);
-        }
-    }
-
-    #[test]
-    fn the_problems_of_release_0_4_get_their_current_kinds() {
-        for (kind, description, expected) in [
-            ("lost_days", "some nodes have evicted 2026-12-01 to free disk space", "evicted_days"),
-            ("lost_days", "entries of 2026-12-01 may be missing", "lost_days"),
-            ("node_state", "pushes are rejected for lack of disk space", "disk_full"),
-            ("node_state", "2 packs are missing from the chunk store", "missing_packs"),
-            ("node_state", "the worker `merge` is paused", "worker_paused"),
-            ("node_state", "the worker `merge` failed: retention is paused", "worker_failed"),
-        ] {
-            assert_eq!(TypedProblem::new(kind, "", description.to_owned(), "").on("a").kind, expected);
-        }
-    }
 }

@@ -74,8 +74,8 @@ pub struct Seen {
     pub address: String,
     /// The version of its software.
     pub build: String,
-    /// Its facts and its clock offset in nanoseconds, or why it did not respond. `None` if its version does
-    /// not report facts.
+    /// Its facts and its clock offset in nanoseconds, or why it did not respond. `None` if it has rejected
+    /// the request, as it does while it starts.
     pub told: Result<Option<(Facts, i64)>, String>,
 }
 

@@ -12,11 +12,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::causes::Observation;
-use super::checkup::{Checkup, TYPED_PROBLEMS, of_cluster, of_node};
+use super::checkup::{Checkup, of_cluster, of_node};
 use super::{host_name, isolation, node_down};
 use crate::Cluster;
 use crate::failures::old_nodes::exclusion;
-use crate::rpc::capabilities::lacks_method;
 use crate::rpc::methods;
 use crate::rpc::typed::Rpc;
 
@@ -126,13 +125,7 @@ impl Surveyor {
 async fn ask(cluster: &Cluster, peer: &Peer) -> Result<ProblemsResponse, CallError> {
     let deadline = Instant::now() + CALL_TIMEOUT;
 
-    match OPEN_PROBLEMS.call(cluster.peers(), peer.address, &ProblemsRequest {}, deadline).await {
-        Err(error) if lacks_method(&error) => {
-            let problems = TYPED_PROBLEMS.call(cluster.peers(), peer.address, &(), deadline).await?;
-            Ok(ProblemsResponse { problems: of_node(peer.id.as_str(), problems), is_starting: false })
-        }
-        response => response,
-    }
+    OPEN_PROBLEMS.call(cluster.peers(), peer.address, &ProblemsRequest {}, deadline).await
 }
 
 impl Handler for Surveyor {

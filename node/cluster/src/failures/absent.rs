@@ -15,7 +15,6 @@ use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use tokio::time::sleep;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::rpc::capabilities::lacks_method;
 use crate::rpc::methods::RING_MEMBERS;
 use crate::rpc::typed::{Rpc, live_others, stopping};
 use crate::{Cluster, lock};
@@ -109,13 +108,8 @@ async fn compare(cluster: &Cluster) {
         absent.are_in_view = true;
         absent.nodes.retain(|node| expected.contains(&node.id));
 
-        for (_, response) in responses {
-            match response {
-                Ok(theirs) => absent.on_digests(&theirs),
-                // Release 0.3.0 keeps no absent node.
-                Err(error) if lacks_method(&error) => absent.nodes.clear(),
-                Err(_) => {}
-            }
+        for theirs in responses.into_iter().filter_map(|(_, response)| response.ok()) {
+            absent.on_digests(&theirs);
         }
     });
     if let Err(error) = cluster.save_ring().await {

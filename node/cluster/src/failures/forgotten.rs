@@ -17,7 +17,6 @@ use tokio::time::timeout;
 
 use super::unheard::Unheard;
 use crate::node_state::NodeState;
-use crate::rpc::capabilities::lacks_method;
 use crate::rpc::methods;
 use crate::rpc::typed::{Rpc, failed};
 
@@ -123,7 +122,6 @@ impl Forgotten {
         {
             match response {
                 Ok(response) => was_reported |= response,
-                Err(error) if lacks_method(&error) => {}
                 Err(error) => anyhow::bail!("failed to notify node `{}`: {error}", node.id),
             }
         }

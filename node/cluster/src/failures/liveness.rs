@@ -179,8 +179,7 @@ impl Liveness {
         let after = self.peers.heard(peer);
         let silence = match answer {
             Ok(_) => None,
-            // A node that is starting or stopping responds with `Unavailable`. Any other rejection, such as from a
-            // release without this method, shows that the node is alive.
+            // A node that is starting or stopping responds with `Unavailable`. Any other rejection shows that it is alive.
             Err(CallError::Refused { refusal, .. }) if refusal.code != RefusalCode::Unavailable => None,
             Err(CallError::DeadlinePassed { .. }) if after.is_some() && after != before => None,
             Err(error) => Some(format!("the node is unresponsive: {error}")),

@@ -14,7 +14,6 @@ use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::rpc::capabilities::lacks_method;
 use crate::rpc::methods;
 use crate::rpc::typed::{Rpc, stopping};
 use crate::{Cluster, lock};
@@ -61,11 +60,8 @@ pub(crate) async fn keep_trying(cluster: Weak<Cluster>) {
 
 async fn try_address(cluster: &Cluster, address: SocketAddr) {
     let request = MemberRequest { name: cluster.me().to_string() };
-    let is_expected =
-        match IS_MEMBER.call(&cluster.peers, address, &request, Instant::now() + CALL_TIMEOUT).await {
-            Ok(response) => response.is_member,
-            Err(error) => lacks_method(&error),
-        };
+    let response = IS_MEMBER.call(&cluster.peers, address, &request, Instant::now() + CALL_TIMEOUT).await;
+    let is_expected = response.is_ok_and(|response| response.is_member);
 
     let node =
         cluster.peers.name_at(address).filter(|name| is_expected && cluster.forgotten().contains(name));

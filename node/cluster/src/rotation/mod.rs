@@ -22,7 +22,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub use self::step::StepHandler;
 use self::step::{NodeReport, Step};
 use super::Cluster;
-use super::rpc::capabilities::lacks_method;
 
 /// How long a node has to respond before anything is changed. It is longer than a connection's longest backoff.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -185,18 +184,12 @@ struct Coordinator<'a> {
 struct Responses {
     reports: Vec<NodeReport>,
     failures: BTreeMap<String, String>,
-    /// A node that does not have the method.
-    outdated: Option<String>,
 }
 
 impl Coordinator<'_> {
-    /// Checks that all members respond and support rotations.
+    /// Checks that all members respond.
     async fn inspect(&self, view: &View) -> Result<Vec<NodeReport>, RotationError> {
-        let Responses { reports, mut failures, outdated } = self.send(&Step::Inspect, INSPECT_TIMEOUT).await;
-        if let Some(node) = outdated {
-            let text = format!("node `{node}` runs a release without key rotation; upgrade it first");
-            return Err(RotationError::Rejected(text));
-        }
+        let Responses { reports, mut failures } = self.send(&Step::Inspect, INSPECT_TIMEOUT).await;
         let is_known = |name: &NodeId| {
             let mut members = reports.iter().flat_map(|report| &report.members);
             view.peer(name).is_some() || members.any(|member| member == name.as_str())
@@ -254,7 +247,7 @@ impl Coordinator<'_> {
     }
 
     async fn complete(&self, step: Step) -> Result<Vec<NodeReport>, RotationError> {
-        let Responses { reports, failures, .. } = self.send(&step, STEP_TIMEOUT).await;
+        let Responses { reports, failures } = self.send(&step, STEP_TIMEOUT).await;
         if failures.is_empty() { Ok(reports) } else { Err(RotationError::Interrupted(failures)) }
     }
 
@@ -271,12 +264,7 @@ impl Coordinator<'_> {
                     continue;
                 }
                 Ok(report) => format!("node `{}` responds at its address", report.name),
-                Err(error) => {
-                    if lacks_method(&error) {
-                        responses.outdated = Some(name.clone());
-                    }
-                    error.to_string()
-                }
+                Err(error) => error.to_string(),
             };
             responses.failures.insert(name.clone(), failure);
         }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use grapevine_base::runtime::env::Env;
 use grapevine_gossip::identity::{ClusterKey, Invitation};
 use grapevine_gossip::membership::{Peer, Profile, State, View};
-use grapevine_gossip::rpc::NoMethods;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::step::{Step, StepHandler};
@@ -139,7 +138,7 @@ async fn of_two_concurrent_rotations_one_completes() {
 }
 
 #[tokio::test]
-async fn nothing_changes_while_a_node_is_too_old_or_a_name_is_wrong() {
+async fn nothing_changes_if_a_name_is_wrong() {
     let [a, b, c] = three().await;
     let check = async |excluded: Exclusions, expected: &str| {
         let error = a.cluster.rotate_key(&excluded).await.unwrap_err();
@@ -148,9 +147,6 @@ async fn nothing_changes_while_a_node_is_too_old_or_a_name_is_wrong() {
     let revoke = |name: &str| Exclusions { revoke: Some(name.parse().unwrap()), ..Exclusions::default() };
     check(revoke("nobody"), "no member is named `nobody`").await;
     check(revoke(a.cluster.me().as_str()), "cannot lock itself out").await;
-    c.cluster.methods().clear();
-    c.cluster.methods().register(&[methods::ROTATE_KEY], Arc::new(NoMethods));
-    check(Exclusions::default(), &format!("`{}` runs a release without key rotation", c.cluster.me())).await;
     assert!([a, b, c].iter().all(|member| !member.has_rotation_file()));
 }
 

@@ -4,35 +4,12 @@
 //! difference within a method from the version that the node gossips. No other module may choose a protocol
 //! by that version. Only correctness justifies a capability: a cluster of mixed releases may be slow.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use futures_util::future::join_all;
-use grapevine_gossip::endpoint::Peers;
 use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{CallError, RefusalCode};
-use tokio::time::Instant;
-
-use super::methods;
 
 /// The major and the minor number of the oldest release that works with this one. For 1.0, it could not be computed.
 pub(crate) const PREVIOUS_RELEASE: (u64, u64) = (0, 7);
-
-/// How long a node has to respond to a call that tests a capability.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Returns another node that does not support the filter `__any__`, or does not respond. The method `IDENTIFY` was added
-/// in the same release as the filter.
-pub async fn node_without_any_filter(peers: &Peers, view: &View, me: &NodeId) -> Option<NodeId> {
-    let deadline = Instant::now() + PROBE_TIMEOUT;
-    let others = view.peers().values().filter(|peer| peer.id != *me && peer.profile.state != State::Left);
-    let calls = others.map(|peer| async move {
-        let response = peers.call(peer.address, methods::IDENTIFY, Bytes::new(), deadline).await;
-        response.is_err().then(|| peer.id.clone())
-    });
-    join_all(calls).await.into_iter().flatten().next()
-}
 
 /// Whether a node sends entry IDs to live tails. Without them, a tail must deduplicate entries by content.
 pub fn sends_tail_entry_ids(peer: &Peer) -> bool {
@@ -45,24 +22,9 @@ pub fn divides_packs(peer: &Peer) -> bool {
     !["0.1.0", "0.1.1"].contains(&peer.profile.build.as_str())
 }
 
-/// Whether a node publishes a record of its settings and its data.
-pub fn publishes_record(peer: &Peer) -> bool {
-    divides_packs(peer)
-}
-
-/// Whether a node has the method [`methods::WITH_CLIENT`].
+/// Whether a node has the method `WITH_CLIENT`.
 pub fn schedules_by_client(peer: &Peer) -> bool {
     divides_packs(peer)
-}
-
-/// Whether a node's `doctor` tells information from problems, as it does since release 0.5.0.
-pub(crate) fn shows_information(peer: &Peer) -> bool {
-    !is_before_release_0_5(&peer.profile.build)
-}
-
-/// Whether a node can say for which of its names hosts must trust public CAs, as it does since release 0.7.0.
-pub fn announces_public_cas(peer: &Peer) -> bool {
-    !is_before_release_0_7(&peer.profile.build)
 }
 
 /// Whether a node or a site with this version is known to have no log formats.
@@ -109,22 +71,9 @@ pub fn node_before_release_0_5(view: &View) -> Option<NodeId> {
     members.find(|peer| is_before_release_0_5(&peer.profile.build)).map(|peer| peer.id.clone())
 }
 
-/// Returns a member of the cluster that would reject the credential of a renamed host, even if it is down.
-pub fn node_without_host_renames(view: &View) -> Option<NodeId> {
-    let mut members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
-
-    members.find(|peer| is_before_release_0_7(&peer.profile.build)).map(|peer| peer.id.clone())
-}
-
 /// Whether a call failed because the node does not have the method.
 pub fn lacks_method(error: &CallError) -> bool {
     matches!(error, CallError::Refused { refusal, .. } if refusal.code == RefusalCode::UnknownMethod)
-}
-
-/// Whether a call failed because the node does not have the method, or does not support this version of it.
-pub fn is_unsupported(error: &anyhow::Error) -> bool {
-    let Some(CallError::Refused { refusal, .. }) = error.downcast_ref::<CallError>() else { return false };
-    matches!(refusal.code, RefusalCode::UnknownMethod | RefusalCode::UnknownVersion)
 }
 
 #[cfg(test)]
@@ -133,8 +82,7 @@ mod tests {
     use grapevine_gossip::rpc::{CallError, Refusal, RefusalCode};
 
     use super::{
-        PREVIOUS_RELEASE, is_earlier_release, is_too_old, is_unsupported, lacks_method, release,
-        sends_tail_entry_ids,
+        PREVIOUS_RELEASE, is_earlier_release, is_too_old, lacks_method, release, sends_tail_entry_ids,
     };
 
     #[test]
@@ -164,15 +112,12 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unknown_method_or_version_means_a_missing_capability() {
-        let detect = |code| {
-            let peer = ([127, 0, 0, 1], 1).into();
-            let error = CallError::Refused { peer, refusal: Refusal::new(code, "refused") };
-            (lacks_method(&error), is_unsupported(&anyhow::Error::from(error).context("failed to call")))
-        };
-        assert_eq!(detect(RefusalCode::UnknownMethod), (true, true));
-        assert_eq!(detect(RefusalCode::UnknownVersion), (false, true));
-        assert_eq!(detect(RefusalCode::Unavailable), (false, false));
+    fn only_an_unknown_method_means_a_missing_capability() {
+        let peer = ([127, 0, 0, 1], 1).into();
+        let detect =
+            |code| lacks_method(&CallError::Refused { peer, refusal: Refusal::new(code, "refused") });
+
+        assert_eq!([RefusalCode::UnknownMethod, RefusalCode::Unavailable].map(detect), [true, false]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The list of RPC methods between nodes, and the registry of their handlers.
 //!
-//! A method number is never reused. Each component registers its handlers before gossip starts; a call that
-//! arrives earlier is rejected with a retryable error.
+//! A method number is never reused, so a new method gets a higher one than all others. Each component registers its handlers
+//! before gossip starts; a call that arrives earlier is rejected with a retryable error.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,9 +23,7 @@ pub const CATCH_UP: Method = first(3);
 pub const ANNOUNCE: Method = first(4);
 /// Returns a pack.
 pub const PACK: Method = first(5);
-/// Lists the node's pushes that may not be on all their replicas.
-pub const UNCONFIRMED: Method = first(6);
-/// Like [`UNCONFIRMED`], and the response also says how long ago the node last handed data off to another node's pack.
+/// Lists the node's pushes that may not be on all their replicas, and says when it last handed data off to another node's pack.
 pub const UNCONFIRMED_TIMED: Method = first(45);
 /// Lists the packs that the node knows.
 pub const PACK_SETS: Method = first(7);
@@ -85,8 +83,6 @@ pub const STAND_BY: Method = first(34);
 pub const CLOCK: Method = first(35);
 /// Returns the node's name.
 pub(crate) const IDENTIFY: Method = first(36);
-/// Returns the node's open problems.
-pub const PROBLEMS: Method = first(37);
 /// Stops reporting a permanently lost node.
 pub(crate) const FORGET: Method = first(38);
 /// Returns byte ranges of a pack.
@@ -125,7 +121,7 @@ pub const SCAN_CHUNKS: Method = first(94);
 pub const STORAGE_REPORT: Method = first(95);
 /// Syncs the records that nodes publish about their settings and their data.
 pub const NODE_RECORDS: Method = first(96);
-/// Like [`PROBLEMS`], with the kind and the subject of each problem.
+/// Repeats the checks of the node's failed workers, and returns its open problems.
 pub const TYPED_PROBLEMS: Method = first(97);
 /// Claims the nanoseconds after coarse timestamps, so that equal lines of different requests stay apart.
 pub const CLAIM_TIMES: Method = first(98);
@@ -145,7 +141,6 @@ pub const RING_MEMBERS: Method = first(104);
 pub const HOT_PACK: Method = first(105);
 /// Syncs custom log formats.
 pub const FORMATS: Method = first(106);
-// Release 0.4.0 used method 107.
 /// Announces packs that were deleted without a replacement.
 pub const DELETED_PACKS: Method = first(108);
 /// The predecessor of [`COUNT_MESSAGES`] in release 0.4.0, which had other messages. It is rejected with an explanation.
@@ -225,7 +220,6 @@ pub const ALL: [Method; 49] = [
     CATCH_UP,
     ANNOUNCE,
     PACK,
-    UNCONFIRMED,
     UNCONFIRMED_TIMED,
     PACK_SETS,
     READ_LINES,
@@ -257,7 +251,6 @@ pub const ALL: [Method; 49] = [
     PACK_RANGES,
     CLOCK,
     IDENTIFY,
-    PROBLEMS,
     FORGET,
     ANNOUNCED,
     STOP_PROMISE,

@@ -5,7 +5,6 @@
 //! learns of that.
 
 use grapevine_base::policy::HostIdentity;
-use grapevine_cluster::rpc::capabilities::node_without_host_renames;
 use grapevine_ruler::lww::write_time;
 
 use super::enrollment::{Warnings, not_joined};
@@ -65,11 +64,6 @@ impl Hosts {
     fn check_cluster(&self) -> Result<(), HostError> {
         let Some(replication) = &self.replication else { return Ok(()) };
 
-        if let Some(node) = node_without_host_renames(&replication.cluster().view()) {
-            return Err(HostError::Conflict(format!(
-                "node `{node}` runs a release before 0.7.0, which would reject a renamed host; upgrade all nodes first"
-            )));
-        }
         if replication.is_minority() {
             return Err(HostError::Unavailable(
                 "this node cannot reach most of its cluster, so it cannot tell whether the name is free"

@@ -110,7 +110,7 @@ impl RunningNode for Node {
             if is_store_shared || !is_active() {
                 return Ok(is_store_shared);
             }
-            // Nodes of release 0.1.1 and earlier do not confirm their announcements.
+            // A sync finds the packs of a node that does not confirm its announcements in time.
             Ok(await_announcements(cluster).await || Box::pin(replication.fetch_all_packs()).await.is_ok())
         })
     }

@@ -472,7 +472,7 @@ impl Node {
         let grows: Arc<dyn Grows> = self.clone();
         cluster.methods().register(&[methods::GROWTH], Arc::new(Teller(Arc::downgrade(&grows))));
         cluster.methods().register(&[methods::FACTS], Arc::new(self.doctor()));
-        cluster.methods().register(&[methods::PROBLEMS, methods::TYPED_PROBLEMS], Arc::new(self.checkup()));
+        cluster.methods().register(&[methods::TYPED_PROBLEMS], Arc::new(self.checkup()));
         cluster.methods().register(&[methods::OPEN_PROBLEMS], Arc::new(self.surveyor()));
         cluster
             .methods()

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::rpc::capabilities::publishes_record;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
@@ -98,12 +97,9 @@ impl Placements {
         !self.are_half(members.filter(|peer| placement.is_live(&peer.id)).count())
     }
 
-    /// Whether each replica set has its own packs. That saves space only on the nodes' own disks, and needs all nodes
-    /// to take part.
+    /// Whether each replica set has its own packs. That saves space only on the nodes' own disks.
     pub(crate) fn divides_packs(&self, placement: &Placement) -> bool {
-        self.cluster.has_own_store()
-            && placement.has_several_replica_sets()
-            && placement.outdated_peer().is_none()
+        self.cluster.has_own_store() && placement.has_several_replica_sets()
     }
 
     /// The copies that this node should have, but has no room for.
@@ -125,7 +121,7 @@ impl Placements {
     pub(crate) fn awaits_records(&self) -> bool {
         let placement = self.now();
         let members = self.members();
-        let is_unknown = |peer: &Peer| publishes_record(peer) && !members.records.contains_key(&peer.id);
+        let is_unknown = |peer: &Peer| !members.records.contains_key(&peer.id);
 
         !placement.is_active(placement.me()) && placement.live_peers().any(is_unknown)
     }

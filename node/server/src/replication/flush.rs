@@ -11,7 +11,6 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use grapevine_base::telemetry::error_text::REPLICAS_NOT_REPAIRED;
-use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::methods::{FLUSH, SETTLE};
 use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
@@ -114,14 +113,8 @@ impl Flusher {
         let asked = placement.live_peers().map(|peer| async {
             let deadline = Instant::now() + within;
             let done = self.owners.cluster.peers().call(peer.address, method, Bytes::new(), deadline).await;
-            match done.map_err(anyhow::Error::from) {
-                // An older release skips this step.
-                Err(error) if method == SETTLE && is_unsupported(&error) => None,
-                Err(error) => {
-                    Some((peer.id.clone(), error.context(format!("node `{}` failed to {what}", peer.id))))
-                }
-                Ok(_) => None,
-            }
+            let error = anyhow::Error::from(done.err()?);
+            Some((peer.id.clone(), error.context(format!("node `{}` failed to {what}", peer.id))))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }

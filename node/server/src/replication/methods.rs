@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use grapevine_cluster::rpc::methods::{
     ANNOUNCE, ANNOUNCE_BATCH, CATCH_UP, COMPARE, DAY_DIGESTS, DELETED_PACKS, FLUSH, HOT_PACK, LEAVE_ACK,
     PACK, PACK_LIST, PACK_RANGES, PACK_SETS, PACK_SIZE, PACK_SYNC_STATUS, PACK_TOMBSTONE, REPLICATE, SETTLE,
-    SMALL_PACKS, SPOOLED_PACK, STAND_BY, STOP_PROMISE, STREAM_DIGESTS, UNCONFIRMED, UNCONFIRMED_BY_DIGEST,
+    SMALL_PACKS, SPOOLED_PACK, STAND_BY, STOP_PROMISE, STREAM_DIGESTS, UNCONFIRMED_BY_DIGEST,
     UNCONFIRMED_TIMED,
 };
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
@@ -152,7 +152,6 @@ impl Replication {
             announcing: announcing.clone(),
             spot_checks: RecentChecks::new(anti_entropy.clone()),
             known_readers: KnownReaders::default(),
-            untimed: Mutex::default(),
         });
         let supplies =
             CatchUpHandler { env: env.clone(), owners: owners.clone(), ingester: ingester.clone(), cache };
@@ -172,7 +171,7 @@ impl Replication {
         methods.register(&[PACK_SYNC_STATUS], Arc::new(decommission::SyncStatusHandler(owners.clone())));
         methods.register(&[LEAVE_ACK], Arc::new(decommission::LeaveAckHandler(owners.clone())));
         methods.register(
-            &[UNCONFIRMED, UNCONFIRMED_BY_DIGEST, UNCONFIRMED_TIMED],
+            &[UNCONFIRMED_BY_DIGEST, UNCONFIRMED_TIMED],
             Arc::new(UnconfirmedHandler(unconfirmed_collector.clone())),
         );
         methods.register(&[CATCH_UP], Arc::new(supplies));

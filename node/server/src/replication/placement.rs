@@ -7,7 +7,6 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use grapevine_cluster::rpc::capabilities::divides_packs;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::{Member, NodeId, Ring, RingHash, Token};
@@ -93,11 +92,6 @@ impl Placement {
     /// Whether the ring has more nodes than a stream has replicas.
     pub(crate) fn has_several_replica_sets(&self) -> bool {
         self.ring.members().len() > self.replication_factor
-    }
-
-    /// A node, dead or alive, whose release puts the streams of all replica sets into one pack.
-    pub(crate) fn outdated_peer(&self) -> Option<&Peer> {
-        self.others().find(|peer| !divides_packs(peer))
     }
 
     /// A hash that is equal on nodes that agree on the placement.

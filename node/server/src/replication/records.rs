@@ -7,7 +7,6 @@ use anyhow::Result;
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
-use grapevine_cluster::rpc::capabilities::publishes_record;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::ring::NodeId;
@@ -310,11 +309,6 @@ impl NodeRecords {
         };
         for name in names.union(&forgotten) {
             let peer = view.peer(name);
-            if peer.is_some_and(|peer| !publishes_record(peer)) {
-                members.has_older_release = true;
-                stored.remove(name);
-                continue;
-            }
             let mut record = stored.remove(name);
             if let Some((peer, record)) = peer.zip(record.as_mut())
                 && self.describes_former_disk(record, peer)

@@ -27,7 +27,7 @@ pub(crate) struct StorageReport {
     /// The bytes of packs that the node has fetched since it started.
     pub(crate) fetched_bytes: u64,
     pub(crate) largest_stream: Option<LargestStream>,
-    /// The bytes that copies may still take, below every limit of the disk. Release 0.3.0 does not report it.
+    /// The bytes that copies may still take, below every limit of the disk.
     pub(crate) room: Option<u64>,
     /// Whether the node has fetched all its ranges, and has evicted no day before most other nodes.
     pub(crate) has_whole_share: bool,
@@ -46,7 +46,7 @@ pub(crate) struct LargestStream {
 /// The reports by node name.
 pub(crate) type StorageReports = BTreeMap<String, StorageReport>;
 
-/// The reports of the other live nodes, without those that do not respond or run an older release.
+/// The reports of the other live nodes, without those that do not respond.
 pub(crate) async fn of_peers(cluster: &Cluster, with_stream: bool) -> StorageReports {
     let (body, timeout) = if with_stream { (WITH_STREAM, STREAM_TIMEOUT) } else { ("", CALL_TIMEOUT) };
     let (view, deadline) = (cluster.view(), Instant::now() + timeout);

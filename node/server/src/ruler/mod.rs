@@ -370,13 +370,14 @@ impl Ruler {
         let (members, preferred) = (placements.members(), placement.candidates(place));
         let live =
             placement.ring().members().iter().map(|member| &member.id).filter(|node| placement.is_live(node));
-        let able = preferred.into_iter().chain(live).filter(|node| self.parts.alerts.takes_part(node));
-        // Older releases choose by the ring alone, and all nodes must make the same choice.
-        let record = |node: &NodeId| members.records.get(node).filter(|_| !members.has_older_release);
         let flaws = |node: &NodeId| {
-            record(node).map_or((false, true), |node| (!node.settings.evaluates_rules, !is_configured(node)))
+            members
+                .records
+                .get(node)
+                .map_or((false, true), |node| (!node.settings.evaluates_rules, !is_configured(node)))
         };
-        able.min_by_key(|node| (flaws(node), !placement.is_active(node))) == Some(placement.me())
+        preferred.into_iter().chain(live).min_by_key(|node| (flaws(node), !placement.is_active(node)))
+            == Some(placement.me())
     }
 
     /// For how long fewer than half of the nodes have been live. A minority leaves the work to the others at first. It cannot

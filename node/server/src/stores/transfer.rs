@@ -129,8 +129,8 @@ impl Transfers {
         objection: impl Fn(&StoreUse, bool) -> Option<String>,
     ) -> Result<()> {
         let Some(placements) = &self.placements else { return Ok(()) };
-        let obstacle = |members: &Members| match members.has_older_release || !members.is_complete {
-            true => Some("a node runs an older release, or has not published its settings".to_owned()),
+        let obstacle = |members: &Members| match !members.is_complete {
+            true => Some("a node has not published its settings".to_owned()),
             false => members.records.iter().find_map(|(node, record)| {
                 Some(format!(
                     "node `{node}` {}",

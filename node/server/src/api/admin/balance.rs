@@ -6,7 +6,6 @@ use grapevine_cluster::Cluster;
 use grapevine_cluster::doctor::Finding;
 use grapevine_cluster::reporting::report::Report;
 use grapevine_cluster::reporting::status::statuses;
-use grapevine_cluster::rpc::capabilities::divides_packs;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use serde::Serialize;
 
@@ -132,14 +131,9 @@ impl Balance {
 
     fn count_copies(&mut self, placement: &Placement, reports: &StorageReports) {
         let (ring, factor) = (placement.ring(), placement.replication_factor());
-        // Older releases send no report, and have their ranges once they are active.
-        let older = placement.live_peers().filter(|peer| {
-            !divides_packs(peer) && placement.is_active(&peer.id) && !reports.contains_key(peer.id.as_str())
-        });
-        let older = older.map(|peer| TokenRangeSet::of(ring.ranges_of(&peer.id, factor)));
         let synced = reports.values().map(|report| TokenRangeSet::of_arcs(&report.synced));
         let wanted = factor.min(ring.members().len()).max(1);
-        let at_most = at_most_copies(wanted, synced.chain(older));
+        let at_most = at_most_copies(wanted, synced);
         if !at_most[wanted - 1].is_empty() {
             self.under_replicated = at_most[wanted - 1].fraction();
             let [few, none] =

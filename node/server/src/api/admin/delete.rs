@@ -8,13 +8,12 @@ use axum::response::Response;
 use grapevine_base::config::limits::{DeletionMode, TenantLimits};
 use grapevine_base::runtime::env::Env;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::rpc::capabilities::node_without_any_filter;
 use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes, Status};
 use grapevine_ingest::tenant::AUDIT_LABEL;
 use grapevine_logql::ast::{LineOp, LineOperand, LogExpr, Stage};
+use grapevine_logql::formats;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::quantity::format_go_duration;
-use grapevine_logql::{any_value, formats};
 use grapevine_querier::{Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 use serde_json::{Value, json};
@@ -109,7 +108,7 @@ pub async fn create(
         if filters(&log) {
             check_interval(&params, end - start)?;
         }
-        check_support(&service, &log).await?;
+        check_exact(&log)?;
         Box::pin(check_sites(&service, &tenant, &log, TimeRange { first: start, last: end })).await?;
         let id = service.deletes.create(&tenant, query, start, end).await?;
         notify_peers(&service, &tenant, &id).await;
@@ -137,25 +136,15 @@ async fn check_sites(
     )))
 }
 
-/// Rejects a request with `__any__` unless all nodes support that filter. An older node would treat it as a filter on an
-/// ordinary label, and report the request as processed without deleting anything.
-async fn check_support(service: &Service, log: &LogExpr) -> Result<(), ApiError> {
-    // A stored request is evaluated again by other releases, whose formats may select more lines.
+/// Rejects a request that depends on log formats. It is evaluated again by other releases, whose formats may select more lines.
+fn check_exact(log: &LogExpr) -> Result<(), ApiError> {
     if formats::are_used_by(&log.stages) || log.stages.iter().any(formats::is_stage) {
         return Err(ApiError::bad(
             "a delete request cannot use __search__, __fields__ or __formats__, which match loosely; use \
              line and label filters, as in {app=\"shop\"} | json | level=\"debug\"\n",
         ));
     }
-    let has_filter = log.stages.iter().any(|stage| any_value::value_of(stage).is_some());
-    let Some(cluster) = service.cluster.as_ref().filter(|_| has_filter) else { return Ok(()) };
-    let Some(node) = node_without_any_filter(cluster.peers(), &cluster.view(), cluster.me()).await else {
-        return Ok(());
-    };
-    let text = format!(
-        "node `{node}` is unreachable or does not support __any__; retry when all nodes are running and upgraded\n"
-    );
-    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text))
+    Ok(())
 }
 
 /// Notifies the other nodes. The request stays valid if that fails, because they receive it in a later sync.

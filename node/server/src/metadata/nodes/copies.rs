@@ -203,11 +203,7 @@ impl Members {
             self.replaced.contains(node)
                 || (!record.is_syncing && !record.lacks_days() && (!self.is_in_ring(node) || is_done(record)))
         };
-        if self.forgotten == self.replaced
-            || self.has_older_release
-            || !self.unconfirmed.is_empty()
-            || !self.all().all(is_settled)
-        {
+        if self.forgotten == self.replaced || !self.unconfirmed.is_empty() || !self.all().all(is_settled) {
             return false;
         }
 
@@ -262,11 +258,7 @@ impl Members {
 
     /// Whether any node may still have lines of a day.
     pub(crate) fn is_stored(&self, day: i32) -> bool {
-        self.has_older_release
-            || self
-                .records
-                .values()
-                .any(|record| record.has_shared_store || record.stored_days.contains(&day))
+        self.records.values().any(|record| record.has_shared_store || record.stored_days.contains(&day))
     }
 
     pub(super) fn lacking(&self, day: i32) -> Lacking {

@@ -14,10 +14,8 @@ pub(crate) struct Members {
     pub(crate) records: BTreeMap<NodeId, NodeRecord>,
     /// The members that are down, or have not published a record since they started.
     pub(crate) unconfirmed: BTreeSet<NodeId>,
-    /// Whether every member that publishes a record has one here.
+    /// Whether every member has a record here.
     pub(crate) is_complete: bool,
-    /// Whether any member runs a release without records, so that nothing is known about it.
-    pub(crate) has_older_release: bool,
     /// The nodes that have dropped out of the ring. They may only be cut off, so they are in `records` until they are dismissed.
     pub(crate) forgotten: BTreeSet<NodeId>,
     /// Those of them whose lines the members have copied again, so that a later loss does not add to theirs.
@@ -112,9 +110,7 @@ impl Members {
             self.records.iter().filter(|(node, record)| record.is_full && !self.unconfirmed.contains(*node));
         let full: BTreeSet<NodeId> = full.map(|(node, _)| node.clone()).collect();
 
-        if !self.has_older_release
-            && full.len() + self.unconfirmed.len() < self.replication_factor.min(self.size)
-        {
+        if full.len() + self.unconfirmed.len() < self.replication_factor.min(self.size) {
             full
         } else {
             BTreeSet::new()

@@ -1,10 +1,9 @@
 //! This node's copy of the alerting state. It is saved on disk and replicated to all nodes, so that `for` timers
 //! survive a restart and notifications are not sent twice.
 
-use std::collections::BTreeSet;
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -13,7 +12,6 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::state_file::StateFile;
 use grapevine_base::state_store::StateStore;
-use grapevine_gossip::ring::NodeId;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::facts::{Fact, Facts, Key, What};
 use grapevine_ruler::fingerprint;
@@ -49,8 +47,6 @@ pub struct KnownAlerts {
     queue_replicated: Notify,
     /// Whether the unsaved changes include more than new evaluation times.
     urgent: AtomicBool,
-    /// The nodes whose release does not support alerting.
-    others: Mutex<BTreeSet<NodeId>>,
     /// The text of deleted lines, and until when it is removed. It is locked after `facts`.
     erasure: Mutex<Option<(Erasure, Instant)>>,
 }
@@ -70,7 +66,6 @@ impl KnownAlerts {
             changed: Notify::new(),
             queue_replicated: Notify::new(),
             urgent: AtomicBool::new(false),
-            others: Mutex::default(),
             erasure: Mutex::default(),
         }
     }
@@ -206,21 +201,6 @@ impl KnownAlerts {
         let was_urgent = self.urgent.swap(false, Ordering::AcqRel);
         self.facts.modify_unsaved(|facts| facts.forget(self.env.clock.confirmed()));
         transaction.save().await.inspect_err(|_| _ = self.urgent.fetch_or(was_urgent, Ordering::AcqRel))
-    }
-
-    /// Records whether a node's release supports alerting.
-    pub fn note_member(&self, member: &NodeId, takes_part: bool) {
-        let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
-        if takes_part {
-            others.remove(member);
-        } else {
-            others.insert(member.clone());
-        }
-    }
-
-    /// Whether a node supports alerting, as far as this node knows.
-    pub fn takes_part(&self, member: &NodeId) -> bool {
-        !self.others.lock().unwrap_or_else(PoisonError::into_inner).contains(member)
     }
 }
 

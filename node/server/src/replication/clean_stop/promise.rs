@@ -20,7 +20,6 @@ use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_cluster::failures::stopped::Promised;
 use grapevine_cluster::failures::transitions::Transitions;
-use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::methods::STOP_PROMISE;
 use grapevine_cluster::rpc::typed::Rpc;
 use grapevine_gossip::membership::Peer;
@@ -212,9 +211,8 @@ impl Promises {
             for (peer, response) in peers.iter().zip(join_all(calls).await) {
                 match response {
                     Ok(Response { accepts_pushes: false, .. }) => drop(nodes.remove(peer.id.as_str())),
-                    Err(error) if !is_unsupported(&error) => {}
-                    // An older release confirms no promise, which makes it a witness too.
-                    Ok(_) | Err(_) => nodes.clear(),
+                    Ok(_) => nodes.clear(),
+                    Err(_) => {}
                 }
             }
             if !nodes.is_empty() {

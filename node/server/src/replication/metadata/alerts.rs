@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::future::join_all;
 use grapevine_cluster::rpc::methods::ALERTS;
-use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::Method;
 use grapevine_ruler::facts::{Fact, Key};
 use grapevine_ruler::stored::Entry;
@@ -41,10 +40,6 @@ impl ReplicatedSet for KnownAlerts {
 
     async fn learn(&self, theirs: Vec<Entry>) -> Result<()> {
         KnownAlerts::learn(self, theirs.into_iter().map(Entry::into).collect())
-    }
-
-    fn note_member(&self, member: &NodeId, takes_part: bool) {
-        KnownAlerts::note_member(self, member, takes_part);
     }
 }
 

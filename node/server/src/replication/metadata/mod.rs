@@ -19,10 +19,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_access::sessions::Sessions;
 use grapevine_base::runtime::exec::lock;
-use grapevine_cluster::rpc::capabilities::is_unsupported;
+use grapevine_cluster::rpc::capabilities::lacks_method;
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_gossip::membership::Peer;
-use grapevine_gossip::ring::NodeId;
 use grapevine_gossip::rpc::{CallError, Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 use grapevine_ingest::deletes::Deletes;
 use tokio::time::Instant;
@@ -76,9 +75,6 @@ pub(crate) trait ReplicatedSet: std::fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// A quota is reached, or the write fails.
     fn learn(&self, theirs: Vec<Self::Item>) -> impl Future<Output = Result<()>> + Send;
-
-    /// Records whether a node's release supports this set.
-    fn note_member(&self, _member: &NodeId, _takes_part: bool) {}
 }
 
 /// For a set that refers to replication itself. A strong reference would keep both, and the index, open after a stop.
@@ -123,6 +119,11 @@ pub(crate) enum SyncMode {
     UnlessEmpty,
     /// A failure is only logged.
     BestEffort,
+}
+
+/// Whether a call has failed because the node does not have the set. Only some nodes may have login sessions.
+fn lacks_set(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(lacks_method)
 }
 
 /// A set in the registry, without its type.
@@ -179,9 +180,9 @@ impl MetadataSync {
                 let told = &told;
                 async move {
                     let result = self.send_delta::<C>(peer, told, SEND_TIMEOUT).await;
-                    // A node that does not support this set is logged by the full sync instead.
+                    // A node without this set is logged by the full sync instead.
                     if let Err(error) = &result
-                        && !is_unsupported(error) && !C::IS_AUTOMATIC
+                        && !lacks_set(error) && !C::IS_AUTOMATIC
                     {
                         let error = format!("{error:#}");
                         tracing::warn!(peer = %peer.id, error, "failed to sync {} with a node; retrying", C::DESCRIPTION);
@@ -219,15 +220,13 @@ impl MetadataSync {
     async fn exchange_items<C: ReplicatedSet>(&self, common: &C, peer: &Peer) -> Result<()> {
         let question = MetadataDelta { items: Vec::new(), digest: Some(common.digest()) };
         let theirs = match self.send_delta::<C>(peer, &question, SYNC_TIMEOUT).await {
-            Err(error) if is_unsupported(&error) => {
+            Err(error) if lacks_set(&error) => {
                 let error = format!("{error:#}");
-                tracing::info!(peer = %peer.id, error, "a node does not support syncing {}", C::DESCRIPTION);
-                common.note_member(&peer.id, false);
+                tracing::info!(peer = %peer.id, error, "a node does not keep {}", C::DESCRIPTION);
                 return Ok(());
             }
             theirs => theirs?,
         };
-        common.note_member(&peer.id, true);
         let Some(theirs) = theirs else { return Ok(()) };
         common.learn(theirs.clone()).await?;
         for items in batches::<C>(common.news(&theirs)) {

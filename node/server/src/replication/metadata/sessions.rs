@@ -37,7 +37,7 @@ impl ReplicatedMap for Sessions {
 }
 
 impl MetadataSync {
-    /// Registers the handler. A node without sessions responds like a release that lacks the method.
+    /// Registers the handler. A node without sessions responds that it does not know the method.
     pub(crate) fn share_sessions(&self, sessions: Option<Arc<Sessions>>) {
         match sessions {
             Some(sessions) => {

@@ -9,7 +9,6 @@ use anyhow::{Context, Result};
 use grapevine_base::config::sections::server::Disk;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_cluster::rpc::capabilities::lacks_method;
 use grapevine_cluster::rpc::methods::PACK_SIZE;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -183,7 +182,7 @@ impl Admission {
         Ok(false)
     }
 
-    /// Requests the size of a pack, unless any pack fits or the node runs release 0.3.0.
+    /// Requests the size of a pack, unless any pack fits.
     async fn size_if_scarce(
         &self,
         room: u64,
@@ -194,10 +193,9 @@ impl Admission {
             return Ok(None);
         }
 
-        match SIZE.call(self.owners.cluster.peers(), from, request, Instant::now() + CALL_TIMEOUT).await {
-            Err(error) if lacks_method(&error) => Ok(None),
-            response => response?.context("the node has replaced a pack since it made its list").map(Some),
-        }
+        let response =
+            SIZE.call(self.owners.cluster.peers(), from, request, Instant::now() + CALL_TIMEOUT).await?;
+        response.context("the node has replaced a pack since it made its list").map(Some)
     }
 
     /// Whether a pack was announced to this node only because one of its replicas is down.

@@ -18,7 +18,6 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::{Rhythm, Worker};
-use grapevine_cluster::rpc::capabilities::lacks_method;
 use grapevine_cluster::rpc::message::{decode, encode};
 use grapevine_cluster::rpc::methods::{ANNOUNCE, ANNOUNCE_BATCH};
 use grapevine_gossip::membership::Peer;
@@ -183,16 +182,13 @@ impl Announcer {
 
         if let Ok(body) = encode(&packs) {
             let response = call(ANNOUNCE_BATCH, body).await;
-            if !response.as_ref().is_err_and(lacks_method) {
-                let failures =
-                    response.map_err(anyhow::Error::from).and_then(|response| Ok(decode(&response)?));
-                return failures.unwrap_or_else(|error| {
-                    packs.iter().map(|pack| (pack.object_key.clone(), format!("{error:#}"))).collect()
-                });
-            }
+            let failures = response.map_err(anyhow::Error::from).and_then(|response| Ok(decode(&response)?));
+            return failures.unwrap_or_else(|error| {
+                packs.iter().map(|pack| (pack.object_key.clone(), format!("{error:#}"))).collect()
+            });
         }
 
-        // The node runs release 0.3.0, or the batch does not fit into one message.
+        // The batch does not fit into one message.
         let mut failures = BTreeMap::new();
         for pack in packs {
             let response = async { anyhow::Ok(call(ANNOUNCE, encode(pack)?).await?) }.await;

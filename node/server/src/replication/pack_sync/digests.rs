@@ -11,7 +11,6 @@ use std::time::Duration;
 use anyhow::Result;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_cluster::rpc::capabilities::lacks_method;
 use grapevine_cluster::rpc::methods::DAY_DIGESTS;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_cluster::token_ranges::TokenRangeSet;
@@ -47,13 +46,9 @@ impl DayDigests {
     /// Those of the days for which another node has no pack that this one lacks.
     pub(crate) async fn equal_days(&self, peer: &Peer, days: RangeInclusive<Day>) -> Result<BTreeSet<Day>> {
         let request = (self.owners.placement().kept().arcs(), days.start().0, days.end().0);
-        let (ranges, theirs) = match DIGESTS
-            .call(self.owners.cluster.peers(), peer.address, &request, Instant::now() + CALL_TIMEOUT)
-            .await
-        {
-            Err(error) if lacks_method(&error) => return Ok(BTreeSet::new()),
-            response => response?,
-        };
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        let (ranges, theirs) =
+            DIGESTS.call(self.owners.cluster.peers(), peer.address, &request, deadline).await?;
 
         let own = self.of_days(ranges, days).await?;
         let equal = own

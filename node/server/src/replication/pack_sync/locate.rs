@@ -14,7 +14,6 @@ use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::error_text::COLD_STORE_NOT_REACHED;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::worker::Worker;
-use grapevine_cluster::rpc::capabilities::is_unsupported;
 use grapevine_cluster::rpc::methods::{HOT_PACK, PACK, PACK_TOMBSTONE, SPOOLED_PACK};
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::membership::Peer;
@@ -143,7 +142,7 @@ impl PackLocator {
             return found;
         }
 
-        // Release 0.3.0 rejects the request. After any failure, the store decides.
+        // After any failure, the store decides.
         let is_fetched = self.fetch_pack(SPOOLED_PACK, object_key, from).await.unwrap_or(false);
         self.prefers_spool.store(is_fetched, Ordering::Relaxed);
         if !is_fetched {
@@ -153,12 +152,9 @@ impl PackLocator {
         Ok(Some((self.footer_reader().summary(object_key, None).await??, PackState::Spooled)))
     }
 
-    /// Fetches a pack unless the node has it only in the cold store, and returns whether that is so. Release 0.3.0 cannot say.
+    /// Fetches a pack unless the node has it only in the cold store, and returns whether that is so.
     async fn is_only_cold(&self, object_key: &str, from: SocketAddr) -> Result<bool> {
-        match self.fetch_pack(HOT_PACK, object_key, from).await {
-            Err(error) if is_unsupported(&error) => Ok(false),
-            is_fetched => Ok(!is_fetched?),
-        }
+        Ok(!self.fetch_pack(HOT_PACK, object_key, from).await?)
     }
 
     pub(super) async fn is_spooled(&self, object_key: &str) -> bool {
@@ -197,8 +193,7 @@ impl PackLocator {
         let theirs = members.of_others(cluster.me(), |record| &record.stores.cold);
         let is_cold = theirs.iter().flatten().any(|(_, last)| Some(*last) >= day);
         let is_same_store = theirs.iter().flatten().any(|(id, _)| own.is_some_and(|(own, _)| own == id));
-        let is_unknown = theirs.is_empty() && !members.has_older_release;
-        is_unknown || (is_cold && !(is_same_store && has_responded))
+        theirs.is_empty() || (is_cold && !(is_same_store && has_responded))
     }
 
     /// Whether a day is cold for the node at an address, in a store with another marker than this node sees.
@@ -286,13 +281,8 @@ impl PackLocator {
     async fn has_tombstone_on_peer(&self, object_key: &str) -> Result<bool> {
         let (placement, peers) = (self.owners.placement(), self.owners.cluster.peers());
         let (deadline, key) = (Instant::now() + TOMBSTONE_TIMEOUT, object_key.to_owned());
-        let ask = async |peer: &Peer| {
-            let answer = HAS_TOMBSTONE.call(peers, peer.address, &key, deadline).await;
-            match answer.map_err(anyhow::Error::from) {
-                Err(error) if is_unsupported(&error) => Ok(false),
-                answer => answer,
-            }
-        };
+        let ask =
+            async |peer: &Peer| anyhow::Ok(HAS_TOMBSTONE.call(peers, peer.address, &key, deadline).await?);
         let answers = join_all(placement.live_peers().map(ask)).await;
         match answers.iter().any(|answer| matches!(answer, Ok(true))) {
             true => Ok(true),

@@ -46,7 +46,6 @@ impl PackLocator {
     pub(crate) async fn fetch_small(&self, keys: Vec<String>, from: SocketAddr) -> BTreeMap<String, Bytes> {
         let mut packs = BTreeMap::new();
 
-        // This is also how an older release responds.
         if !keys.is_empty()
             && let Err(error) = self.receive(keys, from, &mut packs).await
         {

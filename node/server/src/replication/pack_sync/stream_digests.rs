@@ -11,7 +11,6 @@ use std::time::Duration;
 use anyhow::Result;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_cluster::rpc::capabilities::lacks_method;
 use grapevine_cluster::rpc::methods::STREAM_DIGESTS;
 use grapevine_cluster::rpc::typed::{Rpc, failed};
 use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
@@ -52,11 +51,7 @@ impl StreamDigests {
         from: SocketAddr,
     ) -> Result<Option<Vec<StreamId>>> {
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let response = match DIGESTS.call(self.owners.cluster.peers(), from, &(day.0, pack.0), deadline).await
-        {
-            Err(error) if lacks_method(&error) => None,
-            response => response?,
-        };
+        let response = DIGESTS.call(self.owners.cluster.peers(), from, &(day.0, pack.0), deadline).await?;
         let Some(theirs) = response else { return Ok(None) };
 
         let index = self.index.clone();

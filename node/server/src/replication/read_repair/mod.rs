@@ -14,16 +14,15 @@ pub(super) mod verify_unconfirmed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
-use grapevine_cluster::rpc::capabilities::{is_before_release_0_7, lacks_method};
 use grapevine_cluster::rpc::message::{MessageError, decode, encode};
-use grapevine_cluster::rpc::methods::{UNCONFIRMED, UNCONFIRMED_BY_DIGEST, UNCONFIRMED_TIMED};
+use grapevine_cluster::rpc::methods::{UNCONFIRMED_BY_DIGEST, UNCONFIRMED_TIMED};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::Peer;
 use grapevine_gossip::ring::NodeId;
@@ -57,8 +56,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a node that is catching up.
 const LIST_TIMEOUT_CATCHING_UP: Duration = Duration::from_millis(1500);
 
-/// A node's list of unconfirmed data, and the age of its last handoff if its release reports that.
-type Response = (UnconfirmedResponse, Option<Duration>);
+/// A node's list of unconfirmed data, and the age of its last handoff.
+type Response = (UnconfirmedResponse, Duration);
 /// Each peer's list, or why there is none.
 type Lists<'p> = Vec<(&'p Peer, Result<UnconfirmedResponse, String>)>;
 
@@ -182,8 +181,6 @@ pub(crate) struct UnconfirmedCollector {
     pub(crate) announcing: Arc<Pending>,
     pub(crate) spot_checks: RecentChecks,
     pub(crate) known_readers: KnownReaders,
-    /// Peers that do not know [`UNCONFIRMED_TIMED`], with the incarnation that refused it.
-    pub(crate) untimed: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl UnconfirmedCollector {
@@ -311,8 +308,6 @@ impl UnconfirmedCollector {
     ) -> Round<'p> {
         let (began, body) = (Instant::now(), &Bodies::of(request));
         let overlaps = move |age: Duration| may_overlap(age, began.elapsed());
-        // An older release does not report handoffs. Assume a handoff of pushes, which costs a second round.
-        let is_first = !request.tenants.is_empty();
         let own = async {
             let (list, age) = self.timed(request.clone()).await;
             (list, overlaps(age))
@@ -324,7 +319,7 @@ impl UnconfirmedCollector {
                     Ok(body) => self.request_list(peer, body.clone(), deadline).await,
                     Err(error) => Err(error.to_string()),
                 };
-                let has_handoff = response.as_ref().is_ok_and(|(_, age)| age.map_or(is_first, overlaps));
+                let has_handoff = response.as_ref().is_ok_and(|(_, age)| overlaps(*age));
                 ((peer, response.map(|(list, _)| list)), has_handoff)
             });
         }
@@ -349,37 +344,22 @@ impl UnconfirmedCollector {
         liveness.while_alive(peer.address, call).await?.map_err(|error| error.to_string())
     }
 
-    /// Calls the newest method that the peer knows.
+    /// Sends the short request if there is one, and the whole one if the peer cannot expand it.
     async fn call(&self, peer: &Peer, bodies: Bodies, deadline: Instant) -> anyhow::Result<Response> {
         let peers = self.owners.cluster.peers();
         let Bodies { whole: body, short } = bodies;
         let timed = |response: TimedUnconfirmedResponse| {
-            (response.doubtful, Some(Duration::from_micros(response.handoff_age_us)))
+            (response.doubtful, Duration::from_micros(response.handoff_age_us))
         };
 
-        if let Some(short) = short.filter(|_| !is_before_release_0_7(&peer.profile.build)) {
-            match peers.call(peer.address, UNCONFIRMED_BY_DIGEST, short, deadline).await {
-                Err(error) if lacks_method(&error) => {}
-                response => {
-                    if let Some(response) = decode(&response?)? {
-                        return Ok(timed(response));
-                    }
-                }
+        if let Some(short) = short {
+            let response = peers.call(peer.address, UNCONFIRMED_BY_DIGEST, short, deadline).await?;
+            if let Some(response) = decode(&response)? {
+                return Ok(timed(response));
             }
         }
 
-        let is_untimed = lock(&self.untimed).get(&peer.id) == Some(&peer.incarnation);
-        if !is_untimed {
-            match peers.call(peer.address, UNCONFIRMED_TIMED, body.clone(), deadline).await {
-                Err(error) if lacks_method(&error) => {
-                    let view = self.owners.cluster.view();
-                    lock(&self.untimed).retain(|id, _| view.peer(id).is_some());
-                    lock(&self.untimed).insert(peer.id.clone(), peer.incarnation);
-                }
-                response => return Ok(timed(decode(&response?)?)),
-            }
-        }
-        Ok((decode(&peers.call(peer.address, UNCONFIRMED, body, deadline).await?)?, None))
+        Ok(timed(decode(&peers.call(peer.address, UNCONFIRMED_TIMED, body, deadline).await?)?))
     }
 
     /// This node's list, and the age of its last handoff of anything that the request covers.
@@ -492,12 +472,11 @@ impl Handler for UnconfirmedHandler {
                     Some(wanted) => encode(&Some(list(wanted).await))?,
                     None => encode(&None::<TimedUnconfirmedResponse>)?,
                 },
-                UNCONFIRMED_TIMED => {
+                _ => {
                     let wanted: UnconfirmedRequest = decode(&request.body)?;
                     self.0.known_readers.remember(&wanted.readers);
                     encode(&list(wanted).await)?
                 }
-                _ => encode(&list(decode(&request.body)?).await.doubtful)?,
             };
             Ok(reply.send(body).await?)
         })

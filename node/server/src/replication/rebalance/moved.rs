@@ -70,7 +70,6 @@ impl MovedPacks {
                 .iter()
                 .all(|gap| gap.cause != Cause::ForgottenNodes);
         has_all_nodes
-            && placement.outdated_peer().is_none()
             && owners.placement().hash() == placement.hash()
             && owners.placements.is_synced(placement)
     }

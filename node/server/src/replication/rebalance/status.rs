@@ -85,9 +85,6 @@ impl Reporter {
     /// # Errors
     /// A live node does not respond.
     pub(super) async fn obstacle(&self, placement: &Placement) -> Result<Option<String>> {
-        if let Some(peer) = placement.outdated_peer() {
-            return Ok(Some(format!("node `{}` has not been upgraded", peer.id)));
-        }
         if let Some(name) = self.owners.cluster.unheard().first() {
             return Ok(Some(format!("node `{name}` has not been seen since this node started")));
         }

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use grapevine_cluster::failures::liveness::LivenessHandler;
-use grapevine_cluster::rpc::methods::{ALIVE, UNCONFIRMED, UNCONFIRMED_TIMED};
+use grapevine_cluster::rpc::methods::{ALIVE, UNCONFIRMED_TIMED};
 use grapevine_cluster::token_ranges::TokenRangeSet;
-use grapevine_gossip::rpc::{Handler, NoMethods, Reply, Request, Served};
+use grapevine_gossip::rpc::{Handler, Reply, Request, Served};
 use grapevine_querier::read_repair::{Readers, Unconfirmed, UnconfirmedItem};
 use grapevine_storage::index::Day;
 use tokio::sync::{Notify, watch};
@@ -41,8 +41,8 @@ impl Handler for Gate {
 }
 
 impl Trio {
-    /// Puts a gate in front of a node's list handler. An old node rejects the method that reports handoffs.
-    fn gate(&self, n: usize, is_old: bool) -> Arc<Gate> {
+    /// Puts a gate in front of a node's list handler.
+    fn gate(&self, n: usize) -> Arc<Gate> {
         let cluster = self.bed(n).node.cluster.clone().unwrap();
         let gate = Arc::new(Gate {
             handler: UnconfirmedHandler(self.fresh(n).0.unconfirmed_collector.clone()),
@@ -50,11 +50,9 @@ impl Trio {
             arrived: Notify::new(),
             is_open: watch::Sender::new(false),
         });
-        let timed: Arc<dyn Handler> = if is_old { Arc::new(NoMethods) } else { gate.clone() };
         cluster.methods().clear();
         cluster.methods().register(&[ALIVE], Arc::new(LivenessHandler(cluster.pulse().clone())));
-        cluster.methods().register(&[UNCONFIRMED], gate.clone());
-        cluster.methods().register(&[UNCONFIRMED_TIMED], timed);
+        cluster.methods().register(&[UNCONFIRMED_TIMED], gate.clone());
         gate
     }
 
@@ -74,46 +72,42 @@ impl Trio {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pack_that_is_written_after_its_writer_responded_and_before_the_holder_does_is_listed() {
-    for is_old in [false, true] {
-        let trio = Trio::new(true).await;
-        trio.pause_repair();
-        let [writer, holder, reader] = trio.roles();
-        trio.push_line(holder, 0, "s1", "moves").await;
-        let gate = trio.gate(holder, is_old);
-        let handoff = async {
-            gate.arrived.notified().await;
-            // Lets the writer take its own list first.
-            sleep(Duration::from_millis(100)).await;
-            trio.push_line(writer, 0, "s1", "moves").await;
-            trio.bed(writer).flush().await;
-            let replication = trio.fresh(holder).0;
-            let placement = replication.placement();
-            let peer = placement.view().peer(&format!("n{writer}").parse().unwrap()).unwrap();
-            replication.pack_sync.sync_packs(peer, Day::of(NOW)).await.unwrap();
-            assert_eq!(in_heads(&trio.bed(holder).node), 0);
-            gate.is_open.send_replace(true);
-        };
-        let (found, ()) = tokio::join!(trio.list_for(reader, writer), handoff);
-        let pack = Unconfirmed {
-            doubt: UnconfirmedItem::Packs(Day::of(NOW)),
-            holder: format!("n{writer}").parse().unwrap(),
-        };
-        assert!(found.unconfirmed.contains(&pack), "old holder: {is_old}; {found:?}");
-        assert_eq!(found.warnings, [""; 0]);
-    }
+    let trio = Trio::new(true).await;
+    trio.pause_repair();
+    let [writer, holder, reader] = trio.roles();
+    trio.push_line(holder, 0, "s1", "moves").await;
+    let gate = trio.gate(holder);
+    let handoff = async {
+        gate.arrived.notified().await;
+        // Lets the writer take its own list first.
+        sleep(Duration::from_millis(100)).await;
+        trio.push_line(writer, 0, "s1", "moves").await;
+        trio.bed(writer).flush().await;
+        let replication = trio.fresh(holder).0;
+        let placement = replication.placement();
+        let peer = placement.view().peer(&format!("n{writer}").parse().unwrap()).unwrap();
+        replication.pack_sync.sync_packs(peer, Day::of(NOW)).await.unwrap();
+        assert_eq!(in_heads(&trio.bed(holder).node), 0);
+        gate.is_open.send_replace(true);
+    };
+    let (found, ()) = tokio::join!(trio.list_for(reader, writer), handoff);
+    let pack = Unconfirmed {
+        doubt: UnconfirmedItem::Packs(Day::of(NOW)),
+        holder: format!("n{writer}").parse().unwrap(),
+    };
+    assert!(found.unconfirmed.contains(&pack), "{found:?}");
+    assert_eq!(found.warnings, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_handoff_each_node_is_asked_once_unless_one_runs_an_older_release() {
+async fn without_a_handoff_each_node_is_asked_once() {
     let trio = Trio::new(true).await;
     trio.pause_repair();
     trio.push_to_one(1, 0).await;
-    for (is_old, requests) in [(false, 1), (true, 2)] {
-        let gate = trio.gate(1, is_old);
-        gate.is_open.send_replace(true);
-        assert_eq!(trio.list_for(2, 0).await.warnings, [""; 0]);
-        assert_eq!(gate.requests.load(Ordering::Relaxed), requests);
-    }
+    let gate = trio.gate(1);
+    gate.is_open.send_replace(true);
+    assert_eq!(trio.list_for(2, 0).await.warnings, [""; 0]);
+    assert_eq!(gate.requests.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

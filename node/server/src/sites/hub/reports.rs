@@ -12,7 +12,6 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use grapevine_base::runtime::exec::lock;
 use grapevine_cluster::Cluster;
-use grapevine_cluster::rpc::capabilities::{announces_public_cas, is_unsupported};
 use grapevine_cluster::rpc::message::{compressed, decode, encode};
 use grapevine_cluster::rpc::methods::SITE_REPORTS;
 use grapevine_gossip::limits::CALL_TIMEOUT_MAX;
@@ -31,9 +30,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How long a node has to send its first report.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// The request for reports with the node's certificates. A node of 0.5.0 ignores it, and cannot decode such a report.
-const WITH_CERTIFICATES: &[u8] = &[1];
-/// The request for reports with a [`NodeTrust`] in JSON. A node of 0.6.0 would respond without its certificates.
+/// The request for reports, each with a [`NodeTrust`] in JSON. Release 0.7.0 sends less in response to any other.
 const WITH_TRUST: &[u8] = &[2];
 
 /// The latest reports of the other nodes.
@@ -109,12 +106,10 @@ impl PeerReports {
         view.peers().values().filter(|peer| peer.live && peer.id != *self.cluster.me())
     }
 
-    /// Returns only if the node's release has no sites. An upgrade changes the view.
     async fn follow(&self, peer: &Peer) {
         loop {
             match self.subscribe(peer).await {
                 Ok(mut call) => while self.receive(peer, &mut call).await.is_ok() {},
-                Err(error) if is_unsupported(&error) => return,
                 Err(error) => {
                     tracing::debug!(peer = %peer.id, %error, "failed to get a node's links; retrying")
                 }
@@ -127,11 +122,10 @@ impl PeerReports {
     async fn subscribe(&self, peer: &Peer) -> Result<Call> {
         let first = Box::pin(async {
             let deadline = Instant::now() + CALL_TIMEOUT_MAX;
-            let request = if announces_public_cas(peer) { WITH_TRUST } else { WITH_CERTIFICATES };
             let mut call = self
                 .cluster
                 .peers()
-                .stream(peer.address, SITE_REPORTS, Bytes::from_static(request), deadline)
+                .stream(peer.address, SITE_REPORTS, Bytes::from_static(WITH_TRUST), deadline)
                 .await?;
             timeout(FIRST_TIMEOUT, self.receive(peer, &mut call)).await??;
             anyhow::Ok(call)
@@ -144,7 +138,9 @@ impl PeerReports {
 
     async fn receive(&self, peer: &Peer, call: &mut Call) -> Result<()> {
         let message = call.next().await?.context("the reports ended")?;
-        let ((incarnation, report), trust) = decode_report(&message, announces_public_cas(peer))?;
+        let ((incarnation, report), trust) = decode::<((u64, NodeReport), String)>(&message)?;
+        let trust = serde_json::from_str(&trust)?;
+
         let mut latest = lock(&self.latest);
         // A refresh and the stream can overtake each other.
         let is_newer =
@@ -157,20 +153,6 @@ impl PeerReports {
         }
         Ok(())
     }
-}
-
-/// A report with its node's incarnation.
-type PlainReport = (u64, NodeReport);
-
-/// A node that does not know the request responds with a plain report.
-fn decode_report(message: &[u8], has_trust: bool) -> Result<(PlainReport, NodeTrust)> {
-    if has_trust && let Ok((plain, json)) = decode::<(PlainReport, String)>(message) {
-        return Ok((plain, serde_json::from_str(&json)?));
-    }
-
-    let (plain, certificates) =
-        decode(message).or_else(|_| decode(message).map(|plain| (plain, Vec::new())))?;
-    Ok((plain, NodeTrust { certificates, ..NodeTrust::default() }))
 }
 
 /// Handles the method `SITE_REPORTS`.
@@ -190,17 +172,12 @@ impl ReportHandler {
 }
 
 impl Handler for ReportHandler {
-    fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
+    fn serve<'a>(&'a self, _: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
             let mut changes = self.connections.subscribe();
             loop {
-                let plain = (self.incarnation, self.report(self.urls.get().await));
-                let trust = self.urls.trust();
-                let message = match &request.body[..] {
-                    WITH_TRUST => encode(&(plain, serde_json::json!(trust).to_string()))?,
-                    WITH_CERTIFICATES => encode(&(plain, trust.certificates))?,
-                    _ => encode(&plain)?,
-                };
+                let report = (self.incarnation, self.report(self.urls.get().await));
+                let message = encode(&(report, serde_json::json!(self.urls.trust()).to_string()))?;
                 reply.send(compressed(message)).await?;
                 sleep(INTERVAL_MIN).await;
                 let _ = timeout(INTERVAL_MAX, changes.changed()).await;

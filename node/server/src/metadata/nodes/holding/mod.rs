@@ -231,7 +231,7 @@ impl Holding {
                 state.is_lost = false;
             }
 
-            let Some(eviction) = state.eviction.filter(|_| !members.has_older_release) else { continue };
+            let Some(eviction) = state.eviction else { continue };
             let is_fetched = state.packs == Packs::Synced && self.stored.contains(&day);
             // The eviction shows that a lost disk had the last copy.
             let is_lost = members.records.values().any(|other| other.lost_days.contains(&day));

@@ -1,14 +1,12 @@
 //! Tests of the filter `__any__` across nodes.
 
-use grapevine_cluster::rpc::capabilities::node_without_any_filter;
-use grapevine_gossip::membership::State;
 use grapevine_logql::range::Steps;
 use grapevine_logql::series::QueryValue;
 use grapevine_querier::Querier;
 use grapevine_querier::response::result::Value;
 
 use super::tails::{follow, receive};
-use super::{TestCluster, everything, id, texts};
+use super::{TestCluster, everything, texts};
 use crate::tests::querier::reference::{LABELS, NOW, START, query_context};
 
 #[tokio::test]
@@ -33,20 +31,5 @@ async fn queries_and_tails_find_a_value_on_every_node() {
             cluster.querier(n).numbers(&query_context(), &count, &Steps::instant(NOW)).await.unwrap();
         let Value::Numbers(QueryValue::Vector(samples)) = &result.value else { panic!("expected a vector") };
         assert_eq!((samples[0].value, result.warnings.len()), (expected.len() as f64, 0));
-    }
-}
-
-#[tokio::test]
-async fn a_node_that_rejects_the_probe_lacks_the_filter_until_it_has_left() {
-    // These nodes handle only subqueries.
-    let cluster = TestCluster::of_three(1).await;
-    for (left, expected) in [(1, Some(id(2))), (2, None)] {
-        cluster.see(|peer| {
-            if peer.id == id(left) {
-                peer.profile.state = State::Left;
-            }
-        });
-        let view = cluster.view.borrow().clone();
-        assert_eq!(node_without_any_filter(&cluster.peers[0], &view, &id(0)).await, expected);
     }
 }
