@@ -172,9 +172,55 @@ pub const READ_SAMPLES: Method = first(121);
 /// Returns whether the node still counts the caller as a member, whether present or forgotten.
 pub(crate) const IS_MEMBER: Method = first(122);
 
-/// The methods that are not in [`ALL`], whose length is part of the released API. New methods go here, and get their
-/// types from `Rpc::control`, or from `Rpc::bulk` if they carry bulk data.
-const ADDED: &[Method] = &[
+/// Every method. A new one gets its types from `Rpc::control`, or from `Rpc::bulk` if it carries bulk data.
+const ALL: &[Method] = &[
+    REPLICATE,
+    COMPARE,
+    CATCH_UP,
+    ANNOUNCE,
+    PACK,
+    PACK_SETS,
+    READ_LINES,
+    READ_LEAF,
+    CATALOGUE,
+    TAIL,
+    RESTRICTED,
+    STATUS,
+    FLUSH,
+    DELETES,
+    PACK_SYNC_STATUS,
+    RULES,
+    SETTLE,
+    LEAVE_ACK,
+    PACK_TOMBSTONE,
+    ALIVE,
+    ALERTS,
+    SEARCHES,
+    KEY,
+    FACTS,
+    GROWTH,
+    STAND_BY,
+    CLOCK,
+    IDENTIFY,
+    FORGET,
+    PACK_RANGES,
+    UNCONFIRMED_TIMED,
+    ANNOUNCED,
+    STOP_PROMISE,
+    ROTATE_KEY,
+    RULER_STATUS,
+    SESSIONS,
+    DASHBOARDS,
+    VIEWED,
+    BUCKET_COUNTS,
+    STREAM_RANGES,
+    SITES,
+    SITE_REPORTS,
+    SITE_RELAY,
+    SITE_RELAY_COMMANDS,
+    SITE_TOKEN,
+    EXPORT,
+    FORWARD_CLAIM,
     PACK_LIST,
     CONFIRM_COPIES,
     REBALANCE_STATUS,
@@ -192,8 +238,8 @@ const ADDED: &[Method] = &[
     RING_MEMBERS,
     HOT_PACK,
     FORMATS,
-    COUNT_CHANGES,
     DELETED_PACKS,
+    COUNT_CHANGES,
     STREAM_DIGESTS,
     SPOOLED_PACK,
     FIRST_TIMES,
@@ -207,61 +253,6 @@ const ADDED: &[Method] = &[
     UNCONFIRMED_BY_DIGEST,
     READ_SAMPLES,
     IS_MEMBER,
-];
-
-fn known() -> impl Iterator<Item = Method> {
-    ALL.iter().chain(ADDED).copied()
-}
-
-/// The methods of release 0.2.0.
-pub const ALL: [Method; 49] = [
-    REPLICATE,
-    COMPARE,
-    CATCH_UP,
-    ANNOUNCE,
-    PACK,
-    UNCONFIRMED_TIMED,
-    PACK_SETS,
-    READ_LINES,
-    READ_LEAF,
-    CATALOGUE,
-    TAIL,
-    RESTRICTED,
-    VIEWED,
-    BUCKET_COUNTS,
-    STREAM_RANGES,
-    STATUS,
-    FLUSH,
-    DELETES,
-    PACK_SYNC_STATUS,
-    RULES,
-    SETTLE,
-    LEAVE_ACK,
-    PACK_TOMBSTONE,
-    ALIVE,
-    SEARCHES,
-    DASHBOARDS,
-    SITE_TOKEN,
-    SESSIONS,
-    ALERTS,
-    KEY,
-    FACTS,
-    GROWTH,
-    STAND_BY,
-    PACK_RANGES,
-    CLOCK,
-    IDENTIFY,
-    FORGET,
-    ANNOUNCED,
-    STOP_PROMISE,
-    ROTATE_KEY,
-    RULER_STATUS,
-    EXPORT,
-    FORWARD_CLAIM,
-    SITES,
-    SITE_REPORTS,
-    SITE_RELAY,
-    SITE_RELAY_COMMANDS,
 ];
 
 /// Routes calls to their handlers.
@@ -282,7 +273,7 @@ impl Dispatch {
     pub fn register(&self, methods: &[Method], handler: Arc<dyn Handler>) {
         let mut handlers = self.handlers.write().unwrap_or_else(PoisonError::into_inner);
         for method in methods {
-            assert!(known().any(|known| known == *method), "`{method}` is not in the list of methods");
+            assert!(ALL.contains(method), "`{method}` is not in the list of methods");
             let former = handlers.insert(method.id, Arc::clone(&handler));
             assert!(former.is_none(), "`{method}` has two handlers");
         }
@@ -295,7 +286,7 @@ impl Dispatch {
 
     fn handler(&self, method: Method) -> Result<Arc<dyn Handler>, Refusal> {
         let refusal = |code, text| Err(Refusal::new(code, text));
-        let Some(known) = known().find(|known| known.id == method.id) else {
+        let Some(known) = ALL.iter().find(|known| known.id == method.id) else {
             return refusal(RefusalCode::UnknownMethod, format!("no handler for method `{method}`"));
         };
         if method.version == 0 || method.version > known.version {
