@@ -1,7 +1,7 @@
 //! Diagnoses common misconfigurations of the nodes' hosts. All nodes are queried concurrently, and each
 //! problem is reported with a command that fixes it.
 //!
-//! [`findings`] evaluates the facts; the rest of the module collects them.
+//! `check_nodes` evaluates the facts; the rest of the module collects them.
 
 pub mod causes;
 pub mod certificate;
@@ -100,11 +100,6 @@ impl Handler for Doctor {
 
 impl Doctor {
     /// Checks all nodes of a cluster, or a standalone node.
-    pub async fn examine(&self, cluster: Option<&Cluster>) -> Vec<Finding> {
-        self.observations(cluster).await.into_iter().map(|one| one.finding).collect()
-    }
-
-    /// Like [`Self::examine`], with the kind of each problem.
     #[compile_once]
     pub async fn observations(&self, cluster: Option<&Cluster>) -> Vec<Observation> {
         let probe = match self.config.server.chunk_store.is_empty() {
@@ -237,10 +232,6 @@ pub fn host_name() -> String {
 }
 
 /// The problems of these nodes at `now`, in seconds since 1970.
-pub fn findings(members: &[Seen], now: i64) -> Vec<Finding> {
-    check_nodes(members, now).into_iter().map(|one| one.finding).collect()
-}
-
 fn check_nodes(members: &[Seen], now: i64) -> Vec<Observation> {
     let mut found = Vec::new();
     let clock = median_clock_offset(members);
@@ -370,7 +361,7 @@ fn check_stores(members: &[Seen]) -> Vec<Observation> {
 #[cfg(test)]
 mod tests {
     use super::facts::Facts;
-    use super::{Finding, Seen, findings};
+    use super::{Finding, Seen, check_nodes};
 
     const NOW: i64 = 1_800_000_000;
     const SECOND: i64 = 1_000_000_000;
@@ -385,7 +376,7 @@ mod tests {
     }
 
     fn check(members: &[Seen], expected: &[(&str, &str)]) {
-        let found = findings(members, NOW);
+        let found = Vec::from_iter(check_nodes(members, NOW).into_iter().map(|one| one.finding));
         let is_so = |(Finding { node, problem, mend }, (name, part)): (&Finding, &(&str, &str))| {
             node == name && problem.contains(part) && !mend.is_empty()
         };

@@ -13,7 +13,6 @@ use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::workers::Workers;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::capacity::Grows;
-use grapevine_cluster::doctor::Doctor;
 use grapevine_cluster::reporting::status::Holds;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_querier::Querier;
@@ -59,12 +58,6 @@ impl FromRef<ApiState> for Arc<dyn Holds> {
 impl FromRef<ApiState> for Arc<dyn Grows> {
     fn from_ref(state: &ApiState) -> Self {
         state.0.clone()
-    }
-}
-
-impl FromRef<ApiState> for Doctor {
-    fn from_ref(ApiState(node): &ApiState) -> Self {
-        node.doctor()
     }
 }
 

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use grapevine_base::runtime::env::Env;
 use grapevine_base::telemetry::problem_kinds::is_information;
-use grapevine_cluster::Cluster;
 use grapevine_cluster::doctor::causes::{Observation, group};
 use grapevine_cluster::doctor::outage::outage;
-use grapevine_cluster::doctor::{Doctor, Finding, host_name};
+use grapevine_cluster::doctor::{Finding, host_name};
 
 use super::balance::RingReport;
 use crate::api::codec::request::UrlParams;
@@ -19,7 +17,8 @@ use crate::node::Node;
 use crate::node::absent_copies::absent_copies;
 use crate::ruler::certificates::EXPIRY;
 
-/// Returns what [`examine`] finds, and the problems that the nodes themselves have detected, grouped by cause.
+/// Returns the problems of the hosts, and those that the nodes themselves have detected, grouped by cause. It puts a small object
+/// into a shared chunk store, and deletes it.
 pub(crate) async fn diagnose(
     State(node): State<Arc<Node>>,
     headers: HeaderMap,
@@ -48,10 +47,10 @@ pub(crate) async fn diagnose(
         one.kind != EXPIRY.id || served.iter().all(|other| other.finding.node != one.finding.node)
     });
 
-    // Older clients take every element for a problem.
     let mut found = [of_hosts, of_nodes, of_disks.unwrap_or_default(), of_selectors].concat();
     found.extend(absent_copies(&node));
     found.extend(cluster.and_then(|cluster| outage(cluster, &found)));
+    // A script may take every element for a problem.
     found.retain(|one| params.get("information") == Some("true") || !is_information(&one.kind));
     respond::json(&node.env.exec, &headers, &group(found)).await
 }
@@ -65,17 +64,6 @@ async fn selectors(node: &Node) -> Vec<Observation> {
             Observation::new(kind, "", Finding::new(&name, problem.description, problem.fix))
         })
         .collect()
-}
-
-/// Looks at all members of the cluster. It puts a small object into a shared chunk store, and deletes it.
-pub async fn examine(
-    State(doctor): State<Doctor>,
-    State(cluster): State<Option<Arc<Cluster>>>,
-    State(env): State<Env>,
-    headers: HeaderMap,
-) -> Response {
-    let found = doctor.examine(cluster.as_deref()).await;
-    respond::json(&env.exec, &headers, &found).await
 }
 
 #[cfg(test)]
