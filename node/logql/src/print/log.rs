@@ -5,12 +5,12 @@ use crate::ast::{
     CompareOp, Extraction, LabelFilter, LabelFormat, LabelFormatSource, LabelSpec, LineFilter, LineOperand,
     LogExpr, MatchOp, Matcher, Stage,
 };
+use crate::entry_filter;
 use crate::number::format_plain;
 use crate::quantity::{format_bytes, format_go_duration};
 use crate::quote::{push_quoted, push_quoted_bytes};
 use crate::regex_texts::texts;
 use crate::value::parse_bytes;
-use crate::{entry_filter, search};
 
 impl Printer {
     pub(super) fn log(&mut self, log: &LogExpr) {
@@ -142,8 +142,7 @@ impl Printer {
         // Release 0.1.1 would run `__any__="…"` as a filter on an ordinary label. It cannot parse `==` before a string, so
         // it rejects the subquery instead.
         if self.style == Style::Exact && entry_filter::is_name(name) && *op == MatchOp::Equal {
-            let is_new = name == search::SEARCH_LABEL && search::needs_version_2(value);
-            self.push(if is_new { search::SEARCH_LABEL_VERSION_2 } else { name });
+            self.push(name);
             self.push("==");
             return self.quoted(value);
         }

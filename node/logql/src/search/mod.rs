@@ -32,7 +32,7 @@ pub use self::field::verbatim_part;
 pub(crate) use self::field::{FieldTerm, OPERATOR_BYTES, applies};
 pub(crate) use self::filter::{SearchFilter, StreamSearch};
 use self::lex::{Lexer, Token, Value};
-pub(crate) use self::parse::{Condition, Term, needs_version_2, parse};
+pub(crate) use self::parse::{Condition, Term, parse};
 pub use self::required::{Required, required};
 pub use self::required::{RequiredValue, required_values, required_with};
 pub use self::strict::validate;
@@ -42,7 +42,7 @@ pub use crate::stage::entry::is_fields_stage;
 
 /// The reserved label name of the filter.
 pub const SEARCH_LABEL: &str = "__search__";
-/// The name in a subquery whose search release 0.2.0 would misread as words. That release rejects the subquery instead.
+/// Another name of the filter, which release 0.7.0 sends in some subqueries.
 pub(crate) const SEARCH_LABEL_VERSION_2: &str = "__search2__";
 
 /// The search text of a stage, if it is a `__search__` filter.

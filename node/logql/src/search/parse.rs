@@ -102,20 +102,6 @@ impl Condition {
     }
 }
 
-/// Whether a search has syntax that release 0.2.0 lacks.
-pub(crate) fn needs_version_2(search: &str) -> bool {
-    let is_new =
-        |prefix: Prefix<'_>| prefix.source == EXISTS || matches!(prefix.operator, Operator::Regex { .. });
-    Lexer::new(search).take(TOKENS_MAX).any(|token| match token {
-        Token::Range(..) => true,
-        Token::Open(prefix) => prefix.is_some_and(is_new),
-        Token::Term(prefix, value) => {
-            prefix.is_some_and(is_new) || matches!(value.source, "&&" | "||") || network(&value).is_some()
-        }
-        Token::Close | Token::Minus => false,
-    })
-}
-
 /// Parses a search.
 pub(crate) fn parse(search: &str) -> Result<Condition, SearchError> {
     let tokens: Vec<Token<'_>> = Lexer::new(search).take(TOKENS_MAX + 1).collect();

@@ -360,7 +360,7 @@ fn access_logs_arrays_and_urls_have_fields() {
 }
 
 #[test]
-fn the_syntax_of_other_search_languages_works_and_is_not_sent_to_older_nodes() {
+fn the_syntax_of_other_search_languages_works_also_as_the_previous_release_sends_it() {
     for search in [
         "status:[500 TO 599]",
         "(status:{499 TO *])",
@@ -372,10 +372,11 @@ fn the_syntax_of_other_search_languages_works_and_is_not_sent_to_older_nodes() {
     ] {
         check(search, &["status=502 ip=172.20.1.5"], &["status=499 to=172.32.0.1"]);
         let expr = parse(&query(search)).unwrap();
-        assert!(
-            to_query(&expr).contains("__search2__==") && parse(&to_query(&expr)).unwrap() == expr,
-            "{search}"
-        );
+        let sent = to_query(&expr);
+
+        for text in [sent.replace("__search__", "__search2__"), sent] {
+            assert_eq!(parse(&text).unwrap(), expr, "{text}");
+        }
     }
     check(r"db\-1 m:\[a\] _b_:c", &[r#"db-1 {"m":"[a] x","{b}":"c"}"#], &["db1"]);
     check("dir=~/logs", &["dir=~/logs"], &["dir=/logs"]);
