@@ -4,8 +4,7 @@
 //! difference within a method from the version that the node gossips. No other module may choose a protocol
 //! by that version. Only correctness justifies a capability: a cluster of mixed releases may be slow.
 
-use grapevine_gossip::membership::{Peer, State, View};
-use grapevine_gossip::ring::NodeId;
+use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{CallError, RefusalCode};
 
 /// The major and the minor number of the oldest release that works with this one. For 1.0, it could not be computed.
@@ -62,13 +61,6 @@ pub(crate) fn release(version: &str) -> Option<(u64, u64)> {
     let mut numbers = version.split('.').map(str::parse::<u64>);
 
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
-}
-
-/// Returns a member of the cluster that is older than release 0.5.0, even if it is down.
-pub fn node_before_release_0_5(view: &View) -> Option<NodeId> {
-    let mut members = view.peers().values().filter(|peer| peer.profile.state != State::Left);
-
-    members.find(|peer| is_before_release_0_5(&peer.profile.build)).map(|peer| peer.id.clone())
 }
 
 /// Whether a call failed because the node does not have the method.

@@ -8,8 +8,6 @@ use axum::response::Response;
 use grapevine_base::policy;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
-use grapevine_cluster::Cluster;
-use grapevine_cluster::rpc::capabilities::node_before_release_0_5;
 use grapevine_logql::formats::{Format, built_in};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -91,7 +89,6 @@ fn without_samples(definition: &str) -> String {
 
 /// `PUT /formats/{name}` with `{"definition": "TOML"}`
 pub(crate) async fn save(
-    State(cluster): State<Option<Arc<Cluster>>>,
     State(formats): State<Arc<CustomFormats>>,
     State(replication): State<Option<Arc<Replication>>>,
     tenants: Tenants,
@@ -104,8 +101,7 @@ pub(crate) async fn save(
         ApiError::bad(format!("invalid request body, expected `{{\"definition\": \"…\"}}`: {error}\n"))
     })?;
 
-    let older_node = cluster.and_then(|cluster| node_before_release_0_5(&cluster.view()));
-    formats.save(key.clone(), definition, older_node).await?;
+    formats.save(key.clone(), definition).await?;
     if let Some(replication) = replication {
         replication.send_entries(&formats.store, &[key]).await;
     }

@@ -1,6 +1,5 @@
 //! Validates custom log formats. These functions compile patterns, so they must not run on the async runtime.
 
-use grapevine_gossip::ring::NodeId;
 use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_logql::formats::{Format, Formats, built_in};
 use grapevine_logql::pipeline::{Pipeline, Wanted};
@@ -10,21 +9,12 @@ use grapevine_querier::formats::FormatStage;
 /// The maximum size of the stage with its escapes. A subquery of 128 KiB has room for it twice.
 const STAGE_BYTES_MAX: usize = 60 << 10;
 
-/// Checks a definition that is to be saved under a name. `older_node` is a node that lacks the current syntax, and would
-/// apply none of the tenant's formats if one used it.
-pub(super) fn check_definition(
-    name: &str,
-    definition: &str,
-    is_new: bool,
-    older_node: Option<&NodeId>,
-) -> Result<(), String> {
+/// Checks a definition that is to be saved under a name.
+pub(super) fn check_definition(name: &str, definition: &str, is_new: bool) -> Result<(), String> {
     let format = Format::parse(definition).map_err(|error| error.to_string())?;
 
     if format.name() != name {
         return Err(format!("the definition has the name {:?}, but the URL has {name:?}", format.name()));
-    }
-    if let Some(node) = older_node.filter(|_| format.needs_release_0_5()) {
-        return Err(format!("the definition needs release 0.5.0 on all nodes; upgrade node `{node}` first"));
     }
     // A custom format can be older than the built-in one with its name.
     if is_new && built_in().iter().any(|other| other.name() == name) {
@@ -50,34 +40,15 @@ pub(super) fn compile<'a>(definitions: impl Iterator<Item = &'a String>) -> Form
 
 #[cfg(test)]
 mod tests {
-    use grapevine_gossip::ring::NodeId;
-
     use super::check_definition;
 
     const TILL: &str = "name = 'till'\n[[messages]]\npattern = 'till %{int:till}'\n";
 
     #[test]
-    fn new_syntax_is_rejected_while_a_node_is_older() {
-        let node: NodeId = "log2".parse().unwrap();
-        check_definition("till", TILL, true, Some(&node)).unwrap();
-
-        for definition in [
-            TILL.replace("int", "INT"),
-            format!("{TILL}fields.shop = 'east'"),
-            format!("time_layout = '%F'\n{TILL}"),
-        ] {
-            check_definition("till", &definition, true, None).unwrap();
-
-            let error = check_definition("till", &definition, true, Some(&node)).unwrap_err();
-            assert!(error.contains("upgrade node `log2`"), "{error}");
-        }
-    }
-
-    #[test]
     fn an_existing_format_can_keep_the_name_of_a_built_in_one() {
         let definition = TILL.replace("till", "redis");
 
-        check_definition("redis", &definition, false, None).unwrap();
-        check_definition("redis", &definition, true, None).unwrap_err();
+        check_definition("redis", &definition, false).unwrap();
+        check_definition("redis", &definition, true).unwrap_err();
     }
 }

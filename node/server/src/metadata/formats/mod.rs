@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::BoxFuture;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
-use grapevine_gossip::ring::NodeId;
 use grapevine_logql::formats::Formats;
 use grapevine_pipeline::stages::TenantFormats;
 use grapevine_querier::formats::{FormatSource, FormatStage};
@@ -61,21 +60,13 @@ impl CustomFormats {
     }
 
     /// Validates a format, and adds or replaces it. The change is durable when this returns.
-    pub(crate) async fn save(
-        &self,
-        key: Name,
-        definition: String,
-        older_node: Option<NodeId>,
-    ) -> Result<(), ChangeError> {
+    pub(crate) async fn save(&self, key: Name, definition: String) -> Result<(), ChangeError> {
         let _saving = self.saving.lock().await;
         let name = key.name.clone();
         let mut all = self.definitions(&key.tenant);
         let is_new = all.insert(name.clone(), definition.clone()).is_none();
 
-        let check = move || {
-            check_definition(&name, &all[&name], is_new, older_node.as_ref())
-                .and_then(|()| compile(all.values()))
-        };
+        let check = move || check_definition(&name, &all[&name], is_new).and_then(|()| compile(all.values()));
         self.exec.run(Lane::Scan, check).await.map_err(ChangeError::Invalid)?;
 
         self.store.update(key, |_, at| Ok(SavedFormat { at, definition: Some(definition) })).await.map(drop)
