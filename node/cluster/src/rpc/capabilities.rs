@@ -1,50 +1,13 @@
 //! Detects what another node supports, so that a cluster stays correct during a rolling upgrade.
 //!
-//! Nodes do not advertise capabilities. A missing RPC method is detected from the response to a call, and a
-//! difference within a method from the version that the node gossips. No other module may choose a protocol
-//! by that version. Only correctness justifies a capability: a cluster of mixed releases may be slow.
+//! A node knows only its own release and the previous one, and `failures/old_nodes` excludes older members. A missing RPC method is
+//! detected from the response to a call, and a difference within a method from the version that the node gossips. No other module
+//! may compare versions to choose a protocol. Only correctness justifies such a choice: a cluster of mixed releases may be slow.
 
-use grapevine_gossip::membership::Peer;
 use grapevine_gossip::rpc::{CallError, RefusalCode};
 
 /// The major and the minor number of the oldest release that works with this one. For 1.0, it could not be computed.
 pub(crate) const PREVIOUS_RELEASE: (u64, u64) = (0, 7);
-
-/// Whether a node sends entry IDs to live tails. Without them, a tail must deduplicate entries by content.
-pub fn sends_tail_entry_ids(peer: &Peer) -> bool {
-    peer.profile.build != "0.1.0"
-}
-
-/// Whether a node keeps the streams of different replica sets in separate packs. This must also be known of a node that
-/// is down. Release 0.2.0 gossips the version 0.1.1.
-pub fn divides_packs(peer: &Peer) -> bool {
-    !["0.1.0", "0.1.1"].contains(&peer.profile.build.as_str())
-}
-
-/// Whether a node has the method `WITH_CLIENT`.
-pub fn schedules_by_client(peer: &Peer) -> bool {
-    divides_packs(peer)
-}
-
-/// Whether a node or a site with this version is known to have no log formats.
-pub fn lacks_log_formats(version: &str) -> bool {
-    ["0.1.", "0.2.", "0.3."].iter().any(|release| version.starts_with(release))
-}
-
-/// Whether a node or a site with this version is known to be older than release 0.5.0.
-pub fn is_before_release_0_5(version: &str) -> bool {
-    lacks_log_formats(version) || version.starts_with("0.4.")
-}
-
-/// Whether a node or a site with this version is known to give some lines other fields than this release does.
-pub fn lacks_current_formats(version: &str) -> bool {
-    is_before_release_0_5(version) || version.starts_with("0.5.")
-}
-
-/// Whether a node or a site with this version is known to be older than release 0.7.0.
-pub fn is_before_release_0_7(version: &str) -> bool {
-    lacks_current_formats(version) || version.starts_with("0.6.")
-}
 
 /// Whether a node or a site with this version is known to be more than one release behind. Patch releases do not count.
 pub fn is_too_old(version: &str) -> bool {
@@ -70,12 +33,9 @@ pub fn lacks_method(error: &CallError) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_gossip::membership::{Peer, Profile};
     use grapevine_gossip::rpc::{CallError, Refusal, RefusalCode};
 
-    use super::{
-        PREVIOUS_RELEASE, is_earlier_release, is_too_old, lacks_method, release, sends_tail_entry_ids,
-    };
+    use super::{PREVIOUS_RELEASE, is_earlier_release, is_too_old, lacks_method, release};
 
     #[test]
     fn this_release_follows_the_previous_one() {
@@ -110,18 +70,5 @@ mod tests {
             |code| lacks_method(&CallError::Refused { peer, refusal: Refusal::new(code, "refused") });
 
         assert_eq!([RefusalCode::UnknownMethod, RefusalCode::Unavailable].map(detect), [true, false]);
-    }
-
-    #[test]
-    fn only_the_first_release_sends_no_tail_entry_ids() {
-        let peer = |build: &str| Peer {
-            id: "n1".parse().unwrap(),
-            incarnation: 1,
-            address: ([127, 0, 0, 1], 1).into(),
-            profile: Profile { build: build.into(), ..Profile::default() },
-            live: true,
-        };
-        let builds = ["0.1.0", "0.1.1", env!("CARGO_PKG_VERSION")];
-        assert_eq!(builds.map(|build| sends_tail_entry_ids(&peer(build))), [false, true, true]);
     }
 }

@@ -143,8 +143,6 @@ pub const HOT_PACK: Method = first(105);
 pub const FORMATS: Method = first(106);
 /// Announces packs that were deleted without a replacement.
 pub const DELETED_PACKS: Method = first(108);
-/// The predecessor of [`COUNT_MESSAGES`] in release 0.4.0, which had other messages. It is rejected with an explanation.
-pub const COUNT_CHANGES: Method = first(109);
 /// Returns a digest of the entries of each stream in a pack.
 pub const STREAM_DIGESTS: Method = first(110);
 /// Like [`PACK`], but reads only the spool.
@@ -239,7 +237,6 @@ const ALL: &[Method] = &[
     HOT_PACK,
     FORMATS,
     DELETED_PACKS,
-    COUNT_CHANGES,
     STREAM_DIGESTS,
     SPOOLED_PACK,
     FIRST_TIMES,

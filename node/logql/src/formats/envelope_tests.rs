@@ -324,7 +324,6 @@ fn a_constant_is_found_although_it_is_not_in_the_line() {
     assert!(matches("team=facilities", "door 7", &[&format]));
     assert!(!matches("team=facilities", "window 7", &[&format]));
     assert_eq!(required_with("TEAM=facilities door=7", &formats), required_with("door=7", &formats));
-    assert!(formats.custom()[0].needs_release_0_5());
 }
 
 proptest! {

@@ -156,26 +156,6 @@ impl Format {
         self.definition.multiline || self.definition.tabs == Some(true)
     }
 
-    /// Whether release 0.4.0 rejects the definition.
-    pub fn needs_release_0_5(&self) -> bool {
-        let Definition { time_layout, program, selector, tabs, messages, summary, samples, .. } =
-            &self.definition;
-        let has_new_key = |message: &MessageDefinition| {
-            message.values.is_some()
-                || message.optional_values.is_some()
-                || message.embedded.is_some()
-                || message.summary.is_some()
-        };
-
-        [time_layout, program, selector].into_iter().any(Option::is_some)
-            || tabs.is_some()
-            || summary.is_some()
-            || samples.iter().any(|sample| sample.summary.is_some())
-            || messages.iter().map(Spanned::get_ref).any(has_new_key)
-            || self.constant_fields().next().is_some()
-            || self.patterns().any(|pattern| pattern.has_new_syntax)
-    }
-
     /// The layout of its timestamps, unless they are detected.
     pub fn time_layout(&self) -> Option<&TimeFormat> {
         self.time_layout.as_ref()

@@ -21,8 +21,6 @@ use crate::timestamp::DATETIME;
 
 /// The maximum nesting of placeholders.
 const DEPTH_MAX: usize = 16;
-/// The same in release 0.4.0.
-const OLD_DEPTH_MAX: usize = 8;
 /// The maximum number of groups in a pattern. The memory for a match grows with it.
 const GROUPS_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 128;
@@ -87,8 +85,6 @@ pub(super) struct Pattern {
     pub(super) ends_with_message: bool,
     /// The role of each named group in `hir`.
     pub(super) roles: Vec<Role>,
-    /// Whether release 0.4.0 rejects it.
-    pub(super) has_new_syntax: bool,
     /// Its exact reading, if it is a Grok pattern. The other members then have the lenient one.
     pub(super) exact: Option<Box<ExactPattern>>,
     /// Most patterns never match on a node, and are never compiled.
@@ -111,7 +107,6 @@ impl Pattern {
             is_grok: false,
             is_exact: false,
             has_own_port: false,
-            has_new_syntax: false,
         };
         let mut offsets = expansion.expand(source)?;
         if expansion.is_grok {
@@ -141,7 +136,7 @@ impl Pattern {
     }
 
     fn anchored(hir: Hir, expansion: Expansion<'_>) -> Self {
-        let Expansion { mut roles, is_grok, has_new_syntax, .. } = expansion;
+        let Expansion { mut roles, is_grok, .. } = expansion;
         let mut parts = if let HirKind::Concat(parts) = hir.kind() { parts.clone() } else { vec![hir] };
         let last = parts.last().expect("a concatenation is not empty");
         // The two readings of a Grok pattern can end at different places.
@@ -167,7 +162,6 @@ impl Pattern {
             hir: Hir::concat(parts),
             ends_with_message,
             roles,
-            has_new_syntax,
             exact: None,
             compiled: OnceLock::new(),
             near: OnceLock::new(),
@@ -351,7 +345,6 @@ struct Expansion<'d> {
     is_exact: bool,
     /// Whether the pattern itself captures `port`, so that `URIHOST` must not.
     has_own_port: bool,
-    has_new_syntax: bool,
 }
 
 impl<'d> Expansion<'d> {
@@ -401,7 +394,7 @@ impl<'d> Expansion<'d> {
         if let Some((name, rest)) =
             group.filter(|group| !group.starts_with(['=', '!'])).and_then(|group| group.split_once('>'))
         {
-            let role = self.field(name)?;
+            let role = Self::field(name)?;
             self.open(role);
             return Ok(rest);
         }
@@ -428,11 +421,10 @@ impl<'d> Expansion<'d> {
         Ok(rest)
     }
 
-    fn field(&mut self, written: &str) -> Result<Role, String> {
+    fn field(written: &str) -> Result<Role, String> {
         let name = grok::field_name(written);
         check_field_name(&name)?;
 
-        self.has_new_syntax |= name != written;
         Ok(Role::Field(name))
     }
 
@@ -444,7 +436,7 @@ impl<'d> Expansion<'d> {
             }
             (Some((_, source)), None) => return Ok(source),
             (None, Some(source)) => return Ok(source),
-            (None, None) => self.has_new_syntax = true,
+            (None, None) => {}
         }
         if kind == "datetime" {
             return Ok(DATETIME.as_str());
@@ -480,14 +472,13 @@ impl<'d> Expansion<'d> {
             ("json_message", _) => ("quoted", Some(Role::JsonMessage)),
             ("pairs", _) => ("text", Some(Role::Pairs)),
             ("spaced_pairs", _) => ("text", Some(Role::SpacedPairs)),
-            (_, Some((kind, name))) => (kind, Some(self.field(name)?)),
+            (_, Some((kind, name))) => (kind, Some(Self::field(name)?)),
             (kind, None) => (kind, None),
         };
         if depth == DEPTH_MAX {
             return Err(format!("the placeholder {kind:?} refers to itself, or is nested too deeply"));
         }
 
-        self.has_new_syntax |= depth >= OLD_DEPTH_MAX;
         let mut rest = self.resolve(kind)?;
 
         match role {

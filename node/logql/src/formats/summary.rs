@@ -196,7 +196,6 @@ mod tests {
             };
 
             assert_eq!(stage(&source), stage(plain));
-            assert!(Format::parse(&source).unwrap().needs_release_0_5());
             check("no. 7").unwrap();
             check("no. 8").unwrap_err();
         }
