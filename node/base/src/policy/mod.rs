@@ -19,7 +19,7 @@ tokio::task_local! {
     static POLICY: Arc<Policy>;
 }
 
-/// The policy of the request that the current task serves, or `None` in background work and in library calls.
+/// The policy of the request that the current task serves, or `None` in background work.
 pub fn current() -> Option<Arc<Policy>> {
     POLICY.try_with(Arc::clone).ok()
 }

@@ -100,7 +100,7 @@ impl QueryService {
 
 impl From<&Node> for QueryService {
     fn from(node: &Node) -> Self {
-        // Only a library call has no policy here: `Tenants` rejects a request that should have one.
+        // `Tenants` rejects a request that has no policy.
         let querier = match policy::current().filter(|policy| !policy.is_unrestricted()) {
             Some(policy) => Arc::new(node.querier.restricted(policy)),
             None => node.querier.clone(),

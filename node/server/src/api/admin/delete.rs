@@ -23,7 +23,7 @@ use crate::api::codec::params::Params;
 use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::codec::respond::json as respond;
 use crate::api::codec::time::rfc3339;
-use crate::api::stream_access::{contains, not_contained, released_handler};
+use crate::api::stream_access::{contains, not_contained};
 use crate::node::Node;
 use crate::replication::Replication;
 
@@ -92,29 +92,26 @@ pub async fn create(
     tenants: Tenants,
     UrlParams(params): UrlParams,
 ) -> Result<StatusCode, ApiError> {
-    released_handler(async move {
-        let tenant = tenant(&service, &tenants)?;
-        let query = params.get("query").ok_or_else(|| bad("query not set"))?;
-        // Loki does not include the parse error either.
-        let log = parse_any_log(query).map_err(|_| bad("invalid query expression"))?;
-        if service.has_audit_trail && log.selector.iter().any(|matcher| matcher.name == AUDIT_LABEL) {
-            let text = "audit records cannot be deleted; they expire after `audit.retention_period`\n";
-            return Err(ApiError::new(StatusCode::FORBIDDEN, text));
-        }
-        if !contains(&tenant, &log.selector) {
-            return Err(not_contained(&tenant, "the selector"));
-        }
-        let (start, end) = bounds(&params, service.env.clock.now())?;
-        if filters(&log) {
-            check_interval(&params, end - start)?;
-        }
-        check_exact(&log)?;
-        Box::pin(check_sites(&service, &tenant, &log, TimeRange { first: start, last: end })).await?;
-        let id = service.deletes.create(&tenant, query, start, end).await?;
-        notify_peers(&service, &tenant, &id).await;
-        Ok(StatusCode::NO_CONTENT)
-    })
-    .await
+    let tenant = tenant(&service, &tenants)?;
+    let query = params.get("query").ok_or_else(|| bad("query not set"))?;
+    // Loki does not include the parse error either.
+    let log = parse_any_log(query).map_err(|_| bad("invalid query expression"))?;
+    if service.has_audit_trail && log.selector.iter().any(|matcher| matcher.name == AUDIT_LABEL) {
+        let text = "audit records cannot be deleted; they expire after `audit.retention_period`\n";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, text));
+    }
+    if !contains(&tenant, &log.selector) {
+        return Err(not_contained(&tenant, "the selector"));
+    }
+    let (start, end) = bounds(&params, service.env.clock.now())?;
+    if filters(&log) {
+        check_interval(&params, end - start)?;
+    }
+    check_exact(&log)?;
+    Box::pin(check_sites(&service, &tenant, &log, TimeRange { first: start, last: end })).await?;
+    let id = service.deletes.create(&tenant, query, start, end).await?;
+    notify_peers(&service, &tenant, &id).await;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Rejects a request whose lines the hub would go on showing, because a hub cannot delete at its sites.
@@ -213,25 +210,20 @@ pub async fn list(
     tenants: Tenants,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    released_handler(async move {
-        let tenant = tenant(&service, &tenants)?;
-        let mut requests = service.deletes.list(&tenant);
-        requests.retain(is_accessible);
-        let body: Vec<Value> = requests.iter().map(|request| request_json(&service, request)).collect();
-        let mut response = respond(&service.env.exec, &headers, &body).await;
+    let tenant = tenant(&service, &tenants)?;
+    let mut requests = service.deletes.list(&tenant);
+    requests.retain(is_accessible);
+    let body: Vec<Value> = requests.iter().map(|request| request_json(&service, request)).collect();
+    let mut response = respond(&service.env.exec, &headers, &body).await;
 
-        // The body is a list, as in Loki, so it has no place for the settings.
-        let limits = service.limits.of(&tenant);
-        let period: i64 = limits.delete_request_cancel_period.nanos() / SECOND;
-        response.headers_mut().insert("x-grapevine-cancel-period", period.into());
-        if limits.deletion_mode == DeletionMode::FilterOnly {
-            response
-                .headers_mut()
-                .insert("x-grapevine-deletion-mode", HeaderValue::from_static("filter-only"));
-        }
-        Ok(response)
-    })
-    .await
+    // The body is a list, as in Loki, so it has no place for the settings.
+    let limits = service.limits.of(&tenant);
+    let period: i64 = limits.delete_request_cancel_period.nanos() / SECOND;
+    response.headers_mut().insert("x-grapevine-cancel-period", period.into());
+    if limits.deletion_mode == DeletionMode::FilterOnly {
+        response.headers_mut().insert("x-grapevine-deletion-mode", HeaderValue::from_static("filter-only"));
+    }
+    Ok(response)
 }
 
 /// Whether a delete request is limited to the streams that the current request may access.
@@ -273,23 +265,22 @@ pub async fn cancel(
     tenants: Tenants,
     UrlParams(params): UrlParams,
 ) -> Result<StatusCode, ApiError> {
-    released_handler(async move {
-        let tenant = tenant(&service, &tenants)?;
-        let id = params.get("request_id").unwrap_or_default();
-        let force = params.get("force") == Some("true");
-        if service.deletes.find(&tenant, id).is_some_and(|request| !is_accessible(&request)) {
-            return Err(DeleteError::Unknown.into());
-        }
-        service.deletes.cancel(&tenant, id, force).await?;
+    let tenant = tenant(&service, &tenants)?;
+    let id = params.get("request_id").unwrap_or_default();
+    let force = params.get("force") == Some("true");
+    if service.deletes.find(&tenant, id).is_some_and(|request| !is_accessible(&request)) {
+        return Err(DeleteError::Unknown.into());
+    }
+    service.deletes.cancel(&tenant, id, force).await?;
 
-        if let Some(replication) = &service.replication && !replication.send_cancellation(&tenant, id).await {
-            let text = "fewer than half of the nodes have stored the cancellation; the others may delete the lines unless they \
+    if let Some(replication) = &service.replication
+        && !replication.send_cancellation(&tenant, id).await
+    {
+        let text = "fewer than half of the nodes have stored the cancellation; the others may delete the lines unless they \
                         reach this node before the cancel period ends\n";
-            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
-        }
-        Ok(StatusCode::NO_CONTENT)
-    })
-    .await
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
+    }
+    Ok(StatusCode::NO_CONTENT)
 }
 
 #[cfg(test)]

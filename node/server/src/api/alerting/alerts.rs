@@ -20,7 +20,7 @@ use crate::api::codec::error::ApiError;
 use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::middleware::audit::Notes;
 use crate::api::state::RuleService;
-use crate::api::stream_access::{not_contained, released_handler};
+use crate::api::stream_access::not_contained;
 use crate::metadata::rules::read;
 
 /// Maximum size of a silence or a rule file in a request body.
@@ -87,18 +87,15 @@ pub(crate) fn as_json(id: &str, silence: &Silence, now: i64) -> Json {
 
 /// Lists all silences of a tenant, like `GET /alertmanager/api/v2/silences` without filters.
 pub async fn silences(State(service): State<RuleService>, tenants: Tenants) -> Result<Response> {
-    released_handler(async move {
-        let (tenant, now) = (one(&tenants)?, service.env.clock.now());
-        let all = |facts: &grapevine_ruler::facts::Facts| -> Json {
-            facts
-                .silences(tenant)
-                .filter(|(_, silence)| allows_silence(tenant, silence))
-                .map(|(id, silence)| as_json(id, silence, now))
-                .collect()
-        };
-        Ok(json_response(&service.ruler.alerts().look(all)))
-    })
-    .await
+    let (tenant, now) = (one(&tenants)?, service.env.clock.now());
+    let all = |facts: &grapevine_ruler::facts::Facts| -> Json {
+        facts
+            .silences(tenant)
+            .filter(|(_, silence)| allows_silence(tenant, silence))
+            .map(|(id, silence)| as_json(id, silence, now))
+            .collect()
+    };
+    Ok(json_response(&service.ruler.alerts().look(all)))
 }
 
 /// `GET /alertmanager/api/v2/silence/ID`
@@ -107,11 +104,8 @@ pub async fn silence(
     tenants: Tenants,
     Path(id): Path<String>,
 ) -> Result<Response> {
-    released_handler(async move {
-        let silence = known(&service, one(&tenants)?, &id)?;
-        Ok(json_response(&as_json(&id, &silence, service.env.clock.now())))
-    })
-    .await
+    let silence = known(&service, one(&tenants)?, &id)?;
+    Ok(json_response(&as_json(&id, &silence, service.env.clock.now())))
 }
 
 fn known(service: &RuleService, tenant: &str, id: &str) -> Result<Silence> {
@@ -129,45 +123,42 @@ pub async fn set_silence(
     tenants: Tenants,
     request: Request,
 ) -> Result<Response> {
-    released_handler(async move {
-        let tenant = one(&tenants)?;
-        let notes = Notes::of(request.extensions());
-        let body = read_body(request, BODY_BYTES_MAX).await?;
-        let written: SilenceRequest = serde_json::from_slice(&body)
-            .map_err(|error| ApiError::bad(format!("invalid silence: {error}\n")))?;
-        let silence = Silence {
-            matchers: written.matchers,
-            starts_at: nanos(&written.starts_at)?,
-            ends_at: nanos(&written.ends_at)?,
-            created_by: written.created_by,
-            comment: written.comment,
-        };
-        let regexes = silence.matchers.iter().filter(|matcher| matcher.is_regex);
-        let regex_bytes =
-            regexes.map(|matcher| regex_cost::of_string(&matcher.value)).fold(0, usize::saturating_add);
-        if regex_bytes > QUERY_REGEX_BYTES_MAX {
-            return Err(ApiError::bad("the regular expressions of the silence are too large\n"));
+    let tenant = one(&tenants)?;
+    let notes = Notes::of(request.extensions());
+    let body = read_body(request, BODY_BYTES_MAX).await?;
+    let written: SilenceRequest = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::bad(format!("invalid silence: {error}\n")))?;
+    let silence = Silence {
+        matchers: written.matchers,
+        starts_at: nanos(&written.starts_at)?,
+        ends_at: nanos(&written.ends_at)?,
+        created_by: written.created_by,
+        comment: written.comment,
+    };
+    let regexes = silence.matchers.iter().filter(|matcher| matcher.is_regex);
+    let regex_bytes =
+        regexes.map(|matcher| regex_cost::of_string(&matcher.value)).fold(0, usize::saturating_add);
+    if regex_bytes > QUERY_REGEX_BYTES_MAX {
+        return Err(ApiError::bad("the regular expressions of the silence are too large\n"));
+    }
+    silence.check().map_err(|error| ApiError::bad(format!("{error}\n")))?;
+    notes.set("matchers", || json!(silence.matchers).to_string());
+    notes.set("start", || rfc3339(silence.starts_at));
+    notes.set("end", || rfc3339(silence.ends_at));
+    if !allows_silence(tenant, &silence) {
+        return Err(not_contained(tenant, "the silence"));
+    }
+    let id = match written.id.filter(|id| !id.is_empty()) {
+        Some(id) => {
+            known(&service, tenant, &id)?;
+            id
         }
-        silence.check().map_err(|error| ApiError::bad(format!("{error}\n")))?;
-        notes.set("matchers", || json!(silence.matchers).to_string());
-        notes.set("start", || rfc3339(silence.starts_at));
-        notes.set("end", || rfc3339(silence.ends_at));
-        if !allows_silence(tenant, &silence) {
-            return Err(not_contained(tenant, "the silence"));
-        }
-        let id = match written.id.filter(|id| !id.is_empty()) {
-            Some(id) => {
-                known(&service, tenant, &id)?;
-                id
-            }
-            None => format!("{:032x}", rand::random::<u128>()),
-        };
-        notes.set("silence", || id.clone());
-        check_quota(&service, tenant, &id, &silence)?;
-        store_silence(&service, tenant, &id, silence).await?;
-        Ok(json_response(&json!({"silenceID": id})))
-    })
-    .await
+        None => format!("{:032x}", rand::random::<u128>()),
+    };
+    notes.set("silence", || id.clone());
+    check_quota(&service, tenant, &id, &silence)?;
+    store_silence(&service, tenant, &id, silence).await?;
+    Ok(json_response(&json!({"silenceID": id})))
 }
 
 /// Checks that a silence fits beside the tenant's other silences that have not ended.
@@ -195,14 +186,11 @@ pub async fn end_silence(
     tenants: Tenants,
     Path(id): Path<String>,
 ) -> Result<StatusCode> {
-    released_handler(async move {
-        let (tenant, now) = (one(&tenants)?, service.env.clock.now());
-        let silence = known(&service, tenant, &id)?;
-        let (starts_at, ends_at) = (silence.starts_at.min(now), silence.ends_at.min(now));
-        store_silence(&service, tenant, &id, Silence { starts_at, ends_at, ..silence }).await?;
-        Ok(StatusCode::OK)
-    })
-    .await
+    let (tenant, now) = (one(&tenants)?, service.env.clock.now());
+    let silence = known(&service, tenant, &id)?;
+    let (starts_at, ends_at) = (silence.starts_at.min(now), silence.ends_at.min(now));
+    store_silence(&service, tenant, &id, Silence { starts_at, ends_at, ..silence }).await?;
+    Ok(StatusCode::OK)
 }
 
 async fn store_silence(service: &RuleService, tenant: &str, id: &str, silence: Silence) -> Result<()> {
@@ -246,22 +234,18 @@ pub async fn try_rules(
     UrlParams(params): UrlParams,
     request: Request,
 ) -> Result<Response> {
-    released_handler(async move {
-        let tenant = one(&tenants)?;
-        let notes = Notes::of(request.extensions());
-        let body = read_body(request, BODY_BYTES_MAX).await?;
-        let read = |text: &str| read::file(text).map(|groups| (groups, read::strangers(text)));
-        let read = parse(&service, body, read)
-            .await?
-            .ok_or_else(|| ApiError::bad("the rule file is not valid UTF-8\n"))?;
-        let (groups, complaints) =
-            read.map_err(|error| ApiError::bad(format!("invalid rule file: {error}\n")))?;
-        notes.set_groups(&groups);
-        let tried =
-            tried(&service, tenant, &groups, since(&params)?.unwrap_or(DEFAULT_BACKTEST_PERIOD)).await?;
-        Ok(json_response(&json!({"rules": tried, "complaints": complaints})))
-    })
-    .await
+    let tenant = one(&tenants)?;
+    let notes = Notes::of(request.extensions());
+    let body = read_body(request, BODY_BYTES_MAX).await?;
+    let read = |text: &str| read::file(text).map(|groups| (groups, read::strangers(text)));
+    let read = parse(&service, body, read)
+        .await?
+        .ok_or_else(|| ApiError::bad("the rule file is not valid UTF-8\n"))?;
+    let (groups, complaints) =
+        read.map_err(|error| ApiError::bad(format!("invalid rule file: {error}\n")))?;
+    notes.set_groups(&groups);
+    let tried = tried(&service, tenant, &groups, since(&params)?.unwrap_or(DEFAULT_BACKTEST_PERIOD)).await?;
+    Ok(json_response(&json!({"rules": tried, "complaints": complaints})))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use crate::api::codec::params::Params;
 use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::middleware::audit::Notes;
 use crate::api::state::{ApiState, RuleService};
-use crate::api::stream_access::{MayNotRead, released_handler};
+use crate::api::stream_access::MayNotRead;
 use crate::metadata::rules::group::{Group, Rule};
 use crate::metadata::rules::kept::Name;
 use crate::metadata::rules::{Listed, RulesError, print, read};
@@ -89,7 +89,7 @@ fn yaml(text: String) -> Response {
 
 /// `GET`: lists all rule groups.
 pub async fn list(State(service): State<RuleService>, Owner(tenant): Owner, params: Params) -> Response {
-    released_handler(async move { listed(&service, &tenant, None, &params) }).await
+    listed(&service, &tenant, None, &params)
 }
 
 /// `GET`: lists the rule groups of a namespace.
@@ -99,7 +99,7 @@ pub async fn list_namespace(
     Path(namespace): Path<String>,
     params: Params,
 ) -> Response {
-    released_handler(async move { listed(&service, &tenant, Some(&namespace), &params) }).await
+    listed(&service, &tenant, Some(&namespace), &params)
 }
 
 fn listed(service: &RuleService, tenant: &str, namespace: Option<&str>, params: &Params) -> Response {
@@ -128,14 +128,11 @@ pub async fn group(
     Owner(tenant): Owner,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
-    released_handler(async move {
-        let mut found = rule_access::groups(&service, &tenant, Some(&namespace)).into_iter();
-        match found.find(|listed| listed.group.name == name) {
-            Some(listed) => yaml(print::group(&listed.group)),
-            None => ApiError::from(RulesError::NoGroup).into_response(),
-        }
-    })
-    .await
+    let mut found = rule_access::groups(&service, &tenant, Some(&namespace)).into_iter();
+    match found.find(|listed| listed.group.name == name) {
+        Some(listed) => yaml(print::group(&listed.group)),
+        None => ApiError::from(RulesError::NoGroup).into_response(),
+    }
 }
 
 /// `POST`: creates or replaces a group in a namespace. With `since`, the response includes a backtest. That reveals
@@ -146,34 +143,31 @@ pub async fn create(
     Path(namespace): Path<String>,
     request: Request,
 ) -> Result<Response> {
-    released_handler(async move {
-        let (mut parts, body) = request.into_parts();
-        let params = UrlParams::from_request_parts(&mut parts, &()).await;
-        let back = params.map_or(Ok(None), |UrlParams(params)| since(&params))?;
-        let may_read = parts.extensions.get::<MayNotRead>().is_none();
-        let notes = Notes::of(&parts.extensions);
-        let body = read_body(Request::from_parts(parts, body), BODY_BYTES_MAX).await?;
-        let group = parse(&service, body, read::group).await?.and_then(|read| {
-            read.inspect_err(|error| tracing::info!(namespace, %error, "rejected an invalid rule group")).ok()
-        });
-        // This is Loki's exact message, including the typo.
-        let group = group.ok_or_else(|| ApiError::bad("unable to decoded rule group\n"))?;
-        notes.set_groups(std::slice::from_ref(&group));
-        rule_access::check_group(&service, &tenant, &group)?;
-        rule_access::check_stored(&service, &tenant, &namespace, Some(&group.name))?;
-        let name = service.rules.set(&tenant, &namespace, group.clone()).await?;
-        notify_peers(&service, &[name]).await;
-        let data = match back {
-            Some(_) if !may_read => not_tested("`since` needs the `read` permission"),
-            Some(back) => match tried(&service, &tenant, &[group], back).await {
-                Ok(rules) => Json::Object([("rules".to_owned(), Json::Array(rules))].into_iter().collect()),
-                Err(error) => not_tested(&error.message),
-            },
-            None => Json::Null,
-        };
-        Ok(success(StatusCode::ACCEPTED, &data))
-    })
-    .await
+    let (mut parts, body) = request.into_parts();
+    let params = UrlParams::from_request_parts(&mut parts, &()).await;
+    let back = params.map_or(Ok(None), |UrlParams(params)| since(&params))?;
+    let may_read = parts.extensions.get::<MayNotRead>().is_none();
+    let notes = Notes::of(&parts.extensions);
+    let body = read_body(Request::from_parts(parts, body), BODY_BYTES_MAX).await?;
+    let group = parse(&service, body, read::group).await?.and_then(|read| {
+        read.inspect_err(|error| tracing::info!(namespace, %error, "rejected an invalid rule group")).ok()
+    });
+    // This is Loki's exact message, including the typo.
+    let group = group.ok_or_else(|| ApiError::bad("unable to decoded rule group\n"))?;
+    notes.set_groups(std::slice::from_ref(&group));
+    rule_access::check_group(&service, &tenant, &group)?;
+    rule_access::check_stored(&service, &tenant, &namespace, Some(&group.name))?;
+    let name = service.rules.set(&tenant, &namespace, group.clone()).await?;
+    notify_peers(&service, &[name]).await;
+    let data = match back {
+        Some(_) if !may_read => not_tested("`since` needs the `read` permission"),
+        Some(back) => match tried(&service, &tenant, &[group], back).await {
+            Ok(rules) => Json::Object([("rules".to_owned(), Json::Array(rules))].into_iter().collect()),
+            Err(error) => not_tested(&error.message),
+        },
+        None => Json::Null,
+    };
+    Ok(success(StatusCode::ACCEPTED, &data))
 }
 
 fn not_tested(reason: &str) -> Json {
@@ -186,13 +180,10 @@ pub async fn remove_namespace(
     Owner(tenant): Owner,
     Path(namespace): Path<String>,
 ) -> Result<Response> {
-    released_handler(async move {
-        rule_access::check_stored(&service, &tenant, &namespace, None)?;
-        let names = service.rules.remove_namespace(&tenant, &namespace).await?;
-        notify_peers(&service, &names).await;
-        Ok(success(StatusCode::ACCEPTED, &Json::Null))
-    })
-    .await
+    rule_access::check_stored(&service, &tenant, &namespace, None)?;
+    let names = service.rules.remove_namespace(&tenant, &namespace).await?;
+    notify_peers(&service, &names).await;
+    Ok(success(StatusCode::ACCEPTED, &Json::Null))
 }
 
 /// `DELETE`: removes a rule group.
@@ -201,13 +192,10 @@ pub async fn remove(
     Owner(tenant): Owner,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Result<Response> {
-    released_handler(async move {
-        rule_access::check_stored(&service, &tenant, &namespace, Some(&name))?;
-        let names = service.rules.remove(&tenant, &namespace, &name).await?;
-        notify_peers(&service, &names).await;
-        Ok(success(StatusCode::ACCEPTED, &Json::Null))
-    })
-    .await
+    rule_access::check_stored(&service, &tenant, &namespace, Some(&name))?;
+    let names = service.rules.remove(&tenant, &namespace, &name).await?;
+    notify_peers(&service, &names).await;
+    Ok(success(StatusCode::ACCEPTED, &Json::Null))
 }
 
 /// Notifies the other nodes. The change stays valid if that fails, because they receive it in a later sync.
@@ -231,42 +219,35 @@ pub async fn prometheus_rules(
     tenants: Tenants,
     params: Params,
 ) -> Response {
-    released_handler(async move {
-        let kind = match params.get("type").map(str::to_lowercase).as_deref() {
-            None => Kind::Any,
-            Some("alert") => Kind::Alerts,
-            Some("record") => Kind::Records,
-            Some(other) => {
-                return error_response(
-                    StatusCode::BAD_REQUEST,
-                    "bad_data",
-                    &format!("not supported value {other:?}"),
-                );
-            }
-        };
-        let [tenant] = &tenants.0[..] else {
+    let kind = match params.get("type").map(str::to_lowercase).as_deref() {
+        None => Kind::Any,
+        Some("alert") => Kind::Alerts,
+        Some("record") => Kind::Records,
+        Some(other) => {
             return error_response(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "server_error",
-                "no valid org id found",
+                StatusCode::BAD_REQUEST,
+                "bad_data",
+                &format!("not supported value {other:?}"),
             );
-        };
-        let now = service.env.clock.now();
-        let undelivered = service.ruler.delivery_warnings(tenant);
-        let active = |listed: Listed| {
-            let state = service.ruler.alerts().look(|facts| facts.group(&key(tenant, &listed)).cloned());
-            let is_active = state.is_some() || now - listed.at >= POLL;
-            is_active
-                .then(|| {
-                    active(&service, tenant, &listed, &state.unwrap_or_default(), kind, &params, &undelivered)
-                })
-                .flatten()
-        };
-        let groups: Vec<Json> =
-            rule_access::groups(&service, tenant, None).into_iter().filter_map(active).collect();
-        success(StatusCode::OK, &json!({"groups": groups}))
-    })
-    .await
+        }
+    };
+    let [tenant] = &tenants.0[..] else {
+        return error_response(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no valid org id found");
+    };
+    let now = service.env.clock.now();
+    let undelivered = service.ruler.delivery_warnings(tenant);
+    let active = |listed: Listed| {
+        let state = service.ruler.alerts().look(|facts| facts.group(&key(tenant, &listed)).cloned());
+        let is_active = state.is_some() || now - listed.at >= POLL;
+        is_active
+            .then(|| {
+                active(&service, tenant, &listed, &state.unwrap_or_default(), kind, &params, &undelivered)
+            })
+            .flatten()
+    };
+    let groups: Vec<Json> =
+        rule_access::groups(&service, tenant, None).into_iter().filter_map(active).collect();
+    success(StatusCode::OK, &json!({"groups": groups}))
 }
 
 pub(crate) fn key(tenant: &str, listed: &Listed) -> Key {
@@ -414,32 +395,21 @@ fn seconds(ns: i64) -> Json {
 
 /// `GET /prometheus/api/v1/alerts`
 pub async fn prometheus_alerts(State(service): State<RuleService>, tenants: Tenants) -> Response {
-    released_handler(async move {
-        let [tenant] = &tenants.0[..] else {
-            return error_response(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "server_error",
-                "no valid org id found",
-            );
-        };
-        let groups = rule_access::groups(&service, tenant, None);
-        let now = service.env.clock.now();
+    let [tenant] = &tenants.0[..] else {
+        return error_response(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no valid org id found");
+    };
+    let groups = rule_access::groups(&service, tenant, None);
+    let now = service.env.clock.now();
 
-        let alerts = service.ruler.alerts().look(|facts| {
-            let states =
-                || groups.iter().filter_map(|listed| Some((listed, facts.group(&key(tenant, listed))?)));
-            let built_in = Vec::from_iter(states().flat_map(|(listed, state)| {
-                state
-                    .rules
-                    .iter()
-                    .filter_map(|rule| rule.complaint((&listed.namespace, &listed.group.name), now))
-            }));
+    let alerts = service.ruler.alerts().look(|facts| {
+        let states = || groups.iter().filter_map(|listed| Some((listed, facts.group(&key(tenant, listed))?)));
+        let built_in = Vec::from_iter(states().flat_map(|(listed, state)| {
+            state.rules.iter().filter_map(|rule| rule.complaint((&listed.namespace, &listed.group.name), now))
+        }));
 
-            alerts_json(states().flat_map(|(_, state)| state.alerts()).chain(&built_in))
-        });
-        success(StatusCode::OK, &json!({"alerts": alerts}))
-    })
-    .await
+        alerts_json(states().flat_map(|(_, state)| state.alerts()).chain(&built_in))
+    });
+    success(StatusCode::OK, &json!({"alerts": alerts}))
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ where
             let end = if status == StatusCode::UNAUTHORIZED { "\n" } else { "" };
             ApiError::new(status, format!("{}{end}", error.message))
         })?;
-        check_applied(parts)?;
+        check_applied()?;
         if names.iter().any(String::is_empty) {
             return Err(ApiError::internal("no queue found: empty tenant is not allowed"));
         }

@@ -17,7 +17,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::push_body;
 use crate::api::codec::header::{org_id, text};
-use crate::api::stream_access::released_push_policy;
 use crate::distributor::{Distributor, PushHeaders};
 use crate::node::Node;
 
@@ -69,8 +68,7 @@ async fn handle_push(service: &Service, endpoint: Endpoint, shape: ErrorShape, r
     };
     let is_json =
         OtlpFormat::of(text(request.headers(), header::CONTENT_TYPE.as_str())) == Ok(OtlpFormat::Json);
-    let policy = released_push_policy(request.extensions());
-    match policy::within(policy, try_push(service, endpoint, owner, request)).await {
+    match try_push(service, endpoint, owner, request).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         // An OTLP response uses the same encoding as the request.
         Err(error) if endpoint == Endpoint::Otlp && is_json => match error.code {

@@ -28,7 +28,6 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::{org_id, text};
 use crate::api::state::ApiState;
-use crate::api::stream_access::released_push_policy;
 use crate::api::transport::listen::{Peer, Stopping};
 use crate::distributor::Distributor;
 use crate::listeners::syslog::intake::{Input, Intake, NodeParts, Sender};
@@ -87,9 +86,8 @@ pub async fn upload(
 ) -> Response {
     let peer = request.extensions().get::<Peer>();
     let sender = peer.map_or_else(|| "unknown address".to_owned(), |Peer(address)| address.to_string());
-    let policy = released_push_policy(request.extensions());
     let stopping = stopping.map(|Extension(stopping)| stopping);
-    match policy::within(policy, ingest_upload(&service, &sender, stopping, request)).await {
+    match ingest_upload(&service, &sender, stopping, request).await {
         Ok(()) => (StatusCode::ACCEPTED, "OK.\n").into_response(),
         Err(error) => error.into_response(),
     }

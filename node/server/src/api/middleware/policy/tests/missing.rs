@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
+use axum::http::Request;
 use axum::http::request::Builder;
-use axum::http::{Method, Request};
 use grapevine_base::policy::{self, Policy};
 use serde_json::{Value as Json, json};
 use tower::ServiceExt;
 
 use super::{NOW, Site, stream};
 use crate::api::routes::class::Need;
-use crate::api::routes::table::{class_at, endpoints, example_path};
+use crate::api::routes::table::{endpoints, example_path};
 use crate::api::server::routes;
 use crate::api::state::ApiState;
 use crate::api::stream_access::contains;
@@ -35,26 +35,19 @@ async fn a_task_that_a_request_spawns_may_access_nothing() {
 }
 
 #[tokio::test]
-async fn only_released_handlers_in_another_router_work_without_a_policy() {
+async fn no_handler_works_without_a_policy() {
     let site = Site::new(&[]).await;
     let push = json!({"streams": [stream(json!({"app": "hidden"}), NOW - SECOND, "hidden")]});
     let rule = json!({"alert": "A", "expr": r#"count_over_time({app="hidden"}[1m]) > 0"#});
     let group = json!({"name": "hidden", "rules": [rule]});
-    assert_eq!(send(&site, Request::post(PUSH), &push).await.0, 204);
-    assert_eq!(send(&site, Request::post("/loki/api/v1/rules/n"), &group).await.0, 202);
-    for (path, is_released) in
-        [("/loki/api/v1/series", true), ("/loki/api/v1/rules", true), ("/alerts/rules", false)]
-    {
-        let (_, text) = send(&site, Request::get(path), &Json::Null).await;
-        assert_eq!(text.contains("hidden"), is_released, "{path}: {text}");
-    }
-    assert_eq!(send(&site, Request::post("/ingest/jsonl"), &json!({"message": "x"})).await.0, 403);
+    assert_eq!(site.call("root", "POST", PUSH, &push.to_string()).await.0, 204);
+    assert_eq!(site.call("root", "POST", "/loki/api/v1/rules/n", &group.to_string()).await.0, 202);
 
-    // A request has a class if it has passed the node's own router.
-    assert_eq!(send(&site, Request::post(PUSH).extension(class_at(&Method::POST, PUSH)), &push).await.0, 403);
-    for (method, pattern, class) in endpoints().into_iter().filter(|(.., class)| class.need == Need::Read) {
+    assert_eq!(send(&site, Request::post(PUSH), &push).await.0, 403);
+    assert_eq!(send(&site, Request::post("/ingest/jsonl"), &json!({"message": "x"})).await.0, 403);
+    for (method, pattern, _) in endpoints().into_iter().filter(|(.., class)| class.need == Need::Read) {
         let uri = with_params(&example_path(pattern), &[("query", r#"{app=~".+"}"#)]);
-        let request = Request::builder().method(method).uri(uri).extension(class);
+        let request = Request::builder().method(method).uri(uri);
         let (_, text) = send(&site, request, &Json::Null).await;
         assert!(!text.contains("hidden"), "{method} {pattern}: {text}");
     }
