@@ -1,12 +1,12 @@
 //! Detects what another node supports, so that a cluster stays correct during a rolling upgrade.
 //!
-//! A node knows only its own release and the previous one, and `failures/old_nodes` excludes older members. A missing RPC method is
-//! detected from the response to a call, and a difference within a method from the version that the node gossips. No other module
-//! may compare versions to choose a protocol. Only correctness justifies such a choice: a cluster of mixed releases may be slow.
+//! A node knows only its own release and the previous one, and `failures/old_nodes` excludes older members. A missing RPC method
+//! is detected from the response to a call, and a difference within a method from the version that the node gossips. Only
+//! correctness justifies either test: a cluster of mixed releases may be slow.
 
 use grapevine_gossip::rpc::{CallError, RefusalCode};
 
-/// The major and the minor number of the oldest release that works with this one. For 1.0, it could not be computed.
+/// The major and the minor number of the oldest release that works with this one. No rule would give it for 1.0.
 pub(crate) const PREVIOUS_RELEASE: (u64, u64) = (0, 7);
 
 /// Whether a node or a site with this version is known to be more than one release behind. Patch releases do not count.

@@ -371,13 +371,11 @@ impl Ruler {
         let live =
             placement.ring().members().iter().map(|member| &member.id).filter(|node| placement.is_live(node));
         let flaws = |node: &NodeId| {
-            members
-                .records
-                .get(node)
-                .map_or((false, true), |node| (!node.settings.evaluates_rules, !is_configured(node)))
+            let record = members.records.get(node);
+            record.map_or((false, true), |node| (!node.settings.evaluates_rules, !is_configured(node)))
         };
-        preferred.into_iter().chain(live).min_by_key(|node| (flaws(node), !placement.is_active(node)))
-            == Some(placement.me())
+        let candidates = preferred.into_iter().chain(live);
+        candidates.min_by_key(|node| (flaws(node), !placement.is_active(node))) == Some(placement.me())
     }
 
     /// For how long fewer than half of the nodes have been live. A minority leaves the work to the others at first. It cannot

@@ -129,9 +129,9 @@ impl Transfers {
         objection: impl Fn(&StoreUse, bool) -> Option<String>,
     ) -> Result<()> {
         let Some(placements) = &self.placements else { return Ok(()) };
-        let obstacle = |members: &Members| match !members.is_complete {
-            true => Some("a node has not published its settings".to_owned()),
-            false => members.records.iter().find_map(|(node, record)| {
+        let obstacle = |members: &Members| match members.is_complete {
+            false => Some("a node has not published its settings".to_owned()),
+            true => members.records.iter().find_map(|(node, record)| {
                 Some(format!(
                     "node `{node}` {}",
                     objection(&record.stores, !members.unconfirmed.contains(node))?
