@@ -6,8 +6,6 @@
 //!
 //! **Invariant.** A node without a cluster key, in its data directory or in its settings, opens no cluster
 //! port.
-//!
-//! This crate is internal and has no stable API. Programs use the crate `grapevine`.
 
 pub mod capacity;
 mod discovery;
