@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use grapevine_logql::{quantity, value};
 
-use self::load::{Fault, NODE_BYTES, Size, TOKENS_MAX, Tree, load};
+use self::load::{Size, load};
 use crate::labels::Labels;
 
 /// The memory that the tree of a document may take with its aliases expanded.
@@ -73,6 +73,8 @@ pub struct Node {
     pub line: usize,
     /// The node's value.
     pub content: Content,
+    /// Whether it is a quoted scalar or a block scalar, which YAML never takes for a number.
+    pub is_quoted: bool,
 }
 
 /// The value of a YAML node.
@@ -94,86 +96,42 @@ pub enum Content {
 /// The text is not valid YAML, has a duplicate key, or is too large or too deeply nested.
 pub fn read(text: &str) -> Result<Node, Problem> {
     let mut bytes = 0;
-    let mut reserve = |size: Size| {
+    let mut documents = load(text, 1, &mut |size: Size| {
         bytes += size.bytes;
-        bytes <= TREE_BYTES_MAX
-    };
-    let mut documents: Vec<Node> =
-        load(text, 1, &mut reserve).map_err(|(line, fault)| Problem::new(line, describe(fault)))?;
-    Ok(documents.pop().unwrap_or_else(|| Node::null(1)))
+        if bytes > TREE_BYTES_MAX {
+            return Err(format!(
+                "the file takes more than {} MB with its aliases expanded",
+                TREE_BYTES_MAX >> 20
+            ));
+        }
+
+        Ok(())
+    })?;
+
+    let mut document = documents.pop().unwrap_or(Node::new(1, Content::Null));
+    drop_empty_merges(&mut document);
+
+    Ok(document)
 }
 
-fn describe(fault: Fault) -> String {
-    match fault {
-        Fault::Syntax(error) if error.info().contains("escape") => {
-            format!(
-                "{}; inside double quotes, escape a backslash as `\\\\`, or use single quotes",
-                error.info()
-            )
+/// Removes the merge keys that had no map to merge, for example because a variable expanded to nothing.
+fn drop_empty_merges(node: &mut Node) {
+    match &mut node.content {
+        Content::List(items) => items.iter_mut().for_each(drop_empty_merges),
+        Content::Map(pairs) => {
+            pairs.retain(|(_, key, _)| key != "<<");
+            pairs.iter_mut().for_each(|(_, _, value)| drop_empty_merges(value));
         }
-        Fault::Syntax(error) => error.info().to_owned(),
-        Fault::TooManyTokens => format!("the file is too large: it has more than {TOKENS_MAX} YAML tokens"),
-        Fault::TooLarge => {
-            format!("the file takes more than {} MB with its aliases expanded", TREE_BYTES_MAX >> 20)
-        }
-        Fault::TooDeep => format!("nested deeper than {} levels", Node::DEPTH_MAX),
-        Fault::RecursiveAlias => "an alias refers to a list or map that contains it".to_owned(),
-        Fault::InvalidKey => "a mapping key must be a string".to_owned(),
-        Fault::DuplicateKey(key) => format!("duplicated key `{key}` in mapping"),
-    }
-}
-
-impl Tree for Node {
-    const DEPTH_MAX: usize = 64;
-    const COLLECTION_BYTES: usize = 2 * NODE_BYTES;
-
-    fn null(line: usize) -> Self {
-        Node { line, content: Content::Null }
-    }
-
-    fn scalar(line: usize, text: String, _: bool) -> Self {
-        // The parser's strings have spare capacity, which the limit does not count.
-        Node { line, content: Content::Text(text.as_str().to_owned()) }
-    }
-
-    fn list(line: usize, items: Vec<Self>) -> Self {
-        Node { line, content: Content::List(items) }
-    }
-
-    fn map(line: usize, mut pairs: Vec<(usize, String, Self)>) -> Self {
-        merge_defaults(&mut pairs);
-        Node { line, content: Content::Map(pairs) }
-    }
-
-    fn alias(&self, line: usize) -> Self {
-        Node { line, content: self.content.clone() }
-    }
-
-    fn into_key(self) -> Option<String> {
-        match self.content {
-            Content::Text(text) => Some(text),
-            Content::Null => Some(String::new()),
-            Content::List(_) | Content::Map(_) => None,
-        }
-    }
-}
-
-/// Resolves the merge key, as in `<<: *defaults`, by adding the keys that this map does not already have.
-fn merge_defaults(map: &mut Vec<(usize, String, Node)>) {
-    let Some(at) = map.iter().position(|(_, name, _)| name == "<<") else { return };
-    let (_, _, defaults) = map.remove(at);
-    let sources = match defaults.content {
-        Content::List(items) => items,
-        _ => vec![defaults],
-    };
-    let mut names: BTreeSet<String> = map.iter().map(|(_, name, _)| name.clone()).collect();
-    for source in sources {
-        let Content::Map(pairs) = source.content else { continue };
-        map.extend(pairs.into_iter().filter(|(_, name, _)| names.insert(name.clone())));
+        Content::Null | Content::Text(_) => {}
     }
 }
 
 impl Node {
+    /// A node without quotes.
+    pub fn new(line: usize, content: Content) -> Self {
+        Node { line, content, is_quoted: false }
+    }
+
     /// The text of a scalar.
     pub fn text(&self) -> Option<&str> {
         match &self.content {
@@ -415,6 +373,16 @@ mod tests {
     }
 
     #[test]
+    fn a_merge_key_without_a_map_is_ignored() {
+        let document = read("- {<<: , a: 1}\n- {<<: x, a: 1}").unwrap();
+
+        assert_eq!(
+            document.items().iter().map(|item| item.labels().unwrap().len()).collect::<Vec<_>>(),
+            [1, 1]
+        );
+    }
+
+    #[test]
     fn what_is_no_yaml_is_an_error_with_its_line() {
         for text in ["a: 1\nb: 'x", "a: 1\na: 2", "a: 1\n  b: 2", "x: 1\na: \"\\d\""] {
             assert!(read(text).is_err_and(|problem| problem.line >= 1), "{text}");
@@ -423,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_nesting_long_aliases_and_too_many_tokens_are_rejected() {
+    fn deep_nesting_long_aliases_and_too_many_values_are_rejected() {
         let aliases =
             |count| format!("x: &a {}\ny: [{}]\n", "x".repeat(200_000), vec!["*a"; count].join(","));
         read(&aliases(20)).unwrap();
@@ -432,7 +400,7 @@ mod tests {
             ("- ".repeat(100_000) + "x", "nested deeper"),
             (format!("a0: &a0 x\n{}", (1..20).map(deeper).collect::<String>()), "nested deeper"),
             (aliases(20_000), "aliases expanded"),
-            (format!("[{}]", "a,".repeat(1_100_000)), "tokens"),
+            (format!("[{}]", "a,".repeat(1_100_000)), "96 MB"),
             ("&a [*a]".to_owned(), "contains it"),
         ] {
             let message = read(&text).unwrap_err().message;

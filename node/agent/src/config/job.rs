@@ -126,9 +126,9 @@ pub(super) fn read_absolute_patterns(
 }
 
 fn stage(name: &str, line: usize) -> Node {
-    let nothing = Node { line, content: Content::Null };
-    let stage = Node { line, content: Content::Map(vec![(line, name.to_owned(), nothing)]) };
-    Node { line, content: Content::List(vec![stage]) }
+    let nothing = Node::new(line, Content::Null);
+    let stage = Node::new(line, Content::Map(vec![(line, name.to_owned(), nothing)]));
+    Node::new(line, Content::List(vec![stage]))
 }
 
 /// A job has one source: the first that it names in this order, as in Promtail.

@@ -214,5 +214,5 @@ fn read_yaml(path: &Path, variables: Option<&BTreeMap<String, String>>) -> Resul
     if let Some(variables) = variables {
         text = grapevine_pipeline::expand::expand(&text, &|name| variables.get(name).cloned())?;
     }
-    Ok(grapevine_pipeline::yaml::read(text.trim_start_matches('\u{FEFF}'))?)
+    Ok(grapevine_pipeline::yaml::read(&text)?)
 }

@@ -65,7 +65,7 @@ pub(super) fn set(mut node: &mut Node, path: &str, value: &str) -> Option<()> {
             Content::List(items) => items.get_mut(name.parse::<usize>().ok()?)?,
             Content::Map(pairs) => {
                 if !pairs.iter().any(|(_, key, _)| key == name) {
-                    pairs.push((0, name.to_owned(), Node { line: 0, content: Content::Null }));
+                    pairs.push((0, name.to_owned(), Node::new(0, Content::Null)));
                 }
                 &mut pairs.iter_mut().find(|(_, key, _)| key == name)?.2
             }

@@ -1,219 +1,287 @@
-//! Builds YAML trees from parser events, with limits on tokens, depth and memory.
+//! Builds a YAML tree from the events of `serde-saphyr`'s parser, with limits on depth and memory.
 //!
-//! The agent's configuration and the node's rule files share this loader. Each has its own [`Tree`] type and memory limit.
-//! The loader does not recurse, and it checks the limits before it creates a node or expands an alias.
+//! The library's serde interface is not used. Unless it knows a value's type in advance, it turns `010` and `1.10` into
+//! numbers and rejects tags such as `!!timestamp`. It also cannot charge a memory budget while it expands aliases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError};
+use serde_saphyr::granit_parser::{Event, Parser, ScanError, StrInput, options};
 
+use super::{Content, Node, Problem};
+
+/// The maximum nesting depth. Loading, cloning or dropping a tree takes a stack frame for each level.
+const DEPTH_MAX: usize = 64;
 /// The memory of a node without its text, including the spare capacity of its list.
-pub const NODE_BYTES: usize = 96;
-
-/// A tree that the loader can build. Lines are counted from 1.
-pub trait Tree: Clone {
-    /// The maximum nesting depth. Cloning or dropping a tree takes a stack frame for each level.
-    const DEPTH_MAX: usize;
-    /// The memory of an empty list or map.
-    const COLLECTION_BYTES: usize;
-
-    /// An empty value, `~` or `null`.
-    fn null(line: usize) -> Self;
-    /// Any other scalar. It is `plain` if it has no quotes.
-    fn scalar(line: usize, text: String, plain: bool) -> Self;
-    /// A list.
-    fn list(line: usize, items: Vec<Self>) -> Self;
-    /// A map with unique keys, each with its line. The merge key `<<` is not resolved yet.
-    fn map(line: usize, pairs: Vec<(usize, String, Self)>) -> Self;
-    /// A copy of this node for an alias on the given line.
-    #[must_use]
-    fn alias(&self, line: usize) -> Self;
-    /// This node as a map key, if it can be one.
-    fn into_key(self) -> Option<String>;
-}
-
-/// Why a text could not be loaded.
-#[derive(Debug)]
-pub enum Fault {
-    /// The text is not valid YAML.
-    Syntax(ScanError),
-    /// The text has more than [`TOKENS_MAX`] tokens.
-    TooManyTokens,
-    /// The caller's limit on nodes or memory was reached.
-    TooLarge,
-    /// The document is deeper than [`Tree::DEPTH_MAX`].
-    TooDeep,
-    /// An alias refers to a list or map that contains it.
-    RecursiveAlias,
-    /// A map key is not a string.
-    InvalidKey,
-    /// A map has this key twice.
-    DuplicateKey(String),
-}
+const NODE_BYTES: usize = 96;
 
 /// The size of a subtree with its aliases expanded.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
-    /// The number of nodes.
+    /// The number of nodes, including keys.
     pub nodes: usize,
     /// The estimated memory.
     pub bytes: usize,
     height: usize,
 }
 
-/// The most tokens that a text may have. The parser queues all tokens of a flow collection, such as a JSON document, at
-/// about 100 bytes each.
-pub const TOKENS_MAX: usize = 2_000_000;
+impl Size {
+    const COLLECTION: Size = Size { nodes: 1, bytes: NODE_BYTES, height: 1 };
 
-/// An estimate of the number of tokens in a YAML text, which is not lower than what the parser can queue at once.
-pub fn tokens_bound(text: &str) -> usize {
-    let (mut tokens, mut previous) = (0, b'\n');
-    for byte in text.bytes() {
-        tokens += match byte {
-            b':' => 3,
-            b',' | b'[' | b'{' | b'?' => 2,
-            b']' | b'}' | b'&' | b'*' | b'!' | b'"' | b'\'' => 1,
-            b'#' | b'-' => usize::from(previous != byte),
-            _ => 0,
-        };
-        previous = byte;
+    fn scalar(text: &str) -> Size {
+        Size { nodes: 1, bytes: NODE_BYTES + text.len(), height: 0 }
     }
-    tokens
-}
 
-/// Loads up to `documents_max` documents. `reserve` is called before each allocation and returns whether it is allowed.
-///
-/// # Errors
-/// Returns the line and the [`Fault`].
-pub fn load<T: Tree>(
-    text: &str,
-    documents_max: usize,
-    reserve: &mut dyn FnMut(Size) -> bool,
-) -> Result<Vec<T>, (usize, Fault)> {
-    if tokens_bound(text) > TOKENS_MAX {
-        return Err((1, Fault::TooManyTokens));
-    }
-    let mut loader: Loader<'_, T> =
-        Loader { open: Vec::new(), anchors: BTreeMap::new(), reserve, root: None };
-    let mut documents = Vec::new();
-    for event in Parser::new_from_str(text) {
-        match event.map_err(|error| (error.marker().line(), Fault::Syntax(error)))? {
-            (Event::DocumentEnd, _) => {
-                documents.push(loader.root.take().unwrap_or_else(|| T::null(1)));
-                if documents.len() == documents_max {
-                    break;
-                }
-            }
-            (event, span) => loader.handle(event, span.start.line())?,
+    fn of(node: &Node) -> Size {
+        match &node.content {
+            Content::Null => Size::scalar(""),
+            Content::Text(text) => Size::scalar(text),
+            Content::List(items) => items.iter().map(Size::of).fold(Size::COLLECTION, Size::with),
+            Content::Map(pairs) => pairs.iter().fold(Size::COLLECTION, |size, (_, key, value)| {
+                size.with(Size::scalar(key)).with(Size::of(value))
+            }),
         }
     }
+
+    fn with(self, child: Size) -> Size {
+        let height = self.height.max(child.height + 1);
+
+        Size { nodes: self.nodes + child.nodes, bytes: self.bytes + child.bytes, height }
+    }
+}
+
+/// Parses up to `documents_max` documents. `reserve` is called before each allocation, and rejects it with a message.
+///
+/// # Errors
+/// The text is not valid YAML, has a duplicate key, or is too large or too deeply nested.
+pub fn load(
+    text: &str,
+    documents_max: usize,
+    reserve: &mut dyn FnMut(Size) -> Result<(), String>,
+) -> Result<Vec<Node>, Problem> {
+    // As in Go's library, an alias may refer to an earlier document. The parser resolves only those within a document.
+    let options = options! { emit_anchor_events: true, emit_unresolved_aliases: true };
+
+    // Editors on Windows write a byte order mark, and a power failure can leave zeros at the end of a file.
+    let text = text.trim_start_matches('\u{feff}').trim_end_matches('\0');
+    let parser = Parser::new_from_str_with_options(text, options);
+    let mut loader = Loader { parser, anchor_ids: BTreeMap::new(), anchors: BTreeMap::new(), reserve };
+
+    let mut documents = Vec::new();
+    while documents.len() < documents_max {
+        let Some(root) = loader.next_node(0)? else { break };
+        documents.push(root);
+
+        // This reads the end of the document, or reports what is in its place.
+        loader.next_node(0)?;
+    }
+
     Ok(documents)
 }
 
-enum Collection<T> {
-    List(Vec<T>),
-    /// `key` is a key and its line, waiting for its value.
-    Map {
-        pairs: Vec<(usize, String, T)>,
-        keys: BTreeSet<String>,
-        key: Option<(usize, String)>,
-    },
+struct Loader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    anchor_ids: BTreeMap<String, usize>,
+    /// The anchored nodes that are complete, by ID.
+    anchors: BTreeMap<usize, (Node, Size)>,
+    reserve: &'a mut dyn FnMut(Size) -> Result<(), String>,
 }
 
-/// A list or map whose end has not been read yet.
-struct Open<T> {
-    collection: Collection<T>,
-    line: usize,
-    anchor: usize,
-    size: Size,
-}
+impl Loader<'_> {
+    /// Returns `None` at the end of a list, a map, a document or the text.
+    fn next_node(&mut self, depth: usize) -> Result<Option<Node>, Problem> {
+        loop {
+            let Some(next) = self.parser.next() else { return Ok(None) };
+            let (event, span) = next.map_err(|error| syntax_problem(&error))?;
+            let line = span.start.line();
 
-struct Loader<'a, T> {
-    open: Vec<Open<T>>,
-    anchors: BTreeMap<usize, (T, Size)>,
-    reserve: &'a mut dyn FnMut(Size) -> bool,
-    root: Option<T>,
-}
+            let (node, anchor_id) = match event {
+                Event::Scalar { value, style, anchor_id, .. } => {
+                    self.charge(Size::scalar(&value), depth, line)?;
+                    (scalar(line, &value, !style.is_plain()), anchor_id)
+                }
+                Event::SequenceStart { anchor_id, .. } => (self.list(depth, line)?, anchor_id),
+                Event::MappingStart { anchor_id, .. } => (self.map(depth, line)?, anchor_id),
+                Event::Alias { anchor_id, .. } => (self.alias(anchor_id, depth, line)?, 0),
+                Event::UnresolvedAlias { name, .. } => {
+                    let unknown = || Problem::new(line, format!("unknown anchor `{name}`"));
+                    let anchor_id = *self.anchor_ids.get(name.as_ref()).ok_or_else(unknown)?;
+                    (self.alias(anchor_id, depth, line)?, 0)
+                }
+                Event::Anchor { anchor_id, name, .. } => {
+                    self.anchor_ids.insert(name.into_owned(), anchor_id);
+                    continue;
+                }
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::DocumentEnd { .. } => {
+                    return Ok(None);
+                }
+                _ => continue,
+            };
 
-type Step = Result<(), (usize, Fault)>;
+            if anchor_id != 0 {
+                let size = Size::of(&node);
+                self.charge(size, depth, line)?;
+                self.anchors.insert(anchor_id, (node.clone(), size));
+            }
 
-impl<T: Tree> Loader<'_, T> {
-    fn handle(&mut self, event: Event<'_>, line: usize) -> Step {
-        match event {
-            Event::Scalar(text, style, anchor, _) => {
-                let size = Size { nodes: 1, bytes: NODE_BYTES + text.len(), height: 0 };
-                self.count(size, line)?;
-                let plain = style == ScalarStyle::Plain;
-                let is_null = plain && matches!(text.as_ref(), "" | "~" | "null" | "Null" | "NULL");
-                let node = if is_null { T::null(line) } else { T::scalar(line, text.into_owned(), plain) };
-                self.add(anchor, node, size, line)
-            }
-            Event::Alias(anchor) => {
-                let size = self.anchors.get(&anchor).ok_or((line, Fault::RecursiveAlias))?.1;
-                self.count(size, line)?;
-                let node = self.anchors[&anchor].0.alias(line);
-                self.add(0, node, size, line)
-            }
-            Event::SequenceStart(anchor, _) => self.begin(anchor, Collection::List(Vec::new()), line),
-            Event::MappingStart(anchor, _) => self.begin(
-                anchor,
-                Collection::Map { pairs: Vec::new(), keys: BTreeSet::new(), key: None },
-                line,
-            ),
-            Event::SequenceEnd | Event::MappingEnd => {
-                let Some(Open { collection, line, anchor, size }) = self.open.pop() else { return Ok(()) };
-                let node = match collection {
-                    Collection::List(items) => T::list(line, items),
-                    Collection::Map { pairs, .. } => T::map(line, pairs),
-                };
-                self.add(anchor, node, size, line)
-            }
-            _ => Ok(()),
+            return Ok(Some(node));
         }
+    }
+
+    fn list(&mut self, depth: usize, line: usize) -> Result<Node, Problem> {
+        self.charge(Size::COLLECTION, depth, line)?;
+
+        let mut items = Vec::new();
+        while let Some(item) = self.next_node(depth + 1)? {
+            items.push(item);
+        }
+        items.shrink_to_fit();
+
+        Ok(Node::new(line, Content::List(items)))
+    }
+
+    fn map(&mut self, depth: usize, line: usize) -> Result<Node, Problem> {
+        self.charge(Size::COLLECTION, depth, line)?;
+
+        let (mut pairs, mut keys) = (Vec::new(), BTreeSet::new());
+        while let Some(Node { line, content, .. }) = self.next_node(depth + 1)? {
+            let key = match content {
+                Content::Text(text) => text,
+                Content::Null => String::new(),
+                Content::List(_) | Content::Map(_) => {
+                    return Err(Problem::new(line, "a mapping key must be a string"));
+                }
+            };
+            if !keys.insert(key.clone()) {
+                return Err(Problem::new(line, format!("duplicated key `{key}` in mapping")));
+            }
+
+            let Some(value) = self.next_node(depth + 1)? else { break };
+            pairs.push((line, key, value));
+        }
+        merge(&mut pairs, keys);
+        pairs.shrink_to_fit();
+
+        Ok(Node::new(line, Content::Map(pairs)))
+    }
+
+    fn alias(&mut self, anchor_id: usize, depth: usize, line: usize) -> Result<Node, Problem> {
+        let recursive = || Problem::new(line, "an alias refers to a list or map that contains it");
+        let size = self.anchors.get(&anchor_id).ok_or_else(recursive)?.1;
+        self.charge(size, depth, line)?;
+
+        Ok(Node { line, ..self.anchors[&anchor_id].0.clone() })
     }
 
     /// Checks the limits before a subtree is created or copied.
-    fn count(&mut self, size: Size, line: usize) -> Step {
-        if self.open.len() + size.height > T::DEPTH_MAX {
-            return Err((line, Fault::TooDeep));
+    fn charge(&mut self, size: Size, depth: usize, line: usize) -> Result<(), Problem> {
+        if depth + size.height > DEPTH_MAX {
+            return Err(Problem::new(line, format!("nested deeper than {DEPTH_MAX} levels")));
         }
-        if (self.reserve)(size) { Ok(()) } else { Err((line, Fault::TooLarge)) }
+
+        (self.reserve)(size).map_err(|message| Problem::new(line, message))
+    }
+}
+
+fn scalar(line: usize, text: &str, is_quoted: bool) -> Node {
+    let is_null = !is_quoted && matches!(text, "" | "~" | "null" | "Null" | "NULL");
+
+    Node { line, content: if is_null { Content::Null } else { Content::Text(text.to_owned()) }, is_quoted }
+}
+
+/// Resolves the merge key, as in `<<: *defaults`. A map's own keys take precedence, then the first merged map with the key.
+fn merge(pairs: &mut Vec<(usize, String, Node)>, mut keys: BTreeSet<String>) {
+    let position = pairs.iter().position(|(_, key, value)| {
+        key == "<<" && matches!(value.content, Content::Map(_) | Content::List(_))
+    });
+    let Some(position) = position else { return };
+
+    let (_, key, defaults) = pairs.remove(position);
+    keys.remove(&key);
+
+    let sources = match defaults.content {
+        Content::List(items) => items,
+        _ => vec![defaults],
+    };
+
+    for source in sources {
+        let Content::Map(more) = source.content else { continue };
+        pairs.extend(more.into_iter().filter(|(_, key, _)| keys.insert(key.clone())));
+    }
+}
+
+fn syntax_problem(error: &ScanError) -> Problem {
+    let mut message = format!("{} at column {}", error.info(), error.marker().col() + 1);
+    if message.contains("escape") {
+        message.push_str("; inside double quotes, escape a backslash as `\\\\`, or use single quotes");
     }
 
-    fn begin(&mut self, anchor: usize, collection: Collection<T>, line: usize) -> Step {
-        let size = Size { nodes: 1, bytes: T::COLLECTION_BYTES, height: 1 };
-        self.count(size, line)?;
-        self.open.push(Open { collection, line, anchor, size });
-        Ok(())
-    }
+    Problem::new(error.marker().line(), message)
+}
 
-    /// Adds a node that has already been counted to the innermost open collection.
-    fn add(&mut self, anchor: usize, node: T, size: Size, line: usize) -> Step {
-        if anchor != 0 {
-            self.count(size, line)?;
-            self.anchors.insert(anchor, (node.clone(), size));
-        }
-        let Some(Open { collection, size: total, .. }) = self.open.last_mut() else {
-            self.root = Some(node);
-            return Ok(());
-        };
-        total.nodes += size.nodes;
-        total.bytes += size.bytes;
-        total.height = total.height.max(size.height + 1);
-        match collection {
-            Collection::List(items) => items.push(node),
-            Collection::Map { pairs, keys, key } => {
-                if let Some((line, key)) = key.take() {
-                    pairs.push((line, key, node));
-                } else {
-                    let text = node.into_key().ok_or((line, Fault::InvalidKey))?;
-                    if !keys.insert(text.clone()) {
-                        return Err((line, Fault::DuplicateKey(text)));
-                    }
-                    *key = Some((line, text));
-                }
+#[cfg(test)]
+mod tests {
+    use super::{Content, Node, Problem, load};
+
+    fn compact(node: &Node) -> String {
+        match &node.content {
+            Content::Null => "()".to_owned(),
+            Content::Text(text) if node.is_quoted => format!("{text:?}"),
+            Content::Text(text) => text.clone(),
+            Content::List(items) => format!("[{}]", items.iter().map(compact).collect::<Vec<_>>().join(" ")),
+            Content::Map(pairs) => {
+                let pairs = pairs.iter().map(|(_, key, value)| format!("{key}={}", compact(value)));
+                format!("{{{}}}", pairs.collect::<Vec<_>>().join(" "))
             }
         }
-        Ok(())
+    }
+
+    fn documents(text: &str, documents_max: usize) -> Result<String, Problem> {
+        let documents = load(text, documents_max, &mut |_| Ok(()))?;
+
+        Ok(documents.iter().map(compact).collect::<Vec<_>>().join(" | "))
+    }
+
+    #[test]
+    fn documents_become_trees_whose_scalars_keep_their_text() {
+        for (text, expected) in [
+            ("", ""),
+            ("# nothing\n", ""),
+            ("[~, '~', null, \"null\", '']", r#"[() "~" () "null" ""]"#),
+            ("[010, 1.10, no, 1e3, 0x1F, .inf]", "[010 1.10 no 1e3 0x1F .inf]"),
+            ("[!!timestamp 2020-01-01, !!int 1m]", "[2020-01-01 1m]"),
+            ("{a: [1, \"2\"], b: }", r#"{a=[1 "2"] b=()}"#),
+            ("a: &x b\nc: *x", "{a=b c=b}"),
+            ("a: |\n  one\n  two\n", r#"{a="one\ntwo\n"}"#),
+            ("\u{feff}a: 1\r\n\0\0", "{a=1}"),
+            ("a\n---\n- b\n--- c\n---\n", "a | [b] | c | ()"),
+            ("a: &x [b]\n---\nc: &y d\ne: *x\n", "{a=[b]} | {c=d e=[b]}"),
+        ] {
+            assert_eq!(documents(text, usize::MAX).unwrap(), expected, "{text}");
+        }
+
+        assert_eq!(documents("a: 1\n---\nb: '", 1).unwrap(), "{a=1}");
+    }
+
+    #[test]
+    fn merge_keys_are_resolved() {
+        let text =
+            "- &x {a: 1, b: 2}\n- &y {b: 3, c: 4}\n- {<<: [*x, *y], c: 5}\n- {d: 6, <<: *x}\n- {<<: x}";
+
+        assert_eq!(documents(text, 1).unwrap(), "[{a=1 b=2} {b=3 c=4} {c=5 a=1 b=2} {d=6 a=1 b=2} {<<=x}]");
+    }
+
+    #[test]
+    fn an_error_has_its_line_and_its_reason() {
+        for (text, line, reason) in [
+            ("a: 1\nb: 2\na: 3", 3, "duplicated key `a`"),
+            ("a: 1\n[b]: 2", 2, "must be a string"),
+            ("a: 1\nb: *nobody", 2, "unknown anchor `nobody`"),
+            ("a: 1\nb: \x1b", 2, "unexpected character"),
+            ("a: 1\nb: c: d", 2, "at column 5"),
+            ("a: 1\nb: \"\\d\"", 2, "use single quotes"),
+        ] {
+            let problem = documents(text, 1).unwrap_err();
+            assert!(problem.line == line && problem.message.contains(reason), "{text}: {problem}");
+        }
     }
 }

@@ -10,7 +10,7 @@ pub mod kept;
 pub mod late;
 pub mod print;
 pub mod read;
-pub mod yaml;
+pub(crate) mod yaml;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_base::config::suggest::nearest;
 use grapevine_logql::quantity::parse_prometheus_duration;
+use grapevine_pipeline::yaml::{Content, Node, Problem};
 use grapevine_ruler::group::{Group, Rule};
 
-use super::yaml::{self, Allowance, Node, YamlError};
+use super::yaml::{self, Allowance};
 
 /// Why a text is not a valid rule group or rule file.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The YAML is invalid or exceeds a limit.
     #[error(transparent)]
-    Yaml(#[from] YamlError),
+    Yaml(#[from] Problem),
     /// A field has the wrong type or an invalid value.
     #[error("invalid value for `{0}`")]
     Field(&'static str),
@@ -56,13 +57,13 @@ pub fn file(text: &str) -> Result<Vec<Group>> {
 pub fn strangers(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for group in group_nodes(text).unwrap_or_default() {
-        let Node::Map(pairs) = &group else { continue };
+        let Content::Map(pairs) = &group.content else { continue };
         let name = name_among(pairs, &["name"]);
         collect_unknown_fields(pairs, &GROUP_FIELDS, &format!("group `{name}`"), &mut found);
-        for (_, rules) in pairs.iter().filter(|(name, _)| name == "rules") {
-            let Node::List(rules) = rules else { continue };
+        for (_, _, rules) in pairs.iter().filter(|(_, name, _)| name == "rules") {
+            let Content::List(rules) = &rules.content else { continue };
             for rule in rules {
-                let Node::Map(pairs) = rule else { continue };
+                let Content::Map(pairs) = &rule.content else { continue };
                 let name = name_among(pairs, &["alert", "record"]);
                 collect_unknown_fields(pairs, &RULE_FIELDS, &format!("rule `{name}`"), &mut found);
             }
@@ -89,11 +90,9 @@ const GROUP_FIELDS: [&str; 8] = [
 ];
 const RULE_FIELDS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
 
-fn name_among<'n>(pairs: &'n [(String, Node)], names: &[&str]) -> &'n str {
-    let named = pairs.iter().find_map(|(name, node)| match node {
-        Node::Scalar { text, .. } if names.contains(&name.as_str()) => Some(text.as_str()),
-        _ => None,
-    });
+fn name_among<'n>(pairs: &'n [(usize, String, Node)], names: &[&str]) -> &'n str {
+    let named =
+        pairs.iter().find_map(|(_, name, node)| node.text().filter(|_| names.contains(&name.as_str())));
     shortened(named.unwrap_or_default())
 }
 
@@ -102,9 +101,14 @@ fn shortened(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARACTERS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
-fn collect_unknown_fields(pairs: &[(String, Node)], known: &[&str], place: &str, found: &mut Vec<String>) {
+fn collect_unknown_fields(
+    pairs: &[(usize, String, Node)],
+    known: &[&str],
+    place: &str,
+    found: &mut Vec<String>,
+) {
     let room = UNKNOWN_FIELDS_MAX.saturating_sub(found.len());
-    for (name, _) in pairs.iter().filter(|(name, _)| !known.contains(&name.as_str())).take(room) {
+    for (_, name, _) in pairs.iter().filter(|(_, name, _)| !known.contains(&name.as_str())).take(room) {
         let name = shortened(name);
         let meant = match name {
             // Mimir's old name for it.
@@ -118,8 +122,9 @@ fn collect_unknown_fields(pairs: &[(String, Node)], known: &[&str], place: &str,
 
 fn group_nodes(text: &str) -> Result<Vec<Node>> {
     let mut allowance = Allowance::for_file(text);
-    let documents =
-        yaml::read_all_within(text, &mut allowance)?.into_iter().filter(|document| *document != Node::Null);
+    let documents = yaml::read_all(text, &mut allowance)?
+        .into_iter()
+        .filter(|document| document.content != Content::Null);
     let (mut groups, mut is_empty) = (Vec::new(), true);
     for document in documents {
         collect(document, MANIFEST_DEPTH_MAX, &mut groups, &mut allowance)?;
@@ -132,24 +137,26 @@ fn group_nodes(text: &str) -> Result<Vec<Node>> {
 const MANIFEST_DEPTH_MAX: usize = 3;
 
 fn collect(node: Node, deep: usize, groups: &mut Vec<Node>, allowance: &mut Allowance) -> Result<()> {
-    let Node::Map(pairs) = node else { return Err(ReadError::NoGroups) };
+    let Content::Map(pairs) = node.content else { return Err(ReadError::NoGroups) };
     let kind = name_among(&pairs, &["kind"]).to_owned();
-    for (name, node) in pairs {
-        match (name.as_str(), node) {
-            ("groups", Node::List(items)) => {
+    for (_, name, node) in pairs {
+        match (name.as_str(), node.content) {
+            ("groups", Content::List(items)) => {
                 groups.extend(items);
                 return Ok(());
             }
-            ("groups", Node::Null) => return Ok(()),
-            ("spec", node @ Node::Map(_)) if deep > 0 => return collect(node, deep - 1, groups, allowance),
-            ("items", Node::List(items)) if deep > 0 && kind == "List" => {
+            ("groups", Content::Null) => return Ok(()),
+            ("spec", spec @ Content::Map(_)) if deep > 0 => {
+                return collect(Node::new(node.line, spec), deep - 1, groups, allowance);
+            }
+            ("items", Content::List(items)) if deep > 0 && kind == "List" => {
                 return items.into_iter().try_for_each(|item| collect(item, deep - 1, groups, allowance));
             }
-            ("data", Node::Map(files)) if deep > 0 && kind == "ConfigMap" => {
+            ("data", Content::Map(files)) if deep > 0 && kind == "ConfigMap" => {
                 let before = groups.len();
-                for (_, file) in files {
-                    let Node::Scalar { text, .. } = file else { continue };
-                    let documents = match yaml::read_all_within(&text, allowance) {
+                for (_, _, file) in files {
+                    let Content::Text(text) = file.content else { continue };
+                    let documents = match yaml::read_all(&text, allowance) {
                         Err(_) if !text.contains("groups:") => continue,
                         documents => documents?,
                     };
@@ -171,11 +178,11 @@ fn collect(node: Node, deep: usize, groups: &mut Vec<Node>, allowance: &mut Allo
 
 fn group_of(node: &Node) -> Result<Group> {
     let mut group = Group::default();
-    for (name, node) in fields("group", node)? {
+    for (_, name, node) in fields("group", node)? {
         match name.as_str() {
             "name" => group.name = text_of("name", node)?,
             "interval" => group.interval = duration("interval", node)?,
-            "query_offset" if *node == Node::Null => {}
+            "query_offset" if node.content == Content::Null => {}
             "query_offset" => group.query_offset = Some(duration("query_offset", node)?),
             "limit" => group.limit = whole_number("limit", node)?,
             "labels" => group.labels = texts("labels", node)?,
@@ -187,16 +194,16 @@ fn group_of(node: &Node) -> Result<Group> {
 }
 
 fn rules(node: &Node) -> Result<Vec<Rule>> {
-    match node {
-        Node::Null => Ok(Vec::new()),
-        Node::List(items) => items.iter().map(rule).collect(),
-        Node::Scalar { .. } | Node::Map(_) => Err(ReadError::Field("rules")),
+    match &node.content {
+        Content::Null => Ok(Vec::new()),
+        Content::List(items) => items.iter().map(rule).collect(),
+        Content::Text(_) | Content::Map(_) => Err(ReadError::Field("rules")),
     }
 }
 
 fn rule(node: &Node) -> Result<Rule> {
     let mut rule = Rule::default();
-    for (name, node) in fields("rules", node)? {
+    for (_, name, node) in fields("rules", node)? {
         match name.as_str() {
             "record" => rule.record = text_of("record", node)?,
             "alert" => rule.alert = text_of("alert", node)?,
@@ -211,38 +218,38 @@ fn rule(node: &Node) -> Result<Rule> {
     Ok(rule)
 }
 
-fn fields<'n>(what: &'static str, node: &'n Node) -> Result<&'n [(String, Node)]> {
-    match node {
-        Node::Null => Ok(&[]),
-        Node::Map(pairs) => Ok(pairs),
-        Node::Scalar { .. } | Node::List(_) => Err(ReadError::Field(what)),
+fn fields<'n>(what: &'static str, node: &'n Node) -> Result<&'n [(usize, String, Node)]> {
+    match &node.content {
+        Content::Null => Ok(&[]),
+        Content::Map(pairs) => Ok(pairs),
+        Content::Text(_) | Content::List(_) => Err(ReadError::Field(what)),
     }
 }
 
 fn text_of(what: &'static str, node: &Node) -> Result<String> {
-    match node {
-        Node::Null => Ok(String::new()),
-        Node::Scalar { text, .. } => Ok(text.clone()),
-        Node::List(_) | Node::Map(_) => Err(ReadError::Field(what)),
+    match &node.content {
+        Content::Null => Ok(String::new()),
+        Content::Text(text) => Ok(text.clone()),
+        Content::List(_) | Content::Map(_) => Err(ReadError::Field(what)),
     }
 }
 
 fn texts(what: &'static str, node: &Node) -> Result<BTreeMap<String, String>> {
-    fields(what, node)?.iter().map(|(name, node)| Ok((name.clone(), text_of(what, node)?))).collect()
+    fields(what, node)?.iter().map(|(_, name, node)| Ok((name.clone(), text_of(what, node)?))).collect()
 }
 
 fn duration(what: &'static str, node: &Node) -> Result<i64> {
-    match node {
-        Node::Null => Ok(0),
-        Node::Scalar { text, .. } => parse_prometheus_duration(text).map_err(|_| ReadError::Field(what)),
-        Node::List(_) | Node::Map(_) => Err(ReadError::Field(what)),
+    match &node.content {
+        Content::Null => Ok(0),
+        Content::Text(text) => parse_prometheus_duration(text).map_err(|_| ReadError::Field(what)),
+        Content::List(_) | Content::Map(_) => Err(ReadError::Field(what)),
     }
 }
 
 fn whole_number(what: &'static str, node: &Node) -> Result<i64> {
-    match node {
-        Node::Null => Ok(0),
-        Node::Scalar { text, plain: true } => text.parse().map_err(|_| ReadError::Field(what)),
+    match &node.content {
+        Content::Null => Ok(0),
+        Content::Text(text) if !node.is_quoted => text.parse().map_err(|_| ReadError::Field(what)),
         _ => Err(ReadError::Field(what)),
     }
 }
