@@ -28,8 +28,10 @@ mod ingest;
 mod query;
 /// The logs of a Debian host with ordinary software, its routine work and its failures.
 mod reference_host;
-/// The answers that earlier releases gave for their samples, configurations, rules and dashboards.
+/// The stores, the answers and the documented names of earlier releases.
 mod releases;
+/// An upgrade from the previous release, and its rollback.
+mod rolling_upgrade;
 /// Hubs and their sites.
 mod sites;
 /// Durability, retention, chunk stores and backups.

@@ -36,6 +36,7 @@ usage: cargo xtask COMMAND
   lint                run the checks that run no Rust test, including that of the doc comments
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
   binary              build the optimized binary that `check` tests, and print its path
+  previous-binary     build the previous release from its recorded commit unless that is cached, and print its path
   cost [--record]     count the instructions of ingestion and of the web UI's first page on that binary, and compare them
                       with tests/instructions.txt; --record updates the file, and CARGO_INCREMENTAL=0 selects CI's build
   advisories          download the RustSec database, and check the dependencies for known vulnerabilities
@@ -123,6 +124,7 @@ fn main() -> ExitCode {
         ["lint"] => check::lint(),
         ["sim", arguments @ ..] => check::sim(arguments),
         ["binary"] => check::binary(),
+        ["previous-binary"] => check::previous::binary().map(|path| println!("{}", path.display())),
         ["cost"] => check::cost(false),
         ["cost", "--record"] => check::cost(true),
         ["advisories"] => check::lint::advisories(),

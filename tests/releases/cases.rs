@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::push::Labels;
 
@@ -68,6 +68,28 @@ impl Case {
     pub fn new(name: String, input: Input) -> Self {
         Case { name, input, answer: Value::Null }
     }
+}
+
+/// The cases that users keep on a node: searches, rules, dashboards and custom formats. The lines stay as their input, but
+/// only a line of a custom format keeps its answer.
+pub fn stored(cases: Vec<Case>) -> Vec<Case> {
+    let format_name = |case: &Case| match &case.input {
+        Input::Format(definition) => Some(json!(definition.parse::<toml::Table>().unwrap()["name"])),
+        _ => None,
+    };
+    let custom_formats: Vec<Value> = cases.iter().filter_map(format_name).collect();
+
+    let keep = |case: Case| match case.input {
+        Input::Lines(_) if custom_formats.contains(&case.answer["fields"]["log_format"]) => Some(case),
+        Input::Lines(_) => Some(Case { answer: json!({}), ..case }),
+        Input::Search(_)
+        | Input::SavedSearch(_)
+        | Input::Rules(_)
+        | Input::Dashboard(_)
+        | Input::Format(_) => Some(case),
+        _ => None,
+    };
+    cases.into_iter().filter_map(keep).collect()
 }
 
 pub fn read(path: &Path) -> Vec<Case> {

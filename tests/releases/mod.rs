@@ -1,24 +1,27 @@
-//! Checks that the inputs of each release still have the answers that the release gave.
+//! Checks that what earlier releases stored, answered and documented still holds.
 //!
-//! `VERSION.jsonl` has a release's inputs with their answers, and is never edited. An answer may gain fields. Any other
-//! difference must be listed in `corrections.toml`. CONTRIBUTING.md explains how to record a release.
+//! `VERSION.jsonl` has a release's inputs with their answers. An answer may gain fields. Any other difference must be
+//! listed in `corrections.toml`. CONTRIBUTING.md explains how to record a release.
 
+pub mod addresses;
 mod answers;
 mod cases;
 mod collect;
 mod differences;
+mod names;
+pub mod release;
+pub mod senders;
+mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use serde::Deserialize;
 
 use self::answers::{Outcome, answers};
 use self::cases::{Case, Input};
 use self::differences::differences;
-use crate::harness::files::files;
-use crate::harness::node::GRAPEVINE;
+use self::release::{Binary, Version, folder, is_recording};
 
 /// The content of `corrections.toml`.
 #[derive(Deserialize)]
@@ -35,30 +38,26 @@ struct Correction {
     differences: Vec<String>,
 }
 
-/// The folder of the data. Tests run in the folder of their crate.
-fn folder() -> &'static Path {
-    Path::new("../tests/releases")
+fn file_of(release: Version) -> PathBuf {
+    folder().join(format!("{release}.jsonl"))
 }
 
 #[test]
 fn the_inputs_of_each_release_keep_their_answers() {
-    let binary: PathBuf = std::env::var_os("RELEASE_BINARY").map_or_else(|| GRAPEVINE.into(), PathBuf::from);
-    let binary: PathBuf = binary.canonicalize().unwrap();
-    if std::env::var_os("RECORD_RELEASE").is_some() {
+    let binary = Binary::tested();
+    if is_recording() {
         return record(&binary);
     }
 
-    let mut releases: Vec<PathBuf> = files(folder());
-    releases.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+    let releases = Version::recorded();
     assert!(!releases.is_empty(), "no release is recorded");
 
     let mut listed: BTreeSet<String> = listed_differences();
     let mut unlisted: Vec<String> = Vec::new();
-    for path in releases {
-        let version: &str = path.file_stem().unwrap().to_str().unwrap();
-        let cases: Vec<Case> = cases::read(&path);
+    for version in releases {
+        let cases: Vec<Case> = cases::read(&file_of(version));
 
-        for (case, outcome) in cases.iter().zip(answers(&binary, &cases)) {
+        for (case, outcome) in cases.iter().zip(answers(&binary.path, &cases)) {
             let prefix: String = format!("{version} {}:", case.name);
             let found: Vec<String> = match outcome {
                 Outcome::Answered(answer) => differences(&prefix, &case.answer, &answer),
@@ -95,19 +94,17 @@ fn as_entries<'a>(lines: impl IntoIterator<Item = &'a String>) -> String {
     lines.into_iter().map(|line| format!("  {},\n", toml::Value::from(line.as_str()))).collect()
 }
 
-/// Writes the file of the binary's release, with the inputs that it accepts.
-fn record(binary: &Path) {
-    let printed: String =
-        String::from_utf8(Command::new(binary).arg("--version").output().unwrap().stdout).unwrap();
-    let path: PathBuf = folder().join(format!("{}.jsonl", printed.split_whitespace().nth(1).unwrap()));
+/// Writes the file of the binary's release, with the inputs that it accepts, and shortens those of earlier releases.
+fn record(binary: &Binary) {
+    let path = file_of(binary.version);
     assert!(!path.exists(), "`{}` exists, and a release is recorded only once", path.display());
 
     let text: String = std::fs::read_to_string(folder().join("written.toml")).unwrap();
     let written: BTreeMap<String, Input> = toml::from_str(&text).unwrap();
-    let mut cases: Vec<Case> = collect::cases(binary);
+    let mut cases: Vec<Case> = collect::cases(&binary.path);
     cases.extend(written.into_iter().map(|(name, input)| Case::new(name, input)));
 
-    let outcomes: Vec<Outcome> = answers(binary, &cases);
+    let outcomes: Vec<Outcome> = answers(&binary.path, &cases);
     let mut accepted: Vec<Case> = Vec::new();
     for (case, outcome) in cases.into_iter().zip(outcomes) {
         match outcome {
@@ -115,6 +112,10 @@ fn record(binary: &Path) {
             Outcome::Rejected(error) => println!("left out `{}`: {}", case.name, error.trim()),
             Outcome::Skipped => panic!("recording needs a browser; run `cargo xtask tools`"),
         }
+    }
+
+    for earlier in Version::recorded().into_iter().map(file_of) {
+        cases::write(&earlier, &cases::stored(cases::read(&earlier)));
     }
     cases::write(&path, &accepted);
 }

@@ -8,6 +8,8 @@ pub(super) const TESTS: &[&str] = &[
     "sites::scale::",
     // It installs 2 GB of software. A recording of its logs is replayed in every run.
     "reference_host::live::",
+    // It needs a build of the previous release. The stores of all releases are opened in every run.
+    "rolling_upgrade::",
     // The same scripts also run in Chromium.
     "_in_firefox",
 ];

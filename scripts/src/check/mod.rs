@@ -9,6 +9,7 @@ pub(crate) mod demo;
 mod dependencies;
 pub(crate) mod lint;
 mod long;
+pub(crate) mod previous;
 mod properties;
 mod quick;
 mod scratch;
@@ -106,6 +107,10 @@ pub(crate) fn check(arguments: &[&str]) -> Result<()> {
             || timings.step("build the tests", || Build::Optimized.run(level)),
             || if options.install { timings.step("install tools", tools::install) } else { Ok(()) },
         )?;
+        // The test would otherwise build it while others wait for timers.
+        if options.long && options.filters.is_empty() {
+            timings.step("build the previous release", || previous::binary().map(drop))?;
+        }
 
         concurrently(
             || {
