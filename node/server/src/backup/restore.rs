@@ -347,7 +347,7 @@ async fn index_packs(
         Deletes::open(env.clone(), Arc::new(config.tenant_limits()), retention.clone(), None).await?;
     let storage = Storage::new(env.clone(), index.clone(), store.clone(), spool, Arc::new(Everything));
     let (disk, workers) = (Arc::new(DiskGate::default()), Workers::new(metrics.clone()));
-    let keeper = Compactor::over(storage, config, retention, Arc::new(deletes), disk, &workers, metrics);
+    let compactor = Compactor::over(storage, config, retention, Arc::new(deletes), disk, &workers, metrics);
     let mut revived = REVIVED_PACKS.read(env).await.ok().flatten().unwrap_or_default();
     let stored = Arc::new(BTreeSet::from_iter(listing::sizes(store).await?.into_keys()));
     let mut unrestored = Vec::new();
@@ -382,7 +382,7 @@ async fn index_packs(
             .unwrap_or_default();
 
         // The old index would ignore a restored pack that it remembers as expired or compacted.
-        let unreadable = keeper.rebuild_day(day).await?.unreadable.into_iter();
+        let unreadable = compactor.rebuild_day(day).await?.unreadable.into_iter();
         let unreadable = unreadable.filter(|(key, _)| lost.binary_search(key).is_err());
         report.missing.extend(unreadable.map(|(key, why)| format!("pack `{key}` cannot be indexed: {why}")));
         if !tombstones.is_empty() && !injected::is("evicts-for-copies") {

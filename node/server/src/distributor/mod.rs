@@ -664,8 +664,8 @@ mod tests {
         bed.node.deletes.create("fake", r#"{a="b"}"#, NOW - 1, NOW).await.unwrap();
         for days in 2..5 {
             bed.set_clock(NOW + days * 86_400_000_000_000);
-            Box::pin(bed.node.housekeeper.expire()).await.unwrap();
-            Box::pin(bed.node.housekeeper.erase(&bed.node.ingester)).await.unwrap();
+            Box::pin(bed.node.compactor.expire()).await.unwrap();
+            Box::pin(bed.node.compactor.erase(&bed.node.ingester)).await.unwrap();
         }
         assert_eq!(stored().await, [""; 0]);
 

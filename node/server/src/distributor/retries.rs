@@ -72,7 +72,7 @@ impl LocalKeys {
         for lines in keyed::line_times(batch, key.hash).chunks(BATCH_MAX) {
             let request = (lines.to_vec(), key.is_private);
             resolved.extend(match cluster {
-                Some(cluster) => self.ask_keepers(cluster, tenant, request).await,
+                Some(cluster) => self.look_up_in_cluster(cluster, tenant, request).await,
                 None => self.look_up(request).await,
             });
         }
@@ -80,7 +80,12 @@ impl LocalKeys {
     }
 
     /// Each node gets the answer of the previous one, so that either can have missed the first attempt.
-    async fn ask_keepers(&self, cluster: &Cluster, tenant: &str, mut request: Request) -> Vec<LineTime> {
+    async fn look_up_in_cluster(
+        &self,
+        cluster: &Cluster,
+        tenant: &str,
+        mut request: Request,
+    ) -> Vec<LineTime> {
         let view = cluster.view();
         let seed = xxh3_64(tenant.as_bytes());
         let mut nodes: Vec<&Peer> =

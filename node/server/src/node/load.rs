@@ -80,7 +80,7 @@ impl Grows for Node {
                 growth.kept,
                 local_days,
                 unmoved_days.filter(|_| moves_early),
-                self.housekeeper.days_kept_by_eviction(),
+                self.compactor.days_kept_by_eviction(),
             ];
             Ok(Growth { kept: kept.into_iter().flatten().min(), ..growth })
         })

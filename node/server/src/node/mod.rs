@@ -152,7 +152,7 @@ pub struct Node {
     /// How full its disk is.
     pub disk: Arc<DiskGate>,
     /// The compactor. The caller runs it beside the loops.
-    pub housekeeper: Arc<Compactor>,
+    pub compactor: Arc<Compactor>,
     /// Moves packs after the ring has changed, or `None` on a standalone node.
     pub(crate) rebalancer: Option<Rebalancer>,
     /// Moves packs between stores.
@@ -167,7 +167,7 @@ pub struct Node {
 
 grapevine_base::thread_safe! {
     Node: env config in_effect backups clock limits metrics cluster replication index store ingester
-    distributor deletes rules searches dashboards formats ruler querier hub access audit uplink disk housekeeper
+    distributor deletes rules searches dashboards formats ruler querier hub access audit uplink disk compactor
     rebalancer mover records workers damage hosts
 }
 
@@ -350,7 +350,7 @@ impl Node {
         let storage = Storage::new(env.clone(), index.clone(), store.clone(), spool, ownership)
             .with_damage(damage.clone(), replicas);
         let storage = storage.with_claims(cluster.as_deref().map(Cluster::name), shared_store_name(&config));
-        let housekeeper = Compactor::over(
+        let compactor = Compactor::over(
             Box::pin(storage).await?,
             &config,
             retention,
@@ -359,13 +359,13 @@ impl Node {
             &workers,
             metrics.clone(),
         );
-        let housekeeper = housekeeper
+        let compactor = compactor
             .with_columns(querier.column_prebuilder(limits.clone()), &config)
             .with_alerts(Arc::new(AlertEraser::new(ruler.clone(), deletes.clone())))
             .with_cluster_deletes(replication.clone().map(|replication| replication as _))
             .with_cluster_eviction(records.clone().map(|records| records as _));
-        let housekeeper = Arc::new(housekeeper.with_clock_check(clock.clone(), cluster.clone(), &config));
-        guard_uploads(&ingester, housekeeper.expiry().storage.clone());
+        let compactor = Arc::new(compactor.with_clock_check(clock.clone(), cluster.clone(), &config));
+        guard_uploads(&ingester, compactor.expiry().storage.clone());
         let access = open_access(&env, &config, &metrics).await?;
         let audit = access.is_some().then(|| {
             let name = cluster.as_ref().map(|cluster| cluster.me().as_str().to_owned());
@@ -380,7 +380,7 @@ impl Node {
         let uplink =
             Box::pin(Uplink::open(&env, site, queries, &metrics, cluster.clone(), replication.clone()))
                 .await?;
-        let mover = Box::pin(Mover::open(housekeeper.expiry().clone(), packs, placements, &workers)).await?;
+        let mover = Box::pin(Mover::open(compactor.expiry().clone(), packs, placements, &workers)).await?;
         let node = Arc::new(Node {
             mover,
             uplink,
@@ -389,9 +389,9 @@ impl Node {
             audit,
             rebalancer: replication
                 .as_ref()
-                .map(|replication| Rebalancer::new(replication, housekeeper.expiry().clone(), &workers)),
+                .map(|replication| Rebalancer::new(replication, compactor.expiry().clone(), &workers)),
             backups: BackupMonitor::new(env.clone(), metrics.clone()),
-            housekeeper,
+            compactor,
             env,
             clock,
             in_effect: RwLock::new(Arc::new(config.clone())),

@@ -169,7 +169,7 @@ impl Node {
 
             let members = records.placements().members();
             let marked = members.records.values().flat_map(|record| record.stores.marked.clone()).collect();
-            Box::pin(self.housekeeper.expiry().storage.adopt_stamps(marked)).await;
+            Box::pin(self.compactor.expiry().storage.adopt_stamps(marked)).await;
 
             let retention = match members.is_complete && *is_synced.borrow_and_update() {
                 _ if injected::is("follows-own-retention") => Vec::new(),
@@ -177,11 +177,11 @@ impl Node {
                 false => vec![RetentionSettings::default()],
             };
             if applied.as_ref() != Some(&retention) {
-                self.housekeeper.expiry().set_others(applied.insert(retention));
+                self.compactor.expiry().set_others(applied.insert(retention));
             }
             let evictions = records.shared_evictions();
             if std::mem::replace(&mut shared_evictions, evictions) != shared_evictions {
-                self.housekeeper.wake_eviction();
+                self.compactor.wake_eviction();
             }
             self.apply_site_access(&members, cluster);
             self.mover.guard_chunk_store(&members);

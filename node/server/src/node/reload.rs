@@ -52,7 +52,7 @@ impl Node {
         let retention = Retention::new(&limits)?;
         let site = Settings::new(&change.config)?;
         self.limits.replace(&limits)?;
-        self.housekeeper.reload(&in_effect, &change.config, &retention)?;
+        self.compactor.reload(&in_effect, &change.config, &retention)?;
         self.replication.iter().for_each(|replication| replication.set_disk_limits(&change.config.disk));
         self.ruler.take_over(change.config.rules.clone())?;
         if let Some(receivers) = receivers {

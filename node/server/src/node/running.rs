@@ -29,7 +29,7 @@ pub enum Rounds {
 pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()> {
     let mut working = JoinSet::new();
     working.spawn(loops.run());
-    working.spawn(node.housekeeper.clone().heal(node.ingester.clone()));
+    working.spawn(node.compactor.clone().heal(node.ingester.clone()));
     // A joining node waits for it, so it also runs without timers.
     working.spawn({
         let node = node.clone();
@@ -53,14 +53,14 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
     }
     if rounds == Rounds::InTime {
         Box::pin(node.mover.prepare(&node.config)).await;
-        node.housekeeper.prepare().await;
+        node.compactor.prepare().await;
         working.spawn({
             let node = node.clone();
             async move { Box::pin(node.mover.run(|| node.in_effect())).await }
         });
         working.spawn({
             let node = node.clone();
-            async move { Box::pin(node.housekeeper.run(&node.ingester)).await }
+            async move { Box::pin(node.compactor.run(&node.ingester)).await }
         });
         working.spawn(node.ruler.clone().run());
         working.spawn(node.clone().watch_sources());

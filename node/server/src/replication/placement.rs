@@ -106,7 +106,7 @@ impl Placement {
 
     /// The nodes whose index and heads must have the stream: its replicas, and its replicas on the ring of
     /// nodes that serve reads.
-    pub fn keepers(&self, stream: StreamId) -> impl Iterator<Item = &NodeId> {
+    pub fn required_nodes(&self, stream: StreamId) -> impl Iterator<Item = &NodeId> {
         let readers = self.reading.owners(token(stream), self.replication_factor);
         self.owners(stream).chain(readers.iter().map(|member| &member.id))
     }

@@ -60,7 +60,7 @@ async fn a_missing_pack_is_only_information_for_doctor_once_its_loss_is_acknowle
     bed.push(&[(&[("app", "a")], NOW - SECOND, "line".into(), Vec::new())]).await;
     bed.flush().await;
     bed.lose_packs();
-    bed.node.housekeeper.reconcile().await.unwrap();
+    bed.node.compactor.reconcile().await.unwrap();
     let (key, _) = bed.node.damage.next_suspect().unwrap();
     bed.node
         .damage
@@ -98,7 +98,7 @@ async fn a_pack_without_its_footer_is_indexed_again() {
     let pack = bed.node.store.list("fake").await.unwrap().remove(0);
     let file = std::fs::File::options().write(true).open(bed.node.store.local_path(&pack.key).unwrap());
     file.unwrap().set_len(pack.bytes - 20).unwrap();
-    assert_eq!(bed.node.housekeeper.rebuild_day(Day::of(NOW)).await.unwrap().added, [pack.key]);
+    assert_eq!(bed.node.compactor.rebuild_day(Day::of(NOW)).await.unwrap().added, [pack.key]);
     assert_eq!(bed.lines(r#"{app="a"}"#, NOW - DAY, NOW).await, ["line"]);
 }
 

@@ -57,13 +57,13 @@ const DAMAGED: &str =
 pub(crate) async fn run(args: FsckArgs) -> Result<Exit> {
     let stopped = open(&args.config).await?;
     let (mut packs, mut wrong, mut of_others, mut needless) = (0, 0, 0, 0);
-    for day in stopped.keeper.stored_days().await? {
+    for day in stopped.compactor.stored_days().await? {
         // Opening a day verifies its checksum, and replaces a damaged index with an empty one.
         stopped.index.day(day)?;
         let damage = stopped.index.take_set_aside().pop().map(|aside| aside.reason);
         // A cluster node indexes only its own token ranges of a pack, and needs its peers to determine them.
         if args.fix && !stopped.is_member {
-            let found = stopped.keeper.reconcile_day(day).await?;
+            let found = stopped.compactor.reconcile_day(day).await?;
             found
                 .added
                 .iter()
@@ -198,7 +198,7 @@ async fn check_day(stopped: &Stopped, day: Day, deep: bool) -> Result<Checked> {
             needless.push(finding);
             continue;
         }
-        match stopped.keeper.damage_of(&key, bytes).await? {
+        match stopped.compactor.damage_of(&key, bytes).await? {
             Some(why) => find(format!("object `{key}` is not a valid pack: {why}"), NO_PACK),
             None if stopped.is_member => of_others += 1,
             None => find(format!("object `{key}` is not in the index"), RUN_FIX),

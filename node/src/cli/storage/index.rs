@@ -55,7 +55,7 @@ async fn rebuild(args: RebuildArgs) -> Result<Exit> {
     let stopped = open(&args.config).await?;
     let days = match args.day {
         Some(day) => [day].into(),
-        None => stopped.keeper.stored_days().await?,
+        None => stopped.compactor.stored_days().await?,
     };
     let mut exit = Exit::Done;
     for day in days {
@@ -64,7 +64,7 @@ async fn rebuild(args: RebuildArgs) -> Result<Exit> {
 
         // The tombstones stay, so that packs that were deleted or replaced are not indexed again.
         stopped.index.clear_day(day)?;
-        let found = stopped.keeper.reconcile_day(day).await?;
+        let found = stopped.compactor.reconcile_day(day).await?;
         tell(format_args!("{day}: {}", counted(found.added.len(), "pack")));
         for (key, why) in found.unreadable {
             tell(format_args!("  skipped `{key}`: {why}"));

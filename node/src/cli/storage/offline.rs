@@ -32,7 +32,7 @@ use crate::cli::server::service::{Place, is_named};
 
 /// The storage of a stopped node.
 pub(crate) struct Stopped {
-    pub(crate) keeper: Compactor,
+    pub(crate) compactor: Compactor,
     pub(crate) index: Arc<Index>,
     pub(crate) store: ChunkStore,
     pub(crate) spool: Spool,
@@ -82,6 +82,6 @@ pub(crate) async fn open(args: &ConfigArgs) -> Result<Stopped> {
     let metrics = Metrics::new();
     let packs = Storage::new(env, index.clone(), store.clone(), spool.clone(), Arc::new(Everything));
     let (disk, workers) = (Arc::new(DiskGate::default()), Workers::new(metrics.clone()));
-    let keeper = Compactor::over(packs, config, retention, deletes, disk, &workers, metrics);
-    Ok(Stopped { keeper, index, store, spool, data_dir: dir, is_member, _owner, _lock })
+    let compactor = Compactor::over(packs, config, retention, deletes, disk, &workers, metrics);
+    Ok(Stopped { compactor, index, store, spool, data_dir: dir, is_member, _owner, _lock })
 }

@@ -23,5 +23,5 @@ pub(crate) async fn confirm(State(node): State<Arc<Node>>, headers: HeaderMap) -
 }
 
 fn check(node: &Node) -> Result<&ClockCheck, ApiError> {
-    node.housekeeper.clock_check().ok_or_else(|| ApiError::internal("this node does not check its clock\n"))
+    node.compactor.clock_check().ok_or_else(|| ApiError::internal("this node does not check its clock\n"))
 }

@@ -14,7 +14,7 @@ use crate::node::Node;
 
 /// Returns the names of the claimed stores.
 pub(crate) async fn claim(State(node): State<Arc<Node>>, headers: HeaderMap) -> Result<Response, ApiError> {
-    let claimed = Box::pin(node.housekeeper.expiry().storage.claim_stores()).await;
+    let claimed = Box::pin(node.compactor.expiry().storage.claim_stores()).await;
     let names = claimed.map_err(|error| ApiError::internal(format!("{error:#}\n")))?;
 
     // Retention and compaction have failed for as long as a store was not owned.

@@ -43,14 +43,14 @@ impl From<SearchError> for ApiError {
 
 /// Stores saved searches and notifies the other nodes.
 #[derive(Clone, Debug)]
-pub struct Keeper {
+pub struct SearchStore {
     searches: Arc<Searches>,
     replication: Option<Arc<Replication>>,
 }
 
-impl FromRef<ApiState> for Keeper {
+impl FromRef<ApiState> for SearchStore {
     fn from_ref(state: &ApiState) -> Self {
-        Keeper { searches: FromRef::from_ref(state), replication: FromRef::from_ref(state) }
+        SearchStore { searches: FromRef::from_ref(state), replication: FromRef::from_ref(state) }
     }
 }
 
@@ -83,7 +83,7 @@ pub async fn list(
 
 /// `PUT /searches/{name}` with `{"search": "q=connection&t=1h"}`: the fragment of the web UI's URL.
 pub async fn save(
-    State(keeper): State<Keeper>,
+    State(store): State<SearchStore>,
     tenants: Tenants,
     Path(name): Path<String>,
     request: Request,
@@ -100,23 +100,23 @@ pub async fn save(
             return Err(ApiError::bad(format!("{what} is too long: {bytes} bytes, limit {most}\n")));
         }
     }
-    keeper.set(name, Some(wanted.search)).await
+    store.set(name, Some(wanted.search)).await
 }
 
 /// `DELETE /searches/{name}`
 pub async fn forget(
-    State(keeper): State<Keeper>,
+    State(store): State<SearchStore>,
     tenants: Tenants,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     let name = Name { tenant: owner(&tenants)?, name };
-    if keeper.searches.known().get(&name).is_none_or(|kept| kept.search.is_none()) {
+    if store.searches.known().get(&name).is_none_or(|kept| kept.search.is_none()) {
         return Err(ApiError::new(StatusCode::NOT_FOUND, "saved search not found\n"));
     }
-    keeper.set(name, None).await
+    store.set(name, None).await
 }
 
-impl Keeper {
+impl SearchStore {
     /// Saves or deletes a search. Nodes that cannot be notified now receive the change in a later sync.
     async fn set(&self, name: Name, search: Option<String>) -> Result<StatusCode, ApiError> {
         self.searches.set(name.clone(), search).await?;

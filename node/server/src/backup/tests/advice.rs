@@ -69,15 +69,15 @@ async fn lines_that_were_removed_on_purpose_are_no_finding() {
         }
         for day in 1..=5 {
             bed.set_clock(NOW + day * DAY);
-            Box::pin(bed.node.housekeeper.expire()).await.unwrap();
+            Box::pin(bed.node.compactor.expire()).await.unwrap();
         }
         fill(&bed, &["new"]).await;
 
         match setting {
             None => process_delete_request(&bed).await,
             Some(_) => {
-                Box::pin(bed.node.housekeeper.evict_if_full()).await.unwrap();
-                bed.node.housekeeper.compact().await.unwrap();
+                Box::pin(bed.node.compactor.evict_if_full()).await.unwrap();
+                bed.node.compactor.compact().await.unwrap();
             }
         }
 
@@ -129,7 +129,7 @@ async fn the_advice_for_a_pack_that_only_the_backup_has_found_damaged_ends_the_f
 
         let advice = advice(&bed, "failed_backup");
         assert!(advice.contains("workers run scrub") && advice.contains("acknowledge"), "{advice}");
-        Box::pin(bed.node.housekeeper.scrub(true)).await.unwrap_err();
+        Box::pin(bed.node.compactor.scrub(true)).await.unwrap_err();
         bed.call("POST", "/damage/acknowledge", None).await;
 
         Box::pin(assert_ends_finding(bed, &place, &advice)).await;

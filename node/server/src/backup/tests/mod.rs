@@ -133,9 +133,9 @@ async fn set_rule(bed: &Testbed, name: &str, expr: &str) {
 /// A request is done once the packs that it replaced are deleted.
 async fn process_delete_request(bed: &Testbed) {
     for _ in 0..3 {
-        Box::pin(bed.node.housekeeper.erase(&bed.node.ingester)).await.unwrap();
+        Box::pin(bed.node.compactor.erase(&bed.node.ingester)).await.unwrap();
         bed.set_clock(bed.clock.now() + 3600 * SECOND);
-        Box::pin(bed.node.housekeeper.expire()).await.unwrap();
+        Box::pin(bed.node.compactor.expire()).await.unwrap();
     }
     assert!(bed.node.deletes.is_done_here(&bed.node.deletes.list("fake")[0]));
 }
@@ -440,7 +440,7 @@ async fn a_restored_request_is_held_only_if_a_surviving_store_has_later_matching
 
         std::fs::remove_file(bed.dir.path().join(super::state::DELETES)).unwrap();
         let (bed, report) = place.restore_into(bed, At::Latest).await;
-        Box::pin(bed.node.housekeeper.erase(&bed.node.ingester)).await.unwrap();
+        Box::pin(bed.node.compactor.erase(&bed.node.ingester)).await.unwrap();
 
         let is_held = later == "card 2";
         let found = lines(&bed).await;
@@ -589,7 +589,7 @@ async fn a_restore_keeps_the_sources_of_a_compacted_pack_only_if_that_is_damaged
         target.take(&bed).await;
 
         bed.set_clock(NOW + DAY);
-        bed.node.housekeeper.compact().await.unwrap();
+        bed.node.compactor.compact().await.unwrap();
         bed.flush().await;
         own_packs(&bed)
             .iter()
@@ -613,7 +613,7 @@ async fn a_lost_pack_stays_reported_after_a_restore_unless_its_lines_are_back() 
 
         fill(&bed, newer).await;
         bed.set_clock(NOW + DAY);
-        bed.node.housekeeper.compact().await.unwrap();
+        bed.node.compactor.compact().await.unwrap();
         bed.flush().await;
         bed.lose_packs();
 

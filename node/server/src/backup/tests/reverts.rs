@@ -52,12 +52,12 @@ async fn fill_at(bed: &Testbed, lines: &[(i64, &str)]) {
 /// Compacts the packs of the first day, and deletes their files.
 async fn compact(bed: &Testbed) {
     bed.set_clock(bed.clock.now() + DAY);
-    bed.node.housekeeper.compact().await.unwrap();
+    bed.node.compactor.compact().await.unwrap();
     bed.flush().await;
 
     for _ in 0..2 {
         bed.set_clock(bed.clock.now() + 3600 * SECOND);
-        Box::pin(bed.node.housekeeper.expire()).await.unwrap();
+        Box::pin(bed.node.compactor.expire()).await.unwrap();
     }
 }
 
@@ -183,14 +183,14 @@ async fn a_reverted_node_reports_only_the_packs_whose_lines_its_store_lacks() {
         let (bed, image) = Image::take(bed).await;
         if is_one_lost {
             std::fs::remove_file(&last).unwrap();
-            bed.node.housekeeper.rebuild_day(super::Day::of(NOW)).await.unwrap();
+            bed.node.compactor.rebuild_day(super::Day::of(NOW)).await.unwrap();
         }
         fill_at(&bed, &[(3, "later"), (1, "latest")]).await;
         compact(&bed).await;
         assert_eq!(packs().len(), 1);
 
         let bed = image.put_back(bed).await;
-        Box::pin(bed.node.housekeeper.reconcile()).await.unwrap();
+        Box::pin(bed.node.compactor.reconcile()).await.unwrap();
         let name = last.file_name().unwrap().to_str().unwrap();
 
         assert_eq!(bed.node.metrics.missing_packs.get(), i64::from(is_one_lost));

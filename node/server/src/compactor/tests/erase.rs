@@ -36,8 +36,8 @@ impl Bed {
     /// Runs one round of the deletion workers at an hour of a day.
     async fn run_delete_round(&self, day: Day, hour: i64) {
         self.set_time(day, hour);
-        self.keeper().expire().await.unwrap();
-        self.keeper().erase(&self.node.ingester).await.unwrap();
+        self.compactor().expire().await.unwrap();
+        self.compactor().erase(&self.node.ingester).await.unwrap();
         self.node.ingester.flush_all().await.unwrap();
     }
 
@@ -94,7 +94,7 @@ async fn an_interrupted_deletion_resumes_after_a_restart_even_without_an_index()
         [Status::Received],
         "a day that is not whole may lack packs that hold some of it"
     );
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert!(bed.text().contains("secret=1 of a"));
     bed.run_delete_round(tomorrow(), 9).await;
     let bed = bed.restart().await;
@@ -117,16 +117,16 @@ async fn a_rebuild_does_not_index_old_packs_with_deleted_lines_even_if_their_suc
     let after = pairs(&[("a", 2), ("b", 5)]);
     assert_eq!((bed.found(), bed.text().matches("secret=1 of a").count()), (after.clone(), 3));
     bed.node.index.set_aside(DAY, "a test".into()).unwrap();
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert_eq!((bed.found(), bed.node.metrics.problems.by_kind()), (after.clone(), vec![]));
     bed.node.index.clear_day(DAY).unwrap();
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), after);
 
     let new = bed.objects().into_iter().filter(|object| !old.contains(object));
     new.for_each(|object| std::fs::remove_file(object).unwrap());
     bed.node.index.clear_day(DAY).unwrap();
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 2), ("b", 2)]));
     assert!(bed.node.metrics.text().contains("grapevine_problems{kind=\"index_state_lost\"} 1\n"));
 }
@@ -180,8 +180,8 @@ async fn a_read_only_disk_does_not_stop_a_request() {
 
     for hour in 13..16 {
         bed.set_time(tomorrow(), hour);
-        bed.keeper().expire().await.unwrap();
-        bed.keeper().erase(&bed.node.ingester).await.unwrap();
+        bed.compactor().expire().await.unwrap();
+        bed.compactor().erase(&bed.node.ingester).await.unwrap();
     }
     assert_eq!((bed.text().lines().count(), bed.statuses()), (3, vec![Status::Processed]));
 }
@@ -210,7 +210,7 @@ async fn a_processed_request_applies_to_packs_that_turn_up_but_not_to_later_push
         std::fs::create_dir_all(bed.dir.path().join(&path).parent().unwrap()).unwrap();
         std::fs::write(bed.dir.path().join(path), content).unwrap();
     }
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     bed.run_delete_round(tomorrow(), 12).await;
 
     let text = bed.text();
@@ -225,7 +225,7 @@ async fn a_rewrite_never_has_the_name_of_a_replaced_pack() {
     let source = bed.objects();
     bed.push(&["a"], "secret=1").await;
     bed.set_time(tomorrow(), 4);
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     bed.node.ingester.flush_all().await.unwrap();
 
     bed.request(SECRETS).await;

@@ -12,7 +12,7 @@ async fn compacted() -> (Bed, Vec<std::path::PathBuf>) {
     }
     let old = bed.objects();
     bed.set_time(Day(DAY.0 + 1), 12);
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     bed.node.ingester.flush_all().await.unwrap();
     assert_eq!((bed.objects().len(), bed.found()), (3, pairs(&[("a", 1)])));
     (bed, old)
@@ -22,12 +22,12 @@ async fn compacted() -> (Bed, Vec<std::path::PathBuf>) {
 async fn a_rebuild_leaves_out_compacted_packs_and_they_are_still_deleted() {
     let (bed, _) = compacted().await;
     std::fs::write(bed.dir.path().join(format!("index/{DAY}/data.mdb")), "damage").unwrap();
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 1)]));
     assert!(bed.node.metrics.text().contains("grapevine_index_damaged_days_total 1\n"));
     assert_eq!(bed.node.metrics.problems.by_kind(), []);
     bed.set_time(Day(DAY.0 + 1), 13);
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
     assert_eq!(bed.objects().len(), 1);
 }
 
@@ -37,9 +37,9 @@ async fn a_rebuild_indexes_compacted_packs_whose_successor_is_missing() {
     let merged = bed.objects().into_iter().find(|object| !old.contains(object)).unwrap();
     std::fs::remove_file(merged).unwrap();
     bed.node.index.clear_day(DAY).unwrap();
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     bed.set_time(Day(DAY.0 + 1), 13);
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
     assert_eq!((bed.objects(), bed.found()), (old, pairs(&[("a", 2)])));
 }
 
@@ -49,10 +49,10 @@ async fn the_loss_of_both_copies_of_the_tombstones_is_reported_until_the_day_is_
     for file in ["data.mdb", "tombstones"] {
         std::fs::write(bed.dir.path().join(format!("index/{DAY}/{file}")), "damage").unwrap();
     }
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert_eq!(bed.node.metrics.problems.by_kind()[0].0, "index_state_lost");
     bed.node.index.drop_day(DAY).unwrap();
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert_eq!(bed.node.metrics.problems.by_kind(), []);
 }
 
@@ -65,13 +65,13 @@ async fn idle_workers_open_no_day_and_still_notice_time_and_missing_packs() {
         bed.push(&["long", "longer", "longest", "short"], "line").await;
     }
     let round = async || {
-        let keeper = bed.keeper();
-        keeper.rebuild_indexes().await.unwrap();
-        keeper.expire().await.unwrap();
-        keeper.compact().await.unwrap();
-        keeper.slice(0).await.unwrap();
-        keeper.reconcile().await.unwrap();
-        keeper.rescan_missing().await.unwrap();
+        let compactor = bed.compactor();
+        compactor.rebuild_indexes().await.unwrap();
+        compactor.expire().await.unwrap();
+        compactor.compact().await.unwrap();
+        compactor.slice(0).await.unwrap();
+        compactor.reconcile().await.unwrap();
+        compactor.rescan_missing().await.unwrap();
         bed.node.ingester.flush_all().await.unwrap();
     };
     let short = || bed.found().into_iter().find(|(app, _)| app == "short").unwrap().1;
@@ -89,18 +89,18 @@ async fn idle_workers_open_no_day_and_still_notice_time_and_missing_packs() {
         assert_eq!(bed.node.index.opens(), opens);
     }
     std::fs::remove_file(bed.objects().pop().unwrap()).unwrap();
-    assert_eq!(bed.keeper().reconcile_day(Day(DAY.0 + 2)).await.unwrap().missing.len(), 1);
+    assert_eq!(bed.compactor().reconcile_day(Day(DAY.0 + 2)).await.unwrap().missing.len(), 1);
 }
 
 /// Runs the workers and the inventory of a backup, and lets the index close its days.
 async fn work(bed: &Bed) {
-    let keeper = bed.keeper();
-    keeper.expire().await.unwrap();
-    keeper.compact().await.unwrap();
+    let compactor = bed.compactor();
+    compactor.expire().await.unwrap();
+    compactor.compact().await.unwrap();
     bed.node.ingester.flush_all().await.unwrap();
-    keeper.slice(0).await.unwrap();
-    keeper.reconcile().await.unwrap();
-    keeper.rescan_missing().await.unwrap();
+    compactor.slice(0).await.unwrap();
+    compactor.reconcile().await.unwrap();
+    compactor.rescan_missing().await.unwrap();
     assert!(!Inventory::of(&bed.node.index, &TokenRangeSet::all()).unwrap().packs.is_empty());
 
     (0..20).for_each(|_| bed.node.index.tick());

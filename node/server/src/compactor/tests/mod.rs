@@ -46,8 +46,8 @@ impl Bed {
         Bed(self.0.restart().await)
     }
 
-    fn keeper(&self) -> &Compactor {
-        &self.node.housekeeper
+    fn compactor(&self) -> &Compactor {
+        &self.node.compactor
     }
 
     fn set_time(&self, day: Day, hour: i64) {
@@ -113,10 +113,10 @@ async fn small_packs_of_a_past_day_are_compacted_and_deleted_after_the_grace_per
     }
     assert_eq!((bed.objects().len(), bed.found()), (4, pairs(&[("a", 4), ("b", 4)])));
     bed.set_time(Day(DAY.0 + 1), 12);
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     bed.node.ingester.flush_all().await.unwrap();
     assert_eq!((bed.objects().len(), bed.found()), (5, pairs(&[("a", 1), ("b", 1)])));
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
     assert_eq!(bed.objects().len(), 5, "queries that began before may still read them");
     let successors = crate::packs::catalog::replaced::successors(&bed.node.index).unwrap();
     assert!(
@@ -124,11 +124,11 @@ async fn small_packs_of_a_past_day_are_compacted_and_deleted_after_the_grace_per
         "{successors:?}"
     );
     bed.set_time(Day(DAY.0 + 1), 13);
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
     assert_eq!((bed.objects().len(), bed.found()), (1, pairs(&[("a", 1), ("b", 1)])));
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     assert_eq!(
-        bed.keeper().reconcile_day(DAY).await.unwrap(),
+        bed.compactor().reconcile_day(DAY).await.unwrap(),
         crate::packs::catalog::rebuild::ReconcileReport::default()
     );
 }
@@ -154,7 +154,7 @@ async fn compaction_of_a_past_day_copies_large_blocks_unchanged() {
     let before = blocks();
 
     bed.set_time(Day(DAY.0 + 1), 12);
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     bed.node.ingester.flush_all().await.unwrap();
 
     assert_eq!(blocks().len(), 2 * before.len());
@@ -170,9 +170,9 @@ async fn a_compaction_that_fails_on_a_disk_error_succeeds_once_the_disk_recovers
     bed.set_time(Day(DAY.0 + 1), 12);
     let [spool, elsewhere] = ["spool", "elsewhere"].map(|name| bed.dir.path().join(name));
     std::fs::rename(&spool, &elsewhere).unwrap();
-    bed.keeper().compact().await.unwrap_err();
+    bed.compactor().compact().await.unwrap_err();
     std::fs::rename(&elsewhere, &spool).unwrap();
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 1)]));
 }
 
@@ -181,10 +181,10 @@ async fn a_day_that_has_only_a_missing_pack_expires() {
     let bed = Bed::new(&[("limits.retention_period", "4d")]).await;
     let key = format!("fake/{DAY}/0000-ffff/{:032x}.gz", 7);
     bed.node.index.day_or_create(DAY).unwrap().note_lost(grapevine_storage::index::PackId(7), &key).unwrap();
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
 
     bed.set_time(Day(DAY.0 + 5), 1);
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
 
     assert_eq!(bed.node.index.days().unwrap(), []);
 }
@@ -195,19 +195,19 @@ async fn expired_streams_are_hidden_then_rewritten_and_whole_days_dropped() {
     let bed = Bed::new(&[("limits.retention_period", "4d"), ("limits.retention_stream", rules)]).await;
     bed.push(&["long", "short1", "short2", "short3"], "text").await;
     bed.set_time(Day(DAY.0 + 2), 1);
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("long", 1)]));
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     bed.node.ingester.flush_all().await.unwrap();
     bed.set_time(Day(DAY.0 + 2), 2);
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
     let objects = bed.objects();
     assert_eq!((objects.len(), bed.found()), (1, pairs(&[("long", 1)])));
     let pack = PackReader::open(std::fs::File::open(&objects[0]).unwrap()).unwrap();
     assert_eq!(pack.directory().unwrap().streams.len(), 1, "the rewritten pack holds what has not expired");
 
     bed.set_time(Day(DAY.0 + 5), 1);
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
     assert_eq!((bed.objects(), bed.found()), (vec![], vec![]));
     assert_eq!(bed.node.index.days().unwrap(), []);
 }
@@ -221,14 +221,14 @@ async fn a_lost_index_is_rebuilt_from_packs_and_keeps_concurrent_flushes() {
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap().len(), 1);
     bed.set_time(DAY, 13);
     bed.push(&["a"], "two").await;
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 2), ("b", 1)]));
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap(), [""; 0]);
 
     bed.node.index.drop_day(DAY).unwrap();
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 2), ("b", 1)]));
-    let rebuilt = bed.keeper().rebuild_day(DAY).await.unwrap();
+    let rebuilt = bed.compactor().rebuild_day(DAY).await.unwrap();
     assert_eq!((rebuilt.added.len(), bed.found()), (2, pairs(&[("a", 2), ("b", 1)])));
 }
 
@@ -243,7 +243,7 @@ async fn a_spooled_pack_without_its_day_is_indexed_and_one_that_was_never_indexe
     std::fs::create_dir_all(spooled.parent().unwrap()).unwrap();
     std::fs::copy(&object, &spooled).unwrap();
     let second = Bed(Testbed::open(dir, at(DAY, 12), Vec::new()).await);
-    second.keeper().rebuild_indexes().await.unwrap();
+    second.compactor().rebuild_indexes().await.unwrap();
     assert_eq!(second.found(), pairs(&[("a", 1)]));
     second.node.ingester.flush_all().await.unwrap();
     assert!(!spooled.exists() && second.objects().len() == 1, "a spooled pack is shipped as any other");
@@ -282,13 +282,13 @@ async fn a_pack_that_is_being_written_is_left_to_its_writer() {
     let unindexed = spool.join(format!("fake@{DAY}@0000-0000@{:032x}.gz", 5));
     std::fs::copy(&object, &unindexed).unwrap();
     assert_eq!(
-        bed.keeper().reconcile_day(DAY).await.unwrap(),
+        bed.compactor().reconcile_day(DAY).await.unwrap(),
         crate::packs::catalog::rebuild::ReconcileReport::default()
     );
     assert!(unindexed.exists());
     // If the day's index was lost, this pack may be the only copy.
     bed.node.index.day(DAY).unwrap().unwrap().set_incomplete(true).unwrap();
-    assert_eq!(bed.keeper().reconcile_day(DAY).await.unwrap().added.len(), 1);
+    assert_eq!(bed.compactor().reconcile_day(DAY).await.unwrap().added.len(), 1);
 }
 
 #[tokio::test]
@@ -299,11 +299,11 @@ async fn damaged_objects_are_reported_and_the_rest_are_indexed() {
     bed.push(&["b"], "two").await;
     let damaged = bed.objects().remove(0);
     std::fs::write(&damaged, "no pack at all").unwrap();
-    let found = bed.keeper().rebuild_day(DAY).await.unwrap();
+    let found = bed.compactor().rebuild_day(DAY).await.unwrap();
     assert_eq!((found.added.len(), found.unreadable.len(), bed.found().len()), (1, 1, 1));
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap().len(), 1, "answers say so");
     assert!(damaged.ends_with(found.unreadable[0].0.rsplit('/').next().unwrap()));
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert!(damaged.exists(), "what may be salvaged is not deleted before its time");
     assert!(bed.node.metrics.text().contains("grapevine_chunk_store_orphans 1"));
 }
@@ -315,7 +315,7 @@ async fn exceeding_the_size_limit_evicts_the_oldest_day_but_not_today() {
     bed.set_time(Day(DAY.0 + 1), 1);
     bed.push(&["b"], "new").await;
     for _ in 0..3 {
-        bed.keeper().evict_if_full().await.unwrap();
+        bed.compactor().evict_if_full().await.unwrap();
     }
     assert_eq!((bed.found(), bed.objects().len()), (pairs(&[("b", 1)]), 1));
 }
@@ -329,10 +329,10 @@ async fn compaction_and_uploads_do_not_write_to_a_nearly_full_disk() {
     }
     bed.set_time(Day(DAY.0 + 1), 12);
     bed.node.disk.set(Watermark::ReadOnly, "full".into());
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 3)]), "no merge began");
     bed.node.disk.set(Watermark::Free, String::new());
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     bed.node.disk.set(Watermark::ReadOnly, "the disk was unmounted".into());
     let refused = bed.node.ingester.flush_all().await.unwrap_err();
     assert!(format!("{refused:#}").contains("in the spool, because the disk was unmounted"), "{refused:#}");
@@ -355,12 +355,12 @@ async fn an_unavailable_store_is_not_treated_as_empty() {
     std::fs::rename(&packs, &aside).unwrap();
     // A symbolic link to itself cannot be listed.
     std::os::unix::fs::symlink(&packs, &packs).unwrap();
-    bed.keeper().prepare().await;
+    bed.compactor().prepare().await;
     let warnings = incomplete_days(&bed.node.index, TimeRange::ALL).unwrap();
     assert!(warnings[0].contains("has not been able to scan the chunk store"), "{warnings:?}");
     std::fs::remove_file(&packs).unwrap();
     std::fs::rename(&aside, &packs).unwrap();
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 1)]));
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap(), [""; 0]);
 }
@@ -374,9 +374,9 @@ async fn days_that_lost_their_index_are_reported_as_incomplete_until_scanned() {
     for day in [DAY, Day(DAY.0 + 1)] {
         bed.node.index.drop_day(day).unwrap();
     }
-    bed.keeper().rebuilder.note_missing_days().await.unwrap();
+    bed.compactor().rebuilder.note_missing_days().await.unwrap();
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap().len(), 2);
-    bed.keeper().rebuild_indexes().await.unwrap();
+    bed.compactor().rebuild_indexes().await.unwrap();
     assert_eq!(bed.found(), pairs(&[("a", 1), ("b", 1)]));
     assert_eq!(incomplete_days(&bed.node.index, TimeRange::ALL).unwrap(), [""; 0]);
 }
@@ -390,7 +390,7 @@ async fn missing_objects_are_counted_unless_they_are_marked_for_deletion() {
     }
     let count = |number| format!("grapevine_chunk_store_missing_packs {number}\n");
     let missing = async || {
-        bed.keeper().reconcile().await.unwrap();
+        bed.compactor().reconcile().await.unwrap();
         bed.node.metrics.text()
     };
     assert!(missing().await.contains(&count(0)));
@@ -411,7 +411,7 @@ async fn a_pack_that_the_store_has_lost_is_uploaded_again_from_the_spool() {
     let object = bed.objects().remove(0);
     let key = object.strip_prefix(bed.dir.path().join("packs")).unwrap().display().to_string();
     std::fs::rename(&object, bed.dir.path().join("spool").join(key.replace('/', "@"))).unwrap();
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
     bed.node.ingester.flush_all().await.unwrap();
     assert!(object.is_file());
@@ -426,7 +426,7 @@ async fn an_orphan_is_deleted_after_a_week_despite_daily_restarts() {
     std::fs::write(&orphan, "no pack at all").unwrap();
     for day in 0..=7 {
         bed.set_time(Day(DAY.0 + day), 12);
-        bed.keeper().reconcile().await.unwrap();
+        bed.compactor().reconcile().await.unwrap();
         assert_eq!(orphan.exists(), day < 7, "day {day}");
         bed = bed.restart().await;
     }
@@ -440,11 +440,11 @@ async fn objects_that_were_marked_while_the_clock_was_ahead_are_deleted_after_th
         bed.push(&["a"], line).await;
     }
     bed.set_time(Day(DAY.0 + 400), 12);
-    bed.keeper().compact().await.unwrap();
+    bed.compactor().compact().await.unwrap();
     bed.node.ingester.flush_all().await.unwrap();
     bed.set_time(DAY, 13);
     for objects in [3, 1] {
-        bed.keeper().expire().await.unwrap();
+        bed.compactor().expire().await.unwrap();
         assert_eq!(bed.objects().len(), objects);
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     }

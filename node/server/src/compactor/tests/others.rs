@@ -138,22 +138,22 @@ async fn a_rescan_waits_for_pack_sync_and_then_finds_restored_packs() {
     std::fs::remove_file(&object).unwrap();
     let keeps = PartialOwnership::streams(vec![(0, u64::MAX)]);
     let learns = keeps.replaced.clone();
-    let keeper = bed.compactor_with(keeps);
-    keeper.reconcile().await.unwrap();
+    let compactor = bed.compactor_with(keeps);
+    compactor.reconcile().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 1);
     std::fs::write(&object, saved).unwrap();
     *learns.lock().unwrap() = Some((bed.node.index.clone(), PackId(2)));
-    keeper.rescan_missing().await.unwrap();
+    compactor.rescan_missing().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
 }
 
 #[tokio::test]
 async fn a_rescan_reports_that_pack_sync_never_finishes() {
     let bed = Bed::new(&[]).await;
-    let keeper =
+    let compactor =
         bed.compactor_with(PartialOwnership { never_learns: true, ..PartialOwnership::streams(vec![]) });
     tokio::time::pause();
-    let looked = keeper.rescan_missing().await;
+    let looked = compactor.rescan_missing().await;
     assert!(looked.unwrap_err().to_string().contains("has not finished pack sync"));
 }
 
@@ -185,10 +185,10 @@ async fn a_pack_of_foreign_streams_is_read_once_and_not_indexed() {
     bed.push(&["a"], "text").await;
     let stored = pack_bytes(&bed);
     bed.node.index.drop_day(DAY).unwrap();
-    let keeper = bed.compactor_with(PartialOwnership::streams(vec![]));
+    let compactor = bed.compactor_with(PartialOwnership::streams(vec![]));
     for _ in 0..2 {
-        assert_eq!(keeper.reconcile_day(DAY).await.unwrap().added, [""; 0]);
-        assert_eq!(keeper.background.reconcile.report().bytes, stored);
+        assert_eq!(compactor.reconcile_day(DAY).await.unwrap().added, [""; 0]);
+        assert_eq!(compactor.background.reconcile.report().bytes, stored);
     }
 }
 
@@ -197,15 +197,15 @@ async fn a_store_scan_respects_the_transfer_rate_limit() {
     let bed = Bed::new(&[("cluster.transfer_rate_max", "100MB")]).await;
     bed.push(&["a"], "text").await;
     bed.push(&["b"], "text").await;
-    let keeper = bed.compactor_with(PartialOwnership::streams(vec![(0, u64::MAX)]));
-    keeper.reconcile().await.unwrap();
-    assert_eq!(keeper.background.reconcile.report().bytes, 0, "what is known is not read");
+    let compactor = bed.compactor_with(PartialOwnership::streams(vec![(0, u64::MAX)]));
+    compactor.reconcile().await.unwrap();
+    assert_eq!(compactor.background.reconcile.report().bytes, 0, "what is known is not read");
     bed.node.index.drop_day(DAY).unwrap();
-    keeper.reconcile().await.unwrap();
-    let report = keeper.background.reconcile.report();
+    compactor.reconcile().await.unwrap();
+    let report = compactor.background.reconcile.report();
     assert_eq!((report.bytes, report.bytes_per_s), (pack_bytes(&bed), Some(100 << 20)));
     assert_eq!(
-        bed.node.housekeeper.background.reconcile.report().bytes_per_s,
+        bed.node.compactor.background.reconcile.report().bytes_per_s,
         None,
         "a node alone has nobody to spare"
     );

@@ -38,7 +38,7 @@ impl Bed {
         }
         let saved = bed.saved();
         bed.set_time(tomorrow(), 12);
-        bed.keeper().compact().await.unwrap();
+        bed.compactor().compact().await.unwrap();
         bed.upload_and_delete(13).await;
         assert_eq!((saved.len(), bed.objects().len()), (4, 1));
         (bed, saved)
@@ -47,9 +47,9 @@ impl Bed {
     /// Uploads pending packs and deletes those that are marked for deletion, at a given hour of the next day.
     async fn upload_and_delete(&self, hour: i64) {
         self.node.ingester.flush_all().await.unwrap();
-        self.keeper().expire().await.unwrap();
+        self.compactor().expire().await.unwrap();
         self.set_time(tomorrow(), hour);
-        self.keeper().expire().await.unwrap();
+        self.compactor().expire().await.unwrap();
     }
 
     fn has(&self, path: &Path) -> bool {
@@ -62,12 +62,12 @@ async fn a_lost_pack_is_rebuilt_from_its_source_packs() {
     let (bed, saved) = Bed::merged().await;
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
     restore(&saved);
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
     bed.upload_and_delete(14).await;
     assert_eq!((bed.objects().len(), bed.found()), (1, pairs(&[("a", 1), ("b", 1)])));
     assert!(saved.iter().all(|(path, _)| !bed.has(path)), "what was restored is given up again");
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0, "it is stored");
 }
 
@@ -77,7 +77,7 @@ async fn partly_restored_sources_are_queryable_and_the_lost_pack_stays_missing()
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
     restore(&saved[..3]);
     for _ in 0..2 {
-        bed.keeper().reconcile().await.unwrap();
+        bed.compactor().reconcile().await.unwrap();
         assert_eq!(bed.node.metrics.missing_packs.get(), 1);
         assert_eq!(bed.found(), pairs(&[("a", 2), ("b", 2)]), "chunks of the lost pack and of one more");
         bed.upload_and_delete(14).await;
@@ -93,11 +93,11 @@ async fn partly_restored_sources_are_queryable_and_the_lost_pack_stays_missing()
 async fn a_pack_stays_missing_until_all_its_sources_are_restored() {
     let (bed, saved) = Bed::merged().await;
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     for (back, hour) in (0..4).zip(14..) {
         assert_eq!(bed.node.metrics.missing_packs.get(), 1, "{back} of four are back");
         restore(&saved[back..=back]);
-        bed.keeper().rescan_missing().await.unwrap();
+        bed.compactor().rescan_missing().await.unwrap();
         bed.upload_and_delete(hour).await;
     }
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
@@ -107,7 +107,7 @@ async fn a_pack_stays_missing_until_all_its_sources_are_restored() {
         (1, pairs(&[("a", 1), ("b", 1)])),
         "no line is there twice"
     );
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0, "it is stored");
 }
 
@@ -118,9 +118,9 @@ async fn a_partly_recovered_pack_that_is_lost_is_rebuilt_again() {
     for _ in 0..2 {
         clear();
         restore(&saved[..3]);
-        bed.keeper().reconcile().await.unwrap();
+        bed.compactor().reconcile().await.unwrap();
         bed.upload_and_delete(14).await;
-        bed.keeper().rescan_missing().await.unwrap();
+        bed.compactor().rescan_missing().await.unwrap();
         assert_eq!((bed.node.metrics.missing_packs.get(), bed.objects().len()), (1, 4));
     }
 }
@@ -131,9 +131,9 @@ async fn recovering_a_lost_pack_does_not_require_its_expired_data() {
     let (bed, saved) = Bed::merged_with(&[("limits.retention_stream", rules)]).await;
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
     bed.set_time(Day(DAY.0 + 2), 12);
-    bed.keeper().expire().await.unwrap();
+    bed.compactor().expire().await.unwrap();
     restore(&saved);
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!((bed.node.metrics.missing_packs.get(), bed.found()), (0, pairs(&[("a", 1)])));
 }
 
@@ -151,10 +151,10 @@ async fn a_restored_pack_is_detected_within_a_minute_and_no_longer_reported() {
     bed.node.index.day_or_create(DAY).unwrap().note_lost(id, &key).unwrap();
     let named =
         || lacks(&bed.node.index, &["fake".into()], TimeRange::ALL, &TokenRangeSet::all()).unwrap().len();
-    bed.keeper().rescan_missing().await.unwrap();
+    bed.compactor().rescan_missing().await.unwrap();
     assert_eq!((named(), bed.node.metrics.missing_packs.get()), (1, 1));
     restore(&saved);
-    bed.keeper().rescan_missing().await.unwrap();
+    bed.compactor().rescan_missing().await.unwrap();
     assert_eq!((named(), bed.node.metrics.missing_packs.get(), bed.found()), (0, 0, pairs(&[("a", 1)])));
 }
 
@@ -162,10 +162,10 @@ async fn a_restored_pack_is_detected_within_a_minute_and_no_longer_reported() {
 async fn days_without_missing_packs_are_not_listed_again() {
     let bed = Bed::new(&[]).await;
     bed.push(&["a"], "text").await;
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     // If it were still listed, it would be reported as missing.
     std::fs::remove_file(bed.objects().remove(0)).unwrap();
-    bed.keeper().rescan_missing().await.unwrap();
+    bed.compactor().rescan_missing().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0);
 }
 
@@ -181,15 +181,15 @@ async fn restoring_older_packs_does_not_restore_deleted_lines() {
     bed.node.deletes.create("fake", r#"{app="a"} |= "secret=1""#, 0, bed.clock.now()).await.unwrap();
     for hour in [15, 16, 17] {
         bed.set_time(tomorrow(), hour);
-        bed.keeper().erase(&bed.node.ingester).await.unwrap();
-        bed.keeper().compact().await.unwrap();
+        bed.compactor().erase(&bed.node.ingester).await.unwrap();
+        bed.compactor().compact().await.unwrap();
         bed.upload_and_delete(hour).await;
     }
     let known = bed.found();
     assert_eq!((bed.objects().len(), &known), (1, &pairs(&[("a", 1)])), "one pack without the deleted line");
     bed.objects().iter().for_each(|path| std::fs::remove_file(path).unwrap());
     restore(&saved);
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!(bed.found(), known, "nothing was taken in");
     assert_eq!(bed.node.metrics.missing_packs.get(), 1);
 }
@@ -204,10 +204,10 @@ async fn recovery_omits_deleted_lines_when_only_the_delete_request_records_them(
     bed.node.deletes.mark_processed("fake", &id).await.unwrap();
     bed.set_time(tomorrow(), 14);
     restore(&saved[..3]);
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     bed.upload_and_delete(15).await;
     assert_eq!((bed.node.metrics.missing_packs.get(), bed.found()), (1, pairs(&[("a", 1), ("b", 1)])));
     restore(&saved);
-    bed.keeper().reconcile().await.unwrap();
+    bed.compactor().reconcile().await.unwrap();
     assert_eq!(bed.node.metrics.missing_packs.get(), 0, "as much as was lost is the lost one");
 }

@@ -257,7 +257,7 @@ struct Announcement {
 /// The recipients of an announcement: the nodes that keep any of the streams, and the primaries of the pack and of the
 /// packs that it replaced, which are responsible for deleting them.
 fn recipients<'a>(placement: &'a Placement, keys: &[String], streams: &[StreamId]) -> BTreeSet<&'a NodeId> {
-    let of = |stream: &StreamId| placement.keepers(*stream).chain(placement.holders(*stream));
+    let of = |stream: &StreamId| placement.required_nodes(*stream).chain(placement.holders(*stream));
     let primaries = keys.iter().filter_map(|key| pack_primary(placement, key));
     let owners = streams.iter().flat_map(of).chain(primaries);
     owners.filter(|id| *id != placement.me()).collect()

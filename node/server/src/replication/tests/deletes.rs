@@ -31,8 +31,8 @@ impl Trio {
                 self.nodes.iter().flatten().for_each(|bed| bed.set_clock(*now));
                 for bed in self.nodes.iter().flatten() {
                     let node = &bed.node;
-                    node.housekeeper.expire().await.unwrap();
-                    node.housekeeper.erase(&node.ingester).await.unwrap();
+                    node.compactor.expire().await.unwrap();
+                    node.compactor.erase(&node.ingester).await.unwrap();
                     bed.flush().await;
                 }
                 // Like the periodic pack sync, but only for the queued days.
@@ -267,7 +267,7 @@ async fn a_deleted_pack_that_reappears_is_marked_for_deletion_by_a_node_that_nev
     }
     // Simulate a node that joined later, with a chunk store that was rolled back.
     trio.bed(2).node.index.drop_day(Day::of(NOW)).unwrap();
-    trio.bed(2).node.housekeeper.reconcile().await.unwrap();
+    trio.bed(2).node.compactor.reconcile().await.unwrap();
     assert_eq!(in_packs(&trio.bed(2).node), STREAMS as u64);
     // Like the periodic pack sync, but only for the queued days.
     trio.sync_all(0).await;
@@ -333,7 +333,7 @@ async fn a_replica_rewrites_its_own_copy_if_the_primary_does_not() {
     for (hours, is_done) in [(25, false), (26, true)] {
         bed.node.ingester.flush_all().await.unwrap();
         bed.set_clock(NOW + hours * HOUR);
-        bed.node.housekeeper.erase(&bed.node.ingester).await.unwrap();
+        bed.node.compactor.erase(&bed.node.ingester).await.unwrap();
         assert_eq!(in_packs(&bed.node) == STREAMS as u64, is_done);
     }
 }
@@ -352,7 +352,7 @@ async fn a_minority_neither_deletes_lines_nor_confirms_a_cancellation() {
     let node = trio.bed(2).node.clone();
     trio.bed(2).set_clock(NOW + 25 * HOUR);
     assert_eq!(node.deletes.due().len(), 1);
-    node.housekeeper.erase(&node.ingester).await.unwrap();
+    node.compactor.erase(&node.ingester).await.unwrap();
     assert_eq!(in_packs(&node), STREAMS as u64);
 
     let uri = with_params(PATH, &[("request_id", &id), ("force", "true")]);

@@ -79,10 +79,10 @@ async fn a_query_syncs_only_its_own_days_with_a_node_that_has_returned() {
 /// Runs the workers of all nodes that are up.
 async fn work(trio: &Trio) {
     for bed in trio.nodes.iter().flatten() {
-        bed.node.housekeeper.expire().await.unwrap();
-        bed.node.housekeeper.compact().await.unwrap();
-        bed.node.housekeeper.slice(0).await.unwrap();
-        bed.node.housekeeper.reconcile().await.unwrap();
+        bed.node.compactor.expire().await.unwrap();
+        bed.node.compactor.compact().await.unwrap();
+        bed.node.compactor.slice(0).await.unwrap();
+        bed.node.compactor.reconcile().await.unwrap();
         bed.node.replication.as_ref().unwrap().pack_sync.digests.precompute().await.unwrap();
     }
 }
@@ -112,7 +112,7 @@ async fn a_restart_opens_only_the_latest_days_on_any_node() {
         let stopped = trio.stop(2).await;
         trio.start(2, stopped).await;
         trio.until_active(3).await;
-        trio.until("pack sync", |node| node.housekeeper.expiry().storage.ownership.is_informed()).await;
+        trio.until("pack sync", |node| node.compactor.expiry().storage.ownership.is_informed()).await;
         work(&trio).await;
         opens = [0, 1, 2].map(|n| trio.bed(n).node.index.opens() - before[n]);
         trio.bed(2).flush().await;
@@ -129,10 +129,10 @@ async fn a_restart_between_retention_and_compaction_still_removes_expired_stream
 
     for n in 0..3 {
         // The first round changes the day, so only the second leaves a memo.
-        trio.bed(n).node.housekeeper.expire().await.unwrap();
-        trio.bed(n).node.housekeeper.expire().await.unwrap();
+        trio.bed(n).node.compactor.expire().await.unwrap();
+        trio.bed(n).node.compactor.expire().await.unwrap();
         // A restart loses these results, and keeps the memos.
-        trio.bed(n).node.housekeeper.expiry().judged.forget();
+        trio.bed(n).node.compactor.expiry().judged.forget();
     }
 
     super::run_compactor(&trio, 0..3).await;

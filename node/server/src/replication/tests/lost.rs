@@ -69,7 +69,7 @@ async fn a_joining_node_does_not_wait_for_lost_packs_and_reports_them() {
     for (n, (_, path)) in gone.iter().enumerate() {
         std::fs::rename(aside.path().join(n.to_string()), path).unwrap();
     }
-    bed.node.housekeeper.rescan_missing().await.unwrap();
+    bed.node.compactor.rescan_missing().await.unwrap();
     assert_eq!((lost(&bed.node), missing(&bed.node)), (0, 0));
     let whole = answer(bed).await;
     assert!(whole.get("warnings").is_none(), "{whole}");
@@ -100,11 +100,11 @@ async fn a_pack_missing_from_a_nodes_own_store_is_fetched_from_another_node() {
     assert!(node.metrics.fetched_bytes.get() >= bytes.len() as u64);
     assert!(!replication.pack_sync.locator.spool.path(&key).exists() && !path.exists());
     elsewhere.iter().for_each(|path| replace(path, &bytes));
-    node.housekeeper.reconcile().await.unwrap();
+    node.compactor.reconcile().await.unwrap();
     assert_eq!(missing(node), 1);
     trio.until("the pack is there again", |node| node.store.local_path(&key).unwrap().is_file()).await;
     assert_eq!(std::fs::read(&path).unwrap(), bytes);
-    node.housekeeper.reconcile().await.unwrap();
+    node.compactor.reconcile().await.unwrap();
     assert_eq!(missing(node), 0);
 }
 
@@ -150,7 +150,7 @@ async fn all_lines_are_recovered_from_a_store_rolled_back_to_before_a_compaction
     let beds = || trio.nodes.iter().flatten();
     beds().for_each(|bed| bed.set_clock(NOW + 3 * 86_400 * SECOND));
     for bed in beds() {
-        bed.node.housekeeper.compact().await.unwrap();
+        bed.node.compactor.compact().await.unwrap();
         bed.flush().await;
     }
     let first = &trio.bed(0).node;
@@ -163,7 +163,7 @@ async fn all_lines_are_recovered_from_a_store_rolled_back_to_before_a_compaction
     for back in [&before[..before.len() / 2], &before[..]] {
         back.iter().for_each(|(path, bytes)| std::fs::write(path, bytes).unwrap());
         for bed in beds() {
-            bed.node.housekeeper.reconcile().await.unwrap();
+            bed.node.compactor.reconcile().await.unwrap();
             bed.flush().await;
         }
     }
@@ -172,7 +172,7 @@ async fn all_lines_are_recovered_from_a_store_rolled_back_to_before_a_compaction
     })
     .await;
     for bed in beds() {
-        bed.node.housekeeper.reconcile().await.unwrap();
+        bed.node.compactor.reconcile().await.unwrap();
         assert_eq!(missing(&bed.node), 0);
         let whole = answer(bed).await;
         assert!(whole.get("warnings").is_none(), "{whole}");
@@ -219,7 +219,7 @@ async fn queries_warn_until_the_store_is_scanned_if_all_holders_of_packs_may_be_
     .await;
     let said = incomplete_days(&node.index, TimeRange::ALL).unwrap();
     assert!(said.len() == 1 && said[0].contains("the last nodes that indexed"), "{said:?}");
-    node.housekeeper.reconcile().await.unwrap();
+    node.compactor.reconcile().await.unwrap();
     assert_eq!(incomplete_days(&node.index, TimeRange::ALL).unwrap(), [""; 0]);
 }
 

@@ -339,7 +339,7 @@ async fn one_node_compacts_small_packs_and_the_others_apply_the_result() {
         bed.set_clock(NOW + 3 * 86_400 * SECOND);
     }
     for n in 0..3 {
-        trio.bed(n).node.housekeeper.compact().await.unwrap();
+        trio.bed(n).node.compactor.compact().await.unwrap();
         trio.bed(n).flush().await;
     }
     let merged: u64 = trio.nodes.iter().flatten().map(|bed| bed.node.metrics.packs_merged.get()).sum();
@@ -411,10 +411,10 @@ async fn run_compactor(trio: &Trio, members: std::ops::Range<usize>) {
         bed.set_clock(NOW + 3 * 86_400 * SECOND);
     }
     for n in members.clone() {
-        trio.bed(n).node.housekeeper.expire().await.unwrap();
-        trio.bed(n).node.housekeeper.compact().await.unwrap();
+        trio.bed(n).node.compactor.expire().await.unwrap();
+        trio.bed(n).node.compactor.compact().await.unwrap();
         trio.bed(n).flush().await;
-        trio.bed(n).node.housekeeper.expire().await.unwrap();
+        trio.bed(n).node.compactor.expire().await.unwrap();
     }
     assert_eq!(stored(trio.store.path()), 1, "one pack holds what has not expired");
     let merged = trio.nodes.iter().flatten().map(|bed| bed.node.metrics.packs_merged.get());

@@ -42,7 +42,7 @@ impl Trio {
     async fn evict(&self, n: usize) {
         self.bed(n).set_clock(LATER);
         self.reload(n, |config| config.disk.size_max = ByteSize(1));
-        self.bed(n).node.housekeeper.evict_if_full().await.unwrap();
+        self.bed(n).node.compactor.evict_if_full().await.unwrap();
     }
 
     async fn missing_in_backup(&self, n: usize) -> String {
@@ -132,14 +132,14 @@ async fn a_shorter_retention_is_reported_and_applies_once_the_last_node_has_it()
         r#"{"limits.retention_period":["n2"]}"#
     );
     (0..3).for_each(|n| trio.bed(n).set_clock(LATER));
-    trio.bed(0).node.housekeeper.expire().await.unwrap();
+    trio.bed(0).node.compactor.expire().await.unwrap();
     assert_eq!(trio.result(2).await, (STREAMS, String::new()));
     shorten(2);
     trio.until("the change", |node| {
-        node.housekeeper.expiry().retention.is_day_expired("fake", Day::of(NOW), LATER)
+        node.compactor.expiry().retention.is_day_expired("fake", Day::of(NOW), LATER)
     })
     .await;
-    trio.bed(0).node.housekeeper.expire().await.unwrap();
+    trio.bed(0).node.compactor.expire().await.unwrap();
     assert_eq!(stored(trio.store.path()), 0);
 }
 
@@ -147,7 +147,7 @@ async fn a_shorter_retention_is_reported_and_applies_once_the_last_node_has_it()
 async fn neither_one_nodes_size_limit_nor_a_foreign_node_empties_a_shared_store() {
     let mut trio = Trio::new(true).await;
     trio.store_lines().await;
-    trio.bed(0).node.housekeeper.expire().await.unwrap();
+    trio.bed(0).node.compactor.expire().await.unwrap();
     trio.evict(1).await;
     // The foreign node starts before the store is claimed.
     let marker = trio.store.path().join("@cluster");
@@ -155,19 +155,19 @@ async fn neither_one_nodes_size_limit_nor_a_foreign_node_empties_a_shared_store(
     std::fs::remove_file(&marker).unwrap();
     let flags = [("chunk_store", trio.store.path().to_str().unwrap()), ("limits.retention_period", "2d")];
     let foreign = Testbed::new(NOW, &flags).await;
-    foreign.node.housekeeper.reconcile().await.unwrap();
-    foreign.node.housekeeper.expire().await.unwrap();
+    foreign.node.compactor.reconcile().await.unwrap();
+    foreign.node.compactor.expire().await.unwrap();
     std::fs::write(&marker, owner).unwrap();
     foreign.set_clock(LATER);
     assert!(
-        foreign.node.housekeeper.expire().await.unwrap_err().to_string().contains("belongs to the cluster")
+        foreign.node.compactor.expire().await.unwrap_err().to_string().contains("belongs to the cluster")
     );
     assert_eq!(trio.result(0).await, (STREAMS, String::new()));
     for n in 0..3 {
         trio.stop(n).await;
     }
     std::fs::remove_file(marker).unwrap();
-    foreign.node.housekeeper.expire().await.unwrap();
+    foreign.node.compactor.expire().await.unwrap();
     assert_eq!(stored(trio.store.path()), 0);
 }
 
@@ -369,13 +369,13 @@ async fn an_eviction_from_a_shared_store_holds_for_all_nodes_and_is_no_damage() 
 
     for n in 0..3 {
         let node = &trio.bed(n).node;
-        node.housekeeper.evict_if_full().await.unwrap();
+        node.compactor.evict_if_full().await.unwrap();
         assert_eq!(in_packs(node), 0);
     }
 
     for n in 0..3 {
         let node = &trio.bed(n).node;
-        node.housekeeper.reconcile().await.unwrap();
+        node.compactor.reconcile().await.unwrap();
         assert_eq!((trio.result(n).await, node.metrics.missing_packs.get()), ((0, String::new()), 0));
     }
 }
@@ -481,7 +481,7 @@ async fn copies_for_an_absent_node_wait_for_room_and_go_before_any_day() {
         in_packs(&trio.bed(1).node) == LINES && !members.is_syncing() && is_reported()
     })
     .await;
-    node.housekeeper.evict_if_full().await.unwrap();
+    node.compactor.evict_if_full().await.unwrap();
     assert_eq!((in_packs(&node), trio.result(0).await.0), (own_lines, LINES as usize));
 
     trio.reload(0, |config| config.disk.size_max = ByteSize(0));
@@ -489,7 +489,7 @@ async fn copies_for_an_absent_node_wait_for_room_and_go_before_any_day() {
     trio.until("the copies", |_| in_packs(&node) == LINES && !is_reported()).await;
 
     trio.reload(0, |config| config.disk.size_max = ByteSize(own_bytes));
-    node.housekeeper.evict_if_full().await.unwrap();
+    node.compactor.evict_if_full().await.unwrap();
     trio.until("the release", |_| in_packs(&node) == own_lines && is_reported()).await;
     assert_eq!(node.metrics.days_dropped.get(), 0);
 }

@@ -80,7 +80,7 @@ async fn a_join_moves_only_the_share_of_the_new_node_and_a_restart_moves_nothing
 async fn a_replica_that_splits_late_does_not_fetch_the_parts_from_the_new_node() {
     let mut trio = loaded().await;
     let (slow, before) = (trio.bed(1).node.clone(), fetched(&trio)[1]);
-    let busy = slow.housekeeper.expiry().storage.turn.lock().await;
+    let busy = slow.compactor.expiry().storage.turn.lock().await;
     trio.begin_join(NOW).await;
     let (sync, new) = (&slow.replication.as_ref().unwrap().pack_sync, &trio.bed(3).node);
     let placement = |node: &Node| node.replication.as_ref().unwrap().placement();
@@ -146,7 +146,7 @@ async fn a_pack_without_a_file_or_an_own_stream_leaves_the_index() {
     }
     source.flush().await;
     let PackRecord { object_key: key, bytes, state, .. } = packs(&source.node).remove(0);
-    let reader = source.node.housekeeper.expiry().storage.footer_reader();
+    let reader = source.node.compactor.expiry().storage.footer_reader();
     let summary = reader.summary(&key, Some(bytes)).await.unwrap().unwrap();
     let whole = || NewPack::of_summary("fake", &key, state, &summary, Vec::new());
     let day = |node: &Node| node.index.day_or_create(Day::of(NOW)).unwrap();

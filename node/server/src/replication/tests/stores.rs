@@ -50,12 +50,12 @@ async fn a_cold_day_has_one_copy_that_a_join_leaves_alone_and_that_expires_after
     for bed in trio.nodes.iter().flatten() {
         run_move(bed).await.unwrap_err();
         bed.set_clock(NOW + 30 * DAY);
-        bed.node.housekeeper.expire().await.unwrap();
+        bed.node.compactor.expire().await.unwrap();
     }
     cold.mount();
     move_everywhere(&trio).await;
-    trio.bed(0).node.housekeeper.reconcile().await.unwrap();
-    trio.bed(0).node.housekeeper.expire().await.unwrap();
+    trio.bed(0).node.compactor.reconcile().await.unwrap();
+    trio.bed(0).node.compactor.expire().await.unwrap();
     assert_eq!(text(&cold.path), "");
 }
 
@@ -70,7 +70,7 @@ async fn a_shared_store_is_emptied_only_after_the_last_node_has_left_it() {
         trio.start(n, (dir, flags)).await;
         trio.until_active(3).await;
         if n == 0 {
-            trio.until("pack sync", |node| node.housekeeper.expiry().storage.ownership.is_informed()).await;
+            trio.until("pack sync", |node| node.compactor.expiry().storage.ownership.is_informed()).await;
             let error = run_move(trio.bed(0)).await.unwrap_err().to_string();
             assert!(error.contains("still needs"), "{error}");
             assert_eq!(packs(trio.store.path()), before);
@@ -145,7 +145,7 @@ async fn a_new_node_writes_nothing_to_the_mount_point_of_the_cold_store_at_any_p
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_node_writes_nothing_to_the_mount_point_of_the_chunk_store_at_another_path() {
     let mut trio = Trio::new(true).await;
-    let storage = trio.bed(0).node.housekeeper.expiry().storage.clone();
+    let storage = trio.bed(0).node.compactor.expiry().storage.clone();
     storage.claim_stores().await.unwrap();
     trio.until("the claim", |node| {
         let members = node.records.as_ref().unwrap().placements().members();
@@ -159,7 +159,7 @@ async fn a_new_node_writes_nothing_to_the_mount_point_of_the_chunk_store_at_anot
     trio.push(new, 0).await;
 
     let node = &trio.bed(new).node;
-    node.housekeeper.expire().await.unwrap_err();
+    node.compactor.expire().await.unwrap_err();
     node.ingester.flush_all().await.unwrap_err();
     assert!(node.metrics.problems.find("store_empty", mount_point.name()).is_some());
     assert_eq!(std::fs::read_dir(&mount_point.path).unwrap().count(), 0);

@@ -32,9 +32,9 @@ impl Site {
 
         for round in 1..10 {
             self.bed.set_clock(now + round * 5 * SECOND);
-            node.housekeeper.erase(&node.ingester).await.unwrap();
+            node.compactor.erase(&node.ingester).await.unwrap();
             self.bed.flush().await;
-            node.housekeeper.expire().await.unwrap();
+            node.compactor.expire().await.unwrap();
         }
         assert_eq!(node.deletes.status(&node.deletes.find("fake", &id).unwrap()), Status::Processed);
     }

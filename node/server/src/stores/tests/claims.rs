@@ -30,7 +30,7 @@ async fn findings(bed: &Testbed) -> Vec<(String, usize)> {
 async fn run_until_workers_fail(bed: &Testbed) -> JoinSet<()> {
     let node = bed.node.clone();
     let mut running = JoinSet::new();
-    running.spawn(async move { Box::pin(node.housekeeper.run(&node.ingester)).await });
+    running.spawn(async move { Box::pin(node.compactor.run(&node.ingester)).await });
 
     for name in ["retention", "delete", "merge"] {
         let worker = bed.node.workers.get(name).unwrap();
@@ -46,7 +46,7 @@ async fn run_until_workers_fail(bed: &Testbed) -> JoinSet<()> {
 async fn the_errors_of_workers_end_with_a_claim() {
     let share = Share::new();
     let first = filled(&[("chunk_store", share.name())]).await;
-    first.node.housekeeper.expire().await.unwrap();
+    first.node.compactor.expire().await.unwrap();
 
     let second = Testbed::new(NOW, &[("chunk_store", share.name())]).await;
     let _running = run_until_workers_fail(&second).await;
@@ -60,7 +60,7 @@ async fn the_errors_of_workers_end_with_a_claim() {
 async fn the_errors_of_workers_end_when_the_store_is_mounted() {
     let share = Share::new();
     let bed = filled(&[("chunk_store", share.name())]).await;
-    bed.node.housekeeper.expire().await.unwrap();
+    bed.node.compactor.expire().await.unwrap();
     share.unmount();
 
     let bed = Box::pin(bed.restart()).await;
@@ -76,21 +76,21 @@ async fn the_errors_of_workers_end_when_the_store_is_mounted() {
 async fn a_second_node_deletes_nothing_until_it_claims_the_store_from_the_first() {
     let share = Share::new();
     let first = filled(&[("chunk_store", share.name())]).await;
-    first.node.housekeeper.expire().await.unwrap();
+    first.node.compactor.expire().await.unwrap();
 
     let second = Testbed::new(NOW, &[("chunk_store", share.name()), ("limits.retention_period", "8d")]).await;
-    second.node.housekeeper.reconcile().await.unwrap();
-    second.node.housekeeper.expire().await.unwrap_err();
+    second.node.compactor.reconcile().await.unwrap();
+    second.node.compactor.expire().await.unwrap_err();
     assert_eq!(problems(&second), ["store_not_owned"]);
     assert_complete(&first).await;
 
     claim(&second).await;
     let second = second.restart().await;
-    second.node.housekeeper.expire().await.unwrap();
+    second.node.compactor.expire().await.unwrap();
     assert_eq!(packs(&share.path).len(), 2);
 
     first.set_clock(NOW + DAY);
-    first.node.housekeeper.expire().await.unwrap_err();
+    first.node.compactor.expire().await.unwrap_err();
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn a_disk_image_of_a_node_deletes_nothing_once_the_original_has_run_again(
         let share = Share::new();
         let flags = [("chunk_store", share.name())];
         let mut original = filled(&flags).await;
-        original.node.housekeeper.expire().await.unwrap();
+        original.node.compactor.expire().await.unwrap();
 
         // Nothing in the data directory says that it is a copy.
         let image = Testbed::new(NOW, &flags).await;
@@ -110,7 +110,7 @@ async fn a_disk_image_of_a_node_deletes_nothing_once_the_original_has_run_again(
         } else {
             original.set_clock(NOW + DAY / 24);
         }
-        original.node.housekeeper.expire().await.unwrap();
+        original.node.compactor.expire().await.unwrap();
 
         let image = restart_with(image, &[]).await;
         let error = run_move(&image).await.unwrap_err().to_string();
@@ -131,8 +131,8 @@ async fn a_node_that_takes_its_store_back_does_not_erase_the_lines_that_were_imp
     first.node.deletes.create("fake", r#"{app="a"} |= "secret""#, NOW - 1, NOW).await.unwrap();
     for days in 2..5 {
         first.set_clock(NOW + days * DAY);
-        Box::pin(first.node.housekeeper.expire()).await.unwrap();
-        Box::pin(first.node.housekeeper.erase(&first.node.ingester)).await.unwrap();
+        Box::pin(first.node.compactor.expire()).await.unwrap();
+        Box::pin(first.node.compactor.erase(&first.node.ingester)).await.unwrap();
     }
     assert_eq!(query(&first, NOW - 1).await, (1, String::new()));
 
@@ -141,7 +141,7 @@ async fn a_node_that_takes_its_store_back_does_not_erase_the_lines_that_were_imp
     second.push(&[(&[("app", "a")], NOW, "secret again".to_owned(), Vec::new())]).await;
     second.flush().await;
     let first = Box::pin(first.restart()).await;
-    first.node.housekeeper.reconcile().await.unwrap();
+    first.node.compactor.reconcile().await.unwrap();
     claim(&first).await;
 
     let (lines, warnings) = query(&first, NOW - 1).await;
@@ -163,8 +163,8 @@ async fn a_restored_node_does_not_take_a_store_that_an_older_release_left_unclai
     let (spare, report) = backup.restore(spare).await;
 
     assert!(report.warnings.concat().contains("grapevine store claim"), "{report:?}");
-    spare.node.housekeeper.expire().await.unwrap_err();
-    original.node.housekeeper.expire().await.unwrap();
+    spare.node.compactor.expire().await.unwrap_err();
+    original.node.compactor.expire().await.unwrap();
     assert_complete(&original).await;
 }
 
@@ -174,13 +174,13 @@ async fn packs_wait_in_the_spool_until_the_chunk_store_is_mounted_or_given_up() 
         let share = Share::new();
         let flags = [("chunk_store", share.name())];
         let bed = filled(&flags).await;
-        bed.node.housekeeper.expire().await.unwrap();
+        bed.node.compactor.expire().await.unwrap();
         share.unmount();
 
         let bed = restart_with(bed, &flags).await;
         bed.push(&[(&[("app", "a")], NOW, "new".to_owned(), Vec::new())]).await;
         bed.node.ingester.flush_all().await.unwrap_err();
-        bed.node.housekeeper.expire().await.unwrap_err();
+        bed.node.compactor.expire().await.unwrap_err();
         assert_eq!(problems(&bed), ["store_empty"]);
 
         if is_lost {
@@ -208,7 +208,7 @@ async fn a_reinstalled_node_finds_the_days_of_a_cold_store_that_is_mounted_late(
     std::fs::remove_dir_all(&cold.path).unwrap();
     cold.mount();
     run_move(&bed).await.unwrap();
-    bed.node.housekeeper.expiry().rebuilder.rebuild_indexes().await.unwrap();
+    bed.node.compactor.expiry().rebuilder.rebuild_indexes().await.unwrap();
 
     assert_eq!(query(&bed, NOW - 20 * DAY).await, (2, String::new()));
 }
@@ -225,7 +225,7 @@ async fn a_folder_that_cannot_be_listed_among_the_days_stops_neither_scans_nor_b
     assert!(bed.node.store.list("fake").await.is_err());
 
     assert_eq!(crate::packs::listing::sizes(&bed.node.store).await.unwrap().len(), 3);
-    bed.node.housekeeper.reconcile_day("2026-11-25".parse().unwrap()).await.unwrap();
+    bed.node.compactor.reconcile_day("2026-11-25".parse().unwrap()).await.unwrap();
     Share::new().back_up(&bed).await.unwrap();
 }
 

@@ -40,7 +40,7 @@ async fn old_days_move_and_return_when_the_setting_is_removed() {
 #[tokio::test]
 async fn a_full_disk_moves_days_early_and_evicts_none() {
     let (bed, cold) = tiered(&[("disk.size_max", "1B")]).await;
-    bed.node.housekeeper.evict_if_full().await.unwrap();
+    bed.node.compactor.evict_if_full().await.unwrap();
     assert_eq!(counts(&bed, &cold), (1, 2));
     let bed = bed.restart().await;
     bed.node.mover.prepare(&bed.node.config).await;
@@ -70,7 +70,7 @@ async fn only_queries_of_cold_days_warn_while_the_store_is_away() {
 async fn retention_deletes_cold_days() {
     let (bed, cold) = tiered(&[]).await;
     let bed = restart_with(bed, &[("cold.store", cold.name()), ("limits.retention_period", "8d")]).await;
-    bed.node.housekeeper.expire().await.unwrap();
+    bed.node.compactor.expire().await.unwrap();
     assert_eq!(counts(&bed, &cold), (2, 0));
 }
 
@@ -92,7 +92,7 @@ async fn retention_leaves_the_files_of_other_programs() {
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, "not a pack").unwrap();
     }
-    bed.node.housekeeper.expire().await.unwrap();
+    bed.node.compactor.expire().await.unwrap();
 
     assert!(!pack.exists());
     for file in &files {
@@ -108,8 +108,8 @@ async fn a_delete_request_is_done_only_when_the_cold_store_has_lost_the_lines() 
     let mut round = async || {
         now += 2 * DAY;
         bed.set_clock(now);
-        node.housekeeper.expire().await.unwrap();
-        Box::pin(node.housekeeper.erase(&node.ingester)).await.unwrap();
+        node.compactor.expire().await.unwrap();
+        Box::pin(node.compactor.erase(&node.ingester)).await.unwrap();
         bed.flush().await;
         node.deletes.is_done_here(&node.deletes.list("fake")[0])
     };
@@ -132,7 +132,7 @@ async fn the_scrub_finds_a_damaged_cold_pack_and_a_backup_repairs_it() {
     let pack = packs(&cold.path).remove(0);
     let intact = std::fs::read(&pack).unwrap();
     damage(&pack);
-    bed.node.housekeeper.scrub(true).await.unwrap_err();
+    bed.node.compactor.scrub(true).await.unwrap_err();
     await_damage(&bed, true).await;
     let (bed, report) = backup.restore(bed).await;
     assert_eq!((report.copied, report.replaced), (0, 1));
@@ -159,7 +159,7 @@ async fn a_lost_index_is_rebuilt_from_both_tiers() {
     }
     let bed = Testbed::open(dir, NOW, flags).await;
     bed.node.mover.prepare(&bed.node.config).await;
-    bed.node.housekeeper.prepare().await;
+    bed.node.compactor.prepare().await;
     assert_eq!(query(&bed, NOW - 20 * DAY).await.0, 6);
 }
 
@@ -173,7 +173,7 @@ async fn capacity_and_load_count_cold_days_separately() {
     // Both directories of this test are on one disk, where a move frees nothing.
     let growth = bed.get("/capacity", &[]).await[0]["growth"].take();
     assert!(growth["days"].as_array().unwrap().len() == 10 && growth["kept"].is_null(), "{growth}");
-    bed.node.housekeeper.expiry().budget.cold.lock().unwrap().as_mut().unwrap().is_same_disk = false;
+    bed.node.compactor.expiry().budget.cold.lock().unwrap().as_mut().unwrap().is_same_disk = false;
 
     let response = bed.get("/capacity", &[]).await;
     let du = std::process::Command::new("du")
@@ -197,7 +197,7 @@ async fn an_index_that_was_lost_while_the_store_was_away_still_warns_after_a_res
     std::fs::remove_dir_all(dir.path().join("index")).unwrap();
     let mut bed = Box::pin(Testbed::open(dir, NOW, flags)).await;
     for round in 0..2 {
-        bed.node.housekeeper.prepare().await;
+        bed.node.compactor.prepare().await;
         assert_ne!(query(&bed, NOW - 20 * DAY).await.1, "");
         bed.push(&[(&[("app", "a")], NOW, round.to_string(), Vec::new())]).await;
         bed.flush().await;
@@ -225,10 +225,10 @@ async fn a_delete_request_waits_for_a_cold_store_whose_index_is_lost() {
     cold.unmount();
     std::fs::remove_dir_all(dir.path().join("index")).unwrap();
     let bed = Box::pin(Testbed::open(dir, NOW, flags)).await;
-    bed.node.housekeeper.prepare().await;
+    bed.node.compactor.prepare().await;
     for days in 2..5 {
         bed.set_clock(NOW + days * DAY);
-        Box::pin(bed.node.housekeeper.erase(&bed.node.ingester)).await.unwrap();
+        Box::pin(bed.node.compactor.erase(&bed.node.ingester)).await.unwrap();
     }
     assert!(!bed.node.deletes.is_done_here(&bed.node.deletes.list("fake")[0]));
 }
@@ -241,7 +241,7 @@ async fn neither_retention_nor_a_move_deletes_in_the_cold_store_of_another_clust
     let error = run_move(&bed).await.unwrap_err().to_string();
     assert!(error.contains("belongs to the cluster"), "{error}");
     let bed = restart_with(bed, &[("cold.store", cold.name()), ("limits.retention_period", "8d")]).await;
-    bed.node.housekeeper.expire().await.unwrap();
+    bed.node.compactor.expire().await.unwrap();
     assert_eq!(counts(&bed, &cold), (2, 1));
 }
 
@@ -255,10 +255,10 @@ async fn the_folders_of_other_programs_are_neither_searched_nor_indexed() {
 
     let bed = bed.restart().await;
     run_move(&bed).await.unwrap();
-    bed.node.housekeeper.reconcile().await.unwrap();
+    bed.node.compactor.reconcile().await.unwrap();
     Share::new().back_up(&bed).await.unwrap();
 
-    assert_eq!(bed.node.housekeeper.stored_days().await.unwrap().len(), 3);
+    assert_eq!(bed.node.compactor.stored_days().await.unwrap().len(), 3);
     assert_complete(&bed).await;
 }
 
@@ -273,7 +273,7 @@ async fn each_deleted_file_is_counted_once_with_its_reason() {
     assert_eq!(deleted(&bed), r#"{reason="copied"} 1"#);
 
     let bed = restart_with(bed, &[("cold.store", cold.name()), ("limits.retention_period", "8d")]).await;
-    bed.node.housekeeper.expire().await.unwrap();
+    bed.node.compactor.expire().await.unwrap();
     assert_eq!(deleted(&bed), r#"{reason="expired"} 1"#);
 }
 

@@ -26,7 +26,7 @@ async fn an_unmounted_previous_store_is_named_and_not_reported_as_lost() {
     share.unmount();
     let bed = restart_with(bed, &[]).await;
     run_move(&bed).await.unwrap_err();
-    bed.node.housekeeper.reconcile().await.unwrap_err();
+    bed.node.compactor.reconcile().await.unwrap_err();
     let (_, warnings) = query(&bed, NOW - 20 * DAY).await;
     assert!(warnings.contains("2026-11-16") && warnings.contains(share.name()), "{warnings}");
     assert_eq!(problems(&bed), ["store_unavailable"]);
@@ -73,10 +73,10 @@ async fn an_unreachable_store_is_forgotten_without_an_index_only_if_it_was_never
             std::fs::remove_dir_all(dir.path().join("index")).unwrap();
         }
         let bed = Testbed::open(dir, NOW, Vec::new()).await;
-        bed.node.housekeeper.prepare().await;
+        bed.node.compactor.prepare().await;
         bed.push(&[(&[("app", "a")], NOW, "new".to_owned(), Vec::new())]).await;
         bed.flush().await;
-        bed.node.housekeeper.reconcile().await.unwrap_err();
+        bed.node.compactor.reconcile().await.unwrap_err();
         assert_eq!(run_move(&bed).await.is_err(), was_used);
     }
 }

@@ -87,9 +87,9 @@ async fn check(events: Vec<Event>) {
             }
             Event::FlushAndBuild => {
                 bed.flush().await;
-                bed.node.housekeeper.slice(0).await.unwrap();
+                bed.node.compactor.slice(0).await.unwrap();
             }
-            Event::Compact => bed.node.housekeeper.compact().await.unwrap(),
+            Event::Compact => bed.node.compactor.compact().await.unwrap(),
             Event::Delete => {
                 let params =
                     [("query", r#"{app="web"} |= "fatal""#), ("start", &(FIRST / SECOND).to_string())];

@@ -141,7 +141,7 @@ async fn a_value_with_any_punctuation_is_found_in_columns_as_in_lines() {
 
     let of_lines = results(r#"|= "user""#).await;
     bed.flush().await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
 
     assert!(!of_lines[0].as_array().unwrap().is_empty());
     assert_eq!(results("").await, of_lines);
@@ -207,7 +207,7 @@ async fn a_refresh_reuses_results_but_sees_late_lines_compaction_and_deletes() {
     bed.flush().await;
     check(&bed, &all, BY_STATUS).await;
     bed.set_clock(NOW + 3 * 86_400 * SECOND);
-    bed.node.housekeeper.compact().await.unwrap();
+    bed.node.compactor.compact().await.unwrap();
     check(&bed, &all, BY_STATUS).await;
     bed.node.deletes.create("fake", r#"{app="api"} |= "350,""#, 0, NOW).await.unwrap();
     all.retain(|line| !line.2.contains("350,"));
@@ -254,17 +254,17 @@ async fn columns_are_deleted_with_their_packs_and_when_they_have_no_room() {
     let (bed, _) = fill(Testbed::new(NOW, &[]).await).await;
     run(&bed, BY_STATUS, 0, "60").await;
     let built = column_files(&bed).len();
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     assert!(built > 0 && column_files(&bed).len() == built);
     bed.set_clock(NOW + 3 * 86_400 * SECOND);
-    bed.node.housekeeper.compact().await.unwrap();
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.compact().await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     assert_eq!(column_files(&bed).len(), 0, "the two packs were replaced by one");
     run(&bed, BY_STATUS, 0, "60").await;
     assert_eq!(column_files(&bed).len(), built / 2);
     let (dir, _) = bed.stop().await;
     let bed = Testbed::open(dir, NOW, vec![("disk.columns_percent".into(), "0".into())]).await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     assert_eq!(column_files(&bed).len(), 0);
 }
 
@@ -286,7 +286,7 @@ async fn with_large_packs(settings: &[(&str, &str)], packs: &[(i64, i64)]) -> (T
         bed.flush().await;
         all.extend(lines);
     }
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     (bed, all)
 }
 
@@ -350,7 +350,7 @@ async fn words_clients_and_messages_of_plain_text_are_counted_without_reading_it
     let all = Vec::from_iter((0..1200).map(|n| (0, START + n * SECOND / 2, line(n), Vec::new())));
     push(&bed, &all).await;
     bed.flush().await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
 
     for (search, needs_text) in [
         ("timeout", false),
@@ -377,7 +377,7 @@ async fn the_columns_of_the_previous_release_are_replaced_after_a_search_for_a_w
     std::fs::rename(current, former).unwrap();
 
     check(&bed, &all, &volume("status")).await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
 
     assert_eq!(BTreeSet::from_iter(column_files(&bed)), built);
     assert!(!reads_text(&bed, &volume("user")).await);
@@ -388,9 +388,9 @@ async fn evicted_columns_are_built_again_only_after_a_query_has_needed_one() {
     let (bed, _) = with_large_packs(&[], &[(0, 300)]).await;
     column_files(&bed).iter().for_each(|path| std::fs::remove_file(path).unwrap());
 
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     assert!(reads_text(&bed, BY_STATUS).await);
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     assert!(!reads_text(&bed, &volume("bytes>1")).await);
 }
 
@@ -410,7 +410,7 @@ async fn a_damaged_background_column_is_built_again() {
             check(&bed, &all, query).await;
         }
     }
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
 
     for query in &queries {
         assert!(!reads_text(&bed, query).await, "{query}");
@@ -432,7 +432,7 @@ async fn compaction_keeps_the_columns_of_the_chunks_that_it_does_not_merge() {
         all.dedup();
 
         bed.set_clock(NOW + 3 * 86_400 * SECOND);
-        bed.node.housekeeper.compact().await.unwrap();
+        bed.node.compactor.compact().await.unwrap();
 
         assert_eq!(bed.node.metrics.packs_merged.get(), 2);
         assert_eq!(reads_text(&bed, BY_STATUS).await, is_merged);
@@ -521,7 +521,7 @@ async fn the_first_query_finds_unflushed_lines_parsed_unless_the_setting_is_off(
         );
         push(&bed, &all).await;
         bed.seal_full_blocks();
-        bed.node.housekeeper.slice(0).await.unwrap();
+        bed.node.compactor.slice(0).await.unwrap();
 
         let parsed = text_bytes(&run(&bed, &volume("status>=500"), 0, "60").await);
         assert_eq!(parsed < 30_000, is_on, "{parsed}");
@@ -537,7 +537,7 @@ async fn a_pack_has_the_columns_that_its_blocks_had_before_the_flush() {
     assert!(reads_text(&bed, &volume("")).await);
 
     bed.flush().await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     let bed = bed.restart().await;
 
     for query in [volume(""), volume("status=500"), volume("").replace(r#"| __search__="""#, "")] {
@@ -551,11 +551,11 @@ async fn a_small_pack_gets_its_summaries_once_its_day_is_over() {
     let bed = Testbed::new(NOW, &[]).await;
     push(&bed, &wide_lines()[..400]).await;
     bed.flush().await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     assert_eq!(column_files(&bed), Vec::<PathBuf>::new());
 
     bed.set_clock(NOW + 86_400 * SECOND);
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     explains(&run(&bed, &volume(""), -2400, "3600").await, "blocks counted from summaries: 1");
 }
 

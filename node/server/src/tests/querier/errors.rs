@@ -143,7 +143,7 @@ async fn a_known_error_surges_unless_four_earlier_days_had_a_fifth_as_many() {
         assert_eq!(rows(&bed, "").await, ["surging shop: card <_> was declined", SHOP[0]], "{days}");
         burst(days * DAY, 7).await;
         bed.flush().await;
-        bed.node.housekeeper.slice(0).await.unwrap();
+        bed.node.compactor.slice(0).await.unwrap();
     }
     assert_eq!(rows(&bed, "").await, SHOP);
 }
@@ -297,7 +297,7 @@ async fn filled(settings: &[(&str, &str)]) -> (Testbed, Vec<(usize, i64, usize)>
 
     store(&bed, &lines).await;
     bed.flush().await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     (bed, lines)
 }
 
@@ -415,7 +415,7 @@ proptest! {
                     1 => bed.flush().await,
                     _ => {
                         bed.flush().await;
-                        bed.node.housekeeper.slice(0).await.unwrap();
+                        bed.node.compactor.slice(0).await.unwrap();
                     }
                 }
             }

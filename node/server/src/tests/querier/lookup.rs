@@ -87,7 +87,7 @@ async fn a_lookup_reads_one_chunk_with_or_without_bit_sliced_filters() {
     fill(&bed).await;
     assert_eq!(chunks_read(&bed).await, [STREAMS, STREAMS, STREAMS, 7, 6]);
     for filter_bytes_min in [u64::MAX, 0] {
-        bed.node.housekeeper.slice(filter_bytes_min).await.unwrap();
+        bed.node.compactor.slice(filter_bytes_min).await.unwrap();
         assert_eq!(chunks_read(&bed).await, [1; 5]);
     }
     assert_eq!(lookup(&bed, r#"| __any__="app-11""#).await.0.len() as u64, LINES);
@@ -97,22 +97,22 @@ async fn a_lookup_reads_one_chunk_with_or_without_bit_sliced_filters() {
 #[tokio::test]
 async fn value_and_escape_indexes_are_rebuilt_on_their_own_and_deleted_with_their_pack() {
     let bed = Testbed::new(NOW, &[]).await;
-    let housekeeper = &bed.node.housekeeper;
+    let compactor = &bed.node.compactor;
     fill(&bed).await;
-    housekeeper.slice(0).await.unwrap();
+    compactor.slice(0).await.unwrap();
     for (kind, without) in [("escapes", [STREAMS, STREAMS, 1, 1, 1]), ("values", [7, 7, 6, 7, 6])] {
         std::fs::write(&sidecars(&bed, kind)[0], "damaged").unwrap();
         assert_eq!(chunks_read(&bed).await, without, "{kind}");
-        housekeeper.slice(0).await.unwrap();
+        compactor.slice(0).await.unwrap();
         assert_eq!(chunks_read(&bed).await, [1; 5], "{kind}");
     }
     let before = ["escapes", "values"].map(|kind| (kind, sidecars(&bed, kind)));
     bed.push(&[(&[("app", "late")], START, "line".into(), Vec::new())]).await;
     bed.flush().await;
     bed.set_clock(NOW + DAY);
-    housekeeper.compact().await.unwrap();
+    compactor.compact().await.unwrap();
     bed.flush().await;
-    housekeeper.slice(0).await.unwrap();
+    compactor.slice(0).await.unwrap();
     for (kind, before) in before {
         assert!(sidecars(&bed, kind).len() == 1 && sidecars(&bed, kind) != before, "{kind}");
     }
@@ -202,7 +202,7 @@ async fn pruning_changes_no_result_of_generated_lookups() {
     let mut chunks = Vec::new();
     for filter_bytes_min in [None, Some(u64::MAX), Some(0)] {
         if let Some(bytes) = filter_bytes_min {
-            bed.node.housekeeper.slice(bytes).await.unwrap();
+            bed.node.compactor.slice(bytes).await.unwrap();
         }
         let mut total = 0;
         for (stages, expected) in &expected {
@@ -228,7 +228,7 @@ async fn a_delete_request_removes_a_value_from_lines_and_metadata() {
     assert_eq!(bed.call("POST", &with_params("/loki/api/v1/delete", &params), None).await.0, 204);
     assert_eq!(bed.lines(r#"{app="a"}"#, START, NOW).await, ["kept"]);
     bed.set_clock(NOW + 3 * DAY);
-    bed.node.housekeeper.erase(&bed.node.ingester).await.unwrap();
+    bed.node.compactor.erase(&bed.node.ingester).await.unwrap();
     assert_eq!(bed.node.metrics.packs_erased.get(), 1);
     assert_eq!(bed.lines(r#"{app="a"}"#, START, NOW).await, ["kept"]);
 }

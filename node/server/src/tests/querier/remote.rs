@@ -180,7 +180,7 @@ async fn a_lookup_by_value_fetches_only_the_chunk_that_has_it() {
     let flags = uncached();
     let bed = Testbed::open_over(tempfile::tempdir().unwrap(), NOW, flags, Some(store)).await;
     lookup::fill(&bed).await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     for (stream, filter) in
         [(3, "json | trace_id"), (4, "logfmt | trace_id"), (5, "trace_id"), (8, "__any__")]
     {
@@ -222,7 +222,7 @@ async fn the_read_cache_saves_requests_survives_damage_and_follows_its_limit() {
 
     let file = format!("data_dir = {:?}", bed.dir.path());
     bed.node.reload(&Config::load(&file, [], uncached()).unwrap()).unwrap();
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     assert!(requests().await > 0 && cached().is_none());
 }
 
@@ -250,7 +250,7 @@ async fn an_archived_day_is_reported_and_does_not_stop_the_rebuild_of_later_days
 
     let bed = Testbed::open_over(dir, NOW, flags, Some(store)).await;
     let count = async || {
-        bed.node.housekeeper.reconcile().await.unwrap();
+        bed.node.compactor.reconcile().await.unwrap();
         bed.get("/loki/api/v1/query", &[("query", r#"sum(count_over_time({app="a"}[5d]))"#)]).await
     };
     let partial = count().await;
@@ -268,7 +268,7 @@ async fn a_scan_of_the_store_needs_no_listing_for_each_day() {
     let (bed, counting) = with_days(20).await;
     counting.listings.store(0, Ordering::Relaxed);
 
-    bed.node.housekeeper.reconcile().await.unwrap();
+    bed.node.compactor.reconcile().await.unwrap();
     assert!((1..10).contains(&counting.listings.load(Ordering::Relaxed)), "{:?}", counting.listings);
 }
 
@@ -276,7 +276,7 @@ async fn a_scan_of_the_store_needs_no_listing_for_each_day() {
 async fn delete_round(bed: &Testbed, counting: &Counting) -> usize {
     bed.set_clock(NOW + 25 * 3600 * SECOND);
     counting.gets.store(0, Ordering::Relaxed);
-    bed.node.housekeeper.erase(&bed.node.ingester).await.unwrap();
+    bed.node.compactor.erase(&bed.node.ingester).await.unwrap();
     counting.gets.load(Ordering::Relaxed)
 }
 

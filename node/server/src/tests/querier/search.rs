@@ -30,7 +30,7 @@ async fn a_search_reads_only_the_chunks_with_its_text_in_a_line_a_label_or_metad
             let counted = bed.get("/loki/api/v1/query", &[("query", &count)]).await;
             assert_eq!(counted["data"]["result"][0]["value"][1], lines.to_string(), "{search}");
         }
-        bed.node.housekeeper.slice(0).await.unwrap();
+        bed.node.compactor.slice(0).await.unwrap();
     }
 }
 
@@ -87,7 +87,7 @@ async fn an_index_does_not_change_what_a_search_finds() {
         if state == "head" {
             bed.flush().await;
         } else {
-            bed.node.housekeeper.slice(0).await.unwrap();
+            bed.node.compactor.slice(0).await.unwrap();
         }
     }
 }

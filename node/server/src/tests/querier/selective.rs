@@ -145,13 +145,13 @@ async fn low_volume_streams_share_bloom_filters_after_compaction_and_deletion() 
     fill(&bed, QUIET).await;
     let looked_at = async || run_query(&bed, r#"|= "certificate expired""#, true).await.stats.streams;
     bed.set_clock(NOW + DAY);
-    bed.node.housekeeper.compact().await.unwrap();
+    bed.node.compactor.compact().await.unwrap();
     assert_eq!(bed.node.metrics.packs_merged.get(), 2);
     assert!(looked_at().await < 100, "merged");
     bed.flush().await;
     bed.node.deletes.create("fake", r#"{pod="14"}"#, 0, NOW).await.unwrap();
     bed.set_clock(NOW + 3 * DAY);
-    bed.node.housekeeper.erase(&bed.node.ingester).await.unwrap();
+    bed.node.compactor.erase(&bed.node.ingester).await.unwrap();
     assert_eq!(bed.node.metrics.packs_erased.get(), 1);
     assert!(looked_at().await < 100, "sifted");
 }
@@ -159,26 +159,26 @@ async fn low_volume_streams_share_bloom_filters_after_compaction_and_deletion() 
 #[tokio::test]
 async fn bit_sliced_filters_skip_chunks_change_no_result_and_follow_their_packs() {
     let bed = Testbed::new(NOW, &[]).await;
-    let (all, housekeeper) = (fill(&bed, 40).await, &bed.node.housekeeper);
+    let (all, compactor) = (fill(&bed, 40).await, &bed.node.compactor);
     let looked_at = async || run_query(&bed, r#"|= "certificate expired""#, true).await.stats.chunks;
     let folder = bed.dir.path().join(format!("index/{}/sliced", Day::of(NOW)));
     let files = || Vec::from_iter(std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()));
-    housekeeper.slice(1 << 20).await.unwrap();
+    compactor.slice(1 << 20).await.unwrap();
     assert_eq!(looked_at().await, 42);
-    housekeeper.slice(0).await.unwrap();
+    compactor.slice(0).await.unwrap();
     assert_eq!(looked_at().await, 1, "that of the pack which is too small");
     find_needles(&bed, &all).await;
 
     let before = files();
     std::fs::write(&before[0], "damaged").unwrap();
     assert_eq!(looked_at().await, 42);
-    housekeeper.slice(0).await.unwrap();
+    compactor.slice(0).await.unwrap();
     assert_eq!(looked_at().await, 1);
 
     bed.set_clock(NOW + DAY);
-    housekeeper.compact().await.unwrap();
+    compactor.compact().await.unwrap();
     bed.flush().await;
-    housekeeper.slice(0).await.unwrap();
+    compactor.slice(0).await.unwrap();
     assert!(files().len() == 1 && files() != before, "{:?}", files());
     assert_eq!(looked_at().await, 0);
     find_needles(&bed, &all).await;
@@ -187,7 +187,7 @@ async fn bit_sliced_filters_skip_chunks_change_no_result_and_follow_their_packs(
 #[tokio::test]
 async fn inverted_indexes_prune_chunks_for_short_terms_and_follow_their_packs() {
     let bed = Testbed::new(NOW, &[]).await;
-    let (mut all, housekeeper, mut random) = (BTreeSet::new(), &bed.node.housekeeper, Random(13));
+    let (mut all, compactor, mut random) = (BTreeSet::new(), &bed.node.compactor, Random(13));
     for (app, own) in [("a", "a gnu"), ("b", "order 917283"), ("c", ""), ("d", "")] {
         let labels = [("app", app)];
         let lines = (0..4 * BUSY_LINES).map(|n| line(n, &mut random)).chain([own.to_owned()]);
@@ -205,7 +205,7 @@ async fn inverted_indexes_prune_chunks_for_short_terms_and_follow_their_packs() 
         chunks
     };
     assert_eq!(looked_at().await, [4; 4]);
-    housekeeper.slice(u64::MAX).await.unwrap();
+    compactor.slice(u64::MAX).await.unwrap();
     assert_eq!(looked_at().await, [1, 1, 2, 0]);
     find_needles(&bed, &all).await;
 
@@ -214,16 +214,16 @@ async fn inverted_indexes_prune_chunks_for_short_terms_and_follow_their_packs() 
     let before = files();
     std::fs::write(&before[0], "damaged").unwrap();
     assert_eq!(looked_at().await, [4; 4]);
-    housekeeper.slice(u64::MAX).await.unwrap();
+    compactor.slice(u64::MAX).await.unwrap();
     assert_eq!(looked_at().await, [1, 1, 2, 0]);
 
     bed.push(&[(&[("app", "c")], START + 1, "an emu".into(), Vec::new())]).await;
     bed.flush().await;
     all.insert((START + 1, "an emu".into()));
     bed.set_clock(NOW + DAY);
-    housekeeper.compact().await.unwrap();
+    compactor.compact().await.unwrap();
     bed.flush().await;
-    housekeeper.slice(u64::MAX).await.unwrap();
+    compactor.slice(u64::MAX).await.unwrap();
     assert!(files().len() == 1 && files() != before, "{:?}", files());
     assert_eq!(looked_at().await, [1, 1, 2, 1]);
     find_needles(&bed, &all).await;
@@ -309,7 +309,7 @@ async fn a_parsed_label_filter_reads_only_chunks_that_may_match() {
     // First with each chunk's own Bloom filter, then with sidecars. Neither applies to the stream's own labels.
     for (is_sliced, looked_up) in [(false, [23; 3]), (true, [6, 23, 6])] {
         if is_sliced {
-            bed.node.housekeeper.slice(0).await.unwrap();
+            bed.node.compactor.slice(0).await.unwrap();
         }
         let found = [look("user").await, look("guest").await, look("app_extracted").await];
         assert_eq!(found.each_ref().map(|(apps, ..)| apps.as_str()), ["bcdvwx", "be", "bdvwx"]);

@@ -45,7 +45,7 @@ async fn log(bed: &Testbed, (label, value): (&str, &str), line: &str, times: imp
 /// A small pack gets its columns only once its day is over.
 async fn build_columns(bed: &Testbed) {
     bed.set_clock(NOW + 48 * HOUR);
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     bed.set_clock(NOW);
 }
 

@@ -39,7 +39,7 @@ async fn filled(settings: &[(&str, &str)]) -> (Testbed, Vec<Stored>) {
 
     push(&bed, &all).await;
     bed.flush().await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     (bed, all)
 }
 
@@ -92,7 +92,7 @@ async fn late_repeated_and_deleted_lines_are_counted_exactly() {
     push(&bed, &[vec![late], lines(100..449)].concat()).await;
     check(&bed, &all).await;
     bed.flush().await;
-    bed.node.housekeeper.slice(0).await.unwrap();
+    bed.node.compactor.slice(0).await.unwrap();
     check(&bed, &all).await;
 
     let start = (FIRST / SECOND).to_string();
@@ -116,7 +116,7 @@ async fn a_missing_or_damaged_summary_is_built_again() {
         }
 
         assert!(!check(&bed, &all).await.iter().any(|explained| uses_summaries(explained)));
-        bed.node.housekeeper.slice(0).await.unwrap();
+        bed.node.compactor.slice(0).await.unwrap();
         assert!(check(&bed, &all).await.iter().all(|explained| uses_summaries(explained)));
 
         let bundle = &bundles[0];

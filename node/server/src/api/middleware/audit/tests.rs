@@ -373,8 +373,8 @@ async fn the_trail_and_the_logs_expire_independently() {
         fill_day(&bed, NOW + 1, "two").await;
         for (days, expected) in [(0, (2, 2)), (3, after_three_days), (7, (0, 0))] {
             bed.set_clock(NOW + days * DAY);
-            bed.node.housekeeper.expire().await.unwrap();
-            bed.node.housekeeper.compact().await.unwrap();
+            bed.node.compactor.expire().await.unwrap();
+            bed.node.compactor.compact().await.unwrap();
             assert_eq!(counts(&bed).await, expected, "{logs} {audit} {days}");
         }
     }
@@ -393,7 +393,7 @@ async fn eviction_spares_the_trail_unless_it_takes_much_of_the_space() {
             fill_day(&bed, NOW + day * DAY, line).await;
         }
         for _ in 0..6 {
-            bed.node.housekeeper.evict_if_full().await.unwrap();
+            bed.node.compactor.evict_if_full().await.unwrap();
         }
         assert_eq!(counts(&bed).await, expected);
     }

@@ -24,7 +24,7 @@ async fn any_order_of_pushes_flushes_outages_and_restarts_copies_exactly_the_mat
                 0 => site.flush().await,
                 1 => hub.bed.flush().await,
                 2 | 3 => site.seal(),
-                4 => assert!(site.node.housekeeper.compact().await.is_ok()),
+                4 => assert!(site.node.compactor.compact().await.is_ok()),
                 5 => forwarding = Forwarding::new(&site, &hub, rules).await,
                 6 => forwarding.set_online(random.below(2) == 0),
                 _ => {
@@ -183,7 +183,7 @@ async fn lines_that_expire_while_the_site_is_offline_are_reported_and_their_curs
     site.flush().await;
     forwarding.settle().await;
     site.set_clock(NOW + 4 * DAY);
-    site.node.housekeeper.expire().await.unwrap();
+    site.node.compactor.expire().await.unwrap();
     let mut forwarding = Forwarding::new(&site, &hub, &rules).await;
     forwarding.settle().await;
     assert_eq!(forwarding.dropped("removed"), 3);

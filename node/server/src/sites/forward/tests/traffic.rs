@@ -55,7 +55,7 @@ async fn flushes_compaction_restarts_and_other_lines_cause_no_traffic() {
     push(&site, "b", numbered(NOW, 10)).await;
     site.flush().await;
     assert_eq!(forwarding.settle().await, Sent::default());
-    site.node.housekeeper.compact().await.unwrap();
+    site.node.compactor.compact().await.unwrap();
     drop(forwarding);
     let site = site.restart().await;
     assert_eq!(Forwarding::new(&site, &hub, &rules).await.settle().await, Sent::default());
