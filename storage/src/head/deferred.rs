@@ -39,7 +39,7 @@ pub struct PushFragment {
 /// A deferred push fragment and its origin.
 #[derive(Debug)]
 pub(super) struct DeferredFragment {
-    pub(super) parcel: PushFragment,
+    pub(super) fragment: PushFragment,
     wal: WalId,
     segment: SegmentRef,
     since: Duration,
@@ -47,9 +47,9 @@ pub(super) struct DeferredFragment {
 }
 
 impl DeferredFragment {
-    pub(super) fn new(parcel: PushFragment, source: Source<'_>) -> Self {
+    pub(super) fn new(fragment: PushFragment, source: Source<'_>) -> Self {
         let Source { wal, segment, now, push } = source;
-        DeferredFragment { parcel, wal, segment: segment.clone(), since: now, push }
+        DeferredFragment { fragment, wal, segment: segment.clone(), since: now, push }
     }
 
     pub(super) fn since(&self) -> Duration {
@@ -62,8 +62,8 @@ impl DeferredFragment {
 
     pub(super) fn origin(&self) -> Origin {
         let mut origin = Origin::default();
-        let last = self.parcel.before.entries + self.parcel.extent.entries as u32;
-        origin.note(&self.source(), Mark { entries: last, ..self.parcel.before });
+        let last = self.fragment.before.entries + self.fragment.extent.entries as u32;
+        origin.note(&self.source(), Mark { entries: last, ..self.fragment.before });
         origin
     }
 
@@ -95,9 +95,9 @@ pub(super) fn unpack<'a>(
     let mut full = Vec::new();
     let mut open = FullBlock::default();
     for waiting in deferred {
-        let mut mark = waiting.parcel.before;
+        let mut mark = waiting.fragment.before;
         let mut through = None;
-        waiting.parcel.push.visit(waiting.parcel.part, &mut |entry| {
+        waiting.fragment.push.visit(waiting.fragment.part, &mut |entry| {
             mark.entries += 1;
             loop {
                 match open.text.append(entry) {

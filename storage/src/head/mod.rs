@@ -127,11 +127,11 @@ impl Head {
     }
 
     /// Adds a push fragment without decoding it. Returns false if the head is retired.
-    pub fn park(&self, parcel: PushFragment, source: Source<'_>) -> bool {
+    pub fn park(&self, fragment: PushFragment, source: Source<'_>) -> bool {
         let mut state = self.state();
         if !state.retired {
             state.name(source.push);
-            state.deferred.push_back(Arc::new(DeferredFragment::new(parcel, source)));
+            state.deferred.push_back(Arc::new(DeferredFragment::new(fragment, source)));
         }
         !state.retired
     }
@@ -298,7 +298,7 @@ impl Head {
         let building: u64 = state.building_blocks.iter().map(stored_bytes).sum();
         let content_bytes = |text: &BlockText| text.text_bytes() + text.metadata().memory_bytes();
         let waiting: usize = state.full.iter().map(|block| content_bytes(&block.text)).sum();
-        let parked_bytes: u64 = state.deferred.iter().map(|deferred| deferred.parcel.bytes).sum();
+        let parked_bytes: u64 = state.deferred.iter().map(|deferred| deferred.fragment.bytes).sum();
         // Deferred fragments are in order of arrival, so the first is the oldest.
         let deferred = state.deferred.front();
         let open_bytes = (content_bytes(&state.open.text) + waiting) as u64 + parked_bytes;
@@ -324,7 +324,9 @@ impl Head {
     pub fn snapshot(&self, start: i64, end: i64) -> Snapshot {
         let overlaps = |first: i64, last: i64| first <= end && start <= last;
         let mut state = self.state();
-        if state.packed().any(|deferred| overlaps(deferred.parcel.extent.first, deferred.parcel.extent.last))
+        if state
+            .packed()
+            .any(|deferred| overlaps(deferred.fragment.extent.first, deferred.fragment.extent.last))
         {
             drop(state);
             state = self.unpacked();
@@ -349,7 +351,7 @@ impl Head {
         let mut extents: Vec<Vec<BlockExtent>> = state.kept().map(of_chunk).collect();
         let sealed = state.building_blocks.iter().map(BlockExtent::of_sealed);
         let texts = state.texts().filter_map(BlockExtent::of_text);
-        let deferred = state.packed().map(|deferred| deferred.parcel.extent);
+        let deferred = state.packed().map(|deferred| deferred.fragment.extent);
         let rest: Vec<BlockExtent> = sealed.chain(texts).chain(deferred).collect();
         if !rest.is_empty() {
             extents.push(rest);
@@ -363,7 +365,7 @@ impl Head {
         let blocks = state.kept().flat_map(|kept| &kept.chunk.blocks).chain(&state.building_blocks);
         let sealed = blocks.map(|block| (block.header().first, block.header().last));
         let deferred =
-            state.packed().map(|deferred| (deferred.parcel.extent.first, deferred.parcel.extent.last));
+            state.packed().map(|deferred| (deferred.fragment.extent.first, deferred.fragment.extent.last));
         sealed
             .chain(state.texts().filter_map(BlockText::time_range))
             .chain(deferred)

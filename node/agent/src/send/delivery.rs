@@ -19,9 +19,9 @@ use super::encoding::unpack;
 use super::holds::Scope;
 use super::lane::Lane;
 use super::outbox::{Addressing, Manifest};
-use super::parcel::{Contents, Parcel};
 use super::restamp::{self, ServerTime, TimeLimits};
 use super::retry::Retry;
+use super::sealed::{Contents, SealedBatch};
 use super::verdict::{Answer, Response};
 use crate::metrics::{BATCH_RETRIES, DROPPED_BYTES, DROPPED_ENTRIES, SENT_BYTES, SENT_ENTRIES};
 
@@ -44,20 +44,20 @@ const UNREADABLE: Loss = Loss {
 };
 
 /// Sends a batch, and returns the holds that its remaining lines wait for.
-pub(super) async fn deliver(lane: &Arc<Lane>, parcel: &Arc<Parcel>) -> BTreeSet<Scope> {
-    match try_deliver(lane, parcel).await {
+pub(super) async fn deliver(lane: &Arc<Lane>, sealed: &Arc<SealedBatch>) -> BTreeSet<Scope> {
+    match try_deliver(lane, sealed).await {
         Ok(scopes) => scopes,
         Err(reason) => {
-            let manifest = lane.with_parcel(parcel, |parcel, _| parcel.saved_manifest()).await;
+            let manifest = lane.with_sealed(sealed, |sealed, _| sealed.saved_manifest()).await;
             count_dropped(lane, &UNREADABLE, &manifest, &reason);
             BTreeSet::new()
         }
     }
 }
 
-async fn try_deliver(lane: &Arc<Lane>, parcel: &Arc<Parcel>) -> Result<BTreeSet<Scope>, String> {
+async fn try_deliver(lane: &Arc<Lane>, sealed: &Arc<SealedBatch>) -> Result<BTreeSet<Scope>, String> {
     let destination = &lane.destination;
-    let contents = lane.with_parcel(parcel, Parcel::load).await.map_err(|error| error.to_string())?;
+    let contents = lane.with_sealed(sealed, SealedBatch::load).await.map_err(|error| error.to_string())?;
     let Contents { manifest, packed, addressing } = contents;
     // All of its lines were skipped.
     if manifest.entries == 0 {
@@ -85,7 +85,7 @@ async fn try_deliver(lane: &Arc<Lane>, parcel: &Arc<Parcel>) -> Result<BTreeSet<
     let lines = lane.exec().run(move || body::decode(unpack(&packed)?.into())).await.ok_or("invalid body")?;
     let mut delivery = Delivery {
         lane,
-        parcel,
+        sealed,
         manifest,
         addressing,
         compression: lines.iter().map(Line::size).sum::<usize>() as f64 / bytes as f64,
@@ -110,7 +110,7 @@ async fn try_deliver(lane: &Arc<Lane>, parcel: &Arc<Parcel>) -> Result<BTreeSet<
 /// A decoded batch. Each request has a prefix of `lines`, whose length is called `count`.
 struct Delivery<'a> {
     lane: &'a Arc<Lane>,
-    parcel: &'a Arc<Parcel>,
+    sealed: &'a Arc<SealedBatch>,
     /// The manifest as it was last saved.
     manifest: Manifest,
     addressing: Option<Addressing>,
@@ -173,7 +173,7 @@ impl Delivery<'_> {
 
         let now = Instant::now();
         for run in body::runs(&std::mem::take(&mut self.lines)) {
-            match queue.holds.blocking(self.parcel.number, self.tenant(), &run[0].stream, now) {
+            match queue.holds.blocking(self.sealed.number, self.tenant(), &run[0].stream, now) {
                 Some(scope) => {
                     self.scopes.insert(scope);
                     self.held.extend_from_slice(run);
@@ -191,7 +191,7 @@ impl Delivery<'_> {
         let lines = body::runs(&self.lines).take(self.streams_max).flatten();
 
         let mut count: usize = 0;
-        for line in lines.take(self.parcel.lines_max.load(Ordering::Relaxed)) {
+        for line in lines.take(self.sealed.lines_max.load(Ordering::Relaxed)) {
             let Some(rest) = room.checked_sub(line.size()) else { break };
             room = rest;
             count += 1;
@@ -240,17 +240,17 @@ impl Delivery<'_> {
         }
 
         self.lines.drain(..count);
-        self.lane.queue().set_failure(self.parcel.number, None, Instant::now());
+        self.lane.queue().set_failure(self.sealed.number, None, Instant::now());
         self.failures = 0;
         self.retry = None;
         self.streams_max = self.streams_max.saturating_mul(2);
-        self.parcel.lines_max.fetch_max(2 * count, Ordering::Relaxed);
+        self.sealed.lines_max.fetch_max(2 * count, Ordering::Relaxed);
     }
 
     /// Holds a stream that is rejected on its own. The node accepts the quiet ones if a request has no others.
     fn handle_over_budget(&mut self, budget: u64, count: usize) {
         self.lane.destination.set_budget(budget);
-        self.lane.queue().set_failure(self.parcel.number, None, Instant::now());
+        self.lane.queue().set_failure(self.sealed.number, None, Instant::now());
 
         if self.narrow(count) {
             // With the small streams together at the front, few requests find the large ones.
@@ -266,7 +266,7 @@ impl Delivery<'_> {
         let jitter: f64 = rand::random_range(0.7..1.3);
         self.lane.queue().holds.handle_over_budget(
             scope,
-            self.parcel.number,
+            self.sealed.number,
             backoff,
             Instant::now(),
             jitter,
@@ -294,7 +294,7 @@ impl Delivery<'_> {
 
         let is_limited = matches!(response.answer, Answer::Limited(_));
         if is_limited && (was_held || self.failures >= ERRORS_MAX) {
-            self.parcel.lines_max.store(count.div_ceil(2), Ordering::Relaxed);
+            self.sealed.lines_max.store(count.div_ceil(2), Ordering::Relaxed);
         }
 
         let connection = self.lane.destination.connection();
@@ -332,7 +332,7 @@ impl Delivery<'_> {
         let backoff = self.lane.destination.connection().client.backoff;
         let scope = Scope::new(self.tenant(), stream);
         let wait =
-            self.lane.queue().holds.handle_rejected(scope, self.parcel.number, backoff, Instant::now());
+            self.lane.queue().holds.handle_rejected(scope, self.sealed.number, backoff, Instant::now());
 
         self.count_retry(stream, reason, wait);
     }
@@ -419,18 +419,18 @@ impl Delivery<'_> {
     async fn save(&mut self) {
         let lines = [&self.held[..], &self.lines[..]].concat();
         self.manifest = describe(&lines, &self.manifest);
-        self.lane.queue().update(self.parcel.number, &self.manifest);
+        self.lane.queue().update(self.sealed.number, &self.manifest);
 
         let manifest = self.manifest.clone();
         let addressing = self.addressing.clone();
         let encoding = self.lane.encoding();
-        let replace = move |parcel: &Parcel, storage: &_| {
-            parcel.replace(
+        let replace = move |sealed: &SealedBatch, storage: &_| {
+            sealed.replace(
                 Contents { manifest, packed: encoding.pack(&body::encode(&lines)), addressing },
                 storage,
             );
         };
-        self.lane.with_parcel(self.parcel, replace).await;
+        self.lane.with_sealed(self.sealed, replace).await;
         self.saved = Instant::now();
     }
 
@@ -445,7 +445,7 @@ impl Delivery<'_> {
 
         tracing::warn!(host, stream, %reason, wait_s = wait.as_secs_f64(), "failed to send a batch; retrying");
         self.lane.destination.metrics.add(&BATCH_RETRIES, &labels, 1.0);
-        self.lane.queue().set_failure(self.parcel.number, Some(reason), Instant::now());
+        self.lane.queue().set_failure(self.sealed.number, Some(reason), Instant::now());
     }
 }
 

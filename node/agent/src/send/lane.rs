@@ -21,10 +21,10 @@ use super::destination::{Connection, Destination};
 use super::encoding::Encoding;
 use super::holds::{HoldWatch, Scope};
 use super::outbox::{Addressing, Found, Outbox};
-use super::parcel::{Contents, Parcel, Storage};
 use super::queue::Queue;
 use super::restamp::is_history;
 use super::returning::Returning;
+use super::sealed::{Contents, SealedBatch, Storage};
 use super::store::Store;
 use super::time_ranges::TimeRanges;
 use crate::config::{Client, ClientLimits};
@@ -122,9 +122,9 @@ impl Lane {
         self.storage.outbox = Some(outbox);
 
         for (file, manifest) in found.waiting {
-            let parcel = Parcel::found(self.sealer().take_number(), (file, manifest.clone()));
-            let is_detached = manifest.lines.is_empty() && parcel.detach(&self.storage);
-            self.queue().push(Arc::new(parcel), &manifest, TimeRanges::default(), is_detached, None);
+            let sealed = SealedBatch::found(self.sealer().take_number(), (file, manifest.clone()));
+            let is_detached = manifest.lines.is_empty() && sealed.detach(&self.storage);
+            self.queue().push(Arc::new(sealed), &manifest, TimeRanges::default(), is_detached, None);
         }
         self
     }
@@ -220,14 +220,14 @@ impl Lane {
     }
 
     /// Calls a blocking method of a batch.
-    pub(super) async fn with_parcel<R: Send + 'static>(
+    pub(super) async fn with_sealed<R: Send + 'static>(
         self: &Arc<Self>,
-        parcel: &Arc<Parcel>,
-        work: impl FnOnce(&Parcel, &Storage) -> R + Send + 'static,
+        sealed: &Arc<SealedBatch>,
+        work: impl FnOnce(&SealedBatch, &Storage) -> R + Send + 'static,
     ) -> R {
-        let parcel = parcel.clone();
+        let sealed = sealed.clone();
 
-        self.blocking(move |lane| work(&parcel, &lane.storage)).await
+        self.blocking(move |lane| work(&sealed, &lane.storage)).await
     }
 
     /// Removes the lines that are already in a batch that was on disk at startup.
@@ -323,9 +323,9 @@ impl Lane {
     /// Returns the number of the next batch.
     fn detach_all_blocking(&self) -> u64 {
         let end = self.seal_all();
-        let attached: Vec<Arc<Parcel>> = self.queue().attached.values().cloned().collect();
-        for parcel in attached.into_iter().take_while(|parcel| parcel.detach(&self.storage)) {
-            self.queue().attached.remove(&parcel.number);
+        let attached: Vec<Arc<SealedBatch>> = self.queue().attached.values().cloned().collect();
+        for sealed in attached.into_iter().take_while(|sealed| sealed.detach(&self.storage)) {
+            self.queue().attached.remove(&sealed.number);
         }
 
         end
@@ -361,8 +361,8 @@ impl Lane {
         loop {
             let now = Instant::now();
             while sending.len() < self.window() {
-                let Some(parcel) = self.queue().pop(now) else { break };
-                sending.spawn(self.clone().send(parcel));
+                let Some(sealed) = self.queue().pop(now) else { break };
+                sending.spawn(self.clone().send(sealed));
             }
             self.progress.notify_waiters();
 
@@ -444,9 +444,9 @@ impl Lane {
             return;
         }
 
-        let parcel = Arc::new(Parcel::new(sealer.take_number(), contents, receipts, &self.storage));
-        let is_detached = self.spool.is_some() && parcel.detach(&self.storage);
-        self.queue().push(parcel, &manifest, ranges, is_detached, Some(Instant::now()));
+        let sealed = Arc::new(SealedBatch::new(sealer.take_number(), contents, receipts, &self.storage));
+        let is_detached = self.spool.is_some() && sealed.detach(&self.storage);
+        self.queue().push(sealed, &manifest, ranges, is_detached, Some(Instant::now()));
     }
 
     fn batch_bytes_max(&self) -> usize {
@@ -467,9 +467,9 @@ impl Lane {
     }
 
     /// Adds the lines of a batch that must wait for `scopes` to the held batch before it. Returns whether they fit.
-    fn append_to_held(&self, parcel: &Parcel, scopes: &BTreeSet<Scope>) -> bool {
-        let Some(earlier) = self.queue().take_held_before(parcel.number) else { return false };
-        let contents = parcel.load(&self.storage).ok();
+    fn append_to_held(&self, sealed: &SealedBatch, scopes: &BTreeSet<Scope>) -> bool {
+        let Some(earlier) = self.queue().take_held_before(sealed.number) else { return false };
+        let contents = sealed.load(&self.storage).ok();
         let joined = contents.and_then(|contents| earlier.append(&contents, THIN_BATCH_BYTES, &self.storage));
 
         let mut queue = self.queue();
@@ -481,27 +481,27 @@ impl Lane {
         joined.is_some()
     }
 
-    async fn send(self: Arc<Self>, parcel: Arc<Parcel>) {
-        let scopes = deliver(&self, &parcel).await;
+    async fn send(self: Arc<Self>, sealed: Arc<SealedBatch>) {
+        let scopes = deliver(&self, &sealed).await;
 
-        self.blocking(move |lane| lane.take_back(parcel, scopes)).await;
+        self.blocking(move |lane| lane.take_back(sealed, scopes)).await;
     }
 
     /// Finishes or holds a batch after an attempt.
-    fn take_back(&self, parcel: Arc<Parcel>, mut scopes: BTreeSet<Scope>) {
+    fn take_back(&self, sealed: Arc<SealedBatch>, mut scopes: BTreeSet<Scope>) {
         let has_many = self.queue().held.len() >= HELD_UNMERGED_MAX;
-        if !scopes.is_empty() && has_many && self.append_to_held(&parcel, &scopes) {
+        if !scopes.is_empty() && has_many && self.append_to_held(&sealed, &scopes) {
             scopes.clear();
         }
 
         let is_detached = if scopes.is_empty() {
-            parcel.finish(&self.storage);
+            sealed.finish(&self.storage);
             true
         } else {
-            parcel.detach(&self.storage)
+            sealed.detach(&self.storage)
         };
 
-        self.queue().handle_returned(parcel, &scopes, is_detached);
+        self.queue().handle_returned(sealed, &scopes, is_detached);
     }
 }
 

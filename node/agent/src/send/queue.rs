@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::holds::{Holds, Scope};
 use super::outbox::Manifest;
-use super::parcel::Parcel;
+use super::sealed::SealedBatch;
 use super::time_ranges::TimeRanges;
 use crate::host::lag::{Backlog, age};
 use crate::limits::BATCHES_WAITING_MAX;
@@ -39,14 +39,14 @@ struct Pending {
 /// The batches of one send queue, by number.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    pub(super) waiting: VecDeque<Arc<Parcel>>,
-    pub(super) held: BTreeMap<u64, Arc<Parcel>>,
+    pub(super) waiting: VecDeque<Arc<SealedBatch>>,
+    pub(super) held: BTreeMap<u64, Arc<SealedBatch>>,
     pub(super) holds: Holds,
     pending: BTreeMap<u64, Pending>,
     /// The batches that are in flight for the first time. After that, their holds keep the lines in order.
     first_attempts: BTreeMap<u64, TimeRanges>,
     /// The pending batches that are not detached.
-    pub(super) attached: BTreeMap<u64, Arc<Parcel>>,
+    pub(super) attached: BTreeMap<u64, Arc<SealedBatch>>,
     /// Whether the last batch that went in flight was a held one. The two kinds take turns.
     was_held: bool,
 }
@@ -54,20 +54,20 @@ pub(super) struct Queue {
 impl Queue {
     pub(super) fn push(
         &mut self,
-        parcel: Arc<Parcel>,
+        sealed: Arc<SealedBatch>,
         manifest: &Manifest,
         ranges: TimeRanges,
         is_detached: bool,
         queued: Option<Instant>,
     ) {
-        assert!(self.waiting.back().is_none_or(|last| last.number < parcel.number), "batches wait in order");
-        self.pending.insert(parcel.number, Pending { queued, ranges, ..Pending::default() });
-        self.update(parcel.number, manifest);
+        assert!(self.waiting.back().is_none_or(|last| last.number < sealed.number), "batches wait in order");
+        self.pending.insert(sealed.number, Pending { queued, ranges, ..Pending::default() });
+        self.update(sealed.number, manifest);
         if !is_detached {
-            self.attached.insert(parcel.number, parcel.clone());
+            self.attached.insert(sealed.number, sealed.clone());
         }
 
-        self.waiting.push_back(parcel);
+        self.waiting.push_back(sealed);
     }
 
     /// Records which lines a batch has now.
@@ -104,7 +104,7 @@ impl Queue {
     }
 
     /// Takes the batch to send next.
-    pub(super) fn pop(&mut self, now: Instant) -> Option<Arc<Parcel>> {
+    pub(super) fn pop(&mut self, now: Instant) -> Option<Arc<SealedBatch>> {
         let can_start = self.can_start_waiting();
         let has_turn = !self.was_held || !can_start;
         let attempt = self.next_attempt(now).filter(|(due, _)| has_turn && *due <= now);
@@ -125,12 +125,12 @@ impl Queue {
         })
     }
 
-    fn start_waiting(&mut self) -> Option<Arc<Parcel>> {
-        let parcel = self.waiting.pop_front()?;
-        let pending = self.pending.get_mut(&parcel.number).expect("a waiting batch is pending");
+    fn start_waiting(&mut self) -> Option<Arc<SealedBatch>> {
+        let sealed = self.waiting.pop_front()?;
+        let pending = self.pending.get_mut(&sealed.number).expect("a waiting batch is pending");
 
-        self.first_attempts.insert(parcel.number, std::mem::take(&mut pending.ranges));
-        Some(parcel)
+        self.first_attempts.insert(sealed.number, std::mem::take(&mut pending.ranges));
+        Some(sealed)
     }
 
     /// When the next held batch is due, and its number.
@@ -139,7 +139,7 @@ impl Queue {
     }
 
     /// Takes the pending batch before this one, if it is held.
-    pub(super) fn take_held_before(&mut self, number: u64) -> Option<Arc<Parcel>> {
+    pub(super) fn take_held_before(&mut self, number: u64) -> Option<Arc<SealedBatch>> {
         let (previous, _) = self.pending.range(..number).next_back()?;
 
         self.held.remove(previous)
@@ -148,11 +148,11 @@ impl Queue {
     /// Takes back a batch that was in flight. It is finished unless it waits for some holds.
     pub(super) fn handle_returned(
         &mut self,
-        parcel: Arc<Parcel>,
+        sealed: Arc<SealedBatch>,
         scopes: &BTreeSet<Scope>,
         is_detached: bool,
     ) {
-        let number = parcel.number;
+        let number = sealed.number;
         assert!(self.pending.contains_key(&number) && !self.held.contains_key(&number), "it was in flight");
 
         self.first_attempts.remove(&number);
@@ -163,7 +163,7 @@ impl Queue {
         if scopes.is_empty() {
             self.pending.remove(&number);
         } else {
-            self.held.insert(number, parcel);
+            self.held.insert(number, sealed);
         }
     }
 

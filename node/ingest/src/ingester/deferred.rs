@@ -65,7 +65,7 @@ impl DeferredPush {
     }
 
     /// Creates the fragment for one run of entries. `part` and `before` count the runs and entries that precede it.
-    pub fn parcel(
+    pub fn fragment(
         self: &Arc<Self>,
         batch: &PushBatch,
         run: &DayRun,

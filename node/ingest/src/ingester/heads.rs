@@ -95,8 +95,8 @@ impl Heads {
         for (part, (stream, run)) in (0..).zip(batch.runs()) {
             let key = HeadKey { tenant: tenant.clone(), day: run.day, id: stream.id() };
             let is_ours = packs(stream.id());
-            let parcel = || waiting.parcel(batch, &run, part, before);
-            before.entries = match self.park(&key, stream, is_ours, place, parcel) {
+            let fragment = || waiting.fragment(batch, &run, part, before);
+            before.entries = match self.park(&key, stream, is_ours, place, fragment) {
                 Some(entries) => before.entries + entries,
                 None => {
                     let place = (place, before.entries, Mark::default());
@@ -115,16 +115,16 @@ impl Heads {
         stream: &PushStream,
         is_ours: bool,
         LogPlace { wal, segment, now, push, .. }: LogPlace<'_>,
-        parcel: impl Fn() -> PushFragment,
+        fragment: impl Fn() -> PushFragment,
     ) -> Option<u32> {
         loop {
             let head = self.head(key, stream.labels());
             if is_ours && !head.has_parked() {
                 return None;
             }
-            let parcel = parcel();
-            let entries = parcel.extent.entries as u32;
-            if head.park(parcel, Source { wal, segment, now, push }) {
+            let fragment = fragment();
+            let entries = fragment.extent.entries as u32;
+            if head.park(fragment, Source { wal, segment, now, push }) {
                 return Some(entries);
             }
         }

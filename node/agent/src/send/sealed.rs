@@ -35,7 +35,7 @@ pub(super) struct Storage {
 
 /// A batch that is ready to be sent.
 #[derive(Debug)]
-pub(super) struct Parcel {
+pub(super) struct SealedBatch {
     /// Its place in the order of the queue.
     pub(super) number: u64,
     /// The maximum number of lines in a request. A rate limit may never admit all of them at once.
@@ -56,21 +56,21 @@ struct State {
     receipts: Receipts,
 }
 
-impl Parcel {
+impl SealedBatch {
     /// Saves a new batch. If that fails, the batch is still sent, because delaying lines is worse than duplicating them
     /// after a crash.
-    pub(super) fn new(number: u64, contents: Contents, receipts: Receipts, storage: &Storage) -> Parcel {
+    pub(super) fn new(number: u64, contents: Contents, receipts: Receipts, storage: &Storage) -> SealedBatch {
         let mut state = State { contents: Some(contents), receipts, ..State::default() };
         state.save(storage);
 
-        Parcel { number, lines_max: AtomicUsize::new(usize::MAX), state: Mutex::new(state) }
+        SealedBatch { number, lines_max: AtomicUsize::new(usize::MAX), state: Mutex::new(state) }
     }
 
     /// A batch that was on disk at startup.
-    pub(super) fn found(number: u64, file: (u64, Manifest)) -> Parcel {
+    pub(super) fn found(number: u64, file: (u64, Manifest)) -> SealedBatch {
         let state = State { file: Some(file), is_saved: true, is_awaited: true, ..State::default() };
 
-        Parcel { number, lines_max: AtomicUsize::new(usize::MAX), state: Mutex::new(state) }
+        SealedBatch { number, lines_max: AtomicUsize::new(usize::MAX), state: Mutex::new(state) }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
