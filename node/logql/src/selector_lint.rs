@@ -47,7 +47,7 @@ pub fn lint(matchers: &[Matcher], known: &KnownLabels, advice: fn(&str) -> Strin
 }
 
 /// The label that a warning of [`lint`] assumes no stream to have.
-pub fn doubted_label(finding: &Finding) -> Option<&str> {
+pub fn suspect_label(finding: &Finding) -> Option<&str> {
     Some(finding.message.strip_prefix(UNLESS)?.split_once('`')?.0)
 }
 

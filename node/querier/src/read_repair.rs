@@ -56,7 +56,7 @@ pub struct Moment {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unconfirmed {
     /// The item.
-    pub doubt: UnconfirmedItem,
+    pub item: UnconfirmedItem,
     /// A node that has the item.
     pub holder: NodeId,
 }

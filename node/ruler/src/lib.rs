@@ -20,7 +20,7 @@
 //! queue      notifications that wait to be delivered
 //! backlog    alerts that wait for an unreachable Alertmanager
 //! message    the text and payload of a notification, in each receiver's format
-//! doubts     lint warnings for rules that cannot fire
+//! lint       lint warnings for rules that cannot fire
 //! rehearse   backtesting: when a rule would have fired
 //! late       lines that arrive late
 //! replay     lines that pass a window again after the clock was set back
@@ -28,13 +28,13 @@
 //! ```
 
 pub mod backlog;
-pub mod doubts;
 pub mod evaluate;
 pub mod evidence;
 pub mod facts;
 pub mod group;
 pub mod history;
 pub mod late;
+pub mod lint;
 pub mod lww;
 pub mod message;
 pub mod monotone;

@@ -139,7 +139,7 @@ impl Liveness {
     }
 
     /// Whether a probe is overdue, but has not timed out yet.
-    pub fn is_doubtful(&self, peer: SocketAddr) -> bool {
+    pub fn is_overdue(&self, peer: SocketAddr) -> bool {
         let peer_state = self.peer_state(peer);
         let is_overdue =
             lock(&peer_state.probed_at).is_some_and(|probed_at| probed_at.elapsed() >= PROBE_INTERVAL);
@@ -148,7 +148,7 @@ impl Liveness {
 
     /// Whether a node is unresponsive. If a probe is overdue, this waits for its outcome.
     pub async fn proves_unresponsive(self: &Arc<Self>, peer: SocketAddr) -> bool {
-        self.is_silent(peer) || self.is_doubtful(peer) && self.run_probe(peer).await.is_some()
+        self.is_silent(peer) || self.is_overdue(peer) && self.run_probe(peer).await.is_some()
     }
 
     /// Like [`Self::run_probe`], but also probes all other nodes once this probe is overdue. A partition cuts off several

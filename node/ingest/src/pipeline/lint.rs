@@ -6,7 +6,7 @@ use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_logql::level::LEVEL_LABEL;
 use grapevine_logql::parse::parse_matchers;
-use grapevine_logql::selector_lint::{Finding, doubted_label, lint};
+use grapevine_logql::selector_lint::{Finding, lint, suspect_label};
 
 use super::{Pipeline, PipelineFile};
 
@@ -61,7 +61,7 @@ pub fn guesses(limits: &TenantLimits, file: Option<&PipelineFile>) -> Vec<Guess>
 
     visit(limits, file, |setting, place, finding| {
         let message = format!("{place}: {}", finding.message);
-        all.extend(doubted_label(finding).map(|label| Guess {
+        all.extend(suspect_label(finding).map(|label| Guess {
             label: label.to_owned(),
             setting: setting.to_owned(),
             message,

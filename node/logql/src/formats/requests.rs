@@ -38,10 +38,10 @@ pub(super) fn first_start(text: &[u8]) -> Option<usize> {
     let start = starts(text).next()?;
     let mut words = text[..start].split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).peekable();
 
-    let is_in_doubt = words.next().is_some_and(is_address)
+    let is_ambiguous = words.next().is_some_and(is_address)
         && words.peek().is_some()
         && words.all(|word| !word.ends_with(b":"));
-    Some(if is_in_doubt { 0 } else { start })
+    Some(if is_ambiguous { 0 } else { start })
 }
 
 pub(super) fn is_address(word: &[u8]) -> bool {

@@ -85,9 +85,9 @@ impl Judged {
             Class::Warning => 2.5,
             Class::Presence | Class::Error => 3.0,
         };
-        let doubt =
+        let discount =
             1.0 + also_at.len() as f64 / 2.0 + if score < SCORE_MIN { 4.0 * background.novelty } else { 0.0 };
-        let weight = importance * (3.0 + score.max(0.0).ln_1p()) / doubt;
+        let weight = importance * (3.0 + score.max(0.0).ln_1p()) / discount;
 
         let began = began(&finding, timeline);
 

@@ -211,9 +211,9 @@ impl ShardReader {
 
 /// The number of pushes that the shard's replica may be missing.
 fn pushes(context: &SubqueryContext) -> usize {
-    let doubts = context.unconfirmed.iter().map(|one| one.doubt);
-    doubts
-        .filter(|doubt| matches!(doubt, UnconfirmedItem::Push(_) | UnconfirmedItem::Beyond(_)))
+    let items = context.unconfirmed.iter().map(|one| one.item);
+    items
+        .filter(|item| matches!(item, UnconfirmedItem::Push(_) | UnconfirmedItem::Beyond(_)))
         .collect::<BTreeSet<_>>()
         .len()
 }

@@ -58,7 +58,7 @@ impl Standby {
             sleep(CHECK_INTERVAL).await;
             let (view, mut tokens) = (neighbours.view(), Vec::new());
             for (reader, share) in spread.assign(&TokenRangeSet::all()).readers {
-                if view.peer(&reader).is_some_and(|peer| liveness.is_doubtful(peer.address)) {
+                if view.peer(&reader).is_some_and(|peer| liveness.is_overdue(peer.address)) {
                     tokens
                         .extend(spread.pass_over(&reader, &share).map(|_| share.arcs()).unwrap_or_default());
                 }

@@ -142,24 +142,24 @@ enum WireUnconfirmed {
 }
 
 fn sent(unconfirmed: &Unconfirmed) -> (WireUnconfirmed, String) {
-    let doubt = match unconfirmed.doubt {
+    let item = match unconfirmed.item {
         UnconfirmedItem::Push(push) => WireUnconfirmed::Push(push),
         UnconfirmedItem::Beyond(push) => WireUnconfirmed::Beyond(push),
         UnconfirmedItem::Packs(day) => WireUnconfirmed::Packs(day.0),
         UnconfirmedItem::Before(moment) => WireUnconfirmed::Before(moment),
     };
-    (doubt, unconfirmed.holder.to_string())
+    (item, unconfirmed.holder.to_string())
 }
 
-fn received((doubt, holder): &(WireUnconfirmed, String)) -> Result<Unconfirmed, MessageError> {
+fn received((item, holder): &(WireUnconfirmed, String)) -> Result<Unconfirmed, MessageError> {
     let holder = holder.parse().map_err(|error: InvalidName| MessageError::Malformed(error.to_string()))?;
-    let doubt = match doubt {
+    let item = match item {
         WireUnconfirmed::Push(push) => UnconfirmedItem::Push(*push),
         WireUnconfirmed::Beyond(push) => UnconfirmedItem::Beyond(*push),
         WireUnconfirmed::Packs(day) => UnconfirmedItem::Packs(Day(*day)),
         WireUnconfirmed::Before(moment) => UnconfirmedItem::Before(*moment),
     };
-    Ok(Unconfirmed { doubt, holder })
+    Ok(Unconfirmed { item, holder })
 }
 
 #[cfg(test)]
@@ -193,8 +193,8 @@ mod tests {
         let context = QueryContext { tenants, levels, limits: EvalLimits::DEFAULT, timeout, explain: true };
         let share = TokenRangeSet::of([TokenRange { first: Token(5), last: Token(9) }]);
         let push = PushId { origin: u64::MAX, sequence: 3 };
-        let doubt = UnconfirmedItem::Push(push);
-        let unconfirmed = vec![Unconfirmed { doubt, holder: "n1".parse().unwrap() }].into();
+        let item = UnconfirmedItem::Push(push);
+        let unconfirmed = vec![Unconfirmed { item, holder: "n1".parse().unwrap() }].into();
         SubqueryContext { query: Arc::new(context), share, now: -1, unconfirmed }
     }
 

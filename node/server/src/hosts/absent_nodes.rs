@@ -28,7 +28,7 @@ struct Absence {
 }
 
 /// Why a host that seems silent may not be.
-pub(super) struct Doubt<'a> {
+pub(super) struct AbsentNode<'a> {
     pub(super) node: &'a str,
     /// Whether it is too early for an alert.
     pub(super) is_recent: bool,
@@ -59,7 +59,12 @@ impl AbsentNodes {
     }
 
     /// Finds a node that went away after a host's last contact, and before the host counted as silent.
-    pub(super) fn doubt(&self, contact: i64, silent_after: u64, listening: i64) -> Option<Doubt<'_>> {
+    pub(super) fn possible_cause(
+        &self,
+        contact: i64,
+        silent_after: u64,
+        listening: i64,
+    ) -> Option<AbsentNode<'_>> {
         let silent_from = contact.saturating_add_unsigned(silent_after.max(NOTICE_SECONDS));
         let explains = |absence: &Absence| {
             contact <= absence.since + RELAY_SECONDS && (absence.is_inherited || absence.since <= silent_from)
@@ -72,7 +77,7 @@ impl AbsentNodes {
             .max_by_key(|(_, absence)| absence.since)?;
         let is_recent = absence.since <= silent_from && listening - absence.since < PATIENCE_SECONDS;
 
-        Some(Doubt { node, is_recent })
+        Some(AbsentNode { node, is_recent })
     }
 }
 
@@ -95,14 +100,15 @@ mod tests {
     use super::AbsentNodes;
 
     #[test]
-    fn only_hosts_that_vanish_with_a_node_are_doubted_and_not_forever() {
+    fn only_hosts_that_vanish_with_a_node_are_attributed_to_it_and_not_forever() {
         let mut absent = AbsentNodes::default();
         absent.update(["b".to_owned()].into(), 1000, 1000, false);
-        let doubt = |contact: i64, now: i64| absent.doubt(contact, 90, now).map(|doubt| doubt.is_recent);
+        let absence =
+            |contact: i64, now: i64| absent.possible_cause(contact, 90, now).map(|absence| absence.is_recent);
 
-        assert_eq!([doubt(960, 1100), doubt(960, 1700)], [Some(true), Some(false)]);
+        assert_eq!([absence(960, 1100), absence(960, 1700)], [Some(true), Some(false)]);
         assert_eq!(
-            [doubt(800, 1100), doubt(1030, 1200)],
+            [absence(800, 1100), absence(1030, 1200)],
             [None, None],
             "it was silent before, or heard since"
         );
@@ -113,8 +119,8 @@ mod tests {
         assert!(absent.is_empty());
 
         absent.update(["b".to_owned()].into(), 0, 0, true);
-        assert!(!absent.doubt(-5000, 90, 100).unwrap().is_recent, "a restart postpones no alert");
+        assert!(!absent.possible_cause(-5000, 90, 100).unwrap().is_recent, "a restart postpones no alert");
         absent.update([].into(), 5, 0, true);
-        assert!(absent.doubt(-5000, 90, 100).is_none(), "the nodes have merely started together");
+        assert!(absent.possible_cause(-5000, 90, 100).is_none(), "the nodes have merely started together");
     }
 }

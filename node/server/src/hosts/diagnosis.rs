@@ -240,12 +240,14 @@ impl<'a> Host<'a> {
         };
         let is_stopped = self.seen.health.is_stopping;
         let is_rejected = is_later(Event::Rejected, 0);
-        let doubt = self.absent_nodes.doubt(contact.listening, self.silent_after(), self.now.listening);
-        let doubt = doubt.filter(|_| !is_stopped && !is_rejected);
+        let absence =
+            self.absent_nodes.possible_cause(contact.listening, self.silent_after(), self.now.listening);
+        let absence = absence.filter(|_| !is_stopped && !is_rejected);
         let unreachable: String;
-        let cause = if let Some(doubt) = &doubt {
+        let cause = if let Some(absence) = &absence {
             fix = "grapevine doctor # check the nodes first, and then the host";
-            unreachable = format!("it may be sending to node `{}`, which this node cannot reach", doubt.node);
+            unreachable =
+                format!("it may be sending to node `{}`, which this node cannot reach", absence.node);
             unreachable.as_str()
         } else if is_rejected {
             fix = "grapevine host invite NAME # and join again on the host";
@@ -267,7 +269,7 @@ impl<'a> Host<'a> {
             || is_stopped && !is_rejected && self.retire_after().is_some()
         {
             Urgency::Note
-        } else if doubt.is_some_and(|doubt| doubt.is_recent) {
+        } else if absence.is_some_and(|absence| absence.is_recent) {
             Urgency::Warning
         } else {
             Urgency::Alert

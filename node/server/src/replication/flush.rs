@@ -143,23 +143,24 @@ impl AntiEntropy {
         let mut wanted: Option<BTreeSet<PushId>> = None;
         loop {
             let placement = self.owners.placement();
-            let mut doubts = self.doubts(&placement).await;
+            let mut unconfirmed = self.unconfirmed(&placement).await;
             let skipped = skipped();
-            doubts.retain(|member, _| placement.is_live(member) && !skipped.contains(member));
+            unconfirmed.retain(|member, _| placement.is_live(member) && !skipped.contains(member));
             // Later pushes were not acknowledged before the flush began.
-            let wanted = wanted.get_or_insert_with(|| doubts.values().flat_map(|d| d.pushes()).collect());
-            doubts.values_mut().for_each(|doubts| doubts.keep(wanted));
-            doubts.retain(|_, doubts| !doubts.is_empty());
-            if doubts.is_empty() {
+            let wanted =
+                wanted.get_or_insert_with(|| unconfirmed.values().flat_map(|d| d.pushes()).collect());
+            unconfirmed.values_mut().for_each(|unconfirmed| unconfirmed.keep(wanted));
+            unconfirmed.retain(|_, unconfirmed| !unconfirmed.is_empty());
+            if unconfirmed.is_empty() {
                 return Ok(());
             }
             if Instant::now() >= give_up {
-                let members: Vec<String> = doubts.keys().map(ToString::to_string).collect();
+                let members: Vec<String> = unconfirmed.keys().map(ToString::to_string).collect();
                 bail!("timed out sending missing pushes to `{}`", members.join("`, `"));
             }
             for peer in placement.live_peers() {
-                if let Some(doubts) = doubts.remove(&peer.id)
-                    && let Err(error) = self.repair_peer(placement.ring().hash(), peer, doubts).await
+                if let Some(unconfirmed) = unconfirmed.remove(&peer.id)
+                    && let Err(error) = self.repair_peer(placement.ring().hash(), peer, unconfirmed).await
                 {
                     tracing::debug!(peer = %peer.id, %error, "failed to send missing pushes to a replica");
                 }

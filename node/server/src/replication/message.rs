@@ -167,7 +167,7 @@ pub struct UnconfirmedResponse {
 /// The response to [`UNCONFIRMED_TIMED`](grapevine_cluster::rpc::methods::UNCONFIRMED_TIMED).
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct TimedUnconfirmedResponse {
-    pub(crate) doubtful: UnconfirmedResponse,
+    pub(crate) listed: UnconfirmedResponse,
     /// Microseconds since the node's last handoff; see [`super::read_repair::handoff`].
     pub(crate) handoff_age_us: u64,
 }

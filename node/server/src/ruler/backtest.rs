@@ -11,9 +11,9 @@ use grapevine_logql::series::{QueryValue, Series};
 use grapevine_querier::QueryContext;
 use grapevine_querier::response::result::Value;
 use grapevine_ruler::Labels;
-use grapevine_ruler::doubts::doubts;
 use grapevine_ruler::evaluate::{Alert, Alerts, Sample, evaluate};
 use grapevine_ruler::group::{Group, Rule};
+use grapevine_ruler::lint::lint;
 use grapevine_ruler::promql::mend;
 use grapevine_ruler::recorded::{LABEL, spelt_out};
 use grapevine_ruler::rehearse::{Rehearsal, TOLD_MAX, rehearse};
@@ -41,7 +41,7 @@ pub struct Trial {
     /// The evaluation error; empty if there was none.
     pub problem: String,
     /// Lint warnings: why it cannot fire or is unlikely to, and the fix.
-    pub doubts: Vec<String>,
+    pub warnings: Vec<String>,
     /// When it would have fired.
     pub rehearsal: Rehearsal,
     /// Whether any query returned a partial result.
@@ -50,13 +50,13 @@ pub struct Trial {
 
 impl Ruler {
     /// The lint warnings for a rule, based on the rule itself and on this node's configuration.
-    pub fn doubts(&self, tenant: &str, group: &Group, rule: &Rule) -> Vec<String> {
+    pub fn lint(&self, tenant: &str, group: &Group, rule: &Rule) -> Vec<String> {
         let expr = self.parts.rules.parse(tenant, &rule.expr);
         expr.map(|expr| self.lint_warnings((group, rule), &expr)).unwrap_or_default()
     }
 
     fn lint_warnings(&self, (group, rule): (&Group, &Rule), expr: &Expr) -> Vec<String> {
-        let mut found = doubts(group, rule, expr, self.interval(group));
+        let mut found = lint(group, rule, expr, self.interval(group));
         if !rule.alert.is_empty() && !self.has_listeners() {
             found.push(NO_RECEIVERS_WARNING.into());
         }
@@ -80,7 +80,7 @@ impl Ruler {
                 return Trial { problem: format!("{error}{fix}"), ..Trial::default() };
             }
         };
-        let mut trial = Trial { doubts: self.lint_warnings((group, rule), &expr), ..Trial::default() };
+        let mut trial = Trial { warnings: self.lint_warnings((group, rule), &expr), ..Trial::default() };
         let context = QueryContext::of(&self.parts.limits, &[Arc::from(tenant)]);
         for log in log_queries(&expr) {
             // A recorded series may not exist until its rule has run.
@@ -88,7 +88,7 @@ impl Ruler {
                 continue;
             }
             let missing = self.missing(&context, log, TimeRange { first: from, last: to }).await;
-            trial.doubts.extend(missing.filter(|missing| !trial.doubts.contains(missing)));
+            trial.warnings.extend(missing.filter(|missing| !trial.warnings.contains(missing)));
         }
         if rule.alert.is_empty() {
             return trial;
@@ -111,7 +111,9 @@ impl Ruler {
             }
             Err(problem) => return Trial { problem, ..trial },
         };
-        trial.doubts.extend(Box::pin(self.unused_grouping(&context, &expr, &series, (from, to, step))).await);
+        trial
+            .warnings
+            .extend(Box::pin(self.unused_grouping(&context, &expr, &series, (from, to, step))).await);
         match self.replay((group, rule), series, (from, to, step)).await {
             Ok(rehearsal) => trial.rehearsal = rehearsal,
             Err(problem) => return Trial { problem, ..trial },

@@ -137,7 +137,7 @@ impl Ruler {
             }
         }
         state.remove_repeats(expr, at);
-        self.doubt(name, (group, rule), state, expr, at).await;
+        self.log_lint_warnings(name, (group, rule), state, expr, at).await;
         if missing.is_empty() { Ok(Vec::new()) } else { Err(EvaluationError::unsure(&warnings)) }
     }
 
@@ -149,7 +149,7 @@ impl Ruler {
     }
 
     /// Logs why a rule may never fire: on its first evaluation, and periodically while it has no alerts.
-    async fn doubt(
+    async fn log_lint_warnings(
         &self,
         name: &Name,
         (group, rule): (&Group, &Rule),
@@ -158,9 +158,11 @@ impl Ruler {
         at: i64,
     ) {
         let mut found =
-            if state.evaluated_at == 0 { self.doubts(&name.tenant, group, rule) } else { Vec::new() };
+            if state.evaluated_at == 0 { self.lint(&name.tenant, group, rule) } else { Vec::new() };
         // The warning about missing receivers is logged once, not for each rule.
-        found.retain(|doubt| doubt != NO_RECEIVERS_WARNING || !self.complained.swap(true, Ordering::Relaxed));
+        found.retain(|warning| {
+            warning != NO_RECEIVERS_WARNING || !self.complained.swap(true, Ordering::Relaxed)
+        });
         if !state.alerts.is_empty() {
             state.missing.clear();
         } else if state.missing_at.saturating_add(STREAM_CHECK_INTERVAL) <= at {
@@ -176,9 +178,9 @@ impl Ruler {
             }
             (state.missing, state.missing_at) = (missing, at);
         }
-        for doubt in found {
+        for warning in found {
             let group = format!("{};{}", name.namespace, name.group);
-            tracing::warn!(rule = rule.alert, group, doubt, "an alerting rule may never fire or notify");
+            tracing::warn!(rule = rule.alert, group, warning, "an alerting rule may never fire or notify");
         }
     }
 

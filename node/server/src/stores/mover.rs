@@ -148,7 +148,7 @@ impl Mover {
         let rhythm = if storage.store.tiers().is_empty() { IDLE } else { ROUNDS };
         let watch = async {
             let mut due = Instant::now();
-            let mut doubts: u32 = 0;
+            let mut suspect_checks: u32 = 0;
             let mut claims = self.published_claims();
             while !storage.store.tiers().is_empty() {
                 sleep(INTERVAL).await;
@@ -157,7 +157,7 @@ impl Mover {
                     Instant::now() >= due || has_new_claims || self.cold.differs_from_others(&self.transfers);
                 due = if is_due { Instant::now() + PROBE_INTERVAL } else { due };
                 Box::pin(self.check(&config(), is_due)).await;
-                doubts = self.follow_doubts(doubts).await;
+                suspect_checks = self.check_mount_point(suspect_checks).await;
             }
         };
         let follow_evictions = async {
@@ -182,25 +182,25 @@ impl Mover {
 
     /// Makes queries warn while the cold store may be a mount point, and until the share has been scanned. Pack sync does not
     /// find the packs whose replicas all have new disks. Takes and returns the number of such checks in a row.
-    async fn follow_doubts(&self, doubts: u32) -> u32 {
+    async fn check_mount_point(&self, suspect_checks: u32) -> u32 {
         /// New nodes can write their markers at the same time, and need a moment to agree.
-        const DOUBTS_MAX: u32 = 2;
+        const SUSPECT_CHECKS_MAX: u32 = 2;
 
         let rebuilder = &self.expiry.rebuilder;
-        let is_doubtful = self.cold.may_be_mount_point(&self.transfers);
-        if doubts >= DOUBTS_MAX {
+        let is_suspect = self.cold.may_be_mount_point(&self.transfers);
+        if suspect_checks >= SUSPECT_CHECKS_MAX {
             if let Err(error) = rebuilder.require_scan().await {
                 tracing::info!(
                     error = format!("{error:#}"),
                     "failed to record that the cold store needs a scan"
                 );
             }
-            if !is_doubtful {
+            if !is_suspect {
                 rebuilder.reconciling.retry();
             }
         }
 
-        if is_doubtful { doubts.saturating_add(1) } else { 0 }
+        if is_suspect { suspect_checks.saturating_add(1) } else { 0 }
     }
 
     /// Probes the stores that are suspended, or all.

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_logql::quantity::{format_prometheus_duration, parse_prometheus_duration};
 use grapevine_logql::search::notes::Note;
-use grapevine_ruler::doubts::is_guess;
+use grapevine_ruler::lint::is_guess;
 use jiff::tz::TimeZone;
 use serde::Deserialize;
 
@@ -59,7 +59,8 @@ struct Tried {
     alert: String,
     record: String,
     error: String,
-    doubts: Vec<String>,
+    #[serde(rename = "doubts")]
+    warnings: Vec<String>,
     notes: Vec<Note>,
     times: usize,
     incomplete: bool,
@@ -121,7 +122,8 @@ fn backtest_length(since: String, now: i64, zone: &TimeZone) -> Result<String> {
 }
 
 fn exit_code(answer: &Answer) -> Exit {
-    let is_well = |rule: &Tried| rule.error.is_empty() && rule.doubts.iter().all(|doubt| is_guess(doubt));
+    let is_well =
+        |rule: &Tried| rule.error.is_empty() && rule.warnings.iter().all(|warning| is_guess(warning));
 
     if !answer.complaints.is_empty() || !answer.rules.iter().all(is_well) {
         Exit::Failed
@@ -140,12 +142,13 @@ fn report(answer: &Answer, since: &str, destination: Destination) -> String {
     }
     // A warning that applies to all alerts is printed once.
     let mut alerts = answer.rules.iter().filter(|rule| !rule.alert.is_empty());
-    let first = alerts.next().filter(|_| answer.rules.len() > 1).map_or(&[][..], |rule| &rule.doubts[..]);
+    let first = alerts.next().filter(|_| answer.rules.len() > 1).map_or(&[][..], |rule| &rule.warnings[..]);
     let others: Vec<&Tried> = alerts.collect();
-    let of_all = |doubt: &String| !others.is_empty() && others.iter().all(|rule| rule.doubts.contains(doubt));
-    let common: Vec<&String> = first.iter().filter(|doubt| of_all(doubt)).collect();
-    for doubt in &common {
-        rows.push(format!("all alerts: {doubt}"));
+    let of_all =
+        |warning: &String| !others.is_empty() && others.iter().all(|rule| rule.warnings.contains(warning));
+    let common: Vec<&String> = first.iter().filter(|warning| of_all(warning)).collect();
+    for warning in &common {
+        rows.push(format!("all alerts: {warning}"));
     }
     for rule in &answer.rules {
         let name = if rule.alert.is_empty() { &rule.record } else { &rule.alert };
@@ -160,8 +163,8 @@ fn report(answer: &Answer, since: &str, destination: Destination) -> String {
         if !rule.error.is_empty() {
             rows.push(format!("  error: {}", rule.error));
         }
-        for doubt in rule.doubts.iter().filter(|doubt| !common.contains(doubt)) {
-            rows.push(format!("  warning: {doubt}"));
+        for warning in rule.warnings.iter().filter(|warning| !common.contains(warning)) {
+            rows.push(format!("  warning: {warning}"));
         }
         for note in &rule.notes {
             rows.push(format!("  note: {}", note.message));
@@ -187,8 +190,8 @@ fn report(answer: &Answer, since: &str, destination: Destination) -> String {
 mod tests {
     use grapevine_logql::parse::parse;
     use grapevine_ruler::SECOND;
-    use grapevine_ruler::doubts::doubts;
     use grapevine_ruler::group::{Group, Rule};
+    use grapevine_ruler::lint::lint;
 
     use super::{Answer, Destination, Exit, exit_code, report};
 
@@ -215,7 +218,7 @@ mod tests {
         ] {
             let annotations = [("summary".to_owned(), "20 errors per minute".to_owned())].into();
             let rule = Rule { alert: "A".into(), hold, annotations, ..Rule::default() };
-            let found = doubts(&Group::default(), &rule, &parse(expr).unwrap(), 60 * SECOND);
+            let found = lint(&Group::default(), &rule, &parse(expr).unwrap(), 60 * SECOND);
             let answer = serde_json::json!({"rules": [{
                 "group": "g", "alert": "A", "record": "", "error": "", "doubts": found, "times": 0, "fired": [],
                 "incomplete": false,

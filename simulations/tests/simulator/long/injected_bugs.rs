@@ -41,7 +41,7 @@ injected_bugs! {
         in "grows-and-shrinks --minutes 1";
     release_before_indexing: "lets-go-unindexed" violates Completeness
         in "three-nodes";
-    skipped_read_repair: "doubts-nothing" violates Completeness
+    skipped_read_repair: "skips-read-repair" violates Completeness
         in "three-nodes";
     single_read_repair_round: "asks-replicas-once" violates Completeness
         in "flush-during-query";
@@ -59,7 +59,7 @@ injected_bugs! {
         in "one-of-three-goes-and-comes --minutes 0.2 --events 0";
     wait_for_partitioned_nodes: "waits-for-the-dead" violates PushLatency
         in "five-are-cut-in-two";
-    skipped_read_repair_during_a_join: "doubts-nothing" violates Completeness
+    skipped_read_repair_during_a_join: "skips-read-repair" violates Completeness
         in "cut-off-while-joining";
     no_warning_about_tail_gaps: "hides-gaps" violates TailCompleteness
         in "five-are-cut-in-two";

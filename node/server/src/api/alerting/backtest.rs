@@ -94,11 +94,11 @@ async fn backtest_rules(
             let period = TimeRange { first: range.0, last: range.1 };
             let mut notes =
                 policy::enforced(Box::pin(service.ruler.search_notes(tenant, &rule.expr, period))).await;
-            notes.retain(|note| !trial.doubts.contains(&note.message));
+            notes.retain(|note| !trial.warnings.contains(&note.message));
 
             let alerts = &trial.rehearsal.alerts;
             let texts =
-                [&group.name, &rule.alert, &rule.record, &trial.problem].into_iter().chain(&trial.doubts);
+                [&group.name, &rule.alert, &rule.record, &trial.problem].into_iter().chain(&trial.warnings);
             let texts = texts.chain(
                 notes
                     .iter()
@@ -112,7 +112,7 @@ async fn backtest_rules(
                 "alert": rule.alert,
                 "record": rule.record,
                 "error": trial.problem,
-                "doubts": trial.doubts,
+                "doubts": trial.warnings,
                 "notes": notes,
                 "times": trial.rehearsal.times,
                 "incomplete": trial.is_incomplete,

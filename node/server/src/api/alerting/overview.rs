@@ -105,7 +105,7 @@ fn group_json(
     let group = &listed.group;
     let rule_json = |(identity, rule): (u64, &Rule)| {
         let state = state.rule(identity);
-        let mut warnings = service.ruler.doubts(tenant, group, rule);
+        let mut warnings = service.ruler.lint(tenant, group, rule);
         warnings.extend(state.map(|state| state.missing.clone()).filter(|missing| !missing.is_empty()));
         let phase = state.map(|state| {
             let phases = state.alerts.values().map(|alert| alert.phase);

@@ -287,11 +287,11 @@ fn active(
         let mut body = active_rule(rule, known.unwrap_or(&RuleState::default()));
         // Warnings are added only after the first evaluation, so that a client reads back exactly what it just wrote.
         if let Some(known) = known {
-            let mut doubts = service.ruler.doubts(tenant, group, rule);
-            doubts.extend(Some(known.missing.clone()).filter(|missing| !missing.is_empty()));
-            doubts.extend(undelivered.iter().filter(|_| !rule.alert.is_empty()).cloned());
-            if !doubts.is_empty() {
-                body["doubts"] = json!(doubts);
+            let mut warnings = service.ruler.lint(tenant, group, rule);
+            warnings.extend(Some(known.missing.clone()).filter(|missing| !missing.is_empty()));
+            warnings.extend(undelivered.iter().filter(|_| !rule.alert.is_empty()).cloned());
+            if !warnings.is_empty() {
+                body["doubts"] = json!(warnings);
             }
         }
         body

@@ -69,8 +69,8 @@ pub(crate) type Fragment = (PushId, HeadKey);
 /// confirmations of newer ones are still in flight.
 type UnconfirmedByNode = BTreeMap<NodeId, BTreeSet<PushId>>;
 
-fn unconfirmed_by_node(doubts: &BTreeMap<NodeId, UnconfirmedFragments>) -> UnconfirmedByNode {
-    doubts.iter().map(|(member, doubts)| (member.clone(), doubts.pushes().collect())).collect()
+fn unconfirmed_by_node(unconfirmed: &BTreeMap<NodeId, UnconfirmedFragments>) -> UnconfirmedByNode {
+    unconfirmed.iter().map(|(member, unconfirmed)| (member.clone(), unconfirmed.pushes().collect())).collect()
 }
 
 /// Where the data that this node releases is stored.
@@ -169,20 +169,20 @@ impl AntiEntropy {
 
     async fn compare_once(&self, before: &Mutex<UnconfirmedByNode>) -> anyhow::Result<()> {
         let placement = self.owners.placement();
-        let mut doubts = self.doubts(&placement).await;
-        let before = std::mem::replace(&mut *lock(before), unconfirmed_by_node(&doubts));
-        for (member, doubts) in &mut doubts {
-            doubts.keep(before.get(member).unwrap_or(&BTreeSet::new()));
+        let mut unconfirmed = self.unconfirmed(&placement).await;
+        let before = std::mem::replace(&mut *lock(before), unconfirmed_by_node(&unconfirmed));
+        for (member, unconfirmed) in &mut unconfirmed {
+            unconfirmed.keep(before.get(member).unwrap_or(&BTreeSet::new()));
         }
-        let asked = unconfirmed_by_node(&doubts);
-        let deficit: usize = doubts.values().map(|doubts| doubts.atoms.len()).sum();
+        let asked = unconfirmed_by_node(&unconfirmed);
+        let deficit: usize = unconfirmed.values().map(|unconfirmed| unconfirmed.atoms.len()).sum();
         self.metrics.replica_deficit.set(deficit as i64);
         let (mut outcome, mut done) = (Ok(()), 0);
         for peer in placement.live_peers() {
-            if let Some(doubts) = doubts.remove(&peer.id) {
+            if let Some(unconfirmed) = unconfirmed.remove(&peer.id) {
                 self.worker.progress(done as u64, deficit as u64);
-                done += doubts.atoms.len();
-                let settled = self.repair_peer(placement.ring().hash(), peer, doubts).await;
+                done += unconfirmed.atoms.len();
+                let settled = self.repair_peer(placement.ring().hash(), peer, unconfirmed).await;
                 outcome = outcome
                     .and(settled.with_context(|| format!("anti-entropy with node `{}` failed", peer.id)));
             }
@@ -205,9 +205,12 @@ impl AntiEntropy {
     }
 
     /// For each replica, the local fragments that it may be missing.
-    pub(crate) async fn doubts(&self, placement: &Arc<Placement>) -> BTreeMap<NodeId, UnconfirmedFragments> {
+    pub(crate) async fn unconfirmed(
+        &self,
+        placement: &Arc<Placement>,
+    ) -> BTreeMap<NodeId, UnconfirmedFragments> {
         let heads = self.ingester.heads().all();
-        let mut doubts: BTreeMap<NodeId, UnconfirmedFragments> = BTreeMap::new();
+        let mut unconfirmed: BTreeMap<NodeId, UnconfirmedFragments> = BTreeMap::new();
         let confirmed = lock(&self.owners.confirmed);
         for (key, head) in heads {
             let owners: Vec<&NodeId> =
@@ -217,14 +220,16 @@ impl AntiEntropy {
             }
             for push in head.pushes() {
                 for owner in owners.iter().filter(|owner| !confirmed.has(owner, push)) {
-                    let doubts = doubts.entry((*owner).clone()).or_default();
-                    if doubts.atoms.len() < FRAGMENTS_PER_ROUND_MAX || doubts.atoms.contains_key(&push) {
-                        doubts.atoms.entry(push).or_default().insert(key.clone());
+                    let unconfirmed = unconfirmed.entry((*owner).clone()).or_default();
+                    if unconfirmed.atoms.len() < FRAGMENTS_PER_ROUND_MAX
+                        || unconfirmed.atoms.contains_key(&push)
+                    {
+                        unconfirmed.atoms.entry(push).or_default().insert(key.clone());
                     }
                 }
             }
         }
-        doubts
+        unconfirmed
     }
 
     /// Asks a node which of these pushes it is missing, and sends them.
@@ -232,9 +237,9 @@ impl AntiEntropy {
         &self,
         ring: RingHash,
         peer: &Peer,
-        doubts: UnconfirmedFragments,
+        unconfirmed: UnconfirmedFragments,
     ) -> anyhow::Result<()> {
-        let atoms: Vec<Fragment> = doubts
+        let atoms: Vec<Fragment> = unconfirmed
             .atoms
             .into_iter()
             .flat_map(|(push, keys)| keys.into_iter().map(move |key| (push, key)))

@@ -60,10 +60,8 @@ impl PackSync {
         let known = |id| view.peer(id).map_or(0, |peer| peer.incarnation);
         let mut lives: BTreeMap<&NodeId, u64> =
             placement.live_peers().map(|peer| (&peer.id, peer.incarnation)).collect();
-        for Unconfirmed { doubt, holder } in
-            unconfirmed.iter().filter(|doubt| doubt.holder != *placement.me())
-        {
-            if let UnconfirmedItem::Before(Moment { life, .. }) = *doubt
+        for Unconfirmed { item, holder } in unconfirmed.iter().filter(|item| item.holder != *placement.me()) {
+            if let UnconfirmedItem::Before(Moment { life, .. }) = *item
                 && !injected::is("ignores-restarts")
             {
                 let latest = lives.entry(holder).or_insert_with(|| known(holder));

@@ -69,7 +69,7 @@ impl CatchUp {
     pub(crate) fn behind(&self, unconfirmed: &[Unconfirmed]) -> Option<String> {
         let me = self.owners.cluster.me();
         let needs_fetch = |one: &Unconfirmed| {
-            one.holder != *me && !matches!(one.doubt, UnconfirmedItem::Before(_)) && !self.has(one)
+            one.holder != *me && !matches!(one.item, UnconfirmedItem::Before(_)) && !self.has(one)
         };
         let cannot_write = lock(&self.write_failed_at).is_some_and(|at| at.elapsed() < WRITE_RETRY_DELAY);
         if cannot_write && unconfirmed.iter().any(needs_fetch) {
@@ -88,7 +88,7 @@ impl CatchUp {
         }
 
         let (caught_up, delivered) = (lock(&self.owners.caught_up), lock(&self.replica_writer.delivered));
-        let lacks = |one: &Unconfirmed| match one.doubt {
+        let lacks = |one: &Unconfirmed| match one.item {
             // Most delivered pushes are here, and are unconfirmed only because the ring changed. If one
             // replica has repaired a push, the others may still have to send their fragments.
             UnconfirmedItem::Push(push) if one.holder != *me && !delivered.contains(push) => {
@@ -122,7 +122,7 @@ impl CatchUp {
         let mut from: BTreeMap<&NodeId, Vec<PushId>> = BTreeMap::new();
         let mut moments: BTreeMap<&NodeId, Moment> = BTreeMap::new();
         for one in others {
-            match one.doubt {
+            match one.item {
                 UnconfirmedItem::Push(_) | UnconfirmedItem::Beyond(_) if self.has(one) => {}
                 UnconfirmedItem::Push(push) | UnconfirmedItem::Beyond(push) => {
                     from.entry(&one.holder).or_default().push(push)
@@ -169,7 +169,7 @@ impl CatchUp {
     /// Whether this node has all that the holder has of a push.
     fn has(&self, one: &Unconfirmed) -> bool {
         let caught_up = lock(&self.owners.caught_up);
-        match one.doubt {
+        match one.item {
             UnconfirmedItem::Push(push) if caught_up.has(self.owners.cluster.me(), push) => true,
             UnconfirmedItem::Push(push) | UnconfirmedItem::Beyond(push) => caught_up.has(&one.holder, push),
             UnconfirmedItem::Packs(_) | UnconfirmedItem::Before(_) => false,

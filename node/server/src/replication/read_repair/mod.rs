@@ -109,7 +109,7 @@ impl ReadRepair for ClusterReadRepair {
                 let readers = spread.assign(&TokenRangeSet::all()).readers;
                 let is_alone = self.0.owners.placement().live_or_unplaced_peers().next().is_none()
                     && readers.iter().all(|(reader, _)| reader == self.0.owners.cluster.me());
-                if is_alone || injected::is("doubts-nothing") {
+                if is_alone || injected::is("skips-read-repair") {
                     return None;
                 }
                 readers
@@ -228,18 +228,18 @@ impl UnconfirmedCollector {
         let mut known: BTreeSet<(UnconfirmedItem, NodeId)> = BTreeSet::new();
         let mut packs: BTreeSet<(NodeId, Day)> = BTreeSet::new();
         let mut moments: BTreeMap<NodeId, Moment> = BTreeMap::new();
-        let mut note = |holder: &NodeId, doubtful: UnconfirmedResponse| {
-            moments.insert(holder.clone(), doubtful.moment);
-            let UnconfirmedResponse { pushes, beyond, .. } = &doubtful;
+        let mut note = |holder: &NodeId, listed: UnconfirmedResponse| {
+            moments.insert(holder.clone(), listed.moment);
+            let UnconfirmedResponse { pushes, beyond, .. } = &listed;
             let beyond = beyond.iter().map(|push| UnconfirmedItem::Beyond(*push));
-            let doubts = pushes.iter().map(|push| UnconfirmedItem::Push(*push)).chain(beyond);
-            known.extend(doubts.map(|doubt| (doubt, holder.clone())));
-            packs.extend(doubtful.days.into_iter().map(|day| (holder.clone(), Day(day))));
+            let items = pushes.iter().map(|push| UnconfirmedItem::Push(*push)).chain(beyond);
+            known.extend(items.map(|item| (item, holder.clone())));
+            packs.extend(listed.days.into_iter().map(|day| (holder.clone(), Day(day))));
         };
         note(placement.me(), own);
         for (peer, answer) in theirs {
             match answer {
-                Ok(doubtful) => note(&peer.id, doubtful),
+                Ok(listed) => note(&peer.id, listed),
                 Err(reason) => {
                     tracing::debug!(peer = %peer.id, reason, "a node did not list its unconfirmed pushes");
                     warnings.add_unreachable(&peer.id);
@@ -247,14 +247,14 @@ impl UnconfirmedCollector {
             }
         }
         let packs =
-            packs.into_iter().map(|(holder, day)| Unconfirmed { doubt: UnconfirmedItem::Packs(day), holder });
+            packs.into_iter().map(|(holder, day)| Unconfirmed { item: UnconfirmedItem::Packs(day), holder });
         if injected::is("asks-one-holder") {
             known = BTreeMap::from_iter(known).into_iter().collect();
         }
-        let pushes = known.into_iter().map(|(doubt, holder)| Unconfirmed { doubt, holder });
+        let pushes = known.into_iter().map(|(item, holder)| Unconfirmed { item, holder });
         let moments = moments
             .into_iter()
-            .map(|(holder, moment)| Unconfirmed { doubt: UnconfirmedItem::Before(moment), holder });
+            .map(|(holder, moment)| Unconfirmed { item: UnconfirmedItem::Before(moment), holder });
         // Pushes come last, because the other items matter more if the list is truncated.
         (moments.chain(packs).chain(pushes).collect(), warnings)
     }
@@ -349,7 +349,7 @@ impl UnconfirmedCollector {
         let peers = self.owners.cluster.peers();
         let Bodies { whole: body, short } = bodies;
         let timed = |response: TimedUnconfirmedResponse| {
-            (response.doubtful, Duration::from_micros(response.handoff_age_us))
+            (response.listed, Duration::from_micros(response.handoff_age_us))
         };
 
         if let Some(short) = short {
@@ -365,8 +365,8 @@ impl UnconfirmedCollector {
     /// This node's list, and the age of its last handoff of anything that the request covers.
     async fn timed(self: &Arc<Self>, request: UnconfirmedRequest) -> (UnconfirmedResponse, Duration) {
         let with_pushes = !request.tenants.is_empty();
-        let doubtful = self.local_unconfirmed(request).await;
-        (doubtful, self.owners.handoffs.age(with_pushes))
+        let listed = self.local_unconfirmed(request).await;
+        (listed, self.owners.handoffs.age(with_pushes))
     }
 
     /// The local pushes that a reading replica is not confirmed to have, and the days with packs whose
@@ -377,9 +377,9 @@ impl UnconfirmedCollector {
             // Heads may list many pushes, so this must not block the threads that serve requests.
             self.env.exec.run(Lane::Disk, move || this.find_unconfirmed(question, &held))
         };
-        let doubtful = look(BTreeMap::new()).await;
-        if doubtful.pushes.len() <= UNCONFIRMED_USUAL {
-            return doubtful;
+        let listed = look(BTreeMap::new()).await;
+        if listed.pushes.len() <= UNCONFIRMED_USUAL {
+            return listed;
         }
         let placement = &self.owners.placement();
         let mut checks = Vec::new();
@@ -462,9 +462,9 @@ impl Handler for UnconfirmedHandler {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
         Box::pin(async move {
             let list = |wanted: UnconfirmedRequest| async move {
-                let (doubtful, age) = self.0.timed(wanted).await;
+                let (listed, age) = self.0.timed(wanted).await;
                 let handoff_age_us = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
-                TimedUnconfirmedResponse { doubtful, handoff_age_us }
+                TimedUnconfirmedResponse { listed, handoff_age_us }
             };
 
             let body = match request.method {

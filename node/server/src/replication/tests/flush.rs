@@ -27,7 +27,7 @@ async fn nothing_is_flushed_if_a_node_cannot_repair_the_others_and_the_error_nam
     let trio = Trio::new(true).await;
     trio.push(0, 1).await;
     trio.until("each node holds all lines", |node| in_heads(node) == STREAMS as u64).await;
-    trio.until("nothing is in doubt", |node| node.metrics.replica_deficit.get() == 0).await;
+    trio.until("all pushes are confirmed", |node| node.metrics.replica_deficit.get() == 0).await;
     // The node stays alive but serves no requests.
     trio.bed(2).node.cluster.as_ref().unwrap().methods().clear();
     let (status, text) = trio.bed(0).call("POST", "/flush", None).await;

@@ -98,11 +98,11 @@ async fn an_unconfirmed_push_that_was_flushed_meanwhile_is_found_in_the_pack() {
 async fn pushes_of_an_earlier_incarnation_are_reported_as_missing() {
     let trio = Trio::new(true).await;
     let holder = trio.bed(1).node.cluster.as_ref().unwrap();
-    let doubt = |doubt| Unconfirmed { doubt, holder: holder.me().clone() };
-    let push = doubt(UnconfirmedItem::Push(PushId { origin: 7, sequence: 7 }));
-    let told = |life| doubt(UnconfirmedItem::Before(Moment { life, turn: 0 }));
-    let warnings = async |doubts: &[Unconfirmed]| {
-        trio.fresh(0).catch_up(&TokenRangeSet::all(), doubts, Instant::now() + SOON).await
+    let item = |item| Unconfirmed { item, holder: holder.me().clone() };
+    let push = item(UnconfirmedItem::Push(PushId { origin: 7, sequence: 7 }));
+    let told = |life| item(UnconfirmedItem::Before(Moment { life, turn: 0 }));
+    let warnings = async |items: &[Unconfirmed]| {
+        trio.fresh(0).catch_up(&TokenRangeSet::all(), items, Instant::now() + SOON).await
     };
     let missing = "results may be missing recent entries that node `n1` holds";
     assert_eq!(warnings(&[told(holder.life() - 1), push.clone()]).await, [missing]);
@@ -137,9 +137,9 @@ async fn read_repair_fetches_hundreds_of_pushes() {
     let holder = trio.bed(1).node.cluster.as_ref().unwrap();
     let pushes =
         (0..=FETCHED_MAX as u64).map(|sequence| UnconfirmedItem::Push(PushId { origin: 7, sequence }));
-    let doubts = [UnconfirmedItem::Before(Moment { life: holder.life(), turn: 0 })].into_iter().chain(pushes);
-    let doubts: Vec<_> = doubts.map(|doubt| Unconfirmed { doubt, holder: holder.me().clone() }).collect();
-    let warnings = trio.fresh(0).catch_up(&TokenRangeSet::all(), &doubts, Instant::now() + SOON).await;
+    let items = [UnconfirmedItem::Before(Moment { life: holder.life(), turn: 0 })].into_iter().chain(pushes);
+    let items: Vec<_> = items.map(|item| Unconfirmed { item, holder: holder.me().clone() }).collect();
+    let warnings = trio.fresh(0).catch_up(&TokenRangeSet::all(), &items, Instant::now() + SOON).await;
     assert_eq!(warnings, [""; 0]);
 }
 
@@ -204,7 +204,7 @@ async fn a_node_whose_probe_is_overdue_at_the_deadline_is_not_awaited() {
     mute.methods().clear();
     mute.methods().register(&[ALIVE], Arc::new(StallingHandler));
     let overdue = async {
-        while !here.pulse().is_doubtful(peer.address) {
+        while !here.pulse().is_overdue(peer.address) {
             tokio::task::yield_now().await;
         }
         // The node counts as alive during the wait, because its packets still arrive.
@@ -222,12 +222,12 @@ async fn a_node_that_released_a_push_fetches_it_again_for_a_read() {
     trio.pause_repair();
     trio.push_to_one(1, 0).await;
     let holder = trio.bed(1).node.cluster.as_ref().unwrap();
-    let doubt = |doubt| Unconfirmed { doubt, holder: holder.me().clone() };
+    let item = |item| Unconfirmed { item, holder: holder.me().clone() };
     let push = PushId { origin: 7, sequence: 0 };
     let moment = Moment { life: holder.life(), turn: 0 };
-    let doubts = [doubt(UnconfirmedItem::Before(moment)), doubt(UnconfirmedItem::Beyond(push))];
+    let items = [item(UnconfirmedItem::Before(moment)), item(UnconfirmedItem::Beyond(push))];
     let catch_up = async || {
-        let warnings = trio.fresh(0).catch_up(&TokenRangeSet::all(), &doubts, Instant::now() + SOON).await;
+        let warnings = trio.fresh(0).catch_up(&TokenRangeSet::all(), &items, Instant::now() + SOON).await;
         (warnings, in_heads(&trio.bed(0).node))
     };
     assert_eq!(catch_up().await, (vec![], 1));
@@ -263,13 +263,13 @@ async fn a_replica_with_many_partly_repaired_pushes_reports_that_it_is_behind() 
     let trio = Trio::new(true).await;
     let catch_up = &trio.bed(0).node.replication.as_ref().unwrap().catch_up;
     for (origin, is_news) in [(1, true), (2, false)] {
-        let mut doubts = Vec::new();
+        let mut items = Vec::new();
         for push in (0..300).map(|sequence| PushId { origin, sequence }) {
             let brought = IncomingPush { tenant: "fake".into(), push, whole_by: None, is_news };
             catch_up.replica_writer.hold(brought, PushBatch::default()).await.unwrap();
-            doubts.push(Unconfirmed { doubt: UnconfirmedItem::Push(push), holder: "n1".parse().unwrap() });
+            items.push(Unconfirmed { item: UnconfirmedItem::Push(push), holder: "n1".parse().unwrap() });
         }
-        assert_eq!(catch_up.behind(&doubts).is_none(), is_news);
+        assert_eq!(catch_up.behind(&items).is_none(), is_news);
     }
 }
 
@@ -285,11 +285,11 @@ async fn a_replica_is_sent_only_the_unconfirmed_push_ids_that_it_is_missing() {
     loop {
         let reader = Readers::One("n1".parse().unwrap(), TokenRangeSet::all());
         let found = fresh.list(reader, until).await.unwrap();
-        let mut doubts: Vec<UnconfirmedItem> = found.unconfirmed.iter().map(|one| one.doubt).collect();
-        doubts.retain(|doubt| matches!(doubt, UnconfirmedItem::Push(_)));
+        let mut items: Vec<UnconfirmedItem> = found.unconfirmed.iter().map(|one| one.item).collect();
+        items.retain(|item| matches!(item, UnconfirmedItem::Push(_)));
         // On a busy machine the first query does not wait for the check.
-        if doubts.len() < 100 || Instant::now() > until {
-            break assert_eq!(doubts, [UnconfirmedItem::Push(PushId { origin: 7, sequence: 5 })]);
+        if items.len() < 100 || Instant::now() > until {
+            break assert_eq!(items, [UnconfirmedItem::Push(PushId { origin: 7, sequence: 5 })]);
         }
     }
 }

@@ -92,7 +92,7 @@ async fn a_pack_that_is_written_after_its_writer_responded_and_before_the_holder
     };
     let (found, ()) = tokio::join!(trio.list_for(reader, writer), handoff);
     let pack = Unconfirmed {
-        doubt: UnconfirmedItem::Packs(Day::of(NOW)),
+        item: UnconfirmedItem::Packs(Day::of(NOW)),
         holder: format!("n{writer}").parse().unwrap(),
     };
     assert!(found.unconfirmed.contains(&pack), "{found:?}");

@@ -54,10 +54,10 @@ async fn a_replica_declines_only_if_it_needs_a_node_that_it_cannot_reach() {
     let trio = Trio::new(false).await;
     let [holder, reader] = [0, 1].map(|n| trio.bed(n).node.cluster.clone().unwrap());
     let behind = |name: &str| {
-        let doubt = UnconfirmedItem::Push(PushId { origin: 7, sequence: 1 });
+        let item = UnconfirmedItem::Push(PushId { origin: 7, sequence: 1 });
         let catch_up = &trio.bed(1).node.replication.as_ref().unwrap().catch_up;
 
-        catch_up.behind(&[Unconfirmed { doubt, holder: name.parse().unwrap() }])
+        catch_up.behind(&[Unconfirmed { item, holder: name.parse().unwrap() }])
     };
     assert_eq!(behind("n0"), None);
 

@@ -89,6 +89,6 @@ async fn a_restarted_joining_node_resumes_its_transfer() {
     let synced = node.workers.get("learn").unwrap().report().bytes;
     assert!(synced >= all - known - part, "{synced} bytes counted for the rate of learning");
     trio.until("nothing is left of what came in part", |_| part_bytes(&data_dir) == 0).await;
-    trio.until("nothing is in doubt", |node| node.metrics.replica_deficit.get() == 0).await;
+    trio.until("all pushes are confirmed", |node| node.metrics.replica_deficit.get() == 0).await;
     assert_eq!(trio.bed(3).node.metrics.wal_syncs.get(), 0, "what it had in heads does not come again");
 }

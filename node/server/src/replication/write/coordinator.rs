@@ -353,8 +353,8 @@ impl Delivery {
         self.quorum.retry();
         let pulse = self.write_coordinator.owners.cluster.pulse();
         for (member, _) in self.turns.iter().filter(|(_, turn)| turn.open > 0) {
-            if placement.view().peer(member).is_some_and(|peer| pulse.is_doubtful(peer.address)) {
-                self.quorum.on_doubtful(member);
+            if placement.view().peer(member).is_some_and(|peer| pulse.is_overdue(peer.address)) {
+                self.quorum.on_overdue(member);
             }
         }
         self.begin(None).await;

@@ -90,7 +90,7 @@ impl Quorum {
     }
 
     /// A node may be down. The next candidate is tried as well, and either acknowledgement counts.
-    pub fn on_doubtful(&mut self, member: &NodeId) {
+    pub fn on_overdue(&mut self, member: &NodeId) {
         self.failed.insert(member.clone());
     }
 

@@ -21,26 +21,26 @@ pub(super) struct Update {
     pub(super) added: Vec<String>,
     pub(super) removed: Vec<String>,
     /// They stay, although the added ones may have replaced them.
-    pub(super) doubtful: Vec<String>,
+    pub(super) uncertain: Vec<String>,
 }
 
 impl Update {
     /// `hosts` are those in the URLs with the node's port.
     pub(super) fn new(hosts: &[String], detected: &Names, earlier: &Earlier) -> Update {
         let foreign = hosts.iter().filter(|host| is_address(host) && !detected.all.contains(host));
-        let (removed, doubtful): (Vec<String>, Vec<String>) =
+        let (removed, uncertain): (Vec<String>, Vec<String>) =
             foreign.cloned().partition(|host| earlier.own.contains(host));
 
         let is_new =
             |address: &String| earlier.certified.as_ref().is_some_and(|names| !names.contains(address));
         let added: Vec<String> = (detected.advertised.iter())
             .filter(|address| is_address(address) && !hosts.contains(address))
-            .filter(|address| !removed.is_empty() || !doubtful.is_empty() && is_new(address))
+            .filter(|address| !removed.is_empty() || !uncertain.is_empty() && is_new(address))
             .cloned()
             .collect();
 
-        let doubtful = if added.is_empty() { Vec::new() } else { doubtful };
-        Update { added, removed, doubtful }
+        let uncertain = if added.is_empty() { Vec::new() } else { uncertain };
+        Update { added, removed, uncertain }
     }
 }
 
@@ -61,7 +61,7 @@ mod tests {
     fn a_new_address_replaces_only_one_that_this_host_had() {
         let detected = Names { advertised: list("logs 10.0.0.2"), all: list("localhost logs 10.0.0.2") };
 
-        for (hosts, own, certified, [added, removed, doubtful]) in [
+        for (hosts, own, certified, [added, removed, uncertain]) in [
             ("logs 10.0.0.1", "10.0.0.1", "10.0.0.1", ["10.0.0.2", "10.0.0.1", ""]),
             ("logs 10.0.0.1", "", "10.0.0.1", ["10.0.0.2", "", "10.0.0.1"]),
             ("logs 10.0.0.2", "10.0.0.2", "10.0.0.2", ["", "", ""]),
@@ -69,7 +69,7 @@ mod tests {
             ("logs", "", "10.0.0.1", ["", "", ""]),
         ] {
             let earlier = Earlier { own: list(own), certified: Some(list(certified)) };
-            let expected = Update { added: list(added), removed: list(removed), doubtful: list(doubtful) };
+            let expected = Update { added: list(added), removed: list(removed), uncertain: list(uncertain) };
 
             assert_eq!(Update::new(&list(hosts), &detected, &earlier), expected, "{hosts}");
         }

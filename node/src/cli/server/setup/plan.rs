@@ -172,8 +172,8 @@ impl Endpoint {
         let earlier = Earlier { own, certified: certified.map(|certificate| certificate.names) };
 
         let port = self.previous.port();
-        let Update { added, removed, doubtful } = Update::new(&hosts_at(urls, port), detected, &earlier);
-        for address in &doubtful {
+        let Update { added, removed, uncertain } = Update::new(&hosts_at(urls, port), detected, &earlier);
+        for address in &uncertain {
             eprintln!(
                 "warning: this host does not have the address {address}; unless it leads here, remove it from `hub.urls`"
             );
@@ -184,7 +184,7 @@ impl Endpoint {
             .iter()
             .filter(|url| !has_host(url, &removed))
             .cloned()
-            .partition(|url| has_host(url, &doubtful));
+            .partition(|url| has_host(url, &uncertain));
         first
             .extend(added.iter().filter(|address| self.covers(address)).map(|address| url_of(address, port)));
         [first, last].concat()

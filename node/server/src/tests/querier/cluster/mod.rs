@@ -409,8 +409,8 @@ impl Drop for OnDrop {
 }
 
 fn unconfirmed() -> Vec<Unconfirmed> {
-    let doubt = UnconfirmedItem::Push(PushId { origin: 7, sequence: 9 });
-    vec![Unconfirmed { doubt, holder: id(1) }]
+    let item = UnconfirmedItem::Push(PushId { origin: 7, sequence: 9 });
+    vec![Unconfirmed { item, holder: id(1) }]
 }
 
 #[async_trait::async_trait]

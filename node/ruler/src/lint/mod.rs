@@ -37,7 +37,7 @@ pub fn is_guess(warning: &str) -> bool {
 }
 
 /// Returns the lint warnings for a rule. `interval` is its evaluation interval, ns.
-pub fn doubts(group: &Group, rule: &Rule, expr: &Expr, interval: i64) -> Vec<String> {
+pub fn lint(group: &Group, rule: &Rule, expr: &Expr, interval: i64) -> Vec<String> {
     let mut found = Vec::new();
     let Expr::Sample(sample) = expr else {
         if !rule.alert.is_empty() {
@@ -287,7 +287,7 @@ fn windows(rule: &Rule, leaf: &RangeAggregation, interval: i64, found: &mut Vec<
 mod tests {
     use grapevine_logql::parse::parse;
 
-    use super::doubts;
+    use super::lint;
     use crate::group::{Group, Rule};
     use crate::{Labels, SECOND};
 
@@ -300,7 +300,7 @@ mod tests {
             annotations: Labels::from([("text".into(), annotation.into())]),
             ..Rule::default()
         };
-        let found = doubts(&Group::default(), &rule, &parse(expr).unwrap(), 60 * SECOND);
+        let found = lint(&Group::default(), &rule, &parse(expr).unwrap(), 60 * SECOND);
         assert_eq!(found.len(), expected.len(), "{expr}: {found:#?}");
         for (found, expected) in found.iter().zip(expected) {
             assert!(found.contains(expected), "{expr}: {found}");
@@ -371,7 +371,7 @@ mod tests {
         let rule = Rule { alert: "A".into(), hold: 5 * SECOND, ..Rule::default() };
         let found = |window: &str| {
             let expr = parse(&format!(r#"count_over_time({{a="b"}}[{window}]) > 0"#)).unwrap();
-            doubts(&Group::default(), &rule, &expr, 60 * SECOND)
+            lint(&Group::default(), &rule, &expr, 60 * SECOND)
         };
         assert!(
             found("10s")[0].contains("pending for 1m (`for: 5s`, evaluated every 1m)"),
@@ -392,8 +392,8 @@ mod tests {
         ] {
             let rule =
                 Rule { alert: "A".into(), labels: [("n".into(), text.into())].into(), ..Rule::default() };
-            let found = doubts(&Group::default(), &rule, &expr, 60 * SECOND);
-            assert_eq!(found.iter().filter(|doubt| doubt.contains("label `n`")).count(), count, "{text}");
+            let found = lint(&Group::default(), &rule, &expr, 60 * SECOND);
+            assert_eq!(found.iter().filter(|warning| warning.contains("label `n`")).count(), count, "{text}");
         }
     }
 }

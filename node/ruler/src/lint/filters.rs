@@ -24,15 +24,15 @@ pub(super) fn lint(sample: &SampleExpr, found: &mut Vec<String>) {
 
 fn in_stages(log: &LogExpr, found: &mut Vec<String>) {
     for stage in &log.stages {
-        let mut doubts = Vec::new();
+        let mut warnings = Vec::new();
         match stage {
-            Stage::LabelFilter(filter) => lint_anchored_regexes(filter, &mut doubts),
-            Stage::LineFilter(filter) => lint_literal_filters(filter, &mut doubts),
+            Stage::LabelFilter(filter) => lint_anchored_regexes(filter, &mut warnings),
+            Stage::LineFilter(filter) => lint_literal_filters(filter, &mut warnings),
             _ => {}
         }
-        for doubt in doubts {
-            if !found.contains(&doubt) {
-                found.push(doubt);
+        for warning in warnings {
+            if !found.contains(&warning) {
+                found.push(warning);
             }
         }
     }

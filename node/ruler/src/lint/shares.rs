@@ -11,9 +11,9 @@ pub(super) fn lint(sample: &SampleExpr, found: &mut Vec<String>) {
         SampleExpr::LabelReplace(replace) => lint(&replace.inner, found),
         SampleExpr::Binary(binary) => {
             if binary.op == BinaryOp::Div
-                && let Some(doubt) = always_one(&binary.lhs, &binary.rhs)
+                && let Some(warning) = always_one(&binary.lhs, &binary.rhs)
             {
-                found.push(doubt);
+                found.push(warning);
             }
             lint(&binary.lhs, found);
             lint(&binary.rhs, found);
@@ -103,7 +103,7 @@ mod tests {
 
     use super::lint;
 
-    fn doubts(expr: &str) -> Vec<String> {
+    fn warnings(expr: &str) -> Vec<String> {
         let Expr::Sample(sample) = parse(expr).unwrap() else { panic!("it gives numbers") };
         let mut found = Vec::new();
         lint(&sample, &mut found);
@@ -112,13 +112,13 @@ mod tests {
 
     #[test]
     fn a_ratio_whose_sides_differ_only_by_a_parser_gets_a_warning() {
-        let found = doubts(
+        let found = warnings(
             r#"(sum by (app) (rate({app=~".+"} | regexp `status=(?P<status>5\d+)` [1m])) / sum by (app) (rate({app=~".+"}[1m]))) * 100"#,
         );
         assert!(found.len() == 1 && found[0].ends_with(r#"add `| status != ""` after it"#), "{found:?}");
-        let found = doubts(r#"sum(rate({a="b"} | json [1m])) / sum(rate({a="b"}[1m]))"#);
+        let found = warnings(r#"sum(rate({a="b"} | json [1m])) / sum(rate({a="b"}[1m]))"#);
         assert!(found.len() == 1 && found[0].contains("add a filter after it"), "{found:?}");
-        let found = doubts(
+        let found = warnings(
             r#"sum(rate({a="b"} |= "x" | pattern "<_> <code>" [1m])) / sum(rate({a="b"} |= "x" [1m])) > 0.1"#,
         );
         assert!(found.len() == 1 && found[0].contains("`pattern` filters nothing"), "{found:?}");
@@ -134,7 +134,7 @@ mod tests {
             r#"sum by (c) (rate({a="b"} | json [1m])) / sum by (c) (rate({a="b"}[1m]))"#,
             r#"sum(rate({a="b"}[1m])) / sum(rate({a="b"}[1m]))"#,
         ] {
-            assert_eq!(doubts(expr), Vec::<String>::new(), "{expr}");
+            assert_eq!(warnings(expr), Vec::<String>::new(), "{expr}");
         }
     }
 }
