@@ -72,7 +72,7 @@ pub struct Cluster {
     exec: Exec,
     time: CertificateTime,
     peers: Peers,
-    pulse: Arc<Liveness>,
+    liveness: Arc<Liveness>,
     methods: Arc<Dispatch>,
     home: Arc<Mutex<NodeState>>,
     views: watch::Sender<Arc<View>>,
@@ -106,7 +106,7 @@ pub struct Cluster {
 }
 
 grapevine_base::thread_safe! {
-    Cluster: settings replication_factor write_acks strict_quorum exec time peers pulse methods home views
+    Cluster: settings replication_factor write_acks strict_quorum exec time peers liveness methods home views
     running asked is_leaving discovery knew_others has_own_store stored_ranges is_resuming heard unheard
     awake forgotten stopped stop_reason absent last_ring had_member_list own_address links has_joined_itself
 }
@@ -228,7 +228,7 @@ impl Cluster {
             strict_quorum: config.cluster.strict_quorum,
             exec: env.exec.clone(),
             time,
-            pulse: Arc::new(Liveness::new(peers.clone())),
+            liveness: Arc::new(Liveness::new(peers.clone())),
             peers,
             methods,
             home,
@@ -266,7 +266,7 @@ impl Cluster {
 
     /// Starts gossip in the background.
     pub fn start(self: &Arc<Self>) {
-        self.pulse.transitions.on_start();
+        self.liveness.transitions.on_start();
         let membership_handle = tokio::spawn(membership_task::run(
             Arc::downgrade(self),
             self.peers.clone(),
@@ -353,7 +353,7 @@ impl Cluster {
         let view = self.view();
         self.end();
         let others = view.peers().values().filter(|peer| peer.live && peer.id != *self.me());
-        self.pulse.take_leave(others.map(|peer| peer.address)).await;
+        self.liveness.take_leave(others.map(|peer| peer.address)).await;
         self.peers.close().await;
         while injected::is("closes-without-timeout") && self.peers.held_by_quic() > 0 {
             self.peers.close().await;
@@ -407,8 +407,8 @@ impl Cluster {
     }
 
     /// The liveness of the other nodes.
-    pub fn pulse(&self) -> &Arc<Liveness> {
-        &self.pulse
+    pub fn liveness(&self) -> &Arc<Liveness> {
+        &self.liveness
     }
 
     /// The number of replicas of each token range.

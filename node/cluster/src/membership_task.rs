@@ -129,7 +129,7 @@ impl Cluster {
         let me = self.own_peer(&view).map(|me| me.profile.clone()).unwrap_or_default();
         let others = view.peers().values().filter(|peer| peer.id != *self.me());
         let (left, there): (Vec<_>, Vec<_>) = others.partition(|peer| peer.profile.state == State::Left);
-        self.pulse.transitions.on_view(&view);
+        self.liveness.transitions.on_view(&view);
         self.update_view(|absent| absent.on_gossip(Arc::clone(&view)));
         // Set this after publishing the view, so that a reader of the flag also sees the nodes.
         if !there.is_empty() {

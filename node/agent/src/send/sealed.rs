@@ -43,7 +43,7 @@ pub(super) struct SealedBatch {
     state: Mutex<State>,
 }
 
-/// At least one of `contents` and `file` is set until the parcel is finished.
+/// At least one of `contents` and `file` is set until the batch is finished.
 #[derive(Debug, Default)]
 struct State {
     contents: Option<Contents>,

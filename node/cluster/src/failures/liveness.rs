@@ -257,10 +257,10 @@ mod tests {
         let methods = Arc::new(Dispatch::default());
         let socket = bind_udp(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let peers = Peers::open(socket, &identity, time, methods.clone()).unwrap();
-        let pulse = Arc::new(Liveness::new(peers.clone()));
-        methods.register(&[ALIVE], Arc::new(LivenessHandler(pulse.clone())));
+        let liveness = Arc::new(Liveness::new(peers.clone()));
+        methods.register(&[ALIVE], Arc::new(LivenessHandler(liveness.clone())));
         let address = peers.local_addr().unwrap();
-        (peers, pulse, address)
+        (peers, liveness, address)
     }
 
     #[tokio::test]

@@ -79,6 +79,6 @@ impl ClusterView for Cluster {
     }
 
     fn liveness(&self) -> Option<Arc<Liveness>> {
-        Some(Cluster::pulse(self).clone())
+        Some(Cluster::liveness(self).clone())
     }
 }

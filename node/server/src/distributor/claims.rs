@@ -111,7 +111,7 @@ impl LocalLedger {
 async fn request(cluster: &Cluster, node: &NodeId, claims: Vec<Claim>) -> Option<Vec<u32>> {
     let address = cluster.view().peer(node).filter(|peer| peer.live)?.address;
     let call = CLAIM_TIMES.call(cluster.peers(), address, &claims, Instant::now() + CALL_TIMEOUT);
-    cluster.pulse().while_alive(address, call).await.ok()?.ok()
+    cluster.liveness().while_alive(address, call).await.ok()?.ok()
 }
 
 impl Handler for LocalLedger {

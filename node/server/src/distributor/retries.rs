@@ -109,7 +109,7 @@ impl LocalKeys {
         }
 
         let call = FIRST_TIMES.call(cluster.peers(), node.address, request, Instant::now() + CALL_TIMEOUT);
-        cluster.pulse().while_alive(node.address, call).await.ok()?.ok()
+        cluster.liveness().while_alive(node.address, call).await.ok()?.ok()
     }
 }
 

@@ -52,7 +52,7 @@ impl NameLimit {
         NameLimit { hosts_max, names: Mutex::new(Names::new(hosts_max, 0)), exceeded: Mutex::default() }
     }
 
-    /// Whether a sender has room for a name. Doubtful values cannot use up the room of its other hosts.
+    /// Whether a sender has room for a name. Suspect values cannot use up the room of its other hosts.
     pub(crate) fn admit(&self, source: Source<'_>, host: &str, confidence: Confidence, now: i64) -> bool {
         let factor: usize = if confidence == Confidence::High { RELAY_FACTOR } else { 1 };
         let group: (&str, u8) = (source.tenant, confidence as u8);

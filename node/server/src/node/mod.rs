@@ -478,7 +478,7 @@ impl Node {
             .methods()
             .register(&[methods::RULER_STATUS], Arc::new(RulerStatusHandler(self.ruler.clone())));
         cluster.methods().register(&[methods::CLOCK], Arc::new(ClockHandler(self.clock.clone())));
-        cluster.methods().register(&[methods::ALIVE], Arc::new(LivenessHandler(cluster.pulse().clone())));
+        cluster.methods().register(&[methods::ALIVE], Arc::new(LivenessHandler(cluster.liveness().clone())));
         if let Some(replication) = &self.replication {
             let oidc = self.access.as_deref().and_then(Access::oidc);
             replication.share_sessions(oidc.map(|oidc| oidc.sessions.clone()));

@@ -1,4 +1,4 @@
-//! Compares the doubtful selectors of the configuration with the stored labels, for `grapevine doctor`.
+//! Compares the suspect selectors of the configuration with the stored labels, for `grapevine doctor`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

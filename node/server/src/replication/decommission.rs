@@ -233,7 +233,7 @@ impl Handler for SyncStatusHandler {
         let caller = request.peer;
         SYNC_STATUS.serve(request, reply, move |()| async move {
             let placement = self.0.placement();
-            let asker = placement.peer_at(caller);
+            let requester = placement.peer_at(caller);
             // The caller may have the only copies of the packs for which this node has no room.
             let has_all_copies = self.0.placements.waiting().is_empty();
             let synced = {
@@ -243,7 +243,7 @@ impl Handler for SyncStatusHandler {
                     synced.ring == Some(placement.ring().hash()) && synced.covers(placement.kept());
                 (
                     synced.ring_hash(),
-                    is_current && has_all_copies && asker.is_some_and(|asker| synced.from(asker)),
+                    is_current && has_all_copies && requester.is_some_and(|requester| synced.from(requester)),
                 )
             };
             Ok(synced)

@@ -200,7 +200,7 @@ impl AntiEntropy {
         for peer in placement.view().peers().values() {
             let pushes = asked.get(&peer.id).into_iter().flatten();
             let lags = pushes.filter(|push| !confirmed.has(&peer.id, **push)).nth(LAG_MAX).is_some();
-            self.owners.cluster.pulse().note_lag(peer.address, lags);
+            self.owners.cluster.liveness().note_lag(peer.address, lags);
         }
     }
 

@@ -136,7 +136,7 @@ impl Promises {
     }
 
     fn transitions(&self) -> &Transitions {
-        Transitions::of(self.owners.cluster.pulse())
+        Transitions::of(self.owners.cluster.liveness())
     }
 
     /// Stops accepting writes, and waits for those in progress. Fails unless this node and all `peers` accepted them so far.
@@ -242,7 +242,7 @@ impl Promises {
     async fn call(&self, peer: &Peer, message: &Message, deadline: Instant) -> Result<Response> {
         let cluster = &self.owners.cluster;
         let call = PROMISE.call(cluster.peers(), peer.address, message, deadline);
-        Ok(cluster.pulse().while_alive(peer.address, call).await.map_err(anyhow::Error::msg)??)
+        Ok(cluster.liveness().while_alive(peer.address, call).await.map_err(anyhow::Error::msg)??)
     }
 }
 

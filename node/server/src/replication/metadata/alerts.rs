@@ -55,7 +55,7 @@ impl MetadataSync {
         let swaps = placement.live_peers().map(|peer| async move {
             let sync_set = timeout(SYNC_TIMEOUT, self.sync_set(set, peer));
             let has_answered =
-                matches!(cluster.pulse().while_alive(peer.address, sync_set).await, Ok(Ok(Ok(()))));
+                matches!(cluster.liveness().while_alive(peer.address, sync_set).await, Ok(Ok(Ok(()))));
             if !has_answered {
                 tracing::debug!(peer = %peer.id, "failed to sync {} with a node", C::DESCRIPTION);
             }

@@ -76,7 +76,7 @@ impl CatchUp {
             return Some("the node cannot store the data that it is missing".to_owned());
         }
 
-        let (view, liveness) = (self.owners.cluster.view(), self.owners.cluster.pulse());
+        let (view, liveness) = (self.owners.cluster.view(), self.owners.cluster.liveness());
         let holders =
             BTreeSet::from_iter(unconfirmed.iter().filter(|one| needs_fetch(one)).map(|one| &one.holder));
         let is_silent =
@@ -214,7 +214,7 @@ impl CatchUp {
         let peer = placement.view().peer(holder).context("the node is no longer in the cluster")?;
         let said = moment.context("the node's list of unconfirmed pushes does not say when it was made")?;
         let supplied = self.fetch_pushes(peer, CatchUpRequest { pushes: pushes.clone(), said }, deadline);
-        let supplied = self.owners.cluster.pulse().while_alive(peer.address, supplied).await;
+        let supplied = self.owners.cluster.liveness().while_alive(peer.address, supplied).await;
         let CatchUpSummary { days, is_cut } = supplied.map_err(anyhow::Error::msg)??;
         // A fallback replica releases pushes without indexing their pack, so only the other nodes know that pack.
         let is_unindexed = days.contains(&NO_DAY.0);

@@ -331,14 +331,14 @@ impl UnconfirmedCollector {
     /// Returns true if a peer that already responded became unreachable while we waited for the others. A
     /// replica that was told to fetch from it would have to detect that again.
     pub(crate) async fn has_become_unreachable(&self, peer: &Peer, deadline: Instant) -> bool {
-        timeout_at(deadline, self.owners.cluster.pulse().proves_unresponsive(peer.address))
+        timeout_at(deadline, self.owners.cluster.liveness().proves_unresponsive(peer.address))
             .await
             .unwrap_or(true)
     }
 
     /// Requests a node's list of unconfirmed data. The error says why there is none.
     async fn request_list(&self, peer: &Peer, body: Bodies, deadline: Instant) -> Result<Response, String> {
-        let liveness = self.owners.cluster.pulse();
+        let liveness = self.owners.cluster.liveness();
         let wait = if liveness.is_spared(peer) { LIST_TIMEOUT_CATCHING_UP } else { LIST_TIMEOUT };
         let call = self.call(peer, body, deadline.min(Instant::now() + wait));
         liveness.while_alive(peer.address, call).await?.map_err(|error| error.to_string())

@@ -93,7 +93,7 @@ impl Releaser {
         let address = placement.view().peer(owner).context("the node is no longer in the cluster")?.address;
         let deadline = Instant::now() + if request.verify { VERIFY_TIMEOUT } else { LOOKUP_TIMEOUT };
         let call = CONFIRM.call(cluster.peers(), address, request, deadline);
-        let response = cluster.pulse().while_alive(address, call).await.map_err(anyhow::Error::msg)??;
+        let response = cluster.liveness().while_alive(address, call).await.map_err(anyhow::Error::msg)??;
         Ok(response.into_iter().collect())
     }
 }

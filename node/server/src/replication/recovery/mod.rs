@@ -141,7 +141,7 @@ impl Replicas for Recovery {
             let path = self.spool.temporary();
             let download =
                 Box::pin(self.download(Request { key, bytes, worker }, peer.address, path.clone()));
-            let download = self.cluster.pulse().while_alive(peer.address, download).await;
+            let download = self.cluster.liveness().while_alive(peer.address, download).await;
             // The file is gone if it was intact. The next start removes one that cannot be removed now.
             drop(self.exec.run(Lane::Disk, move || std::fs::remove_file(path)).await);
             match download.unwrap_or_else(|why| Err(anyhow!(why))) {
@@ -189,7 +189,7 @@ impl Replicas for Recovery {
 
     async fn read_ranges(&self, from: SocketAddr, key: &str, ranges: &[Range<u64>]) -> Option<Vec<Bytes>> {
         let request = Box::pin(ranges::request(self.cluster.peers(), from, key, ranges));
-        let response = self.cluster.pulse().while_alive(from, request).await;
+        let response = self.cluster.liveness().while_alive(from, request).await;
         response.unwrap_or_else(|why| Err(anyhow!(why))).unwrap_or_else(|error| {
             tracing::debug!(key, %from, %error, "failed to read a pack from another node; trying the next one");
             lock(&self.failed).insert(from, Instant::now());

@@ -152,7 +152,7 @@ struct AnnounceStopHandler {
 impl Handler for AnnounceStopHandler {
     fn serve<'a>(&'a self, _: Request, _: &'a mut Reply) -> Served<'a> {
         Box::pin(async {
-            self.member.pulse().take_leave([self.from]).await;
+            self.member.liveness().take_leave([self.from]).await;
             Err(Refusal::new(RefusalCode::Unavailable, "gone"))
         })
     }
@@ -204,14 +204,14 @@ async fn a_node_whose_probe_is_overdue_at_the_deadline_is_not_awaited() {
     mute.methods().clear();
     mute.methods().register(&[ALIVE], Arc::new(StallingHandler));
     let overdue = async {
-        while !here.pulse().is_overdue(peer.address) {
+        while !here.liveness().is_overdue(peer.address) {
             tokio::task::yield_now().await;
         }
         // The node counts as alive during the wait, because its packets still arrive.
         assert!(unconfirmed_collector.has_become_unreachable(peer, Instant::now()).await);
     };
     tokio::select! {
-        silence = here.pulse().while_alive(peer.address, std::future::pending::<()>()) => panic!("{silence:?}"),
+        silence = here.liveness().while_alive(peer.address, std::future::pending::<()>()) => panic!("{silence:?}"),
         () = overdue => {}
     }
 }

@@ -51,7 +51,7 @@ impl Trio {
             is_open: watch::Sender::new(false),
         });
         cluster.methods().clear();
-        cluster.methods().register(&[ALIVE], Arc::new(LivenessHandler(cluster.pulse().clone())));
+        cluster.methods().register(&[ALIVE], Arc::new(LivenessHandler(cluster.liveness().clone())));
         cluster.methods().register(&[UNCONFIRMED_TIMED], gate.clone());
         gate
     }

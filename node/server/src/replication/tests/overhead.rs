@@ -62,7 +62,7 @@ async fn a_replica_declines_only_if_it_needs_a_node_that_it_cannot_reach() {
     assert_eq!(behind("n0"), None);
 
     holder.methods().clear();
-    reader.pulse().while_alive(holder.address(), pending::<()>()).await.unwrap_err();
+    reader.liveness().while_alive(holder.address(), pending::<()>()).await.unwrap_err();
 
     assert!(behind("n0").unwrap().contains("cannot reach node `n0`"));
     assert_eq!(behind("n2"), None);

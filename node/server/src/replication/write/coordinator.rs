@@ -276,7 +276,7 @@ impl Delivery {
             let deadline = Instant::now() + DELIVERY_TIMEOUT;
             let cluster = &owners.cluster;
             let call = cluster.peers().call(address, REPLICATE, body, deadline);
-            let held = match cluster.pulse().while_alive(address, call).await {
+            let held = match cluster.liveness().while_alive(address, call).await {
                 Ok(held) => held
                     .map(drop)
                     .map_err(|error| WriteFailure { full: has_no_room(&error), reason: error.to_string() }),
@@ -351,9 +351,9 @@ impl Delivery {
         self.quorum.on_candidates(candidates(&placement));
         self.quorum.on_members(self.write_coordinator.members());
         self.quorum.retry();
-        let pulse = self.write_coordinator.owners.cluster.pulse();
+        let liveness = self.write_coordinator.owners.cluster.liveness();
         for (member, _) in self.turns.iter().filter(|(_, turn)| turn.open > 0) {
-            if placement.view().peer(member).is_some_and(|peer| pulse.is_overdue(peer.address)) {
+            if placement.view().peer(member).is_some_and(|peer| liveness.is_overdue(peer.address)) {
                 self.quorum.on_overdue(member);
             }
         }

@@ -130,7 +130,7 @@ impl PeerReports {
             timeout(FIRST_TIMEOUT, self.receive(peer, &mut call)).await??;
             anyhow::Ok(call)
         });
-        let call = self.cluster.pulse().while_alive(peer.address, first).await;
+        let call = self.cluster.liveness().while_alive(peer.address, first).await;
         call.unwrap_or_else(|reason| Err(anyhow::Error::msg(reason))).inspect_err(|_| {
             lock(&self.latest).entry(peer.id.clone()).and_modify(|latest| latest.is_reachable = false);
         })

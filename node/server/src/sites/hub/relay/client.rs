@@ -138,7 +138,7 @@ impl Queues {
 
     /// Runs the session until it fails, which fails all its requests.
     async fn run(self: Arc<Self>, cluster: Arc<Cluster>, node: SocketAddr) {
-        let result = cluster.pulse().while_alive(node, Box::pin(self.exchange(&cluster, node))).await;
+        let result = cluster.liveness().while_alive(node, Box::pin(self.exchange(&cluster, node))).await;
         tracing::debug!(%node, ?result, "a relay session ended");
         *lock(&self.state) = State { is_closed: true, ..State::default() };
     }
