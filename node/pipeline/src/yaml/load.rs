@@ -1,11 +1,11 @@
-//! Builds a YAML tree from the events of `serde-saphyr`'s parser, with limits on depth and memory.
+//! Builds a YAML tree from the events of `granit-parser`, with limits on depth and memory.
 //!
-//! The library's serde interface is not used. Unless it knows a value's type in advance, it turns `010` and `1.10` into
+//! Its serde interface, `serde-saphyr`, is not used. Unless it knows a value's type in advance, it turns `010` and `1.10` into
 //! numbers and rejects tags such as `!!timestamp`. It also cannot charge a memory budget while it expands aliases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_saphyr::granit_parser::{Event, Parser, ScanError, StrInput, options};
+use granit_parser::{Event, Parser, ScanError, StrInput, options};
 
 use super::{Content, Node, Problem};
 
