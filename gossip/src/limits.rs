@@ -6,7 +6,7 @@ use std::time::Duration;
 pub const NAME_BYTES_MAX: usize = 63;
 
 /// The maximum weight, a hundred times the default of 100.
-pub const WEIGHT_MAX: u16 = 10_000;
+pub(crate) const WEIGHT_MAX: u16 = 10_000;
 
 /// The maximum number of nodes in a ring. Beyond it, the names that sort last are omitted. Gossip traffic grows
 /// quadratically with the number of nodes, and is the tighter limit (about 1,000).
@@ -26,7 +26,7 @@ pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// The maximum total size of buffered request bodies from all peers. Further bodies wait at their senders, through
 /// QUIC's flow control. It must fit at least one message of the maximum size.
-pub const BODIES_BYTES_MAX: usize = 128 << 20;
+pub(crate) const BODIES_BYTES_MAX: usize = 128 << 20;
 
 /// The maximum number of concurrent requests from all peers. Further ones are rejected as busy, and callers may retry
 /// them on another node.
@@ -36,10 +36,10 @@ pub const REQUESTS_MAX: usize = 1_024;
 pub const CALLS_PER_CONNECTION_MAX: u32 = 256;
 
 /// The maximum length of an error response's text, in bytes.
-pub const REFUSAL_BYTES_MAX: usize = 1_024;
+pub(crate) const REFUSAL_BYTES_MAX: usize = 1_024;
 
 /// The timeout for receiving a request's header after its stream is opened.
-pub const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum timeout of a call. It limits how long a peer can keep a request open on this node.
 pub const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
@@ -64,22 +64,22 @@ pub const KEEP_ALIVE: Duration = Duration::from_secs(3);
 pub const DUPLICATE_LINGER: Duration = Duration::from_secs(5);
 
 /// First wait after a failed connection.
-pub const BACKOFF_MIN: Duration = Duration::from_millis(250);
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_millis(250);
 
 /// The maximum wait after failed connections. It limits the delay in noticing that a peer is reachable again.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The length of a gossip queue. Messages that do not fit are dropped and counted; later rounds repeat their content.
-pub const GOSSIP_QUEUE_MAX: usize = 256;
+pub(crate) const GOSSIP_QUEUE_MAX: usize = 256;
 
 /// The maximum number of gossip messages being sent at once. Each may be waiting for a connection.
-pub const GOSSIP_SENDS_MAX: usize = 64;
+pub(crate) const GOSSIP_SENDS_MAX: usize = 64;
 
 /// The maximum size of a gossip message. chitchat limits its messages to 64 KiB.
 pub const GOSSIP_BYTES_MAX: usize = 64 << 10;
 
 /// The timeout for sending a gossip message, including connecting. By then, a later round has newer data.
-pub const GOSSIP_SEND_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const GOSSIP_SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 const _: () = assert!(BODIES_BYTES_MAX >= MESSAGE_BYTES_MAX);
 const _: () = assert!(MESSAGE_BYTES_MAX <= u32::MAX as usize, "lengths on the wire have 32 bits");

@@ -107,7 +107,7 @@ impl Alerts {
     }
 
     /// Records that a node has a fault now.
-    pub fn note_trouble(&self, node: usize) {
+    pub(crate) fn note_trouble(&self, node: usize) {
         let now = det::elapsed();
         let mut known = self.known();
         let troubles = known.troubles.entry(node).or_default();
@@ -118,7 +118,7 @@ impl Alerts {
     }
 
     /// The line of an alarm was acknowledged.
-    pub fn owe(&self, alarm: u64) {
+    pub(crate) fn owe(&self, alarm: u64) {
         self.known().owed.insert(alarm, det::elapsed());
     }
 

@@ -171,7 +171,7 @@ impl Ledger {
     }
 
     /// How many times a line was sent, which is the maximum number of times that it may be stored.
-    pub fn times_sent(&self, line: &str) -> usize {
+    pub(crate) fn times_sent(&self, line: &str) -> usize {
         let place = Workload::place_of(line);
         let push = place.and_then(|(stream, sequence)| self.streams.get(&stream)?.push_of(sequence));
         push.map_or(0, |(_, push)| push.times)
@@ -188,7 +188,7 @@ impl Ledger {
     }
 
     /// How many lines of a stream were sent or are about to be.
-    pub fn offered(&self, stream: u64) -> u64 {
+    pub(crate) fn offered(&self, stream: u64) -> u64 {
         self.streams.get(&stream).map_or(0, |state| state.next)
     }
 
@@ -203,13 +203,13 @@ impl Ledger {
     }
 
     /// Like `owed`, but limited to a time range.
-    pub fn owed_within(&self, stream: u64, time: &Range<i64>) -> BTreeSet<u64> {
+    pub(crate) fn owed_within(&self, stream: u64, time: &Range<i64>) -> BTreeSet<u64> {
         let is_within = |sequence: &u64| time.contains(&self.workload.timestamp(stream, *sequence));
         self.owed(stream).into_iter().filter(is_within).collect()
     }
 
     /// Checks the line count of a whole stream. `least` is the number of lines acknowledged before the query.
-    pub fn verify_count(&self, stream: u64, least: u64, counted: u64) -> Option<Violation> {
+    pub(crate) fn verify_count(&self, stream: u64, least: u64, counted: u64) -> Option<Violation> {
         let most = self.offered(stream);
         let wrong = counted < least || counted > most;
         wrong.then_some(Violation::Miscounted { stream, counted, least, most })

@@ -154,13 +154,13 @@ impl Clients {
     }
 
     /// Sets whether the clients may send requests to a node.
-    pub fn set_member(&self, node: usize, is_member: bool) {
+    pub(crate) fn set_member(&self, node: usize, is_member: bool) {
         let mut state = self.state();
         if is_member { _ = state.members.insert(node) } else { _ = state.members.remove(&node) }
     }
 
     /// Records that a node has a fault now. The number after the last node stands for the chunk store.
-    pub fn note_trouble(&self, node: usize) {
+    pub(crate) fn note_trouble(&self, node: usize) {
         self.state().trouble[node] = Some(det::elapsed());
         self.alerts.note_trouble(node);
     }
@@ -201,7 +201,7 @@ impl Clients {
     }
 
     /// Counts a node that exited with an error. The clients do not decide whether that is a violation.
-    pub fn node_ended(&self) {
+    pub(crate) fn node_ended(&self) {
         self.state().counts.ended += 1;
     }
 
@@ -211,13 +211,13 @@ impl Clients {
     }
 
     /// How many times a line was sent.
-    pub fn times_sent(&self, line: &str) -> usize {
+    pub(crate) fn times_sent(&self, line: &str) -> usize {
         self.state().ledger.times_sent(line)
     }
 
     /// Checks the live tails that have been open since `since` against the acknowledged lines, if the scenario has
     /// tails.
-    pub fn hold_tails(&self, tails: &Tails, since: Duration) {
+    pub(crate) fn hold_tails(&self, tails: &Tails, since: Duration) {
         if !self.scenario.expect.tails {
             return;
         }

@@ -22,7 +22,7 @@ use crate::random::Random;
 
 /// The wall time at the start of a simulation, ns since 1970. It is 2023-11-14 22:13:20 UTC, so that many runs cross
 /// midnight.
-pub const EPOCH_NANOS: i64 = 1_700_000_000_000_000_000;
+pub(crate) const EPOCH_NANOS: i64 = 1_700_000_000_000_000_000;
 /// The initial value of the monotonic clock, large enough that subtractions do not underflow.
 const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
 /// The maximum length that `getentropy` accepts.
@@ -235,7 +235,7 @@ fn simulated(clock: clockid_t) -> Option<Duration> {
 }
 
 /// Converts a simulated time to wall time, ns since 1970.
-pub fn wall_nanos(elapsed: Duration, skew_nanos: i64) -> i64 {
+pub(crate) fn wall_nanos(elapsed: Duration, skew_nanos: i64) -> i64 {
     EPOCH_NANOS.saturating_add(elapsed.as_nanos() as i64).saturating_add(skew_nanos)
 }
 

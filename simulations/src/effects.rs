@@ -71,7 +71,7 @@ impl Effects {
     }
 
     /// Ends the faults that have expired.
-    pub fn end_due(&mut self, cluster: &Cluster) {
+    pub(crate) fn end_due(&mut self, cluster: &Cluster) {
         let now = cluster.now();
         if self.on.iter().all(|(until, _)| *until > now) {
             return;
@@ -83,7 +83,7 @@ impl Effects {
     }
 
     /// Ends all faults.
-    pub fn end_all(&mut self, cluster: &Cluster) {
+    pub(crate) fn end_all(&mut self, cluster: &Cluster) {
         let over = std::mem::take(&mut self.on);
         self.close(over);
         self.apply(cluster);
@@ -106,7 +106,7 @@ impl Effects {
     }
 
     /// Reports the currently affected nodes to the clients.
-    pub fn note_trouble(&self, clients: &Clients) {
+    pub(crate) fn note_trouble(&self, clients: &Clients) {
         for (_, effect) in &self.on {
             let (stretch, nodes, _) = self.told(effect);
             if stretch == Stretch::Store {

@@ -65,7 +65,7 @@ pub(crate) fn reserved_memory(nodes: &Nodes) -> Option<String> {
 }
 
 /// The view of the node that sees the most live nodes. The nodes of sites are left out.
-pub fn widest_view(nodes: &Nodes, scenario: &Scenario) -> Option<Arc<View>> {
+pub(crate) fn widest_view(nodes: &Nodes, scenario: &Scenario) -> Option<Arc<View>> {
     let views =
         scenario.cluster_of(0).into_iter().filter_map(|node| Some(nodes.get(node)?.cluster.as_ref()?.view()));
     views.max_by_key(|view| view.peers().values().filter(|peer| peer.live).count())
@@ -100,7 +100,12 @@ pub struct Weight {
 ///
 /// # Errors
 /// Fails if an object is not valid gzip, or an index cannot be read.
-pub fn weigh(store: &FaultyStore, quiet: Duration, nodes: &Nodes, clients: &Clients) -> Result<Weight> {
+pub(crate) fn weigh(
+    store: &FaultyStore,
+    quiet: Duration,
+    nodes: &Nodes,
+    clients: &Clients,
+) -> Result<Weight> {
     let (known, gone) = packs_of(nodes)?;
     let contents = futures_util::future::FutureExt::now_or_never(store.contents());
     let contents = contents.context("the in-memory store did not respond immediately")??;

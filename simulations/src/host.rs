@@ -275,7 +275,7 @@ impl Cluster {
     }
 
     /// Sets the skew of a node's wall clock.
-    pub fn set_skew(&mut self, host: usize, nanos: i64) {
+    pub(crate) fn set_skew(&mut self, host: usize, nanos: i64) {
         trace::event("skew", host, &nanos.to_le_bytes());
         self.hosts[host].clock.skew_nanos.store(nanos, Ordering::Relaxed);
     }

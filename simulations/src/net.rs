@@ -30,7 +30,7 @@ use crate::traffic::Traffic;
 
 /// The minimum latency of a link. Scheduler windows are no longer than the lowest link latency, so nodes are
 /// independent within a window.
-pub const LATENCY_MIN: Duration = Duration::from_millis(2);
+pub(crate) const LATENCY_MIN: Duration = Duration::from_millis(2);
 /// Maximum number of datagrams queued in a socket. Further ones are dropped, as in the kernel.
 const INBOX_MAX: usize = 4096;
 
@@ -67,7 +67,7 @@ impl Weather {
 
 /// A datagram in flight.
 #[derive(Clone, Debug)]
-pub struct Datagram {
+pub(crate) struct Datagram {
     /// The arrival time.
     pub at: Duration,
     from: SocketAddr,
@@ -159,7 +159,7 @@ impl Network {
     }
 
     /// Creates a network from a matrix of links, indexed by sender and receiver.
-    pub fn of_links(seed: u64, links: Vec<Vec<Weather>>) -> Self {
+    pub(crate) fn of_links(seed: u64, links: Vec<Vec<Weather>>) -> Self {
         let latencies = links.iter().flatten().map(|link| link.latency);
         assert!(
             latencies.min() >= Some(LATENCY_MIN),
@@ -183,7 +183,7 @@ impl Network {
     }
 
     /// The lowest latency between any two hosts.
-    pub fn latency_min(&self) -> Duration {
+    pub(crate) fn latency_min(&self) -> Duration {
         let state = lock(&self.0);
         let between = |(from, links): (usize, &Vec<Weather>)| {
             let others = links.iter().enumerate().filter(move |(to, _)| *to != from);
@@ -193,7 +193,7 @@ impl Network {
     }
 
     /// Degrades all links of a host, for datagrams sent from now on.
-    pub fn set_worse(&self, host: usize, worse: Weather) {
+    pub(crate) fn set_worse(&self, host: usize, worse: Weather) {
         lock(&self.0).worse[host] = worse;
     }
 

@@ -42,7 +42,7 @@ impl Random {
     }
 
     /// Returns true with a probability of `chance` thousandths.
-    pub fn permille(&mut self, chance: u64) -> bool {
+    pub(crate) fn permille(&mut self, chance: u64) -> bool {
         self.below(1000) < chance
     }
 

@@ -41,7 +41,7 @@ pub struct Row {
 }
 
 /// The number of restarts in the gossip measurement, and of joins and departures in the ring measurement.
-pub const INCARNATIONS: usize = 500;
+pub(crate) const INCARNATIONS: usize = 500;
 
 /// Measures one cluster size.
 ///

@@ -117,7 +117,7 @@ impl FaultyStore {
 
     /// Creates another handle to the same objects, which fails independently.
     #[must_use]
-    pub fn another_way(&self, seed: u64, name: &str) -> Self {
+    pub(crate) fn another_way(&self, seed: u64, name: &str) -> Self {
         Self::way(Arc::clone(&self.objects), seed, name)
     }
 

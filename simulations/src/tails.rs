@@ -70,7 +70,7 @@ impl Tails {
     }
 
     /// The nodes whose tails began no later than this.
-    pub fn begun_by(&self, time: Duration) -> Vec<usize> {
+    pub(crate) fn begun_by(&self, time: Duration) -> Vec<usize> {
         self.state().iter().filter(|(_, told)| told.began <= time).map(|(node, _)| *node).collect()
     }
 

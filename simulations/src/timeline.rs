@@ -13,7 +13,7 @@ use crate::det;
 const MOMENTS_MAX: usize = 100_000;
 
 /// The number of equal slices of the ring. The timeline records the primary of each slice's midpoint.
-pub const SLICES: usize = 256;
+pub(crate) const SLICES: usize = 256;
 
 thread_local! {
     static TIMELINE: RefCell<Timeline> = RefCell::new(Timeline::default());

@@ -84,7 +84,7 @@ impl Trace {
 ///
 /// # Errors
 /// A file cannot be read.
-pub fn first_difference(one: &Path, other: &Path) -> io::Result<Option<(u64, [String; 2])>> {
+pub(crate) fn first_difference(one: &Path, other: &Path) -> io::Result<Option<(u64, [String; 2])>> {
     let open = |path| File::open(path).map(|file| BufReader::new(file).lines());
     let (mut one, mut other) = (open(one)?, open(other)?);
     for number in 1.. {

@@ -24,7 +24,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const STATUS_BROKEN: u16 = 599;
 
 /// A pseudo-method: `POST` with a protobuf body instead of JSON.
-pub const POST_PROTOBUF: &str = "POST application/x-protobuf";
+pub(crate) const POST_PROTOBUF: &str = "POST application/x-protobuf";
 
 /// A pseudo-method: `GET` by a client that disconnects before the response, which cancels the request.
 pub(crate) const GET_ABANDONED: &str = "ABANDON";

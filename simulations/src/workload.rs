@@ -97,7 +97,7 @@ impl Workload {
     pub const ALL: Range<i64> = EPOCH_NANOS - 3 * DAY_NANOS..EPOCH_NANOS + DAY_NANOS;
 
     /// The target of a query for a stream's lines in a time range, oldest line first.
-    pub fn query_target(stream: u64, time: &Range<i64>, limit: usize) -> String {
+    pub(crate) fn query_target(stream: u64, time: &Range<i64>, limit: usize) -> String {
         Self::target(&Self::selector(stream), time, limit)
     }
 
@@ -120,7 +120,7 @@ impl Workload {
     }
 
     /// The target of a query that counts all lines of a stream.
-    pub fn count_target(stream: u64) -> String {
+    pub(crate) fn count_target(stream: u64) -> String {
         Self::filtered_count_target(stream, "")
     }
 

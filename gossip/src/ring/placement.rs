@@ -19,10 +19,10 @@ use crate::limits::TOKENS_PER_MEMBER_MAX;
 pub const TOKENS: usize = 64;
 
 /// The minimum number of tokens for a node of any weight. With fewer, single ranges would dominate its load.
-pub const TOKENS_MIN: usize = 32;
+pub(crate) const TOKENS_MIN: usize = 32;
 
 /// The number of candidates evaluated for each token.
-pub const CANDIDATES: usize = 256;
+pub(crate) const CANDIDATES: usize = 256;
 
 const _: () = assert!(TOKENS_MIN <= TOKENS && TOKENS <= TOKENS_PER_MEMBER_MAX);
 

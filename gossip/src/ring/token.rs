@@ -10,11 +10,6 @@ use std::fmt;
 pub struct Token(pub u64);
 
 impl Token {
-    /// The token of a stream id: its top 64 bits.
-    pub fn of_stream_id(id: u128) -> Self {
-        Self((id >> 64) as u64)
-    }
-
     /// The next point clockwise; the last point is followed by the first.
     pub fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
@@ -145,13 +140,5 @@ mod tests {
         let range = TokenRange::after(Token(5), Token(5));
         assert_eq!(range.size(), TokenRange::ALL.size());
         assert!((range.fraction() - 1.0).abs() < f64::EPSILON);
-    }
-
-    #[test]
-    fn a_stream_token_is_the_top_half_of_its_id() {
-        assert_eq!(
-            Token::of_stream_id(0x0123_4567_89ab_cdef_ffff_ffff_ffff_ffff),
-            Token(0x0123_4567_89ab_cdef)
-        );
     }
 }

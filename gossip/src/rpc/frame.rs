@@ -25,11 +25,11 @@ const VERSION: u8 = 1;
 pub const REQUEST_HEADER_BYTES: usize = 13;
 
 /// Length of a response frame's header.
-pub const FRAME_HEADER_BYTES: usize = 5;
+pub(crate) const FRAME_HEADER_BYTES: usize = 5;
 
 /// The header of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RequestHeader {
+pub(crate) struct RequestHeader {
     /// The method that is called.
     pub method: Method,
     /// How long the caller waits; at most [`CALL_TIMEOUT_MAX`].
@@ -68,7 +68,7 @@ pub enum FrameError {
 
 impl RequestHeader {
     /// Writes the header.
-    pub fn encode(&self) -> [u8; REQUEST_HEADER_BYTES] {
+    pub(crate) fn encode(&self) -> [u8; REQUEST_HEADER_BYTES] {
         // Round a timeout below one millisecond up, so that it does not become zero.
         let timeout = self.timeout.min(CALL_TIMEOUT_MAX).as_millis().max(1) as u32;
         let mut bytes = [0; REQUEST_HEADER_BYTES];
@@ -84,7 +84,7 @@ impl RequestHeader {
     ///
     /// # Errors
     /// The version is unknown, or the body is too long.
-    pub fn decode(bytes: [u8; REQUEST_HEADER_BYTES]) -> Result<Self, FrameError> {
+    pub(crate) fn decode(bytes: [u8; REQUEST_HEADER_BYTES]) -> Result<Self, FrameError> {
         let [version, i0, i1, v0, v1, t0, t1, t2, t3, b0, b1, b2, b3] = bytes;
         if version != VERSION {
             return Err(FrameError::Version(version));
@@ -98,7 +98,7 @@ impl RequestHeader {
 }
 
 /// Encodes the header of a response frame of `length` bytes.
-pub fn encode_frame_header(kind: Kind, length: usize) -> [u8; FRAME_HEADER_BYTES] {
+pub(crate) fn encode_frame_header(kind: Kind, length: usize) -> [u8; FRAME_HEADER_BYTES] {
     let kind = match kind {
         Kind::Item => 1,
         Kind::End => 2,
@@ -112,7 +112,7 @@ pub fn encode_frame_header(kind: Kind, length: usize) -> [u8; FRAME_HEADER_BYTES
 ///
 /// # Errors
 /// The kind is unknown, or the length exceeds its limit.
-pub fn decode_frame_header(bytes: [u8; FRAME_HEADER_BYTES]) -> Result<(Kind, usize), FrameError> {
+pub(crate) fn decode_frame_header(bytes: [u8; FRAME_HEADER_BYTES]) -> Result<(Kind, usize), FrameError> {
     let [kind, a, b, c, d] = bytes;
     let (kind, most) = match kind {
         1 => (Kind::Item, MESSAGE_BYTES_MAX),
@@ -129,7 +129,7 @@ fn bounded(bytes: [u8; 4], most: usize) -> Result<usize, FrameError> {
 }
 
 /// Encodes an error frame, including its header.
-pub fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
+pub(crate) fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
     let text = &refusal.text[..refusal.text.floor_char_boundary(REFUSAL_BYTES_MAX)];
     let mut bytes = encode_frame_header(Kind::Refusal, 2 + text.len()).to_vec();
     bytes.extend_from_slice(&(refusal.code as u16).to_be_bytes());
@@ -141,7 +141,7 @@ pub fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
 ///
 /// # Errors
 /// The payload is too short for a code.
-pub fn decode_refusal(bytes: &[u8]) -> Result<Refusal, FrameError> {
+pub(crate) fn decode_refusal(bytes: &[u8]) -> Result<Refusal, FrameError> {
     let (code, text) = bytes.split_first_chunk().ok_or(FrameError::CutOff)?;
     let code = RefusalCode::from_wire(u16::from_be_bytes(*code));
     Ok(Refusal { code, text: String::from_utf8_lossy(text).into_owned() })

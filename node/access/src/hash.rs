@@ -71,7 +71,7 @@ impl PasswordHash {
     }
 
     /// Verifies a password against this hash. This is slow.
-    pub fn is_of(&self, password: &str) -> bool {
+    pub(crate) fn is_of(&self, password: &str) -> bool {
         pbkdf2::verify(PBKDF2_HMAC_SHA256, self.rounds, &self.salt, password.as_bytes(), &self.hash).is_ok()
     }
 }

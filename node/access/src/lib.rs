@@ -152,7 +152,7 @@ impl Access {
     ///
     /// # Errors
     /// [`Refusal`]
-    pub async fn who(&self, exec: &Exec, authorization: Option<&str>) -> Result<String, Refusal> {
+    pub(crate) async fn who(&self, exec: &Exec, authorization: Option<&str>) -> Result<String, Refusal> {
         let authorization = authorization.ok_or(Refusal::Unknown)?;
         let users = self.users.read().expect(POISON).clone();
         if let Some(token) = user_token(authorization) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Maximum size of a configuration file: a hundred times the largest realistic one.
-pub const CONFIG_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const CONFIG_BYTES_MAX: u64 = 16 << 20;
 
 /// Bytes read from a file at once. A lower value needs more system calls, and a higher one more memory per file.
 pub const READ_BYTES: usize = 256 << 10;
@@ -13,15 +13,15 @@ pub const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of batches queued for one destination. Reading pauses until there is room, so this times the batch
 /// size is the memory that an outage uses.
-pub const BATCHES_WAITING_MAX: usize = 4;
+pub(crate) const BATCHES_WAITING_MAX: usize = 4;
 
 /// Maximum number of concurrent requests to a Grapevine node: enough to keep a link with some latency busy.
-pub const BATCHES_SENT_AT_ONCE: usize = 2;
+pub(crate) const BATCHES_SENT_AT_ONCE: usize = 2;
 
 /// The default `max_buffer_size`: the disk space for undelivered lines that cannot be read again. Beyond it, senders are blocked
 /// and datagrams are lost. A lower value loses them sooner, and a higher one can fill the disk that holds the
 /// positions.
-pub const SPOOL_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const SPOOL_BYTES_MAX: u64 = 1 << 30;
 
 /// The shutdown timeout. Lines that are not sent by then are read again after the next start.
-pub const END_WAIT: Duration = Duration::from_secs(3);
+pub(crate) const END_WAIT: Duration = Duration::from_secs(3);

@@ -13,13 +13,13 @@ use std::fmt;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The label that holds a line's error type, one of [`LineError`]'s names.
-pub const ERROR_LABEL: &str = "__error__";
+pub(crate) const ERROR_LABEL: &str = "__error__";
 /// The label that holds the error message.
-pub const ERROR_DETAILS_LABEL: &str = "__error_details__";
+pub(crate) const ERROR_DETAILS_LABEL: &str = "__error_details__";
 /// The label with which Loki marks lines whose errors the query selects.
 pub(crate) const PRESERVE_ERROR_LABEL: &str = "__preserve_error__";
 /// The suffix added to a parsed label whose name already exists in the stream or the metadata.
-pub const DUPLICATE_SUFFIX: &str = "_extracted";
+pub(crate) const DUPLICATE_SUFFIX: &str = "_extracted";
 
 /// Labels that one line may add. Finding a label is a scan, so this bounds a hostile line's cost to a few
 /// million comparisons; further labels are ignored.
@@ -194,7 +194,7 @@ impl LabelSet {
     }
 
     /// The value of a visible label, `__error__` and `__error_details__` included.
-    pub fn get_or_error(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get_or_error(&self, name: &str) -> Option<&str> {
         match name {
             ERROR_LABEL if self.error.is_some() => self.error.map(LineError::name),
             ERROR_DETAILS_LABEL if !self.details.is_empty() => Some(&self.details),
@@ -209,7 +209,7 @@ impl LabelSet {
 
     /// Whether the stream or the metadata has a label of this name, and it was not dropped: a parser must then call
     /// its label `name_extracted`.
-    pub fn collides(&self, name: &str) -> bool {
+    pub(crate) fn collides(&self, name: &str) -> bool {
         let tag = tag(name);
         self.base_collides(tag, name)
             || self
@@ -284,12 +284,12 @@ impl LabelSet {
     }
 
     /// Sets a parsed label, which hides those of its name in the other categories.
-    pub fn set_parsed(&mut self, name: &str, value: &str) {
+    pub(crate) fn set_parsed(&mut self, name: &str, value: &str) {
         self.set_parsed_with(name, |text| text.push_str(value));
     }
 
     /// [`set_parsed`](Self::set_parsed) with a value that is appended to the arena; `write` may only append.
-    pub fn set_parsed_with(&mut self, name: &str, write: impl FnOnce(&mut String)) {
+    pub(crate) fn set_parsed_with(&mut self, name: &str, write: impl FnOnce(&mut String)) {
         let tag = tag(name);
         self.hide_base(tag, name);
         for i in 0..self.overlay.len() {
@@ -346,12 +346,12 @@ impl LabelSet {
     }
 
     /// The error message, or an empty string.
-    pub fn error_details(&self) -> &str {
+    pub(crate) fn error_details(&self) -> &str {
         &self.details
     }
 
     /// Records an error, replacing any earlier one.
-    pub fn set_error(&mut self, error: LineError, details: fmt::Arguments<'_>) {
+    pub(crate) fn set_error(&mut self, error: LineError, details: fmt::Arguments<'_>) {
         self.mark_error(error);
         self.details.clear();
         // Writing to a String cannot fail.
@@ -359,7 +359,7 @@ impl LabelSet {
     }
 
     /// Records an error without a message.
-    pub fn mark_error(&mut self, error: LineError) {
+    pub(crate) fn mark_error(&mut self, error: LineError) {
         self.error = Some(error);
         self.parser_failed |= error.is_parsers();
     }
@@ -370,12 +370,12 @@ impl LabelSet {
     }
 
     /// Clears `__error__`.
-    pub fn clear_error(&mut self) {
+    pub(crate) fn clear_error(&mut self) {
         self.error = None;
     }
 
     /// Clears `__error_details__`.
-    pub fn clear_error_details(&mut self) {
+    pub(crate) fn clear_error_details(&mut self) {
         self.details.clear();
     }
 

@@ -9,6 +9,6 @@ pub const NESTING_MAX: usize = 96;
 
 /// Deepest syntax tree. A chain (`a or b or c …`) does not recurse while it is parsed, but whatever walks the
 /// tree later does, dropping it included.
-pub const TREE_DEPTH_MAX: usize = 512;
+pub(crate) const TREE_DEPTH_MAX: usize = 512;
 
 const _: () = assert!(NESTING_MAX < TREE_DEPTH_MAX, "nesting alone must never exceed the tree's depth");

@@ -70,7 +70,7 @@ impl BinaryOp {
     }
 
     /// How tightly it binds; more is tighter. `^` binds to the right, all others to the left.
-    pub const fn precedence(self) -> u8 {
+    pub(crate) const fn precedence(self) -> u8 {
         match self {
             Self::Or => 1,
             Self::And | Self::Unless => 2,
@@ -87,7 +87,7 @@ impl BinaryOp {
     }
 
     /// `and`, `or`, `unless`: they combine sets of series and take no numbers.
-    pub const fn is_set_operation(self) -> bool {
+    pub(crate) const fn is_set_operation(self) -> bool {
         matches!(self, Self::And | Self::Or | Self::Unless)
     }
 }
@@ -146,7 +146,7 @@ impl RangeOp {
     }
 
     /// Whether `by` and `without` may follow it.
-    pub const fn takes_grouping(self) -> bool {
+    pub(crate) const fn takes_grouping(self) -> bool {
         matches!(
             self,
             Self::AvgOverTime
@@ -161,12 +161,12 @@ impl RangeOp {
     }
 
     /// Whether the function accepts `unwrap`.
-    pub const fn takes_unwrap(self) -> bool {
+    pub(crate) const fn takes_unwrap(self) -> bool {
         !matches!(self, Self::CountOverTime | Self::BytesRate | Self::BytesOverTime)
     }
 
     /// Whether the function can be used without `unwrap`.
-    pub const fn takes_lines(self) -> bool {
+    pub(crate) const fn takes_lines(self) -> bool {
         matches!(
             self,
             Self::Rate | Self::CountOverTime | Self::BytesRate | Self::BytesOverTime | Self::AbsentOverTime
@@ -210,7 +210,7 @@ impl VectorOp {
     }
 
     /// Whether it needs `k`.
-    pub const fn takes_parameter(self) -> bool {
+    pub(crate) const fn takes_parameter(self) -> bool {
         matches!(self, Self::TopK | Self::BottomK | Self::ApproxTopK)
     }
 }

@@ -21,7 +21,7 @@ pub use leaf::{Leaf, SeriesBy};
 
 /// Maximum number of distinct range aggregations in one query. Each needs its own scan and keeps its series until all
 /// are done. Dashboards use between one and a dozen.
-pub const LEAVES_MAX: usize = 128;
+pub(crate) const LEAVES_MAX: usize = 128;
 
 /// Planning options that do not come from the query text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

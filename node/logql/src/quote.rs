@@ -88,7 +88,7 @@ pub fn push_quoted(out: &mut String, text: &str) {
 }
 
 /// Appends arbitrary bytes to `out` as a double-quoted Go string.
-pub fn push_quoted_bytes(out: &mut String, bytes: &[u8]) {
+pub(crate) fn push_quoted_bytes(out: &mut String, bytes: &[u8]) {
     out.push('"');
     for chunk in bytes.utf8_chunks() {
         chunk.valid().chars().for_each(|c| push_escaped(out, c, '"', false));

@@ -67,7 +67,7 @@ impl Re2 {
     }
 
     /// Like [`anchored`](Self::anchored), but `.` does not match a newline, as in label filters.
-    pub fn anchored_line(pattern: &str) -> Result<Re2, RegexError> {
+    pub(crate) fn anchored_line(pattern: &str) -> Result<Re2, RegexError> {
         Self::compile(pattern, &format!("^(?:{})$", translate(pattern)?))
     }
 

@@ -74,7 +74,7 @@ impl SeriesLabels {
     }
 
     /// Removes labels with empty values. Prometheus and Loki treat them as absent when they rebuild label sets.
-    pub fn without_empty(&self) -> Self {
+    pub(crate) fn without_empty(&self) -> Self {
         if self.iter().all(|(_, value)| !value.is_empty()) {
             return self.clone();
         }
@@ -147,7 +147,7 @@ impl fmt::Debug for SeriesLabels {
 
 /// The hash by which [`Accumulator::series`](crate::range::Accumulator::series) finds a label set. It is the same in
 /// every process, so a scanner may cache it with a stream.
-pub fn series_hash<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
+pub(crate) fn series_hash<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
     let mut hasher = DefaultHasher::new();
     pairs.for_each(|pair| pair.hash(&mut hasher));
     hasher.finish()

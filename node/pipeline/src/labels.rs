@@ -21,7 +21,7 @@ pub fn is_name(name: &str) -> bool {
 }
 
 /// Converts any text to a valid label name by replacing invalid characters with `_`.
-pub fn to_name(text: &str) -> String {
+pub(crate) fn to_name(text: &str) -> String {
     let fit = |(at, c): (usize, char)| {
         if c == '_' || c.is_ascii_alphabetic() || (at > 0 && c.is_ascii_digit()) { c } else { '_' }
     };

@@ -227,7 +227,7 @@ impl ShardAssigner {
 
     /// Reassigns the shard of a busy node. Returns `None` if other live replicas do not cover the whole shard. The
     /// busy node has already reported the data that only it holds, so the result stays complete.
-    pub fn pass_over(&mut self, node: &NodeId, share: &TokenRangeSet) -> Option<ShardAssignment> {
+    pub(crate) fn pass_over(&mut self, node: &NodeId, share: &TokenRangeSet) -> Option<ShardAssignment> {
         let others = |id: &NodeId, range: TokenRange| {
             id != node && self.is_live(id) && self.deficit(id, range) <= self.deficit(node, range)
         };

@@ -311,7 +311,7 @@ impl Alert {
 
     /// The alert as it was before it was resolved.
     #[must_use]
-    pub fn while_firing(&self) -> Alert {
+    pub(crate) fn while_firing(&self) -> Alert {
         Alert { phase: Phase::Firing, resolved_at: 0, ..self.clone() }
     }
 }

@@ -20,7 +20,7 @@ use std::hash::Hash;
 use crate::{SECOND, fingerprint};
 
 /// How long a tombstone is kept, ns.
-pub const TOMBSTONE_TTL: i64 = 30 * 86_400 * SECOND;
+pub(crate) const TOMBSTONE_TTL: i64 = 30 * 86_400 * SECOND;
 
 /// A value of the map.
 pub trait Versioned {

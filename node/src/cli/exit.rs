@@ -47,7 +47,7 @@ impl From<Exit> for ExitCode {
 
 /// An error with a specific exit code.
 #[derive(Debug)]
-pub struct ExitError {
+pub(crate) struct ExitError {
     /// The code.
     pub exit: Exit,
     /// The error message.

@@ -23,7 +23,7 @@ pub fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, Er
 }
 
 /// The first private key in a text.
-pub fn parse_private_key(text: &str) -> Result<PrivateKeyDer<'static>, Error> {
+pub(crate) fn parse_private_key(text: &str) -> Result<PrivateKeyDer<'static>, Error> {
     PrivateKeyDer::from_pem_slice(&without_bom(text))
 }
 

@@ -17,7 +17,7 @@ const READ_BYTES_MAX: usize = 700;
 
 /// The simulated directory. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Folder(Arc<Mutex<Names>>);
+pub(crate) struct Folder(Arc<Mutex<Names>>);
 
 #[derive(Debug, Default)]
 struct Names {
@@ -41,7 +41,7 @@ struct Inode {
 
 impl Folder {
     /// Creates a file.
-    pub fn create(&self, name: &str, bytes: Vec<u8>) -> File {
+    pub(crate) fn create(&self, name: &str, bytes: Vec<u8>) -> File {
         let mut names = lock(&self.0);
         let free = names.inodes.iter().position(|inode| inode.strong_count() == 0);
         let number = free.unwrap_or(names.inodes.len());
@@ -55,12 +55,12 @@ impl Folder {
     }
 
     /// Looks up a file by name.
-    pub fn file(&self, name: &str) -> Option<File> {
+    pub(crate) fn file(&self, name: &str) -> Option<File> {
         lock(&self.0).files.get(name).cloned()
     }
 
     /// Renames a file if it exists.
-    pub fn rename(&self, from: &str, to: &str) {
+    pub(crate) fn rename(&self, from: &str, to: &str) {
         let files = &mut lock(&self.0).files;
         if let Some(file) = files.remove(from) {
             files.insert(to.to_owned(), file);
@@ -68,17 +68,17 @@ impl Folder {
     }
 
     /// Unlinks a file.
-    pub fn remove(&self, name: &str) {
+    pub(crate) fn remove(&self, name: &str) {
         lock(&self.0).files.remove(name);
     }
 
     /// Revokes or restores the permission to open files.
-    pub fn forbid(&self, is_forbidden: bool) {
+    pub(crate) fn forbid(&self, is_forbidden: bool) {
         lock(&self.0).is_forbidden = is_forbidden;
     }
 
     /// Makes the agent read one file at a time, as it does at the descriptor limit.
-    pub fn limit_descriptors(&self) {
+    pub(crate) fn limit_descriptors(&self) {
         lock(&self.0).is_short_of_descriptors = true;
     }
 

@@ -53,7 +53,7 @@ impl Ledger {
 
     /// Allows duplicates, because the agent exited without being able to save its positions. Delaying lines would be
     /// worse than duplicating them.
-    pub fn excuse_doubles(&self) {
+    pub(crate) fn excuse_doubles(&self) {
         lock(&self.0).may_double = true;
     }
 

@@ -268,7 +268,7 @@ impl Machine {
     ///
     /// # Errors
     /// Fails if the agent exited with an error.
-    pub fn on_incident(&mut self, cluster: &mut Cluster, incident: Incident) -> Result<()> {
+    pub(crate) fn on_incident(&mut self, cluster: &mut Cluster, incident: Incident) -> Result<()> {
         let is_prompt = self.shutdown_at.take().is_some_and(|at| cluster.now() < at + PROMPT_STOP);
 
         match incident {

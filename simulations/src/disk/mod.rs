@@ -33,7 +33,7 @@ use crate::trace;
 
 /// The reported size of a disk. It never appears to fill up, so a node detects a full disk only when a write fails
 /// ([`Faults::room`]).
-pub const DISK_BYTES: u64 = 1 << 40;
+pub(crate) const DISK_BYTES: u64 = 1 << 40;
 /// Maximum number of bytes read back when a file's old contents are logged.
 const CUT_BYTES_MAX: u64 = 256 << 20;
 /// LMDB writes whole pages.

@@ -594,7 +594,7 @@ pub(super) fn permille(key: &str, part: f64) -> Result<u64> {
 }
 
 /// Settings of the configuration as `--set` would give them.
-pub fn flattened(config: &toml::Table) -> BTreeMap<String, String> {
+pub(crate) fn flattened(config: &toml::Table) -> BTreeMap<String, String> {
     let mut flat = BTreeMap::new();
     for (key, value) in config {
         match value {

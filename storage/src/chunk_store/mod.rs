@@ -66,7 +66,7 @@ const SLOW_FAILURE_MS: u64 = 1000;
 const READ: &str = "read";
 const LOOK_UP: &str = "look up";
 /// The maximum number of objects in one listing. A prefix covers one tenant's day, which has far fewer.
-pub const MAX_LISTED: usize = 1_000_000;
+pub(crate) const MAX_LISTED: usize = 1_000_000;
 /// The maximum total size of the ranges in one request.
 pub const MAX_RANGE_BYTES: u64 = 256 << 20;
 

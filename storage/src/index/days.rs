@@ -274,7 +274,8 @@ impl Index {
     }
 
     /// The number of corrupt days that were set aside.
-    pub fn damaged_days(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn damaged_days(&self) -> u64 {
         self.damaged.load(Ordering::Relaxed)
     }
 

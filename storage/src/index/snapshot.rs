@@ -301,7 +301,7 @@ impl Snapshot<'_> {
     }
 
     /// The number of streams in the day, across all tenants.
-    pub fn stream_count(&self) -> Result<u64, IndexError> {
+    pub(crate) fn stream_count(&self) -> Result<u64, IndexError> {
         Ok(self.tables.streams.len(self.txn)?)
     }
 

@@ -20,9 +20,9 @@ use super::limits::{BLOCK_ENTRIES_MAX, BLOCK_TEXT_BYTES_MAX};
 use crate::stream::StreamId;
 
 /// The number of bytes before a block's deflate stream.
-pub const BLOCK_HEADER_BYTES: usize = FRAME_BYTES + PAYLOAD_BYTES;
+pub(crate) const BLOCK_HEADER_BYTES: usize = FRAME_BYTES + PAYLOAD_BYTES;
 /// The size of a block, excluding its deflate stream.
-pub const BLOCK_OVERHEAD_BYTES: usize = BLOCK_HEADER_BYTES + TRAILER_BYTES;
+pub(crate) const BLOCK_OVERHEAD_BYTES: usize = BLOCK_HEADER_BYTES + TRAILER_BYTES;
 
 const PAYLOAD_BYTES: usize = 48;
 pub(crate) const VERSION: u8 = 1;

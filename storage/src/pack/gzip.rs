@@ -12,17 +12,17 @@ use super::cursor::Cursor;
 use super::error::FormatError;
 
 /// The number of bytes before the payload of the `FEXTRA` subfield.
-pub const FRAME_BYTES: usize = 16;
+pub(crate) const FRAME_BYTES: usize = 16;
 /// The size of the trailer.
 pub const TRAILER_BYTES: usize = 8;
 /// The maximum payload size. `XLEN` has 16 bits and includes the subfield's own 4-byte header.
-pub const PAYLOAD_BYTES_MAX: usize = 65_531;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 65_531;
 /// The bytes every member begins with: magic, deflate, `FEXTRA` and no other flag.
 pub const MAGIC: [u8; 4] = [0x1F, 0x8B, 8, 4];
 /// What follows the payload of a member without text: deflate's empty stream and a trailer of zeros.
-pub const EMPTY_TEXT: [u8; 2 + TRAILER_BYTES] = [3, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+pub(crate) const EMPTY_TEXT: [u8; 2 + TRAILER_BYTES] = [3, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 /// The size of a member without text, excluding its payload.
-pub const EMPTY_MEMBER_BYTES: usize = FRAME_BYTES + EMPTY_TEXT.len();
+pub(crate) const EMPTY_MEMBER_BYTES: usize = FRAME_BYTES + EMPTY_TEXT.len();
 
 const FIXED: [u8; 10] = [0x1F, 0x8B, 8, 4, 0, 0, 0, 0, 0, 255];
 const SUBFIELD: [u8; 2] = *b"GV";

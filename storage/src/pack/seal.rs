@@ -290,7 +290,7 @@ impl SealedChunk {
     }
 
     /// Whether each block begins no earlier than the one before it ends.
-    pub fn ascends(&self) -> bool {
+    pub(crate) fn ascends(&self) -> bool {
         self.blocks.windows(2).all(|pair| pair[0].header().last <= pair[1].header().first)
     }
 }

@@ -212,21 +212,6 @@ impl BlockReader {
         Ok(())
     }
 
-    /// The index of the first entry at or after a timestamp, or the number of entries if there is none. It decodes at
-    /// most 64 timestamps.
-    ///
-    /// # Errors
-    /// The column is damaged.
-    pub fn first_at_or_after(
-        &mut self,
-        header: &BlockHeader,
-        column: &Column<'_>,
-        timestamp: i64,
-    ) -> Result<usize, FormatError> {
-        let packed = column.part(PartOf::Timestamps, &mut self.inflater, &mut self.part)?;
-        timestamps::first_at_or_after(packed, header.entries as usize, timestamp)
-    }
-
     /// The metadata of a block's entries.
     ///
     /// # Errors

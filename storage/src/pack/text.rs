@@ -45,7 +45,7 @@ impl BlockText {
 
     /// Creates an empty block with the capacity that this full one needed, reusing `buffer` for the text. The stream
     /// will probably fill the next block too, and growing would copy its text several times.
-    pub fn next_like(&self, mut buffer: Vec<u8>) -> Self {
+    pub(crate) fn next_like(&self, mut buffer: Vec<u8>) -> Self {
         buffer.clear();
         buffer.reserve_exact(self.text.len().max(BLOCK_TEXT_BYTES));
         BlockText {

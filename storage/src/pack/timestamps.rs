@@ -155,26 +155,6 @@ pub(crate) fn decode(bytes: &[u8], entries: usize, out: &mut Vec<i64>) -> Result
     Ok(())
 }
 
-/// Index of the first of `entries` timestamps that is `at` or later; `entries` if there is none.
-///
-/// # Errors
-/// The column is damaged.
-pub(crate) fn first_at_or_after(bytes: &[u8], entries: usize, at: i64) -> Result<usize, FormatError> {
-    let mut groups = Groups::new(bytes, entries)?;
-    let (mut start, mut before) = (0, None);
-    while let Some(group) = groups.next()? {
-        if group.first >= at {
-            break;
-        }
-        start += before.as_ref().map_or(0, |group: &Group<'_>| group.entries);
-        before = Some(group);
-    }
-    let Some(group) = before else { return Ok(0) };
-    let mut timestamps = Vec::with_capacity(GROUP);
-    unpack(&group, groups.unit, &mut timestamps);
-    Ok(start + timestamps.partition_point(|timestamp| *timestamp < at))
-}
-
 fn unpack(group: &Group<'_>, unit: u64, out: &mut Vec<i64>) {
     let gaps = group.entries - 1;
     out.push(group.first);
@@ -222,9 +202,9 @@ fn load_u128(bytes: &[u8], at: usize) -> u128 {
 #[cfg(test)]
 mod tests {
     use proptest::collection::vec;
-    use proptest::prelude::{any, prop, prop_assert, prop_assert_eq, proptest};
+    use proptest::prelude::{any, prop, prop_assert_eq, proptest};
 
-    use super::{decode, encode, first_at_or_after};
+    use super::{decode, encode};
     use crate::pack::block::Unit;
 
     fn check(timestamps: &[i64]) -> (Unit, usize) {
@@ -232,10 +212,6 @@ mod tests {
         let unit = encode(timestamps, &mut bytes);
         decode(&bytes, timestamps.len(), &mut back).unwrap();
         assert_eq!(back, timestamps);
-        for at in timestamps.iter().flat_map(|t| [t.saturating_sub(1), *t, t.saturating_add(1)]) {
-            let expected = timestamps.partition_point(|t| *t < at);
-            assert_eq!(first_at_or_after(&bytes, timestamps.len(), at), Ok(expected), "at {at}");
-        }
         (unit, bytes.len())
     }
 
@@ -283,15 +259,11 @@ mod tests {
         }
 
         #[test]
-        fn damaged_columns_never_panic(
-            bytes in vec(any::<u8>(), 0..200), entries in 1_usize..300, at in any::<i64>(),
-        ) {
+        fn damaged_columns_never_panic(bytes in vec(any::<u8>(), 0..200), entries in 1_usize..300) {
             let mut out = Vec::new();
             if decode(&bytes, entries, &mut out).is_ok() {
                 prop_assert_eq!(out.len(), entries);
             }
-            prop_assert!(first_at_or_after(&bytes, entries, at).is_ok_and(|n| n <= entries)
-                || first_at_or_after(&bytes, entries, at).is_err());
         }
 
         #[test]

@@ -126,7 +126,7 @@ impl LineFilter {
     ///
     /// # Errors
     /// The filters cannot be read, or are damaged.
-    pub fn ask_sliced<R: ReadAt>(
+    pub(crate) fn ask_sliced<R: ReadAt>(
         &self,
         mut filters: BitSlicedFilters<R>,
         remaining: &mut RemainingChunks,
@@ -145,7 +145,7 @@ impl LineFilter {
     ///
     /// # Errors
     /// The index cannot be read, or is damaged. Chunks pruned before the error contain no match.
-    pub fn ask_inverted<R: ReadAt>(
+    pub(crate) fn ask_inverted<R: ReadAt>(
         &self,
         index: &InvertedIndex<R>,
         remaining: &mut RemainingChunks,

@@ -75,7 +75,7 @@ impl BloomFilter {
     }
 
     /// Whether a line of the chunk may contain the query's literal. There are no false negatives.
-    pub fn may_hold(&self, query: &BloomQuery) -> bool {
+    pub(crate) fn may_hold(&self, query: &BloomQuery) -> bool {
         let numbers = if self.holds_all { &query.numbers } else { &query.sampled };
         numbers.iter().all(|number| {
             let slot = slot(*number, self.slots);
@@ -148,7 +148,7 @@ impl BloomQuery {
     }
 
     /// Whether the query has no hashes, so that every filter passes it.
-    pub fn asks_nothing(&self) -> bool {
+    pub(crate) fn asks_nothing(&self) -> bool {
         self.numbers.is_empty()
     }
 }

@@ -87,7 +87,7 @@ impl Sidecars {
     }
 
     /// The chunks of a pack whose structured metadata may produce `label`, or `None` if that is unknown.
-    pub fn chunks_with_metadata(&self, pack: PackId, label: &str) -> Option<Vec<RangeInclusive<u32>>> {
+    pub(crate) fn chunks_with_metadata(&self, pack: PackId, label: &str) -> Option<Vec<RangeInclusive<u32>>> {
         self.read(SidecarKind::Names, pack, |file| metadata_names::chunks_with(&file, label))
     }
 

@@ -28,7 +28,7 @@ pub fn host_name() -> String {
 }
 
 /// Relabels discovered label sets and converts them to targets. Those for another host or without a path are dropped.
-pub fn to_targets(found: &[Labels], rules: &[Rule], host: &str) -> Vec<Target> {
+pub(crate) fn to_targets(found: &[Labels], rules: &[Rule], host: &str) -> Vec<Target> {
     let target = |labels: &Labels| {
         let labels = relabel(labels.clone(), rules)?;
         let is_elsewhere = labels.get("__host__").is_some_and(|wanted| wanted != host);

@@ -30,12 +30,12 @@ pub struct Line {
 }
 
 /// Formats a timestamp as the daemon expects it: seconds with a nine-digit fraction.
-pub fn nanos_to_place(nanos: i64) -> String {
+pub(crate) fn nanos_to_place(nanos: i64) -> String {
     format!("{}.{:09}", nanos.div_euclid(1_000_000_000), nanos.rem_euclid(1_000_000_000))
 }
 
 /// Parses a timestamp in that format to nanoseconds.
-pub fn place_to_nanos(place: &str) -> i64 {
+pub(crate) fn place_to_nanos(place: &str) -> i64 {
     let (seconds, nanos) = place.split_once('.').unwrap_or((place, "0"));
     let seconds = seconds.parse::<i64>().unwrap_or(0);
     seconds.saturating_mul(1_000_000_000).saturating_add(nanos.parse().unwrap_or(0))

@@ -193,7 +193,7 @@ fn read_known(text: &str) -> Result<BTreeMap<String, String>> {
 ///
 /// # Errors
 /// Returns file system errors.
-pub fn sync_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(if path.as_os_str().is_empty() { Path::new(".") } else { path })?.sync_all()
 }
 

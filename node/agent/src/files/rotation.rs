@@ -6,7 +6,7 @@ const SEPARATORS: [char; 3] = ['.', '-', '_'];
 const COMPRESSED: [&str; 4] = ["gz", "bz2", "zst", "xz"];
 
 /// Whether `name` is a rotated form of `original`.
-pub fn is_rotated_name(name: &str, original: &str) -> bool {
+pub(crate) fn is_rotated_name(name: &str, original: &str) -> bool {
     if name == original {
         return false;
     }

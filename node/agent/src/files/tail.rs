@@ -102,17 +102,6 @@ pub fn compare(file: &mut dyn OpenFile, head: Print, position: Position) -> io::
     })
 }
 
-/// Whether `whole` begins with the content of `part`, judging by the same fingerprints.
-///
-/// # Errors
-/// Returns file system errors.
-pub fn begins_with(whole: &mut dyn OpenFile, part: &mut dyn OpenFile) -> io::Result<bool> {
-    let offset = part.stat()?.size;
-    let length = offset.min(HEAD_BYTES as u64);
-    let (head, before) = (Print::at(part, 0, length)?, Print::at(part, offset - length, length)?);
-    Ok(compare(whole, head, Position { offset, lines: 0, before })? == Likeness::Same)
-}
-
 /// The fingerprint of a file's beginning.
 pub(super) fn head_of(file: &mut dyn OpenFile) -> io::Result<Print> {
     Ok(Print::of(&read_head(file)?))
@@ -434,7 +423,7 @@ impl Tail {
     }
 
     /// Takes over the unacknowledged lines of the file that this one is a copy of.
-    pub fn continue_for(&mut self, original: Tail) {
+    pub(crate) fn continue_for(&mut self, original: Tail) {
         self.ledger = original.ledger;
         self.settled = original.settled;
         self.ledger.origin().is_written.store(false, Ordering::Relaxed);

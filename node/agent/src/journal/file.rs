@@ -126,7 +126,7 @@ impl JournalFile {
     }
 
     /// The sequence number ID of the file's entries.
-    pub fn numbered_by(&self) -> [u8; 16] {
+    pub(crate) fn numbered_by(&self) -> [u8; 16] {
         self.numbered_by
     }
 
@@ -134,7 +134,7 @@ impl JournalFile {
     ///
     /// # Errors
     /// Returns file system and corruption errors, as do the methods below.
-    pub fn last_time(&mut self) -> io::Result<u64> {
+    pub(crate) fn last_time(&mut self) -> io::Result<u64> {
         self.number_at(LAST_TIME_AT)
     }
 
@@ -197,17 +197,6 @@ impl JournalFile {
         }
         (self.array, self.read) = (next, 0);
         Ok(true)
-    }
-
-    /// The next entries, as many as are found at once; none if there is no further one yet.
-    pub fn next_entries(&mut self) -> io::Result<Vec<JournalEntry>> {
-        let mut warn = |loss: &Loss, error: &dyn Display| tracing::warn!(%error, "{}", loss.message);
-        while let Some(records) = self.next_records(&mut warn)? {
-            if !records.is_empty() {
-                return Ok(records.into_iter().map(|record| record.entry).collect());
-            }
-        }
-        Ok(Vec::new())
     }
 
     /// The next entries, without the damaged ones; `None` if there is no further one yet.

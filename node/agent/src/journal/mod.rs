@@ -59,7 +59,7 @@ const PRIORITIES: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "no
 
 /// Reads a journal for one destination. It has its own thread, because disk reads block.
 #[derive(Debug)]
-pub struct JournalReader {
+pub(crate) struct JournalReader {
     /// The journal settings.
     pub config: Journal,
     /// The relabeling rules.
@@ -75,11 +75,6 @@ pub struct JournalReader {
 }
 
 impl JournalReader {
-    /// Reads until shutdown.
-    pub async fn run(self) {
-        self.read().await;
-    }
-
     /// The time of the oldest entry that `max_age` allows now, in microseconds.
     fn since(&self) -> u64 {
         let now = u64::try_from(self.worker.shared.clock.now() / 1000).unwrap_or(0);

@@ -22,7 +22,7 @@ impl Place {
     }
 
     /// Reads what systemd writes; what is missing is zero.
-    pub fn from_text(text: &str) -> Option<Place> {
+    pub(crate) fn from_text(text: &str) -> Option<Place> {
         let mut place = Place::default();
         for part in text.split(';') {
             let (name, value) = part.split_once('=')?;

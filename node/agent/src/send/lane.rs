@@ -111,7 +111,7 @@ impl Lane {
 
     /// Makes the lane a spool for lines that cannot be read again. Up to `bytes_max` bytes may wait on disk.
     #[must_use]
-    pub fn spooling(self, bytes_max: u64) -> Lane {
+    pub(crate) fn spooling(self, bytes_max: u64) -> Lane {
         Lane { spool: Some(bytes_max), ..self }
     }
 
@@ -230,12 +230,7 @@ impl Lane {
         self.blocking(move |lane| work(&sealed, &lane.storage)).await
     }
 
-    /// Removes the lines that are already in a batch that was on disk at startup.
-    pub fn leave_out_returning(&self, entries: &mut Vec<Entry>) {
-        self.storage.returning.leave_out(entries);
-    }
-
-    /// Like [`Self::leave_out_returning`], and returns the lines that were left out.
+    /// Removes and returns the lines that are already in a batch that was on disk at startup.
     pub(crate) fn take_returning(&self, entries: &mut Vec<Entry>) -> Vec<Entry> {
         self.storage.returning.take_out(entries)
     }

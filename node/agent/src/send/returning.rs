@@ -38,13 +38,8 @@ impl Returning {
         self.state.lock().expect("no one panics with what returns locked")
     }
 
-    /// Removes the lines that are already in a batch. They are acknowledged once all batches from startup are
-    /// delivered.
-    pub fn leave_out(&self, entries: &mut Vec<Entry>) {
-        self.take_out(entries);
-    }
-
-    /// Like [`Self::leave_out`], and returns those lines without their receipts.
+    /// Removes the lines that are already in a batch, and returns them without their receipts. They are acknowledged once all
+    /// batches from startup are delivered.
     pub(crate) fn take_out(&self, entries: &mut Vec<Entry>) -> Vec<Entry> {
         let mut taken = Vec::new();
         if !self.is_watched.load(Ordering::Relaxed) {
@@ -113,7 +108,7 @@ mod tests {
         };
         let mut entries: Vec<Entry> = (1..8).map(entry).collect();
         stretch.settle();
-        returning.leave_out(&mut entries);
+        returning.take_out(&mut entries);
         assert_eq!(entries.iter().map(|entry| &*entry.line).collect::<Vec<_>>(), [b"1", b"4", b"6", b"7"]);
         entries.into_iter().for_each(|entry| entry.receipts.settle());
         assert!(ledger.settled().is_none());

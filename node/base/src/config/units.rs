@@ -122,7 +122,7 @@ impl ByteSize {
     }
 
     /// So many GiB.
-    pub const fn gib(n: u64) -> Self {
+    pub(crate) const fn gib(n: u64) -> Self {
         ByteSize(n << 30)
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// A rate limiter in bytes per second. The caller waits after each transfer, so a transfer may have any size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pace {
+pub(crate) struct Pace {
     bytes_per_s: Option<u64>,
     /// The time at which the rate will have covered all bytes so far.
     free_at: Duration,
@@ -12,17 +12,17 @@ pub struct Pace {
 
 impl Pace {
     /// The rate limit. `None` means unlimited.
-    pub fn bytes_per_s(&self) -> Option<u64> {
+    pub(crate) fn bytes_per_s(&self) -> Option<u64> {
         self.bytes_per_s
     }
 
     /// Sets the rate limit, and forgets earlier transfers.
-    pub fn set(&mut self, bytes_per_s: Option<u64>) {
+    pub(crate) fn set(&mut self, bytes_per_s: Option<u64>) {
         *self = Pace { bytes_per_s: bytes_per_s.filter(|rate| *rate > 0), free_at: Duration::ZERO };
     }
 
     /// Records transferred bytes, and returns how long to wait before the next transfer.
-    pub fn spend(&mut self, now: Duration, bytes: u64) -> Duration {
+    pub(crate) fn spend(&mut self, now: Duration, bytes: u64) -> Duration {
         let Some(rate) = self.bytes_per_s else { return Duration::ZERO };
         let cost =
             Duration::from_secs(bytes / rate) + Duration::from_secs_f64((bytes % rate) as f64 / rate as f64);

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// The former members that have not been seen yet.
 #[derive(Debug)]
-pub struct Unheard {
+pub(crate) struct Unheard {
     since: Instant,
     /// How long to expect them. All nodes forget a node that is down for longer.
     wait_max: Duration,
@@ -24,13 +24,13 @@ pub struct Unheard {
 
 impl Unheard {
     /// Starts with the nodes that were members when this node last ran.
-    pub fn new(members: impl IntoIterator<Item = NodeId>, wait_max: Duration) -> Self {
+    pub(crate) fn new(members: impl IntoIterator<Item = NodeId>, wait_max: Duration) -> Self {
         let members = Mutex::new(members.into_iter().collect());
         Unheard { since: Instant::now(), wait_max, members }
     }
 
     /// Removes the nodes that are in the view, whether dead or alive.
-    pub fn on_view(&self, view: &View) {
+    pub(crate) fn on_view(&self, view: &View) {
         lock(&self.members).retain(|member| view.peer(member).is_none());
     }
 
@@ -40,7 +40,7 @@ impl Unheard {
     }
 
     /// The nodes that have not been seen yet.
-    pub fn names(&self) -> Vec<NodeId> {
+    pub(crate) fn names(&self) -> Vec<NodeId> {
         let is_over = self.since.elapsed() >= self.wait_max;
         if is_over { Vec::new() } else { lock(&self.members).iter().cloned().collect() }
     }

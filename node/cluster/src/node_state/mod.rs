@@ -256,7 +256,7 @@ impl NodeState {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn keep_tokens(&mut self, tokens: &[Token]) -> Result<(), FileError> {
+    pub(crate) fn keep_tokens(&mut self, tokens: &[Token]) -> Result<(), FileError> {
         if self.tokens == tokens {
             return Ok(());
         }
@@ -268,7 +268,7 @@ impl NodeState {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn keep_seeds(&mut self, seeds: impl Iterator<Item = String>) -> Result<(), FileError> {
+    pub(crate) fn keep_seeds(&mut self, seeds: impl Iterator<Item = String>) -> Result<(), FileError> {
         let seeds = bounded(seeds);
         if self.seeds == seeds {
             return Ok(());
@@ -281,7 +281,7 @@ impl NodeState {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn keep_others(&mut self, others: BTreeSet<NodeId>) -> Result<(), FileError> {
+    pub(crate) fn keep_others(&mut self, others: BTreeSet<NodeId>) -> Result<(), FileError> {
         if self.others == others {
             return Ok(());
         }
@@ -439,7 +439,7 @@ fn keys_in_cluster_of(dir: &Path, kept: &ClusterKey, joined: &ClusterKey) -> Res
 }
 
 /// Generates a node name from the valid characters of the host name and a random suffix.
-pub fn fresh_name(machine: &str, random: u32) -> NodeId {
+pub(crate) fn fresh_name(machine: &str, random: u32) -> NodeId {
     let suffix = format!("-{:05x}", random & 0xf_ffff);
     let fits = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let machine: String = machine.chars().filter(fits).take(NAME_BYTES_MAX - suffix.len()).collect();

@@ -136,7 +136,7 @@ pub const SMALL_PACKS: Method = first(102);
 /// Like [`ANNOUNCE`] for several packs. The response names those that must be retried.
 pub const ANNOUNCE_BATCH: Method = first(103);
 /// Returns a digest of each node that has token ranges, including the absent ones.
-pub const RING_MEMBERS: Method = first(104);
+pub(crate) const RING_MEMBERS: Method = first(104);
 /// Like [`PACK`], but does not read the cold store.
 pub const HOT_PACK: Method = first(105);
 /// Syncs custom log formats.

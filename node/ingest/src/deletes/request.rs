@@ -89,7 +89,7 @@ impl DeleteRequest {
     }
 
     /// When the last of these nodes processed it, or `None` if one has not yet.
-    pub fn done_at(&self, members: &BTreeSet<String>) -> Option<i64> {
+    pub(crate) fn done_at(&self, members: &BTreeSet<String>) -> Option<i64> {
         let times: Option<Vec<i64>> = members.iter().map(|member| self.confirmed_at(member)).collect();
         times?.into_iter().max()
     }

@@ -28,7 +28,7 @@ const PUSH: u8 = 1;
 /// The kind of record that holds a push with an ID: origin and sequence as little-endian u64, then as in [`PUSH`].
 const PUSH_WITH_ID: u8 = 2;
 /// The maximum number of pushes that share one sync. It limits how long the first of them waits.
-pub const GROUP_MAX: usize = 64;
+pub(crate) const GROUP_MAX: usize = 64;
 const WAL_FAILING: &str = "wal_failing";
 
 /// Why a push is not stored.

@@ -75,7 +75,7 @@ impl SealQueue {
     }
 
     /// Closes the open blocks of heads, which decodes their deferred pushes, and seals them in the background.
-    pub async fn push_open(&self, heads: Vec<Arc<Head>>) {
+    pub(crate) async fn push_open(&self, heads: Vec<Arc<Head>>) {
         let place = self.waiting.clone().acquire_owned().await.expect("the semaphore is never closed");
         let open = heads.clone();
         self.exec.run(Lane::Seal, move || open.iter().for_each(|head| head.close_open())).await;

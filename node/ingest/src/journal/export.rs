@@ -168,7 +168,7 @@ impl Reader {
     }
 
     /// Whether no entry is partially read.
-    pub fn is_between_entries(&self) -> bool {
+    pub(crate) fn is_between_entries(&self) -> bool {
         !self.has_begun && self.state == State::Name(Vec::new())
     }
 }

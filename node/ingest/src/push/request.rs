@@ -209,7 +209,7 @@ mod tests {
             Ok((batch, outcome)) => {
                 let labels: Vec<_> =
                     batch.streams().iter().map(|stream| stream.labels().to_string()).collect();
-                Ok((labels.join(";"), batch.keeps_client_body(), outcome.lines))
+                Ok((labels.join(";"), batch.replayable.is_some(), outcome.lines))
             }
             Err(error) => Err((error.code.status(), error.message)),
         }

@@ -80,13 +80,8 @@ pub enum WalPayloadError {
 }
 
 impl PushBatch {
-    /// Whether the WAL can store the client's body unchanged.
-    pub fn keeps_client_body(&self) -> bool {
-        self.replayable.is_some()
-    }
-
     /// Drops the client's body, for callers that keep the batch only to read it.
-    pub fn without_client_body(self) -> Self {
+    pub(crate) fn without_client_body(self) -> Self {
         PushBatch { replayable: None, ..self }
     }
 

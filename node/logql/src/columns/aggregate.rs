@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::block::{Block, Cell, Column, LazyBlock, Loaded, Row, only_code};
+use super::block::{Cell, Column, LazyBlock, Row, only_code};
 use super::classes::{Numbers, RowClasses};
 use super::evaluate::{Outcome, Outcomes, StreamColumns};
 use super::hourly::Fate;
@@ -35,30 +35,15 @@ struct Aggregation<'a, 'p> {
 
 impl<'p> StreamColumns<'p> {
     /// Adds the samples of some blocks to `into`, and returns their number. Returns `None`, and adds nothing, if the
-    /// lines must be processed instead. `outcomes` must always be used with the same accumulator.
+    /// lines must be processed instead, or if a part of a block is needed but not available. `outcomes` must always be
+    /// used with the same accumulator.
     ///
     /// # Errors
     /// The accumulator has reached its limits.
     ///
     /// # Panics
     /// If the plan does not [aggregate](super::ColumnPlan::aggregates).
-    pub fn aggregate<C: Column>(
-        &mut self,
-        blocks: &[Block<C>],
-        outcomes: &mut Outcomes,
-        into: &mut Accumulator,
-    ) -> Result<Option<u64>, EvalError> {
-        let loaded = blocks.iter().map(|Block { timestamps, columns }| Loaded {
-            rows: timestamps.len(),
-            timestamps,
-            columns,
-        });
-
-        self.aggregate_lazily(&Vec::from_iter(loaded), outcomes, into)
-    }
-
-    /// Like [`Self::aggregate`]. It also returns `None` if a part of a block is needed but not available.
-    pub fn aggregate_lazily(
+    pub fn aggregate(
         &mut self,
         blocks: &[impl LazyBlock],
         outcomes: &mut Outcomes,

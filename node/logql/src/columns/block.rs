@@ -39,15 +39,6 @@ pub(super) fn only_code(column: &impl Column) -> Option<u32> {
     used.next().filter(|_| used.next().is_none()).map(|(code, _)| code)
 }
 
-/// The columns of one block.
-#[derive(Debug)]
-pub struct Block<C> {
-    /// The timestamp of each row.
-    pub timestamps: Vec<i64>,
-    /// The columns, in the order of [`StreamColumns::names`](super::StreamColumns::names). Each has a code for every timestamp.
-    pub columns: Vec<C>,
-}
-
 /// Whether a search accepts a line with its metadata.
 pub type LineTest<'a> = dyn FnMut(&[u8], &[(&str, &str)]) -> bool + 'a;
 

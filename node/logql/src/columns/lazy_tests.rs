@@ -149,8 +149,7 @@ fn check<'a>(
 
     let [mut expected, mut found] = [(); 2].map(|()| accumulator(&leaf, 8, 20));
     let mut outcomes = Outcomes::new(1000, Reservation::default());
-    let samples =
-        stream.aggregate_lazily(std::slice::from_ref(&block), &mut outcomes, &mut found).unwrap()?;
+    let samples = stream.aggregate(std::slice::from_ref(&block), &mut outcomes, &mut found).unwrap()?;
 
     let by_lines =
         add_lines(&LeafScan::compile(&leaf).unwrap(), labels, &options(has_levels), lines, &mut expected);

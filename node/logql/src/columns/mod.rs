@@ -24,7 +24,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 
-pub use self::block::{Block, Column, WordPlaces};
+pub use self::block::{Column, WordPlaces};
 pub use self::block::{LazyBlock, LineTest};
 pub use self::evaluate::{Outcomes, StreamColumns};
 pub use self::extractor::{Extracted, Extractor};

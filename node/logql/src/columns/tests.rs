@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop, prop_oneof, proptest};
 use proptest::sample::select;
 
+use super::block::Loaded;
 use super::{
-    Block, BlockFields, Cells, Column, ColumnPlan, Extracted, Origin, Outcomes, RowsNeeded, StreamColumns,
-    View,
+    BlockFields, Cells, Column, ColumnPlan, Extracted, Origin, Outcomes, RowsNeeded, StreamColumns, View,
 };
 use crate::ast::Expr;
 use crate::eval_limits::EvalLimits;
@@ -338,7 +338,12 @@ fn check_aggregation(query: &str, streams: &Streams, has_levels: bool) -> usize 
             let samples = add_lines(&scan, labels, &options, (number, lines), &mut expected);
             let added = columns(&stream, lines).and_then(|columns| {
                 let is_wanted = may_match(&stream, &columns);
-                let block = is_wanted.then(|| Block { timestamps: timestamps(number, lines), columns });
+                let timestamps = timestamps(number, lines);
+                let block = is_wanted.then(|| Loaded {
+                    rows: timestamps.len(),
+                    timestamps: &timestamps,
+                    columns: &columns,
+                });
                 stream.aggregate(block.as_slice(), &mut outcomes, &mut found).unwrap()
             });
             evaluated += usize::from(added.is_some());

@@ -281,7 +281,7 @@ impl Formats {
     }
 
     /// The formats of a stage, if it is a [`Self::stage`].
-    pub fn of_stage(stage: &Stage) -> Option<Result<Self, FormatError>> {
+    pub(crate) fn of_stage(stage: &Stage) -> Option<Result<Self, FormatError>> {
         value_of(stage).map(Self::decode)
     }
 

@@ -81,7 +81,7 @@ impl SeriesBy {
     }
 
     /// Whether all lines are one series.
-    pub fn is_one_series(&self) -> bool {
+    pub(crate) fn is_one_series(&self) -> bool {
         matches!(self, SeriesBy::Only(labels) if labels.is_empty())
     }
 
@@ -253,7 +253,7 @@ impl Leaf {
 
     /// The labels of `absent_over_time`'s series: those an equality matcher of the selector, and no other
     /// matcher, fixes.
-    pub fn absent_labels(&self) -> Option<SeriesLabels> {
+    pub(crate) fn absent_labels(&self) -> Option<SeriesLabels> {
         if self.op != RangeOp::AbsentOverTime {
             return None;
         }

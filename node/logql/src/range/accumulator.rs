@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 
-use super::cell::{Bytes, Cell as _, Count, Placed};
+use super::cell::{Cell as _, Count, Placed};
 use super::cells::{Cells, Kind, with_cell};
 use super::fragment::Recording;
 use super::windows::Windows;
@@ -246,30 +246,6 @@ impl Accumulator {
         self.change_cells(series, |cells| {
             let Cells::Count(pages) = cells else { panic!("add_count is for functions that count lines") };
             with_cell(pages, interval, |cell| cell.merge(&Count(lines)))
-        })
-    }
-
-    /// Adds `lines` lines with a total of `bytes` bytes to an elementary interval, for `bytes_over_time` and
-    /// `bytes_rate`. An interval outside every window is ignored.
-    ///
-    /// # Errors
-    /// The state would exceed its size limit.
-    ///
-    /// # Panics
-    /// If the leaf's function does not count bytes.
-    pub fn add_bytes(
-        &mut self,
-        series: SeriesId,
-        interval: usize,
-        lines: u64,
-        bytes: u64,
-    ) -> Result<(), EvalError> {
-        if lines == 0 || !self.windows.is_covered(interval) {
-            return Ok(());
-        }
-        self.change_cells(series, |cells| {
-            let Cells::Bytes(pages) = cells else { panic!("add_bytes is for functions that count bytes") };
-            with_cell(pages, interval, |cell| cell.merge(&Bytes { lines, bytes }))
         })
     }
 

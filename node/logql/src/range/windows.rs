@@ -134,14 +134,14 @@ impl Windows {
     }
 
     /// The elementary interval of a timestamp, if some window holds it.
-    pub fn interval_of(&self, ts: i64) -> Option<usize> {
+    pub(crate) fn interval_of(&self, ts: i64) -> Option<usize> {
         let after = self.boundaries.partition_point(|&edge| edge < ts);
         let interval = after.checked_sub(1)?;
         self.is_covered(interval).then_some(interval)
     }
 
     /// Like [`Self::interval_of`], faster where `hint` is the interval of a timestamp shortly before.
-    pub fn interval_near(&self, ts: i64, hint: usize) -> Option<usize> {
+    pub(crate) fn interval_near(&self, ts: i64, hint: usize) -> Option<usize> {
         match self.boundaries.get(hint..hint.saturating_add(2)) {
             Some(&[from, to]) if from < ts && ts <= to => self.is_covered(hint).then_some(hint),
             _ => self.interval_of(ts),

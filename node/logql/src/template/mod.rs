@@ -177,7 +177,7 @@ impl Template {
     }
 
     /// The label name, if the template consists only of `{{.name}}`, with or without a variable assignment.
-    pub fn only_label(&self) -> Option<&str> {
+    pub(crate) fn only_label(&self) -> Option<&str> {
         fields::only_label(&self.parsed)
     }
 }

@@ -32,7 +32,7 @@ pub fn binary_protocol(bytes: &[u8]) -> Option<&'static str> {
 }
 
 /// Whether the bytes begin like an HTTP request.
-pub fn begins_like_http(bytes: &[u8]) -> bool {
+pub(crate) fn begins_like_http(bytes: &[u8]) -> bool {
     HTTP_METHODS.iter().any(|method| bytes.starts_with(method))
 }
 

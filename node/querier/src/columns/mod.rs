@@ -324,9 +324,7 @@ impl ColumnScan {
         );
 
         let passed = match state.sums.as_deref_mut().filter(|_| self.not_aggregated.is_none()) {
-            Some(sums) => {
-                stream.aggregate_lazily(&Vec::from_iter(blocks.into_iter().flatten()), outcomes, sums)?
-            }
+            Some(sums) => stream.aggregate(&Vec::from_iter(blocks.into_iter().flatten()), outcomes, sums)?,
             None => {
                 let rows = blocks.into_iter().map(|block| {
                     block.map_or(Some(Vec::new()), |block| stream.select_lazily(&block, outcomes))

@@ -25,7 +25,7 @@ use crate::subquery::{Subquery, SubqueryContext, Taken};
 
 /// A subquery that counts the data that matches a selector.
 #[derive(Clone, Debug)]
-pub struct CountSubquery<T> {
+pub(crate) struct CountSubquery<T> {
     selector: Vec<AstMatcher>,
     range: TimeRange,
     /// The empty tally to start from.
@@ -34,7 +34,7 @@ pub struct CountSubquery<T> {
 
 impl CountSubquery<Totals> {
     /// Creates a subquery for totals.
-    pub fn totals(selector: Vec<AstMatcher>, (first, last): Bounds) -> Self {
+    pub(crate) fn totals(selector: Vec<AstMatcher>, (first, last): Bounds) -> Self {
         let range = TimeRange { first, last };
         CountSubquery { selector, range, tally: Totals::new(range) }
     }
@@ -45,7 +45,7 @@ impl CountSubquery<Volumes> {
     ///
     /// # Errors
     /// The intervals are not in ascending order, or there are too many.
-    pub fn volumes(
+    pub(crate) fn volumes(
         selector: Vec<AstMatcher>,
         (first, last): Bounds,
         labels: Option<Vec<String>>,

@@ -162,7 +162,7 @@ impl Querier {
 /// Each node reports on all its data rather than on its shard, because the index's postings have no tokens. Merging
 /// the results removes the duplicates.
 #[derive(Clone, Debug)]
-pub struct NamesSubquery {
+pub(crate) struct NamesSubquery {
     value_of: Option<String>,
     selector: Vec<AstMatcher>,
     range: TimeRange,
@@ -170,7 +170,7 @@ pub struct NamesSubquery {
 
 impl NamesSubquery {
     /// Creates a subquery for the values of the label `value_of`, or for label names if it is `None`.
-    pub fn new(value_of: Option<String>, selector: Vec<AstMatcher>, (first, last): Bounds) -> Self {
+    pub(crate) fn new(value_of: Option<String>, selector: Vec<AstMatcher>, (first, last): Bounds) -> Self {
         NamesSubquery { value_of, selector, range: TimeRange { first, last } }
     }
 
@@ -286,14 +286,14 @@ impl SiteSubquery for NamesSubquery {
 
 /// A subquery for series.
 #[derive(Clone, Debug)]
-pub struct SeriesSubquery {
+pub(crate) struct SeriesSubquery {
     groups: Vec<Vec<AstMatcher>>,
     range: TimeRange,
 }
 
 impl SeriesSubquery {
     /// Creates a subquery for the streams that match any of `groups`.
-    pub fn new(groups: Vec<Vec<AstMatcher>>, (first, last): Bounds) -> Self {
+    pub(crate) fn new(groups: Vec<Vec<AstMatcher>>, (first, last): Bounds) -> Self {
         SeriesSubquery { groups, range: TimeRange { first, last } }
     }
 }

@@ -45,7 +45,7 @@ const CACHED_LABELS_MAX: usize = 1024;
 
 /// The scan job of a log query.
 #[derive(Debug)]
-pub struct LineJob {
+pub(crate) struct LineJob {
     /// The compiled stages.
     pub pipeline: Pipeline,
     /// The line filters that are pushed down to the block scan.
@@ -64,7 +64,7 @@ pub struct LineJob {
 
 impl OptionsOf {
     /// Creates the options for the tenants of a subquery.
-    pub fn of_context(context: &SubqueryContext) -> Self {
+    pub(crate) fn of_context(context: &SubqueryContext) -> Self {
         let levels = context.query.levels.iter();
         let of = |(tenant, levels): (&Arc<str>, &Option<Arc<LevelSources>>)| {
             (tenant.clone(), Options { levels: levels.clone(), now: context.now })
@@ -75,7 +75,7 @@ impl OptionsOf {
 
 /// The top lines found so far, each with its stream ID for ordering.
 #[derive(Debug, Default)]
-pub struct TopLines {
+pub(crate) struct TopLines {
     lines: Vec<(StreamId, LogLine)>,
     /// Whether no lines were added since the last truncation.
     is_cut: bool,
@@ -172,7 +172,7 @@ impl LineJob {
     }
 
     /// Returns the lines in result order.
-    pub fn finish(&self) -> Vec<(StreamId, LogLine)> {
+    pub(crate) fn finish(&self) -> Vec<(StreamId, LogLine)> {
         let mut best = std::mem::take(&mut *self.best());
         best.sort_and_truncate(self.limit, self.span.forward);
         best.lines

@@ -43,7 +43,7 @@ use crate::view::site_label::SiteLabel;
 
 /// The scan job of one leaf.
 #[derive(Debug)]
-pub struct LeafJob {
+pub(crate) struct LeafJob {
     /// The compiled leaf.
     pub scan: LeafScan,
     /// Whether the leaf needs the text of the lines.

@@ -14,7 +14,7 @@ use super::timestamp;
 use super::words::{has_digit, split};
 
 /// The maximum number of clusters. The rarest is evicted first, and among equals the least recently seen.
-pub const CLUSTERS_MAX: usize = 400;
+pub(crate) const CLUSTERS_MAX: usize = 400;
 /// The maximum number of time buckets in one cluster.
 const BUCKETS_MAX: usize = 11_001;
 /// The memory of one bucket.
@@ -63,7 +63,7 @@ pub struct Pattern {
 
 /// Groups lines into clusters.
 #[derive(Debug)]
-pub struct Miner {
+pub(crate) struct Miner {
     bucket: i64,
     clusters: BTreeMap<(String, u64), Vec<Cluster>>,
     held: usize,
@@ -74,7 +74,7 @@ pub struct Miner {
 
 impl Miner {
     /// Creates a miner with buckets of `bucket` nanoseconds, which should be positive.
-    pub fn new(bucket: i64) -> Self {
+    pub(crate) fn new(bucket: i64) -> Self {
         Miner {
             bucket: bucket.max(1),
             clusters: BTreeMap::new(),
@@ -91,7 +91,7 @@ impl Miner {
     }
 
     /// Adds a line that represents `weight` lines.
-    pub fn add(&mut self, level: &str, timestamp: i64, line: &[u8], weight: u64) {
+    pub(crate) fn add(&mut self, level: &str, timestamp: i64, line: &[u8], weight: u64) {
         let mut words = std::mem::take(&mut self.words);
         let shape = split(line, &mut words);
         self.lines += 1;
@@ -141,7 +141,7 @@ impl Miner {
     }
 
     /// Returns the templates, most frequent first. Clusters with the same template are merged.
-    pub fn finish(self) -> Vec<Pattern> {
+    pub(crate) fn finish(self) -> Vec<Pattern> {
         let mut patterns: BTreeMap<(String, String), BTreeMap<i64, u64>> = BTreeMap::new();
         for ((level, _), of_shape) in self.clusters {
             for cluster in of_shape {

@@ -137,7 +137,7 @@ impl Mined {
 
 /// The subquery of a pattern query.
 #[derive(Clone, Debug)]
-pub struct PatternSubquery {
+pub(crate) struct PatternSubquery {
     log: Arc<LogExpr>,
     span: Span,
     step: i64,
@@ -148,7 +148,7 @@ impl PatternSubquery {
     ///
     /// # Errors
     /// This node cannot parse the query.
-    pub fn of_text(query: &str, (first, last): Bounds, step: i64) -> Result<Self, Refusal> {
+    pub(crate) fn of_text(query: &str, (first, last): Bounds, step: i64) -> Result<Self, Refusal> {
         let span = Span { first, last, forward: true };
         Ok(PatternSubquery { log: Arc::new(log_of(query)?), span, step })
     }

@@ -82,7 +82,7 @@ impl QueryError {
     }
 
     /// Whether the error is specific to this node, so that another replica may succeed.
-    pub fn is_of_one_node(&self) -> bool {
+    pub(crate) fn is_of_one_node(&self) -> bool {
         match self {
             QueryError::Index(_) | QueryError::Unlearnt(_) => true,
             QueryError::Bad(_)

@@ -172,7 +172,7 @@ impl Warnings {
         self.push(Warning::new(Kind::Incomplete, text));
     }
 
-    pub fn add_gaps(&mut self, gaps: impl IntoIterator<Item = Gap>) {
+    pub(crate) fn add_gaps(&mut self, gaps: impl IntoIterator<Item = Gap>) {
         for gap in gaps {
             self.push(Warning {
                 kind: Kind::Incomplete,

@@ -16,7 +16,7 @@ use crate::response::result::Stats;
 
 /// A block to be merged.
 #[derive(Clone, Debug)]
-pub enum MergeBlock {
+pub(crate) enum MergeBlock {
     /// From a pack.
     Packed(SealedBlock),
     /// From a head.
@@ -93,7 +93,7 @@ impl Eq for Item {}
 ///
 /// # Errors
 /// A block is damaged. The entries before it have been visited.
-pub fn merge_matching<B>(
+pub(crate) fn merge_matching<B>(
     blocks: Vec<MergeBlock>,
     span: Span,
     filter: &LineFilter,

@@ -112,7 +112,7 @@ impl Scanner {
     ///
     /// # Errors
     /// The block is damaged.
-    pub fn sealed_lines<B>(
+    pub(crate) fn sealed_lines<B>(
         &mut self,
         block: &SealedBlock,
         filter: &LineFilter,
@@ -152,7 +152,7 @@ impl Scanner {
     ///
     /// # Errors
     /// Does not fail in practice, because an open block needs no decoding.
-    pub fn open_lines<B>(
+    pub(crate) fn open_lines<B>(
         &mut self,
         block: &BlockText,
         filter: &LineFilter,
@@ -174,7 +174,7 @@ impl Scanner {
     }
 
     /// Counts a block's entries without reading it, if its time range is within one interval. Returns whether it is.
-    pub fn count_whole(
+    pub(crate) fn count_whole(
         &mut self,
         (first, last): (i64, i64),
         entries: u32,
@@ -190,7 +190,7 @@ impl Scanner {
     ///
     /// # Errors
     /// The column is damaged.
-    pub fn count_entries(
+    pub(crate) fn count_entries(
         &mut self,
         header: &BlockHeader,
         column: &[u8],
@@ -207,7 +207,12 @@ impl Scanner {
     }
 
     /// Counts the entries of an open block in each interval, without reading its text.
-    pub fn count_open(&mut self, block: &BlockText, edges: &Edges<'_>, add: &mut dyn FnMut(usize, u64)) {
+    pub(crate) fn count_open(
+        &mut self,
+        block: &BlockText,
+        edges: &Edges<'_>,
+        add: &mut dyn FnMut(usize, u64),
+    ) {
         self.stats.blocks += 1;
         self.stats.lines += block.entries() as u64;
         self.stats.head_lines += block.entries() as u64;
@@ -221,7 +226,7 @@ impl Scanner {
     ///
     /// # Errors
     /// The block is damaged.
-    pub fn count_matches(
+    pub(crate) fn count_matches(
         &mut self,
         block: &SealedBlock,
         filter: &LineFilter,
@@ -253,7 +258,7 @@ impl Scanner {
 /// The edges of a query's windows, as timestamps at which intervals begin: interval `n` is
 /// `[edges[n], edges[n + 1])`.
 #[derive(Clone, Copy, Debug)]
-pub struct Edges<'a>(pub &'a [i64]);
+pub(crate) struct Edges<'a>(pub &'a [i64]);
 
 impl Edges<'_> {
     /// The intervals that overlap an inclusive time range.
@@ -265,7 +270,7 @@ impl Edges<'_> {
     }
 
     /// The interval that contains a whole time range, if there is one.
-    pub fn only(&self, first: i64, last: i64) -> Option<usize> {
+    pub(crate) fn only(&self, first: i64, last: i64) -> Option<usize> {
         let interval = self.0.partition_point(|edge| *edge <= first).checked_sub(1)?;
         (last < *self.0.get(interval + 1)?).then_some(interval)
     }

@@ -288,7 +288,7 @@ impl Packs {
     }
 
     /// Whether a chunk's Bloom filter is cached, or the chunk has none.
-    pub fn knows_filter(&self, chunk: &PackedChunk) -> bool {
+    pub(crate) fn knows_filter(&self, chunk: &PackedChunk) -> bool {
         chunk.chunk.filter.length == 0 || lock(&self.filters).get(&(chunk.pack, chunk.chunk.number)).is_some()
     }
 
@@ -297,7 +297,10 @@ impl Packs {
     /// # Errors
     /// The chunk store's error, as text.
     #[compile_once]
-    pub async fn fetch_filters(&self, chunks: &[&PackedChunk]) -> Result<Vec<Option<ChunkSource>>, String> {
+    pub(crate) async fn fetch_filters(
+        &self,
+        chunks: &[&PackedChunk],
+    ) -> Result<Vec<Option<ChunkSource>>, String> {
         let range = |chunk: &&PackedChunk| {
             let range = chunk.chunk.entry().filter.filter(|_| !self.knows_filter(chunk));
             range.and_then(|range| chunk.record.footer().filters().file_range_of(range)).into_iter().collect()
@@ -338,12 +341,6 @@ impl Packs {
         Ok(ranges.into_iter().map(source).collect())
     }
 
-    /// Whether a chunk may have structured metadata. It is false only if the columns are local and show that it has
-    /// none.
-    pub fn may_have_metadata(&self, chunk: &PackedChunk) -> bool {
-        self.any_column(chunk, |column| column.has_metadata())
-    }
-
     /// Whether the column of any block of a chunk passes a test, or cannot be read locally.
     pub(crate) fn any_column(&self, chunk: &PackedChunk, test: impl Fn(&Column<'_>) -> bool) -> bool {
         let Some(file) = self.local(chunk) else { return true };
@@ -358,7 +355,7 @@ impl Packs {
     ///
     /// # Errors
     /// The filter cannot be read, or is damaged.
-    pub fn filter_from(
+    pub(crate) fn filter_from(
         &self,
         chunk: &PackedChunk,
         source: impl FnOnce() -> Option<ChunkSource>,

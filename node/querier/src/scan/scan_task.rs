@@ -273,7 +273,7 @@ impl ScanTask {
     }
 
     /// Whether a delete request overlaps the task, so that each line must be checked.
-    pub fn has_deletions(&self) -> bool {
+    pub(crate) fn has_deletions(&self) -> bool {
         self.deletions().next().is_some()
     }
 
@@ -346,7 +346,7 @@ impl ScanTask {
     }
 
     /// Whether the entries can be counted without merging or inspecting them. Any other task always needs the text.
-    pub fn is_run(&self) -> bool {
+    pub(crate) fn is_run(&self) -> bool {
         self.parts.len() == 1 && !self.has_deletions()
     }
 
@@ -354,7 +354,7 @@ impl ScanTask {
     ///
     /// # Errors
     /// The columns cannot be read.
-    pub fn count_entries(
+    pub(crate) fn count_entries(
         &self,
         packs: &Packs,
         fetched: &Fetched,
@@ -387,7 +387,7 @@ impl ScanTask {
     ///
     /// # Errors
     /// The blocks cannot be read.
-    pub fn count_matches(
+    pub(crate) fn count_matches(
         &self,
         packs: &Packs,
         fetched: &Fetched,
@@ -414,7 +414,7 @@ impl ScanTask {
     }
 
     /// Whether matches can be counted block by block.
-    pub fn is_sealed_run(&self) -> bool {
+    pub(crate) fn is_sealed_run(&self) -> bool {
         matches!(&self.parts[..], [(Source::Packed(_) | Source::Sealed(_), _)]) && !self.has_deletions()
     }
 
@@ -424,7 +424,7 @@ impl ScanTask {
     }
 
     /// Like `chunk`, but also returns the range of blocks.
-    pub fn chunk_blocks(&self) -> Option<(&PackedChunk, Range<usize>)> {
+    pub(crate) fn chunk_blocks(&self) -> Option<(&PackedChunk, Range<usize>)> {
         match &self.parts[..] {
             [(Source::Packed(chunk), blocks)] => Some((chunk, blocks.clone())),
             _ => None,

@@ -47,7 +47,7 @@ impl SelectionMemory {
 ///
 /// # Errors
 /// A regular expression does not compile.
-pub fn compile_for(
+pub(crate) fn compile_for(
     tenants: &[Arc<str>],
     selector: &[AstMatcher],
 ) -> Result<(Vec<Arc<str>>, Vec<Matcher>), QueryError> {

@@ -244,7 +244,7 @@ where
 }
 
 /// The memory of string pairs, without the list that holds them.
-pub fn pairs_weight(pairs: &[(String, String)]) -> usize {
+pub(crate) fn pairs_weight(pairs: &[(String, String)]) -> usize {
     pairs.iter().map(|(name, value)| size_of::<(String, String)>() + name.len() + value.len()).sum()
 }
 

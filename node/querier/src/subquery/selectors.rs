@@ -67,7 +67,7 @@ pub enum LabelRequest {
 }
 
 /// Formats a selector for sending. One that selects everything becomes an empty string.
-pub fn selector_text(selector: &[Matcher]) -> String {
+pub(crate) fn selector_text(selector: &[Matcher]) -> String {
     if selector.is_empty() {
         return String::new();
     }
@@ -78,7 +78,7 @@ pub fn selector_text(selector: &[Matcher]) -> String {
 ///
 /// # Errors
 /// The text is not a valid selector.
-pub fn selector_of(text: &str) -> Result<Vec<Matcher>, Refusal> {
+pub(crate) fn selector_of(text: &str) -> Result<Vec<Matcher>, Refusal> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
@@ -89,7 +89,7 @@ pub fn selector_of(text: &str) -> Result<Vec<Matcher>, Refusal> {
 ///
 /// # Errors
 /// The text is not a valid log query.
-pub fn log_of(text: &str) -> Result<LogExpr, Refusal> {
+pub(crate) fn log_of(text: &str) -> Result<LogExpr, Refusal> {
     parse_log(text).map_err(|error| invalid(&error))
 }
 

@@ -42,7 +42,7 @@ fn line_key(line: &LogLine) -> LineKey {
 
 /// Applies a query's matchers and pipeline to pushes.
 #[derive(Debug)]
-pub struct TailFilter {
+pub(crate) struct TailFilter {
     pipeline: Pipeline,
     options: Options,
     /// The matchers for stored labels.
@@ -55,7 +55,7 @@ impl TailFilter {
     ///
     /// # Errors
     /// A stage or a matcher does not compile.
-    pub fn new(log: &LogExpr, options: Options) -> Result<Self, QueryError> {
+    pub(crate) fn new(log: &LogExpr, options: Options) -> Result<Self, QueryError> {
         Self::with_view(log, options, Arc::default())
     }
 
@@ -76,7 +76,7 @@ impl TailFilter {
 
     /// Visits the lines of a push that are in the shard and pass the pipeline. Each comes with its entry ID, which is
     /// the same on every node and is never zero.
-    pub fn each(
+    pub(crate) fn each(
         &self,
         batch: &PushBatch,
         share: &TokenRangeSet,
@@ -150,7 +150,7 @@ impl Tailer {
     }
 
     /// Processes the streams of a push that are in a shard.
-    pub fn take_share(&mut self, batch: &PushBatch, share: &TokenRangeSet, now: Duration) {
+    pub(crate) fn take_share(&mut self, batch: &PushBatch, share: &TokenRangeSet, now: Duration) {
         let due = now + self.delay;
         self.sieve.each(batch, share, |stream, _, line| {
             let timestamp = line.timestamp;

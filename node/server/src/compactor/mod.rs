@@ -498,7 +498,7 @@ impl Compactor {
     /// # Errors
     /// As [`Self::reconcile_day`]; the day then stays marked as incomplete.
     #[compile_once]
-    pub async fn rebuild_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
+    pub(crate) async fn rebuild_day(&self, day: Day) -> anyhow::Result<ReconcileReport> {
         self.rebuilder.rebuild_day(day).await
     }
 

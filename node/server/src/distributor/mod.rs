@@ -233,7 +233,7 @@ impl Distributor {
     ///
     /// # Panics
     /// If it was already called.
-    pub fn note_late_lines(&self, late: Arc<LateLines>) {
+    pub(crate) fn note_late_lines(&self, late: Arc<LateLines>) {
         assert!(self.late.set(late).is_ok(), "late lines are noted in one place");
     }
 
@@ -313,7 +313,7 @@ impl Distributor {
     /// # Errors
     /// As [`Self::push`].
     #[compile_once]
-    pub async fn push_once(
+    pub(crate) async fn push_once(
         self: &Arc<Self>,
         key: String,
         endpoint: Endpoint,

@@ -10,9 +10,9 @@ use crate::metadata::saved::{Entries, Entry, Store, quota};
 pub use crate::metadata::saved::{NAME_BYTES_MAX, Name};
 
 /// Maximum number of searches for one tenant. Deleted searches do not count.
-pub const SEARCHES_MAX: usize = quota::TENANT_ENTRIES_MAX;
+pub(crate) const SEARCHES_MAX: usize = quota::TENANT_ENTRIES_MAX;
 /// Maximum size of a search in bytes. See also [`NAME_BYTES_MAX`].
-pub const SEARCH_BYTES_MAX: usize = 8 << 10;
+pub(crate) const SEARCH_BYTES_MAX: usize = 8 << 10;
 
 /// A saved search or its tombstone. In a conflict the greater value wins, which is the later write.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]

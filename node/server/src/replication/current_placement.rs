@@ -57,7 +57,7 @@ impl Placements {
     }
 
     /// Whether all previously known nodes have been seen since the start, or the wait for them has ended.
-    pub fn knows_others(&self) -> bool {
+    pub(crate) fn knows_others(&self) -> bool {
         self.since.elapsed() >= PEERS_WAIT_MAX || self.cluster.has_heard_of_all()
     }
 
@@ -68,7 +68,7 @@ impl Placements {
     }
 
     /// Whether this node is active and has completed pack sync with every live node.
-    pub fn is_up_to_date(&self) -> bool {
+    pub(crate) fn is_up_to_date(&self) -> bool {
         let placement = self.now();
         let synced = lock(&self.synced);
         placement.is_active(placement.me())
@@ -83,7 +83,7 @@ impl Placements {
 
     /// Whether this many nodes are at least half of the cluster. Nodes that have not been seen since the
     /// start count toward its size; nodes that stopped cleanly do not.
-    pub fn are_half(&self, members: usize) -> bool {
+    pub(crate) fn are_half(&self, members: usize) -> bool {
         let view = self.cluster.view();
         let stopped = self.cluster.stopped().held(&view).into_keys().filter(|node| view.peer(node).is_some());
         members * 2 + stopped.count() >= self.cluster.size()

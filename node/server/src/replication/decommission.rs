@@ -43,7 +43,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The work that remains before the node can exit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Remainder {
+pub(crate) struct Remainder {
     /// Push fragments in its heads.
     pub atoms: usize,
     /// Packs that are not announced to all replicas, or not uploaded.
@@ -59,7 +59,7 @@ impl Remainder {
     }
 
     /// Whether nothing is left.
-    pub fn is_nothing(&self) -> bool {
+    pub(crate) fn is_nothing(&self) -> bool {
         *self == Remainder::default()
     }
 }

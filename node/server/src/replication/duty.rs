@@ -12,7 +12,7 @@ use super::pack_sync::pending::Pending;
 /// The ingester's role in a cluster: it flushes the streams of which the node is the primary, and has their
 /// packs announced.
 #[derive(Debug)]
-pub struct OwnersDuty {
+pub(crate) struct OwnersDuty {
     /// The stream placement.
     pub placement: Arc<Placements>,
     /// The pending pack announcements.

@@ -9,7 +9,7 @@ use grapevine_storage::push_id::{PushId, PushRun};
 /// A push, or the part of it that the receiver is to store. It is followed by the streams in the WAL's
 /// encoding, which [`PushBatch::from_wal`](grapevine_ingest::push::batch::PushBatch::from_wal) reads.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Replicate {
+pub(crate) struct Replicate {
     /// The push ID.
     pub push: PushId,
     /// The tenant.
@@ -22,13 +22,13 @@ pub struct Replicate {
 
 impl Replicate {
     /// The hash of no ring.
-    pub const NO_RING: u64 = 0;
+    pub(crate) const NO_RING: u64 = 0;
 
     /// Encodes the message, followed by the streams.
     ///
     /// # Errors
     /// It is too large for one message.
-    pub fn encode(&self, payload: &[&[u8]]) -> Result<Bytes, MessageError> {
+    pub(crate) fn encode(&self, payload: &[&[u8]]) -> Result<Bytes, MessageError> {
         encode_before(self, payload)
     }
 
@@ -36,7 +36,7 @@ impl Replicate {
     ///
     /// # Errors
     /// The input was not written by [`Replicate::encode`].
-    pub fn decode(body: &Bytes) -> Result<(Self, Bytes), MessageError> {
+    pub(crate) fn decode(body: &Bytes) -> Result<(Self, Bytes), MessageError> {
         let (message, payload) = decode_before(body)?;
         Ok((message, body.slice_ref(payload)))
     }
@@ -44,7 +44,7 @@ impl Replicate {
 
 /// Confirmations from the coordinator of some pushes, and a request for the status of fragments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct CompareRequest {
+pub(crate) struct CompareRequest {
     /// Node names, each with the pushes of which that node has all its fragments.
     pub held: Vec<(String, Vec<PushRun>)>,
     /// The hash of the ring for which the confirmations are valid.
@@ -55,7 +55,7 @@ pub struct CompareRequest {
 
 /// Some fragments of one push.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Fragments {
+pub(crate) struct Fragments {
     /// The push.
     pub push: PushId,
     /// The tenant.
@@ -66,14 +66,14 @@ pub struct Fragments {
 
 /// The response, in the order of the request's fragments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct CompareResponse {
+pub(crate) struct CompareResponse {
     /// The status of each fragment.
     pub fates: Vec<ReplicaStatus>,
 }
 
 /// The status of a fragment on a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum ReplicaStatus {
+pub(crate) enum ReplicaStatus {
     /// The replica does not have it.
     Missing,
     /// It is in a head.
@@ -84,7 +84,7 @@ pub enum ReplicaStatus {
 
 /// A pack that a primary wrote, and what it covers.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Announce {
+pub(crate) struct Announce {
     /// Its key in the chunk store, which includes the tenant, the day and the content hash.
     pub object_key: String,
     /// Streams, and the pushes of each that it covers, as [`PushSet::to_bytes`](grapevine_storage::push_id::PushSet::to_bytes)
@@ -96,7 +96,7 @@ pub struct Announce {
 
 /// Requests the packs of a day that the caller does not know, or the days that have packs.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct PackListRequest {
+pub(crate) struct PackListRequest {
     /// Days since 1970, or `None` to request the list of days.
     pub day: Option<i32>,
     /// The packs that the caller knows, each with a digest of what it knows about that pack. Zero requests
@@ -109,7 +109,7 @@ pub struct PackListRequest {
 
 /// One item of the response.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum PackListItem {
+pub(crate) enum PackListItem {
     /// The days of which the node has packs.
     Days(Vec<i32>),
     /// A pack that the caller does not know, or the pushes that a known one covers.
@@ -120,7 +120,7 @@ pub enum PackListItem {
 
 /// Changes to a set of replicated metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct MetadataDelta<T> {
+pub(crate) struct MetadataDelta<T> {
     /// The changed items.
     pub items: Vec<T>,
     /// The digest of the caller's set. If the receiver's digest differs, it responds with its whole set. With
@@ -130,7 +130,7 @@ pub struct MetadataDelta<T> {
 
 /// Requests the bytes of a pack.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct FetchPackRequest {
+pub(crate) struct FetchPackRequest {
     /// Its key in the chunk store.
     pub object_key: String,
     /// The offset of the first byte to send.
@@ -140,7 +140,7 @@ pub struct FetchPackRequest {
 /// Requests the receiver's pushes, for some tenants and a time range, that the reading replicas may be
 /// missing.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct UnconfirmedRequest {
+pub(crate) struct UnconfirmedRequest {
     /// The tenants.
     pub tenants: Vec<String>,
     /// The first and the last timestamp, ns.
@@ -174,7 +174,7 @@ pub(crate) struct TimedUnconfirmedResponse {
 
 /// Requests pushes that the caller may be missing.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct CatchUpRequest {
+pub(crate) struct CatchUpRequest {
     /// The pushes.
     pub pushes: Vec<PushId>,
     /// When the receiver listed them.
@@ -183,7 +183,7 @@ pub struct CatchUpRequest {
 
 /// The last item of the response.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct CatchUpSummary {
+pub(crate) struct CatchUpSummary {
     /// Days of which entries were flushed since the node made its list, possibly including requested pushes.
     /// Day 0, which has no packs, means that the node does not index all of those packs.
     pub days: Vec<i32>,

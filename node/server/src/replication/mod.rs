@@ -219,7 +219,7 @@ impl Replication {
     /// # Errors
     /// A node failed or was unreachable.
     #[compile_once]
-    pub async fn flush_everywhere(&self) -> Result<()> {
+    pub(crate) async fn flush_everywhere(&self) -> Result<()> {
         self.flusher.flush_everywhere().await
     }
 
@@ -235,7 +235,7 @@ impl Replication {
     }
 
     /// Sends a new or cancelled delete request to all live nodes.
-    pub async fn tell_delete(&self, tenant: &str, id: &str) {
+    pub(crate) async fn tell_delete(&self, tenant: &str, id: &str) {
         self.exchange.tell_delete(tenant, id).await;
     }
 
@@ -245,12 +245,12 @@ impl Replication {
     }
 
     /// Sends changed or deleted rule groups to all live nodes.
-    pub async fn tell_rules(&self, names: &[RuleName]) {
+    pub(crate) async fn tell_rules(&self, names: &[RuleName]) {
         self.exchange.send_entries(&*self.exchange.rules, names).await;
     }
 
     /// Sends a saved or deleted search to all live nodes.
-    pub async fn tell_search(&self, name: &SavedName) {
+    pub(crate) async fn tell_search(&self, name: &SavedName) {
         self.exchange.send_entries(&*self.exchange.searches, std::slice::from_ref(name)).await;
     }
 
@@ -296,7 +296,7 @@ impl Replication {
 
     /// Syncs alert state with all live nodes that respond in time. Returns whether at least half of all nodes
     /// took part.
-    pub async fn swap_alerts(&self) -> bool {
+    pub(crate) async fn swap_alerts(&self) -> bool {
         self.exchange.sync_with_live(&*self.exchange.alerts).await
     }
 
@@ -306,7 +306,7 @@ impl Replication {
     }
 
     /// Sends changes of alert state to all live nodes.
-    pub async fn tell_alerts(&self, news: Vec<(Key, Fact)>) {
+    pub(crate) async fn tell_alerts(&self, news: Vec<(Key, Fact)>) {
         self.exchange.tell_alerts(news).await;
     }
 

@@ -19,7 +19,7 @@ use crate::packs::storage::fingerprint;
 
 /// Pack ownership in a cluster.
 #[derive(Debug)]
-pub struct PackOwners {
+pub(crate) struct PackOwners {
     /// The stream placement.
     pub placement: Arc<Placements>,
     /// The pending pack announcements.

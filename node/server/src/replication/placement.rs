@@ -74,7 +74,7 @@ impl Placement {
     }
 
     /// Whether a node is a replica of the stream.
-    pub fn owns(&self, member: &NodeId, stream: StreamId) -> bool {
+    pub(crate) fn owns(&self, member: &NodeId, stream: StreamId) -> bool {
         self.ring.owners(token(stream), self.replication_factor).contains(member)
     }
 
@@ -106,7 +106,7 @@ impl Placement {
 
     /// The nodes whose index and heads must have the stream: its replicas, and its replicas on the ring of
     /// nodes that serve reads.
-    pub fn required_nodes(&self, stream: StreamId) -> impl Iterator<Item = &NodeId> {
+    pub(crate) fn required_nodes(&self, stream: StreamId) -> impl Iterator<Item = &NodeId> {
         let readers = self.reading.owners(token(stream), self.replication_factor);
         self.owners(stream).chain(readers.iter().map(|member| &member.id))
     }
@@ -168,7 +168,7 @@ impl Placement {
     }
 
     /// Whether this node flushes the stream.
-    pub fn is_primary(&self, stream: StreamId) -> bool {
+    pub(crate) fn is_primary(&self, stream: StreamId) -> bool {
         self.primary(stream) == Some(&self.me)
     }
 
@@ -183,7 +183,7 @@ impl Placement {
     }
 
     /// The node at an address. Gossip may also remember a node that had the address before.
-    pub fn peer_at(&self, address: SocketAddr) -> Option<&Peer> {
+    pub(crate) fn peer_at(&self, address: SocketAddr) -> Option<&Peer> {
         let mut peers = self.view.peers().values().filter(|peer| peer.address == address);
         if injected::is("trusts-addresses") {
             return peers.next();
@@ -192,7 +192,7 @@ impl Placement {
     }
 
     /// All other live nodes.
-    pub fn live_peers(&self) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn live_peers(&self) -> impl Iterator<Item = &Peer> {
         self.others().filter(|peer| peer.live)
     }
 

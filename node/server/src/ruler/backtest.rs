@@ -37,7 +37,7 @@ const MILLISECOND: i64 = 1_000_000;
 
 /// The result of backtesting a rule.
 #[derive(Clone, Debug, Default)]
-pub struct Trial {
+pub(crate) struct Trial {
     /// The evaluation error; empty if there was none.
     pub problem: String,
     /// Lint warnings: why it cannot fire or is unlikely to, and the fix.
@@ -65,7 +65,7 @@ impl Ruler {
 
     /// Backtests a rule from `from` to `to` (ns). `recorded` maps the names of series that it may use, besides those of
     /// the tenant's stored rules, to their expressions.
-    pub async fn try_rule(
+    pub(crate) async fn try_rule(
         &self,
         tenant: &str,
         (group, rule): (&Group, &Rule),

@@ -39,7 +39,7 @@ pub(super) fn with_states<'g, 'f>(
 }
 
 /// The rules of a group with their identities.
-pub fn identified(group: &Group) -> impl Iterator<Item = (u64, &Rule)> {
+pub(crate) fn identified(group: &Group) -> impl Iterator<Item = (u64, &Rule)> {
     group.rules.iter().enumerate().map(|(at, rule)| {
         let same = |other: &&Rule| {
             other.alert == rule.alert && other.record == rule.record && other.labels == rule.labels

@@ -326,7 +326,7 @@ impl Ruler {
     }
 
     /// Whether any receiver or Alertmanager is configured.
-    pub fn has_listeners(&self) -> bool {
+    pub(crate) fn has_listeners(&self) -> bool {
         !self.receivers().list.is_empty() || !self.parts.config.alertmanager_url.is_empty()
     }
 

@@ -61,7 +61,7 @@ mod tests {
             assert_eq!(Token::parse_host(&new.expose()).unwrap(), token);
         }
 
-        assert_eq!(HostToken::parse(&token.expose_host()).unwrap().options, TokenOptions::default());
+        assert_eq!(HostToken::parse(&token.expose_host_with(&[])).unwrap().options, TokenOptions::default());
         assert!(HostToken::parse(&token.expose_host_with(br#"{"later":1}"#)).is_ok());
         assert!(HostToken::parse(&token.expose_host_with(b"{")).is_err());
     }

@@ -65,11 +65,6 @@ impl Token {
         bincode::encode_to_vec(self, bincode::config::standard()).expect("strings and lists can be encoded")
     }
 
-    /// Like [`Self::expose`], for a host.
-    pub fn expose_host(&self) -> String {
-        self.expose_host_with(&[])
-    }
-
     /// The token of a host, with further bytes after its fields.
     pub(super) fn expose_host_with(&self, rest: &[u8]) -> String {
         seal([&self.fields(), rest].concat()).replacen(PREFIX, HOST_PREFIX, 1)

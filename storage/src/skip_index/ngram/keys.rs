@@ -122,12 +122,12 @@ impl KeySet {
 /// The lookups for one literal in an n-gram index, most selective first. A match has at least one key in each range. No
 /// range spans two buckets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyQuery(pub(super) Vec<RangeInclusive<u32>>);
+pub(crate) struct KeyQuery(pub(super) Vec<RangeInclusive<u32>>);
 
 impl KeyQuery {
     /// The keys of a literal, ignoring ASCII case. Returns `None` if it is shorter than three bytes, or has neither a
     /// letter nor six consecutive digits.
-    pub fn of_literal(literal: &[u8]) -> Option<Self> {
+    pub(crate) fn of_literal(literal: &[u8]) -> Option<Self> {
         let literal = &literal[..literal.len().min(LITERAL_BYTES_MAX)];
         let is_letter = |byte: &&u8| !matches!(SYMBOLS[usize::from(**byte)], 0 | DIGIT);
         let word = |gram: &[u8]| {

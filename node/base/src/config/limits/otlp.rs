@@ -49,7 +49,7 @@ pub enum Action {
 /// A rule as written: an action, and the attributes it is for, by name or by pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct RuleWritten {
+pub(crate) struct RuleWritten {
     /// What becomes of them.
     pub action: Action,
     /// Their names.
@@ -63,7 +63,7 @@ pub struct RuleWritten {
 /// Rules for resource attributes as written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct ResourceWritten {
+pub(crate) struct ResourceWritten {
     /// Leave out the rule that makes labels of [`DEFAULT_LABELS`].
     pub ignore_defaults: bool,
     /// Further rules.
@@ -73,7 +73,7 @@ pub struct ResourceWritten {
 /// `otlp_config` as written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct OtlpWritten {
+pub(crate) struct OtlpWritten {
     /// Rules for attributes of resources.
     pub resource_attributes: ResourceWritten,
     /// Rules for attributes of scopes; these cannot become labels.

@@ -162,7 +162,7 @@ impl Retention {
     }
 
     /// How many of a tenant's periods have passed a day: as long as that is the same, no more of the day has expired.
-    pub fn periods_passed(&self, tenant: &str, day: Day, now: i64) -> usize {
+    pub(crate) fn periods_passed(&self, tenant: &str, day: Day, now: i64) -> usize {
         let (others, now) = (self.others(), self.confirmed(now));
         let all = others.iter().chain([&*self.by_tenant]).map(|node| node.of(tenant));
         let periods = all.flat_map(|rules| rules.streams.iter().map(|rule| rule.period).chain(rules.period));

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::config::keys::table;
 
 /// What an operator writes who lets everyone in.
-pub const WITHOUT_AUTH: &str = "anyone who reaches it may read and write";
+pub(crate) const WITHOUT_AUTH: &str = "anyone who reaches it may read and write";
 
 table! {
     /// TLS and authentication for clients of the HTTP API. Traffic between nodes always uses mutual TLS.

@@ -134,11 +134,6 @@ impl Damage {
         wal_marker::set_active(env, true).await;
     }
 
-    /// The warnings for a query whose time range may contain lost WAL records.
-    pub fn wal_warnings(&self, range: TimeRange) -> Vec<String> {
-        self.wal_losses(range).iter().map(WalLoss::description).collect()
-    }
-
     pub fn wal_losses(&self, range: TimeRange) -> Vec<WalLoss> {
         lock(&self.wal).values().filter(|loss| loss.affects(range)).cloned().collect()
     }

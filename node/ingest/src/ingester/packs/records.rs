@@ -16,7 +16,7 @@ pub fn object_key(tenant: &str, day: Day, summary: &PackSummary) -> String {
 
 /// The WAL records and pushes that a pack contains.
 #[derive(Clone, Debug, Default)]
-pub struct Covering {
+pub(crate) struct Covering {
     /// How far it covers the WAL, for each stream.
     pub log: Vec<(StreamId, Coverage)>,
     /// Which pushes it covers.

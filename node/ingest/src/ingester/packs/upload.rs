@@ -116,7 +116,7 @@ impl Uploader {
     /// # Errors
     /// The chunk store or the index failed, or uploads are paused. The remaining packs stay in the spool.
     #[compile_once]
-    pub async fn ship_all(&self) -> anyhow::Result<()> {
+    pub(crate) async fn ship_all(&self) -> anyhow::Result<()> {
         ensure!(
             !self.worker.is_paused(),
             "uploads are paused; resume them with `grapevine workers resume ship`"

@@ -101,7 +101,7 @@ impl BatchBuilder {
     ///
     /// # Errors
     /// As [`Self::entry`].
-    pub fn entry_with(
+    pub(crate) fn entry_with(
         &mut self,
         timestamp: i64,
         line: Span,
@@ -115,7 +115,7 @@ impl BatchBuilder {
     }
 
     /// Reserves space for an estimated number of entries.
-    pub fn expect_entries(&mut self, entries: usize) {
+    pub(crate) fn expect_entries(&mut self, entries: usize) {
         self.batch.entries.reserve(entries.min(self.entries_max));
     }
 
@@ -158,12 +158,12 @@ impl BatchBuilder {
     }
 
     /// Marks the timestamps as having a known unit.
-    pub fn times_are_exact(&mut self) {
+    pub(crate) fn times_are_exact(&mut self) {
         self.batch.times_are_exact = true;
     }
 
     /// Returns the batch even if it has no streams, for a client that explicitly sent nothing.
-    pub fn finish_any(self) -> PushBatch {
+    pub(crate) fn finish_any(self) -> PushBatch {
         assert_eq!(self.open, self.batch.entries.len(), "each entry belongs to a stream");
         self.batch
     }

@@ -38,14 +38,14 @@ pub const STREAMS_MAX: usize = 128 * 1024;
 pub const ENTRIES_MAX: usize = 4 << 20;
 
 /// Maximum number of structured metadata pairs in a push. Each takes 16 bytes in a batch.
-pub const METADATA_MAX: usize = 4 << 20;
+pub(crate) const METADATA_MAX: usize = 4 << 20;
 
 /// Maximum size of the labels, lines and metadata in a push. Text counts each time it is stored, because OTLP sends a
 /// resource's attributes only once for all its records.
 pub const TEXT_BYTES_MAX: usize = content::UNPACKED_BYTES_MAX;
 
 /// Maximum size of the text in a batch that is not part of the body.
-pub const ADDED_BYTES_MAX: usize = 4 * content::UNPACKED_BYTES_MAX;
+pub(crate) const ADDED_BYTES_MAX: usize = 4 * content::UNPACKED_BYTES_MAX;
 
 // Every span fits 32 bits.
 const _: () = assert!(content::UNPACKED_BYTES_MAX + ADDED_BYTES_MAX < u32::MAX as usize);
@@ -207,7 +207,7 @@ impl PushBatch {
     }
 
     /// Calls `each` for every entry of a run.
-    pub fn for_each_in_run(&self, run: &DayRun, each: impl FnMut(EntryRef<'_>)) {
+    pub(crate) fn for_each_in_run(&self, run: &DayRun, each: impl FnMut(EntryRef<'_>)) {
         self.for_each_in(run.entries.clone(), each);
     }
 
@@ -229,7 +229,7 @@ impl PushBatch {
     }
 
     /// The total size of the batch's text: the body and the added text.
-    pub fn text_len(&self) -> usize {
+    pub(crate) fn text_len(&self) -> usize {
         self.body.len() + self.added.len()
     }
 

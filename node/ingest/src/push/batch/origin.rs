@@ -31,7 +31,7 @@ pub enum Fitting {
 }
 
 /// The labels that Grapevine takes from fields on its own, in the order in which it gives them up.
-pub const CHOSEN_LABELS: [&str; 4] = ["host", "app", "channel", "service_name"];
+pub(crate) const CHOSEN_LABELS: [&str; 4] = ["host", "app", "channel", "service_name"];
 
 /// The default describes Loki's push API.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use std::fmt::{self, Write};
 
 /// Maximum number of labels in a string. It is far above any tenant's limit, and bounds the work done before those
 /// limits are checked.
-pub const PAIRS_MAX: usize = 1024;
+pub(crate) const PAIRS_MAX: usize = 1024;
 
 /// The label that holds a metric name.
 const METRIC_NAME: &str = "__name__";
@@ -272,7 +272,7 @@ pub fn quoted(text: &str) -> String {
 }
 
 /// Writes text in double quotes as Go's `strconv.Quote` does.
-pub fn write_quoted(out: &mut impl Write, text: &str) -> fmt::Result {
+pub(crate) fn write_quoted(out: &mut impl Write, text: &str) -> fmt::Result {
     out.write_char('"')?;
     for c in text.chars() {
         if c == '"' { out.write_str("\\\"")? } else { write_escaped(out, c)? }

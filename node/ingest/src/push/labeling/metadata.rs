@@ -20,14 +20,14 @@ pub fn normal_name(name: &str) -> Cow<'_, str> {
 
 /// Whether a name may be data, such as an email address or a card number that is the key of a map. Decoders leave its
 /// normalization to validation, because the ingest pipeline could not mask it afterwards.
-pub fn may_be_data(name: &str) -> bool {
+pub(crate) fn may_be_data(name: &str) -> bool {
     is_lokis(name)
         && (name.bytes().skip(1).any(|byte| byte == b'@')
             || name.bytes().filter(u8::is_ascii_digit).count() >= 4)
 }
 
 /// Whether Loki's rule can normalize the name, which requires an ASCII letter or digit.
-pub fn is_lokis(name: &str) -> bool {
+pub(crate) fn is_lokis(name: &str) -> bool {
     name.bytes().any(|byte| byte.is_ascii_alphanumeric())
 }
 

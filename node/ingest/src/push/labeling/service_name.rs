@@ -9,11 +9,14 @@ pub const SERVICE_NAME: &str = "service_name";
 pub const UNKNOWN_SERVICE: &str = "unknown_service";
 
 /// Labels that mark Loki's internal streams, which are exempt from the rules for client streams.
-pub const LOKI_OWN: [&str; 2] = ["__aggregated_metric__", "__pattern__"];
+pub(crate) const LOKI_OWN: [&str; 2] = ["__aggregated_metric__", "__pattern__"];
 
 /// The service name to add, or `None` if the stream has one, discovery is off (`sources` is empty), or it is one of
 /// Loki's internal streams.
-pub fn discover<'a>(labels: &'a [(impl AsRef<str>, impl AsRef<str>)], sources: &[String]) -> Option<&'a str> {
+pub(crate) fn discover<'a>(
+    labels: &'a [(impl AsRef<str>, impl AsRef<str>)],
+    sources: &[String],
+) -> Option<&'a str> {
     let value = |name: &str| {
         let found = labels.iter().find(|(n, value)| n.as_ref() == name && !value.as_ref().is_empty());
         found.map(|(_, value)| value.as_ref())

@@ -36,13 +36,7 @@ pub(in crate::range) const FUNCTIONS: [(RangeOp, bool); 16] = [
 ];
 
 /// The functions that only count lines or their bytes.
-const COUNTING: [(RangeOp, bool); 5] = [
-    (RangeOp::Rate, false),
-    (RangeOp::CountOverTime, false),
-    (RangeOp::AbsentOverTime, false),
-    (RangeOp::BytesRate, true),
-    (RangeOp::BytesOverTime, true),
-];
+const COUNTING: [RangeOp; 3] = [RangeOp::Rate, RangeOp::CountOverTime, RangeOp::AbsentOverTime];
 
 const QUANTILE: f64 = 0.3;
 
@@ -225,7 +219,7 @@ proptest! {
         lines in lines(), function in 0..COUNTING.len(), step in 1i64..20, interval in 1i64..40,
         offset in -10i64..10,
     ) {
-        let (op, bytes) = COUNTING[function];
+        let op = COUNTING[function];
         let (leaf, steps) = (leaf(op, false, interval, offset), Steps::range(10, 90, step).unwrap());
         let numbered: Vec<_> = (0..).zip(lines.iter().copied()).collect();
         let mut counted = Accumulator::new(&leaf, leaf.windows(&steps), EvalLimits::DEFAULT);
@@ -234,13 +228,8 @@ proptest! {
             let label = if name { "1" } else { "0" };
             let series = counted.series([("s", label)].into_iter()).unwrap();
             for (at, edge) in edges.windows(2).enumerate() {
-                let inside = || lines.iter().filter(|l| l.0 == name && edge[0] < l.1 && l.1 <= edge[1]);
-                let (count, size) = (inside().count() as u64, inside().map(|l| l.2).sum::<f64>());
-                if bytes {
-                    counted.add_bytes(series, at, count, size as u64).unwrap();
-                } else {
-                    counted.add_count(series, at, count).unwrap();
-                }
+                let inside = lines.iter().filter(|l| l.0 == name && edge[0] < l.1 && l.1 <= edge[1]);
+                counted.add_count(series, at, inside.count() as u64).unwrap();
             }
         }
         check_same(&counted.finish().unwrap(), &accumulate(&leaf, &steps, &numbered).finish().unwrap())?;

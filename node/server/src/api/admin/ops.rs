@@ -69,7 +69,7 @@ pub async fn log_level(State(config): State<Arc<Config>>) -> Response {
 }
 
 /// `POST /log_level`: sets the level to the `log_level` parameter until the node stops. The messages are Loki's.
-pub async fn set_log_level(params: Params) -> Response {
+pub(crate) async fn set_log_level(params: Params) -> Response {
     let level = params.get("log_level").unwrap_or_default();
     let (status, body) = match LOG_LEVELS.contains(&level) && logging::set_level(level) {
         true => {
@@ -85,13 +85,13 @@ pub async fn set_log_level(params: Params) -> Response {
 }
 
 /// `GET /loki/api/v1/cache/generation_numbers`: always empty, because no cache needs invalidation.
-pub async fn cache_generation(_: Tenants) -> Response {
+pub(crate) async fn cache_generation(_: Tenants) -> Response {
     // Loki sets no content type, so Go's server detects plain text.
     ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], "\"\"\n").into_response()
 }
 
 /// The response for an unknown route, with the text of Go's router.
-pub async fn not_found() -> ApiError {
+pub(crate) async fn not_found() -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
@@ -165,7 +165,7 @@ pub async fn flush(
 }
 
 /// `GET /packs/replaced`: the keys of packs that are marked for deletion, each with the key of its replacement.
-pub async fn replaced_packs(
+pub(crate) async fn replaced_packs(
     State(index): State<Arc<Index>>,
     State(env): State<Env>,
     headers: HeaderMap,

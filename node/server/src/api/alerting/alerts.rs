@@ -118,7 +118,7 @@ fn known(service: &RuleService, tenant: &str, id: &str) -> Result<Silence> {
 }
 
 /// `POST /alertmanager/api/v2/silences`
-pub async fn set_silence(
+pub(crate) async fn set_silence(
     State(service): State<RuleService>,
     tenants: Tenants,
     request: Request,
@@ -181,7 +181,7 @@ fn check_quota(service: &RuleService, tenant: &str, id: &str, silence: &Silence)
 }
 
 /// `DELETE /alertmanager/api/v2/silence/ID`: expires the silence immediately.
-pub async fn end_silence(
+pub(crate) async fn end_silence(
     State(service): State<RuleService>,
     tenants: Tenants,
     Path(id): Path<String>,
@@ -228,7 +228,7 @@ pub async fn test(State(service): State<RuleService>, UrlParams(params): UrlPara
 }
 
 /// `POST /prometheus/api/v1/rules/test`: backtests a rule file, and warns about rules that may never fire.
-pub async fn try_rules(
+pub(crate) async fn try_rules(
     State(service): State<RuleService>,
     tenants: Tenants,
     UrlParams(params): UrlParams,

@@ -93,7 +93,7 @@ pub async fn list(State(service): State<RuleService>, Owner(tenant): Owner, para
 }
 
 /// `GET`: lists the rule groups of a namespace.
-pub async fn list_namespace(
+pub(crate) async fn list_namespace(
     State(service): State<RuleService>,
     Owner(tenant): Owner,
     Path(namespace): Path<String>,
@@ -175,7 +175,7 @@ fn not_tested(reason: &str) -> Json {
 }
 
 /// `DELETE`: removes a namespace.
-pub async fn remove_namespace(
+pub(crate) async fn remove_namespace(
     State(service): State<RuleService>,
     Owner(tenant): Owner,
     Path(namespace): Path<String>,
@@ -214,7 +214,7 @@ enum Kind {
 }
 
 /// `GET /prometheus/api/v1/rules`
-pub async fn prometheus_rules(
+pub(crate) async fn prometheus_rules(
     State(service): State<RuleService>,
     tenants: Tenants,
     params: Params,
@@ -394,7 +394,7 @@ fn seconds(ns: i64) -> Json {
 }
 
 /// `GET /prometheus/api/v1/alerts`
-pub async fn prometheus_alerts(State(service): State<RuleService>, tenants: Tenants) -> Response {
+pub(crate) async fn prometheus_alerts(State(service): State<RuleService>, tenants: Tenants) -> Response {
     let [tenant] = &tenants.0[..] else {
         return error_response(StatusCode::INTERNAL_SERVER_ERROR, "server_error", "no valid org id found");
     };

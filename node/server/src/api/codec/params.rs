@@ -107,7 +107,7 @@ impl Params {
     }
 
     /// Parses the time range, and rejects it if `end` is before `start`.
-    pub fn ascending_bounds(&self, now: i64) -> Result<Bounds, ApiError> {
+    pub(crate) fn ascending_bounds(&self, now: i64) -> Result<Bounds, ApiError> {
         let bounds = self.bounds(now)?;
         match bounds.end < bounds.start {
             true => Err(ApiError::bad("end timestamp must not be before or equal to start time")),
@@ -116,7 +116,7 @@ impl Params {
     }
 
     /// The same parameters as if no `limit` had been given.
-    pub fn without_limit(&self) -> Self {
+    pub(crate) fn without_limit(&self) -> Self {
         Params(self.0.iter().filter(|(name, _)| name != "limit").cloned().collect())
     }
 
@@ -187,7 +187,7 @@ impl Params {
     }
 
     /// Parses a limit from any parameter. As in Loki, the error does not give the parameter's actual name.
-    pub fn limit_of(text: Option<&str>, default: u32) -> Result<u32, ApiError> {
+    pub(crate) fn limit_of(text: Option<&str>, default: u32) -> Result<u32, ApiError> {
         let Some(text) = text else { return Ok(default) };
         let number: i64 =
             text.parse().map_err(|error| ApiError::bad(go_error("strconv.Atoi", text, &error)))?;

@@ -19,7 +19,7 @@ const GZIP_BYTES_MIN: usize = 1024;
 const GZIP_LEVEL: i32 = 1;
 
 /// Responds with a JSON body, compressed off the runtime if the client accepts gzip.
-pub async fn json_bytes(exec: &Exec, headers: &HeaderMap, body: Vec<u8>) -> Response {
+pub(crate) async fn json_bytes(exec: &Exec, headers: &HeaderMap, body: Vec<u8>) -> Response {
     let mut response_headers = HeaderMap::new();
     response_headers
         .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json; charset=UTF-8"));
@@ -60,7 +60,7 @@ fn gzip(body: &[u8]) -> Vec<u8> {
 }
 
 /// Adds the warnings to a response body, if there are any.
-pub fn with_warnings(mut body: Json, warnings: &[String]) -> Json {
+pub(crate) fn with_warnings(mut body: Json, warnings: &[String]) -> Json {
     if !warnings.is_empty() {
         body["warnings"] = json!(warnings);
     }
@@ -90,7 +90,7 @@ pub(crate) fn query_body(
     }
     out.extend_from_slice(br#","result":"#);
     match &answer.value {
-        Value::Lines(lines) => write_summarized_streams(&mut out, lines, summaries, categorize),
+        Value::Lines(lines) => write_streams(&mut out, lines, summaries, categorize),
         Value::Numbers(numbers) => write_numbers(&mut out, numbers),
     }
     out.extend_from_slice(br#","stats":"#);
@@ -122,16 +122,12 @@ pub(crate) fn query_body(
     out
 }
 
-/// Writes lines grouped by labels. Each group keeps the order of the result.
-pub fn write_streams(out: &mut Vec<u8>, lines: &[LogLine], categorize: bool) {
-    write_summarized_streams(out, lines, &[], categorize);
-}
-
 /// A line with its summary, if the client has requested those.
 type Entry<'l> = (&'l LogLine, Option<&'l LineSummary>);
 
-/// Like [`write_streams`]. `summaries` is empty, or has one for each line.
-pub(crate) fn write_summarized_streams(
+/// Writes lines grouped by labels. Each group keeps the order of the result.
+/// `summaries` is empty, or has one for each line.
+pub(crate) fn write_streams(
     out: &mut Vec<u8>,
     lines: &[LogLine],
     summaries: &[LineSummary],
@@ -146,17 +142,8 @@ pub(crate) fn write_summarized_streams(
 }
 
 /// Writes lines in their original order. Each run with the same labels becomes a stream, so a stream may repeat.
-pub fn write_runs(out: &mut Vec<u8>, lines: &[LogLine], categorize: bool) {
-    write_summarized_runs(out, lines, &[], categorize);
-}
-
-/// Like [`write_runs`]. `summaries` is empty, or has one for each line.
-pub(crate) fn write_summarized_runs(
-    out: &mut Vec<u8>,
-    lines: &[LogLine],
-    summaries: &[LineSummary],
-    categorize: bool,
-) {
+/// `summaries` is empty, or has one for each line.
+pub(crate) fn write_runs(out: &mut Vec<u8>, lines: &[LogLine], summaries: &[LineSummary], categorize: bool) {
     let mut summaries = summaries.iter();
 
     list(out, runs(lines), |out, run| {
@@ -359,7 +346,7 @@ mod tests {
 
     fn streams(categorize: bool) -> Json {
         let mut out = Vec::new();
-        write_streams(&mut out, &lines(), categorize);
+        write_streams(&mut out, &lines(), &[], categorize);
         serde_json::from_slice(&out).unwrap()
     }
 

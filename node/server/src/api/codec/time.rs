@@ -18,7 +18,7 @@ const SECONDS_DIGITS_MAX: usize = 10;
 ///
 /// # Errors
 /// Go's error text for an invalid integer.
-pub fn parse_time(text: &str) -> Result<i64, String> {
+pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
     if text.contains('.')
         && let Ok(seconds) = text.parse::<f64>()
         && let Some(ns) = from_seconds(seconds)
@@ -62,7 +62,7 @@ pub fn rfc3339(text: &str) -> Option<i64> {
 }
 
 /// Go's error message for an integer that is invalid or exceeds 64 bits.
-pub fn go_error(function: &str, text: &str, error: &ParseIntError) -> String {
+pub(crate) fn go_error(function: &str, text: &str, error: &ParseIntError) -> String {
     let why = match error.kind() {
         IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => "value out of range",
         _ => "invalid syntax",
@@ -82,7 +82,7 @@ fn from_seconds(seconds: f64) -> Option<i64> {
 ///
 /// # Errors
 /// Loki's error message if the text is neither.
-pub fn parse_step(text: &str) -> Result<i64, String> {
+pub(crate) fn parse_step(text: &str) -> Result<i64, String> {
     if let Ok(seconds) = text.parse::<f64>() {
         let ns = seconds * SECOND as f64;
         if ns.is_nan() || ns.abs() >= i64::MAX as f64 {

@@ -46,7 +46,7 @@ pub async fn fields(
 }
 
 /// `/loki/api/v1/detected_field/{name}/values`
-pub async fn field_values(
+pub(crate) async fn field_values(
     State(service): State<QueryService>,
     tenants: Tenants,
     Path(name): Path<String>,

@@ -20,7 +20,7 @@ use crate::api::state::QueryService;
 type Result<T> = std::result::Result<T, ApiError>;
 
 /// The limits of all queried tenants.
-pub fn strictest(service: impl Into<QueryService>, tenants: &Tenants) -> Vec<Arc<Limits>> {
+pub(crate) fn strictest(service: impl Into<QueryService>, tenants: &Tenants) -> Vec<Arc<Limits>> {
     let limits = service.into().limits;
     tenants.0.iter().map(|tenant| limits.of(tenant).clone()).collect()
 }
@@ -35,7 +35,7 @@ fn least_count(limits: &[Arc<Limits>], part: fn(&Limits) -> usize) -> Option<usi
 }
 
 /// Clamps a range to `max_query_lookback`. The result is empty if the whole range is too old.
-pub fn look_back(limits: &[Arc<Limits>], bounds: Bounds, now: i64) -> Bounds {
+pub(crate) fn look_back(limits: &[Arc<Limits>], bounds: Bounds, now: i64) -> Bounds {
     match least_period(limits, |limits| limits.max_query_lookback) {
         Some(most) => Bounds { start: bounds.start.max(now.saturating_sub(most)), ..bounds },
         None => bounds,
@@ -43,7 +43,7 @@ pub fn look_back(limits: &[Arc<Limits>], bounds: Bounds, now: i64) -> Bounds {
 }
 
 /// Rejects a range longer than `max_query_length`.
-pub fn check_length(limits: &[Arc<Limits>], bounds: Bounds) -> Result<()> {
+pub(crate) fn check_length(limits: &[Arc<Limits>], bounds: Bounds) -> Result<()> {
     let length = bounds.end.saturating_sub(bounds.start);
     match least_period(limits, |limits| limits.max_query_length) {
         Some(most) if length > most => {
@@ -57,7 +57,7 @@ pub fn check_length(limits: &[Arc<Limits>], bounds: Bounds) -> Result<()> {
 }
 
 /// Clamps the range of a label, series or volume query as Loki does, and rejects it if it is then too long or empty.
-pub fn check_time(limits: &[Arc<Limits>], bounds: Bounds, now: i64) -> Result<Bounds> {
+pub(crate) fn check_time(limits: &[Arc<Limits>], bounds: Bounds, now: i64) -> Result<Bounds> {
     let bounds = look_back(limits, bounds, now);
     check_length(limits, bounds)?;
     if bounds.end < bounds.start {
@@ -81,7 +81,7 @@ pub fn check_entries(limits: &[Arc<Limits>], limit: u32) -> Result<()> {
 }
 
 /// Rejects a selector that has too many matchers or lacks a required label.
-pub fn check_matchers(limits: &[Arc<Limits>], selector: &[Matcher]) -> Result<()> {
+pub(crate) fn check_matchers(limits: &[Arc<Limits>], selector: &[Matcher]) -> Result<()> {
     let count = selector.len();
     if let Some(most) = least_count(limits, |limits| limits.max_streams_matchers_per_query)
         && count > most
@@ -117,7 +117,7 @@ pub fn check_matchers(limits: &[Arc<Limits>], selector: &[Matcher]) -> Result<()
 }
 
 /// Rejects a blocked query of any type. `tags` is the client's `X-Query-Tags` header.
-pub fn check_blocked(limits: &[Arc<Limits>], text: &str, expr: &Expr, tags: &str) -> Result<()> {
+pub(crate) fn check_blocked(limits: &[Arc<Limits>], text: &str, expr: &Expr, tags: &str) -> Result<()> {
     let kind = match expr {
         Expr::Sample(_) => QueryKind::Metric,
         Expr::Log(log) if log.stages.is_empty() => QueryKind::Limited,
@@ -130,7 +130,7 @@ pub fn check_blocked(limits: &[Arc<Limits>], text: &str, expr: &Expr, tags: &str
 }
 
 /// Rejects a volume query if `volume_enabled` is off for any of the tenants.
-pub fn check_volume(limits: &[Arc<Limits>]) -> Result<()> {
+pub(crate) fn check_volume(limits: &[Arc<Limits>]) -> Result<()> {
     match limits.iter().all(|limits| limits.volume_enabled) {
         true => Ok(()),
         false => Err(ApiError::new(
@@ -141,7 +141,7 @@ pub fn check_volume(limits: &[Arc<Limits>]) -> Result<()> {
 }
 
 /// Rejects a query whose selectors, ranges or functions violate the limits.
-pub fn check_query(limits: &[Arc<Limits>], expr: &Expr) -> Result<()> {
+pub(crate) fn check_query(limits: &[Arc<Limits>], expr: &Expr) -> Result<()> {
     match expr {
         Expr::Log(log) => check_log(limits, log),
         Expr::Sample(sample) => check_sample(limits, sample),

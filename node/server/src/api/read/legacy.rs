@@ -25,7 +25,7 @@ use crate::api::state::QueryService;
 type Result<T> = std::result::Result<T, ApiError>;
 
 /// The query, extended with the filter from the `regexp` parameter.
-pub fn with_regexp(params: &Params) -> String {
+pub(crate) fn with_regexp(params: &Params) -> String {
     let query = params.query();
     match params.get("regexp") {
         Some(regexp) => format!("{query} |~ {}", quote(regexp)),

@@ -30,7 +30,7 @@ fn limits_of<'a>(limits: &'a TenantLimits, tenants: &Tenants) -> &'a Limits {
 }
 
 /// `GET /loki/api/v1/drilldown-limits`
-pub async fn drilldown(State(limits): State<Arc<TenantLimits>>, tenants: Tenants) -> Response {
+pub(crate) async fn drilldown(State(limits): State<Arc<TenantLimits>>, tenants: Tenants) -> Response {
     let body = json!({
         "limits": published(limits_of(&limits, &tenants)),
         "pattern_ingester_enabled": true,

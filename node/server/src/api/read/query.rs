@@ -125,7 +125,7 @@ async fn encode(
 }
 
 /// Runs a range query within the tenants' limits.
-pub async fn answer_range(
+pub(crate) async fn answer_range(
     service: impl Into<QueryService>,
     tenants: &Tenants,
     mut params: RangeParams,

@@ -13,7 +13,7 @@ const EXTENSIONS: [&str; 2] = ["cursor", "explain"];
 ///
 /// # Errors
 /// 400 if the node is strict and the request has such a parameter.
-pub fn check_params(service: impl Into<QueryService>, params: &Params) -> Result<(), ApiError> {
+pub(crate) fn check_params(service: impl Into<QueryService>, params: &Params) -> Result<(), ApiError> {
     let strict = service.into().strict;
     let asked = EXTENSIONS.iter().find(|name| strict && params.get(name).is_some());
     match asked {
@@ -28,7 +28,7 @@ pub fn check_params(service: impl Into<QueryService>, params: &Params) -> Result
 ///
 /// # Errors
 /// 500 if the node is strict and the result is partial.
-pub fn check_answer(service: impl Into<QueryService>, answer: &QueryResult) -> Result<(), ApiError> {
+pub(crate) fn check_answer(service: impl Into<QueryService>, answer: &QueryResult) -> Result<(), ApiError> {
     service.into().check_strict(&answer.warnings)
 }
 

@@ -30,7 +30,7 @@ use super::query::{categorize, query_context};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
 use crate::api::codec::request::Tenants;
-use crate::api::codec::respond::{runs, write_summarized_runs};
+use crate::api::codec::respond::{runs, write_runs};
 use crate::api::codec::time::go_error;
 use crate::api::state::{QueryService, with_warning_fields};
 
@@ -109,7 +109,7 @@ pub async fn tail(
 }
 
 /// `GET /api/prom/tail`
-pub async fn tail_legacy(
+pub(crate) async fn tail_legacy(
     State(service): State<QueryService>,
     tenants: Tenants,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
@@ -317,7 +317,7 @@ fn frame(shape: Shape, lines: &[LogLine], summaries: &[LineSummary], missed: &[M
         return json!({"streams": streams, "dropped_entries": dropped}).to_string();
     }
     let mut out = br#"{"streams":"#.to_vec();
-    write_summarized_runs(&mut out, lines, summaries, shape == Shape::Categorized);
+    write_runs(&mut out, lines, summaries, shape == Shape::Categorized);
     if shape == Shape::Categorized {
         out.extend_from_slice(br#","encodingFlags":["categorize-labels"]"#);
     }

@@ -71,7 +71,7 @@ pub async fn stats(
 
 /// `/loki/api/v1/index/shards`: always returns a single shard. The node splits queries internally, so a client would
 /// gain nothing by sharding them.
-pub async fn shards(
+pub(crate) async fn shards(
     State(service): State<QueryService>,
     tenants: Tenants,
     headers: HeaderMap,

@@ -30,7 +30,7 @@ pub async fn push(State(service): State<Service>, request: Request) -> Response 
 }
 
 /// `POST /api/prom/push`
-pub async fn push_prom(State(service): State<Service>, request: Request) -> Response {
+pub(crate) async fn push_prom(State(service): State<Service>, request: Request) -> Response {
     handle_push(&service, Endpoint::Prom, ErrorShape::Text, request).await
 }
 

@@ -212,7 +212,7 @@ pub(crate) fn days_with_logs(index: &Index) -> Result<BTreeMap<i32, u64>, IndexE
 
 /// Selects the oldest day for eviction if the disk is too full or the packs exceed `size_max`. It never selects today
 /// or a later day, whose entries were only just acknowledged. Pushes are rejected instead.
-pub fn day_to_give_up(days: &[(Day, u64)], is_full: bool, size_max: u64, today: Day) -> Option<Day> {
+pub(crate) fn day_to_give_up(days: &[(Day, u64)], is_full: bool, size_max: u64, today: Day) -> Option<Day> {
     let total: u64 = days.iter().map(|(_, bytes)| bytes).sum();
     let too_much = is_full || size_max > 0 && total > size_max;
     let oldest = days.iter().map(|(day, _)| *day).min().filter(|day| *day < today);

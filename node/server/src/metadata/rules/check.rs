@@ -54,7 +54,7 @@ pub fn problems(group: &Group) -> Vec<String> {
 }
 
 /// Like `problems`, for rules that may use the recorded series with these names.
-pub fn problems_beside(group: &Group, recorded: &BTreeSet<String>) -> Vec<String> {
+pub(crate) fn problems_beside(group: &Group, recorded: &BTreeSet<String>) -> Vec<String> {
     let nameless = group.name.is_empty().then(|| "group 0: Groupname must not be empty".to_owned());
     let rules = group.rules.iter().filter_map(|rule| problem(rule, &group.name, recorded));
     nameless.into_iter().chain(rules).collect()
@@ -62,7 +62,7 @@ pub fn problems_beside(group: &Group, recorded: &BTreeSet<String>) -> Vec<String
 
 /// The error if a group with `rules` rules exceeds a tenant's limits. `groups` is the number of groups including this
 /// one.
-pub fn over_limits(limits: &Limits, rules: usize, groups: usize) -> Option<String> {
+pub(crate) fn over_limits(limits: &Limits, rules: usize, groups: usize) -> Option<String> {
     let over = |what: &str, limit: usize, actual: usize| {
         let is_over = limit > 0 && actual > limit;
         is_over.then(|| format!("per-user {what} limit (limit: {limit} actual: {actual}) exceeded"))

@@ -131,7 +131,7 @@ impl Rules {
     ///
     /// # Errors
     /// As [`Self::parse`].
-    pub fn parse_beside(
+    pub(crate) fn parse_beside(
         &self,
         tenant: &str,
         expr: &str,
@@ -230,7 +230,11 @@ impl Rules {
     ///
     /// # Errors
     /// [`RulesError`]
-    pub async fn remove_namespace(&self, tenant: &str, namespace: &str) -> Result<Vec<Name>, RulesError> {
+    pub(crate) async fn remove_namespace(
+        &self,
+        tenant: &str,
+        namespace: &str,
+    ) -> Result<Vec<Name>, RulesError> {
         let is_of_it = |name: &Name| name.tenant == tenant && name.namespace == namespace;
         self.remove_all(RulesError::NoNamespace, is_of_it).await
     }

@@ -20,7 +20,7 @@ const RECOVERY_READ_BYTES: u64 = 16 << 20;
 
 /// How many bytes were read to get a pack's summary, or to find that it is invalid. The first read covers most
 /// directories, and all of a small pack.
-pub fn tail_bytes(summary: &Result<PackSummary, PackError>) -> u64 {
+pub(crate) fn tail_bytes(summary: &Result<PackSummary, PackError>) -> u64 {
     summary.as_ref().map_or(FOOTER_READ_BYTES, summary_bytes)
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn summary_bytes(summary: &PackSummary) -> u64 {
 
 /// Reads pack summaries from the spool or the chunk store.
 #[derive(Clone, Debug)]
-pub struct FooterReader {
+pub(crate) struct FooterReader {
     /// The thread pools.
     pub exec: Exec,
     /// Packs on the local disk.
@@ -43,7 +43,7 @@ pub struct FooterReader {
 impl FooterReader {
     /// Reads the summary of a pack. `bytes` is its size in the chunk store, or `None` if it is in the spool. The outer
     /// error means that the object could not be read; the inner error means that it is not a valid pack.
-    pub async fn summary(
+    pub(crate) async fn summary(
         &self,
         key: &str,
         bytes: Option<u64>,

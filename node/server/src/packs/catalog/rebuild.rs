@@ -761,7 +761,7 @@ pub(crate) fn is_caused_by_pack(error: &IndexError) -> bool {
 ///
 /// # Errors
 /// The spool or the index cannot be read.
-pub fn settle_spool(index: &Index, spool: &Spool) -> anyhow::Result<()> {
+pub(crate) fn settle_spool(index: &Index, spool: &Spool) -> anyhow::Result<()> {
     let existing: BTreeSet<Day> = index.days()?.into_iter().collect();
     for key in spool.keys()? {
         let Some(name) = PackName::parse(&key) else { continue };

@@ -86,7 +86,7 @@ impl Confirmed {
 }
 
 /// A run that consists of one push.
-pub fn run_of(push: PushId) -> PushRun {
+pub(crate) fn run_of(push: PushId) -> PushRun {
     PushRun { origin: push.origin, first: push.sequence, more: 0 }
 }
 

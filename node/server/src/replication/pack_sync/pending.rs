@@ -93,7 +93,7 @@ impl Pending {
     }
 
     /// Queues a pack sync of a day for which this node may have missed announcements.
-    pub fn ask_about(&self, day: Day) {
+    pub(crate) fn ask_about(&self, day: Day) {
         lock(&self.queued_days).insert(day);
     }
 
@@ -112,7 +112,7 @@ impl Pending {
     }
 
     /// The days with announcements that a node needs and has not acknowledged.
-    pub fn unheard_by(&self, member: &NodeId) -> BTreeSet<Day> {
+    pub(crate) fn unheard_by(&self, member: &NodeId) -> BTreeSet<Day> {
         let packs = lock(&self.packs);
         packs
             .iter()

@@ -86,7 +86,7 @@ struct Round<'p> {
 }
 
 /// The querier's read repair interface, implemented by replication.
-pub struct ClusterReadRepair(pub Arc<Replication>);
+pub(crate) struct ClusterReadRepair(pub Arc<Replication>);
 
 impl fmt::Debug for ClusterReadRepair {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

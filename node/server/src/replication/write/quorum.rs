@@ -36,7 +36,7 @@ pub struct Quorum {
 }
 
 /// The streams to send to each node.
-pub type Sends = BTreeMap<NodeId, BTreeSet<StreamId>>;
+pub(crate) type Sends = BTreeMap<NodeId, BTreeSet<StreamId>>;
 
 impl Quorum {
     /// Starts a push of these streams. `candidates` returns the live nodes that may store a stream, in order.
@@ -61,7 +61,7 @@ impl Quorum {
     }
 
     /// The writes to start now, up to the replication factor and excluding nodes that were already tried.
-    pub fn poll_sends(&mut self) -> Sends {
+    pub(crate) fn poll_sends(&mut self) -> Sends {
         let mut sends = Sends::new();
         for group in &mut self.groups {
             let fresh = group.candidates.iter().filter(|id| !self.failed.contains(id));
@@ -75,14 +75,14 @@ impl Quorum {
     }
 
     /// A node has stored everything that it was sent.
-    pub fn on_held(&mut self, member: &NodeId) {
+    pub(crate) fn on_held(&mut self, member: &NodeId) {
         for group in self.groups.iter_mut().filter(|group| group.asked.contains(member)) {
             group.held.insert(member.clone());
         }
     }
 
     /// A node is unreachable or rejected the write.
-    pub fn on_failed(&mut self, member: &NodeId) {
+    pub(crate) fn on_failed(&mut self, member: &NodeId) {
         self.failed.insert(member.clone());
         for group in &mut self.groups {
             group.asked.remove(member);
@@ -90,13 +90,13 @@ impl Quorum {
     }
 
     /// A node may be down. The next candidate is tried as well, and either acknowledgement counts.
-    pub fn on_overdue(&mut self, member: &NodeId) {
+    pub(crate) fn on_overdue(&mut self, member: &NodeId) {
         self.failed.insert(member.clone());
     }
 
     /// Handles a change of the live nodes: failed nodes may be retried, and those that are gone are no longer
     /// awaited.
-    pub fn on_candidates(&mut self, candidates: impl Fn(StreamId) -> Vec<NodeId>) {
+    pub(crate) fn on_candidates(&mut self, candidates: impl Fn(StreamId) -> Vec<NodeId>) {
         for group in &mut self.groups {
             if let Some(stream) = group.streams.first() {
                 group.candidates = candidates(*stream);
@@ -106,7 +106,7 @@ impl Quorum {
     }
 
     /// Sets the minimum size of the cluster. Nodes that appear to be down are then waited for.
-    pub fn on_members(&mut self, members: usize) {
+    pub(crate) fn on_members(&mut self, members: usize) {
         self.members = members;
     }
 

@@ -146,7 +146,7 @@ pub trait Outbox: Send + Sync + std::fmt::Debug {
 
 /// The outbox that uses the real network.
 #[derive(Debug, Default)]
-pub struct SystemOutbox {
+pub(crate) struct SystemOutbox {
     http: OnceLock<reqwest::Client>,
     /// The value of `rules.ca_cert`.
     ca_cert: PathBuf,

@@ -106,8 +106,8 @@ impl Hub {
         of_nodes.sort();
 
         let planned = lock(&self.announcer.planned).clone();
-        let mut announcement = Announcement::default();
-        announcement.urls = self.urls_for_site(planned.urls.clone(), true).await;
+        let urls = self.urls_for_site(planned.urls.clone(), true).await;
+        let mut announcement = Announcement { urls, ..Announcement::default() };
 
         let mut bytes: usize = 0;
         for certificate in planned.certificates.iter().chain(&of_nodes) {

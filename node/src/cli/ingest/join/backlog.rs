@@ -119,10 +119,12 @@ mod tests {
         let mut watch = Watch::new(start);
         let step = |second: u64| {
             let (bytes, delay) = state(second);
-            let mut status = Status::default();
-            status.backlog_bytes = bytes;
-            status.backlog_age_seconds = delay.unwrap_or(0);
-            status.delay_milliseconds = delay.map(|delay| delay * 1000);
+            let status = Status {
+                backlog_bytes: bytes,
+                backlog_age_seconds: delay.unwrap_or(0),
+                delay_milliseconds: delay.map(|delay| delay * 1000),
+                ..Status::default()
+            };
 
             let is_done = watch.is_done(&status, start + Duration::from_secs(second));
             is_done.map_or(Some((false, second)), |is_done| is_done.then_some((true, second)))

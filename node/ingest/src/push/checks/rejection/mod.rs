@@ -16,7 +16,7 @@ use crate::push::labeling::stream_cache::{Duplicate, NamedStream};
 
 /// Maximum number of validation errors that a response lists, besides the first for each further reason. The others
 /// are only counted.
-pub const COMPLAINTS_MAX: usize = 10;
+pub(crate) const COMPLAINTS_MAX: usize = 10;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
@@ -351,7 +351,7 @@ pub fn rate_limited(tenant: &str, limit: u64, lines: u64, bytes: u64) -> PushErr
 }
 
 /// The 429 error for a stream that would exceed the stream limit.
-pub fn stream_limit(tenant: &str, stream: &NamedStream) -> PushError {
+pub(crate) fn stream_limit(tenant: &str, stream: &NamedStream) -> PushError {
     let labels = LabelString(stream.labels.iter());
     PushError::new(
         ErrorCode::RateLimited,

@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::memory::{json_bytes_of, labels_json_bytes};
 use crate::api::codec::header::text;
-use crate::api::codec::respond::{takes_gzip, write_summarized_streams};
+use crate::api::codec::respond::{takes_gzip, write_streams};
 use crate::api::read::query::categorize;
 use crate::api::state::{PROGRESS, SUMMARIES};
 use crate::node::Node;
@@ -168,7 +168,7 @@ async fn snapshot(progress: &Progress, summaries: Option<&Summaries>, categorize
     let start =
         format!(r#"{{"status":"pending","pending":{pending},"data":{{"resultType":"streams","result":"#);
     let mut out = start.into_bytes();
-    write_summarized_streams(&mut out, &progress.lines, &summaries, categorize);
+    write_streams(&mut out, &progress.lines, &summaries, categorize);
     out.extend_from_slice(b"}}");
     out
 }
