@@ -8,8 +8,3 @@ test("a search finds the sections with all words, and ranks headings first", () 
   const find = (...words: string[]): string[] => findSections(sections, words).map(({ anchor }) => anchor);
   assert.deepEqual([find("RETENTION"), find("storage", "old"), find("comment"), find("hidden")], [["retention", "storage"], ["retention"], ["storage"], []]);
 });
-
-test("a search does not find the anchor of a moved section", () => {
-  const sections = sectionsOf({ name: "agent", title: "Agent" }, '# Agent\n<a id="rotation"></a>\nSee the stages.\n');
-  assert.deepEqual(findSections(sections, ["rotation"]), []);
-});

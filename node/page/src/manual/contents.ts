@@ -27,7 +27,7 @@ export function readContents(markdown: string): Part[] {
   }));
 }
 
-const withoutMarkup = (line: string): string => line.replace(/\[([^\]]*)\]\([^)]*\)/g, "$1").replace(/<a id="[\w-]+"><\/a>|<!--.*?-->|`|\*\*|^[| -]+$|^\| | \|(?= |$)/g, "");
+const withoutMarkup = (line: string): string => line.replace(/\[([^\]]*)\]\([^)]*\)/g, "$1").replace(/<!--.*?-->|`|\*\*|^[| -]+$|^\| | \|(?= |$)/g, "");
 
 export function sectionsOf(page: Entry, markdown: string): Section[] {
   const [sections, used] = [[] as Section[], new Set<string>()];

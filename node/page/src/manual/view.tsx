@@ -77,10 +77,7 @@ export class Manual extends Component<Props, State> {
         case "codespan": return <code key={at}>{(token as Tokens.Codespan).text}</code>;
         case "link": return <a key={at} class="do" href={linkAddress((token as Tokens.Link).href, this.state.loaded ?? "")} onClick={this.handleClick}>{inner()}</a>;
         case "br": return <br key={at} />;
-        case "html": {
-          const id = /^<a id="([\w-]+)">$/.exec(token.raw)?.[1];
-          return id ? <span key={at} data-anchor={id} /> : "";
-        }
+        case "html": return "";
         default: return (token as Tokens.Generic).tokens ? <span key={at}>{inner()}</span> : unescaped(String((token as Tokens.Text).text ?? token.raw));
       }
     });
