@@ -13,7 +13,8 @@ use super::rotation::{NameMatch, original_names, split, uncompressed};
 use super::{Target, binary, name};
 use crate::host::health::{Health, SourceState};
 
-/// The beginning of the note that names the files. Nodes recognize it by [`grapevine_pipeline::host_protocol::UNCOLLECTED_PREFIX`].
+/// The beginning of the note that names the files. Nodes recognize it by
+/// [`grapevine_pipeline::host_protocol::UNCOLLECTED_PREFIX`].
 pub(crate) const ADVICE: &str =
     "no job reads these growing files; add a job for them, or list them in `exclude_paths` of a drop-in";
 /// The job that `agent join` writes for all logs of a directory. Its pattern has this text after that directory.

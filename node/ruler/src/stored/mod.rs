@@ -8,7 +8,7 @@
 //! | lease | `Told`, with an empty receiver | `Told` with the time |
 //! | active tenant | `Told`, with the receiver `\0active` | `Told` with the time |
 //! | backlog | `Told`, with the receiver `\0backlog NAME` | `Group` with one rule for each alert |
-//! | queue | `Told`, with the receiver `\0queue NAME` | `Group` with one rule for each notification, and one for the open alerts |
+//! | queue | `Told`, with the receiver `\0queue NAME` | `Group` with a rule per notification, and one for open alerts |
 //! | alerts of `doctor` | `Group`, in the namespace `\0built-in` | `Group` |
 
 mod key;
