@@ -25,13 +25,12 @@ use grapevine_base::state_store::{Durability, StateStore};
 use grapevine_logql::quantity::format_go_duration;
 use grapevine_macros::compile_once;
 use grapevine_storage::index::{Day, TimeRange};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use self::matcher::Deletion;
 use self::new_lines::{Arrival, Watched};
-pub use self::request::DeleteRequest;
+pub use self::request::{DeleteRequest, Status};
 use self::request::{Name, Requests, merge};
 use self::rounds::Members;
 use crate::ingester::covered;
@@ -42,16 +41,6 @@ pub const REQUESTS_MAX: usize = 10_000;
 /// The maximum number of stored records. They keep a returning node from restoring lines or requests, but all are
 /// rewritten whenever one changes.
 const RECORDS_MAX: usize = 2 * REQUESTS_MAX;
-
-/// The status of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Status {
-    /// Queries hide the matching lines.
-    Received,
-    /// The lines are removed from every pack that any node knows.
-    Processed,
-}
 
 /// Why a request cannot be created or canceled.
 #[derive(Debug, thiserror::Error)]

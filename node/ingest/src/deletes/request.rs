@@ -17,6 +17,16 @@ pub type Name = (String, String);
 /// Requests by name.
 pub type Requests = BTreeMap<Name, DeleteRequest>;
 
+/// The status of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    /// Queries hide the matching lines.
+    Received,
+    /// The lines are removed from every pack that any node knows.
+    Processed,
+}
+
 /// A delete request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(deny_unknown_fields)]

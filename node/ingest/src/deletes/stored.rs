@@ -2,8 +2,7 @@
 
 use serde::Deserialize;
 
-use super::Status;
-use super::request::DeleteRequest;
+use super::request::{DeleteRequest, Status};
 
 /// A request as version 1 wrote it, when each node had requests of its own.
 #[derive(Deserialize)]

@@ -7,17 +7,18 @@ use grapevine_base::config::Config;
 use crate::cli::access::{hash, user};
 use crate::cli::alerting::{alert, rules, silence};
 use crate::cli::exit::Exit;
+use crate::cli::generate;
+use crate::cli::help::topics;
 use crate::cli::ingest::{agent, import, pipeline, push};
 use crate::cli::membership::{cluster, host, leave, replace, ring, site, upgrade};
 use crate::cli::querying::{changes, delete, errors, formats, labels, patterns, query, tail};
 use crate::cli::server::{config, data_dir, demo, serve, setup};
 use crate::cli::status::{capacity, clock, doctor, workers};
 use crate::cli::storage::{backup, damage, fsck, index, pack, restore, store};
-use crate::cli::{generate, help};
 
 /// A Loki-compatible log store in a single binary, for one host or a cluster.
 #[derive(Debug, Parser)]
-#[command(name = "grapevine", version, about, after_help = help::topics::after_help(), max_term_width = 100)]
+#[command(name = "grapevine", version, about, after_help = topics::after_help(), max_term_width = 100)]
 pub(super) struct Cli {
     #[command(subcommand)]
     command: Command,
