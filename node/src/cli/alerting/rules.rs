@@ -199,7 +199,8 @@ mod tests {
     fn a_backtest_on_partial_results_does_not_succeed() {
         for (incomplete, expected) in [(false, Exit::Done), (true, Exit::Incomplete)] {
             let answer = serde_json::json!({"rules": [{
-                "group": "g", "alert": "A", "record": "", "error": "", "doubts": [], "times": 0, "fired": [],
+                "group": "g", "alert": "A", "record": "", "error": "", "doubts": [], "notes": [],
+                "times": 0, "fired": [],
                 "incomplete": incomplete,
             }]});
 
@@ -220,7 +221,8 @@ mod tests {
             let rule = Rule { alert: "A".into(), hold, annotations, ..Rule::default() };
             let found = lint(&Group::default(), &rule, &parse(expr).unwrap(), 60 * SECOND);
             let answer = serde_json::json!({"rules": [{
-                "group": "g", "alert": "A", "record": "", "error": "", "doubts": found, "times": 0, "fired": [],
+                "group": "g", "alert": "A", "record": "", "error": "", "doubts": found, "notes": [],
+                "times": 0, "fired": [],
                 "incomplete": false,
             }]});
 
@@ -233,9 +235,9 @@ mod tests {
     fn a_report_says_when_with_which_lines_and_what_to_mend() {
         let answer: Answer = serde_json::from_str(
             r#"{"rules":[
-                {"group":"g","alert":"A","record":"","error":"","doubts":[],"times":1,"incomplete":false,"fired":
+                {"group":"g","alert":"A","record":"","error":"","doubts":[],"notes":[],"times":1,"incomplete":false,"fired":
                     [{"at":"T1","until":null,"labels":{"app":"x"},"annotations":{},"lines":[{"at":"T0","line":"lost"}]}]},
-                {"group":"g","alert":"B","record":"","error":"","doubts":["it never fires"],
+                {"group":"g","alert":"B","record":"","error":"","doubts":["it never fires"],"notes":[],
                  "times":0,"incomplete":false,"fired":[]}
             ], "complaints":["rule `A`: unknown field `x`; remove it"]}"#,
         )
