@@ -19,9 +19,10 @@ fn check(encoding: Option<&str>, expected: &str) -> (String, String) {
     let (dir, port) = (TempDir::new().unwrap(), free_port());
     let mut serve =
         Serve::on(&dir.path().join("data")).set("syslog.listen_address", &format!("127.0.0.1:{port}"));
-    if let Some(name) = encoding {
-        serve = serve.set("syslog.encoding", name);
-    }
+    serve = match encoding {
+        Some(name) => serve.set("syslog.encoding", name),
+        None => serve.listing("replaced invalid bytes"),
+    };
     let node = serve.start();
     let file = dir.path().join("app.log");
     fs::write(&file, [BYTES, b"\n"].concat()).unwrap();
