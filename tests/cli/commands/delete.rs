@@ -54,6 +54,7 @@ fn a_search_deletes_exactly_its_lines_until_it_is_canceled() {
         "level>=warn",
         "status>=500 -payment",
         "user=ada",
+        "status:[500 TO 502]",
         "msg:cart",
         "service:backup",
         "host:web-1 healthz OR token",
@@ -61,7 +62,6 @@ fn a_search_deletes_exactly_its_lines_until_it_is_canceled() {
         r#"{service_name="shop"} |= "Cart""#,
     ];
 
-    // Few lines are selected by their timestamps, unless others share them.
     for (rounds, step) in [(3, 1), (3, 0), (300, 1)] {
         let dir = TempDir::new().unwrap();
         let node: Node = node_with_lines(&dir, rounds, step);
@@ -83,7 +83,26 @@ fn a_search_deletes_exactly_its_lines_until_it_is_canceled() {
 }
 
 #[test]
-fn nothing_is_deleted_without_a_range_a_confirmation_or_an_exact_query() {
+fn a_deletion_spares_the_late_lines_of_other_hosts_and_lists_no_secret() {
+    let dir = TempDir::new().unwrap();
+    let node: Node = Serve::on(dir.path()).start();
+    let start: i64 = node.now_ns() / SECOND * SECOND - 1000 * SECOND;
+    let push = |host: &'static str, text: &dyn Fn(i64) -> String| {
+        let lines = Vec::from_iter((0..300).map(|n| (start + n * SECOND, text(n))));
+        node.push(Form::Json, &[Push::new([("service_name", "shop"), ("host", host)], lines)]);
+    };
+    push("web-1", &|n| format!("{} {n}", if n % 3 == 0 { "card" } else { "fine" }));
+
+    printed(&node.run(&["delete", "host:web-1 card", "--since=1h", "--yes"]));
+    push("web-2", &|n| format!("card {n}"));
+
+    assert_eq!([lines(&node, "host:web-1").len(), lines(&node, "host:web-2").len()], [200, 300]);
+    let list: String = printed(&node.run(&["delete", "--list"]));
+    assert!(list.contains("[lines: 100]") && !list.contains("card"), "{list}");
+}
+
+#[test]
+fn nothing_is_deleted_without_a_range_a_confirmation_or_a_complete_result() {
     let dir = TempDir::new().unwrap();
     let node: Node = node_with_lines(&dir, 300, 1);
     let refused = |arguments: &[&str], code: i32, reason: &str| {
@@ -98,7 +117,6 @@ fn nothing_is_deleted_without_a_range_a_confirmation_or_an_exact_query() {
     refused(&["token OR", "--since=1h", "--yes"], 2, "an operator without a term");
     refused(&["absent", "--since=1h", "--yes"], 1, "no lines match");
     refused(&[r#"count_over_time({host="web-1"}[1m])"#, "--since=1h", "--yes"], 2, "a log query");
-    refused(&["status:[500 TO 502]", "--since=1h", "--yes"], 1, "cannot select exactly these lines");
 
     let preview: String = refused(&["token", "--since=1h"], 2, "add --yes");
     for part in

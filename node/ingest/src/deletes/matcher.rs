@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use grapevine_base::config::limits::Limits;
 use grapevine_base::pushdown::{self, compile, matches};
-use grapevine_logql::level::LevelSources;
+use grapevine_logql::formats;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::pipeline::{Options, Pipeline, StreamPipeline, Wanted};
 use grapevine_storage::entry::EntryRef;
@@ -14,6 +15,7 @@ use grapevine_storage::scan::LineFilter;
 use grapevine_storage::skip_index::BloomFilter;
 use grapevine_storage::stream::{Labels, StreamId};
 
+use super::line_set::{LineSet, line_hash};
 use super::request::DeleteRequest;
 
 /// Selects the lines to delete.
@@ -23,6 +25,9 @@ pub struct Deletion {
     selector: Vec<Matcher>,
     stages: Arc<Pipeline>,
     options: Options,
+    /// The lines, if the request lists them. It then has no stages.
+    lines: Option<Arc<LineSet>>,
+    has_stages: bool,
     /// A filter that every line to delete passes.
     filter: Arc<LineFilter>,
     first: i64,
@@ -39,23 +44,33 @@ pub struct StreamDeletion<'d> {
 }
 
 impl Deletion {
-    /// Compiles a request. It may filter by level even if level detection is off for queries.
+    /// Compiles a request. A label filter may test the level even if level detection is off for queries.
     ///
     /// # Errors
     /// The query is invalid.
-    pub fn compile(request: &DeleteRequest, levels: Arc<LevelSources>) -> Result<Self, String> {
-        let log = parse_any_log(&request.query).map_err(|error| error.to_string())?;
+    pub fn compile(request: &DeleteRequest, limits: &Limits) -> Result<Self, String> {
+        let mut log = parse_any_log(&request.query).map_err(|error| error.to_string())?;
+        let has_stages: bool = !log.stages.is_empty();
+        let lines: Option<Arc<LineSet>> = LineSet::of_query(&log)?.map(Arc::new);
+        if lines.is_some() {
+            log.stages.clear();
+        }
+
+        let levels =
+            if formats::are_used_by(&log.stages) { limits.level_sources() } else { Some(limits.levels()) };
         let stages =
             Pipeline::compile(&log.stages, &Wanted::Only([].into())).map_err(|error| error.to_string())?;
         let selector = compile(&log.selector).map_err(|error| error.to_string())?;
         let filter = pushdown::of_stages(&log.stages).map_err(|error| error.to_string())?.filter;
-        let options = Options { levels: Some(levels), now: 0 };
+        let options = Options { levels, now: 0 };
         let (stages, filter) = (Arc::new(stages), Arc::new(filter));
         Ok(Deletion {
             query: request.query.as_str().into(),
             selector,
             stages,
             options,
+            lines,
+            has_stages,
             filter,
             first: request.start,
             last: request.end,
@@ -73,6 +88,8 @@ impl Deletion {
             selector: Vec::new(),
             stages,
             options: Options::default(),
+            lines: None,
+            has_stages: false,
             filter,
             first,
             last,
@@ -93,6 +110,11 @@ impl Deletion {
     /// Whether the deletion overlaps an inclusive time range.
     pub fn overlaps(&self, first: i64, last: i64) -> bool {
         first <= self.last && self.first <= last
+    }
+
+    /// The inclusive time range in which it takes every line of its streams, unless it filters lines.
+    pub fn unfiltered_range(&self) -> Option<(i64, i64)> {
+        (!self.has_stages).then_some((self.first, self.last))
     }
 
     /// Whether the deletion's selector matches a stream.
@@ -119,8 +141,16 @@ impl Deletion {
 impl StreamDeletion<'_> {
     /// Whether a line must be deleted.
     pub fn covers(&mut self, line: &EntryRef<'_>) -> bool {
-        (self.deletion.first..=self.deletion.last).contains(&line.timestamp)
-            && self.stages.process(line.timestamp, line.line, line.metadata).is_some()
+        let Deletion { first, last, lines, .. } = self.deletion;
+        if !(*first..=*last).contains(&line.timestamp)
+            || lines.as_ref().is_some_and(|lines| !lines.may_have(line.timestamp, line.line))
+        {
+            return false;
+        }
+
+        let Some(outcome) = self.stages.process(line.timestamp, line.line, line.metadata) else { return false };
+        let labels = outcome.labels.visible().map(|label| (label.name, label.value));
+        lines.as_ref().is_none_or(|lines| lines.has(line_hash(line.timestamp, line.line, labels)))
     }
 }
 

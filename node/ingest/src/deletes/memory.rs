@@ -1,4 +1,4 @@
-//! How long records of processed and canceled delete requests are kept.
+//! How long the records and the filters of processed and canceled delete requests are kept.
 //!
 //! A record is needed as long as a node that missed it might return. A node that is down eventually leaves the ring, and the
 //! others finish without it, so it may come back with deleted lines or a canceled request. A record is therefore kept until the
@@ -8,12 +8,53 @@
 use std::collections::BTreeSet;
 
 use grapevine_base::config::limits::retention::Retention;
+use grapevine_logql::parse::parse_any_log;
 use grapevine_storage::index::Day;
 
+use super::line_set::{LINES_LABEL, LineSet};
 use super::request::{DeleteRequest, Name, Requests};
 
 /// How long a request stays listed after it was processed, and the minimum time that its record is kept.
 pub(super) const LISTED_FOR: i64 = 30 * 86_400 * 1_000_000_000;
+
+/// How long a canceled request keeps its filter, because a node that has missed the cancellation may have processed it.
+const CANCELED_FOR: i64 = 86_400 * 1_000_000_000;
+
+/// The start of a query from which a filter was dropped. Of two versions of a request, the one whose query sorts first wins.
+const SHORTENED: char = '\t';
+/// The query of a request that will never run again. It selects nothing, and sorts before every other shortened query.
+pub const SPENT_QUERY: &str = "\t\t{__lines__=\"none\"}";
+
+/// Whether a request still has a query, although it cannot be needed again.
+pub(super) fn is_spent(
+    request: &DeleteRequest,
+    members: &BTreeSet<String>,
+    retention: &Retention,
+    now: i64,
+) -> bool {
+    let is_over = |at: i64| {
+        request.is_cancelled() && now.saturating_sub(at) > CANCELED_FOR
+            || retention.is_day_expired(&request.tenant, Day::of(request.end), now)
+    };
+
+    request.query != SPENT_QUERY && ended_at(request, members).is_some_and(is_over)
+}
+
+/// Drops the filters that cannot be needed again, because they may contain the secret that was deleted.
+pub(super) fn drop_filters(requests: &mut Requests, members: &BTreeSet<String>, retention: &Retention, now: i64) {
+    for request in requests.values_mut() {
+        if is_spent(request, members, retention, now) {
+            SPENT_QUERY.clone_into(&mut request.query);
+        } else if (request.was_finished() || request.is_cancelled())
+            && !request.query.starts_with(SHORTENED)
+            && request.query.contains(LINES_LABEL)
+            && let Ok(log) = parse_any_log(&request.query)
+            && let Ok(Some(lines)) = LineSet::of_query(&log)
+        {
+            request.query = format!("{SHORTENED}{}", lines.query_without_search(log.selector));
+        }
+    }
+}
 
 /// When a request was processed or canceled, or `None` if it is still active.
 pub(super) fn ended_at(request: &DeleteRequest, members: &BTreeSet<String>) -> Option<i64> {

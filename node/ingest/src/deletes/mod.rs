@@ -4,12 +4,13 @@
 //! then has no effect on new lines. It runs again when old data returns, unless that could delete such lines; see `rounds`.
 
 pub mod file;
+pub mod line_set;
 pub mod matcher;
 mod memory;
 mod new_lines;
 pub mod request;
 mod rounds;
-mod stored;
+pub mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -29,6 +30,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use self::matcher::Deletion;
+pub use self::memory::SPENT_QUERY;
 use self::new_lines::{Arrival, Watched};
 pub use self::request::{DeleteRequest, Status};
 use self::request::{Name, Requests, merge};
@@ -186,6 +188,20 @@ impl Deletes {
         }
     }
 
+    /// Drops the filters and the records that have become unnecessary since the last change.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub async fn drop_expired(&self) -> Result<(), DeleteError> {
+        let (state, now) = (self.state.get(), self.env.clock.confirmed());
+        let is_spent = |request| memory::is_spent(request, &state.members.names, &self.retention, now);
+
+        if state.members.are_known && state.requests.values().any(is_spent) {
+            self.change(|_| Ok(())).await?;
+        }
+        Ok(())
+    }
+
     /// Records that the node has no data, so that it can skip the requests that other nodes finished earlier.
     pub fn begin_empty(&self) {
         self.arrival.get_or_init(|| Arrival { at: self.env.clock.now(), days: Vec::new() });
@@ -244,7 +260,7 @@ impl Deletes {
         .await
     }
 
-    /// Cancels a request. `force` allows that after the cancel period too.
+    /// Cancels a request, or gives up a held one. `force` allows the former after the cancel period too.
     ///
     /// # Errors
     /// [`DeleteError`]
@@ -253,6 +269,10 @@ impl Deletes {
         let period = self.cancel_period(tenant);
         self.change(|requests| {
             let request = uncancelled(requests, tenant, id)?;
+            if request.is_held() {
+                request.give_up(now);
+                return Ok(());
+            }
             if !request.processed.is_empty() {
                 return Err(DeleteError::Processed);
             }
@@ -591,6 +611,8 @@ impl Deletes {
         let outcome = change(&mut requests)?;
         self.take_over(&mut requests, &members);
         requests.values_mut().for_each(|request| request.advance(&self.me, &members, now));
+        stored::hold_inexact(&mut requests, now);
+        memory::drop_filters(&mut requests, &members.names, &self.retention, self.env.clock.confirmed());
         memory::forget(
             &mut requests,
             &members.names,
@@ -627,7 +649,7 @@ fn uncancelled<'r>(
 }
 
 fn compile(request: &DeleteRequest, limits: &TenantLimits) -> Result<Deletion, String> {
-    Deletion::compile(request, limits.of(&request.tenant).levels())
+    Deletion::compile(request, limits.of(&request.tenant))
 }
 
 impl State {

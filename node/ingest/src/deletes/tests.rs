@@ -7,9 +7,11 @@ use grapevine_base::config::Config;
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::runtime::env::{Env, SystemNet, WallClock};
 use grapevine_base::runtime::exec::Exec;
+use grapevine_logql::parse::parse_any_log;
 use grapevine_storage::index::{Day, TimeRange};
 use tempfile::TempDir;
 
+use super::line_set::LineSet;
 use super::memory::LISTED_FOR;
 use super::{DeleteError, Deletes, Status};
 use crate::ingester::covered;
@@ -356,4 +358,61 @@ async fn a_node_with_deletion_disabled_hides_what_another_node_has_deleted() {
     m.deletes.create("t", QUERY, 0, 9).await.unwrap();
     m.sync_to(&n).await;
     assert!(n.hides());
+}
+
+#[tokio::test]
+async fn a_pending_request_that_0_7_0_made_from_a_search_is_held_and_can_be_canceled() {
+    let by_time = r#"{service_name="shop"} | label_format line_time="{{ __timestamp__ | unixEpochNanos }}" | line_time=~"1|2""#;
+    let guessed = r#"{service_name=~"a|b"} | json json_field_0="user" | logfmt logfmt_field_0="user" | user=~"(?i)(ada)""#;
+
+    for (query, expected) in [(by_time, true), (guessed, true), (r#"{service_name="shop"} |= "x""#, false)] {
+        let bed = Bed::with(None, &[("limits.delete_request_cancel_period", "1s")]).await;
+        let id = bed.deletes.create("t", query, 0, 9).await.unwrap();
+        bed.set_time(LISTED_FOR);
+
+        assert_eq!([is_held(&bed), !bed.hides(), bed.deletes.due().is_empty()], [expected; 3], "{query}");
+        assert!(bed.deletes.processed("t", Day(0)).unwrap().is_empty());
+        bed.deletes.cancel("t", &id, true).await.unwrap();
+        assert!(!is_held(&bed) && bed.deletes.list("t").is_empty());
+    }
+}
+
+#[tokio::test]
+async fn no_node_keeps_the_search_of_a_processed_request() {
+    let [m, n] = two().await;
+    let search = parse_any_log(r#"{a="b"} | __search__="secret""#).unwrap();
+    let id = m.deletes.create("t", &LineSet::new(vec![7]).query_with(&search), 0, 9).await.unwrap();
+    let stale = m.deletes.known();
+    m.sync_to(&n).await;
+
+    process(&[&m, &n], &id).await;
+    m.deletes.learn(stale).await.unwrap();
+
+    assert_eq!(m.deletes.digest(), n.deletes.digest());
+    let query = m.deletes.find("t", &id).unwrap().query;
+    assert!(!query.contains("secret"), "{query}");
+    assert_eq!(LineSet::of_query(&parse_any_log(&query).unwrap()), Ok(Some(LineSet::new(vec![7]))));
+}
+
+#[tokio::test]
+async fn a_filter_is_kept_only_while_it_can_be_needed() {
+    const DAY: i64 = LISTED_FOR / 30;
+    let bed = Bed::with(None, &[("limits.retention_period", "5d")]).await;
+    for name in ["canceled", "pending", "processed"] {
+        let id = bed.deletes.create("t", &format!(r#"{{a="b"}} |= "{name}""#), 0, 9).await.unwrap();
+        match name {
+            "canceled" => bed.deletes.cancel("t", &id, false).await.unwrap(),
+            "processed" => bed.deletes.mark_processed("t", &id).await.unwrap(),
+            _ => {}
+        }
+    }
+
+    for (days, expected) in [(1, [true; 3]), (2, [false, true, true]), (7, [false, true, false])] {
+        bed.set_time(days * DAY);
+        bed.deletes.drop_expired().await.unwrap();
+
+        let file = std::fs::read_to_string(bed.deletes.env.data_dir.join(super::FILE_NAME)).unwrap();
+        let kept = ["canceled", "pending", "processed"].map(|name| file.contains(&format!(r#"|= \"{name}"#)));
+        assert_eq!(kept, expected, "day {days}");
+    }
 }

@@ -4,12 +4,12 @@ use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Method, Refusal};
-use grapevine_ingest::ingester::heads::Heads;
 use grapevine_logql::ast::Matcher as AstMatcher;
 use grapevine_storage::head::BlockExtent;
-use grapevine_storage::index::{ChunkRecord, Day, Index, Matcher, TimeRange};
+use grapevine_storage::index::TimeRange;
 use grapevine_storage::stream::{Labels, StreamId};
 
+use super::extents::HiddenStreams;
 use super::series::LabelResult;
 use super::volume::{Grouping, Tally, Totals, Volumes, clipped};
 use crate::Querier;
@@ -18,7 +18,7 @@ use crate::request::memory::reserve_compiled;
 use crate::response::diagnostics::QueryDiagnostics;
 use crate::response::error::QueryError;
 use crate::response::error::STREAMS_MAX;
-use crate::select::{compile_for, matches};
+use crate::select::compile_for;
 use crate::subquery::selectors::{Bounds, LabelRequest, invalid, selector_text};
 use crate::subquery::site::SiteSubquery;
 use crate::subquery::{Subquery, SubqueryContext, Taken};
@@ -95,6 +95,7 @@ impl<T: Tally> Subquery for CountSubquery<T> {
         let (ingester, index, view) = (querier.ingester.clone(), querier.index.clone(), querier.view.clone());
         let (mut tally, range, share) = (self.tally.clone(), self.range, context.share.clone());
         let filters: Vec<StreamFilter> = asked.iter().map(|tenant| querier.visible(tenant)).collect();
+        let deletes = querier.deletes.clone();
         let work = move || {
             for (tenant, visible) in asked.iter().zip(&filters) {
                 let mut each = |id: StreamId, labels: &Labels, blocks: &[BlockExtent]| {
@@ -116,8 +117,8 @@ impl<T: Tally> Subquery for CountSubquery<T> {
                         blocks => tally.chunk(id, &view.labels(labels), blocks),
                     }
                 };
-                count_heads(ingester.heads(), tenant, &of_stream, range, &mut each)?;
-                count_index(&index, tenant, &of_stream, range, &mut each)?;
+                let hidden = HiddenStreams::of(&deletes, tenant, range);
+                hidden.visit_others((ingester.heads(), &index), tenant, &of_stream, range, &mut each)?;
             }
             Ok(tally)
         };
@@ -164,69 +165,4 @@ impl Querier {
         let (querier, context) = &self.route(context, [selector])?;
         querier.look_up(context, range, &CountSubquery { selector: selector.to_vec(), range, tally }).await
     }
-}
-
-type StreamVisitor<'a> = dyn FnMut(StreamId, &Labels, &[BlockExtent]) -> Result<(), QueryError> + 'a;
-
-fn overlaps(block: &BlockExtent, range: TimeRange) -> bool {
-    block.first <= range.last && range.first <= block.last
-}
-
-fn count_heads(
-    heads: &Heads,
-    tenant: &str,
-    matchers: &[Matcher],
-    range: TimeRange,
-    each: &mut StreamVisitor<'_>,
-) -> Result<(), QueryError> {
-    for head in heads.of_tenant(tenant, Day::of(range.first), Day::of(range.last)) {
-        if !matches(matchers, &head.labels) {
-            continue;
-        }
-        for mut chunk in head.extents() {
-            chunk.retain(|block| overlaps(block, range));
-            if !chunk.is_empty() {
-                each(head.id, &head.labels, &chunk)?;
-            }
-        }
-    }
-    Ok(())
-}
-
-fn count_index(
-    index: &Index,
-    tenant: &str,
-    matchers: &[Matcher],
-    range: TimeRange,
-    each: &mut StreamVisitor<'_>,
-) -> Result<(), QueryError> {
-    let days = Day::of(range.first)..=Day::of(range.last);
-    for day in index.days()?.into_iter().filter(|day| days.contains(day)) {
-        let Some(day) = index.day(day)? else { continue };
-        let mut refused = Ok(());
-        day.read(|snapshot| {
-            let mut walk = snapshot.walk(tenant, range, None);
-            snapshot.each(tenant, matchers, range, |stream| {
-                let stream = stream.into_record();
-                for blocks in walk.of(stream.id)?.map(|chunk| extents(&chunk, range)) {
-                    if !blocks.is_empty() && refused.is_ok() {
-                        refused = each(stream.id, &stream.labels, &blocks);
-                    }
-                }
-                Ok(())
-            })
-        })?;
-        refused?;
-    }
-    Ok(())
-}
-
-fn extents(chunk: &ChunkRecord, range: TimeRange) -> Vec<BlockExtent> {
-    let blocks = chunk.blocks.iter().map(|block| BlockExtent {
-        first: block.first_ts,
-        last: block.last_ts,
-        entries: u64::from(block.entries),
-        text_bytes: u64::from(block.text_bytes),
-    });
-    blocks.filter(|block| overlaps(block, range)).collect()
 }

@@ -16,6 +16,7 @@ use grapevine_storage::index::{Day, DayIndex, Index, IndexError, Matcher, Snapsh
 use grapevine_storage::stream::Labels;
 use tokio::time::timeout;
 
+use super::extents::HiddenStreams;
 use crate::Querier;
 use crate::request::context::{QueryContext, TENANT_LABEL, with_tenant};
 use crate::request::memory::{labels_bytes, reserve_compiled, string_bytes, within_budget};
@@ -181,19 +182,27 @@ impl NamesSubquery {
         tenants: &[Arc<str>],
         value_of: Option<&str>,
     ) -> Result<BTreeSet<String>, QueryError> {
-        let (range, name) = (self.range, value_of.map(str::to_owned));
+        let (range, name, deletes) = (self.range, value_of.map(str::to_owned), querier.deletes.clone());
         let ask = move |heads: &Heads,
                         index: &Index,
                         tenant: &str,
                         matchers: &[Matcher],
                         visible: &StreamFilter| {
             let mut texts = BTreeSet::new();
-            for labels in streams_in_heads(heads, tenant, matchers, visible, range, &TokenRangeSet::all()) {
-                match &name {
-                    Some(name) => insert_all(&mut texts, labels.get(name).map(str::to_owned))?,
-                    None => insert_all(&mut texts, labels.iter().map(|(name, _)| name.to_owned()))?,
-                }
+            let mut add = |labels: &Labels| match &name {
+                Some(name) => insert_all(&mut texts, labels.get(name).map(str::to_owned)),
+                None => insert_all(&mut texts, labels.iter().map(|(name, _)| name.to_owned())),
+            };
+
+            let hidden = HiddenStreams::of(&deletes, tenant, range);
+            if !hidden.is_empty() {
+                hidden.visit_others((heads, index), tenant, matchers, range, &mut |_, labels, _| {
+                    if visible.allows(labels) { add(labels) } else { Ok(()) }
+                })?;
+                return within(texts.len(), NAMES_MAX).map(|_| texts);
             }
+
+            streams_in_heads(heads, tenant, matchers, visible, range, &TokenRangeSet::all()).iter().try_for_each(add)?;
             let read = |day: &Snapshot<'_>| match name.as_deref() {
                 name if !visible.is_open() => visible_texts(day, tenant, matchers, visible, range, name),
                 Some(name) => day.label_values(tenant, name, matchers, range, NAMES_MAX),
@@ -328,13 +337,22 @@ impl Subquery for SeriesSubquery {
         let several = tenants.len() > 1;
         let mut all = BTreeSet::new();
         for group in &self.groups {
-            let (share, view) = (context.share.clone(), querier.view.clone());
+            let (share, view, deletes) = (context.share.clone(), querier.view.clone(), querier.deletes.clone());
             let found = querier.each(tenants, group, move |heads, index, tenant, matchers, visible| {
                 let mut found = BTreeSet::new();
                 let mut add = |labels: Labels| {
                     let labels = view.labels(&labels);
                     insert_stream(&mut found, if several { with_tenant(&labels, tenant) } else { labels })
                 };
+
+                let hidden = HiddenStreams::of(&deletes, tenant, range);
+                if !hidden.is_empty() {
+                    hidden.visit_others((heads, index), tenant, matchers, range, &mut |id, labels, _| {
+                        if share.holds(id) && visible.allows(labels) { add(labels.clone()) } else { Ok(()) }
+                    })?;
+                    return within(found.len(), STREAMS_MAX).map(|_| found);
+                }
+
                 streams_in_heads(heads, tenant, matchers, visible, range, &share)
                     .into_iter()
                     .try_for_each(&mut add)?;

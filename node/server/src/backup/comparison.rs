@@ -163,7 +163,7 @@ impl Comparison<'_> {
             });
 
             if !was_finished && !request.is_cancelled() {
-                let deletion = Deletion::compile(&request, Limits::default().levels());
+                let deletion = Deletion::compile(&request, &Limits::default());
                 deletions.entry(request.tenant).or_default().push(deletion.map_err(anyhow::Error::msg)?);
             }
         }

@@ -61,7 +61,7 @@ impl Erasure {
     pub(super) fn new(config: &Config, requests: &[DeleteRequest]) -> Result<Self> {
         let limits = config.tenant_limits();
         let compile = |request: &DeleteRequest| {
-            let deletion = Deletion::compile(request, limits.of(&request.tenant).levels());
+            let deletion = Deletion::compile(request, limits.of(&request.tenant));
             Ok((request.tenant.clone(), Arc::new(deletion.map_err(anyhow::Error::msg)?)))
         };
 

@@ -3,26 +3,32 @@
 use std::sync::Arc;
 
 use axum::extract::{FromRef, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::response::Response;
+use axum::http::{Extensions, HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use grapevine_access::principal::{Principal, Privilege};
 use grapevine_base::config::limits::{DeletionMode, TenantLimits};
+use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::env::Env;
 use grapevine_cluster::Cluster;
-use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes, Status};
+use grapevine_ingest::deletes::line_set::LineSet;
+use grapevine_ingest::deletes::stored::is_inexact;
+use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes, SPENT_QUERY, Status};
 use grapevine_ingest::tenant::AUDIT_LABEL;
 use grapevine_logql::ast::{LineOp, LineOperand, LogExpr, Stage};
-use grapevine_logql::formats;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::quantity::format_go_duration;
+use grapevine_logql::{formats, search};
 use grapevine_querier::{Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 use serde_json::{Value, json};
 
+use super::delete_search::stored_query;
 use crate::api::codec::error::ApiError;
 use crate::api::codec::params::Params;
 use crate::api::codec::request::{Tenants, UrlParams};
 use crate::api::codec::respond::json as respond;
 use crate::api::codec::time::rfc3339;
+use crate::api::middleware::audit::Notes;
 use crate::api::stream_access::{contains, not_contained};
 use crate::node::Node;
 use crate::replication::Replication;
@@ -30,6 +36,8 @@ use crate::replication::Replication;
 const SECOND: i64 = 1_000_000_000;
 /// Loki's maximum shard length for a delete request (`compactor.delete-max-interval`), in nanoseconds.
 const INTERVAL_MAX: i64 = 24 * 3600 * SECOND;
+/// The list has this in place of a query that the user may not see, or that is no longer stored.
+const HIDDEN: &str = "[hidden]";
 
 impl From<DeleteError> for ApiError {
     fn from(error: DeleteError) -> Self {
@@ -90,8 +98,9 @@ fn tenant(service: &Service, tenants: &Tenants) -> Result<Arc<str>, ApiError> {
 pub async fn create(
     State(service): State<Service>,
     tenants: Tenants,
+    extensions: Extensions,
     UrlParams(params): UrlParams,
-) -> Result<StatusCode, ApiError> {
+) -> Result<Response, ApiError> {
     let tenant = tenant(&service, &tenants)?;
     let query = params.get("query").ok_or_else(|| bad("query not set"))?;
     // Loki does not include the parse error either.
@@ -107,22 +116,29 @@ pub async fn create(
     if filters(&log) {
         check_interval(&params, end - start)?;
     }
-    check_exact(&log)?;
-    Box::pin(check_sites(&service, &tenant, &log, TimeRange { first: start, last: end })).await?;
-    let id = service.deletes.create(&tenant, query, start, end).await?;
+    check_exact(query, &log)?;
+    let range = TimeRange { first: start, last: end };
+    let context = QueryContext::of(&service.limits, std::slice::from_ref(&tenant));
+    Box::pin(check_sites(&service, &context, &log, range)).await?;
+
+    let query: String = match formats::are_used_by(&log.stages) {
+        true => Box::pin(stored_query(&service.querier, &context, &tenant, &log, range)).await?,
+        false => query.to_owned(),
+    };
+    let id = service.deletes.create(&tenant, &query, start, end).await?;
+    Notes::of(&extensions).set("request_id", || id.clone());
     notify_peers(&service, &tenant, &id).await;
-    Ok(StatusCode::NO_CONTENT)
+    Ok((StatusCode::NO_CONTENT, [("x-grapevine-request-id", id)]).into_response())
 }
 
 /// Rejects a request whose lines the hub would go on showing, because a hub cannot delete at its sites.
 async fn check_sites(
     service: &Service,
-    tenant: &Arc<str>,
+    context: &QueryContext,
     log: &LogExpr,
     range: TimeRange,
 ) -> Result<(), ApiError> {
-    let context = QueryContext::of(&service.limits, std::slice::from_ref(tenant));
-    let sites = service.querier.sites_with_lines(&context, log, range).await?;
+    let sites = service.querier.sites_with_lines(context, log, range).await?;
     if sites.is_empty() {
         return Ok(());
     }
@@ -133,12 +149,19 @@ async fn check_sites(
     )))
 }
 
-/// Rejects a request that depends on log formats. It is evaluated again by other releases, whose formats may select more lines.
-fn check_exact(log: &LogExpr) -> Result<(), ApiError> {
-    if formats::are_used_by(&log.stages) || log.stages.iter().any(formats::is_stage) {
-        return Err(ApiError::bad(
-            "a delete request cannot use __search__, __fields__ or __formats__, which match loosely; use \
-             line and label filters, as in {app=\"shop\"} | json | level=\"debug\"\n",
+/// Rejects a request whose lines cannot be told from others later.
+fn check_exact(query: &str, log: &LogExpr) -> Result<(), ApiError> {
+    let is_search = |stage: &Stage| search::text_of(stage).is_some();
+
+    if is_inexact(query) {
+        return Err(bad("`grapevine delete` of release 0.7.0 can delete too much; use that of this release"));
+    }
+    if log.stages.iter().any(formats::is_stage)
+        || formats::are_used_by(&log.stages) && !log.stages.iter().all(is_search)
+    {
+        return Err(bad(
+            "a delete request cannot use __fields__ or __formats__, or combine __search__ with other stages; use only \
+             a search, or only line and label filters",
         ));
     }
     Ok(())
@@ -208,12 +231,16 @@ fn parse_time(text: &str) -> Option<i64> {
 pub async fn list(
     State(service): State<Service>,
     tenants: Tenants,
+    extensions: Extensions,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let tenant = tenant(&service, &tenants)?;
+    let deletable: Option<StreamFilter> = deletable_streams(extensions.get::<Arc<Principal>>(), &tenant);
+
     let mut requests = service.deletes.list(&tenant);
     requests.retain(is_accessible);
-    let body: Vec<Value> = requests.iter().map(|request| request_json(&service, request)).collect();
+    let json = |request| request_json(&service, request, &shown_query(request, deletable.as_ref()));
+    let body: Vec<Value> = requests.iter().map(json).collect();
     let mut response = respond(&service.env.exec, &headers, &body).await;
 
     // The body is a list, as in Loki, so it has no place for the settings.
@@ -232,7 +259,36 @@ fn is_accessible(request: &DeleteRequest) -> bool {
     contains(&request.tenant, &selector)
 }
 
-fn request_json(service: &Service, request: &DeleteRequest) -> Value {
+/// The streams whose lines a user may delete, if any. A node without users allows everything.
+fn deletable_streams(user: Option<&Arc<Principal>>, tenant: &str) -> Option<StreamFilter> {
+    let mut streams = StreamFilter::default();
+    let Some(user) = user else { return Some(streams) };
+
+    if let Some(selectors) = user.selectors(Privilege::Delete, tenant) {
+        streams.narrow(selectors).ok()?;
+    }
+    user.has_for(Privilege::Delete, tenant).then_some(streams)
+}
+
+/// A filter may contain the secret that it deletes, so only those who could have sent it see it.
+fn shown_query(request: &DeleteRequest, deletable: Option<&StreamFilter>) -> String {
+    let is_shown = |log: &LogExpr| {
+        request.query != SPENT_QUERY && deletable.is_some_and(|streams| streams.contains(&log.selector))
+    };
+    let Some(mut log) = parse_any_log(&request.query).ok().filter(is_shown) else { return HIDDEN.to_owned() };
+
+    if let Ok(Some(lines)) = LineSet::of_query(&log) {
+        log.stages.clear();
+        format!("{log} [lines: {}]", lines.count())
+    } else if formats::are_used_by(&log.stages) {
+        log.stages.clear();
+        format!("{log} {HIDDEN}")
+    } else {
+        request.query.clone()
+    }
+}
+
+fn request_json(service: &Service, request: &DeleteRequest, query: &str) -> Value {
     // The disk of a forgotten node still has the lines.
     let mut forgotten = service.cluster.iter().flat_map(|cluster| cluster.forgotten());
     let is_everywhere = forgotten.all(|node| request.confirmed_at(node.as_str()).is_some());
@@ -246,7 +302,7 @@ fn request_json(service: &Service, request: &DeleteRequest) -> Value {
         "request_id": request.id,
         "start_time": seconds(request.start),
         "end_time": seconds(request.end),
-        "query": request.query,
+        "query": query,
         "status": status,
         "created_at": seconds(request.created_at),
         "user_id": request.tenant,
@@ -286,6 +342,8 @@ pub async fn cancel(
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
+    use grapevine_access::hash::{of_token, token_text};
+    use grapevine_ingest::deletes::line_set::LINES_MAX;
     use serde_json::json;
 
     use crate::testbed::{SECOND, Testbed, with_params};
@@ -336,6 +394,82 @@ mod tests {
         assert_eq!(all(&bed).await, LEFT);
         bed.flush().await;
         assert_eq!(all(&bed).await, LEFT);
+    }
+
+    #[tokio::test]
+    async fn a_search_deletes_only_the_lines_that_it_matches_at_that_time() {
+        let bed = bed(&[]).await;
+        let late = |app, at: i64, text: &str, trace: &str| {
+            (app, NOW - at * SECOND, text.to_owned(), vec![("trace".to_owned(), trace.to_owned())])
+        };
+        let (a, b): (&[_], &[_]) = (&[("app", "a")], &[("app", "b")]);
+        bed.push(&[late(a, 20, "twin", "secret"), late(a, 20, "twin", "other")]).await;
+
+        let search = [("query", r#"{app=~".+"} | __search__="app=a (secret OR trace=secret)""#), ("start", EPOCH)];
+        assert_eq!(delete(&bed, &search).await, (StatusCode::NO_CONTENT, String::new()));
+        bed.push(&[late(a, 19, "secret late", "x"), late(b, 18, "twin", "secret")]).await;
+
+        let expected = [&LEFT[..], &["twin", "secret late", "twin"]].concat();
+        assert_eq!(all(&bed).await, expected);
+        assert_eq!(bed.get(PATH, &[]).await[0]["query"], r#"{app=~".+"} [lines: 4]"#);
+        assert_eq!(all(&bed.restart().await).await, expected);
+    }
+
+    #[tokio::test]
+    async fn a_search_with_more_lines_than_a_request_can_list_deletes_all_of_them() {
+        let bed = bed(&[]).await;
+        let line = |n: usize| (&[("app", "a")][..], NOW - SECOND - n as i64, format!("secret {n}"), Vec::new());
+        bed.push(&Vec::from_iter((0..LINES_MAX).map(line))).await;
+
+        delete(&bed, &[("query", r#"{app=~".+"} | __search__="app=a secret""#), ("start", EPOCH)]).await;
+
+        assert_eq!(all(&bed).await, LEFT);
+        assert_eq!(bed.get(PATH, &[]).await[0]["query"], r#"{app=~".+"} [hidden]"#);
+    }
+
+    #[tokio::test]
+    async fn only_users_who_may_delete_its_streams_see_the_query_of_a_request() {
+        let dir = tempfile::tempdir().unwrap();
+        let user = |name: &str, permissions: &str| {
+            let token = token_text(&of_token(name));
+            format!("[users.{name}]\ntoken = '{token}'\ntenants = ['fake']\npermissions = [{permissions}]\n")
+        };
+        let path = dir.path().join("users.toml");
+        std::fs::write(&path, user("reader", "'read', 'audit'") + &user("deleter", "'read', 'delete'")).unwrap();
+        let bed = Testbed::new(NOW, &[("http.users", path.to_str().unwrap())]).await;
+        let call = async |name: &str, method: &str, target: &str| {
+            bed.call_with(method, target, &[("Authorization", &format!("Bearer {name}"))], None).await.1
+        };
+
+        let request = [("query", r#"{app="a"} |= "Tr0ub4dor""#), ("start", EPOCH)];
+        assert_eq!(call("deleter", "POST", &with_params(PATH, &request)).await, "");
+
+        assert!(call("deleter", "GET", PATH).await.contains("Tr0ub4dor"));
+        assert!(call("reader", "GET", PATH).await.contains(r#""query":"[hidden]""#));
+    }
+
+    #[tokio::test]
+    async fn labels_series_and_volumes_hide_a_stream_where_all_its_lines_are_deleted() {
+        let bed = bed(&[]).await;
+        let seconds = |ago: i64| (NOW / SECOND - ago).to_string();
+        let lists_a = async |from: i64| {
+            let (start, all) = (seconds(from), r#"{app=~".+"}"#);
+            let mut found = Vec::new();
+            for (route, name) in [("label/app/values", "x"), ("series", "match[]"), ("index/volume", "query")] {
+                let params = [(name, all), ("start", &start), ("end", &seconds(0))];
+                let body = bed.get(&format!("/loki/api/v1/{route}"), &params).await.to_string();
+                assert!(body.contains(r#""b""#), "{body}");
+                found.push(body.contains(r#""a""#));
+            }
+            found
+        };
+
+        delete(&bed, &[("query", r#"{app="a"} |= "secret""#), ("start", EPOCH)]).await;
+        assert_eq!(lists_a(60).await, [true; 3]);
+        delete(&bed, &[("query", r#"{app="a"}"#), ("start", &seconds(29))]).await;
+        assert_eq!((lists_a(60).await, lists_a(29).await), (vec![true; 3], vec![false; 3]));
+        delete(&bed, &[("query", r#"{app="a"}"#), ("start", EPOCH), ("end", &seconds(29))]).await;
+        assert_eq!(lists_a(60).await, [false; 3]);
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ pub mod capacity;
 pub(crate) mod clock;
 pub mod damage;
 pub mod delete;
+mod delete_search;
 pub mod doctor;
 pub(crate) mod hosts;
 mod leave_check;

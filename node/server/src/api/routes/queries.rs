@@ -213,7 +213,7 @@ pub(crate) static DELETION: Section = Section {
             paths: "/loki/api/v1/delete",
             handler: |methods| on(methods, delete::list),
             class: Class::LISTING,
-            description: "Lists the tenant's delete requests and their status.",
+            description: "Lists the tenant's delete requests and their status. Only a user with `delete` sees their queries.",
         },
         Route {
             methods: "POST PUT",
@@ -221,7 +221,9 @@ pub(crate) static DELETION: Section = Section {
             handler: |methods| on(methods, delete::create),
             class: Class::DELETE,
             description: "Creates a delete request. Parameters: `query`, `start` and `end` (default: now), \
-                as Unix seconds or in RFC 3339 format. `max_interval` is validated but has no effect.",
+                as Unix seconds or in RFC 3339 format. `max_interval` is validated but has no effect. \
+                The header `X-Grapevine-Request-Id` of the response has the ID. A query whose only stage is `__search__` \
+                deletes exactly the lines that it matches now, if those are at most 10,000.",
         },
         Route {
             methods: "DELETE",

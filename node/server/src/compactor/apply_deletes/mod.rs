@@ -189,7 +189,7 @@ impl Deleter {
         }
 
         self.clean_days.save(&self.storage.env).await;
-        outcome
+        outcome.and(self.deletes.drop_expired().await.map_err(anyhow::Error::from))
     }
 
     /// The requests that are due, except those that may have been cancelled on nodes that this one cannot reach.
@@ -226,8 +226,7 @@ impl Deleter {
     }
 
     fn report_held(&self) {
-        let fix = "grapevine damage # only if it lists nothing to restore: `grapevine damage acknowledge` gives the \
-                   request up; then send a new one for any lines that must go";
+        let fix = "grapevine delete --cancel ID # then send a new request for any lines that must go";
         let held = self.deletes.held(|_, _| true).into_iter();
 
         self.metrics.problems.replace(

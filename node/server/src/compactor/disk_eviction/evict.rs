@@ -43,6 +43,8 @@ const EVICTION_STOPPED: &str = "eviction_stopped";
 /// The subject of the information about how many days fit.
 const CAPACITY: &str = "capacity";
 const FILE: StateFile<Saved> = StateFile::json("eviction.json", 1024);
+/// The latest day that this node has evicted, and when it did so, ns.
+pub(crate) const LAST_EVICTION: StateFile<(i32, i64)> = StateFile::json("eviction.last", 1024);
 
 /// Coordinates evictions with the other nodes.
 #[async_trait::async_trait]
@@ -279,6 +281,13 @@ impl DiskSpace {
 
         if let Some(cluster) = &self.cluster {
             cluster.announce_end(day, is_cold).await?;
+        }
+
+        let env = &self.storage.env;
+        if LAST_EVICTION.load(env).await.ok().flatten().is_none_or(|(last, _)| last < day.0)
+            && let Err(error) = LAST_EVICTION.write(env, (day.0, env.clock.now())).await
+        {
+            tracing::info!(%error, "failed to record the evicted day; retrying with the next one");
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ use grapevine_storage::index::{Day, Index, IndexError};
 use tokio::sync::Notify;
 
 use self::day_contents::contents;
-pub(crate) use self::evict::ClusterEviction;
+pub(crate) use self::evict::{ClusterEviction, LAST_EVICTION};
 use self::evict::EvictionState;
 use super::inodes;
 use super::retention::Expiry;

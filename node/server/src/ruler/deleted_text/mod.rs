@@ -18,11 +18,13 @@ use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::selector::Selector;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::facts::Facts;
+use grapevine_storage::index::Day;
 use tokio::time::Instant;
 
 use self::sources::Sources;
 use super::Ruler;
 use crate::compactor::apply_deletes::copies::AlertCopies;
+use crate::compactor::disk_eviction::LAST_EVICTION;
 use crate::metadata::rules::erasure::{Erasure, identity};
 
 /// How long a request waits for complete results. After that, text that cannot be found counts as deleted, so that a lost pack
@@ -58,7 +60,8 @@ impl AlertCopies for AlertEraser {
             all.retain(|name, _| self.deletes.applies(name));
             all.remove(&request.name()).unwrap_or_default()
         };
-        let mut sources = Sources::new(&self.ruler, request, progress)?;
+        let mut sources = Sources::new(&self.ruler, &self.deletes, request, progress)?;
+        sources.evicted_until = self.evicted_until(request).await;
 
         // An alert that has left the state cannot add a record to the history anymore.
         let erased: Result<bool> = async {
@@ -76,6 +79,14 @@ impl AlertCopies for AlertEraser {
 impl AlertEraser {
     pub(crate) fn new(ruler: Arc<Ruler>, deletes: Arc<Deletes>) -> Self {
         AlertEraser { ruler, deletes, progress: Mutex::default() }
+    }
+
+    /// The end of the days that had been evicted when a request was created, ns.
+    async fn evicted_until(&self, request: &DeleteRequest) -> i64 {
+        let own = LAST_EVICTION.load(&self.ruler.parts.env).await.ok().flatten();
+        let Some((day, at)) = own else { return i64::MIN };
+
+        *Day(day.saturating_add((at <= request.created_at).into())).timestamps().start()
     }
 
     async fn erase_state(

@@ -1,13 +1,13 @@
 //! Finds the text of an alert that no remaining line has.
 //!
-//! Only alerts whose time and streams a request may cover are examined. Queries hide the lines of a request, so it does not
+//! Only alerts whose time and streams a request may cover are examined, and only if their lines were still stored. Queries hide the lines of a request, so it does not
 //! matter whether the packs have been rewritten yet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::Result;
-use grapevine_ingest::deletes::DeleteRequest;
+use grapevine_ingest::deletes::{DeleteRequest, Deletes};
 use grapevine_logql::ast::{Expr, LabelFilter, LogExpr, MatchOp, Matcher, RangeOp, SampleExpr, Stage};
 use grapevine_logql::parse::{parse, parse_any_log};
 use grapevine_logql::search::SEARCH_LABEL;
@@ -19,6 +19,7 @@ use grapevine_ruler::history::Record;
 use grapevine_ruler::new_errors::{is_new_error, set_headline};
 use grapevine_ruler::state::{COMPLAINT, Health};
 use grapevine_ruler::{Labels, evidence, fingerprint, late};
+use grapevine_storage::stream::Labels as StreamLabels;
 use tokio::time::Instant;
 
 use super::{INCOMPLETE_WAIT, Progress};
@@ -37,8 +38,13 @@ struct Postponed;
 /// Searches the remaining lines for one request, in one round.
 pub(super) struct Sources<'a> {
     ruler: &'a Ruler,
+    deletes: &'a Deletes,
     request: &'a DeleteRequest,
     selector: Vec<Matcher>,
+    /// The labels of the alert that is being examined.
+    labels: Labels,
+    /// Earlier lines are gone for another reason than the request, ns.
+    pub(super) evicted_until: i64,
     /// The fingerprints of the alerts that have had a sample since the lines were hidden.
     sampled: BTreeSet<u64>,
     progress: Progress,
@@ -60,7 +66,7 @@ struct Origin {
 }
 
 impl<'a> Sources<'a> {
-    pub(super) fn new(ruler: &'a Ruler, request: &'a DeleteRequest, progress: Progress) -> Result<Self> {
+    pub(super) fn new(ruler: &'a Ruler, deletes: &'a Deletes, request: &'a DeleteRequest, progress: Progress) -> Result<Self> {
         let sampled: BTreeSet<u64> = ruler.alerts().look(|facts| {
             let states = facts.groups().filter(|([tenant, ..], _)| *tenant == request.tenant);
             let rules = states.flat_map(|(_, state)| &state.rules);
@@ -74,7 +80,8 @@ impl<'a> Sources<'a> {
         });
         let selector: Vec<Matcher> = parse_any_log(&request.query)?.selector;
 
-        Ok(Sources { ruler, request, selector, sampled, progress, queries: 0, is_complete: true })
+        let (labels, evicted_until) = (Labels::new(), i64::MIN);
+        Ok(Sources { ruler, deletes, request, selector, labels, evicted_until, sampled, progress, queries: 0, is_complete: true })
     }
 
     /// Whether no alert has been left for a later round.
@@ -100,6 +107,7 @@ impl<'a> Sources<'a> {
         }
 
         let before: usize = self.queries;
+        self.labels.clone_from(&alert.labels);
         match Box::pin(self.examine(alert, record)).await {
             Ok(text) if !text.is_empty() => return Some(text),
             Ok(_) => self.progress.intact.extend((self.queries > before).then_some(content)),
@@ -296,10 +304,23 @@ impl<'a> Sources<'a> {
 
     /// Whether the request may delete lines of a query between a start and an exclusive end.
     fn may_cover(&self, log: &LogExpr, (start, end): (i64, i64)) -> bool {
+        let start: i64 = start.max(self.stored_from(log));
+
         start <= self.request.end
-            && self.request.start < end
+            && self.request.start.max(start) < end
             && !excludes(&self.selector, &log.selector)
             && !excludes(&log.selector, &self.selector)
+    }
+
+    /// The time from which the lines of the alert's query were still stored when the request was created, ns.
+    fn stored_from(&self, log: &LogExpr) -> i64 {
+        let mut known: Labels = self.labels.clone();
+        let required = log.selector.iter().filter(|matcher| matcher.op == MatchOp::Equal);
+        known.extend(required.map(|matcher| (matcher.name.clone(), matcher.value.clone())));
+
+        let DeleteRequest { tenant, created_at, .. } = self.request;
+        let kept = self.deletes.retention().oldest_kept(tenant, &StreamLabels::new(known), *created_at);
+        kept.unwrap_or(i64::MIN).max(self.evicted_until)
     }
 
     async fn has_any(&mut self, logs: Vec<LogExpr>, range: (i64, i64)) -> Result<bool, Postponed> {

@@ -158,3 +158,29 @@ async fn new_errors_lose_the_secret_in_their_message_their_headline_and_their_su
         assert_eq!(site.check_errors([minute + 2], true).await, [""; 0]);
     }
 }
+
+#[tokio::test]
+async fn an_alert_whose_lines_have_expired_or_were_evicted_keeps_its_text() {
+    const DAY: i64 = 24 * 60 * MINUTE;
+
+    for limit in [("limits.retention_period", "2d"), ("disk.size_max", "1B")] {
+        let site = Site::quick(&[limit]).await;
+        site.rules(LOGINS).await;
+        site.line(NOW - SECOND, "user=ada").await;
+        // The record of the alert is on the next day.
+        for minute in [0, 24 * 60, 25 * 60] {
+            site.go_to(NOW + minute * MINUTE).await;
+        }
+        site.bed.flush().await;
+
+        let node = &site.bed.node;
+        site.bed.set_clock(NOW + 5 * DAY);
+        node.compactor.expire().await.unwrap();
+        node.compactor.EVICT.await.unwrap();
+        assert_eq!(site.bed.lines(r#"{app="a"}"#, NOW - DAY, NOW + DAY).await, [""; 0]);
+        site.delete_secret(NOW + 5 * DAY).await;
+
+        let history: String = site.bed.get("/alerts/history", &[("since", "7d")]).await.to_string();
+        assert!(history.contains(r#""user":"ada""#) && !history.contains("[deleted]"), "{limit:?}: {history}");
+    }
+}

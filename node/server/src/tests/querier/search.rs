@@ -118,11 +118,20 @@ async fn a_search_and_a_rule_test_have_the_same_notes() {
 }
 
 #[tokio::test]
-async fn a_delete_request_with_a_search_is_rejected() {
+async fn a_delete_request_whose_lines_could_change_is_rejected() {
     let bed = Testbed::new(NOW, &[]).await;
-    let params = [("query", r#"{app="a"} | __search__="ann""#), ("start", "1699990000")];
-    let (status, body) = bed.call("POST", &with_params("/loki/api/v1/delete", &params), None).await;
-    assert!(status == 400 && body.contains("cannot use __search__"), "{status}: {body}");
+    let by_time = r#"| label_format line_time="{{ __timestamp__ | unixEpochNanos }}" | line_time=~"1""#;
+
+    for (stages, reason) in [
+        (r#"| __fields__="*" | user="ann""#, "cannot use __fields__"),
+        (r#"| __search__="ann" | line_format "x""#, "with other stages"),
+        (by_time, "release 0.7.0"),
+    ] {
+        let query = format!(r#"{{service_name="a"}} {stages}"#);
+        let params = [("query", query.as_str()), ("start", "1699990000")];
+        let (status, body) = bed.call("POST", &with_params("/loki/api/v1/delete", &params), None).await;
+        assert!(status == 400 && body.contains(reason), "{status}: {body}");
+    }
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! `grapevine delete`: shows the lines that a search matches, asks, and creates a delete request for exactly these.
 
-mod filters;
 mod matches;
 mod requests;
 
@@ -16,7 +15,7 @@ use grapevine_logql::search::{text_of, validate};
 use jiff::tz::TimeZone;
 
 use self::matches::Matches;
-use self::requests::{Listing, Request, SECOND, show_second};
+use self::requests::{Listing, SECOND, show_second};
 use super::search::to_logql;
 use super::service_label;
 use crate::cli::arguments::{ClientArgs, OutputFormat};
@@ -68,26 +67,22 @@ async fn delete(client: &Client, args: &DeleteArgs, zone: &TimeZone) -> Result<(
     let before: Listing = Listing::fetch(client).await?;
     service_label::check_selectors(client, &query, range).await;
 
-    let found = Matches::find(client, &query, range, 0).await.context("nothing was deleted")?;
+    let found = Matches::find(client, &query, range).await.context("nothing was deleted")?;
     if found.count == 0 {
         return Err(failure(Exit::Failed, "no lines match in this time range, so nothing was deleted"));
     }
     show(&found, zone)?;
 
     let range: (i64, i64) = found.range_within(range);
-    let exact: String = match search {
-        Some(search) => Box::pin(found.exact_query(client, &query, &search, range)).await?,
-        None => query,
-    };
+    let query: String = search.map_or(query, |search| found.narrowed(&search));
     print(consequences(&before, zone))?;
     if !args.yes {
         confirm(found.count)?;
     }
 
-    let request: Request = requests::create(client, &exact, range).await?;
+    let id: String = requests::create(client, &query, range).await?;
     print(format!(
-        "Created the delete request {id}.\n  Follow it: grapevine delete --list\n  Cancel it: grapevine delete --cancel {id}\n",
-        id = request.request_id
+        "Created the delete request {id}.\n  Follow it: grapevine delete --list\n  Cancel it: grapevine delete --cancel {id}\n"
     ))
 }
 

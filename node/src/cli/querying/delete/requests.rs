@@ -18,8 +18,8 @@ const QUERY_BYTES_MAX: usize = 120;
 
 /// A delete request. Its times are in seconds.
 #[derive(Debug, Deserialize)]
-pub(super) struct Request {
-    pub(super) request_id: String,
+struct Request {
+    request_id: String,
     status: String,
     created_at: f64,
     start_time: f64,
@@ -75,15 +75,18 @@ impl Listing {
     }
 }
 
-/// Creates a request for the lines from a start to an exclusive end.
-pub(super) async fn create(client: &Client, query: &str, (start, end): (i64, i64)) -> Result<Request> {
+/// Creates a request for the lines from a start to an exclusive end, and returns its ID.
+pub(super) async fn create(client: &Client, query: &str, (start, end): (i64, i64)) -> Result<String> {
     let parameters = [("query", query.to_owned()), ("start", show_time(start)), ("end", show_time(end - 1))];
-    client.send(client.request(Method::POST, PATH).query(&parameters).body(Vec::new()), None).await?;
+    let response = client.send(client.request(Method::POST, PATH).query(&parameters).body(Vec::new()), None).await?;
+    if let Some(id) = response.headers().get("x-grapevine-request-id").and_then(|id| id.to_str().ok()) {
+        return Ok(id.to_owned());
+    }
 
-    // The response has no ID.
+    // Loki's response has no ID.
     let unknown = "the request was created, but its ID is unknown; run `grapevine delete --list`";
     let listing: Listing = Listing::fetch(client).await.context(unknown)?;
-    listing.requests.into_iter().rfind(|request| request.query == query).context(unknown)
+    Ok(listing.requests.into_iter().rfind(|request| request.query == query).context(unknown)?.request_id)
 }
 
 pub(super) async fn cancel(client: &Client, id: &str) -> Result<()> {

@@ -16,6 +16,8 @@ use grapevine_access::principal::Principal;
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::tenant::tenants;
+use grapevine_logql::ast::LogExpr;
+use grapevine_logql::parse::parse_any_log;
 use grapevine_ruler::group::Group;
 use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
@@ -165,7 +167,7 @@ impl Drop for Pending {
 }
 
 impl Pending {
-    fn record_action(&self, user: &Principal, details: Fields) {
+    fn record_action(&self, user: &Principal, mut details: Fields) {
         let outcome = match self.status {
             None => Outcome::Canceled,
             Some(StatusCode::FORBIDDEN) => Outcome::Denied,
@@ -188,6 +190,13 @@ impl Pending {
         if let Some(route) = &self.route {
             if *route != self.path {
                 fields.set_text("path", &percent_decode_str(&self.path).decode_utf8_lossy());
+            }
+            // The filters of a delete request may contain the secret that it removes.
+            if self.class.audit == Audit::Delete
+                && let Some(query) = details.text("query")
+            {
+                let selector = parse_any_log(query).map(|log| LogExpr { stages: Vec::new(), ..log }.to_string());
+                details.set_text("query", &selector.unwrap_or_default());
             }
             fields.extend(details);
         }

@@ -155,7 +155,7 @@ async fn each_kind_of_action_is_recorded_with_its_subject() {
         "startsAt": "2023-11-14T00:00:00Z", "endsAt": "2023-11-16T00:00:00Z",
     });
     let export = query(r#"{app="x"}"#) + "&cursor=start&limit=5000";
-    let delete = "POST /loki/api/v1/delete?query=%7Ba%3D%22b%22%7D&start=1600000000";
+    let delete = "POST /loki/api/v1/delete?query=%7Ba%3D%22b%22%7D%7C%3D%22secret%22&start=1600000000";
     let cancel = "DELETE /loki/api/v1/delete?request_id=7";
     let rules = json!({"path": "/loki/api/v1/rules/n s", "group": "g", "rules": "A: vector(1)"});
     let (test, groups) = ("POST /prometheus/api/v1/rules/test?since=1m", json!({"groups": [group]}));
