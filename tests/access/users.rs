@@ -6,10 +6,13 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
+use tokio_tungstenite::connect_async;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use crate::harness::http::Request;
 use crate::harness::node::{GRAPEVINE, Serve};
 use crate::harness::until;
+use crate::query::live_tail::next;
 
 /// A route that needs the `read` permission.
 pub const LABELS: &str = "/loki/api/v1/labels";
@@ -197,4 +200,39 @@ fn a_proxy_login_works_only_from_a_trusted_address_and_not_for_other_sites() {
 
     let node = setup.serve().set("http.trusted_proxies", "['192.0.2.1']").start();
     node.send(as_ada(Request::get(LABELS)).header("X-Forwarded-For", "192.0.2.1")).unwrap().expect(401);
+}
+
+#[tokio::test]
+async fn a_tail_ends_when_its_user_loses_access_and_the_tails_of_others_go_on() {
+    let setup = Setup::new("");
+    let token = |name: &str, flags: &[&str]| {
+        format!("Bearer {}", setup.user(&[&["token", name, "--permission=read,write"], flags].concat(), "").trim_end())
+    };
+    setup.user(&["add", "ada"], "pw\n");
+    let [removed, narrowed, kept] = ["removed", "narrowed", "kept"].map(|name| token(name, &[]));
+    let node = setup.serve().start();
+
+    let mut tails = Vec::new();
+    for authorization in ["Basic YWRhOnB3", &removed, &narrowed, &kept] {
+        let url = format!("{}/loki/api/v1/tail?query=%7Bapp%3D%22a%22%7D", node.URL.replacen("http", "ws", 1));
+        let mut request = url.into_client_request().unwrap();
+        request.headers_mut().insert("Authorization", authorization.parse().unwrap());
+        tails.push(connect_async(request).await.unwrap().0);
+    }
+    let mut untouched = tails.pop().unwrap();
+
+    setup.user(&["PASSWD", "ada"], "new\n");
+    setup.user(&["remove", "removed"], "");
+    let users = fs::read_to_string(&setup.users).unwrap();
+    fs::write(&setup.users, users.replace("[users.narrowed]", "[users.narrowed]\nselectors = ['{app=\"b\"}']")).unwrap();
+
+    for tail in &mut tails {
+        let reason = next(tail).await.unwrap_err();
+        assert!(reason.ends_with("the login or its permissions have changed"), "{reason}");
+    }
+
+    let body = format!(r#"{{"streams":[{{"stream":{{"app":"a"}},"values":[["{}","still here"]]}}]}}"#, jiff::Timestamp::now().as_nanosecond());
+    let push = Request::post("/loki/api/v1/push", body).header("Content-Type", "application/json");
+    assert_eq!(node.send(push.header("Authorization", &kept)).unwrap().status, 204);
+    assert!(next(&mut untouched).await.unwrap().to_string().contains("still here"));
 }

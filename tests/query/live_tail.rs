@@ -15,7 +15,7 @@ use crate::harness::multi_tenant::Node;
 /// Only a broken node takes longer to send a frame.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
+pub type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
 async fn tail(node: &Node, parameters: &str) -> Result<Socket, tungstenite::Error> {
     let url = format!("ws://{}/loki/api/v1/tail?{parameters}", node.address);
@@ -35,7 +35,7 @@ async fn push(node: &Node, app: &str, texts: &[String]) {
 }
 
 /// The next frame, or the close reason.
-async fn next(socket: &mut Socket) -> Result<Value, String> {
+pub async fn next(socket: &mut Socket) -> Result<Value, String> {
     loop {
         let message = tokio::time::timeout(DEADLINE, socket.next()).await.expect("a frame comes");
         match message.expect("the node does not just hang up").unwrap() {

@@ -15,6 +15,6 @@ mod grafana;
 /// Which rows "What changed" has for incidents and quiet periods.
 mod incidents;
 /// Live tail over a WebSocket.
-mod live_tail;
+pub mod live_tail;
 /// The order of the rows of "What changed", their causes, and what is routine.
 mod timeline;

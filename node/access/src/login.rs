@@ -53,6 +53,21 @@ impl Access {
         Some(self.proxies.as_ref().map_or(peer, |proxies| proxies.client_address(attempt.headers, peer)))
     }
 
+    /// Whether the credentials with which a user has logged in no longer give the same rights. A failure of the directory or of
+    /// the provider withdraws nothing. It is not throttled, so that failed logins of others cannot hide a change.
+    pub async fn is_withdrawn(&self, exec: &Exec, attempt: Attempt<'_>, user: &Principal) -> bool {
+        let outcome = match Box::pin(self.token_as_password(exec, attempt)).await {
+            Some(outcome) => outcome,
+            None => self.authenticate(exec, attempt).await,
+        };
+
+        match outcome {
+            Ok(now) => *now != *user,
+            Err(Denial::Missing | Denial::Invalid { .. } | Denial::NoGrants { .. }) => true,
+            Err(Denial::Busy | Denial::Throttled { .. } | Denial::Unavailable(_)) => false,
+        }
+    }
+
     /// Returns the user that a request's credentials belong to.
     pub(crate) async fn authenticate(
         &self,

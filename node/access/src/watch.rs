@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use grapevine_base::runtime::exec::{Exec, Lane};
 
 /// How often the files are checked. A removed user keeps access for at most this long.
-const INTERVAL: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The size and modification time of each file, used to detect changes.
 type State = Vec<Option<(u64, SystemTime)>>;

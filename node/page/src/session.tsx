@@ -28,6 +28,10 @@ export const may = (permission: string): boolean => isLoaded && (session.permiss
 const RETRY_MS = 5000;
 let logoutError = "";
 
+/** Tells the other tabs of a logout. The node cannot see that the browser has forgotten a password, so their tails would go on. */
+const logouts = new BroadcastChannel("grapevine-logout");
+logouts.onmessage = () => location.reload();
+
 /** Whether the user can search logs. An auditor can search the audit trail. */
 export const mayRead = (): boolean => !isLoaded || may("read") || may("audit");
 
@@ -63,6 +67,7 @@ async function logOut(): Promise<void> {
     if (session.oidc) await change("POST", "auth/logout");
     if (session.method === "password" || session.method === "ldap") await forgetPassword();
     if ((await ask<Session>("auth/session")).user !== null) throw new Error("The browser still sends your credentials. Close it to log out.");
+    logouts.postMessage(null);
     // The URL holds the search, which the next user should not see.
     history.replaceState(null, "", location.pathname);
     location.reload();

@@ -1,6 +1,9 @@
 //! Checks the credentials of a request, and responds to those that are rejected.
 
+use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -16,21 +19,53 @@ use crate::api::codec::header::{is_from_web_ui, text};
 const GROUPS_LISTED_MAX: usize = 20;
 /// The credentials `logged-out:logged-out`, with which the web UI overwrites the password that the browser has cached.
 const LOGGED_OUT: &str = "Basic bG9nZ2VkLW91dDpsb2dnZWQtb3V0";
+/// How often the credentials of an open tail are checked. With the reload of the users file, it must stay below ten seconds.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Returns the user of a request. The credentials of a logout count as none, so they are neither throttled nor audited.
+/// The credentials of a request whose connection stays open.
+#[derive(Clone)]
+pub(crate) struct OpenLogin {
+    pub(super) access: Arc<Access>,
+    pub(super) exec: Exec,
+    pub(super) headers: HeaderMap,
+    pub(super) peer: Option<IpAddr>,
+    pub(super) user: Arc<Principal>,
+}
+
+impl OpenLogin {
+    /// Returns when the user has logged out, is removed, or has another password or other rights.
+    pub(crate) async fn withdrawn(self) {
+        let headers = without_logout(&self.headers);
+        let attempt = Attempt { headers: &headers, peer: self.peer };
+
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            if self.access.is_withdrawn(&self.exec, attempt, &self.user).await {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the user of a request.
 pub(crate) async fn authenticate(
     access: &Access,
     exec: &Exec,
     attempt: Attempt<'_>,
 ) -> Result<Arc<Principal>, Denial> {
-    let is_logout = text(attempt.headers, header::AUTHORIZATION.as_str()) == Some(LOGGED_OUT);
-    let anonymous: Option<HeaderMap> = is_logout.then(|| {
-        let mut headers = attempt.headers.clone();
-        headers.remove(header::AUTHORIZATION);
-        headers
-    });
-    let headers = anonymous.as_ref().unwrap_or(attempt.headers);
-    access.authenticate_throttled(exec, Attempt { headers, peer: attempt.peer }).await
+    let headers = without_logout(attempt.headers);
+
+    access.authenticate_throttled(exec, Attempt { headers: &headers, peer: attempt.peer }).await
+}
+
+/// The credentials of a logout count as none, so they are neither throttled nor audited.
+fn without_logout(headers: &HeaderMap) -> Cow<'_, HeaderMap> {
+    let mut kept = Cow::Borrowed(headers);
+
+    if text(headers, header::AUTHORIZATION.as_str()) == Some(LOGGED_OUT) {
+        kept.to_mut().remove(header::AUTHORIZATION);
+    }
+    kept
 }
 
 pub(crate) fn denial_response(denial: &Denial, headers: &HeaderMap) -> Response {

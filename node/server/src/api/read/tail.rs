@@ -8,8 +8,9 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use futures_util::future::OptionFuture;
 use grapevine_ingest::ingester::subscribers::Missed;
 use grapevine_logql::ast::{Expr, LogExpr};
 use grapevine_logql::line_summary::LineSummary;
@@ -32,6 +33,7 @@ use crate::api::codec::params::Params;
 use crate::api::codec::request::Tenants;
 use crate::api::codec::respond::{runs, write_runs};
 use crate::api::codec::time::go_error;
+use crate::api::middleware::credentials::OpenLogin;
 use crate::api::state::{QueryService, with_warning_fields};
 
 /// Maximum number of seconds that lines may be delayed to put them in order.
@@ -100,27 +102,30 @@ fn tail_params(params: &Params, now: i64, shape: Shape) -> Result<TailParams, Ap
 pub async fn tail(
     State(service): State<QueryService>,
     tenants: Tenants,
+    extensions: Extensions,
     headers: HeaderMap,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
     params: Params,
 ) -> Result<Response, ApiError> {
     let shape = if categorize(&headers) { Shape::Categorized } else { Shape::V1 };
-    begin(service, tenants, upgrade, &params, shape)
+    begin(service, tenants, extensions.get().cloned(), upgrade, &params, shape)
 }
 
 /// `GET /api/prom/tail`
 pub(crate) async fn tail_legacy(
     State(service): State<QueryService>,
     tenants: Tenants,
+    extensions: Extensions,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    begin(service, tenants, upgrade, &params, Shape::Legacy)
+    begin(service, tenants, extensions.get().cloned(), upgrade, &params, Shape::Legacy)
 }
 
 fn begin(
     service: QueryService,
     tenants: Tenants,
+    login: Option<OpenLogin>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
     params: &Params,
     shape: Shape,
@@ -131,13 +136,26 @@ fn begin(
     }
     // The response of Loki's WebSocket library to a plain HTTP request.
     let upgrade = upgrade.map_err(|_| ApiError::new(StatusCode::BAD_REQUEST, "Bad Request\n"))?;
-    Ok(upgrade.on_upgrade(move |socket| run(service, tenants, tail_params, socket)).into_response())
+    Ok(upgrade.on_upgrade(move |socket| run(service, tenants, login, tail_params, socket)).into_response())
 }
 
-async fn run(service: QueryService, tenants: Tenants, tail_params: TailParams, mut socket: WebSocket) {
-    let ended = match prepare(&service, &tenants, &tail_params).await {
-        Ok(tail) => follow(&service, &tenants, &tail_params, tail, &mut socket).await,
-        Err(reason) => Err(EndReason::Said(reason)),
+async fn run(
+    service: QueryService,
+    tenants: Tenants,
+    login: Option<OpenLogin>,
+    tail_params: TailParams,
+    mut socket: WebSocket,
+) {
+    let following = async {
+        let tail = prepare(&service, &tenants, &tail_params).await.map_err(EndReason::Said)?;
+        follow(&service, &tenants, &tail_params, tail, &mut socket).await
+    };
+    let withdrawn = OptionFuture::from(login.map(|login| Box::pin(login.withdrawn())));
+
+    let ended = tokio::select! {
+        biased;
+        Some(()) = withdrawn => Err(EndReason::Said("the login or its permissions have changed".into())),
+        ended = following => ended,
     };
     if let Err(EndReason::Said(reason)) = ended {
         let close = CloseFrame { code: INTERNAL_ERROR, reason: reason.into() };

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use grapevine_access::Access;
@@ -17,7 +17,7 @@ use grapevine_base::policy::HostIdentity;
 use grapevine_base::runtime::exec::Exec;
 use grapevine_ingest::tenant::{SINGLE_TENANT, tenants};
 
-use super::credentials::{authenticate, denial_response};
+use super::credentials::{OpenLogin, authenticate, denial_response};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
 use crate::api::routes::class::Need;
@@ -61,6 +61,10 @@ pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -
         Ok(()) => {
             if !user.has(Privilege::Read) {
                 request.extensions_mut().insert(MayNotRead);
+            }
+            if request.headers().contains_key(header::UPGRADE) || request.method() == Method::CONNECT {
+                let (Door { access, exec, .. }, headers) = (door, request.headers().clone());
+                request.extensions_mut().insert(OpenLogin { access, exec, headers, peer, user: user.clone() });
             }
             request.extensions_mut().insert(user.clone());
             next.run(request).await
