@@ -236,3 +236,13 @@ async fn a_tail_ends_when_its_user_loses_access_and_the_tails_of_others_go_on() 
     assert_eq!(node.send(push.header("Authorization", &kept)).unwrap().status, 204);
     assert!(next(&mut untouched).await.unwrap().to_string().contains("still here"));
 }
+
+#[test]
+fn the_log_of_a_node_has_no_credentials() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(&dir.path().join("api_key=Tr0ub4dorXyz")).set("log.level", "debug").start();
+
+    node.terminate();
+    let log = node.last_words();
+    assert!(log.contains("api_key=[masked]") && !log.contains("Tr0ub4dor"), "{log}");
+}

@@ -33,6 +33,7 @@ use grapevine_logql::formats::Formats;
 
 pub use self::format_source::TenantFormats;
 pub use self::json::push_text;
+pub use self::mask::mask_credentials;
 use self::ordered_times::OrderedTimes;
 pub use self::shared::{Dropped, Run, SharedPipeline};
 pub use self::stage::Now;

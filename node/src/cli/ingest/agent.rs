@@ -58,7 +58,7 @@ pub(crate) async fn run_prepared(prepared: Prepared) -> Result<Exit> {
         Break(End::Usage) => Ok(Exit::Usage),
         Continue((config, flags)) => {
             let level = config.log_level.clone().unwrap_or_else(|| "info".into());
-            grapevine_base::telemetry::logging::start(&Log { level, format: LogFormat::Text })?;
+            crate::cli::server::serve::start_log(&Log { level, format: LogFormat::Text })?;
 
             // Compiling the formats needs twice the memory that they keep.
             let trimming = tokio::spawn(allocator::trim_periodically(Exec::threads()));

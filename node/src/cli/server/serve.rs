@@ -12,12 +12,13 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use grapevine_access::Access;
 use grapevine_access::oidc::Oidc;
 use grapevine_base::config::Config;
-use grapevine_base::config::sections::server::listen_address;
+use grapevine_base::config::sections::server::{Log, listen_address};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::telemetry::logging;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_ingest::pipeline::PipelineFile;
 use grapevine_macros::compile_once;
+use grapevine_pipeline::stages::mask_credentials;
 use grapevine_server::api::middleware::starting::Door;
 use grapevine_server::api::server;
 use grapevine_server::api::transport::listen;
@@ -61,7 +62,7 @@ impl ServeArgs {
 
 /// Runs a node until SIGINT or SIGTERM. SIGHUP reloads `config` from `args`.
 pub(crate) async fn run(args: ServeArgs, config: Config) -> Result<Exit> {
-    logging::start(&config.log)?;
+    start_log(&config.log)?;
     raise_open_files();
     let data_dir =
         DataDir::new(&config.server.data_dir, args.config.config.as_deref(), service::is_this_process());
@@ -75,6 +76,11 @@ pub(crate) async fn run(args: ServeArgs, config: Config) -> Result<Exit> {
     let (ready, _) = oneshot::channel();
     serve_with(config, data_dir, stop.boxed(), ready, Some(hangups)).await?;
     Ok(Exit::Done)
+}
+
+/// Starts the program's own log. Its messages can quote input, so credentials are masked.
+pub(crate) fn start_log(log: &Log) -> Result<()> {
+    logging::start(log, |message| mask_credentials(None, message))
 }
 
 /// The limit of open files that a node requests. It needs one per index day, per pack being read and per

@@ -2,7 +2,7 @@
 
 mod targets;
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
@@ -33,6 +33,28 @@ static LINES: [(Level, &str, AtomicU64); 5] = [
     (Level::DEBUG, "debug", AtomicU64::new(0)),
     (Level::TRACE, "trace", AtomicU64::new(0)),
 ];
+
+/// Returns a message without its credentials, or `None` if it has none.
+pub type Mask = fn(&str) -> Option<String>;
+
+/// Writes to standard error. The logger passes each message in one call.
+struct MaskedStderr(Mask);
+
+impl Write for MaskedStderr {
+    fn write(&mut self, message: &[u8]) -> io::Result<usize> {
+        let masked = str::from_utf8(message).ok().and_then(|text| (self.0)(text.trim_end_matches('\n')));
+
+        match masked {
+            Some(masked) => io::stderr().write_all((masked + "\n").as_bytes())?,
+            None => io::stderr().write_all(message)?,
+        }
+        Ok(message.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
 
 /// A layer that counts log messages.
 struct Count;
@@ -83,7 +105,7 @@ pub fn invalid_level(text: &str) -> String {
 ///
 /// # Errors
 /// The level of a module cannot be parsed.
-pub fn start(log: &Log) -> anyhow::Result<()> {
+pub fn start(log: &Log, mask: Mask) -> anyhow::Result<()> {
     let level = if is_level(&log.level) {
         log.level.as_str()
     } else {
@@ -95,10 +117,10 @@ pub fn start(log: &Log) -> anyhow::Result<()> {
     let builder = tracing_subscriber::fmt()
         .log_internal_errors(false)
         .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+        .with_writer(move || MaskedStderr(mask));
     match log.format {
         LogFormat::Text => {
-            let builder = builder.with_ansi(std::io::stderr().is_terminal()).with_filter_reloading();
+            let builder = builder.with_ansi(io::stderr().is_terminal()).with_filter_reloading();
             let handle = builder.reload_handle();
             builder.finish().with(Count).init();
             store_filter_setter(Box::new(move |filter| handle.reload(filter).is_ok()));

@@ -1,5 +1,6 @@
 //! The `mask` stage, which replaces sensitive values in the line, the structured metadata and the label values.
 
+mod credentials;
 mod custom;
 mod escapes;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use grapevine_logql::re2::{Re2, lossy};
 
+pub use self::credentials::mask_credentials;
 use self::custom::CustomLookup;
 use self::fields::{CustomFields, Fields};
 use self::patterns::Pattern;
@@ -155,6 +157,9 @@ impl Masker {
                 matches.add(range.start.saturating_sub(prefix.len())..range.end.saturating_sub(prefix.len()))
             });
         }
+        if self.patterns.contains(&Pattern::Credentials) && credentials::is_secret_name(key) {
+            matches.add(0..text.len());
+        }
         if self.expressions.is_empty() {
             return;
         }
@@ -250,7 +255,7 @@ impl Mask {
         let wrong = |message: String| Problem::new(section.line, message);
         let pattern = |name: &String| {
             Pattern::named(name).ok_or_else(|| {
-                wrong(format!("unknown pattern `{name}`; expected card_number, email or bearer_token"))
+                wrong(format!("unknown pattern `{name}`; expected card_number, email, bearer_token or credentials"))
             })
         };
         let patterns: Vec<Pattern> =

@@ -5,14 +5,15 @@ use std::sync::LazyLock;
 
 use regex::bytes::Regex;
 
-use super::{Matches, escapes};
+use super::{Matches, credentials, escapes};
 
 /// A kind of sensitive value.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pattern {
     CardNumber,
     Email,
     BearerToken,
+    Credentials,
 }
 
 impl Pattern {
@@ -21,6 +22,7 @@ impl Pattern {
             "card_number" => Some(Pattern::CardNumber),
             "email" => Some(Pattern::Email),
             "bearer_token" => Some(Pattern::BearerToken),
+            "credentials" => Some(Pattern::Credentials),
             _ => None,
         }
     }
@@ -30,6 +32,7 @@ impl Pattern {
             Pattern::CardNumber => find_cards(text.as_bytes(), matches),
             Pattern::Email => find_emails(text, matches),
             Pattern::BearerToken => find_tokens(text.as_bytes(), matches),
+            Pattern::Credentials => credentials::find(text.as_bytes(), matches),
         }
     }
 }

@@ -17,6 +17,7 @@ use url::Url;
 
 use super::history::Attempt;
 use super::notifier::reportable;
+use super::masking::masked;
 use super::outbox::{Failure, Post, SendError};
 use super::received::{Batch, RESEND, state_of};
 use crate::metadata::rules::kept::Name;
@@ -139,7 +140,7 @@ impl Ruler {
         let mut all = Vec::new();
         for (alerts, lifetime) in [(&batch.current, lifetime), (&batch.missed, BRIEF_FIRING_DURATION)] {
             let exported: Vec<Alert> =
-                alerts.iter().map(|alert| self.exported(alert, &batch.name.tenant)).collect();
+                alerts.iter().map(|alert| masked(self.exported(alert, &batch.name.tenant))).collect();
             let valid_until = now.saturating_add(lifetime);
             if let Json::Array(alerts) =
                 for_alertmanager(exported.iter(), &self.parts.config.external_url, valid_until)

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::destination::Destination;
 use super::history::Attempt;
+use super::masking::{mask, masked};
 use super::outbox::{Failure, Mail, Post, SendError};
 use super::receivers::{Receiver, Way};
 use crate::ruler::Ruler;
@@ -105,17 +106,18 @@ impl Ruler {
             let is_same_group: Vec<bool> = queued.iter().map(|(id, _)| *id == queued[0].0).collect();
             let position = lock(&self.sending).choose(&destination.name, &is_same_group);
             let (id, queued) = queued.get(position)?;
-            let alerts = queued.alerts.values().map(|alert| self.exported(alert, tenant));
+            let alerts = queued.alerts.values().map(|alert| masked(self.exported(alert, tenant)));
             let (mut firing, resolved): (Vec<Alert>, _) =
                 alerts.partition(|alert| alert.phase == Phase::Firing);
             firing.sort_by_key(|alert| alert.fired_at);
-            let message = Message {
+            let mut message = Message {
                 receiver: destination.receiver_name.to_owned(),
                 group: id.group.iter().cloned().chain(self.tenant_label(tenant)).collect(),
                 firing,
                 resolved,
                 external_url: self.parts.config.external_url.clone(),
             };
+            message.group.iter_mut().for_each(|(name, value)| mask(Some(name.as_str()), value));
             Some(Next { position, number: queued.number, group: id.group.to_vec(), message })
         })
     }

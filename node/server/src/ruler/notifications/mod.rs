@@ -8,6 +8,7 @@ pub(crate) mod destination;
 pub(crate) mod external;
 pub(crate) mod history;
 pub(crate) mod lease;
+mod masking;
 pub(crate) mod notifier;
 pub mod outbox;
 pub(crate) mod received;

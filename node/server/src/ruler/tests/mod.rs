@@ -1,6 +1,7 @@
 //! Tests of rule evaluation and notifications on a whole node with a manual clock.
 
 mod deleted_text;
+mod masking;
 mod new_errors;
 
 use std::fmt;

@@ -81,7 +81,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<Exit> {
         None => place::data_dir(|name| std::env::var_os(name))?,
     };
     let config: Config = config(&data_dir, args.http_listen.unwrap_or_else(place::address))?;
-    grapevine_base::telemetry::logging::start(&config.log)?;
+    super::serve::start_log(&config.log)?;
 
     let mut nodes: Nodes = Nodes::default();
     let shown: Result<()> = tokio::select! {
