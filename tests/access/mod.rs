@@ -4,6 +4,8 @@
 mod audit;
 /// TLS, passwords and tokens.
 mod authentication;
+/// The permissions of data directories and backups.
+mod file_modes;
 /// Logins against OpenLDAP.
 mod ldap;
 /// Logins with OpenID Connect.

@@ -34,7 +34,15 @@ impl ChunkStore {
             }
 
             self.ensure_not_empty().await?;
-            self.change_directory(&self.key(first)?, bytes, move |_| directory::put_synced(&paths)).await
+            let shared = self.shared_root();
+            let put = move |_| {
+                directory::put_synced(&paths)?;
+                if let Some(root) = shared {
+                    paths.iter().for_each(|(target, _)| directory::share(&root, target));
+                }
+                Ok(())
+            };
+            self.change_directory(&self.key(first)?, bytes, put).await
         };
         self.attempts("put", first, attempt).await
     }

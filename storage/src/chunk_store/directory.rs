@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use object_store::path::Path as Key;
@@ -50,6 +50,24 @@ fn replace(target: &Path, source: &Path, is_source_synced: bool) -> io::Result<(
     match fs::remove_file(&temporary) {
         Err(error) if placed.is_ok() && error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => placed,
+    }
+}
+
+/// Opens a new object and its private folders to those who may write to the root, because they run the other nodes.
+pub(super) fn share(root: &Path, object: &Path) {
+    const STICKY: u32 = 0o1000;
+    let mode: u32 = fs::metadata(root).map_or(0, |root| root.mode());
+    let writers: u32 = [0o070, 0o007].into_iter().filter(|class| mode & class & 0o222 != 0).sum();
+    if writers == 0 || mode & STICKY != 0 {
+        return;
+    }
+
+    for path in object.ancestors().take_while(|path| path.starts_with(root) && *path != root) {
+        let Some(own) = fs::metadata(path).ok().filter(|own| own.mode() & 0o077 == 0) else { continue };
+        let added: u32 = writers & if own.is_dir() { 0o777 } else { 0o666 };
+
+        // Some shares have fixed modes.
+        let _ = fs::set_permissions(path, fs::Permissions::from_mode(own.mode() | added));
     }
 }
 
@@ -141,9 +159,10 @@ pub(super) fn folders(root: &Path, parent: &Key) -> io::Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::path::Path;
 
-    use super::{is_mount, mount_of, place, put, temporary};
+    use super::{is_mount, mount_of, place, put, share, temporary};
 
     fn names(folder: &Path) -> Vec<String> {
         let names = fs::read_dir(folder).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap());
@@ -204,6 +223,25 @@ mod tests {
         let share = tempfile::tempdir_in("/dev/shm").unwrap();
         assert_eq!(mount_of(share.path()).as_deref(), Some(Path::new("/dev/shm")));
         assert!(is_mount(Path::new("/dev/shm")) && !is_mount(share.path()) && !is_mount(Path::new("/")));
+    }
+
+    #[test]
+    fn only_those_who_may_write_to_a_store_get_access_to_its_new_objects() {
+        for (of_root, expected) in
+            [(0o755, [0o700, 0o600]), (0o2775, [0o770, 0o660]), (0o777, [0o777, 0o666]), (0o1777, [0o700, 0o600])]
+        {
+            let root = tempfile::tempdir().unwrap();
+            let paths = [root.path().join("day"), root.path().join("day/pack")];
+            fs::create_dir(&paths[0]).unwrap();
+            fs::write(&paths[1], "lines").unwrap();
+            for (path, mode) in [(root.path(), of_root), (&paths[0], 0o700), (&paths[1], 0o600)] {
+                fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+            }
+
+            share(root.path(), &paths[1]);
+
+            assert_eq!(paths.map(|path| path.metadata().unwrap().mode() & 0o777), expected, "{of_root:o}");
+        }
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub(crate) const MAX_LISTED: usize = 1_000_000;
 /// The maximum total size of the ranges in one request.
 pub const MAX_RANGE_BYTES: u64 = 256 << 20;
 
-/// Retry and timeout options.
+/// Options for retries, timeouts and permissions.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreOptions {
     /// When to retry, and when to give up.
@@ -80,11 +80,13 @@ pub struct StoreOptions {
     pub attempt_timeout: Duration,
     /// The seed for retry jitter.
     pub seed: u64,
+    /// Whether those who may write to a directory also get access to its new objects.
+    pub is_shared: bool,
 }
 
 impl Default for StoreOptions {
     fn default() -> Self {
-        StoreOptions { backoff: BackoffPolicy::default(), attempt_timeout: Duration::from_secs(30), seed: 0 }
+        StoreOptions { backoff: BackoffPolicy::default(), attempt_timeout: Duration::from_secs(30), seed: 0, is_shared: false }
     }
 }
 
@@ -256,10 +258,12 @@ impl ChunkStore {
             self.ensure_not_empty().await?;
             match &self.inner.directory {
                 Some(_) => {
-                    let file = file.to_owned();
+                    let (file, root) = (file.to_owned(), self.shared_root());
                     let bytes = file.metadata().map_err(of_file)?.len();
                     self.change_directory(&self.key(key)?, bytes, move |target| {
-                        directory::put(&target, &file)
+                        directory::put(&target, &file)?;
+                        root.iter().for_each(|root| directory::share(root, &target));
+                        Ok(())
                     })
                     .await
                 }
@@ -463,6 +467,14 @@ impl ChunkStore {
     pub fn local_path(&self, key: &str) -> Option<PathBuf> {
         let directory = self.inner.directory.as_ref()?;
         directory.path(&self.key(key).ok()?).ok().filter(|path| self.tiers().is_empty() || path.exists())
+    }
+
+    /// The directory of a store that the nodes of other accounts may use too.
+    fn shared_root(&self) -> Option<PathBuf> {
+        match &self.inner.directory {
+            Some(Directory::Real { root, .. }) if self.inner.options.is_shared => Some(root.clone()),
+            _ => None,
+        }
     }
 
     /// Runs a blocking change that writes `bytes` at the path of an object, if the store is a directory.

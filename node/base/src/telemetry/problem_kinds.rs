@@ -174,6 +174,8 @@ pub static KINDS: &[Kind] = &[
         "The disk has no room for search indexes and columns."),
     kind("retention_paused", Per::Subject, Risk::None, "retention",
         "The clock has jumped, and the new time is not confirmed yet."),
+    kind("readable_logs", Per::Node, Risk::None, "who can read the logs",
+        "Every account on the host can read files in the data directory or in a store."),
     kind("held_delete_request", Per::Subject, Risk::None, "lines that should be deleted",
         "A delete request waits, because it could delete lines that arrived after it."),
     kind("differing_setting", Per::Cluster, Risk::None, "the feature that the setting controls",

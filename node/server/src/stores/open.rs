@@ -71,7 +71,7 @@ pub fn open_store(
         tiers.push(Tier::new(name, role, store));
     }
 
-    let store = open_one(config, &Access::main(config), root, seed, &variable)?.with_tiers(tiers);
+    let store = open_one(config, &Access::main(config), root, options(seed), &variable)?.with_tiers(tiers);
     Ok(if config.server.chunk_store.is_empty() { store } else { store.external() })
 }
 
@@ -139,7 +139,9 @@ pub(crate) fn shared_store_name(config: &Config) -> Option<String> {
 /// # Errors
 /// As [`open_store`].
 pub fn open_backup(config: &Config, seed: u64, variable: Variables<'_>) -> Result<ChunkStore> {
-    open_one(config, &Access::backup(config), S3Client::default(), seed, variable)
+    let private = StoreOptions { is_shared: false, ..options(seed) };
+
+    open_one(config, &Access::backup(config), S3Client::default(), private, variable)
 }
 
 /// Opens only the store that `chunk_store` names.
@@ -147,7 +149,7 @@ fn open_one(
     config: &Config,
     access: &Access,
     root: S3Client,
-    seed: u64,
+    options: StoreOptions,
     variable: Variables<'_>,
 ) -> Result<ChunkStore> {
     let location = location(config, access, variable)?;
@@ -156,7 +158,7 @@ fn open_one(
         StoreLocation::S3(_) => access.client(&root, variable)?,
     };
 
-    Ok(ChunkStore::open_with(&location, options(seed), &client)?)
+    Ok(ChunkStore::open_with(&location, options, &client)?)
 }
 
 /// Records the stores of a node that starts, so that it finds its packs after the settings change.
@@ -240,7 +242,7 @@ fn has_empty_index(data_dir: &Path) -> bool {
 
 fn options(seed: u64) -> StoreOptions {
     let backoff = BackoffPolicy { give_up_after: STORE_GIVE_UP_AFTER, ..BackoffPolicy::default() };
-    StoreOptions { attempt_timeout: STORE_ATTEMPT, backoff, seed }
+    StoreOptions { attempt_timeout: STORE_ATTEMPT, backoff, seed, is_shared: true }
 }
 
 fn location(config: &Config, access: &Access, variable: Variables<'_>) -> Result<StoreLocation, ConfigError> {

@@ -135,6 +135,23 @@ impl Command {
     }
 
     /// Runs the command. `config` and `prepared` are the configurations of `serve` and `agent`, if they have been loaded.
+    /// Whether it writes logs or the state of a node or an agent, which no other account may read.
+    pub(super) fn writes_private_files(&self) -> bool {
+        matches!(
+            self,
+            Self::Agent(agent::AgentArgs { command: None, .. })
+                | Self::Backup(_)
+                | Self::Demo(_)
+                | Self::Fsck(_)
+                | Self::Import(_)
+                | Self::Index(_)
+                | Self::Replace(_)
+                | Self::Restore(_)
+                | Self::Serve(_)
+                | Self::Store(_)
+        )
+    }
+
     pub(super) async fn run(
         self,
         config: Option<Result<Config>>,

@@ -13,6 +13,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use grapevine_base::runtime::budget::detect;
+use rustix::fs::Mode;
+use rustix::process::umask;
 
 use self::command::Command;
 use crate::cli::exit::{self, Exit};
@@ -53,6 +55,9 @@ pub fn main() -> ExitCode {
     };
     if command.is_maintenance() {
         links::isolate();
+    }
+    if command.writes_private_files() {
+        umask(Mode::RWXG | Mode::RWXO);
     }
 
     let budget = config.iter().flatten().map(|config| config.memory.budget.0).find(|bytes| *bytes > 0);

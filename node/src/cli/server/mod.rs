@@ -8,6 +8,7 @@ pub(super) mod data_dir;
 pub(crate) mod demo;
 pub(super) mod log_sources;
 pub(crate) mod notify;
+mod readable_logs;
 mod reload;
 pub(crate) mod serve;
 pub(super) mod service;

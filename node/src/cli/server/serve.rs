@@ -32,7 +32,7 @@ use super::data_dir::DataDir;
 use super::log_sources::Sources;
 use super::reload::{self, Hangups, KeptFiles};
 use super::shutdown::{self, Ending};
-use super::{certificates, cluster_key, notify, service};
+use super::{certificates, cluster_key, notify, readable_logs, service};
 use crate::cli::client::saved::{self, SERVICE_DIR};
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::membership::cluster::MemberArgs;
@@ -187,6 +187,7 @@ async fn serve_with(
     let files = kept_files(&node, certificate.clone());
     let mut watching: Vec<_> = files.iter().map(|kept| kept.watch(&node.env.exec)).collect();
     watching.extend(certificate.map(|served| tokio::spawn(certificates::watch(node.clone(), served))));
+    watching.push(tokio::spawn(readable_logs::watch(node.clone())));
     watching.extend(hangups.map(|hangups| tokio::spawn(hangups.heed(node.clone(), files))));
     let served = async {
         door.open(crate::assets::router(node.clone()));

@@ -1,5 +1,7 @@
 //! `grapevine cluster join`: adds the node on this host to a cluster.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use anyhow::{Context, Result};
 use clap::Args;
 use grapevine_base::runtime::env::Env;
@@ -105,7 +107,7 @@ pub(crate) async fn admit(args: GuestArgs, name: Option<NodeId>, role: Role) -> 
     }
     let life = u64::try_from(env.clock.now() / 1_000_000_000).unwrap_or_default();
     place.while_stopped(|| {
-        std::fs::create_dir_all(dir)
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)
             .with_context(|| format!("create the data directory `{}`", dir.display()))?;
         let _owner = Owner::of(dir);
         let _lock = lock(dir)?;
