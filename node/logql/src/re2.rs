@@ -66,11 +66,6 @@ impl Re2 {
         Self::compile(pattern, &format!("^(?s:{})$", translate(pattern)?))
     }
 
-    /// Like [`anchored`](Self::anchored), but `.` does not match a newline, as in label filters.
-    pub(crate) fn anchored_line(pattern: &str) -> Result<Re2, RegexError> {
-        Self::compile(pattern, &format!("^(?:{})$", translate(pattern)?))
-    }
-
     /// Compiles an expression of the `regex` crate that may match anywhere.
     pub(crate) fn translated(expression: &str) -> Result<Re2, RegexError> {
         Self::compile(expression, expression)

@@ -1,11 +1,9 @@
-//! Loki's simplification of regular expressions into substring searches.
+//! Loki's simplification of the regular expressions of line filters into substring searches.
 //!
-//! The simplification can change the result. `| a=~"warn.*"` matches anywhere in the label value, and so does
-//! `warn|warning`, which Go parses as `warn(|ing)`. In `| a=~"error|"` and `|~ "error|"`, the empty alternative is
-//! ignored. Existing queries rely on these quirks, so they are reproduced here.
+//! As in Loki, an empty alternative is ignored, so that `|~ "error|$other"` stays useful while a variable of Grafana is empty.
 //!
 //! An expression is decomposed as in Go's `regexp/syntax` if it consists of literals, `.*`, `.+`, groups and
-//! alternatives. Any other expression runs as a regular expression, which is anchored for a label.
+//! alternatives. Any other expression runs as a regular expression.
 
 use regex_syntax::ast::{Ast, Flag, Flags, GroupKind, RepetitionKind, parse::Parser};
 
@@ -22,28 +20,10 @@ pub(crate) enum Find {
         text: String,
         /// Whether the match is case-insensitive. If so, `text` is in lower case.
         folded: bool,
-        /// Whether the literal must be the whole value.
-        whole: bool,
     },
 }
 
 impl Find {
-    /// Whether `value` satisfies the condition.
-    pub(crate) fn is_in(&self, value: &str) -> bool {
-        match self {
-            Find::Something => !value.is_empty(),
-            Find::Text { text, whole: true, .. } if text.len() != value.len() => false,
-            Find::Text { text, folded: false, .. } => value.contains(text.as_str()),
-            Find::Text { text, .. } => {
-                let begins = |place: &str| {
-                    let mut lower = place.chars().map(lower);
-                    text.chars().all(|c| lower.next() == Some(c))
-                };
-                value.char_indices().any(|(at, _)| begins(&value[at..]))
-            }
-        }
-    }
-
     /// The equivalent expression for the `regex` crate.
     pub(crate) fn expression(&self) -> String {
         match self {
@@ -59,10 +39,10 @@ impl Find {
 
 /// Simplifies an expression to alternative literal searches. An empty list matches everything. Returns `None` if the
 /// expression cannot be simplified.
-pub(crate) fn texts(pattern: &str, of_label: bool) -> Option<Vec<Find>> {
+pub(crate) fn texts(pattern: &str) -> Option<Vec<Find>> {
     let ast = Parser::new().parse(&translate(pattern).ok()?).ok()?;
     let node = Reader { folds: false, dot_is_any: false }.read(&ast)?;
-    simplify(node, of_label)
+    simplify(node)
 }
 
 fn lower(c: char) -> char {
@@ -252,17 +232,17 @@ fn factor(mut legs: Vec<Node>) -> Option<Node> {
     Some(one_or(out, Node::Any))
 }
 
-fn simplify(node: Node, of_label: bool) -> Option<Vec<Find>> {
+fn simplify(node: Node) -> Option<Vec<Find>> {
     Some(match node {
         Node::Empty | Node::Star => Vec::new(),
         Node::Plus => vec![Find::Something],
-        Node::Text(text, folded) => vec![Find::Text { text, folded, whole: of_label }],
-        Node::Group(inner) => simplify(*inner, of_label)?,
+        Node::Text(text, folded) => vec![Find::Text { text, folded }],
+        Node::Group(inner) => simplify(*inner)?,
         Node::Concat(nodes) => concat(nodes, None)?,
         Node::Any(legs) => {
             let mut finds = Vec::new();
             for leg in legs {
-                finds.extend(simplify(leg, of_label)?);
+                finds.extend(simplify(leg)?);
             }
             finds
         }
@@ -279,19 +259,17 @@ fn concat(nodes: Vec<Node>, before: Option<&str>) -> Option<Vec<Find>> {
     let (mut texts, mut folded) = (0, false);
     for (place, node) in nodes.into_iter().enumerate() {
         match (node, &mut text) {
-            (Node::Text(more, folds), text) if texts == 0 => {
+            (Node::Text(more, folds), text) if texts == 0 && finds.is_none() => {
                 texts = 1;
                 folded = folds;
                 text.get_or_insert_default().push_str(&more);
             }
-            (Node::Any(legs), Some(text)) => {
-                finds.get_or_insert_with(Vec::new).extend(alternatives(legs, text, folded)?);
-            }
+            (Node::Any(legs), Some(text)) if finds.is_none() => finds = Some(alternatives(legs, text, folded)?),
             (Node::Star, text) if before.is_none() && (text.is_none() || place == last) => {}
             _ => return None,
         }
     }
-    finds.or_else(|| Some(vec![Find::Text { text: text?, folded, whole: false }]))
+    finds.or_else(|| Some(vec![Find::Text { text: text?, folded }]))
 }
 
 /// Simplifies alternatives that directly follow the literal `before`.
@@ -308,72 +286,53 @@ fn alternatives(legs: Vec<Node>, before: &str, folded: bool) -> Option<Vec<Find>
             }
             _ => return None,
         };
-        finds.push(Find::Text { text, folded, whole: false });
+        finds.push(Find::Text { text, folded });
     }
     Some(finds)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use proptest::prelude::{prop_assert_eq, proptest};
+    use regex::bytes::Regex;
 
-    /// The values that a label filter passes, if the expression reduces to literals.
-    fn passes(pattern: &str, values: &[&'static str]) -> Option<Vec<&'static str>> {
-        let texts = texts(pattern, true)?;
-        let fits = |value: &str| texts.is_empty() || texts.iter().any(|text| text.is_in(value));
-        Some(values.iter().copied().filter(|value| fits(value)).collect())
+    use super::{Find, texts};
+
+    fn expression(pattern: &str) -> Option<String> {
+        Some(Vec::from_iter(texts(pattern)?.iter().map(Find::expression)).join("|"))
     }
 
-    #[track_caller]
-    fn check(pattern: &str, passing: &[&'static str], dropped: &[&'static str]) {
-        let values = [passing, dropped].concat();
-        assert_eq!(passes(pattern, &values).as_deref(), Some(passing), "{pattern}");
-    }
-
-    #[test]
-    fn a_text_alone_is_all_of_a_value_and_one_beside_more_is_anywhere_in_it() {
-        check("disk", &["disk"], &["disks", "a disk", "Disk", ""]);
-        check("disk|net", &["disk", "net"], &["disks", "subnet"]);
-        check("disk.*", &["disk", "disks", "a disk"], &["dis", ""]);
-        check(".*disk", &["disk", "disks"], &["dis"]);
-        check("disk|diskette", &["disk", "floppydisks"], &["dis"]);
-        check("prod|preprod", &["prod", "nonprod", "preprod"], &["pr", "stage"]);
-        check("disk(sda|md0).*", &["disksda1", "xdiskmd0"], &["disk", "disksdb"]);
+    proptest! {
+        #[test]
+        fn the_texts_are_in_the_same_lines_as_their_expression(
+            pattern in r"(\.\*)?[ab]{1,2}(\([ab]{2}\|([ab]{2,3}|a\(ab\|bb\)a?)\)){0,2}(\.\*|a)?",
+            line in "[ab]{0,7}",
+        ) {
+            if let Some(simple) = expression(&pattern) {
+                let [simple, whole] = [simple, pattern].map(|one| Regex::new(&one).unwrap().is_match(line.as_bytes()));
+                prop_assert_eq!(simple, whole);
+            }
+        }
     }
 
     #[test]
     fn an_empty_alternative_counts_only_among_its_like() {
-        check("disk|", &["disk"], &["", "net"]);
-        check("(|disk)", &["disk"], &["", "net"]);
-        check(".*|disk", &["disk"], &["", "net"]);
-        check("|", &["", "net"], &[]);
-        check(".+|disk", &["disk", "net"], &[""]);
+        for (pattern, expected) in [("disk|", "disk"), ("(|disk)", "disk"), (".*|disk", "disk"), ("|", "")] {
+            assert_eq!(expression(pattern).as_deref(), Some(expected), "{pattern}");
+        }
     }
 
     #[test]
     fn folded_texts_are_found_in_any_case_but_for_the_long_s() {
-        check("(?i)DISK.*", &["disk", "a DisKs"], &["di\u{17f}k"]);
-        check("(?i:disk)", &["disk", "DISK"], &["disks"]);
-        check("a|a", &["a"], &["b", "aa"]);
-        assert_eq!(texts("(?i)disk", false).unwrap()[0].expression(), "(?i:di(?-i:[sS])k)");
+        assert_eq!(expression("(?i)disk").unwrap(), "(?i:di(?-i:[sS])k)");
     }
 
     #[test]
     fn what_is_more_than_texts_is_left_to_the_expression() {
-        for pattern in [
-            "di[sk]+",
-            "^disk$",
-            "disk?",
-            "disk.+",
-            "a|b",
-            "400|404",
-            "disk.*net",
-            "(?s)disk.*",
-            "[",
-            "\\bdisk",
-            ".",
-        ] {
-            assert_eq!(texts(pattern, true), None, "{pattern}");
+        let patterns = r"di[sk]+ ^disk$ disk? disk.+ a|b 400|404 disk.*net (?s)disk.* [ \bdisk . x(ab|cd)(ef|gh)";
+
+        for pattern in patterns.split(' ') {
+            assert_eq!(texts(pattern), None, "{pattern}");
         }
     }
 }

@@ -17,9 +17,23 @@ const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/exam/logq
 /// The sample's default timestamp.
 const TIMESTAMP: i64 = 1_700_000_000_123_456_789;
 
-/// What is answered otherwise on purpose: a query, a line, and whether it passes here. Loki misses an address that the
-/// full stop of a sentence follows.
-const DELIBERATE: [(&str, &str, bool); 1] = [(r#"{app="x"} |= ip("10.0.0.1-10.0.0.7")"#, "10.0.0.5.", true)];
+/// What is answered otherwise on purpose: a query, a line, and its parsed labels here, or `None` if it is dropped.
+const DELIBERATE: [(&str, &str, Option<&str>); 9] = [
+    // Loki misses an address that the full stop of a sentence follows.
+    (r#"{app="x"} |= ip("10.0.0.1-10.0.0.7")"#, "10.0.0.5.", Some("")),
+    // Loki drops a value that contains `=`.
+    (KEEP_EMPTY, "a=b=c d=e", Some("a:b=c d:e")),
+    (KEEP_EMPTY, "a=b;c=d", Some("a:b;c=d")),
+    // Loki takes an empty expression to match every value.
+    (NOT_EMPTY, "a=1", Some("a:1")),
+    (NOT_EMPTY, "a=2 b=2", Some("a:2 b:2")),
+    (NOT_EMPTY, "a=11", Some("a:11")),
+    (NOT_EMPTY, "a=1 b=2 c=3", Some("a:1 b:2 c:3")),
+    (NOT_EMPTY, "a=X", Some("a:X")),
+    (NOT_EMPTY, "a=\"x\ny\"", Some("a:x\ny")),
+];
+const KEEP_EMPTY: &str = r#"{app="x"} | logfmt --keep-empty"#;
+const NOT_EMPTY: &str = r#"{app="x"} | logfmt | a!~"""#;
 
 type Labels = BTreeMap<String, String>;
 
@@ -70,8 +84,10 @@ fn check(case: &Value, row: &Value) -> Result<(), String> {
     let query = case["query"].as_str().unwrap();
     let got = run(query, &stream, &metadata, timestamp, &line)?;
     let deliberate = DELIBERATE.iter().find(|(other, text, _)| *other == query && text.as_bytes() == line);
-    if let Some((_, text, passes)) = deliberate {
-        return if got.is_some() == *passes { Ok(()) } else { Err(format!("  {query} on {text}")) };
+    if let Some((_, text, expected)) = deliberate {
+        let pairs = |got: Answer| Vec::from_iter(got.parsed.iter().map(|(name, value)| format!("{name}:{value}")));
+        let parsed = got.map(|got| pairs(got).join(" "));
+        return if parsed.as_deref() == *expected { Ok(()) } else { Err(format!("  {query} on {text}: {parsed:?}")) };
     }
     let expected = (row["drop"] != Value::Bool(true)).then(|| Answer {
         line: bytes(row, "out").unwrap_or_else(|| line.clone()),

@@ -149,7 +149,7 @@ impl Printer {
         let is_raw = self.style == Style::Canonical
             && *op == MatchOp::Regex
             && !value.contains('`')
-            && texts(value, true).is_none();
+            && texts(value).is_none();
         if !is_raw {
             return self.matcher(matcher);
         }

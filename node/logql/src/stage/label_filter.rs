@@ -11,7 +11,6 @@ use crate::compile_error::CompileError;
 use crate::ip::IpMatcher;
 use crate::labels::{ERROR_LABEL, LabelSet, LineError};
 use crate::re2::Re2;
-use crate::regex_texts::{Find, texts};
 use crate::value::{parse_bytes, parse_duration, parse_number};
 
 /// A compiled label filter.
@@ -44,7 +43,7 @@ impl LabelFilter {
     /// Compiles a filter.
     pub(crate) fn compile(source: &Source) -> Result<LabelFilter, CompileError> {
         Ok(match source {
-            Source::Text(matcher) => LabelFilter::Text(TextMatcher::compile_filter(matcher)?),
+            Source::Text(matcher) => LabelFilter::Text(TextMatcher::compile(matcher)?),
             Source::Number { name, op, value } => LabelFilter::Number(name.clone(), *op, *value),
             Source::Duration { name, op, value } => LabelFilter::Duration(name.clone(), *op, *value),
             Source::Bytes { name, op, value } => LabelFilter::Bytes(name.clone(), *op, *value),
@@ -58,8 +57,7 @@ impl LabelFilter {
 
     /// Whether it lets every line pass, such as `a=~".*"`.
     pub(super) fn passes_all(&self) -> bool {
-        let nothing = |value: &TextValue| matches!(value, TextValue::Texts(texts) if texts.is_empty());
-        matches!(self, LabelFilter::Text(matcher) if !matcher.negated && nothing(&matcher.value))
+        matches!(self, LabelFilter::Text(TextMatcher { negated: false, value: TextValue::Any, .. }))
     }
 
     /// Whether the line passes. May set its error.
@@ -123,29 +121,22 @@ pub(crate) struct TextMatcher {
 enum TextValue {
     Text(String),
     Regex(Re2),
-    /// A filter's regular expression that reduces to literals.
-    Texts(Vec<Find>),
+    /// `.*`
+    Any,
+    /// `.+`
+    NotEmpty,
 }
 
 impl TextMatcher {
-    /// Compiles a matcher of a label filter, whose expressions Loki interprets slightly differently. Simple ones become
-    /// literal searches (see [`regex_texts`](crate::regex_texts)), and in the others `.` does not match a newline.
-    fn compile_filter(source: &Matcher) -> Result<TextMatcher, CompileError> {
-        let mut matcher = Self::compile(source)?;
-        if let TextValue::Regex(regex) = &mut matcher.value {
-            match texts(&source.value, true) {
-                Some(texts) => matcher.value = TextValue::Texts(texts),
-                None => *regex = Re2::anchored_line(&source.value)?,
-            }
-        }
-        Ok(matcher)
-    }
-
-    /// Compiles a matcher.
+    /// Compiles a matcher. A regular expression must match the whole value, as in a selector.
     pub(crate) fn compile(source: &Matcher) -> Result<TextMatcher, CompileError> {
         let value = match source.op {
             MatchOp::Equal | MatchOp::NotEqual => TextValue::Text(source.value.clone()),
-            MatchOp::Regex | MatchOp::NotRegex => TextValue::Regex(Re2::anchored(&source.value)?),
+            MatchOp::Regex | MatchOp::NotRegex => match source.value.as_str() {
+                ".*" => TextValue::Any,
+                ".+" => TextValue::NotEmpty,
+                pattern => TextValue::Regex(Re2::anchored(pattern)?),
+            },
         };
         let negated = matches!(source.op, MatchOp::NotEqual | MatchOp::NotRegex);
         Ok(TextMatcher { name: source.name.clone(), negated, value })
@@ -162,7 +153,8 @@ impl TextMatcher {
             != match &self.value {
                 TextValue::Text(text) => text == value,
                 TextValue::Regex(regex) => regex.is_match(value.as_bytes()),
-                TextValue::Texts(texts) => texts.is_empty() || texts.iter().any(|text| text.is_in(value)),
+                TextValue::Any => true,
+                TextValue::NotEmpty => !value.is_empty(),
             }
     }
 
@@ -174,5 +166,32 @@ impl TextMatcher {
             name => labels.get(name).unwrap_or(""),
         };
         self.fits(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::TextMatcher;
+    use crate::ast::{MatchOp, Matcher};
+
+    #[test]
+    fn a_regular_expression_matches_the_whole_value() {
+        for (pattern, matching, others) in [
+            ("2.*", &["200", "2"][..], &["502", ""][..]),
+            (".*disk", &["disk", "a\ndisk"], &["disks"]),
+            ("warn|warning", &["warn", "warning"], &["forewarned", "warnings"]),
+            ("prod|preprod", &["prod", "preprod"], &["nonprod"]),
+            ("error|", &["error", ""], &["errors"]),
+            (".*|disk", &["", "net"], &[]),
+            (".+", &["\n"], &[""]),
+            ("", &[""], &["x"]),
+        ] {
+            for (op, expected) in [(MatchOp::Regex, true), (MatchOp::NotRegex, false)] {
+                let matcher = TextMatcher::compile(&Matcher { name: "a".into(), op, value: pattern.into() }).unwrap();
+
+                assert!(matching.iter().all(|value| matcher.fits(value) == expected), "{pattern}");
+                assert!(others.iter().all(|value| matcher.fits(value) != expected), "{pattern}");
+            }
+        }
     }
 }

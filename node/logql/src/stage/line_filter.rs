@@ -34,7 +34,7 @@ impl Term {
     }
 
     fn regex(pattern: &str) -> Result<Term, CompileError> {
-        Ok(match texts(pattern, false).as_deref() {
+        Ok(match texts(pattern).as_deref() {
             None => Term::Regex(translate(pattern)?),
             Some([]) => Term::Bytes(Vec::new()),
             Some([Find::Text { text, folded: false, .. }]) => Term::Bytes(text.clone().into_bytes()),

@@ -14,7 +14,7 @@ use crate::stage::text::{label_name, push_spaced};
 /// Calls `found` for each pair of a line, up to the first error.
 pub(crate) fn logfmt_pairs(line: &[u8], found: &mut dyn FnMut(&[u8], &[u8])) {
     let mut unquoted = Vec::new();
-    let mut pairs = Pairs::new(line, &mut unquoted);
+    let mut pairs = Pairs::new(line, false, &mut unquoted);
     while let Some(Ok((key, value))) = pairs.next() {
         found(key, value);
     }
@@ -87,7 +87,7 @@ impl Logfmt {
             }
         }
         let LogfmtScratch { key: buffer, unquoted } = scratch;
-        let mut pairs = Pairs::new(line, unquoted);
+        let mut pairs = Pairs::new(line, self.strict, unquoted);
         while let Some(pair) = pairs.next() {
             let (key, value) = match pair {
                 Ok(pair) => pair,
@@ -118,7 +118,7 @@ pub(super) fn fields(
     scratch: &mut LogfmtScratch,
 ) -> Result<Flow, LogfmtError> {
     let LogfmtScratch { key: buffer, unquoted } = scratch;
-    let mut pairs = Pairs::new(line, unquoted);
+    let mut pairs = Pairs::new(line, strict, unquoted);
     while let Some(pair) = pairs.next() {
         let (key, value) = match pair {
             Ok(pair) => pair,

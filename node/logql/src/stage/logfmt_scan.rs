@@ -1,7 +1,7 @@
 //! A scanner over `key=value key="quoted value" key`, copying only values with escapes.
 //!
-//! The grammar is that of `github.com/go-logfmt/logfmt`, except that a value may end in `=`, as base64 does. After an
-//! error, scanning resumes after the next space.
+//! The grammar is that of `github.com/go-logfmt/logfmt`, except that a value may end in `=`, as base64 does. Unless the scanner is
+//! strict, a value may also contain `=`, as a URL does. After an error, scanning resumes after the next space.
 
 use memchr::memchr2;
 use thiserror::Error;
@@ -36,12 +36,13 @@ pub(super) type Pair<'l, 'v> = (&'l [u8], &'v [u8]);
 pub(super) struct Pairs<'l, 'b> {
     line: &'l [u8],
     at: usize,
+    is_strict: bool,
     unquoted: &'b mut Vec<u8>,
 }
 
 impl<'l, 'b> Pairs<'l, 'b> {
-    pub(super) fn new(line: &'l [u8], unquoted: &'b mut Vec<u8>) -> Pairs<'l, 'b> {
-        Pairs { line, at: 0, unquoted }
+    pub(super) fn new(line: &'l [u8], is_strict: bool, unquoted: &'b mut Vec<u8>) -> Pairs<'l, 'b> {
+        Pairs { line, at: 0, is_strict, unquoted }
     }
 
     /// The next pair, an error in its place, or nothing at the end of the line. A key alone has an empty value.
@@ -71,7 +72,8 @@ impl<'l, 'b> Pairs<'l, 'b> {
             return self.quoted();
         }
         let start = self.at;
-        let value_end = |b: &u8| *b <= b' ' || *b == b'=' || *b == b'"';
+        let stops_at_equals: bool = self.is_strict || self.line.get(start) == Some(&b'=');
+        let value_end = |b: &u8| *b <= b' ' || *b == b'"' || *b == b'=' && stops_at_equals;
         self.at = self.line[start..].iter().position(value_end).map_or(self.line.len(), |len| start + len);
         match self.line.get(self.at) {
             Some(b'=') if self.at > start && self.eat_padding() => {
@@ -200,7 +202,7 @@ mod tests {
 
     fn check(line: &str, expected: &[Option<(&str, &str)>]) {
         let mut unquoted = Vec::new();
-        let mut pairs = Pairs::new(line.as_bytes(), &mut unquoted);
+        let mut pairs = Pairs::new(line.as_bytes(), true, &mut unquoted);
         let mut got = Vec::new();
         while let Some(pair) = pairs.next() {
             let text = |b: &[u8]| String::from_utf8_lossy(b).into_owned();
@@ -226,6 +228,16 @@ mod tests {
         check("", &[]);
         check("  ", &[]);
         check("a=\"\\", &[None]);
+    }
+
+    #[test]
+    fn a_value_keeps_its_equals_signs_unless_the_scanner_is_strict() {
+        let mut unquoted = Vec::new();
+        let mut pairs = Pairs::new(b"path=/search?q=cats&n=1 a==b dn=cn=ada,dc=org", false, &mut unquoted);
+
+        assert_eq!(pairs.next(), Some(Ok((&b"path"[..], &b"/search?q=cats&n=1"[..]))));
+        pairs.next().unwrap().unwrap_err();
+        assert_eq!(pairs.next(), Some(Ok((&b"dn"[..], &b"cn=ada,dc=org"[..]))));
     }
 
     #[test]

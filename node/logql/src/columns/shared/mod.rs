@@ -43,7 +43,7 @@ use crate::stage::extract::Flow;
 
 /// The version of the rules by which values are extracted: the release that last changed one. Columns stay valid across
 /// upgrades until it changes. A test compares it with a digest of the values.
-pub const RULES_VERSION: &str = "0.7.0";
+pub const RULES_VERSION: &str = "0.8.0";
 
 /// The number of lines by which [`is_structured`] judges a block.
 const SAMPLE_LINES: usize = 16;
