@@ -12,5 +12,7 @@ mod full_log;
 mod imperfect_input;
 /// Inspecting and repairing a stopped node.
 mod offline_repair;
+/// Files as people type them.
+mod typed_files;
 /// The status and control of background workers.
 pub mod workers;

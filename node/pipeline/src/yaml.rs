@@ -6,7 +6,7 @@
 pub mod load;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -42,6 +42,10 @@ pub struct Remarks {
     problems: RefCell<Vec<Problem>>,
     /// The files that the settings name, which a sandbox must not hide.
     files: RefCell<Vec<PathBuf>>,
+    /// The keys that any section has asked for, each with the title of the first one.
+    known: RefCell<BTreeMap<&'static str, String>>,
+    /// The keys that their own section has not asked for, each with its line and the title of that section.
+    unknown: RefCell<Vec<(usize, String, String)>>,
 }
 
 impl Remarks {
@@ -52,6 +56,20 @@ impl Remarks {
 
     pub(crate) fn add_file(&self, path: impl Into<PathBuf>) {
         self.files.borrow_mut().push(path.into());
+    }
+
+    /// Fails if a section has ignored a key that another one knows, which usually means wrong indentation.
+    fn check_places(&self) -> Result<(), Problem> {
+        let known = self.known.borrow();
+
+        for (line, name, title) in self.unknown.borrow().iter() {
+            let place = known.get(name.as_str()).map(String::as_str).or(name.starts_with("__path").then_some("labels"));
+            if let Some(place) = place.filter(|place| place != title) {
+                let message = format!("`{name}` is a setting of `{place}`, not of `{title}`; check its indentation");
+                return Err(Problem::new(*line, message));
+            }
+        }
+        Ok(())
     }
 
     pub fn take_files(&self) -> Vec<PathBuf> {
@@ -90,13 +108,13 @@ pub enum Content {
     Map(Vec<(usize, String, Node)>),
 }
 
-/// Parses the first document of a text. An empty text is null.
+/// Parses a text with one document. An empty text is null.
 ///
 /// # Errors
 /// The text is not valid YAML, has a duplicate key, or is too large or too deeply nested.
 pub fn read(text: &str) -> Result<Node, Problem> {
     let mut bytes = 0;
-    let mut documents = load(text, 1, &mut |size: Size| {
+    let documents = load(text, &mut |size: Size| {
         bytes += size.bytes;
         if bytes > TREE_BYTES_MAX {
             return Err(format!(
@@ -108,10 +126,23 @@ pub fn read(text: &str) -> Result<Node, Problem> {
         Ok(())
     })?;
 
-    let mut document = documents.pop().unwrap_or(Node::new(1, Content::Null));
+    let mut document = only_document(documents)?;
     drop_empty_merges(&mut document);
 
     Ok(document)
+}
+
+/// The one document that is not empty.
+///
+/// # Errors
+/// There are several, of which all but the first would be ignored.
+pub fn only_document(mut documents: Vec<Node>) -> Result<Node, Problem> {
+    documents.retain(|document| document.content != Content::Null);
+
+    match documents.get(1) {
+        Some(second) => Err(Problem::new(second.line, "a second YAML document begins here; remove the `---` before it, and merge both")),
+        None => Ok(documents.pop().unwrap_or(Node::new(1, Content::Null))),
+    }
 }
 
 /// Removes the merge keys that had no map to merge, for example because a variable expanded to nothing.
@@ -167,6 +198,10 @@ impl Node {
         pairs.iter().map(|(_, name, value)| Ok((name.clone(), text(value)?))).collect()
     }
 }
+
+/// Promtail has these keys in every kind of service discovery, even where the agent needs none.
+const HTTP_CLIENT_KEYS: &str = "authorization basic_auth bearer_token bearer_token_file enable_http2 follow_redirects no_proxy \
+                                oauth2 port proxy_connect_header proxy_from_environment proxy_url tls_config";
 
 /// How unknown keys in a section are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -314,7 +349,7 @@ impl<'y> Section<'y> {
     /// Finishes the section, and reports the keys that were never read as unknown.
     ///
     /// # Errors
-    /// With `Unknown::Matters`, an unknown key resembles a known key that is missing.
+    /// An unknown key belongs into another section or, with `Unknown::Matters`, resembles a known key that is missing.
     pub fn end(self, unknown: Unknown) -> Read<()> {
         let asked = self.asked.into_inner();
         let names: BTreeSet<&str> = self.pairs.iter().map(|(_, name, _)| name.as_str()).collect();
@@ -322,6 +357,11 @@ impl<'y> Section<'y> {
         for (line, name, _) in self.pairs.iter().filter(|(_, name, _)| !asked.contains(&name.as_str())) {
             let near = asked.iter().find(|known| are_near(name, known) && !is_there(known));
             let title = &self.title;
+            let is_promtails = title.ends_with("sd_configs") && HTTP_CLIENT_KEYS.split(' ').any(|key| key == name);
+            if unknown != Unknown::IsFine && !is_promtails {
+                self.remarks.unknown.borrow_mut().push((*line, name.clone(), title.clone()));
+            }
+
             match (unknown, near) {
                 (Unknown::IsFine, _) => {}
                 (Unknown::Matters, Some(near)) => {
@@ -338,7 +378,11 @@ impl<'y> Section<'y> {
                 _ => self.remarks.add(*line, format!("ignoring unknown setting `{name}` in `{title}`")),
             }
         }
-        Ok(())
+
+        for name in asked {
+            self.remarks.known.borrow_mut().entry(name).or_insert_with(|| self.title.clone());
+        }
+        self.remarks.check_places()
     }
 }
 
@@ -450,6 +494,41 @@ mod tests {
         assert_eq!(remarks.iter().map(|remark| remark.line).collect::<Vec<_>>(), [1, 2]);
         assert!(!section_of("static_config: 1", ask).0);
         assert!(section_of("static_config: 1\nstatic_configs: 2", ask).0);
+    }
+
+    #[test]
+    fn a_known_key_in_the_wrong_section_is_an_error() {
+        let problem = |text: &str| {
+            let (document, remarks) = (read(text).unwrap(), Remarks::default());
+            let job = Section::new("job", &document, &remarks).unwrap();
+            let inner = job.section("static_configs").unwrap();
+            job.get("pipeline_stages");
+            inner.get("labels");
+
+            inner.end(Unknown::IsRemarked).and_then(|()| job.end(Unknown::Matters)).err().map(|problem| problem.line)
+        };
+
+        assert_eq!(problem("static_configs:\n  labels: {}\n  pipeline_stages: []"), Some(3));
+        assert_eq!(problem("static_configs: {}\nlabels: {}"), Some(2));
+        assert_eq!(problem("static_configs:\n  __path__: /a"), Some(2));
+        assert_eq!(problem("static_configs:\n  labels: {}\n  other: 1\npipeline_stages: []"), None);
+    }
+
+    #[test]
+    fn a_second_document_and_typographic_quotes_are_errors() {
+        for (text, line, cause) in [
+            ("a: 1\n---\nb: 2", 3, "second YAML document"),
+            ("a:\n  fields: [“password”]", 2, "typographic quotes"),
+            ("‘a’: 1", 1, "typographic quotes"),
+            ("a: „b“", 1, "typographic quotes"),
+        ] {
+            let problem = read(text).unwrap_err();
+            assert!(problem.line == line && problem.to_string().contains(cause), "{text}: {problem}");
+        }
+
+        for text in ["---\na: 1\n---\n# end\n", "a: '“b”'", "a: “Disk” is full, isn’t it"] {
+            read(text).unwrap();
+        }
     }
 
     #[test]

@@ -34,12 +34,12 @@ impl DropIns {
 
         for entry in entries {
             let name = entry.with_context(failed)?.file_name();
-            match name.to_string_lossy() {
+            match name.to_string_lossy().to_lowercase() {
                 text if text.starts_with('.') => {}
                 text if text.ends_with(".yml") || text.ends_with(".yaml") => {
                     found.files.push(directory.join(&name))
                 }
-                text if is_expected(&text.to_lowercase()) => {}
+                text if is_expected(&text) => {}
                 _ => found.skipped.push(directory.join(&name)),
             }
         }

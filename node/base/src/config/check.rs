@@ -69,6 +69,16 @@ pub fn faults(file: &str, variables: &[(String, String)], flags: &[(String, Stri
     faults
 }
 
+/// Why `disk.size_max` cannot be meant, if it cannot. Tests and the simulator may still use such a limit.
+pub fn size_limit_fault(config: &Config) -> Option<String> {
+    const DAY_BYTES_MIN: u64 = 64_000;
+    let size = config.disk.size_max;
+
+    (1..DAY_BYTES_MIN).contains(&size.0).then(|| {
+        format!("`{size}` cannot hold a day of logs, so all days would be evicted; give a unit, as in `500GB`")
+    })
+}
+
 /// The line of a key of the file, such as `http.users`.
 pub fn line_of(file: &str, key: &str) -> Option<usize> {
     lines(file).get(&key.split('.').map(str::to_owned).collect::<Vec<_>>()).copied()

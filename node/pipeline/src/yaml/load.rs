@@ -49,13 +49,12 @@ impl Size {
     }
 }
 
-/// Parses up to `documents_max` documents. `reserve` is called before each allocation, and rejects it with a message.
+/// Parses all documents. `reserve` is called before each allocation, and rejects it with a message.
 ///
 /// # Errors
 /// The text is not valid YAML, has a duplicate key, or is too large or too deeply nested.
 pub fn load(
     text: &str,
-    documents_max: usize,
     reserve: &mut dyn FnMut(Size) -> Result<(), String>,
 ) -> Result<Vec<Node>, Problem> {
     // As in Go's library, an alias may refer to an earlier document. The parser resolves only those within a document.
@@ -67,8 +66,7 @@ pub fn load(
     let mut loader = Loader { parser, anchor_ids: BTreeMap::new(), anchors: BTreeMap::new(), reserve };
 
     let mut documents = Vec::new();
-    while documents.len() < documents_max {
-        let Some(root) = loader.next_node(0)? else { break };
+    while let Some(root) = loader.next_node(0)? {
         documents.push(root);
 
         // This reads the end of the document, or reports what is in its place.
@@ -76,6 +74,13 @@ pub fn load(
     }
 
     Ok(documents)
+}
+
+/// Whether a word processor has replaced the quotes around a name, which makes them a part of it.
+fn has_typographic_quotes(value: &str) -> bool {
+    const QUOTES: [char; 8] = ['“', '”', '„', '‘', '’', '‚', '«', '»'];
+
+    value.strip_prefix(QUOTES).is_some_and(|rest| rest.ends_with(QUOTES) && !rest.contains(' '))
 }
 
 struct Loader<'a> {
@@ -97,6 +102,10 @@ impl Loader<'_> {
             let (node, anchor_id) = match event {
                 Event::Scalar { value, style, anchor_id, .. } => {
                     self.charge(Size::scalar(&value), depth, line)?;
+                    if style.is_plain() && has_typographic_quotes(&value) {
+                        let message = format!("`{value}` has typographic quotes; use straight ones (\" or '), or none");
+                        return Err(Problem::new(line, message));
+                    }
                     (scalar(line, &value, !style.is_plain()), anchor_id)
                 }
                 Event::SequenceStart { anchor_id, .. } => (self.list(depth, line)?, anchor_id),

@@ -197,7 +197,7 @@ fn name_of(path: &Path) -> String {
 
 fn is_rule_file(path: &Path) -> bool {
     let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-    EXTENSIONS.contains(&ending) && !name_of(path).starts_with('.')
+    EXTENSIONS.iter().any(|known| known.eq_ignore_ascii_case(ending)) && !name_of(path).starts_with('.')
 }
 
 fn add(found: &mut DirectoryScan, tenant: &str, path: &Path) {
@@ -207,7 +207,7 @@ fn add(found: &mut DirectoryScan, tenant: &str, path: &Path) {
     }
     if !is_rule_file(path) {
         let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-        if SIMILAR_EXTENSIONS.contains(&ending) && !name_of(path).starts_with('.') {
+        if SIMILAR_EXTENSIONS.iter().any(|similar| similar.eq_ignore_ascii_case(ending)) && !name_of(path).starts_with('.') {
             let why = "is not read: rule files end in `.yml`, `.yaml` or `.rules`";
             found.complaints.insert(format!("`{}` {why}", path.display()));
         }

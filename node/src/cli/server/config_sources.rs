@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
+use grapevine_base::config::check;
 use grapevine_base::config::{Config, FILE_BYTES_MAX, paths, variable_of};
 use toml::{Table, Value};
 
@@ -66,9 +67,13 @@ impl ConfigArgs {
     /// As [`ConfigArgs::load`].
     pub(crate) fn load_with(&self, more: Vec<(&'static str, Option<String>)>) -> Result<Config> {
         let Sources { file, variables, flags } = self.sources(more)?;
-        Config::load(&file, variables, flags).map_err(|error| {
-            ExitError { exit: Exit::Usage, message: format!("invalid configuration: {error}") }.into()
-        })
+        let invalid = |why: String| ExitError { exit: Exit::Usage, message: format!("invalid configuration: {why}") };
+
+        let config = Config::load(&file, variables, flags).map_err(|error| invalid(error.to_string()))?;
+        match check::size_limit_fault(&config) {
+            Some(fault) => Err(invalid(format!("`disk.size_max`: {fault}")).into()),
+            None => Ok(config),
+        }
     }
 
     /// The unparsed sources of the configuration.

@@ -100,7 +100,7 @@ fn default_range() -> String {
 
 /// Validates a definition, and returns it as compact JSON in which all defaults are filled in.
 pub(crate) fn normalize(json: &[u8]) -> Result<String> {
-    let definition: Definition = serde_json::from_slice(json)?;
+    let definition: Definition = serde_json::from_str(&grapevine_base::tls::text::decode(json)?)?;
     let Definition { refresh_seconds, filters, panels, .. } = &definition;
     ensure!(
         *refresh_seconds == 0 || REFRESH_SECONDS.contains(refresh_seconds),

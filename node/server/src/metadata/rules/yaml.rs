@@ -34,22 +34,16 @@ pub(crate) fn parser_bytes(text: &str) -> usize {
     3 * text.len()
 }
 
-/// Parses the first document of a text. An empty text is null.
+/// Parses a text with one document. An empty text is null.
 pub(super) fn read(text: &str) -> Result<Node, Problem> {
-    let mut documents = read_some(text, 1, &mut Allowance::for_file(text))?;
-
-    Ok(documents.pop().unwrap_or(Node::new(1, Content::Null)))
+    grapevine_pipeline::yaml::only_document(read_all(text, &mut Allowance::for_file(text))?)
 }
 
 /// Parses all documents of a text, which may share its allowance with others.
 pub(super) fn read_all(text: &str, allowance: &mut Allowance) -> Result<Vec<Node>, Problem> {
-    read_some(text, usize::MAX, allowance)
-}
-
-fn read_some(text: &str, documents_max: usize, allowance: &mut Allowance) -> Result<Vec<Node>, Problem> {
     let mut nodes = 0;
 
-    load(text, documents_max, &mut |size: Size| {
+    load(text, &mut |size: Size| {
         nodes += size.nodes;
         if nodes <= NODES_MAX && allowance.spend(size.bytes) {
             return Ok(());

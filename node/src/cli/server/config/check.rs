@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use grapevine_access::Access;
 use grapevine_access::oidc::Oidc;
-use grapevine_base::config::check::{Fault, faults, line_of};
+use grapevine_base::config::check::{Fault, faults, line_of, size_limit_fault};
 use grapevine_base::config::limits::retention::Retention;
 use grapevine_base::config::sections::server::listen_address;
 use grapevine_base::config::{Config, paths};
@@ -73,6 +73,7 @@ fn unusable(config: &Config, file: &str) -> Vec<Fault> {
             |error: anyhow::Error| Fault { line: line_of(file, key), text: format!("`{key}`: {error:#}") };
         faults.extend(result.err().map(fault));
     };
+    check("disk.size_max", size_limit_fault(config).map(anyhow::Error::msg).map_or(Ok(()), Err));
     let http = &config.http;
     for (key, listen) in
         [("http_listen", &config.server.http_listen), ("grpc.listen_address", &config.grpc.listen_address)]
