@@ -3,11 +3,12 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use tempfile::TempDir;
 
 use crate::harness::cluster::printed;
-use crate::harness::node::Serve;
+use crate::harness::node::{GRAPEVINE, Node, Serve};
 use crate::harness::push::{Form, Push};
 use crate::harness::until;
 
@@ -29,11 +30,12 @@ fn logs_and_backups_are_private_and_doctor_reports_those_that_are_not() {
     set_mode(dir.path(), 0o755);
     set_mode(&backup, 0o777);
 
-    let serve = Serve::on(&data);
+    let serve = Serve::on(&data).listing("backup");
     let node = serve.start();
     node.push(Form::Json, &[Push::new([("app", "payroll")], [(node.now_ns(), "a salary".to_owned())])]);
     node.flush();
-    printed(&node.run(&["backup", "--data-dir", data.to_str().unwrap(), backup.to_str().unwrap()]));
+    let mut command = Command::new(GRAPEVINE);
+    printed(&command.args(["backup", "--data-dir"]).args([&data, &backup]).output().unwrap());
 
     let mode = |path: &Path| path.metadata().map_or(0, |found| found.mode() & 0o777);
     assert_eq!([mode(&data), mode(&backup)], [0o700, 0o777]);
@@ -42,7 +44,7 @@ fn logs_and_backups_are_private_and_doctor_reports_those_that_are_not() {
         assert!(path == backup || mode(&path) & 0o077 == 0, "{path:?}");
     }
 
-    let is_reported = |node: &crate::harness::node::Node| {
+    let is_reported = |node: &Node| {
         String::from_utf8_lossy(&node.run(&["doctor"]).stdout).contains("every account on this host can read")
     };
     assert!(!is_reported(&node));

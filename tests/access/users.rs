@@ -214,14 +214,15 @@ async fn a_tail_ends_when_its_user_loses_access_and_the_tails_of_others_go_on() 
 
     let mut tails = Vec::new();
     for authorization in ["Basic YWRhOnB3", &removed, &narrowed, &kept] {
-        let url = format!("{}/loki/api/v1/tail?query=%7Bapp%3D%22a%22%7D", node.URL.replacen("http", "ws", 1));
+        let url = format!("{}/loki/api/v1/tail?query=%7Bapp%3D%22a%22%7D", node.url().replacen("http", "ws", 1));
         let mut request = url.into_client_request().unwrap();
         request.headers_mut().insert("Authorization", authorization.parse().unwrap());
         tails.push(connect_async(request).await.unwrap().0);
     }
     let mut untouched = tails.pop().unwrap();
 
-    setup.user(&["PASSWD", "ada"], "new\n");
+    setup.user(&["remove", "ada"], "");
+    setup.user(&["add", "ada"], "new\n");
     setup.user(&["remove", "removed"], "");
     let users = fs::read_to_string(&setup.users).unwrap();
     fs::write(&setup.users, users.replace("[users.narrowed]", "[users.narrowed]\nselectors = ['{app=\"b\"}']")).unwrap();
@@ -240,9 +241,10 @@ async fn a_tail_ends_when_its_user_loses_access_and_the_tails_of_others_go_on() 
 #[test]
 fn the_log_of_a_node_has_no_credentials() {
     let dir = TempDir::new().unwrap();
-    let node = Serve::on(&dir.path().join("api_key=Tr0ub4dorXyz")).set("log.level", "debug").start();
+    let token = "ghp_0123456789abcdefghij";
+    let node = Serve::on(dir.path()).set("log.level", token).listing("invalid log level").start();
 
     node.terminate();
     let log = node.last_words();
-    assert!(log.contains("api_key=[masked]") && !log.contains("Tr0ub4dor"), "{log}");
+    assert!(log.contains("invalid log level `[masked]`") && !log.contains(token), "{log}");
 }

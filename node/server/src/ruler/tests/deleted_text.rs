@@ -176,7 +176,7 @@ async fn an_alert_whose_lines_have_expired_or_were_evicted_keeps_its_text() {
         let node = &site.bed.node;
         site.bed.set_clock(NOW + 5 * DAY);
         node.compactor.expire().await.unwrap();
-        node.compactor.EVICT.await.unwrap();
+        node.compactor.evict_if_full().await.unwrap();
         assert_eq!(site.bed.lines(r#"{app="a"}"#, NOW - DAY, NOW + DAY).await, [""; 0]);
         site.delete_secret(NOW + 5 * DAY).await;
 

@@ -2,6 +2,7 @@
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
+
 use anyhow::{Context, Result};
 use clap::Args;
 use grapevine_base::runtime::env::Env;
