@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use crate::run::{cache_dir, command, lock, present, run, tools_dir};
 
@@ -14,8 +14,6 @@ const PACKAGES: &[(&str, &str)] = &[
     ("zgrep", "gzip"),
     ("curl", "curl"),
     ("openssl", "openssl"),
-    ("node", "nodejs"),
-    ("npm", "npm"),
     ("ip", "iproute2"),
     ("nft", "nftables"),
     ("faketime", "faketime"),
@@ -45,28 +43,31 @@ const PACKAGES: &[(&str, &str)] = &[
 const PYTHON_CLIENTS: &[&str] = &[
     "aiosmtpd==1.4.6",
     "python-logging-loki==0.3.1",
-    "opentelemetry-sdk==1.45.2",
-    "opentelemetry-exporter-otlp-proto-http==1.45.2",
-    "opentelemetry-exporter-otlp-proto-grpc==1.45.2",
+    "opentelemetry-sdk==1.46.2",
+    "opentelemetry-instrumentation-logging==0.67b2",
+    "opentelemetry-exporter-otlp-proto-http==1.46.2",
+    "opentelemetry-exporter-otlp-proto-grpc==1.46.2",
     "elasticsearch==9.6.2",
     "pygelf==0.4.3",
 ];
+/// The oldest major version of Node.js that the tests and the build of `node/page` support.
+const NODE_VERSION: u32 = 26;
 /// Client libraries for Node.js, browser test tools, and the build tools and dependencies of `node/page`.
 const NODE_PACKAGES: &[&str] = &[
     "winston@3.19.0",
     "winston-loki@6.1.7",
     "splunk-logging@0.11.1",
-    "@opentelemetry/sdk-logs@0.222.0",
-    "@opentelemetry/exporter-logs-otlp-grpc@0.222.0",
-    "playwright-core@1.60.0",
-    "axe-core@4.14.1",
-    "oidc-provider@8.8.1",
+    "@opentelemetry/sdk-logs@3.2.0",
+    "@opentelemetry/exporter-logs-otlp-grpc@0.303.0",
+    "playwright-core@1.64.1", // Later ones need a newer Firefox than Debian's.
+    "axe-core@4.14.2",
+    "oidc-provider@9.17.0",
     "esbuild@0.28.2",
     "typescript@7.1.2",
-    "@biomejs/biome@2.6.12",
+    "@biomejs/biome@2.6.13",
     "preact@11.3.0",
     "uplot@1.6.32",
-    "marked@18.4.2",
+    "marked@18.4.6",
 ];
 /// A real Kubernetes API server, its database, and the clients for deployments, each with its package on conda-forge.
 /// Debian has none of them in a current version.
@@ -78,7 +79,7 @@ const KUBERNETES: [(&str, &str); 5] = [
     ("docker-compose", "docker-compose=5"),
 ];
 /// A real S3 server, small enough to build in CI.
-const S3_SERVER: (&str, &str) = ("s3s-fs", "0.14.1");
+const S3_SERVER: (&str, &str) = ("s3s-fs", "0.17.0");
 /// Checks the licences, bans and sources of `deny.toml`.
 const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.19.0");
 /// Runs each test in a process of its own, and reports its duration.
@@ -217,6 +218,12 @@ fn python_clients(tools: &Path) -> Result<()> {
 }
 
 fn node_packages(tools: &Path) -> Result<()> {
+    let is_current = format!("process.exit(parseInt(process.versions.node) < {NODE_VERSION} ? 1 : 0)");
+    ensure!(
+        command("node", &["--eval", &is_current]).status().is_ok_and(|status| status.success()),
+        "the tests need Node.js {NODE_VERSION} or later; install it from https://nodejs.org"
+    );
+
     let prefix = tools.join("node");
     let is_there = |package: &&str| {
         package.rsplit_once('@').is_some_and(|(name, _)| prefix.join("node_modules").join(name).is_dir())

@@ -264,6 +264,7 @@ mod tests {
     fn every_known_source_of_chance_follows_the_seed() {
         fn draw() -> (u64, u64, [u8; 32]) {
             let mut key = [0; 32];
+            #[expect(deprecated, reason = "ring is the one crypto library; see deny.toml")]
             let ring = rustls::crypto::ring::default_provider();
             ring.secure_random.fill(&mut key).unwrap();
             (RandomState::new().hash_one(1), rand::random(), key)

@@ -89,6 +89,8 @@ async function openSite(node) {
     const markdown = PAGE && topic && join(__dirname, `../../node/manual/${topic}.md`);
     if (markdown && existsSync(markdown)) return answer.end(readFileSync(markdown));
     const passed = http.request(options(question), (found) => {
+      // The browser has cancelled the request.
+      if (answer.destroyed) return found.destroy();
       answer.writeHead(found.statusCode, found.headers);
       pipeline(found, answer, () => undefined);
     });

@@ -173,7 +173,7 @@ fn the_first_ca_vouches_for_later_names_and_nodes_at_any_time() {
     printed(&second.repeat(&[]));
     assert_fails(&server.repeat(&["--name", "third.example.net"]), "ca-key.pem` is missing");
 
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = grapevine_base::tls::crypto().signature_verification_algorithms.all;
     for (node, name) in
         [(&server, "old.example.net"), (&server, "2001:db8::1"), (&second, "second.example.net")]
     {

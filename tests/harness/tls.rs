@@ -40,7 +40,7 @@ pub fn write_certificates(dir: &Path) {
 pub fn secure(socket: TcpStream, ca_file: &Path) -> TlsStream {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca_file).unwrap()).unwrap();
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(grapevine_base::tls::crypto());
     let config = builder
         .with_safe_default_protocol_versions()
         .unwrap()

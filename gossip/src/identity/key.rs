@@ -2,9 +2,8 @@
 
 use std::{fmt, str::FromStr};
 
-use rustls::crypto::ring;
-
 use super::IdentityError;
+use rustls::crypto::ring;
 
 /// The prefix of an encoded key: the product and the version of the encoding.
 const PREFIX: &str = "gv1-";
@@ -71,7 +70,7 @@ impl ClusterKey {
     /// The system's random number generator fails.
     pub fn generate() -> Result<Self, IdentityError> {
         let mut key = [0; 32];
-        ring::default_provider().secure_random.fill(&mut key).map_err(|_| IdentityError::Entropy)?;
+        super::tls::provider().secure_random.fill(&mut key).map_err(|_| IdentityError::Entropy)?;
         Ok(Self(key))
     }
 
@@ -172,7 +171,7 @@ impl FromStr for ClusterKey {
             return Err(InvalidToken::Damaged);
         }
         let mut key = [0; 32];
-        for (byte, pair) in key.iter_mut().zip(hex.chunks_exact(2)) {
+        for (byte, pair) in key.iter_mut().zip(hex.as_chunks::<2>().0) {
             *byte = digit(pair[0])? << 4 | digit(pair[1])?;
         }
         let key = Self(key);

@@ -28,7 +28,8 @@ use super::Identity;
 /// The supported protocol versions, newest first. ALPN selects the first one that both sides support.
 const PROTOCOLS: [&[u8]; 1] = [b"grapevine/1"];
 
-fn provider() -> Arc<CryptoProvider> {
+#[expect(deprecated, reason = "ring is the one crypto library; see deny.toml")]
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -120,8 +120,9 @@ fn encode_tokens(tokens: &[Token]) -> String {
 
 /// Decodes at most [`TOKENS_PER_MEMBER_MAX`] tokens, sorted and deduplicated. Invalid ones are skipped.
 fn decode_tokens(text: &str) -> Vec<Token> {
-    let digits = text.as_bytes().chunks_exact(TOKEN_DIGITS).take(TOKENS_PER_MEMBER_MAX);
-    let read = |digits| u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok().map(Token);
+    let digits = text.as_bytes().as_chunks().0.iter().take(TOKENS_PER_MEMBER_MAX);
+    let read =
+        |digits: &[u8; TOKEN_DIGITS]| u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok().map(Token);
     let mut tokens: Vec<Token> = digits.filter_map(read).collect();
     tokens.sort_unstable();
     tokens.dedup();

@@ -161,6 +161,7 @@ async fn intrude(address: SocketAddr, certificate: Option<(&str, &str)>, protoco
 
 fn careless(certificate: Option<(&str, &str)>, protocol: &[u8]) -> ClientConfig {
     use rustls::pki_types::pem::PemObject;
+    #[expect(deprecated, reason = "ring is the one crypto library; see deny.toml")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])

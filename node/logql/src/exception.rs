@@ -72,7 +72,7 @@ pub(crate) fn find(text: &[u8]) -> Option<&[u8]> {
             is_in_traceback = true;
         } else if is_in_traceback {
             is_in_traceback = line[0].is_ascii_whitespace();
-            found = Some(trimmed).filter(|_| !is_in_traceback && is_whole_type(trimmed)).or(found);
+            found = (!is_in_traceback && is_whole_type(trimmed)).then_some(trimmed).or(found);
         } else if let Some(cause) = line.strip_prefix(b"Caused by: ").or(trimmed.strip_prefix(b"---> ")) {
             candidate = Some(cause.trim_ascii());
         } else if is_frame(line) {

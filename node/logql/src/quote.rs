@@ -1,6 +1,9 @@
 //! Strings as Go writes them, which is how LogQL writes them: escapes read and put back.
 
 use std::fmt::Write as _;
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 /// Parses a quoted string, including its quotes: `"…"` and `'…'` with Go's escapes, or backticks without escapes.
 /// Returns `None` if it is invalid. The result is bytes, because `\xff` produces invalid UTF-8.
@@ -129,19 +132,12 @@ fn push_hex(out: &mut String, c: char) {
     };
 }
 
-/// Go prints letters, marks, numbers, punctuation, symbols and the ASCII space. What Unicode leaves unassigned
-/// is told apart by Rust's own `escape_debug`, which follows the same rule but for combining marks and spaces.
+/// Go prints letters, marks, numbers, punctuation, symbols and the ASCII space.
 pub(crate) fn is_printable(c: char) -> bool {
-    if c == ' ' || c.is_ascii_graphic() {
-        return true;
-    }
-    if c.is_ascii() || c.is_whitespace() || c.is_control() {
-        return false;
-    }
-    // A combining mark is escaped by `escape_debug` only where it starts a string.
-    let mut probe = String::from("a");
-    probe.push(c);
-    probe.escape_debug().count() == 2
+    static PRINTABLE: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"[\pL\pM\pN\pP\pS]").expect("the expression is valid"));
+
+    if c.is_ascii() { !c.is_ascii_control() } else { PRINTABLE.is_match(c.encode_utf8(&mut [0; 4])) }
 }
 
 #[cfg(test)]

@@ -136,7 +136,7 @@ mod tests {
     impl MemoryPool for Pool {
         fn acquire(&self, bytes: usize) -> Result<(), MemoryExhausted> {
             let add = |used: usize| Some(used + bytes).filter(|used| *used <= LIMIT);
-            let added = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add);
+            let added = self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, add);
             added.map(drop).map_err(|_| MemoryExhausted { limit: LIMIT })
         }
 

@@ -48,7 +48,7 @@ impl Stamps {
             if (0..=TOLERANCE).contains(&last.saturating_sub(now)) { last.saturating_add(1) } else { now }
         };
         let step = |last: i64| Some(next(last).saturating_add(count - 1));
-        let before = self.last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, step);
+        let before = self.last.try_update(Ordering::Relaxed, Ordering::Relaxed, step);
         next(before.unwrap_or(now))
     }
 }

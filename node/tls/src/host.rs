@@ -82,7 +82,8 @@ pub fn public_names(private: &[CertificateDer<'static>], chain: &[CertificateDer
 
 fn subject_names(certificate: &[u8]) -> Option<Vec<String>> {
     let certificate = Certificate::from_der(certificate).ok()?;
-    let (_, SubjectAltName(subjects)) = certificate.tbs_certificate.get::<SubjectAltName>().ok()??;
+    let (_, SubjectAltName(subjects)) =
+        certificate.tbs_certificate().get_extension::<SubjectAltName>().ok()??;
     let text = |subject: &GeneralName| match subject {
         GeneralName::DnsName(name) => Some(name.to_string()),
         GeneralName::IpAddress(ip) => {
@@ -99,7 +100,7 @@ fn subject_names(certificate: &[u8]) -> Option<Vec<String>> {
 
 /// The subject of a certificate in DER.
 pub fn subject(certificate: &[u8]) -> Option<String> {
-    Some(Certificate::from_der(certificate).ok()?.tbs_certificate.subject.to_string())
+    Some(Certificate::from_der(certificate).ok()?.tbs_certificate().subject().to_string())
 }
 
 #[cfg(test)]

@@ -7,9 +7,8 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ALL_VERSIONS, ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
-use x509_cert::der::asn1::BitString;
+use x509_cert::der::asn1::{Any, BitString, ObjectIdentifier};
 use x509_cert::der::{Decode, Encode};
-use x509_cert::{Certificate, Version};
 
 use super::{advice, trust};
 
@@ -56,11 +55,14 @@ impl Server {
         };
         let mut certificate = signed.unwrap().der().clone();
         if kind == Kind::Version1 {
-            let mut parsed = Certificate::from_der(&certificate).unwrap();
-            (parsed.tbs_certificate.version, parsed.tbs_certificate.extensions) = (Version::V1, None);
-            let signature = ca_key.sign(&parsed.tbs_certificate.to_der().unwrap()).unwrap();
-            parsed.signature = BitString::from_bytes(&signature).unwrap();
-            certificate = parsed.to_der().unwrap().into();
+            // The first field is the version, and the last one has the extensions.
+            let mut parts = Vec::<Any>::from_der(&certificate).unwrap();
+            let fields: Vec<Any> = parts[0].decode_as().unwrap();
+            parts[0] = Any::encode_from(&fields[1..fields.len() - 1].to_vec()).unwrap();
+
+            let signature = ca_key.sign(&parts[0].to_der().unwrap()).unwrap();
+            parts[2] = Any::encode_from(&BitString::from_bytes(&signature).unwrap()).unwrap();
+            certificate = parts.to_der().unwrap().into();
         }
         let ca = ca.self_signed(&ca_key).unwrap();
         Server { kind, ca_pem: ca.pem(), ca: ca.der().clone(), certificate, key }
@@ -77,7 +79,10 @@ impl Server {
         for version in ALL_VERSIONS {
             let key = any_supported_type(&PrivateKeyDer::Pkcs8(self.key.serialize_der().into())).unwrap();
             let resolver = SingleCertAndKey::from(CertifiedKey::new(vec![self.certificate.clone()], key));
-            let server = ServerConfig::builder_with_protocol_versions(&[*version]).with_no_client_auth();
+            let server = ServerConfig::builder_with_provider(crate::crypto())
+                .with_protocol_versions(&[*version])
+                .unwrap()
+                .with_no_client_auth();
             let server =
                 ServerConnection::new(Arc::new(server.with_cert_resolver(Arc::new(resolver)))).unwrap();
             let client = ClientConnection::new(client.clone(), host.try_into().unwrap()).unwrap();
@@ -156,11 +161,14 @@ fn a_client_follows_its_ca_file_and_ignores_an_empty_one() {
 #[test]
 fn an_unsupported_algorithm_is_named_and_does_not_affect_a_pinned_certificate() {
     let mut server = Server::new(Kind::Issued, CURRENT);
-    let mut parsed = Certificate::from_der(&server.certificate).unwrap();
-    let ecdsa_with_sha512 = "1.2.840.10045.4.3.4";
-    parsed.signature_algorithm.oid = ecdsa_with_sha512.parse().unwrap();
-    parsed.tbs_certificate.signature = parsed.signature_algorithm.clone();
-    server.certificate = parsed.to_der().unwrap().into();
+    let ecdsa_with_sha512 =
+        Any::encode_from(&vec![ObjectIdentifier::new_unwrap("1.2.840.10045.4.3.4")]).unwrap();
+    let mut parts = Vec::<Any>::from_der(&server.certificate).unwrap();
+    let mut fields: Vec<Any> = parts[0].decode_as().unwrap();
+    (fields[2], parts[1]) = (ecdsa_with_sha512.clone(), ecdsa_with_sha512);
+    parts[0] = Any::encode_from(&fields).unwrap();
+    server.certificate = parts.to_der().unwrap().into();
+
     server.check(&server.ca, HOST, "(UnsupportedCaSignature)); the CA signs with an unsupported algorithm");
     server.check(&server.certificate, HOST, "connected");
     let alert = rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure);

@@ -134,7 +134,7 @@ pub fn identity(certificate: &str, key: &str) -> Result<CertifiedKey> {
     let key = pem::parse_private_key(key)
         .or_else(|_| pem::parse_private_key(certificate))
         .context("invalid private key")?;
-    Ok(CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?)
+    Ok(CertifiedKey::from_der(chain, key, &super::crypto())?)
 }
 
 fn system_roots() -> RootCertStore {
@@ -170,8 +170,9 @@ pub(super) fn without_resumption(verifier: Verifier) -> ClientConfig {
 }
 
 fn with_verifier(verifier: impl ServerCertVerifier + 'static) -> ClientConfig {
-    super::install_crypto();
-    ClientConfig::builder()
+    ClientConfig::builder_with_provider(super::crypto())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth()

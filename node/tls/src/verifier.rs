@@ -65,7 +65,7 @@ impl Verifier {
         file: Option<PathBuf>,
     ) -> Self {
         let anchors = Mutex::new(Arc::new(Anchors::new(public.clone(), pinned)));
-        let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = super::crypto().signature_verification_algorithms;
         Verifier { public, host: None, file, anchors, algorithms }
     }
 
@@ -137,7 +137,7 @@ impl Verifier {
         if !self.anchors().pinned.contains(certificate) || ParsedCertificate::try_from(certificate).is_ok() {
             return None;
         }
-        Some(parse(certificate)?.subject_public_key_info.to_der().ok()?.into())
+        Some(parse(certificate)?.subject_public_key_info().to_der().ok()?.into())
     }
 }
 
@@ -155,7 +155,7 @@ fn with_changes(
 }
 
 fn parse(certificate: &[u8]) -> Option<TbsCertificate> {
-    Some(Certificate::from_der(certificate).ok()?.tbs_certificate)
+    Some(Certificate::from_der(certificate).ok()?.tbs_certificate().clone())
 }
 
 fn shorten(error: Error) -> Error {
@@ -169,7 +169,7 @@ fn shorten(error: Error) -> Error {
 }
 
 fn check_dates(fields: &TbsCertificate, time: UnixTime) -> Result<(), CertificateError> {
-    let [not_before, not_after] = [fields.validity.not_before, fields.validity.not_after]
+    let [not_before, not_after] = [fields.validity().not_before, fields.validity().not_after]
         .map(|date| UnixTime::since_unix_epoch(date.to_unix_duration()));
     if time < not_before {
         return Err(CertificateError::NotValidYetContext { time, not_before });
@@ -203,8 +203,11 @@ impl ServerCertVerifier for Verifier {
         let Err(error) = strict else { return Ok(self.accept(&anchors, (certificate, intermediates), now)) };
         let Some(fields) = parse(certificate) else { return Err(error) };
         check_dates(&fields, now)?;
-        let has_names =
-            fields.extensions.iter().flatten().any(|extension| extension.extn_id == SubjectAltName::OID);
+        let has_names = fields
+            .extensions()
+            .into_iter()
+            .flatten()
+            .any(|extension| extension.extn_id == SubjectAltName::OID);
         if !anchors.pinned.contains(certificate) {
             let unnamed = CertificateError::Other(OtherError(Arc::new(NoSubjectAltName)));
             return Err(if has_names { shorten(error) } else { unnamed.into() });

@@ -22,7 +22,7 @@ pub fn compile_once(scope: TokenStream, item: TokenStream) -> TokenStream {
 }
 
 /// Generates three functions: the original signature, the function that boxes the future, and the original body.
-fn expand(ItemFn { attrs, vis, sig, block }: ItemFn, is_associated: bool) -> syn::Result<TokenStream> {
+fn expand(ItemFn { attrs, vis, sig, block, .. }: ItemFn, is_associated: bool) -> syn::Result<TokenStream> {
     if sig.asyncness.is_none() || !sig.generics.params.is_empty() {
         return Err(syn::Error::new_spanned(sig, "expected an `async fn` without generic parameters"));
     }
@@ -51,9 +51,7 @@ fn expand(ItemFn { attrs, vis, sig, block }: ItemFn, is_associated: bool) -> syn
 fn forwarded_name(parameter: &mut FnArg) -> syn::Result<Ident> {
     match parameter {
         FnArg::Receiver(receiver) => {
-            if receiver.reference.is_none() {
-                receiver.mutability = None;
-            }
+            receiver.mutability = None;
             Ok(receiver.self_token.into())
         }
         FnArg::Typed(typed) => match &mut *typed.pat {
@@ -87,7 +85,7 @@ struct NameElidedLifetimes;
 
 impl VisitMut for NameElidedLifetimes {
     fn visit_receiver_mut(&mut self, receiver: &mut syn::Receiver) {
-        if let Some((_, lifetime)) = &mut receiver.reference {
+        if let syn::ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
             lifetime.get_or_insert_with(|| parse_quote!('_));
         }
         visit_mut::visit_receiver_mut(self, receiver);

@@ -152,6 +152,7 @@ struct Question {
 pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
     let options = read(arguments)?;
     // This fails only if a provider is already installed, which is fine.
+    #[expect(deprecated, reason = "ring is the one crypto library; see deny.toml")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     if options.binary.is_none() {
         run(&mut command("cargo", &["build", "--release", "--locked", "--package", "grapevine"]))?;

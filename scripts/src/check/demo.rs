@@ -44,8 +44,10 @@ mod tests {
         cargo.arg("--offline").env("CARGO_TARGET_DIR", dir.path()).env("RUSTC_WRAPPER", wrapper);
         output(&mut cargo).unwrap();
 
-        let units = fs::read_dir(dir.path().join("quick/.fingerprint")).unwrap();
-        units.map(|unit| unit.unwrap().file_name().into_string().unwrap()).collect()
+        let build = dir.path().join("quick/build");
+        let packages = fs::read_dir(&build).unwrap().map(|package| package.unwrap().path());
+        let units = packages.flat_map(|package| fs::read_dir(package).unwrap());
+        units.map(|unit| unit.unwrap().path().strip_prefix(&build).unwrap().display().to_string()).collect()
     }
 
     #[test]
@@ -53,7 +55,7 @@ mod tests {
         let demo = units(&BUILD);
         let tests = units(&[&["test", "--tests"][..], &Build::Quick.arguments()].concat());
 
-        assert!(demo.iter().any(|unit| unit.starts_with("grapevine-server-")));
+        assert!(demo.iter().any(|unit| unit.starts_with("grapevine-server/")));
         assert_eq!(Vec::from_iter(demo.difference(&tests)), Vec::<&String>::new());
     }
 }

@@ -32,6 +32,7 @@ use crate::run::{command, run};
 pub(crate) fn soak(arguments: &[&str]) -> Result<()> {
     let options = Options::parse(arguments)?;
     // Fails only if a provider is installed already.
+    #[expect(deprecated, reason = "ring is the one crypto library; see deny.toml")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     if options.builds_binary {
         run(&mut command("cargo", &["build", "--release", "--locked", "--package", "grapevine"]))?;

@@ -317,17 +317,21 @@ where
     Ok(file)
 }
 
-/// `open(2)`. It is variadic in C, but both supported ABIs pass the mode like an ordinary third argument.
+/// `open(2)`.
 ///
 /// # Safety
-/// `path` must be a C string.
+/// `path` must be a C string, and a mode must follow the flags if they can create a file.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn open(path: *const c_char, flags: c_int, mode: mode_t) -> c_int {
+unsafe extern "C" fn open(path: *const c_char, flags: c_int, mut rest: ...) -> c_int {
+    let may_create = flags & libc::O_CREAT != 0 || flags & libc::O_TMPFILE == libc::O_TMPFILE;
+    // SAFETY: the caller has passed a mode with these flags.
+    let mode: mode_t = if may_create { unsafe { rest.next_arg() } } else { 0 };
+
     // SAFETY: the caller upholds this function's safety requirements.
     answer(open_path(unsafe { path_of(path) }, flags, mode))
 }
 
-/// `open64(2)`.
+/// `open64(2)`. It is variadic in C, but both supported ABIs pass the mode like an ordinary third argument.
 ///
 /// # Safety
 /// `path` must be a C string.

@@ -56,6 +56,7 @@ fn build(
     http: ClientOptions,
 ) -> Result<Arc<AmazonS3>, Failure> {
     // This fails only if a provider is already installed, which is fine.
+    #[expect(deprecated, reason = "ring is the one crypto library; see deny.toml")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let endpoint = endpoint(options)?;
     // An `http://` endpoint explicitly opts out of TLS.

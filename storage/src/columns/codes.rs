@@ -115,7 +115,7 @@ impl PackedCodes {
             Some((Some(usual), marks)) => {
                 let mut codes = vec![self.highest.min(*usual); marks.len() * 8];
                 let mut index: usize = 0;
-                for (rows, mut mark) in codes.chunks_exact_mut(8).zip(marks.iter().copied()) {
+                for (rows, mut mark) in codes.as_chunks_mut::<8>().0.iter_mut().zip(marks.iter().copied()) {
                     while mark != 0 {
                         rows[mark.trailing_zeros() as usize] = plain(index);
                         index += 1;

@@ -22,7 +22,7 @@ pub struct Source<'a> {
 
 /// One mark for each WAL that entries came from. There is more than one only after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Coverage(SmallVec<[(WalId, Mark); 1]>);
+pub struct Coverage(SmallVec<(WalId, Mark), 1>);
 
 impl Coverage {
     /// Advances the mark of a WAL. A mark never moves back.
@@ -48,7 +48,7 @@ impl Coverage {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Origin {
     coverage: Coverage,
-    segments: SmallVec<[SegmentRef; 1]>,
+    segments: SmallVec<SegmentRef, 1>,
     /// When the oldest entry arrived, on the caller's monotonic clock.
     since: Option<Duration>,
     /// The pushes that the entries came from, in order of arrival. The first and last may also have entries in other

@@ -71,7 +71,7 @@ pub fn expiring<C: AsRef<[u8]>>(chain: &[C], pinned: &[C], now: i64) -> Vec<Expi
 
         // The rest of a chain can be a cross-signature that only old clients use.
         if (trusted.is_some() || depth == 0) && is_due(next, now) {
-            found.push(Expiring { authority: Some(next.subject.to_string()), ends: end(next) });
+            found.push(Expiring { authority: Some(next.subject().to_string()), ends: end(next) });
         }
         if trusted.is_some() {
             break;
@@ -82,19 +82,19 @@ pub fn expiring<C: AsRef<[u8]>>(chain: &[C], pinned: &[C], now: i64) -> Vec<Expi
 }
 
 fn parse(der: &impl AsRef<[u8]>) -> Option<TbsCertificate> {
-    Some(Certificate::from_der(der.as_ref()).ok()?.tbs_certificate)
+    Some(Certificate::from_der(der.as_ref()).ok()?.tbs_certificate().clone())
 }
 
 /// The issuer that is valid for the longest time.
 fn issuer<'a>(certificate: &TbsCertificate, candidates: &'a [TbsCertificate]) -> Option<&'a TbsCertificate> {
     let issuers =
-        candidates.iter().filter(|one| one.subject == certificate.issuer && !is_self_signed(certificate));
+        candidates.iter().filter(|one| one.subject() == certificate.issuer() && !is_self_signed(certificate));
 
     issuers.max_by_key(|one| end(one))
 }
 
 fn is_due(certificate: &TbsCertificate, now: i64) -> bool {
-    let lifetime = end(certificate) - seconds(certificate.validity.not_before);
+    let lifetime = end(certificate) - seconds(certificate.validity().not_before);
     let notice = if is_self_signed(certificate) {
         NOTICE_MAX
     } else {
@@ -105,11 +105,11 @@ fn is_due(certificate: &TbsCertificate, now: i64) -> bool {
 }
 
 fn is_self_signed(certificate: &TbsCertificate) -> bool {
-    certificate.subject == certificate.issuer
+    certificate.subject() == certificate.issuer()
 }
 
 fn end(certificate: &TbsCertificate) -> i64 {
-    seconds(certificate.validity.not_after)
+    seconds(certificate.validity().not_after)
 }
 
 fn seconds(time: Time) -> i64 {

@@ -154,7 +154,7 @@ impl Deletes {
             if is_alone {
                 let _ = ARRIVAL.write_blocking(&env.data_dir, &None);
             }
-            Some(arrival).filter(|_| !is_alone)
+            (!is_alone).then_some(arrival)
         };
 
         if let Some(arrival) = self.env.exec.run(Lane::Disk, load).await {

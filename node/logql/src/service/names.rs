@@ -91,7 +91,7 @@ pub(super) fn of_container(container: &str) -> Option<&str> {
     let (service, last) = name.rsplit_once(['-', '_'])?;
     let service: &str = match service.strip_suffix("-run").or(service.strip_suffix("_run")) {
         Some(service) if is_id(last) => service,
-        _ => Some(service).filter(|_| is_number(last) && last.len() <= 3 && !last.starts_with('0'))?,
+        _ => (is_number(last) && last.len() <= 3 && !last.starts_with('0')).then_some(service)?,
     };
 
     service.contains(['-', '_']).then_some(service)

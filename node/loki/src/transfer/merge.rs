@@ -24,7 +24,7 @@ const OPEN_BYTES_MAX: usize = 160 << 20;
 /// The maximum number of entry hashes in each set of [`Deduplicator`].
 const HASHES_MAX: usize = 1 << 20;
 
-type Pairs<'a> = SmallVec<[(&'a str, &'a str); 16]>;
+type Pairs<'a> = SmallVec<(&'a str, &'a str), 16>;
 
 /// A position in a chunk, or in a run of the write-ahead log.
 #[derive(Debug)]
@@ -165,7 +165,7 @@ impl<'a> Merger<'a> {
             *position += 1;
             let (timestamp, line) = (entry.timestamp, block.line(entry));
             let named = block.metadata(entry).filter(|(name, _)| !name.is_empty());
-            let normalized: SmallVec<[_; 8]> =
+            let normalized: SmallVec<_, 8> =
                 named.map(|(name, value)| ((self.normalize)(name), value)).collect();
             // As on the node, the last value of a repeated name wins.
             let mut metadata: Pairs<'_> =

@@ -263,7 +263,7 @@ fn after_host<'t>(text: &'t str, message: &mut Message) -> &'t str {
     let (host, rest) = word(text);
     // Cisco ASA puts a colon after the host name.
     let asa = match host.strip_suffix(':') {
-        Some(host) => Some((host, rest)).filter(|_| rest.starts_with("%ASA-") || rest.starts_with("%FTD-")),
+        Some(host) => (rest.starts_with("%ASA-") || rest.starts_with("%FTD-")).then_some((host, rest)),
         None => rest.strip_prefix(": ").map(|rest| (host, rest)),
     };
     let (host, rest) = asa.unwrap_or((host, rest));

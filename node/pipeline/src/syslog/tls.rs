@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 use grapevine_tls::identity::Identity;
 use grapevine_tls::secret::Secret;
 use grapevine_tls::{install_crypto, pem};
+use rustls::RootCertStore;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
 /// Builds an acceptor that reads the files of the certificate and the key again for each connection. With `authorities`,
@@ -21,7 +21,7 @@ pub fn reloading_acceptor(
     authorities: Option<&str>,
 ) -> Result<TlsAcceptor> {
     install_crypto();
-    let builder = ServerConfig::builder();
+    let builder = grapevine_tls::server_builder();
     let builder = match authorities {
         None => builder.with_no_client_auth(),
         Some(authorities) => {
@@ -29,7 +29,10 @@ pub fn reloading_acceptor(
             for certificate in pem::parse_certificates(authorities).context("invalid CA certificate")? {
                 roots.add(certificate)?;
             }
-            builder.with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build()?)
+            builder.with_client_cert_verifier(
+                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), grapevine_tls::crypto())
+                    .build()?,
+            )
         }
     };
     let mut config = builder.with_cert_resolver(Identity::load(certificate, key)?);

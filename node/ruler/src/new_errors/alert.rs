@@ -205,7 +205,7 @@ fn with_labels(service: &str, hosts: &[String], now: i64) -> Alert {
 
 /// Stands for a message in a silence. It is the 32-bit FNV-1a hash, which the web UI computes too.
 fn id(service: &str, message: &str) -> String {
-    let bytes = service.bytes().chain([b'\n']).chain(message.bytes());
+    let bytes = service.bytes().chain(*b"\n").chain(message.bytes());
     let hash: u32 = bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
 
     format!("{hash:08x}")

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
-use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tempfile::NamedTempFile;
 use tokio::io::copy_bidirectional;
@@ -32,7 +31,7 @@ impl SelfSigned {
         let certificate = params.self_signed(&key).unwrap();
         std::fs::write(file.path(), certificate.pem()).unwrap();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let config = ServerConfig::builder()
+        let config = grapevine_base::tls::server_builder()
             .with_no_client_auth()
             .with_single_cert(vec![certificate.der().clone()], key);
         SelfSigned { acceptor: Arc::new(config.unwrap()).into(), file }

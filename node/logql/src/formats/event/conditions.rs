@@ -24,7 +24,7 @@ impl Event {
         let Some(found) = candidates.find_map(|(_, id)| self.test(context, *id)) else { return false };
 
         let message = context.formats.message(found.0);
-        self.named = Some(found.0).filter(|_| !message.is_fallback && !message.is_reduced);
+        self.named = (!message.is_fallback && !message.is_reduced).then_some(found.0);
         self.add_with_values(context, found);
         true
     }

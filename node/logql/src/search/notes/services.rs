@@ -44,8 +44,7 @@ fn excluded_name<'s>(term: &Term<'s>) -> Option<&'s str> {
 /// The `ssh` of `service:sshd`. The journal names a line after its unit, or after its program if that has ended meanwhile.
 fn unit_of_daemon<'s>(term: &Term<'s>) -> Option<&'s str> {
     let is_service: bool = term.prefix.is_some_and(|prefix| ["service", "unit"].contains(&prefix.name));
-    let name: &str =
-        Some(term.value.source).filter(|_| is_service && term.is_required() && term.is_equality())?;
+    let name: &str = (is_service && term.is_required() && term.is_equality()).then_some(term.value.source)?;
 
     name.strip_suffix('d').filter(|unit| is_name(unit))
 }

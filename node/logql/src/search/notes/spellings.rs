@@ -65,8 +65,8 @@ fn phrase(search: &str, terms: &Terms<'_>, index: usize) -> Option<(Reading, usi
 }
 
 fn reading(term: &Term<'_>) -> Option<Reading> {
-    let text = Some(term.value.source)
-        .filter(|_| !term.value.is_quoted && (term.prefix.is_none() || term.is_equality()))?;
+    let text = (!term.value.is_quoted && (term.prefix.is_none() || term.is_equality()))
+        .then_some(term.value.source)?;
     let is_word = |text: &&str| text.starts_with(char::is_alphanumeric);
     let reading = |term: String, reason: &'static str| Some(Reading { term, reason });
 

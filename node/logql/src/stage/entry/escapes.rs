@@ -31,8 +31,8 @@ fn escape(text: &[u8]) -> Option<(char, usize)> {
         b't' => Some(('\t', 2)),
         _ => {
             let unit =
-                |one: &[u8]| u16::from_str_radix(str::from_utf8(one.strip_prefix(b"\\u")?).ok()?, 16).ok();
-            let c = char::decode_utf16(text.chunks_exact(6).map_while(unit)).next()?.ok()?;
+                |one: &[u8; 6]| u16::from_str_radix(str::from_utf8(one.strip_prefix(b"\\u")?).ok()?, 16).ok();
+            let c = char::decode_utf16(text.as_chunks().0.iter().map_while(unit)).next()?.ok()?;
             Some((c, 6 * c.len_utf16()))
         }
     }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use anyhow::Context;
 use axum::serve::Listener;
 use grapevine_base::tls::pem;
-use rustls::ServerConfig;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -112,7 +111,8 @@ impl std::fmt::Debug for TlsListener {
 impl TlsListener {
     /// Wraps a TCP listener. The process must already have installed a cryptography provider.
     pub fn new(tcp: TcpListener, certificate: Arc<Certificate>) -> Self {
-        let mut config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(certificate);
+        let mut config =
+            grapevine_base::tls::server_builder().with_no_client_auth().with_cert_resolver(certificate);
         // Clients that offer both get HTTP/1.1, in which `target` can repair the unescaped URLs of scripts.
         config.alpn_protocols = vec![b"http/1.1".to_vec(), b"h2".to_vec()];
         TlsListener { tcp, acceptor: TlsAcceptor::from(Arc::new(config)), handshakes: JoinSet::new() }

@@ -120,10 +120,11 @@ impl OwnUrls {
 
 /// The self-signed CA at the end of a chain, from the chain itself or from `pinned`.
 fn private_ca(chain: &[CertificateDer<'_>], pinned: &[CertificateDer<'_>]) -> Option<Vec<u8>> {
-    let issuer = Certificate::from_der(chain.last()?).ok()?.tbs_certificate.issuer;
+    let issuer = Certificate::from_der(chain.last()?).ok()?.tbs_certificate().issuer().clone();
     let is_root = |der: &[u8]| {
-        Certificate::from_der(der)
-            .is_ok_and(|ca| ca.tbs_certificate.subject == issuer && ca.tbs_certificate.issuer == issuer)
+        Certificate::from_der(der).is_ok_and(|ca| {
+            *ca.tbs_certificate().subject() == issuer && *ca.tbs_certificate().issuer() == issuer
+        })
     };
 
     let mut candidates = chain.iter().map(|der| &der[..]).chain(pinned.iter().map(|der| &der[..]));
@@ -134,7 +135,8 @@ fn private_ca(chain: &[CertificateDer<'_>], pinned: &[CertificateDer<'_>]) -> Op
 /// from a wildcard, or picked from several that may belong to other services.
 fn certified_authority(certificate: &[u8], node: &str, address: SocketAddr) -> Option<String> {
     let certificate = Certificate::from_der(certificate).ok()?;
-    let (_, SubjectAltName(subjects)) = certificate.tbs_certificate.get::<SubjectAltName>().ok()??;
+    let (_, SubjectAltName(subjects)) =
+        certificate.tbs_certificate().get_extension::<SubjectAltName>().ok()??;
     let octets: Vec<u8> = match address.ip() {
         IpAddr::V4(ip) => ip.octets().into(),
         IpAddr::V6(ip) => ip.octets().into(),

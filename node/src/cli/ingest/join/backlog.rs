@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(outcome(|_| (0, Some(0))), (true, 3), "idle");
         assert_eq!(outcome(|_| (500, Some(2))), (true, 9), "busy");
         assert_eq!(
-            outcome(|second| (300u64.saturating_sub(second), Some(0).filter(|_| second >= 300))),
+            outcome(|second| (300u64.saturating_sub(second), (second >= 300).then_some(0))),
             (true, 302)
         );
         assert_eq!(

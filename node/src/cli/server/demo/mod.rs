@@ -238,7 +238,8 @@ fn read(logs: Option<&Path>, host: &str, outlet: &mut Outlet) -> Logs {
         return Logs { journal: None, files: log_files::read(folder, host, outlet) };
     }
     say("Reading this host's logs …\n".to_owned());
-    let journal = Some(HostJournal::read(outlet)).filter(|_| outlet.lines() > 0);
+    let journal = HostJournal::read(outlet);
+    let journal = (outlet.lines() > 0).then_some(journal);
     let few = outlet.lines() < LINES_ENOUGH;
     let files = if few { log_files::read(Path::new("/var/log"), host, outlet) } else { Vec::new() };
     Logs { journal, files }

@@ -39,14 +39,21 @@ impl CertificateInfo {
         let action = || format!("read the certificate in `{}`", path.display());
         let chain = pem::certificates(path).with_context(action)?;
         let certificate = chain.first().and_then(|der| Certificate::from_der(der).ok());
-        let fields =
-            certificate.context("the file has no valid certificate").with_context(action)?.tbs_certificate;
+        let fields = certificate
+            .context("the file has no valid certificate")
+            .with_context(action)?
+            .tbs_certificate()
+            .clone();
 
-        let names =
-            fields.get::<SubjectAltName>().ok().flatten().map(|(_, names)| names.0).unwrap_or_default();
+        let names = fields
+            .get_extension::<SubjectAltName>()
+            .ok()
+            .flatten()
+            .map(|(_, names)| names.0)
+            .unwrap_or_default();
         Ok(CertificateInfo {
-            subject: fields.subject.to_string(),
-            issuer: fields.issuer.to_string(),
+            subject: fields.subject().to_string(),
+            issuer: fields.issuer().to_string(),
             names: names.iter().filter_map(name_text).collect(),
         })
     }

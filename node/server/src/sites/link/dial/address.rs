@@ -140,7 +140,7 @@ impl HubUrl {
         if let Some((_, exceptions)) = find("NO_PROXY") {
             // The matcher only evaluates the exceptions, because it would ignore an invalid proxy without an error. Its
             // wildcard does not cover IP addresses.
-            let matcher = Matcher::builder().all("proxy.invalid").no(&exceptions).build();
+            let matcher = Matcher::builder().all("proxy.invalid").no(&exceptions).build_lossy();
             if exceptions.trim() == "*" || matcher.intercept(&self.url.as_str().parse()?).is_none() {
                 return Ok(None);
             }

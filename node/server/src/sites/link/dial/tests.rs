@@ -183,7 +183,7 @@ fn tls() -> (Step, rcgen::Certificate) {
     (params.not_before, params.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2030, 1, 1));
     let key = KeyPair::generate().unwrap();
     let certificate = params.self_signed(&key).unwrap();
-    let config = rustls::ServerConfig::builder()
+    let config = grapevine_base::tls::server_builder()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()));
     (Step::Tls(Arc::new(config.unwrap()).into()), certificate)

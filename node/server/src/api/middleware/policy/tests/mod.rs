@@ -182,7 +182,7 @@ fn requests(route: &str) -> Option<Vec<String>> {
                 ("step", "6h"),
                 ("targetBytesPerShard", "1MB"),
             ];
-            params.extend(Some((key, *query)).filter(|_| !query.is_empty()).into_iter().chain(extra));
+            params.extend((!query.is_empty()).then_some((key, *query)).into_iter().chain(extra));
             uris.push(with_params(&route.replace("{name}", name), &params));
         }
     }
