@@ -185,6 +185,9 @@ fn check_without_replicas(serve: &Serve, store: &Path) {
     assert_eq!(problems(&node, "damaged_pack"), 1, "the problem survives a restart");
     let (code, text) = damage_command(&node, "list");
     assert!(code == 5 && text.contains(path.file_name().unwrap().to_str().unwrap()), "{code} {text}");
+    let count = [("query", r#"sum(count_over_time({app="0"}[1h]))"#), ("time", &(time + 1).to_string())];
+    let counted = node.ask("/loki/api/v1/query", &count).expect(200).json();
+    assert!(counted["warnings"].is_array(), "a count does not trust the index: {counted}");
     assert!(!lines(&node, time).warnings.is_empty());
     fs::write(path.with_extension("new"), &intact).unwrap();
     fs::rename(path.with_extension("new"), &path).unwrap();

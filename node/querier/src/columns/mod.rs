@@ -351,7 +351,7 @@ impl ColumnScan {
     /// Applies the plan to a task's stream, if the task can be evaluated on columns.
     fn start(&self, task: &ScanTask) -> Result<(&ColumnPlan, Needs<'_>), RowReason> {
         let plan = self.plan.as_deref().map_err(|_| RowReason::NoPlan)?;
-        if task.has_deletions() {
+        if task.needs_each_line() {
             return Err(RowReason::DeleteRequest);
         }
         if !task.is_run() {

@@ -26,7 +26,7 @@ pub(super) struct OpenPart {
 /// The parts that overlap a span, if the task reads only one open block. All spans have the same parts.
 pub(super) fn of(work: &ScanTask, span: Span) -> Option<Vec<OpenPart>> {
     let [(Source::Open(block), _)] = &work.parts[..] else { return None };
-    if work.has_deletions() {
+    if work.needs_each_line() {
         return None;
     }
 

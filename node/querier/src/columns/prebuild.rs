@@ -140,8 +140,13 @@ fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Resul
     let mut tasks: Vec<ScanTask> = Vec::new();
     for id in day.places(pack)?.into_iter().map(|(id, _)| id).collect::<BTreeSet<_>>() {
         let Some(stream) = day.stream(&tenant, id)? else { continue };
-        let stream =
-            Arc::new(TaskStream { tenant: tenant.clone(), id, labels: stream.labels, deletions: Vec::new() });
+        let stream = Arc::new(TaskStream {
+            tenant: tenant.clone(),
+            id,
+            labels: stream.labels,
+            deletions: Vec::new(),
+            damaged: Vec::new(),
+        });
         let own = day.chunks_of(&tenant, id, range)?.into_iter().filter(|chunk| chunk.pack == pack);
         for chunk in
             own.map(|chunk| PackedChunk { chunk, pack, record: record.clone() }).filter(is_worth_caching)

@@ -114,6 +114,7 @@ impl Round {
             open: snapshot.open,
             packed: Vec::new(),
             deletions: Vec::new(),
+            damaged: Vec::new(),
         };
         let mut tasks: Vec<ScanTask> = Vec::new();
         add_tasks(&head.tenant, (head.id, parts), ALL_TIME, &mut tasks);

@@ -98,11 +98,12 @@ impl<'a> Run<'a> {
             add_distinct(&mut warnings, std::mem::take(&mut self.history_warnings));
         }
 
-        let is_complete: bool = warnings.is_empty();
+        let is_exact: bool = warnings.is_empty();
+        let is_complete: bool = warnings.iter().all(Warning::is_advisory);
         let log: LogExpr = self.log.clone();
         let now: i64 = self.period.end.min(self.querier.env.clock.now());
         let (mut report, sightings) =
-            self.decide(move |evidence| evidence.report(&log, now, only_unusual, is_complete)).await?;
+            self.decide(move |evidence| evidence.report(&log, now, only_unusual, is_exact)).await?;
 
         warnings.extend(report.services.iter().filter(|service| service.is_truncated).map(|service| {
             Warning::incomplete(format!(
@@ -114,7 +115,7 @@ impl<'a> Run<'a> {
         if query.has_samples {
             self.add_samples(&mut report.rows, &sightings).await;
         }
-        Ok(ErrorReport { history_start: report.history_start.max(earliest), warnings, ..report })
+        Ok(ErrorReport { history_start: report.history_start.max(earliest), warnings, is_complete, ..report })
     }
 
     fn evidence(&self) -> Evidence<'_> {

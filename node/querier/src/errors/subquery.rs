@@ -235,13 +235,15 @@ impl Job for PassJob {
             return Ok(self.detail == Detail::Summaries);
         }
 
+        // Damaged lines still tell how old their service is.
         let sources = StreamSources::new(&Vec::from_iter(task.stream.labels.iter()));
         self.add_line_time(&sources, task.first, &mut result.table);
 
         let is_done: bool = self.detail == Detail::Age
-            || self
-                .scan
-                .read_summaries(task, columns, &mut |count| self.add(&sources, count, &mut result.table));
+            || !task.needs_each_line()
+                && self
+                    .scan
+                    .read_summaries(task, columns, &mut |count| self.add(&sources, count, &mut result.table));
         result.reserve()?;
         Ok(is_done || self.detail == Detail::Summaries)
     }

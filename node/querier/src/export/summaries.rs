@@ -74,7 +74,7 @@ impl Summarizer {
 /// The summary of a task that selects exactly the lines of one chunk.
 fn from_index(task: &Task<'_>) -> Option<Summary> {
     let (packed, blocks) =
-        task.scan.chunk_blocks().filter(|_| !task.is_filtered && !task.scan.has_deletions())?;
+        task.scan.chunk_blocks().filter(|_| !task.is_filtered && !task.scan.needs_each_line())?;
     let chunk = &packed.chunk;
     let is_whole = blocks.len() == chunk.blocks.len()
         && (task.scan.first, task.scan.last) == (chunk.first_ts, chunk.last_ts);

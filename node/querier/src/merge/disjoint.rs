@@ -23,7 +23,7 @@ pub(super) fn process_parts<J: Job>(
     (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
     local: &mut J::Local,
 ) -> Result<Option<Result<(), Unreadable>>, QueryError> {
-    if task.parts.len() < 2 || task.has_deletions() || !task.chunks().any(is_worth_caching) {
+    if task.parts.len() < 2 || task.needs_each_line() || !task.chunks().any(is_worth_caching) {
         return Ok(None);
     }
     let memory = budget::reserve(task.entries() as usize * size_of::<i64>())?;

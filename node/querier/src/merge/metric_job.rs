@@ -109,7 +109,7 @@ impl MetricJob {
         task: &ScanTask,
         worker: &mut MetricWorker,
     ) -> Result<bool, QueryError> {
-        let Some(chunk) = task.chunk_blocks().filter(|_| self.may_use_summaries() && !task.has_deletions())
+        let Some(chunk) = task.chunk_blocks().filter(|_| self.may_use_summaries() && !task.needs_each_line())
         else {
             return Ok(false);
         };

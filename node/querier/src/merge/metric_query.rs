@@ -126,7 +126,7 @@ impl LeafJob {
         sums.set_origin(task.stream.id.token());
         match self.scan.settle(&labels, &options, sums)? {
             Fate::Dropped => Ok(Ok(())),
-            Fate::Series(series) if !self.reads_text && !task.has_deletions() => {
+            Fate::Series(series) if !self.reads_text && !task.needs_each_line() => {
                 self.count(sums, series, scanner, |scanner, edges, add| {
                     task.count_entries(packs, fetched, scanner, edges, add)
                 })

@@ -55,6 +55,8 @@ pub struct TaskStream {
     pub labels: Labels,
     /// The delete requests that hide some of its entries.
     pub deletions: Vec<Arc<Deletion>>,
+    /// The first and last timestamps of its chunks in damaged packs.
+    pub damaged: Vec<(i64, i64)>,
 }
 
 /// The warning for a task that could not be read.
@@ -78,8 +80,13 @@ pub(crate) fn add_tasks(
     span: Span,
     tasks: &mut Vec<ScanTask>,
 ) {
-    let stream =
-        Arc::new(TaskStream { tenant: tenant.clone(), id, labels: parts.labels, deletions: parts.deletions });
+    let stream = Arc::new(TaskStream {
+        tenant: tenant.clone(),
+        id,
+        labels: parts.labels,
+        deletions: parts.deletions,
+        damaged: parts.damaged,
+    });
     let mut packed = parts.packed;
     // Fast path: when there are many streams, most have a single block.
     let is_alone = packed.len() == 1 && parts.sealed.is_empty() && parts.open.is_empty();
@@ -272,9 +279,14 @@ impl ScanTask {
         self.stream.deletions.iter().filter(|deletion| deletion.overlaps(self.first, self.last))
     }
 
-    /// Whether a delete request overlaps the task, so that each line must be checked.
     pub(crate) fn has_deletions(&self) -> bool {
         self.deletions().next().is_some()
+    }
+
+    /// Whether a delete request or known damage overlaps the task, so that no index, summary or cache can stand in for its lines.
+    pub(crate) fn needs_each_line(&self) -> bool {
+        self.has_deletions()
+            || self.stream.damaged.iter().any(|(first, last)| *first <= self.last && self.first <= *last)
     }
 
     fn stored_lines<B>(
@@ -347,7 +359,7 @@ impl ScanTask {
 
     /// Whether the entries can be counted without merging or inspecting them. Any other task always needs the text.
     pub(crate) fn is_run(&self) -> bool {
-        self.parts.len() == 1 && !self.has_deletions()
+        self.parts.len() == 1 && !self.needs_each_line()
     }
 
     /// Counts the entries in each interval, including deleted ones. For a run, it reads only the timestamps.
@@ -415,7 +427,7 @@ impl ScanTask {
 
     /// Whether matches can be counted block by block.
     pub(crate) fn is_sealed_run(&self) -> bool {
-        matches!(&self.parts[..], [(Source::Packed(_) | Source::Sealed(_), _)]) && !self.has_deletions()
+        matches!(&self.parts[..], [(Source::Packed(_) | Source::Sealed(_), _)]) && !self.needs_each_line()
     }
 
     /// The chunk, if the task reads exactly one chunk and nothing else.

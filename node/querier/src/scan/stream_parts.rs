@@ -32,6 +32,8 @@ pub struct StreamParts {
     pub packed: Vec<PackedChunk>,
     /// The delete requests that hide some of its entries.
     pub deletions: Vec<Arc<Deletion>>,
+    /// The first and last timestamps of its chunks in damaged packs.
+    pub damaged: Vec<(i64, i64)>,
 }
 
 impl StreamParts {

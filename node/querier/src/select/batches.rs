@@ -3,7 +3,7 @@
 //! Large selections are read in batches by range of stream ID, which keeps the working set small enough for
 //! the CPU caches.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -129,6 +129,8 @@ struct BatchSelector {
     ingester: Arc<Ingester>,
     index: Arc<Index>,
     deletes: Arc<Deletes>,
+    /// The keys of the packs that are known to be damaged.
+    damaged: BTreeSet<String>,
     context: SubqueryContext,
     matchers: Vec<Matcher>,
     visible: BTreeMap<Arc<str>, StreamFilter>,
@@ -160,12 +162,16 @@ impl BatchSelector {
         let is_one_of_many = matches!(scope, Scope::Ids(_));
         let is_plain = deletions.is_empty() && self.view.for_hub().is_none();
         let (mut in_place, mut read) = (in_place.filter(|_| is_plain), Vec::new());
+        let is_damaged = |chunk: &PackedChunk| self.damaged.contains(&chunk.record.object_key);
         let mut shortcut = |stream: &StreamRef<'_>, chunks: &[PackedChunk]| {
             let is_copy = || stream.labels().iter().any(|(name, _)| *name == FORWARDED_LABEL);
             // Nothing can interrupt a batch, so one that is too large must be split.
             let has_room = is_one_of_many || read.len() < STREAMS_MAX;
             let is_read = in_place.as_mut().is_some_and(|in_place| {
-                has_room && !is_copy() && in_place.read(stream, chunks, is_one_of_many)
+                has_room
+                    && !is_copy()
+                    && !chunks.iter().any(is_damaged)
+                    && in_place.read(stream, chunks, is_one_of_many)
             });
             read.extend(is_read.then_some(stream.id));
             is_read
@@ -199,6 +205,9 @@ impl BatchSelector {
         let mut renamed = Vec::new();
         for (stored, mut parts) in selection {
             parts.hide(&deletions);
+            let damaged = parts.packed.iter().filter(|chunk| is_damaged(chunk));
+            parts.damaged = damaged.map(|packed| (packed.chunk.first_ts, packed.chunk.last_ts)).collect();
+
             if let Some(id) = self.apply_view(&tenant, stored, &mut parts) {
                 renamed.extend((id != stored).then_some((id, stored)));
                 streams += 1;
@@ -347,6 +356,7 @@ impl Querier {
             ingester: self.ingester.clone(),
             index: self.index.clone(),
             deletes: self.deletes.clone(),
+            damaged: self.packs.damage().damaged_keys(),
             context: context.clone(),
             matchers,
             visible: asked.iter().map(|tenant| (tenant.clone(), self.visible(tenant))).collect(),

@@ -230,6 +230,7 @@ impl Search<'_> {
                 open: Vec::new(),
                 packed: Vec::new(),
                 deletions: Vec::new(),
+                damaged: Vec::new(),
             })
         })
     }

@@ -66,7 +66,7 @@ fn resolve(named: &[NamedTask], selected: &[ScanTask]) -> Option<Vec<ScanTask>> 
             let is_valid = owner.id == stream.id && !blocks.is_empty() && blocks.end <= source.times().len();
             task.parts.push(is_valid.then(|| (source.clone(), blocks.clone()))?);
         }
-        (!task.has_deletions()).then_some(task)
+        (!task.needs_each_line()).then_some(task)
     };
     named.iter().map(task_of).collect()
 }

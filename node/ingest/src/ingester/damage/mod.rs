@@ -10,7 +10,7 @@ pub mod verify;
 mod wal;
 pub mod wal_marker;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -208,6 +208,11 @@ impl Damage {
     /// The state of a pack that failed its last verification.
     pub fn damaged_pack(&self, key: &str) -> Option<DamagedPack> {
         lock(&self.packs).get(key).cloned()
+    }
+
+    /// The keys of the packs in which a verification has found damage.
+    pub fn damaged_keys(&self) -> BTreeSet<String> {
+        lock(&self.packs).damaged_keys()
     }
 
     /// The packs that failed their last verification, and whether the retry of each is due.

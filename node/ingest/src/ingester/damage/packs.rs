@@ -119,6 +119,12 @@ impl PackStates {
         self.damaged.get(key).map(|entry| &entry.pack)
     }
 
+    pub(super) fn damaged_keys(&self) -> BTreeSet<String> {
+        let examined = self.damaged.iter().filter(|(_, entry)| entry.pack.reason.is_some());
+
+        examined.map(|(key, _)| key.clone()).collect()
+    }
+
     pub(super) fn retries(&self, now: Instant) -> Vec<(String, bool)> {
         self.damaged.iter().map(|(key, entry)| (key.clone(), entry.is_due(now))).collect()
     }

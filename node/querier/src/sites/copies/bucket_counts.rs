@@ -124,7 +124,7 @@ impl Counter {
             counts.streams.insert(stream.id.token());
             counts.last = counts.last.max(Some(task.last));
         }
-        if rules.match_all() && !task.has_deletions() {
+        if rules.match_all() && !task.needs_each_line() {
             return task.count_entries(packs, fetched, scanner, &edges, &mut |interval, lines| {
                 counts.add(stream.id.token(), interval, lines)
             });
