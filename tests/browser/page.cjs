@@ -298,6 +298,12 @@ async function memberDies(browser) {
     }
     await shows(page, "The setting cluster.replication_factor differs on n1, n2.");
     await accessible(page, "differing settings on a phone");
+
+    step("a node that has dropped out of the ring is still shown");
+    await page.route(/\/ring\?/, (route) => route.fulfill({ json: { ...healthy, missing_nodes: ["n7"] } }));
+    await page.reload();
+    await page.getByRole("heading", { name: "3 of 4 nodes are up", exact: true }).waitFor();
+    await shows(page, "n7 is missing. Start it, or run grapevine cluster forget n7");
     await page.close();
   } finally {
     site.close();

@@ -1,4 +1,4 @@
-//! Tests a node that has lost the rest of its cluster for longer than `cluster.forget_after`.
+//! Tests a node that has lost a part or the rest of its cluster for longer than `cluster.forget_after`.
 
 use crate::harness::client::Client;
 use crate::harness::cluster::{Site, agreed, printed};
@@ -53,4 +53,50 @@ fn a_survivor_evaluates_rules_and_warns_across_restarts_until_the_others_are_dis
     }
     await_warnings(&survivor, &[]);
     await_warnings(&restart(survivor), &[]);
+}
+
+#[test]
+fn a_missing_node_stays_visible_for_the_time_since_it_left_until_it_is_dismissed() {
+    let site = Site::new();
+    let configure = |serve: Serve| serve.set("cluster.forget_after", "30s").listing("");
+    let nodes = [site.serve(1), site.joining(2).with("--name=n2"), site.joining(3).with("--name=n3")]
+        .map(|serve| configure(serve).start_listening());
+    agreed(&nodes);
+
+    let backup = tempfile::tempdir().unwrap();
+    let [destination, data_dir] =
+        [backup.path().join("backup"), site.data_dir(1)].map(|path| path.display().to_string());
+    let back_up = ["backup", &destination, "--data-dir", &data_dir];
+
+    let [first, second, lost] = nodes;
+    lost.kill();
+    until("the failure", || first.get("/ring?format=json").text().contains(r#""live":false"#).then_some(()));
+    assert_eq!(first.run(&back_up).status.code(), Some(5));
+
+    await_warnings(&first, &["missing_node"]);
+    first.kill();
+    let first = configure(site.serve(1)).start();
+    await_warnings(&first, &["missing_node"]);
+    await_warnings(&second, &["missing_node"]);
+
+    printed(&first.run(&["query", r#"{app="a"}"#, "--from", "2 hours ago", "--to", "10 minutes ago"]));
+    first.send(Request::post("/loki/api/v1/rules/n", RULE)).unwrap().expect(202);
+    until("the alert", || {
+        let rules = first.get("/prometheus/api/v1/rules").expect(200).json();
+        (rules["data"]["groups"][0]["rules"][0]["state"] == "firing").then_some(())
+    });
+
+    assert_eq!(first.get("/ring?format=json").expect(200).json()["missing_nodes"], serde_json::json!(["n3"]));
+    for command in [&["query", r#"{app="a"}"#][..], &["cluster", "status"], &back_up] {
+        let output = first.run(command);
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+
+        assert_eq!(output.status.code(), Some(5), "{command:?}: {said}");
+        assert!(said.contains("`grapevine cluster forget n3`"), "{command:?}: {said}");
+    }
+
+    printed(&first.run(&["cluster", "forget", "n3"]));
+    await_warnings(&first, &[]);
+    await_warnings(&second, &[]);
+    until("a complete backup", || first.run(&back_up).status.success().then_some(()));
 }

@@ -30,6 +30,8 @@ interface Ring {
   node: string;
   replication_factor: number;
   members: Member[];
+  /** The nodes that are not in the ring although they have not left it. */
+  missing_nodes: string[];
   disagreements: { name: string; ring_hash: string }[];
   /** Absent with a shared chunk store. */
   storage?: { under_replicated: number; notices: string[] };
@@ -63,7 +65,7 @@ export class NodesDown extends Component<object, { count: number }> {
   private timer = 0;
 
   override componentDidMount(): void {
-    const poll = (): void => void fetchRing().then(({ members }) => this.setState({ count: members.filter(({ live }) => !live).length }), () => undefined);
+    const poll = (): void => void fetchRing().then(({ members, missing_nodes }) => this.setState({ count: members.filter(({ live }) => !live).length + missing_nodes.length }), () => undefined);
     poll();
     this.timer = window.setInterval(() => document.hidden || poll(), BADGE_POLL_MS);
   }
@@ -158,14 +160,16 @@ export class Cluster extends Component<object, State> {
     const silent = ring.members.filter((member) => !member.live);
     const moving = ring.members.filter((member) => member.live && state(member)[1]);
     const versions = new Set(ring.members.map((member) => member.build));
-    const count = ring.members.length;
+    const count = ring.members.length + ring.missing_nodes.length;
+    const up = ring.members.length - silent.length;
     const differing = Object.entries(ring.differing_settings ?? {});
     return (
       <>
-        <h1>{silent.length ? `${count - silent.length} of ${count} nodes are up` : `${count === 1 ? "The only node is" : `All ${count} nodes are`} up${moving.length || differing.length || ring.storage?.under_replicated ? "" : " and healthy"}`}</h1>
+        <h1>{up < count ? `${up} of ${count} nodes are up` : `${count === 1 ? "The only node is" : `All ${count} nodes are`} up${moving.length || differing.length || ring.storage?.under_replicated ? "" : " and healthy"}`}</h1>
         <p>The replication factor is {ring.replication_factor}.{silent.length > 0 && ` ${silent.map((one) => one.name).join(", ")} cannot be reached. Queries miss any lines that have no other replica.`}
           {ring.disagreements.length > 0 && ` The ring differs on ${ring.disagreements.map((one) => one.name).join(", ")}. If this persists, check for a network partition.`}
           {versions.size > 1 && " Nodes run different versions. New features become available once all nodes are upgraded."}</p>
+        {ring.missing_nodes.map((name) => <p key={name} class="warn">{name} is missing. Start it, or run <code>grapevine cluster forget {name}</code> if it is permanently lost.</p>)}
         {differing.map(([setting, nodes]) => <p key={setting} class="warn">The setting <code>{setting}</code> differs on {nodes.join(", ")}. Set the same value on all nodes.</p>)}
         {ring.storage?.notices.map((notice) => <p key={notice}>{notice}</p>)}
         <table class="stacked">

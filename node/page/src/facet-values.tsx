@@ -67,8 +67,10 @@ export function FacetValues({ name, source, values, isTruncated, isPending, warn
       <li key={value} class={!current ? "" : current.not ? "excluded" : "selected"}>
         <button type="button" class="check" role="checkbox" aria-checked={current?.not ? "mixed" : Boolean(current)}
           aria-label={`Select ${oneLine(value)}`} onClick={toggle} />
-        <button type="button" class="value" title={oneLine(value)} aria-label={oneLine(shownValue(name, value))} onClick={() => keep(filter)}>
-          {name === LEVEL && <i class={tone(value)} />}<ValueText value={prefix ? `…${value.slice(prefix.length)}` : shownValue(name, value)} />
+        <button type="button" class="value" title={oneLine(shownValue(name, value))} onClick={() => keep(filter)}>
+          {name === LEVEL && <i class={tone(value)} />}
+          {/* The title names the button, because the text is shortened and split. */}
+          <span class="parts" aria-hidden="true"><ValueText value={prefix ? `…${value.slice(prefix.length)}` : shownValue(name, value)} /></span>
         </button>
         <button type="button" class="not" aria-label={`not ${value}`} onClick={() => keep({ ...filter, not: true })}>not</button>
         <small class="count" onClick={() => keep(filter)}>{isPending ? "…" : grouped(count)}</small>

@@ -119,6 +119,11 @@ pub trait ReadRepair: Send + Sync + fmt::Debug {
         Vec::new()
     }
 
+    /// The time from which an absent node can have lines that no other node has, if that is known.
+    fn absent_since(&self, _: &NodeId) -> Option<i64> {
+        None
+    }
+
     /// Whether this node has released packs of a shard since a moment, so that a read since then may have missed them.
     fn has_released(&self, _: &TokenRangeSet, _: Instant) -> bool {
         false

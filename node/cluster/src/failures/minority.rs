@@ -1,4 +1,4 @@
-//! Decides whether a node has lost so many members that its query results need a warning.
+//! Names the members that a node has lost, and decides whether they are so many that all its query results need a warning.
 //!
 //! After `cluster.forget_after`, the unreachable nodes drop out of the ring. They may still run behind a partition, and accept
 //! pushes and delete requests there. A node cannot tell that from their failure, so only an operator can rule it out.
@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use grapevine_base::telemetry::error_text::CUT_OFF;
-use grapevine_gossip::membership::{State, View};
+use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::ring::NodeId;
 
 use crate::Cluster;
@@ -21,7 +21,24 @@ fn is_minority(remaining: usize, dropped: usize) -> bool {
     (dropped >= remaining && !is_hidden) || injected::is("warns-in-majority")
 }
 
+/// What queries and backups say about a node that has dropped out of the ring.
+pub fn missing_node_warning(node: &NodeId) -> String {
+    format!(
+        "node `{node}` has been missing for longer than `cluster.forget_after`, and may have entries that no other node has. \
+         Start it, or run `grapevine cluster forget {node}` if it is permanently lost"
+    )
+}
+
 impl Cluster {
+    /// The members that are down, and the nodes that have dropped out of the ring.
+    pub fn absent(&self) -> BTreeSet<NodeId> {
+        let (mut names, view) = (self.forgotten.roster(), self.view());
+
+        let is_absent = |peer: &Peer| !peer.live && peer.profile.state != State::Left;
+        names.retain(|name| name != self.me() && view.peer(name).is_none_or(is_absent));
+        names
+    }
+
     /// The members that are neither in a view nor still expected. [`Cluster::forgotten`] follows a few seconds later.
     pub fn dropped(&self, view: &View, unheard: &[NodeId]) -> BTreeSet<NodeId> {
         let mut names = self.forgotten.roster();

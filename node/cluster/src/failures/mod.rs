@@ -6,7 +6,7 @@ pub(crate) mod broken_links;
 pub(crate) mod clone;
 pub(crate) mod forgotten;
 pub mod liveness;
-mod minority;
+pub mod minority;
 pub(crate) mod old_nodes;
 pub(crate) mod reconnect;
 pub mod stopped;

@@ -23,6 +23,9 @@ pub struct Report {
     pub ring_hash: String,
     /// The nodes, sorted by name.
     pub members: Vec<MemberReport>,
+    /// The nodes that are not in the ring although they have not left it, until they return or an operator forgets them.
+    #[serde(default)]
+    pub missing_nodes: Vec<String>,
     /// The nodes that see a different ring. This is normal for a moment after a node joins or leaves.
     pub disagreements: Vec<Disagreement>,
 }
@@ -79,6 +82,13 @@ struct Share {
 }
 
 impl Report {
+    /// One sentence for each missing node.
+    pub fn missing_notices(&self) -> impl Iterator<Item = String> {
+        self.missing_nodes.iter().map(|name| {
+            format!("{name} is missing. Start it, or run `grapevine cluster forget {name}` if it is permanently lost.")
+        })
+    }
+
     /// Builds the report from the local view and the statuses of the nodes.
     pub fn new(cluster: &Cluster, view: &View, statuses: &Statuses) -> Self {
         let rf = cluster.replication_factor();
@@ -89,6 +99,7 @@ impl Report {
             write_acks: cluster.write_acks(),
             ring_hash: view.ring().hash().to_string(),
             members: members(view, rf, statuses),
+            missing_nodes: cluster.dropped(view, &[]).iter().map(NodeId::to_string).collect(),
             disagreements: disagreements(view, statuses),
         }
     }

@@ -1,5 +1,6 @@
 //! The querier's view of the cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grapevine_cluster::Cluster;
@@ -26,6 +27,10 @@ pub trait ClusterView: Send + Sync + std::fmt::Debug {
     /// The warning for a query with this view, if at least half of the cluster has dropped out of the ring.
     fn minority_warning(&self, _view: &View, _unheard: &[NodeId]) -> Option<String> {
         None
+    }
+    /// The members that have dropped out of the ring without leaving it.
+    fn dropped(&self, _view: &View, _unheard: &[NodeId]) -> BTreeSet<NodeId> {
+        BTreeSet::new()
     }
     /// The nodes that were members before this node started and have not been seen since.
     fn unheard(&self) -> Vec<NodeId> {
@@ -68,6 +73,10 @@ impl ClusterView for Cluster {
 
     fn minority_warning(&self, view: &View, unheard: &[NodeId]) -> Option<String> {
         Cluster::minority_warning(self, view, unheard)
+    }
+
+    fn dropped(&self, view: &View, unheard: &[NodeId]) -> BTreeSet<NodeId> {
+        Cluster::dropped(self, view, unheard)
     }
 
     fn unheard(&self) -> Vec<NodeId> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use grapevine_cluster::failures::liveness::Liveness;
+use grapevine_cluster::failures::minority::missing_node_warning;
 use grapevine_cluster::failures::transitions::Transitions;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::membership::{State, View};
@@ -20,6 +21,9 @@ use crate::read_repair::{Readers, Unconfirmed};
 use crate::request::context::QueryContext;
 use crate::response::warnings::{Kind, Warning, Warnings};
 use crate::shard_assignment::ShardAssigner;
+
+/// The maximum number of missing nodes that a result names. More could exceed the limit of warnings, which stops alerts.
+const MISSING_NODES_MAX: usize = 8;
 
 pub(super) struct ClusterSnapshot {
     pub(super) neighbours: Arc<dyn ClusterView>,
@@ -75,6 +79,18 @@ impl ClusterSnapshot {
         }
         if let Some(text) = neighbours.minority_warning(&view, &unheard) {
             warnings.push(Warning::about(Kind::Minority, neighbours.me().as_str(), text));
+        } else if !injected::is("hides-missing-nodes")
+            && !injected::is("hides-minority")
+            && !injected::is("hides-half")
+        {
+            let is_affected = |node: &&NodeId| {
+                querier.freshness().absent_since(node).is_none_or(|since| since <= range.last)
+            };
+
+            for node in neighbours.dropped(&view, &unheard).iter().filter(is_affected).take(MISSING_NODES_MAX)
+            {
+                warnings.push(Warning::about(Kind::MissingNode, node.as_str(), missing_node_warning(node)));
+            }
         }
         for clone in view.clones().iter().filter(|_| !injected::is("ignores-clones")) {
             let name = &clone.id;

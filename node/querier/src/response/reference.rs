@@ -13,7 +13,7 @@ If a warning lasts, `grapevine doctor` names the cause and the command that help
 
 ## Kinds
 
-Grafana's alert rules accept `node_unreachable` and `minority`, and fail on all other kinds.
+Grafana's alert rules accept `node_unreachable`, `missing_node` and `minority`, and fail on all other kinds.
 
 | `kind` | Meaning |
 | --- | --- |
@@ -45,6 +45,8 @@ fn the_warning_reference_is_current() {
         NodeUnreachable => "A node is unreachable, but its streams were read from other replicas. Recent pushes that only \
             unreachable nodes acknowledged can be missing.",
         RangesUnavailable => "So many nodes are unreachable that some streams had no replica to read from. Start them.",
+        MissingNode => "A node has dropped out of the ring. The result can lack the entries that it acknowledged alone. \
+            Start it, or run `grapevine cluster forget NAME`.",
         Minority => "At least half of the nodes have dropped out of this node's ring. If they are running, the result can \
             lack their entries and include deleted ones. Reconnect them, or run `grapevine cluster forget NAME` for each \
             lost one.",

@@ -26,6 +26,8 @@ pub(crate) enum Kind {
     ReplicationLag,
     /// A node runs at two addresses.
     DuplicateNode,
+    /// A node has dropped out of the ring, and may have accepted pushes alone.
+    MissingNode,
     /// At least half of the nodes have dropped out of the ring, and may be running behind a partition.
     Minority,
     /// A live tail has lost or regained a node.
@@ -91,7 +93,8 @@ impl Warning {
 
     /// Whether it only informs the reader. The survivor of failed nodes has it too, so it must not stop alerts or forwarding.
     pub fn is_advisory(&self) -> bool {
-        self.kind == Kind::Minority || self.site.as_ref().is_some_and(|details| details.is_advisory)
+        matches!(self.kind, Kind::MissingNode | Kind::Minority)
+            || self.site.as_ref().is_some_and(|details| details.is_advisory)
     }
 
     pub(crate) fn about(kind: Kind, subject: &str, text: String) -> Self {

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use grapevine_base::config::limits::retention::RetentionSettings;
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::error_text::{ALL_REPLICAS_DOWN, CUT_OFF};
+use grapevine_cluster::failures::minority::missing_node_warning;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_storage::chunk_store::ChunkStore;
 use tokio::time::{Instant, sleep};
@@ -20,6 +21,8 @@ use crate::metadata::nodes::NodeRecord;
 
 /// How long a backup waits for a node that has just started to catch up with its cluster.
 const ACTIVE_WAIT: Duration = Duration::from_secs(60);
+/// How long the other nodes have to confirm that an absent node has stopped cleanly.
+const PROMISES_WAIT: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Takes a snapshot of this node, as `grapevine backup` does from outside.
@@ -105,6 +108,13 @@ impl RunningNode for Node {
                 && self.records.iter().any(|records| records.placements().has_unavailable_ranges())
             {
                 anyhow::bail!(ALL_REPLICAS_DOWN);
+            }
+            if let Some(node) = cluster.dropped(placement.view(), &unheard).first() {
+                anyhow::bail!(missing_node_warning(node));
+            }
+            let stopped = replication.stopped_nodes(Instant::now() + PROMISES_WAIT).await;
+            if let Some(node) = cluster.absent().iter().find(|node| !stopped.contains(node)) {
+                anyhow::bail!("node `{node}` is unreachable, and may have entries that no other node has");
             }
 
             if is_store_shared || !is_active() {

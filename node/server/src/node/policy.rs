@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Node;
 use crate::compactor::disk_eviction::{ClusterEviction, days_with_logs};
+use crate::metadata::nodes::absences::{Absences, Presence};
 use crate::metadata::nodes::holding::Holding;
 use crate::metadata::nodes::members::Members;
 use crate::metadata::nodes::{EVICTED_DAYS, KNOWN_LOSSES, LOST_DAYS, NodeRecord, NodeSettings};
@@ -85,6 +86,9 @@ impl Node {
         let mut listing = DayListing::default();
         let mut has_adopted = false;
         let placements = records.placements();
+        let last_run = records.published_at(cluster.me()).unwrap_or_else(|| self.env.clock.now());
+        let mut absences = Absences::new(last_run, Instant::now());
+        records.refresh();
 
         loop {
             if !Arc::ptr_eq(&config, &self.in_effect()) {
@@ -110,6 +114,10 @@ impl Node {
                 Box::pin(records.adopt_forgotten(&members)).await;
             }
 
+            let seen =
+                Presence { absent: cluster.absent(), forgotten: cluster.forgotten(), members: &members };
+            let absent_since = absences.update(&seen, Instant::now(), self.env.clock.now());
+
             let event = |holding: &mut Holding| {
                 if is_synced && (is_leaving || !has_own_packs) {
                     holding.on_listed(BTreeSet::new());
@@ -129,6 +137,7 @@ impl Node {
                 record.roster = cluster.roster().iter().map(ToString::to_string).collect();
                 record.awaited = placements.late_nodes().iter().map(ToString::to_string).collect();
                 record.set_forgotten(&members.forgotten, self.env.clock.now());
+                record.absent_since.clone_from(&absent_since);
                 record.has_left = state == Some(State::Left);
                 record.has_shared_store = !cluster.has_own_store();
                 record.is_syncing = has_own_packs && !has_all_ranges;

@@ -51,6 +51,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_cluster::Cluster;
 use grapevine_cluster::token_ranges::TokenRangeSet;
+use grapevine_gossip::ring::NodeId;
 use grapevine_ingest::deletes::{DeleteRequest, Deletes};
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::packs::spool::Spool;
@@ -191,6 +192,11 @@ impl Replication {
     /// The current stream placement.
     pub fn placement(&self) -> Arc<Placement> {
         self.owners.placement()
+    }
+
+    /// The nodes that have stopped cleanly, and hold no acknowledged entry that the others lack.
+    pub(crate) async fn stopped_nodes(&self, deadline: tokio::time::Instant) -> Vec<NodeId> {
+        self.promises.confirmed(deadline).await
     }
 
     /// Replicates a push, and returns once the write quorum is reached.

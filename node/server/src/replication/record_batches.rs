@@ -76,6 +76,7 @@ fn without_routine(mut record: NodeRecord, has_data: &dyn Fn(&String) -> bool) -
 
     NodeRecord {
         incarnation: 0,
+        absent_since: BTreeMap::new(),
         ranges: None,
         temporary_ranges: Vec::new(),
         former_ranges: Vec::new(),

@@ -207,8 +207,10 @@ impl NodeRecords {
 
     /// Lets a new node report the forgotten nodes that had data, so that they are not lost with the last older member.
     pub(crate) async fn adopt_forgotten(&self, members: &Members) {
-        let had_data =
-            |node: &&NodeId| members.records.get(*node).is_some_and(|record| !record.stored_days.is_empty());
+        let had_data = |node: &&NodeId| {
+            members.absent_since(node).is_some()
+                || members.records.get(*node).is_some_and(|record| !record.stored_days.is_empty())
+        };
         let names: Vec<NodeId> = members.forgotten.iter().filter(had_data).cloned().collect();
         if self.started_empty
             && !names.is_empty()
@@ -256,7 +258,7 @@ impl NodeRecords {
     }
 
     /// The time of a node's last record. It changes when a forgotten node returns.
-    fn published_at(&self, node: &NodeId) -> Option<i64> {
+    pub(crate) fn published_at(&self, node: &NodeId) -> Option<i64> {
         self.store.known().get(&StoredRecord::key(node)).map(|record| record.at)
     }
 

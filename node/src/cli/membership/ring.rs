@@ -75,7 +75,9 @@ pub(crate) async fn run(args: RingArgs) -> Result<Exit> {
         }
     };
     print(text)?;
-    let agreed = report.disagreements.is_empty() && !report.members.iter().any(is_missing);
+    let agreed = report.disagreements.is_empty()
+        && report.missing_nodes.is_empty()
+        && !report.members.iter().any(is_missing);
     Ok(if agreed { Exit::Done } else { Exit::Incomplete })
 }
 
@@ -115,6 +117,7 @@ fn summary(report: &Report) -> String {
     for other in &report.disagreements {
         text.push_str(&format!("{} sees a different ring: {}\n", other.name, other.ring_hash));
     }
+    text.extend(report.missing_notices().map(|notice| notice + "\n"));
     text
 }
 
@@ -180,6 +183,7 @@ mod tests {
                 member("longer", false, None),
                 MemberReport { state: "left".into(), ..member("gone", false, None) },
             ],
+            missing_nodes: vec!["lost".into()],
             disagreements: vec![Disagreement { name: "longer".into(), ring_hash: "34".into() }],
         };
         let expected = "\
@@ -189,6 +193,7 @@ gone    left                  -     100     100.0%  33.3%    -       -          
 longer  active (unreachable)  -     100     100.0%  33.3%    -       -            -                             10.0.0.1:3101
 ring 12 of cluster c, as seen by a
 longer sees a different ring: 34
+lost is missing. Start it, or run `grapevine cluster forget lost` if it is permanently lost.
 ";
         assert_eq!(table(&report), expected);
     }

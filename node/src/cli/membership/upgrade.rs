@@ -164,6 +164,7 @@ mod tests {
             write_acks: 2,
             ring_hash: String::new(),
             members,
+            missing_nodes: Vec::new(),
             disagreements: Vec::new(),
         };
         progress(&report, "1.4.0")

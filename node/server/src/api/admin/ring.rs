@@ -124,11 +124,12 @@ fn page(report: &Report) -> String {
          live, replication factor {rf}, write quorum {acks}, ring <code>{hash}</code>.</p>",
         cluster = escaped(&report.cluster),
         node = escaped(&report.node),
-        all = report.members.len(),
+        all = report.members.len() + report.missing_nodes.len(),
         rf = report.replication_factor,
         acks = report.write_acks,
         hash = escaped(&report.ring_hash),
     );
+    page.extend(report.missing_notices().map(|notice| format!("<p class=\"bad\">{}</p>", escaped(&notice))));
     for other in &report.disagreements {
         let (name, hash) = (escaped(&other.name), escaped(&other.ring_hash));
         // Writing to a string cannot fail, here or below.
@@ -312,6 +313,7 @@ mod tests {
             write_acks: 2,
             ring_hash: "0".into(),
             members: vec![member],
+            missing_nodes: Vec::new(),
             disagreements: vec![Disagreement { name: "b".into(), ring_hash: "1".into() }],
         }
     }

@@ -1,6 +1,7 @@
 //! The record that each node publishes about its settings and its data. All nodes store all records, so they also know
 //! those of nodes that are down.
 
+pub(crate) mod absences;
 mod copies;
 pub(crate) mod gaps;
 pub(crate) mod holding;
@@ -112,6 +113,9 @@ pub(crate) struct NodeRecord {
     /// The forgotten nodes, each with the last day of which it can have lines from the cluster.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) forgotten_on: BTreeMap<String, i32>,
+    /// The nodes that are down or forgotten, each with the time from which it can have lines that no other node has.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) absent_since: BTreeMap<String, i64>,
     /// The former members whose losses an operator has acknowledged on this node, each with its last incarnation.
     pub(crate) acknowledged: BTreeMap<String, u64>,
     /// The content of [`CLUSTER_RESTORE`].

@@ -162,6 +162,10 @@ impl ReadRepair for ClusterReadRepair {
         self.0.owners.placements.gaps(scope)
     }
 
+    fn absent_since(&self, node: &NodeId) -> Option<i64> {
+        self.0.owners.placements.members().absent_since(node)
+    }
+
     fn has_released(&self, share: &TokenRangeSet, since: Instant) -> bool {
         lock(&self.0.owners.placements.synced).has_released(share, since)
     }

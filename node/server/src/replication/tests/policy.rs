@@ -542,5 +542,9 @@ async fn the_backup_of_half_of_a_cluster_is_incomplete_until_the_lost_nodes_are_
     assert!(trio.missing_in_backup(0).await.contains("grapevine cluster forget"));
 
     cluster.dismiss(&lost[0]).await.unwrap();
+    assert!(trio.missing_in_backup(0).await.contains("grapevine cluster forget b"));
+
+    cluster.dismiss(&lost[1]).await.unwrap();
+    cluster.dismiss(&lost[2]).await.unwrap();
     assert_eq!(trio.missing_in_backup(0).await, "");
 }

@@ -123,5 +123,12 @@ async fn a_minority_warns_without_failing_strict_mode_or_grafanas_alerts_also_at
     assert!(status.is_success() && body.contains("3 of the cluster's 6 nodes"), "{status}: {body}");
 
     cluster.dismiss(&lost[1]).await.unwrap();
+    for bed in [trio.bed(0), &hub] {
+        let (status, body) = bed.call_with("GET", &uri, &[("FromAlert", "true")], None).await;
+        assert!(status.is_success() && body.contains("node `c` has been missing"), "{status}: {body}");
+    }
+
+    cluster.dismiss(&lost[2]).await.unwrap();
+    cluster.dismiss(&lost[3]).await.unwrap();
     assert!(details(&trio).await.iter().all(Vec::is_empty));
 }
