@@ -141,6 +141,7 @@ fn layout(random: &mut Random, nodes: Option<usize>) -> Layout {
         ..Layout::default()
     };
 
+    layout.search_deletions = layout.old_days == 3; // A draw of its own would change the sites of all recorded seeds.
     layout.lost_and_found = (layout.shared_store || layout.cold_store) && random.permille(50);
     if nodes > 1 && random.permille(250) {
         layout.weights = (0..nodes).map(|_| random.pick(&[50, 100, 200])).collect();

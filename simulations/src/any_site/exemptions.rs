@@ -21,8 +21,8 @@ exemptions! {
 
     /// `node_unreachable` is enough for a recent line that only the named nodes may have acknowledged.
     AcknowledgedAlone: "durability.md", "only recent pushes that no other node acknowledged can be missing";
-    /// A recent line may be missing while a node is forgotten.
-    ForgottenNode: "durability.md", "They miss the entries and delete requests that only it has.";
+    /// A line that was pushed late may be missing while a node is forgotten.
+    ForgottenNode: "durability.md", "They can miss late lines and delete requests that only that node has accepted.";
     /// A line has expired, or its whole day is evicted.
     ExpiredOrEvicted: "durability.md", "Queries do not warn about days that have expired or that all nodes have evicted.";
     /// The operator has accepted the loss.
@@ -45,7 +45,7 @@ exemptions! {
     /// Another node has accepted the request, and the queried node may have had no contact with one that has it.
     RequestNotReceived: "durability.md", "A change reaches live nodes at once, and the others when they return.";
     /// Only forgotten nodes have the request, and the queried node is not in a minority.
-    RequestOnForgottenNode: "durability.md", "They miss the entries and delete requests that only it has.";
+    RequestOnForgottenNode: "durability.md", "They can miss late lines and delete requests that only that node has accepted.";
     /// The result warns that the request is held.
     HeldRequest: "durability.md", "If it could then delete such newer lines, queries warn";
 

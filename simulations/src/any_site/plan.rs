@@ -63,6 +63,8 @@ pub(super) struct Layout {
     pub(super) varied_queries: bool,
     /// All lines are failed requests, and `/errors` must count them at the end.
     pub(super) error_lines: bool,
+    /// While the site has no fault, the step `delete-lines` deletes by a search, as the command does.
+    pub(super) search_deletions: bool,
     /// What `doctor` must say after the steps: a kind of finding, `nothing`, or `heals`. It is not checked if empty.
     pub(super) diagnosis: String,
 }
@@ -86,6 +88,7 @@ impl Default for Layout {
             agents: 0,
             varied_queries: false,
             error_lines: false,
+            search_deletions: false,
             diagnosis: String::new(),
         }
     }

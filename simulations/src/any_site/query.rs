@@ -37,6 +37,7 @@ pub(super) enum Kind {
     RangesUnavailable,
     ReplicationLag,
     DuplicateNode,
+    MissingNode,
     Minority,
     TailGap,
     Site,

@@ -30,7 +30,7 @@ pub(super) fn shrink(mut plan: Plan, fails: &mut dyn FnMut(&Plan) -> Result<bool
 
 /// The valid plans that are one change simpler. Those that save the most time are first.
 fn simplifications(plan: &Plan) -> Vec<Plan> {
-    const OF_LAYOUT: [fn(&mut Layout); 14] = [
+    const OF_LAYOUT: [fn(&mut Layout); 15] = [
         |layout| layout.nodes = 1,
         |layout| layout.nodes = (layout.nodes - 1).max(1),
         |layout| layout.zones = 1,
@@ -47,6 +47,7 @@ fn simplifications(plan: &Plan) -> Vec<Plan> {
         |layout| layout.tenants = 1,
         |layout| layout.agents = 0,
         |layout| layout.varied_queries = false,
+        |layout| layout.search_deletions = false,
         |layout| layout.old_days = layout.old_days.div_ceil(2),
     ];
 

@@ -47,6 +47,8 @@ pub(super) struct Line {
     pub(super) tenant: usize,
     pub(super) stream: usize,
     pub(super) time: i64,
+    /// Whether its timestamp is at least a day before its push.
+    pub(super) is_late: bool,
     /// When its push was acknowledged.
     pub(super) acknowledged: Option<Duration>,
     /// The host that acknowledged it.

@@ -124,8 +124,12 @@ impl ResultCheck<'_> {
         }
 
         let reports_absence = self.seen.warnings_at(line.time).any(|warning| {
-            matches!(warning.kind, Kind::NodeUnreachable | Kind::RangesUnavailable | Kind::Minority)
+            matches!(
+                warning.kind,
+                Kind::NodeUnreachable | Kind::RangesUnavailable | Kind::MissingNode | Kind::Minority
+            )
         });
+        // A missing node causes no warning about the time before it left, and a request can be about any time.
         let is_forgotten = situation.has_forgotten_node && !situation.is_minority();
 
         !(self.allow(Exemption::RequestNotReceived, reports_absence)
@@ -172,7 +176,7 @@ impl ResultCheck<'_> {
             return Some(Durability);
         }
 
-        let may_be_forgotten = !line.is_settled && situation.has_forgotten_node;
+        let may_be_forgotten = line.is_late && !line.is_settled && situation.has_forgotten_node;
         if !self.is_reported(line) && !self.allow(Exemption::ForgottenNode, may_be_forgotten) {
             return Some(Completeness);
         }
@@ -202,7 +206,9 @@ impl ResultCheck<'_> {
         for warning in self.seen.warnings_at(line.time) {
             match warning.kind {
                 Kind::Incomplete | Kind::RangesUnavailable | Kind::Failed => return true,
-                Kind::ReplicationLag | Kind::DuplicateNode if !line.is_settled => {
+                Kind::ReplicationLag | Kind::DuplicateNode | Kind::MissingNode | Kind::Minority
+                    if !line.is_settled =>
+                {
                     return true;
                 }
                 Kind::NodeUnreachable => unreachable.extend(warning.subject.as_deref()),

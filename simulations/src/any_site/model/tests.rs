@@ -118,7 +118,15 @@ fn only_a_kind_that_reports_a_gap_excuses_a_settled_line() {
     for kind in ["incomplete", "ranges_unavailable", "of_a_later_release"] {
         assert_eq!(case.judge(&[1], &[warning(kind)]), [], "{kind}");
     }
-    for kind in ["node_unreachable", "replication_lag", "duplicate_node", "minority", "tail_gap", "site"] {
+    for kind in [
+        "node_unreachable",
+        "replication_lag",
+        "duplicate_node",
+        "missing_node",
+        "minority",
+        "tail_gap",
+        "site",
+    ] {
         assert_eq!(case.judge(&[1], &[warning(kind)]), [Completeness], "{kind}");
     }
 }

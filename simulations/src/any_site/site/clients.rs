@@ -134,6 +134,7 @@ impl Site {
                     tenant,
                     stream,
                     time,
+                    is_late: days_ago > 0,
                     promised_copies,
                     quorum,
                     ..Line::default()

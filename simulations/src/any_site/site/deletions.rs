@@ -13,6 +13,7 @@ use crate::any_site::query::encoded;
 use crate::invariant::Invariant::Deletion;
 
 const PATH: &str = "/loki/api/v1/delete";
+const SEARCH_TERMS_MAX: usize = 20;
 
 pub(super) struct Request {
     pub(super) tenant: usize,
@@ -20,6 +21,16 @@ pub(super) struct Request {
     query: String,
     /// The end of its time range, in seconds since 1970.
     end: i64,
+}
+
+impl Request {
+    /// A request for the first of its lines, which the node finds by a search.
+    fn into_search(mut self) -> Self {
+        self.lines.truncate(SEARCH_TERMS_MAX);
+        let terms: String = Vec::from_iter(self.lines.iter().map(|id| format!("line={id}"))).join(" OR ");
+
+        Request { query: format!(r#"{{app="mill"}} | __search__="{terms}""#), ..self }
+    }
 }
 
 /// A request as a node lists it.
@@ -32,7 +43,14 @@ struct Listed {
 
 impl Site {
     pub(super) fn delete_lines(&mut self) -> Result<()> {
-        let request = self.draw_deletion(0);
+        let mut request = self.draw_deletion(0);
+        if self.layout.search_deletions
+            && self.is_calm()
+            && !self.model.may_warn()
+            && !request.lines.is_empty()
+        {
+            request = request.into_search();
+        }
         self.mark_deleted(&request.lines, Deleted::Maybe);
 
         let host = self.any_node();

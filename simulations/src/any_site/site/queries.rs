@@ -133,8 +133,11 @@ impl Site {
             self.violate(NoFalseAlarm, &description);
         }
 
-        let warns =
-            seen.warnings.iter().any(|warning| warning.kind != Kind::Minority || !situation.is_minority());
+        let warns = seen.warnings.iter().any(|warning| match warning.kind {
+            Kind::Minority => !situation.is_minority(),
+            Kind::MissingNode => !situation.has_forgotten_node,
+            _ => true,
+        });
         if situation.is_steady && warns && self.is_outage_absorbed(seen.sent) {
             let description =
                 format!("{} still warns after the others took over: {:?}", name(host), seen.warnings);

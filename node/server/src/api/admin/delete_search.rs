@@ -7,7 +7,7 @@ use grapevine_ingest::deletes::line_set::{LINES_MAX, LineSet, line_hash};
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::limits::QUERY_BYTES_MAX;
 use grapevine_querier::response::result::{LogLine, Value};
-use grapevine_querier::response::warnings::{Warning, texts_of};
+use grapevine_querier::response::warnings::texts_of;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
 
@@ -23,10 +23,11 @@ pub(super) async fn stored_query(
 ) -> Result<String, ApiError> {
     let log: LogExpr = querier.tail_query(tenant, search).await;
     let (start, end) = (range.first, range.last.saturating_add(1));
-    let query = LogQuery { log: search.clone(), start, end, limit: LINES_MAX + 1, forward: true, interval: 0 };
+    let query =
+        LogQuery { log: search.clone(), start, end, limit: LINES_MAX + 1, forward: true, interval: 0 };
 
     let result = querier.lines(context, query).await?;
-    if !result.warnings.iter().all(Warning::is_advisory) {
+    if !result.warnings.is_empty() {
         let reasons: String = texts_of(&result.warnings).join("; ");
         let text = format!("nothing was deleted, because the search has an incomplete result: {reasons}\n");
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
@@ -34,7 +35,8 @@ pub(super) async fn stored_query(
 
     let lines: Vec<LogLine> = if let Value::Lines(lines) = result.value { lines } else { Vec::new() };
     let hash = |line: &LogLine| line_hash(line.timestamp, &line.line, line.labels.merged().into_iter());
-    let listed: String = LineSet::new(lines.iter().map(hash).collect()).query_with(&log);
+    let skipped = usize::from(injected::is("search-spares-a-line"));
+    let listed: String = LineSet::new(lines.iter().skip(skipped).map(hash).collect()).query_with(&log);
 
     Ok(if lines.len() <= LINES_MAX && listed.len() <= QUERY_BYTES_MAX { listed } else { log.to_string() })
 }
