@@ -14,7 +14,8 @@ const NAME: &str = r"(?:pass(?:word|wd|phrase)|[_.-](?:pass|pwd)|secret|token|(?
 /// A quoted value, which may have been cut off.
 const QUOTED: &str = r#""((?:[^"\\\n]|\\.)*)|'([^'\n]*)"#;
 /// Values that say that there is none.
-const PLACEHOLDERS: [&str; 9] = ["null", "nil", "none", "true", "false", "yes", "no", "undefined", DEFAULT_REPLACEMENT];
+const PLACEHOLDERS: [&str; 9] =
+    ["null", "nil", "none", "true", "false", "yes", "no", "undefined", DEFAULT_REPLACEMENT];
 /// Where the syntax does not tell a value from prose, a shorter word is not taken for a secret.
 const SECRET_BYTES_MIN: usize = 6;
 
@@ -22,19 +23,42 @@ const SECRET_BYTES_MIN: usize = 6;
 type Check = fn(&[u8]) -> bool;
 
 static FORMS: LazyLock<Vec<(Regex, Check)>> = LazyLock::new(|| {
-    let forms: [(String, Check); 11] = [
+    let forms: [(String, Check); 16] = [
         // A password may contain `@` or `/`, but digits before a `/` are a port. A shortened text can end within it.
-        (r#"://[^\s/:@"]*:([^\s/"]+|[^\s/0-9"][^\s"]*)@|://[^\s/:@"]*:([^\s/@0-9"][^\s/@"]*)\xE2\x80\xA6"#.into(), is_value),
+        (
+            r#"://[^\s/:@"]*:([^\s/"]+|[^\s/0-9"][^\s"]*)@|://[^\s/:@"]*:([^\s/@0-9"][^\s/@"]*)\xE2\x80\xA6"#
+                .into(),
+            is_value,
+        ),
         (r"://([\w-]{20,})@|\w:([^\s:]+)@(?:tcp|unix)\(".into(), is_value),
-        (r#"authorization["'\]]*[:=][ \t"'\[]*(?:basic|token|apikey|splunk|negotiate) ([\w+/=.-]{8,})"#.into(), looks_secret),
+        (
+            r#"authorization["'\]]*[:=][ \t"'\[]*(?:basic|token|apikey|splunk|negotiate) ([\w+/=.-]{8,})"#
+                .into(),
+            looks_secret,
+        ),
         (r"cookie: ?([\w.-]+=[^\n\x22']+)".into(), is_value),
         (r"(?-i)\b((?:gh[pousr]_|github_pat_|glpat-|xox[abprs]-|[rs]k_live_)[\w-]{16,})".into(), is_value),
         (format!(r#"[?&][\w.-]*(?:{NAME}|\bsig(?:nature)?)=([^\s&"']+)"#), is_value),
-        (format!(r#"(?:(?:^|[^?&\w.-])[\w.-]*{NAME}|(?-i:[; ]Pwd))=(?:{QUOTED}|([^\s="'][^\s"']*))"#), is_value),
+        (
+            format!(r#"(?:(?:^|[^?&\w.-])[\w.-]*{NAME}|(?-i:[; ]Pwd))=(?:{QUOTED}|([^\s="'][^\s"']*))"#),
+            is_value,
+        ),
         (format!(r#"{NAME}["'][ \t]*(?::|=>)[ \t]*(?:{QUOTED})"#), is_value),
-        (format!(r#"(?:pass(?:word|wd|phrase)[ \t]*(?::|=>?)|identified by|(?-i:PASSWORD))[ \t]*(?:{QUOTED})"#), is_value),
-        (format!(r#"{NAME}[ \t]*(?::|=>?)[ \t]*["']?([^\s"',]+)"#), looks_secret),
+        (
+            format!(
+                r#"(?:pass(?:word|wd|phrase)[ \t]*(?::|=>?)|identified by|(?-i:PASSWORD))[ \t]*(?:{QUOTED})"#
+            ),
+            is_value,
+        ),
+        (format!(r#"{NAME}(?:[ \t]*(?::|=>|=[ \t])|[ \t]=)[ \t]*["']?([^\s"',]+)"#), looks_secret),
         (format!(r"--[\w-]*{NAME} ([^\s-]\S*)"), looks_secret),
+        // Headers, XML elements, INI files and Go's structs cannot be prose.
+        (format!(r#"\bx-[\w-]*{NAME}: ?([^\s"',]+)|<[\w:-]*{NAME}>([^<\n]+)</"#), is_value),
+        (r"pass(?:word|wd) = ([^\s?$:'\x22]\S*)|[{ ](?-i:\w*(?:Password|Secret)):([^\s}]+)".into(), is_value),
+        (r"\b(?:mysql\w*|mariadb[\w-]*) (?:[^\s|;]+ ){0,16}?(?-i:-p)(\S+)".into(), is_value),
+        (r"\bcurl (?:[^\s|;]+ ){0,16}?(?:-u|--user) [^\s:]+:(\S+)".into(), is_value),
+        // The path of a chat service's webhook is its password.
+        (r"hooks\.slack\.com/\w+/([\w/]+)|/api/webhooks/\d+/([\w-]+)|/bot\d+:([\w-]+)".into(), is_value),
     ];
 
     let compile = |(form, check): (String, Check)| {
@@ -68,9 +92,14 @@ fn is_value(value: &[u8]) -> bool {
 fn looks_secret(word: &[u8]) -> bool {
     let has = |test: fn(&u8) -> bool| word.iter().skip(1).any(test);
     let is_mixed = has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic)
-        || word.iter().filter(|byte| byte.is_ascii_uppercase()).count() * 4 > word.len() && has(u8::is_ascii_lowercase);
+        || word.iter().filter(|byte| byte.is_ascii_uppercase()).count() * 4 > word.len()
+            && has(u8::is_ascii_lowercase);
 
-    word.len() >= SECRET_BYTES_MIN && is_mixed && !word.starts_with(b"/") && !word.ends_with(b":") && is_value(word)
+    word.len() >= SECRET_BYTES_MIN
+        && is_mixed
+        && !word.starts_with(b"/")
+        && !word.ends_with(b":")
+        && is_value(word)
 }
 
 /// The text with its credentials masked, or `None` if it has none. `name` is set for the value of a label.
@@ -145,6 +174,24 @@ mod tests {
     }
 
     #[test]
+    fn a_plain_word_is_masked_where_the_syntax_leaves_no_doubt() {
+        for form in [
+            "headers: X-Auth-Token: #",
+            "<password>#</password>",
+            "password = #",
+            "{Username:bob Password:#}",
+            "mysqldump -uroot -p# shop",
+            "curl -s -u admin:# http://shop/",
+            "POST https://hooks.slack.com/services/# failed",
+            "https://discord.com/api/webhooks/12/#",
+            "https://api.telegram.org/bot123:#/sendMessage",
+        ] {
+            let masked = mask_credentials(None, &form.replace('#', "tulip"));
+            assert_eq!(masked, Some(form.replace('#', "[masked]")));
+        }
+    }
+
+    #[test]
     fn ordinary_errors_stay_as_they_are() {
         for text in [
             "Failed password for root from 192.0.2.7 port 22 ssh2",
@@ -156,6 +203,8 @@ mod tests {
             "cannot read secret: /run/secrets/db1",
             "SyntaxError: Unexpected token: '<'",
             "invalid password: expired",
+            "mysql -h db1 -P3306 -p shop",
+            "UPDATE users SET password = $1 WHERE id = $2",
             "GET http://shop:8080/users/ada@example.org failed",
             "ssh://git@git.example.org:22/a.git is unreachable",
             "bearer token expired, max_tokens=4096 password=null",

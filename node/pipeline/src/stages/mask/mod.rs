@@ -255,7 +255,9 @@ impl Mask {
         let wrong = |message: String| Problem::new(section.line, message);
         let pattern = |name: &String| {
             Pattern::named(name).ok_or_else(|| {
-                wrong(format!("unknown pattern `{name}`; expected card_number, email, bearer_token or credentials"))
+                wrong(format!(
+                    "unknown pattern `{name}`; expected card_number, email, bearer_token or credentials"
+                ))
             })
         };
         let patterns: Vec<Pattern> =

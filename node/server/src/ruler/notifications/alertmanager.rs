@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use url::Url;
 
 use super::history::Attempt;
-use super::notifier::reportable;
 use super::masking::masked;
+use super::notifier::reportable;
 use super::outbox::{Failure, Post, SendError};
 use super::received::{Batch, RESEND, state_of};
 use crate::metadata::rules::kept::Name;

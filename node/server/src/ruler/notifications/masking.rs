@@ -5,8 +5,20 @@ use grapevine_logql::parse::parse_any_log;
 use grapevine_pipeline::stages::mask_credentials;
 use grapevine_ruler::evaluate::Alert;
 
+/// A shorter value of a label would also be found in unrelated words.
+const COPIED_BYTES_MIN: usize = 4;
+
 pub(super) fn masked(mut alert: Alert) -> Alert {
-    for (name, value) in alert.labels.iter_mut().chain(&mut alert.annotations) {
+    for (name, value) in &mut alert.labels {
+        let Some(masked) = mask_credentials(Some(name), value) else { continue };
+
+        // A template may have copied the value without its name.
+        if value.len() >= COPIED_BYTES_MIN {
+            alert.annotations.values_mut().for_each(|text| *text = text.replace(value.as_str(), &masked));
+        }
+        *value = masked;
+    }
+    for (name, value) in &mut alert.annotations {
         mask(Some(name), value);
     }
     for line in &mut alert.proof.lines {
@@ -36,7 +48,8 @@ fn without_credentials(query: &str) -> Option<String> {
             mask_credentials(Some(&matcher.name), &matcher.value).is_none()
         }
         Stage::LabelFilter(_) | Stage::LineFilter(_) => {
-            mask_credentials(None, &LogExpr { selector: Vec::new(), stages: vec![stage.clone()] }.to_string()).is_none()
+            mask_credentials(None, &LogExpr { selector: Vec::new(), stages: vec![stage.clone()] }.to_string())
+                .is_none()
         }
         _ => true,
     });
