@@ -19,7 +19,8 @@ fn run(dir: &TempDir, arguments: &str) -> (bool, String) {
 #[test]
 fn a_mask_in_the_wrong_place_fails_the_check() {
     let dir = TempDir::new().unwrap();
-    let main = "positions: {filename: positions.yaml}\nclients: [{url: 'http://127.0.0.1:1/loki/api/v1/push'}]\n";
+    let main =
+        "positions: {filename: positions.yaml}\nclients: [{url: 'http://127.0.0.1:1/loki/api/v1/push'}]\n";
     let job = "scrape_configs:\n  - job_name: shop\n    static_configs:\n      - labels: {__path__: a.log}\n";
     fs::write(dir.path().join("agent.yml"), main).unwrap();
     fs::create_dir(dir.path().join("agent.yml.d")).unwrap();
@@ -57,7 +58,8 @@ fn a_rule_file_may_be_in_upper_case_and_a_dashboard_may_have_a_byte_order_mark()
     let dir = TempDir::new().unwrap();
     let rules = dir.path().join("rules");
     fs::create_dir(&rules).unwrap();
-    fs::write(rules.join("r.YML"), "groups: [{name: loud, rules: [{alert: A, expr: 'vector(1) > 2'}]}]").unwrap();
+    fs::write(rules.join("r.YML"), "groups: [{name: loud, rules: [{alert: A, expr: 'vector(1) > 2'}]}]")
+        .unwrap();
     let node = Serve::on(&dir.path().join("data")).set("rules.directory", rules.to_str().unwrap()).start();
 
     until("the rules", || node.get("/loki/api/v1/rules").text().contains("loud").then_some(()));

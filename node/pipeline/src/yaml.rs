@@ -63,9 +63,13 @@ impl Remarks {
         let known = self.known.borrow();
 
         for (line, name, title) in self.unknown.borrow().iter() {
-            let place = known.get(name.as_str()).map(String::as_str).or(name.starts_with("__path").then_some("labels"));
+            let place = known
+                .get(name.as_str())
+                .map(String::as_str)
+                .or(name.starts_with("__path").then_some("labels"));
             if let Some(place) = place.filter(|place| place != title) {
-                let message = format!("`{name}` is a setting of `{place}`, not of `{title}`; check its indentation");
+                let message =
+                    format!("`{name}` is a setting of `{place}`, not of `{title}`; check its indentation");
                 return Err(Problem::new(*line, message));
             }
         }
@@ -140,7 +144,10 @@ pub fn only_document(mut documents: Vec<Node>) -> Result<Node, Problem> {
     documents.retain(|document| document.content != Content::Null);
 
     match documents.get(1) {
-        Some(second) => Err(Problem::new(second.line, "a second YAML document begins here; remove the `---` before it, and merge both")),
+        Some(second) => Err(Problem::new(
+            second.line,
+            "a second YAML document begins here; remove the `---` before it, and merge both",
+        )),
         None => Ok(documents.pop().unwrap_or(Node::new(1, Content::Null))),
     }
 }
@@ -357,7 +364,8 @@ impl<'y> Section<'y> {
         for (line, name, _) in self.pairs.iter().filter(|(_, name, _)| !asked.contains(&name.as_str())) {
             let near = asked.iter().find(|known| are_near(name, known) && !is_there(known));
             let title = &self.title;
-            let is_promtails = title.ends_with("sd_configs") && HTTP_CLIENT_KEYS.split(' ').any(|key| key == name);
+            let is_promtails =
+                title.ends_with("sd_configs") && HTTP_CLIENT_KEYS.split(' ').any(|key| key == name);
             if unknown != Unknown::IsFine && !is_promtails {
                 self.remarks.unknown.borrow_mut().push((*line, name.clone(), title.clone()));
             }
@@ -505,7 +513,11 @@ mod tests {
             job.get("pipeline_stages");
             inner.get("labels");
 
-            inner.end(Unknown::IsRemarked).and_then(|()| job.end(Unknown::Matters)).err().map(|problem| problem.line)
+            inner
+                .end(Unknown::IsRemarked)
+                .and_then(|()| job.end(Unknown::Matters))
+                .err()
+                .map(|problem| problem.line)
         };
 
         assert_eq!(problem("static_configs:\n  labels: {}\n  pipeline_stages: []"), Some(3));

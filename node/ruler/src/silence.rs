@@ -143,6 +143,9 @@ fn parse_matcher(text: &str, in_list: bool) -> Result<(Matcher, &str), String> {
             if find_unescaped(value, '"').is_some() {
                 return Err(format!("unexpected quote in the value of `{name}`"));
             }
+            if value.starts_with(['“', '”', '„', '‘', '’', '‚', '«', '»']) {
+                return Err(format!("the value of `{name}` has typographic quotes; use straight ones (\")"));
+            }
             (unescape(value.trim_end()), rest)
         }
     };
@@ -284,6 +287,8 @@ mod tests {
         {
             assert!(Matcher::read_all(text).is_err(), "{text}");
         }
+        assert!(Matcher::read_all("a=“b”").unwrap_err().to_string().contains("typographic quotes"));
+        assert_eq!(Matcher::read_all(r#"a="“b”",c=d’s"#).map(shown).as_deref(), Ok("<a=“b”><c=d’s>"));
         let filters = Matcher::read_filters(["a=~b{1,2}", r#"c="d",e="f""#, "{g=h}"].into_iter());
         assert_eq!(shown(filters.unwrap()), "<a=~b{1,2}><c=d><e=f><g=h>");
     }

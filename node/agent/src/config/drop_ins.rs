@@ -68,9 +68,9 @@ mod tests {
 
     #[test]
     fn another_suffix_is_reported_and_a_backup_is_not() {
-        let skipped = ["a", "a.YML", "a.conf", "a.json", "a.yml.txt"];
-        let quiet = "a.yml a.yml~ #a.yml# .a.yml.swp a.yml.bak2 a.yml-old a.yml.dpkg-dist a.yml.ucf-old a.yml.rpmnew \
-                     a.yml.pacsave a.yml.20310101 a.conf.orig a.yml.disabled README ca.pem";
+        let skipped = ["a", "a.conf", "a.json", "a.yml.txt"];
+        let quiet = "a.YML a.yml a.yml~ #a.yml# .a.yml.swp a.yml.bak2 a.yml-old a.yml.dpkg-dist a.yml.ucf-old \
+                     a.yml.rpmnew a.yml.pacsave a.yml.20310101 a.conf.orig a.yml.disabled README ca.pem";
         let dir = tempfile::tempdir().unwrap();
         let directory = dir.path().join("agent.yml.d");
         std::fs::create_dir(&directory).unwrap();
@@ -80,7 +80,7 @@ mod tests {
 
         let found = DropIns::of(&dir.path().join("agent.yml")).unwrap();
 
-        assert_eq!(found.files, [directory.join("a.yml")]);
+        assert_eq!(found.files, ["a.YML", "a.yml"].map(|name| directory.join(name)));
         assert_eq!(found.skipped, skipped.map(|name| directory.join(name)));
     }
 }

@@ -240,7 +240,7 @@ mod tests {
             (job("docker_sd_configs: [{port: 80}]"), "port"),
             (job("journal: {matches: _systemd_unit=a}"), "_systemd_unit=a"),
             (job("kubernetes_sd_configs: [{role: pod, colour: red}]"), "colour"),
-            (job("kubernetes_sd_configs: [{role: pod, namespaces: {name: [a]}}]"), "name"),
+            (job("kubernetes_sd_configs: [{role: pod, namespaces: {nmes: [a]}}]"), "nmes"),
             (job("kubernetes_sd_configs: [{role: pod, selectors: [{role: node, label: a}]}]"), "node"),
             (job("kubernetes_sd_configs: [{role: pod, kubeconfig_file: f, api_server: h}]"), "api_server"),
         ] {

@@ -75,7 +75,9 @@ pub fn size_limit_fault(config: &Config) -> Option<String> {
     let size = config.disk.size_max;
 
     (1..DAY_BYTES_MIN).contains(&size.0).then(|| {
-        format!("`{size}` cannot hold a day of logs, so all days would be evicted; give a unit, as in `500GB`")
+        format!(
+            "`{size}` cannot hold a day of logs, so all days would be evicted; give a unit, as in `500GB`"
+        )
     })
 }
 

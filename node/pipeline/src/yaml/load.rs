@@ -53,10 +53,7 @@ impl Size {
 ///
 /// # Errors
 /// The text is not valid YAML, has a duplicate key, or is too large or too deeply nested.
-pub fn load(
-    text: &str,
-    reserve: &mut dyn FnMut(Size) -> Result<(), String>,
-) -> Result<Vec<Node>, Problem> {
+pub fn load(text: &str, reserve: &mut dyn FnMut(Size) -> Result<(), String>) -> Result<Vec<Node>, Problem> {
     // As in Go's library, an alias may refer to an earlier document. The parser resolves only those within a document.
     let options = options! { emit_anchor_events: true, emit_unresolved_aliases: true };
 
@@ -103,7 +100,8 @@ impl Loader<'_> {
                 Event::Scalar { value, style, anchor_id, .. } => {
                     self.charge(Size::scalar(&value), depth, line)?;
                     if style.is_plain() && has_typographic_quotes(&value) {
-                        let message = format!("`{value}` has typographic quotes; use straight ones (\" or '), or none");
+                        let message =
+                            format!("`{value}` has typographic quotes; use straight ones (\" or '), or none");
                         return Err(Problem::new(line, message));
                     }
                     (scalar(line, &value, !style.is_plain()), anchor_id)
@@ -244,8 +242,8 @@ mod tests {
         }
     }
 
-    fn documents(text: &str, documents_max: usize) -> Result<String, Problem> {
-        let documents = load(text, documents_max, &mut |_| Ok(()))?;
+    fn documents(text: &str) -> Result<String, Problem> {
+        let documents = load(text, &mut |_| Ok(()))?;
 
         Ok(documents.iter().map(compact).collect::<Vec<_>>().join(" | "))
     }
@@ -265,10 +263,10 @@ mod tests {
             ("a\n---\n- b\n--- c\n---\n", "a | [b] | c | ()"),
             ("a: &x [b]\n---\nc: &y d\ne: *x\n", "{a=[b]} | {c=d e=[b]}"),
         ] {
-            assert_eq!(documents(text, usize::MAX).unwrap(), expected, "{text}");
+            assert_eq!(documents(text).unwrap(), expected, "{text}");
         }
 
-        assert_eq!(documents("a: 1\n---\nb: '", 1).unwrap(), "{a=1}");
+        assert!(documents("a: 1\n---\nb: '").is_err());
     }
 
     #[test]
@@ -276,7 +274,7 @@ mod tests {
         let text =
             "- &x {a: 1, b: 2}\n- &y {b: 3, c: 4}\n- {<<: [*x, *y], c: 5}\n- {d: 6, <<: *x}\n- {<<: x}";
 
-        assert_eq!(documents(text, 1).unwrap(), "[{a=1 b=2} {b=3 c=4} {c=5 a=1 b=2} {d=6 a=1 b=2} {<<=x}]");
+        assert_eq!(documents(text).unwrap(), "[{a=1 b=2} {b=3 c=4} {c=5 a=1 b=2} {d=6 a=1 b=2} {<<=x}]");
     }
 
     #[test]
@@ -289,7 +287,7 @@ mod tests {
             ("a: 1\nb: c: d", 2, "at column 5"),
             ("a: 1\nb: \"\\d\"", 2, "use single quotes"),
         ] {
-            let problem = documents(text, 1).unwrap_err();
+            let problem = documents(text).unwrap_err();
             assert!(problem.line == line && problem.message.contains(reason), "{text}: {problem}");
         }
     }

@@ -207,7 +207,9 @@ fn add(found: &mut DirectoryScan, tenant: &str, path: &Path) {
     }
     if !is_rule_file(path) {
         let ending = path.extension().and_then(|ending| ending.to_str()).unwrap_or_default();
-        if SIMILAR_EXTENSIONS.iter().any(|similar| similar.eq_ignore_ascii_case(ending)) && !name_of(path).starts_with('.') {
+        if SIMILAR_EXTENSIONS.iter().any(|similar| similar.eq_ignore_ascii_case(ending))
+            && !name_of(path).starts_with('.')
+        {
             let why = "is not read: rule files end in `.yml`, `.yaml` or `.rules`";
             found.complaints.insert(format!("`{}` {why}", path.display()));
         }

@@ -67,7 +67,8 @@ impl ConfigArgs {
     /// As [`ConfigArgs::load`].
     pub(crate) fn load_with(&self, more: Vec<(&'static str, Option<String>)>) -> Result<Config> {
         let Sources { file, variables, flags } = self.sources(more)?;
-        let invalid = |why: String| ExitError { exit: Exit::Usage, message: format!("invalid configuration: {why}") };
+        let invalid =
+            |why: String| ExitError { exit: Exit::Usage, message: format!("invalid configuration: {why}") };
 
         let config = Config::load(&file, variables, flags).map_err(|error| invalid(error.to_string()))?;
         match check::size_limit_fault(&config) {

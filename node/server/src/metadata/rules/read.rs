@@ -204,6 +204,10 @@ fn rules(node: &Node) -> Result<Vec<Rule>> {
 fn rule(node: &Node) -> Result<Rule> {
     let mut rule = Rule::default();
     for (_, name, node) in fields("rules", node)? {
+        if name == "labels" || name == "annotations" {
+            check_indentation(name, node)?;
+        }
+
         match name.as_str() {
             "record" => rule.record = text_of("record", node)?,
             "alert" => rule.alert = text_of("alert", node)?,
@@ -216,6 +220,21 @@ fn rule(node: &Node) -> Result<Rule> {
         }
     }
     Ok(rule)
+}
+
+/// Rejects a duration of the rule that has become one of its labels or annotations.
+fn check_indentation(parent: &str, node: &Node) -> Result<()> {
+    let Content::Map(pairs) = &node.content else { return Ok(()) };
+    let misplaced = pairs.iter().find(|(_, name, value)| {
+        ["for", "keep_firing_for"].contains(&name.as_str())
+            && !value.is_quoted
+            && duration("for", value).is_ok()
+    });
+
+    misplaced.map_or(Ok(()), |(line, name, _)| {
+        let text = format!("`{name}` is indented below `{parent}`; align it with `expr`, or quote its value");
+        Err(Problem::new(*line, text).into())
+    })
 }
 
 fn fields<'n>(what: &'static str, node: &'n Node) -> Result<&'n [(usize, String, Node)]> {
@@ -291,6 +310,17 @@ mod tests {
         }
         for text in ["kind: ConfigMap\ndata: {a: b}", "spec: {spec: {spec: {spec: {groups: []}}}}"] {
             file(text).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn a_duration_that_is_indented_too_far_is_an_error() {
+        let rule = |last: &str| group(&format!("name: a\nrules:\n- alert: B\n  labels:\n    c: d\n{last}\n"));
+
+        let error = rule("    for: 5m").unwrap_err().to_string();
+        assert!(error.contains('6') && error.contains("`for` is indented below `labels`"), "{error}");
+        for valid in ["  for: 5m", "    for: sales", "    for: '5m'"] {
+            rule(valid).unwrap();
         }
     }
 

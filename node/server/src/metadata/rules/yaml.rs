@@ -2,7 +2,7 @@
 
 use grapevine_base::runtime::budget;
 use grapevine_pipeline::yaml::load::{Size, load};
-use grapevine_pipeline::yaml::{Content, Node, Problem};
+use grapevine_pipeline::yaml::{Node, Problem};
 
 /// The maximum number of nodes, with aliases expanded. It is a hundred times the size of a large group.
 const NODES_MAX: usize = 200_000;
@@ -59,12 +59,14 @@ pub(super) fn read_all(text: &str, allowance: &mut Allowance) -> Result<Vec<Node
 mod tests {
     use proptest::prelude::proptest;
 
-    use super::{Content, read};
+    use grapevine_pipeline::yaml::Content;
+
+    use super::read;
 
     #[test]
-    fn an_empty_text_is_null_and_later_documents_are_ignored() {
+    fn an_empty_text_is_null_and_a_second_document_is_an_error() {
         assert_eq!(read("# nothing\n").unwrap().content, Content::Null);
-        assert_eq!(read("a\n---\nb\n").unwrap().text(), Some("a"));
+        assert!(read("a\n---\nb\n").unwrap_err().message.contains("a second YAML document"));
     }
 
     #[test]
