@@ -288,7 +288,7 @@ fn debug_lines_expire_first_with_the_settings_of_the_manual() {
 }
 
 #[test]
-fn a_delete_request_rejects_a_search_and_accepts_an_exact_level() {
+fn a_delete_request_rejects_a_search_with_other_stages_and_accepts_an_exact_level() {
     let dir = TempDir::new().unwrap();
     let node = Serve::on(dir.path()).start();
     push_samples(&node, node.now_ns() - DAY_NS);
@@ -296,7 +296,7 @@ fn a_delete_request_rejects_a_search_and_accepts_an_exact_level() {
 
     for text in ["ann", "level:debug", "user=ann"] {
         delete(&node, &[("search", text)]).expect(400);
-        delete(&node, &[("query", &format!("{ALL} | __search__={text:?}"))]).expect(400);
+        delete(&node, &[("query", &format!("{ALL} | json | __search__={text:?}"))]).expect(400);
     }
     assert_eq!(entries(&node, ALL), kept);
 

@@ -1,8 +1,8 @@
 //! The lines of a delete request that was made from a search, each as a hash that reveals nothing of its text.
 //!
-//! The request's query is `SELECTOR | SEARCH | __lines__!="HASHES"`. This release reads only the selector and the hashes. The previous one
-//! sees a label filter that every line passes, and so deletes what the search matches. Once the request is processed, the
-//! query becomes `SELECTOR | __lines__="HASHES"`, of which the previous release deletes nothing.
+//! The request's query is `SELECTOR | SEARCH | __lines__!="HASHES"`. This release reads only the selector and the hashes. The
+//! previous one sees a label filter that every line passes, and so deletes what the search matches. Once the request is
+//! processed, the query becomes `SELECTOR | __lines__="HASHES"`, of which the previous release deletes nothing.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -58,7 +58,9 @@ impl LineSet {
 
         let bytes: Option<Vec<u8>> = STANDARD_NO_PAD.decode(&matcher.value).ok();
         match bytes.as_deref().map(<[u8]>::as_chunks::<8>) {
-            Some((hashes, [])) => Ok(Some(LineSet::new(hashes.iter().copied().map(u64::from_be_bytes).collect()))),
+            Some((hashes, [])) => {
+                Ok(Some(LineSet::new(hashes.iter().copied().map(u64::from_be_bytes).collect())))
+            }
             _ => Err(format!("`{LINES_LABEL}` is not a list of lines; send the search again")),
         }
     }
@@ -125,7 +127,8 @@ mod tests {
 
         assert_eq!(LineSet::of_query(&search), Ok(None));
         for value in ["7 lines", "AAAA"] {
-            LineSet::of_query(&parse_any_log(&format!(r#"{{a="b"}} | __lines__="{value}""#)).unwrap()).unwrap_err();
+            LineSet::of_query(&parse_any_log(&format!(r#"{{a="b"}} | __lines__="{value}""#)).unwrap())
+                .unwrap_err();
         }
     }
 

@@ -148,7 +148,9 @@ impl StreamDeletion<'_> {
             return false;
         }
 
-        let Some(outcome) = self.stages.process(line.timestamp, line.line, line.metadata) else { return false };
+        let Some(outcome) = self.stages.process(line.timestamp, line.line, line.metadata) else {
+            return false;
+        };
         let labels = outcome.labels.visible().map(|label| (label.name, label.value));
         lines.as_ref().is_none_or(|lines| lines.has(line_hash(line.timestamp, line.line, labels)))
     }

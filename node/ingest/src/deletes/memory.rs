@@ -41,7 +41,12 @@ pub(super) fn is_spent(
 }
 
 /// Drops the filters that cannot be needed again, because they may contain the secret that was deleted.
-pub(super) fn drop_filters(requests: &mut Requests, members: &BTreeSet<String>, retention: &Retention, now: i64) {
+pub(super) fn drop_filters(
+    requests: &mut Requests,
+    members: &BTreeSet<String>,
+    retention: &Retention,
+    now: i64,
+) {
     for request in requests.values_mut() {
         if is_spent(request, members, retention, now) {
             SPENT_QUERY.clone_into(&mut request.query);

@@ -5,8 +5,10 @@ use serde::Deserialize;
 use super::request::{DeleteRequest, Requests, Status};
 
 /// What `grapevine delete` of 0.7.0 wrote in place of a search: a list of timestamps, or filters that it had guessed.
-const INEXACT_FORMS: [&str; 2] =
-    [r#"| label_format line_time="{{ __timestamp__ | unixEpochNanos }}" | line_time=~""#, "| json json_field_"];
+const INEXACT_FORMS: [&str; 2] = [
+    r#"| label_format line_time="{{ __timestamp__ | unixEpochNanos }}" | line_time=~""#,
+    "| json json_field_",
+];
 
 /// Whether that command has written a query. It matched the same lines as its search only until others arrived.
 pub fn is_inexact(query: &str) -> bool {

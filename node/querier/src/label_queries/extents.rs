@@ -11,6 +11,7 @@ use grapevine_storage::stream::{Labels, StreamId};
 
 use super::volume::clipped;
 use crate::response::error::QueryError;
+use crate::select::matches;
 use crate::subquery::selectors::Bounds;
 use crate::view::ranges::{join, subtract};
 
@@ -63,7 +64,8 @@ impl HiddenStreams {
     }
 }
 
-pub(super) type StreamVisitor<'a> = dyn FnMut(StreamId, &Labels, &[BlockExtent]) -> Result<(), QueryError> + 'a;
+pub(super) type StreamVisitor<'a> =
+    dyn FnMut(StreamId, &Labels, &[BlockExtent]) -> Result<(), QueryError> + 'a;
 
 fn overlaps(block: &BlockExtent, range: TimeRange) -> bool {
     block.first <= range.last && range.first <= block.last

@@ -202,7 +202,9 @@ impl NamesSubquery {
                 return within(texts.len(), NAMES_MAX).map(|_| texts);
             }
 
-            streams_in_heads(heads, tenant, matchers, visible, range, &TokenRangeSet::all()).iter().try_for_each(add)?;
+            streams_in_heads(heads, tenant, matchers, visible, range, &TokenRangeSet::all())
+                .iter()
+                .try_for_each(add)?;
             let read = |day: &Snapshot<'_>| match name.as_deref() {
                 name if !visible.is_open() => visible_texts(day, tenant, matchers, visible, range, name),
                 Some(name) => day.label_values(tenant, name, matchers, range, NAMES_MAX),
@@ -337,7 +339,8 @@ impl Subquery for SeriesSubquery {
         let several = tenants.len() > 1;
         let mut all = BTreeSet::new();
         for group in &self.groups {
-            let (share, view, deletes) = (context.share.clone(), querier.view.clone(), querier.deletes.clone());
+            let (share, view, deletes) =
+                (context.share.clone(), querier.view.clone(), querier.deletes.clone());
             let found = querier.each(tenants, group, move |heads, index, tenant, matchers, visible| {
                 let mut found = BTreeSet::new();
                 let mut add = |labels: Labels| {

@@ -14,7 +14,7 @@ use grapevine_ingest::deletes::line_set::LineSet;
 use grapevine_ingest::deletes::stored::is_inexact;
 use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes, SPENT_QUERY, Status};
 use grapevine_ingest::tenant::AUDIT_LABEL;
-use grapevine_logql::ast::{LineOp, LineOperand, LogExpr, Stage};
+use grapevine_logql::ast::{LineOp, LineOperand, LogExpr, MatchOp, Matcher, Stage};
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::quantity::format_go_duration;
 use grapevine_logql::{formats, search};
@@ -153,6 +153,14 @@ async fn check_sites(
 fn check_exact(query: &str, log: &LogExpr) -> Result<(), ApiError> {
     let is_search = |stage: &Stage| search::text_of(stage).is_some();
 
+    // An empty variable in a script turns `{app="$APP"}` into such a selector, and no query can show its lines.
+    let is_empty =
+        |matcher: &Matcher| matcher.value.is_empty() && matches!(matcher.op, MatchOp::Equal | MatchOp::Regex);
+    if log.stages.is_empty() && !log.selector.is_empty() && log.selector.iter().all(is_empty) {
+        return Err(bad(
+            "empty values select all streams that lack these labels; if that is intended, add `service_name=~\".+\"`",
+        ));
+    }
     if is_inexact(query) {
         return Err(bad("`grapevine delete` of release 0.7.0 can delete too much; use that of this release"));
     }
@@ -397,6 +405,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_selector_with_only_empty_values_deletes_only_with_a_filter() {
+        let bed = bed(&[]).await;
+        for query in [r#"{host=""}"#, r#"{host=~"", job=""}"#] {
+            assert_eq!(delete(&bed, &[("query", query), ("start", EPOCH)]).await.0, StatusCode::BAD_REQUEST);
+        }
+        assert_eq!(all(&bed).await.len(), 9);
+
+        delete(&bed, &[("query", r#"{host=""} |= "secret""#), ("start", EPOCH)]).await;
+        assert_eq!(all(&bed).await, ["keep 0", "keep 1", "keep 2"]);
+    }
+
+    #[tokio::test]
     async fn a_search_deletes_only_the_lines_that_it_matches_at_that_time() {
         let bed = bed(&[]).await;
         let late = |app, at: i64, text: &str, trace: &str| {
@@ -405,7 +425,8 @@ mod tests {
         let (a, b): (&[_], &[_]) = (&[("app", "a")], &[("app", "b")]);
         bed.push(&[late(a, 20, "twin", "secret"), late(a, 20, "twin", "other")]).await;
 
-        let search = [("query", r#"{app=~".+"} | __search__="app=a (secret OR trace=secret)""#), ("start", EPOCH)];
+        let search =
+            [("query", r#"{app=~".+"} | __search__="app=a (secret OR trace=secret)""#), ("start", EPOCH)];
         assert_eq!(delete(&bed, &search).await, (StatusCode::NO_CONTENT, String::new()));
         bed.push(&[late(a, 19, "secret late", "x"), late(b, 18, "twin", "secret")]).await;
 
@@ -418,7 +439,8 @@ mod tests {
     #[tokio::test]
     async fn a_search_with_more_lines_than_a_request_can_list_deletes_all_of_them() {
         let bed = bed(&[]).await;
-        let line = |n: usize| (&[("app", "a")][..], NOW - SECOND - n as i64, format!("secret {n}"), Vec::new());
+        let line =
+            |n: usize| (&[("app", "a")][..], NOW - SECOND - n as i64, format!("secret {n}"), Vec::new());
         bed.push(&Vec::from_iter((0..LINES_MAX).map(line))).await;
 
         delete(&bed, &[("query", r#"{app=~".+"} | __search__="app=a secret""#), ("start", EPOCH)]).await;
@@ -435,7 +457,8 @@ mod tests {
             format!("[users.{name}]\ntoken = '{token}'\ntenants = ['fake']\npermissions = [{permissions}]\n")
         };
         let path = dir.path().join("users.toml");
-        std::fs::write(&path, user("reader", "'read', 'audit'") + &user("deleter", "'read', 'delete'")).unwrap();
+        std::fs::write(&path, user("reader", "'read', 'audit'") + &user("deleter", "'read', 'delete'"))
+            .unwrap();
         let bed = Testbed::new(NOW, &[("http.users", path.to_str().unwrap())]).await;
         let call = async |name: &str, method: &str, target: &str| {
             bed.call_with(method, target, &[("Authorization", &format!("Bearer {name}"))], None).await.1
@@ -455,7 +478,8 @@ mod tests {
         let lists_a = async |from: i64| {
             let (start, all) = (seconds(from), r#"{app=~".+"}"#);
             let mut found = Vec::new();
-            for (route, name) in [("label/app/values", "x"), ("series", "match[]"), ("index/volume", "query")] {
+            for (route, name) in [("label/app/values", "x"), ("series", "match[]"), ("index/volume", "query")]
+            {
                 let params = [(name, all), ("start", &start), ("end", &seconds(0))];
                 let body = bed.get(&format!("/loki/api/v1/{route}"), &params).await.to_string();
                 assert!(body.contains(r#""b""#), "{body}");

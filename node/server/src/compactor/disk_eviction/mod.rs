@@ -29,8 +29,8 @@ use grapevine_storage::index::{Day, Index, IndexError};
 use tokio::sync::Notify;
 
 use self::day_contents::contents;
-pub(crate) use self::evict::{ClusterEviction, LAST_EVICTION};
 use self::evict::EvictionState;
+pub(crate) use self::evict::{ClusterEviction, LAST_EVICTION};
 use super::inodes;
 use super::retention::Expiry;
 use crate::packs::disk_budget::DiskBudget;

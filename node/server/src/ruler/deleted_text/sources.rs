@@ -1,7 +1,7 @@
 //! Finds the text of an alert that no remaining line has.
 //!
-//! Only alerts whose time and streams a request may cover are examined, and only if their lines were still stored. Queries hide the lines of a request, so it does not
-//! matter whether the packs have been rewritten yet.
+//! Only alerts whose time and streams a request may cover are examined, and only if their lines were still stored.
+//! Queries hide the lines of a request, so it does not matter whether the packs have been rewritten yet.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,7 +66,12 @@ struct Origin {
 }
 
 impl<'a> Sources<'a> {
-    pub(super) fn new(ruler: &'a Ruler, deletes: &'a Deletes, request: &'a DeleteRequest, progress: Progress) -> Result<Self> {
+    pub(super) fn new(
+        ruler: &'a Ruler,
+        deletes: &'a Deletes,
+        request: &'a DeleteRequest,
+        progress: Progress,
+    ) -> Result<Self> {
         let sampled: BTreeSet<u64> = ruler.alerts().look(|facts| {
             let states = facts.groups().filter(|([tenant, ..], _)| *tenant == request.tenant);
             let rules = states.flat_map(|(_, state)| &state.rules);
@@ -81,7 +86,18 @@ impl<'a> Sources<'a> {
         let selector: Vec<Matcher> = parse_any_log(&request.query)?.selector;
 
         let (labels, evicted_until) = (Labels::new(), i64::MIN);
-        Ok(Sources { ruler, deletes, request, selector, labels, evicted_until, sampled, progress, queries: 0, is_complete: true })
+        Ok(Sources {
+            ruler,
+            deletes,
+            request,
+            selector,
+            labels,
+            evicted_until,
+            sampled,
+            progress,
+            queries: 0,
+            is_complete: true,
+        })
     }
 
     /// Whether no alert has been left for a later round.
@@ -228,8 +244,13 @@ impl<'a> Sources<'a> {
             range = (range.0.min(alert.proof.from), range.1.max(alert.proof.to));
         }
 
+        // An alert resolves when its lines leave the window. If those are all evicted, no request has deleted them.
+        let last_line: i64 =
+            if alert.resolved_at == 0 { end } else { end.saturating_sub(lookback).max(alert.proof.to) };
+        let is_covered = |log: &LogExpr| self.may_cover(log, range) && self.stored_from(log) <= last_line;
+
         let mut deleted: BTreeSet<String> = BTreeSet::new();
-        if self.sampled.contains(&alert.fingerprint()) || !logs.iter().any(|log| self.may_cover(log, range)) {
+        if self.sampled.contains(&alert.fingerprint()) || !logs.iter().any(is_covered) {
             return Ok(deleted);
         }
 

@@ -166,9 +166,10 @@ async fn an_alert_whose_lines_have_expired_or_were_evicted_keeps_its_text() {
     for limit in [("limits.retention_period", "2d"), ("disk.size_max", "1B")] {
         let site = Site::quick(&[limit]).await;
         site.rules(LOGINS).await;
-        site.line(NOW - SECOND, "user=ada").await;
-        // The record of the alert is on the next day.
-        for minute in [0, 24 * 60, 25 * 60] {
+        site.bed.set_clock(NOW + 77 * MINUTE);
+        site.line(NOW + 77 * MINUTE, "user=ada").await;
+        // The alert resolves after midnight, so its record is on the next day.
+        for minute in [78, 139, 200] {
             site.go_to(NOW + minute * MINUTE).await;
         }
         site.bed.flush().await;
@@ -181,6 +182,9 @@ async fn an_alert_whose_lines_have_expired_or_were_evicted_keeps_its_text() {
         site.delete_secret(NOW + 5 * DAY).await;
 
         let history: String = site.bed.get("/alerts/history", &[("since", "7d")]).await.to_string();
-        assert!(history.contains(r#""user":"ada""#) && !history.contains("[deleted]"), "{limit:?}: {history}");
+        assert!(
+            history.contains(r#""user":"ada""#) && !history.contains("[deleted]"),
+            "{limit:?}: {history}"
+        );
     }
 }

@@ -78,7 +78,8 @@ impl Listing {
 /// Creates a request for the lines from a start to an exclusive end, and returns its ID.
 pub(super) async fn create(client: &Client, query: &str, (start, end): (i64, i64)) -> Result<String> {
     let parameters = [("query", query.to_owned()), ("start", show_time(start)), ("end", show_time(end - 1))];
-    let response = client.send(client.request(Method::POST, PATH).query(&parameters).body(Vec::new()), None).await?;
+    let response =
+        client.send(client.request(Method::POST, PATH).query(&parameters).body(Vec::new()), None).await?;
     if let Some(id) = response.headers().get("x-grapevine-request-id").and_then(|id| id.to_str().ok()) {
         return Ok(id.to_owned());
     }
