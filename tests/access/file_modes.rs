@@ -32,7 +32,7 @@ fn logs_and_backups_are_private_and_doctor_reports_those_that_are_not() {
 
     let serve = Serve::on(&data).listing("backup");
     let node = serve.start();
-    node.push(Form::Json, &[Push::new([("app", "payroll")], [(node.now_ns(), "a salary".to_owned())])]);
+    node.push(Form::Json, &[Push::new([("app", "payroll")], vec![(node.now_ns(), "a salary".to_owned())])]);
     node.flush();
     let mut command = Command::new(GRAPEVINE);
     printed(&command.args(["backup", "--data-dir"]).args([&data, &backup]).output().unwrap());
@@ -57,4 +57,16 @@ fn logs_and_backups_are_private_and_doctor_reports_those_that_are_not() {
 
     set_mode(&data, 0o750);
     until("its end", || (!is_reported(&node)).then_some(()));
+}
+
+#[test]
+fn the_data_directory_that_cluster_init_creates_is_private() {
+    let dir = TempDir::new().unwrap();
+    let data = dir.path().join("data");
+
+    let mut command = Command::new(GRAPEVINE);
+    command.args(["cluster", "init", "--peer-listen", "127.0.0.1:3101", "--data-dir"]).arg(&data);
+    printed(&command.output().unwrap());
+
+    assert_eq!(data.metadata().unwrap().mode() & 0o777, 0o700);
 }

@@ -227,9 +227,12 @@ mod tests {
 
     #[test]
     fn only_those_who_may_write_to_a_store_get_access_to_its_new_objects() {
-        for (of_root, expected) in
-            [(0o755, [0o700, 0o600]), (0o2775, [0o770, 0o660]), (0o777, [0o777, 0o666]), (0o1777, [0o700, 0o600])]
-        {
+        for (of_root, expected) in [
+            (0o755, [0o700, 0o600]),
+            (0o2775, [0o770, 0o660]),
+            (0o777, [0o777, 0o666]),
+            (0o1777, [0o700, 0o600]),
+        ] {
             let root = tempfile::tempdir().unwrap();
             let paths = [root.path().join("day"), root.path().join("day/pack")];
             fs::create_dir(&paths[0]).unwrap();

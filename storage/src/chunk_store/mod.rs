@@ -86,7 +86,12 @@ pub struct StoreOptions {
 
 impl Default for StoreOptions {
     fn default() -> Self {
-        StoreOptions { backoff: BackoffPolicy::default(), attempt_timeout: Duration::from_secs(30), seed: 0, is_shared: false }
+        StoreOptions {
+            backoff: BackoffPolicy::default(),
+            attempt_timeout: Duration::from_secs(30),
+            seed: 0,
+            is_shared: false,
+        }
     }
 }
 

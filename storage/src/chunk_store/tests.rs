@@ -268,7 +268,8 @@ async fn a_mount_point_that_hangs_pauses_reads_as_a_hung_read_does() {
 
     let root = dir.path().to_owned();
     let directory = Directory::Real { files: files.clone(), mount: Some(root.clone()), root, threads };
-    let options = StoreOptions { backoff: ONCE, attempt_timeout: Duration::from_millis(10), ..StoreOptions::default() };
+    let options =
+        StoreOptions { backoff: ONCE, attempt_timeout: Duration::from_millis(10), ..StoreOptions::default() };
     let store = ChunkStore::new(Arc::new(files), None, "", Some(directory), options);
 
     assert_eq!(store.get_range("a", 0..1).await.unwrap_err().reason(), "it does not respond");

@@ -28,11 +28,13 @@ pub(super) async fn watch(node: Arc<Node>) {
 
     loop {
         let all: Vec<PathBuf> = directories.clone();
-        let open = move || Vec::from_iter(all.iter().filter(|one| is_open(one)).map(|one| quote(&one.to_string_lossy())));
+        let open = move || {
+            Vec::from_iter(all.iter().filter(|one| is_open(one)).map(|one| quote(&one.to_string_lossy())))
+        };
         let open: Vec<String> = node.env.exec.run(Lane::Disk, open).await;
 
-        let description =
-            (!open.is_empty()).then(|| format!("every account on this host can read the logs in {}", open.join(" and ")));
+        let description = (!open.is_empty())
+            .then(|| format!("every account on this host can read the logs in {}", open.join(" and ")));
         node.metrics.problems.set(READABLE_LOGS, description, &format!("chmod o-rwx {}", open.join(" ")));
         tokio::time::sleep(INTERVALS[usize::from(!open.is_empty())]).await;
     }
@@ -55,7 +57,9 @@ fn has_readable_logs(top: PathBuf) -> bool {
 
             if found.is_dir() && found.mode() & OTHERS_ENTER != 0 {
                 directories.push(path);
-            } else if found.mode() & OTHERS_READ != 0 && path.extension().is_some_and(|end| end == "gz" || end == "wal") {
+            } else if found.mode() & OTHERS_READ != 0
+                && path.extension().is_some_and(|end| end == "gz" || end == "wal")
+            {
                 return true;
             }
         }

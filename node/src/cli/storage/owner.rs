@@ -3,6 +3,7 @@
 
 use std::ffi::CStr;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use grapevine_base::runtime::env::{SystemClock, WallClock};
@@ -38,16 +39,17 @@ impl Owner {
         open_foreign(dir).map(|(folder, user, group)| Owner::new(folder, user, group))
     }
 
-    /// Creates the directory if it does not exist, with the owner of its parent.
+    /// Creates the directory if it does not exist, with the owner of its parent and for that account only.
     pub(crate) fn making(dir: &Path) -> std::io::Result<Option<Self>> {
         let path = std::path::absolute(dir)?;
         let there = path.ancestors().find(|folder| folder.is_dir()).unwrap_or(&path);
         let Some((mut folder, user, group)) = open_foreign(there) else {
-            std::fs::create_dir_all(&path)?;
+            path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
             return Ok(Self::of(&path));
         };
         for name in path.strip_prefix(there).into_iter().flatten() {
-            mkdirat(&folder, name, Mode::from_raw_mode(0o777))?;
+            mkdirat(&folder, name, Mode::RWXU)?;
             folder = openat(&folder, name, FOLDER | OFlags::NOFOLLOW, Mode::empty())?;
             fchown(&folder, Some(user), Some(group))?;
         }

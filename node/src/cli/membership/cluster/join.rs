@@ -108,7 +108,10 @@ pub(crate) async fn admit(args: GuestArgs, name: Option<NodeId>, role: Role) -> 
     }
     let life = u64::try_from(env.clock.now() / 1_000_000_000).unwrap_or_default();
     place.while_stopped(|| {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir)
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(dir)
             .with_context(|| format!("create the data directory `{}`", dir.display()))?;
         let _owner = Owner::of(dir);
         let _lock = lock(dir)?;
