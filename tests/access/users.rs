@@ -202,11 +202,14 @@ fn a_proxy_login_works_only_from_a_trusted_address_and_not_for_other_sites() {
     node.send(as_ada(Request::get(LABELS)).header("X-Forwarded-For", "192.0.2.1")).unwrap().expect(401);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_tail_ends_when_its_user_loses_access_and_the_tails_of_others_go_on() {
     let setup = Setup::new("");
     let token = |name: &str, flags: &[&str]| {
-        format!("Bearer {}", setup.user(&[&["token", name, "--permission=read,write"], flags].concat(), "").trim_end())
+        format!(
+            "Bearer {}",
+            setup.user(&[&["token", name, "--permission=read,write"], flags].concat(), "").trim_end()
+        )
     };
     setup.user(&["add", "ada"], "pw\n");
     let [removed, narrowed, kept] = ["removed", "narrowed", "kept"].map(|name| token(name, &[]));
@@ -214,25 +217,35 @@ async fn a_tail_ends_when_its_user_loses_access_and_the_tails_of_others_go_on() 
 
     let mut tails = Vec::new();
     for authorization in ["Basic YWRhOnB3", &removed, &narrowed, &kept] {
-        let url = format!("{}/loki/api/v1/tail?query=%7Bapp%3D%22a%22%7D", node.url().replacen("http", "ws", 1));
+        let url =
+            format!("{}/loki/api/v1/tail?query=%7Bapp%3D%22a%22%7D", node.url().replacen("http", "ws", 1));
         let mut request = url.into_client_request().unwrap();
         request.headers_mut().insert("Authorization", authorization.parse().unwrap());
         tails.push(connect_async(request).await.unwrap().0);
     }
     let mut untouched = tails.pop().unwrap();
+    let ends =
+        Vec::from_iter(tails.into_iter().map(|mut tail| tokio::spawn(async move { next(&mut tail).await })));
 
     setup.user(&["remove", "ada"], "");
     setup.user(&["add", "ada"], "new\n");
     setup.user(&["remove", "removed"], "");
     let users = fs::read_to_string(&setup.users).unwrap();
-    fs::write(&setup.users, users.replace("[users.narrowed]", "[users.narrowed]\nselectors = ['{app=\"b\"}']")).unwrap();
+    fs::write(
+        &setup.users,
+        users.replace("[users.narrowed]", "[users.narrowed]\nselectors = ['{app=\"b\"}']"),
+    )
+    .unwrap();
 
-    for tail in &mut tails {
-        let reason = next(tail).await.unwrap_err();
+    for end in ends {
+        let reason = end.await.unwrap().unwrap_err();
         assert!(reason.ends_with("the login or its permissions have changed"), "{reason}");
     }
 
-    let body = format!(r#"{{"streams":[{{"stream":{{"app":"a"}},"values":[["{}","still here"]]}}]}}"#, jiff::Timestamp::now().as_nanosecond());
+    let body = format!(
+        r#"{{"streams":[{{"stream":{{"app":"a"}},"values":[["{}","still here"]]}}]}}"#,
+        jiff::Timestamp::now().as_nanosecond()
+    );
     let push = Request::post("/loki/api/v1/push", body).header("Content-Type", "application/json");
     assert_eq!(node.send(push.header("Authorization", &kept)).unwrap().status, 204);
     assert!(next(&mut untouched).await.unwrap().to_string().contains("still here"));

@@ -47,6 +47,8 @@ const BATCH_DELAY: Duration = Duration::from_millis(200);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for sending one frame. A slower client is disconnected.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client has to confirm the end of a tail.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of lines per frame.
 const FRAME_LINES_MAX: usize = 1000;
 /// The close code for a server error (RFC 6455 §7.4.1).
@@ -159,8 +161,13 @@ async fn run(
     };
     if let Err(EndReason::Said(reason)) = ended {
         let close = CloseFrame { code: INTERNAL_ERROR, reason: reason.into() };
-        // The client may already have disconnected.
-        let _ = timeout(SEND_TIMEOUT, socket.send(Message::Close(Some(close)))).await;
+        // A client that answers an earlier ping on a closed connection would get an error instead of the reason.
+        let handshake = async {
+            if socket.send(Message::Close(Some(close))).await.is_ok() {
+                while let Some(Ok(_)) = socket.recv().await {}
+            }
+        };
+        let _ = timeout(CLOSE_TIMEOUT, handshake).await;
     }
 }
 

@@ -195,7 +195,8 @@ impl Pending {
             if self.class.audit == Audit::Delete
                 && let Some(query) = details.text("query")
             {
-                let selector = parse_any_log(query).map(|log| LogExpr { stages: Vec::new(), ..log }.to_string());
+                let selector =
+                    parse_any_log(query).map(|log| LogExpr { stages: Vec::new(), ..log }.to_string());
                 details.set_text("query", &selector.unwrap_or_default());
             }
             fields.extend(details);

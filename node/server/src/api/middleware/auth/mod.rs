@@ -64,7 +64,13 @@ pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -
             }
             if request.headers().contains_key(header::UPGRADE) || request.method() == Method::CONNECT {
                 let (Door { access, exec, .. }, headers) = (door, request.headers().clone());
-                request.extensions_mut().insert(OpenLogin { access, exec, headers, peer, user: user.clone() });
+                request.extensions_mut().insert(OpenLogin {
+                    access,
+                    exec,
+                    headers,
+                    peer,
+                    user: user.clone(),
+                });
             }
             request.extensions_mut().insert(user.clone());
             next.run(request).await
