@@ -264,7 +264,9 @@ fn concat(nodes: Vec<Node>, before: Option<&str>) -> Option<Vec<Find>> {
                 folded = folds;
                 text.get_or_insert_default().push_str(&more);
             }
-            (Node::Any(legs), Some(text)) if finds.is_none() => finds = Some(alternatives(legs, text, folded)?),
+            (Node::Any(legs), Some(text)) if finds.is_none() => {
+                finds = Some(alternatives(legs, text, folded)?)
+            }
             (Node::Star, text) if before.is_none() && (text.is_none() || place == last) => {}
             _ => return None,
         }
@@ -329,7 +331,8 @@ mod tests {
 
     #[test]
     fn what_is_more_than_texts_is_left_to_the_expression() {
-        let patterns = r"di[sk]+ ^disk$ disk? disk.+ a|b 400|404 disk.*net (?s)disk.* [ \bdisk . x(ab|cd)(ef|gh)";
+        let patterns =
+            r"di[sk]+ ^disk$ disk? disk.+ a|b 400|404 disk.*net (?s)disk.* [ \bdisk . x(ab|cd)(ef|gh)";
 
         for pattern in patterns.split(' ') {
             assert_eq!(texts(pattern), None, "{pattern}");

@@ -85,9 +85,14 @@ fn check(case: &Value, row: &Value) -> Result<(), String> {
     let got = run(query, &stream, &metadata, timestamp, &line)?;
     let deliberate = DELIBERATE.iter().find(|(other, text, _)| *other == query && text.as_bytes() == line);
     if let Some((_, text, expected)) = deliberate {
-        let pairs = |got: Answer| Vec::from_iter(got.parsed.iter().map(|(name, value)| format!("{name}:{value}")));
+        let pairs =
+            |got: Answer| Vec::from_iter(got.parsed.iter().map(|(name, value)| format!("{name}:{value}")));
         let parsed = got.map(|got| pairs(got).join(" "));
-        return if parsed.as_deref() == *expected { Ok(()) } else { Err(format!("  {query} on {text}: {parsed:?}")) };
+        return if parsed.as_deref() == *expected {
+            Ok(())
+        } else {
+            Err(format!("  {query} on {text}: {parsed:?}"))
+        };
     }
     let expected = (row["drop"] != Value::Bool(true)).then(|| Answer {
         line: bytes(row, "out").unwrap_or_else(|| line.clone()),

@@ -187,7 +187,8 @@ mod tests {
             ("", &[""], &["x"]),
         ] {
             for (op, expected) in [(MatchOp::Regex, true), (MatchOp::NotRegex, false)] {
-                let matcher = TextMatcher::compile(&Matcher { name: "a".into(), op, value: pattern.into() }).unwrap();
+                let matcher =
+                    TextMatcher::compile(&Matcher { name: "a".into(), op, value: pattern.into() }).unwrap();
 
                 assert!(matching.iter().all(|value| matcher.fits(value) == expected), "{pattern}");
                 assert!(others.iter().all(|value| matcher.fits(value) != expected), "{pattern}");

@@ -156,7 +156,7 @@ pub(crate) fn logfmt_value<T>(
     unquoted: &mut Vec<u8>,
     read: impl Fn(&[u8]) -> T,
 ) -> Option<T> {
-    let mut pairs = Pairs::new(line, unquoted);
+    let mut pairs = Pairs::new(line, false, unquoted);
     let (mut best, mut found) = (names.len(), None);
     while let Some(Ok((key, value))) = pairs.next() {
         let better = names[..best].iter().position(|name| name.as_bytes().eq_ignore_ascii_case(key));

@@ -1,7 +1,7 @@
 //! A scanner over `key=value key="quoted value" key`, copying only values with escapes.
 //!
-//! The grammar is that of `github.com/go-logfmt/logfmt`, except that a value may end in `=`, as base64 does. Unless the scanner is
-//! strict, a value may also contain `=`, as a URL does. After an error, scanning resumes after the next space.
+//! The grammar is that of `github.com/go-logfmt/logfmt`, except that a value may end in `=`, as base64 does. Unless the
+//! scanner is strict, a value may also contain `=`, as a URL does. After an error, scanning resumes after the next space.
 
 use memchr::memchr2;
 use thiserror::Error;
