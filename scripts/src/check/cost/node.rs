@@ -22,7 +22,7 @@ const INDEXERS: [&str; 3] = ["ship", "merge", "slice"];
 /// Leaves out the construction of the states of lazy DFAs. Threads have their own caches of them, so this cost depends on
 /// which thread gets a task, and would change a count by up to a third.
 const WITHOUT_LAZY_STATES: [&str; 2] =
-    ["--toggle-collect=*::Lazy::cache_next_state", "--collect-atstart=yes"];
+    ["--toggle-collect=*::Lazy>::cache_next_state", "--collect-atstart=yes"];
 
 pub(super) struct Node {
     process: Child,
