@@ -132,7 +132,11 @@ fn a_host_loses_no_line_from_its_join_to_its_departure() {
     ledger.step("certificate-changed", &second);
 
     // A new machine replaces the whole cluster, so the host must know the new CA. The copy loses the files' group.
-    run(&second, "grapevine backup /root/backup; systemctl stop grapevine");
+    // The lost node may have acknowledged lines alone, so neither command can call its result complete.
+    let incomplete =
+        |command: &str| format!("status=0; grapevine {command} /root/backup || status=$?; test $status = 5");
+    run(&second, &incomplete("backup"));
+    run(&second, "systemctl stop grapevine");
     drop(third);
     ledger.write("no-server");
     let restored = installed(&net, 2, NEW).unwrap();
@@ -140,7 +144,7 @@ fn a_host_loses_no_line_from_its_join_to_its_departure() {
         copy("-rT", path, &second, &restored);
     }
     drop(second);
-    run(&restored, "grapevine restore /root/backup");
+    run(&restored, &incomplete("restore"));
     ledger.step("restored", &restored);
 
     // A removal and a reinstallation restart the agent, whose lines are there when it has left.
