@@ -4,13 +4,14 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use super::{NEW, OLD, install, installed, repository};
 use crate::harness::cluster::printed;
 use crate::harness::machine::Machine;
 use crate::harness::net::{Net, address};
 use crate::harness::tls::certificates_for;
-use crate::harness::until;
+use crate::harness::{DEADLINE, until};
 
 const HOST: usize = 4;
 
@@ -35,14 +36,24 @@ impl Ledger {
     /// Waits until a node has as many lines as were written, and compares them.
     #[track_caller]
     fn check(&self, node: &Machine) {
-        let query = format!("grapevine query --output raw --limit 1000 host:machine-{HOST} ledger || true");
-        let mut stored: Vec<String> = until(&format!("{} lines", self.lines.len()), || {
-            let lines: Vec<String> = run(node, &query).lines().map(str::to_owned).collect();
-            (lines.len() >= self.lines.len()).then_some(lines)
+        let query = format!("grapevine query --output raw --limit 1000 host:machine-{HOST} ledger");
+        let began = Instant::now();
+        let mut stored: Vec<String> = until("the lines", || {
+            let lines: Vec<String> =
+                run(node, &format!("{query} || true")).lines().map(str::to_owned).collect();
+            (lines.len() >= self.lines.len() || began.elapsed() >= DEADLINE).then_some(lines)
         });
 
         stored.sort();
-        assert_eq!(stored, self.lines);
+        assert!(
+            stored == self.lines,
+            "{} lines are stored, and these are missing: {:?}\n{}{}{}",
+            stored.len(),
+            Vec::from_iter(self.lines.iter().filter(|line| !stored.contains(line))),
+            run(node, &format!("{query} 2>&1 >/dev/null || true")),
+            node.journal(),
+            self.host.says("grapevine agent status; journalctl --no-pager --lines=40 --unit=grapevine-agent")
+        );
     }
 
     #[track_caller]
