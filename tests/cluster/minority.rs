@@ -4,7 +4,10 @@ use crate::harness::client::Client;
 use crate::harness::cluster::{Site, agreed, printed};
 use crate::harness::http::Request;
 use crate::harness::node::{Node, Serve};
+use crate::harness::push::{Form, Push};
 use crate::harness::until;
+
+const DAY: i64 = 86_400_000_000_000;
 
 /// This rule does not fire on a partial result.
 const RULE: &str = "name: g\ninterval: 1s\nrules:\n- alert: A\n  expr: absent_over_time({app=\"a\"}[1m])\n";
@@ -70,8 +73,19 @@ fn a_missing_node_stays_visible_for_the_time_since_it_left_until_it_is_dismissed
 
     let [first, second, lost] = nodes;
     lost.kill();
-    until("the failure", || first.get("/ring?format=json").text().contains(r#""live":false"#).then_some(()));
-    assert_eq!(first.run(&back_up).status.code(), Some(5));
+    for node in [&first, &second] {
+        until("the failure", || {
+            node.get("/ring?format=json").text().contains(r#""live":false"#).then_some(())
+        });
+    }
+
+    // The snapshot is incomplete, but has the packs that the other live node flushes for it. Each day makes one more.
+    let lines = Vec::from_iter((1..=25).map(|day| (first.now_ns() - day * DAY, "sold".to_owned())));
+    let tills = (0..10).map(|till| Push::new([("till", till.to_string().as_str())], lines.clone()));
+    second.push(Form::Json, &Vec::from_iter(tills));
+    let output = first.run(&back_up);
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.code() == Some(5) && said.contains(" packs with 250 lines"), "{output:?}");
 
     await_warnings(&first, &["missing_node"]);
     first.kill();

@@ -95,6 +95,13 @@ impl RunningNode for Node {
             }
             replication.flush_for_backup(await_announcements(cluster)).await?;
 
+            // This comes before the checks, because an incomplete snapshot needs the packs that the live nodes have just flushed
+            // too. A sync finds those of a node that does not confirm its announcements in time.
+            let is_in_sync = is_store_shared
+                || is_active()
+                    && (await_announcements(cluster).await
+                        || Box::pin(replication.fetch_all_packs()).await.is_ok());
+
             // The absent nodes may have accepted lines that the flush has not reached.
             let unheard = cluster.unheard();
             let placement = replication.placement();
@@ -116,12 +123,7 @@ impl RunningNode for Node {
             if let Some(node) = cluster.absent().iter().find(|node| !stopped.contains(node)) {
                 anyhow::bail!("node `{node}` is unreachable, and may have entries that no other node has");
             }
-
-            if is_store_shared || !is_active() {
-                return Ok(is_store_shared);
-            }
-            // A sync finds the packs of a node that does not confirm its announcements in time.
-            Ok(await_announcements(cluster).await || Box::pin(replication.fetch_all_packs()).await.is_ok())
+            Ok(is_in_sync)
         })
     }
 
