@@ -17,6 +17,14 @@ pub(super) const ERASED: Loss = dropped(
     "journal_erased",
     "the journal was erased, as by a reboot, while it had unsent entries; set `Storage=persistent` for journald",
 );
+pub(super) const SUPPRESSED: Loss = dropped(
+    "journal_rate_limit",
+    "journald suppressed messages of a unit that logs too fast; raise the unit's `LogRateLimitBurst`",
+);
+pub(super) const KERNEL_MISSED: Loss = dropped(
+    "journal_kernel_overflow",
+    "the kernel overwrote messages before journald had read them; raise the kernel parameter `log_buf_len`",
+);
 pub(super) const NO_MESSAGE: Loss = dropped(
     "journal_no_message",
     "skipped a journal entry without a MESSAGE field; `json: true` sends all fields",

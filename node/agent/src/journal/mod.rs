@@ -2,6 +2,7 @@
 
 pub(crate) mod copies;
 mod directory;
+mod discarded;
 pub mod file;
 mod gaps;
 mod losses;
@@ -22,7 +23,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::directory::Directory;
-use self::file::{Place, Record};
+use self::discarded::Discarded;
+use self::file::{JournalEntry, Place, Record};
 use self::losses::{NO_LABELS, NO_MESSAGE};
 use crate::config::Journal;
 use crate::files::disk::Disk;
@@ -48,12 +50,13 @@ const SECURE_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a volatile journal is saved at a time. It must be well below the timeout of a shutdown.
 const SAVE_TIME_MAX: Duration = Duration::from_millis(1500);
 
-/// The notes of a cursor: the last gap that was counted, the number of entries that were left unread, and the time of the first
-/// start while the entries from before it are being read.
+/// The notes of a cursor: the last gap and the last notice of discarded messages that were counted, the number of entries that
+/// were left unread, and the time of the first start while the entries from before it are being read.
 const GAP_NOTE: &str = "gap";
+const DISCARDED_NOTE: &str = "discarded";
 const UNREAD_NOTE: &str = "unread";
 const FIRST_START_NOTE: &str = "first_start";
-pub(crate) const NOTES: [&str; 3] = [GAP_NOTE, UNREAD_NOTE, FIRST_START_NOTE];
+pub(crate) const NOTES: [&str; 4] = [GAP_NOTE, DISCARDED_NOTE, UNREAD_NOTE, FIRST_START_NOTE];
 
 const PRIORITIES: [&str; 8] = ["emerg", "alert", "crit", "error", "warning", "notice", "info", "debug"];
 
@@ -75,10 +78,14 @@ pub(crate) struct JournalReader {
 }
 
 impl JournalReader {
-    /// The time of the oldest entry that `max_age` allows now, in microseconds.
+    /// In microseconds, like the times of entries.
+    fn now(&self) -> u64 {
+        u64::try_from(self.worker.shared.clock.now() / 1000).unwrap_or(0)
+    }
+
+    /// The time of the oldest entry that `max_age` allows now.
     fn since(&self) -> u64 {
-        let now = u64::try_from(self.worker.shared.clock.now() / 1000).unwrap_or(0);
-        now.saturating_sub(u64::try_from(self.config.max_age.as_micros()).unwrap_or(u64::MAX))
+        self.now().saturating_sub(u64::try_from(self.config.max_age.as_micros()).unwrap_or(u64::MAX))
     }
 
     /// Reads until the job stops, and returns the worker, whose stages may still buffer lines.
@@ -91,10 +98,7 @@ impl JournalReader {
         journal.report_if_erased(self.cursor.note(UNREAD_NOTE));
         self.cursor.set_note(UNREAD_NOTE, 0);
         if previous.is_none() {
-            self.cursor.set_note(
-                FIRST_START_NOTE,
-                u64::try_from(self.worker.shared.clock.now() / 1000).unwrap_or(0),
-            );
+            self.cursor.set_note(FIRST_START_NOTE, self.now());
         }
 
         let mut next_look = Instant::now() + LOOK;
@@ -154,6 +158,9 @@ impl JournalReader {
             let place = record.entry.place;
             let timestamp = place.timestamp(previous.replace(place));
             count += 1;
+            if place.realtime >= first_start {
+                self.report_if_discarded(&record.entry);
+            }
             entries.extend(self.line(record, timestamp).map(|line| (place, line)));
         }
 
@@ -178,6 +185,24 @@ impl JournalReader {
 
         self.worker.shared.metrics.add(&JOURNAL_LINES, &[], entries.len() as f64);
         Some(self.worker.process(entries))
+    }
+
+    /// Reports the messages of which an entry says that journald has discarded them, if this job could have collected them.
+    fn report_if_discarded(&self, entry: &JournalEntry) {
+        let Some(discarded) = Discarded::of(&entry.fields) else { return };
+
+        // A restart reads the unsent entries again. A note in the future is from a clock that was wrong.
+        let counted = self.cursor.note(DISCARDED_NOTE);
+        if (entry.place.realtime..=self.now()).contains(&counted) {
+            return;
+        }
+        self.cursor.set_note(DISCARDED_NOTE, entry.place.realtime);
+
+        if matches::passes(&self.config.matches, |name, value| discarded.may_have(name, value))
+            && entry_labels(discarded.fields, &self.config, &self.rules).is_some()
+        {
+            self.worker.shared.metrics.report(discarded.loss, &discarded.source, discarded.count, &"");
+        }
     }
 
     /// Saves the unsent entries if a reboot would erase them. At shutdown, those that were read are saved for any journal,

@@ -31,6 +31,11 @@ fn put(bytes: &mut [u8], at: usize, number: u64) {
 
 /// A journal file with one array of entries whose message is their time; and where the entries are.
 fn journal(places: &[Place]) -> (Vec<u8>, Vec<usize>) {
+    journal_of(places, |place| vec![format!("MESSAGE={}", place.monotonic)])
+}
+
+/// The same with any fields.
+pub(crate) fn journal_of(places: &[Place], fields: impl Fn(&Place) -> Vec<String>) -> (Vec<u8>, Vec<usize>) {
     let mut bytes = vec![0; HEADER_BYTES + 24 + 8 * ARRAY_ITEMS];
     bytes[..8].copy_from_slice(b"LPKSHHRH");
     bytes[72..88].copy_from_slice(&places[0].numbered_by);
@@ -40,16 +45,19 @@ fn journal(places: &[Place]) -> (Vec<u8>, Vec<usize>) {
     put(&mut bytes, HEADER_BYTES + 8, 24 + 8 * ARRAY_ITEMS as u64);
     let mut offsets = Vec::new();
     for (index, place) in places.iter().enumerate() {
-        let (data, text) = (bytes.len(), format!("MESSAGE={}", place.monotonic));
-        bytes.extend([1].into_iter().chain([0; 63]).chain(text.bytes()));
-        put(&mut bytes, data + 8, 64 + text.len() as u64);
-        let entry = bytes.len();
-        bytes.extend([3].into_iter().chain([0; 79]));
-        let numbers = [80, place.number, place.realtime, place.monotonic];
+        let mut items = Vec::new();
+        for text in fields(place) {
+            let data = bytes.len();
+            bytes.extend([1].into_iter().chain([0; 63]).chain(text.bytes()));
+            put(&mut bytes, data + 8, 64 + text.len() as u64);
+            items.extend([data as u64, 0].into_iter().flat_map(u64::to_le_bytes));
+        }
+        let (entry, size) = (bytes.len(), 64 + items.len() as u64);
+        bytes.extend([3].into_iter().chain([0; 63]).chain(items));
+        let numbers = [size, place.number, place.realtime, place.monotonic];
         numbers.into_iter().zip(1..).for_each(|(number, at)| put(&mut bytes, entry + 8 * at, number));
         bytes[entry + 40..entry + 56].copy_from_slice(&place.boot);
         put(&mut bytes, entry + 56, place.hash);
-        put(&mut bytes, entry + 64, data as u64);
         put(&mut bytes, HEADER_BYTES + 24 + 8 * index, entry as u64);
         offsets.push(entry);
     }
