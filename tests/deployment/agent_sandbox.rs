@@ -39,7 +39,7 @@ scrape_configs:
 const SOCKET: &str =
     "systemd-run --unit=socket systemd-socket-activate --listen=/run/docker.sock --accept --inetd true";
 
-fn boot() -> Option<Machine> {
+pub(super) fn boot() -> Option<Machine> {
     let machine = Machine::boot_bare()?;
     let dir = TempDir::new().unwrap();
     let new = stripped(dir.path());

@@ -8,6 +8,8 @@ mod compose;
 mod data_dir;
 /// Booted machines, from the first package to a restore, and the life of a site.
 mod fleet;
+/// What journald discards or alters.
+mod journald;
 /// The Kubernetes manifest and the Helm chart.
 mod kubernetes;
 /// A node under a memory limit.

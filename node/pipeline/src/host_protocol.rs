@@ -37,7 +37,7 @@ pub const UNCOLLECTED_PREFIX: &str = "no job reads these growing files";
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum size of a request.
 pub const REQUEST_BYTES_MAX: usize = 16 << 10;
-/// The number of problems, and of reasons for losses, that a node keeps of one report.
+/// The number of problems, of alterations, and of reasons for losses that a node keeps of one report.
 pub const PROBLEMS_MAX: usize = 5;
 /// The number of bytes that a node keeps of each text.
 pub const TEXT_BYTES_MAX: usize = 300;
@@ -105,6 +105,9 @@ pub struct Report {
     /// The lines or files that the process has lost, by reason. What a stage drops on purpose is not a loss.
     #[serde(skip_serializing_if = "is_default")]
     pub losses: BTreeMap<String, u64>,
+    /// How lines were recently altered, each as the source, `: ` and a sentence.
+    #[serde(skip_serializing_if = "is_default")]
+    pub alterations: Vec<String>,
     /// Whether this is the last report before a shutdown.
     #[serde(skip_serializing_if = "is_default")]
     pub is_stopping: bool,

@@ -10,21 +10,18 @@ use std::time::Duration;
 
 use grapevine_pipeline::host_protocol::UNCOLLECTED_PREFIX;
 use grapevine_pipeline::loss::Loss;
-use grapevine_pipeline::syslog::record::INVALID_BYTES;
 use tokio::time::Instant;
 
+use super::alterations::Alterations;
 use super::lag::Backlog;
 use super::losses::Losses;
 use super::progress::Progress;
 use crate::files::disk::FileId;
-use crate::files::losses::INVALID_ENCODING;
 
 /// The number of problems that are remembered. A report has room for far fewer.
 const PROBLEMS_KEPT_MAX: usize = 100;
 /// How late a retry may be before its problem counts as solved.
 const RETRY_MARGIN: Duration = Duration::from_secs(15);
-/// How long a source is named after its last line with invalid bytes.
-const INVALID_BYTES_WARNING: Duration = Duration::from_secs(3600);
 /// The source of the problems with the agent's own state. A report always has room for it.
 const STATE: &str = "";
 
@@ -50,8 +47,7 @@ struct State {
     /// By the failing source.
     problems: BTreeMap<String, Problem>,
     losses: Losses,
-    /// For each source in which bytes were replaced, the warning and when that last happened.
-    invalid_sources: BTreeMap<String, (&'static str, Instant)>,
+    alterations: Alterations,
     /// By the number of the gauge.
     sources: BTreeMap<u64, Vec<SourceState>>,
     /// By the number of the gauge.
@@ -127,23 +123,14 @@ impl Health {
     pub(crate) fn handle_loss(&self, loss: &Loss, source: &str, count: u64) {
         let mut state = self.lock();
         state.losses.handle_loss(loss, source, count);
-
-        if [INVALID_ENCODING, INVALID_BYTES].contains(loss) {
-            let sources = &mut state.invalid_sources;
-            sources.retain(|_, (_, last)| last.elapsed() < INVALID_BYTES_WARNING);
-            if sources.len() < PROBLEMS_KEPT_MAX || sources.contains_key(source) {
-                sources.insert(source.to_owned(), (loss.message, Instant::now()));
-            }
+        if count > 0 {
+            state.alterations.handle_loss(loss, source, Instant::now());
         }
     }
 
-    /// Names each source in which bytes were recently replaced, and the setting to change.
-    pub(crate) fn encoding_warnings(&self) -> Vec<String> {
-        let state = self.lock();
-        let recent =
-            state.invalid_sources.iter().filter(|(_, (_, last))| last.elapsed() < INVALID_BYTES_WARNING);
-
-        recent.map(|(source, (message, _))| format!("{source}: {message}")).collect()
+    /// Names each source whose lines were recently altered, and says how.
+    pub(crate) fn alterations(&self) -> Vec<String> {
+        self.lock().alterations.describe(Instant::now())
     }
 
     pub(crate) fn with_losses<R>(&self, action: impl FnOnce(&mut Losses) -> R) -> R {

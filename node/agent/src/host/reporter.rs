@@ -168,6 +168,7 @@ impl Reporter {
             unread_bytes: backlogs.values().map(|backlog| backlog.bytes).fold(0, u64::saturating_add),
             lag_seconds,
             problems: problems.into_iter().take(PROBLEMS_MAX).map(shorten).collect(),
+            alterations: self.health.alterations().into_iter().take(PROBLEMS_MAX).map(shorten).collect(),
             losses: self.health.with_losses(|losses| losses.totals(self.lanes[0].name())),
             ..Report::default()
         }

@@ -124,7 +124,7 @@ impl Status {
         status.problems.extend(shares::unresponsive().iter().map(ToString::to_string).chain(problems));
         status.problems.dedup();
         status.warnings.extend(uncollected);
-        status.warnings.extend(health.encoding_warnings());
+        status.warnings.extend(health.alterations());
         status.warnings.extend(
             has_lost.then(|| "lines were lost recently; the agent's log explains each loss".to_owned()),
         );
@@ -180,7 +180,8 @@ mod tests {
             metrics.report(&loss, source, 1, &"");
         }
 
-        let warnings = Status::of_running(&[], &metrics).warnings;
+        let mut warnings = Status::of_running(&[], &metrics).warnings;
+        warnings.sort();
         assert_eq!(warnings.len(), 2, "{warnings:?}");
         assert!(warnings[0].starts_with("/a.log: ") && warnings[0].contains("`encoding`"));
         assert!(warnings[1].starts_with("10.0.0.7: ") && warnings[1].contains("`syslog.encoding`"));

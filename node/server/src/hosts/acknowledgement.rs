@@ -1,4 +1,4 @@
-//! Lets an operator end the findings that no later report can end: losses, and the note about files that no job reads.
+//! Lets an operator end the findings that no later report can end: losses, and the notes of an agent.
 
 use grapevine_ruler::lww::write_time;
 

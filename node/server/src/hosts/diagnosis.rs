@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use grapevine_base::clock::rfc3339;
 use grapevine_base::config::sections::hosts::Hosts as Defaults;
 use grapevine_base::config::units::ByteSize;
-use grapevine_pipeline::host_protocol::REPORT_INTERVAL;
+use grapevine_pipeline::host_protocol::{REPORT_INTERVAL, UNCOLLECTED_PREFIX};
 use grapevine_ruler::{Labels, SECOND};
 
 use super::absent_nodes::AbsentNodes;
 use super::findings::{self, CLOCK_SKEW_MAX, Finding, Kind, Part, Urgency, period};
 use super::json::{HostProblem, HostState, HostStatus};
+use super::notes::{ALTERED_PREFIX, is_note, notes};
 use super::table::{CLONE_SECONDS, LOSS_SECONDS, printable};
-use super::uncollected::{is_uncollected_note, uncollected_files};
 use crate::metadata::hosts::profile::{Acknowledged, Profile, Profiles};
 use crate::metadata::hosts::record::{Credential, HostSettings, Records};
 use crate::metadata::hosts::sighting::{Event, Now, Sighting, Stamp};
@@ -190,11 +190,12 @@ impl<'a> Host<'a> {
             .then_some(loss)
     }
 
-    /// What ends its current loss and its note about uncollected files, if it has either.
+    /// What ends its current loss and its notes, if it has any.
     pub(super) fn acknowledgement(&self) -> Option<Acknowledged> {
         let mut acknowledged = self.acknowledged();
         acknowledged.loss = acknowledged.loss.max(self.open(Event::Loss).map(|loss| loss.order));
-        acknowledged.add_files(uncollected_files(&self.seen.health));
+        let all = [UNCOLLECTED_PREFIX, ALTERED_PREFIX].map(|prefix| notes(&self.seen.health, prefix));
+        acknowledged.add_files(all.into_iter().flatten().flat_map(|note| note.subjects).collect());
 
         (acknowledged != self.acknowledged()).then_some(acknowledged)
     }
@@ -215,7 +216,8 @@ impl<'a> Host<'a> {
         let mut others = self.delivery_findings();
         others.extend(self.restore_finding());
         others.extend(self.setup_findings());
-        others.extend(self.uncollected_note());
+        others.extend(self.open_notes(&findings::UNCOLLECTED, UNCOLLECTED_PREFIX, "if you do not need them"));
+        others.extend(self.open_notes(&findings::ALTERED, ALTERED_PREFIX, "if you accept that"));
 
         // The last report of a silent host is outdated, so it neither raises nor resolves an alert.
         for finding in others.iter_mut().filter(|_| silence.is_some()) {
@@ -290,9 +292,8 @@ impl<'a> Host<'a> {
             found.push(self.loss_finding(stamp));
         }
 
-        let problems = Vec::from_iter(
-            health.problems.iter().map(String::as_str).filter(|text| !is_uncollected_note(text)),
-        );
+        let problems =
+            Vec::from_iter(health.problems.iter().map(String::as_str).filter(|text| !is_note(text)));
         if !problems.is_empty() {
             let text = format!("reports: {}", problems.join("; "));
             let parts = problems.iter().map(|problem| self.part("also reports", problem)).collect();
@@ -333,12 +334,16 @@ impl<'a> Host<'a> {
         Finding { parts, ..self.finding(&findings::LOSING_LINES, Urgency::Alert, &text, ACKNOWLEDGE_LOSS) }
     }
 
-    fn uncollected_note(&self) -> Option<Finding> {
-        let note = self.seen.health.problems.iter().find(|problem| is_uncollected_note(problem))?;
-        let is_open = !uncollected_files(&self.seen.health).is_subset(&self.acknowledged().files);
-        let fix = "grapevine host acknowledge NAME # if you do not need them";
+    /// The agent's notes with a prefix that are not acknowledged. `condition` says when to acknowledge them.
+    fn open_notes(&self, kind: &'static Kind, prefix: &str, condition: &str) -> Option<Finding> {
+        let open = notes(&self.seen.health, prefix)
+            .filter(|note| !note.subjects.is_subset(&self.acknowledged().files));
+        let texts = Vec::from_iter(open.map(|note| note.text));
 
-        is_open.then(|| self.finding(&findings::UNCOLLECTED, Urgency::Note, &format!("reports: {note}"), fix))
+        (!texts.is_empty()).then(|| {
+            let fix = format!("grapevine host acknowledge NAME # {condition}");
+            self.finding(kind, Urgency::Note, &format!("reports: {}", texts.join("; ")), &fix)
+        })
     }
 
     /// Without a receipt, it is not known whether the host has sent anything after the backup.

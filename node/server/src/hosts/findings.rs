@@ -34,6 +34,7 @@ pub(super) const UNKNOWN: Kind = Kind { id: "host_unknown_credential", alert: ""
 pub(super) const RESTORED: Kind = Kind { id: "host_restored", alert: "" };
 pub(super) const RENAMED: Kind = Kind { id: "host_renamed", alert: "" };
 pub(super) const UNCOLLECTED: Kind = Kind { id: "host_uncollected_files", alert: "" };
+pub(super) const ALTERED: Kind = Kind { id: "host_altered_lines", alert: "" };
 pub(super) const REJECTED: Kind = Kind { id: "host_rejected_credential", alert: "" };
 
 /// The kinds that `doctor` reports for hosts.

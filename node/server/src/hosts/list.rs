@@ -10,6 +10,8 @@ use grapevine_base::runtime::budget;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::problems::Problems;
+use grapevine_cluster::rpc::capabilities::is_earlier_release;
+use grapevine_gossip::membership::State;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of, is_placeholder};
@@ -268,6 +270,15 @@ impl Hosts {
         })
     }
 
+    fn has_earlier_release(&self) -> bool {
+        self.replication.as_ref().is_some_and(|replication| {
+            let view = replication.cluster().view();
+            view.peers()
+                .values()
+                .any(|peer| peer.profile.state != State::Left && is_earlier_release(&peer.profile.build))
+        })
+    }
+
     /// Records the report of an agent, under the name in its credential if it has one.
     pub(crate) fn record_report(
         &self,
@@ -279,6 +290,12 @@ impl Hosts {
         let is_isolated = self.replication.as_ref().is_some_and(|replication| replication.is_minority());
         let acknowledged: Option<i64> =
             Profiles(&self.profiles.store.known()).acknowledged(tenant, name).loss;
+
+        // A node of release 0.7.0 would take alterations for problems, and raise an alert.
+        let mut report = report.clone();
+        if !report.alterations.is_empty() && self.has_earlier_release() {
+            report.alterations.clear();
+        }
 
         self.with_table(|table, records, now| {
             if host.is_none()
@@ -301,7 +318,7 @@ impl Hosts {
             };
             let row = table.entry(tenant, name, records).ok_or_else(unlisted)?;
             let (loss, was_stopped) = (row.loss(), row.seen.health.is_stopping);
-            row.record_report(report, host.is_some(), now);
+            row.record_report(&report, host.is_some(), acknowledged, now);
 
             let (has_new_loss, is_stopped) = (row.loss() != loss, row.seen.health.is_stopping);
             let is_acknowledged: bool = acknowledged.is_some() && row.loss() <= acknowledged;

@@ -9,6 +9,8 @@ use grapevine_ruler::SECOND;
 use super::absent_nodes::AbsentNodes;
 use super::budget::Budget;
 use super::clock_skew::SkewFilter;
+use super::losses::OpenLosses;
+use super::notes::ALTERED_PREFIX;
 use crate::metadata::hosts::record::{HostRecord, Records, Rename, Value};
 use crate::metadata::hosts::sighting::{Event, Health, Now, Sighting, Stamp};
 use crate::metadata::saved::{Entries, Name};
@@ -34,8 +36,6 @@ const PROCESSES_MAX: usize = 8;
 const EXCUSE_SECONDS: u64 = 3600;
 /// For how many seconds a loss is reported.
 pub(super) const LOSS_SECONDS: i64 = 24 * 3600;
-/// A further loss with a known reason is announced at most once in this many seconds. It is the default `repeat_interval`.
-const FURTHER_LOSS_SECONDS: u64 = 4 * 3600;
 
 /// One host.
 #[derive(Debug, Default)]
@@ -218,8 +218,15 @@ impl Row {
         self.is_changed = true;
     }
 
-    /// Records the report of an agent. Without a credential, several agents may have one name.
-    pub(super) fn record_report(&mut self, report: &Report, has_credential: bool, now: Now) {
+    /// Records the report of an agent. Without a credential, several agents may have one name. `acknowledged` is the order
+    /// of the last loss that an operator has acknowledged.
+    pub(super) fn record_report(
+        &mut self,
+        report: &Report,
+        has_credential: bool,
+        acknowledged: Option<i64>,
+        now: Now,
+    ) {
         let time = now.wall / SECOND;
         let previous = self.process();
         let is_same = previous == Some(report.process);
@@ -234,18 +241,15 @@ impl Row {
         }
 
         let lost = report.losses.values().fold(0, |sum: u64, count| sum.saturating_add(*count));
-        if lost > if is_same { self.seen.health.lost } else { 0 } {
-            let reasons = report.losses.iter().map(|(reason, count)| format!("{reason}: {count}"));
-            let losses = printable(&reasons.take(PROBLEMS_MAX).collect::<Vec<String>>().join(", "));
-            if self.is_further_loss(&losses, now) {
-                self.record(Event::FurtherLoss, now);
-            }
-            self.seen.losses = losses;
-            self.record(Event::Loss, now);
+        let reported = if is_same { self.seen.health.lost } else { 0 };
+        if lost > reported {
+            self.record_loss(report, reported == 0, acknowledged, now);
         }
 
         let measured = report.time.map_or(0, |own| own.saturating_sub(time));
         let known = is_same.then_some(self.seen.health.clock_skew_seconds);
+        let alterations = report.alterations.iter().take(PROBLEMS_MAX);
+        let alterations = alterations.map(|text| printable(&format!("{ALTERED_PREFIX}{text}")));
         self.seen.health = Health {
             version: printable(&report.version),
             process: report.process,
@@ -253,7 +257,13 @@ impl Row {
             clock_skew_seconds: self.skew.on_report(measured, known, time),
             unread_bytes: report.unread_bytes,
             lag_seconds: report.lag_seconds,
-            problems: report.problems.iter().take(PROBLEMS_MAX).map(|text| printable(text)).collect(),
+            problems: report
+                .problems
+                .iter()
+                .take(PROBLEMS_MAX)
+                .map(|text| printable(text))
+                .chain(alterations)
+                .collect(),
             lost,
             is_stopping: report.is_stopping,
         };
@@ -261,17 +271,19 @@ impl Row {
         self.note_replaced(previous, now.listening);
     }
 
-    /// Whether a new loss with this description should be announced even if the alert for an earlier one fires.
-    fn is_further_loss(&self, losses: &str, now: Now) -> bool {
-        let mut reasons = losses.split(", ").filter_map(|loss| loss.split(':').next());
-        let is_due = self
-            .seen
-            .stamp(Event::FurtherLoss)
-            .is_none_or(|stamp| now.listening.abs_diff(stamp.listening) >= FURTHER_LOSS_SECONDS);
-        let is_reported = |stamp: Stamp| now.listening.saturating_sub(stamp.listening) <= LOSS_SECONDS;
+    /// A repeated loss only prolongs the alert for an earlier one. `is_first` says that the process has reported none before.
+    fn record_loss(&mut self, report: &Report, is_first: bool, acknowledged: Option<i64>, now: Now) {
+        let is_open = |stamp: Stamp| {
+            Some(stamp.order) > acknowledged && now.listening.saturating_sub(stamp.listening) <= LOSS_SECONDS
+        };
+        let has_open_loss = self.seen.stamp(Event::Loss).is_some_and(is_open);
+        let mut losses = OpenLosses::parse(if has_open_loss { &self.seen.losses } else { "" });
 
-        self.seen.stamp(Event::Loss).is_some_and(is_reported)
-            && (is_due || reasons.any(|reason| !self.seen.losses.contains(reason)))
+        if losses.update(&report.losses, is_first) {
+            self.record(Event::FurtherLoss, now);
+        }
+        self.seen.losses = printable(&losses.to_string());
+        self.record(Event::Loss, now);
     }
 
     /// Whether a report ends a gap that excuses a backlog. A link that keeps failing must not excuse it forever.

@@ -12,7 +12,7 @@ use grapevine_querier::{Querier, QueryContext};
 use grapevine_ruler::SECOND;
 use grapevine_storage::index::TimeRange;
 
-use super::findings::{FAILING, UNCOLLECTED};
+use super::findings::{ALTERED, FAILING, UNCOLLECTED};
 use super::json::{HostList, HostStatus};
 use super::list::Hosts;
 
@@ -53,7 +53,8 @@ impl Hosts {
         }
 
         for mut host in others.into_iter().filter(|host| readable[&host.label].contains(&host.name)) {
-            let names_files = |kind: &str| [FAILING.name(), UNCOLLECTED.name()].contains(&kind);
+            let names_files =
+                |kind: &str| [FAILING.name(), UNCOLLECTED.name(), ALTERED.name()].contains(&kind);
             for problem in host.problems.iter_mut().filter(|problem| names_files(&problem.kind)) {
                 problem.description = "the agent reports a problem; an administrator can see it".to_owned();
             }

@@ -81,6 +81,64 @@ async fn a_loss_is_counted_once_and_reported_until_the_server_has_confirmed_it()
     assert_eq!(host.losses(), Counts::new());
 }
 
+/// The fields of journald's notices, as systemd 252 writes them.
+const SUPPRESSED: &str = "_TRANSPORT=driver|MESSAGE_ID=a596d6fe7bfa4994828e72309e95d61e|OBJECT_COMM=till|N_DROPPED=463|\
+    _SYSTEMD_UNIT=systemd-journald.service|MESSAGE=Suppressed 463 messages from shop.service";
+const MISSED: &str =
+    "_TRANSPORT=driver|MESSAGE_ID=e9bf28e6e834481bb6f48f548ad13606|MESSAGE=Missed 12 kernel messages";
+
+#[tokio::test(start_paused = true)]
+async fn messages_that_journald_has_discarded_are_a_loss_of_the_jobs_that_would_collect_them() {
+    let forged = SUPPRESSED.replace("=driver", "=journal");
+    let without =
+        |unit: &str| format!("{{source_labels: [__journal__systemd_unit], regex: {unit}, action: drop}}");
+
+    for (notice, seconds, matches, rule, expected) in [
+        (SUPPRESSED, 5, "", "", Some(("journal_rate_limit", 463))),
+        (SUPPRESSED, 5, "_SYSTEMD_UNIT=shop.service PRIORITY=3", "", Some(("journal_rate_limit", 463))),
+        (SUPPRESSED, 5, "", &without("systemd.*"), Some(("journal_rate_limit", 463))),
+        (MISSED, 5, "", "", Some(("journal_kernel_overflow", 12))),
+        (SUPPRESSED, -5, "", "", None),
+        (SUPPRESSED, 5, "_SYSTEMD_UNIT=ssh.service", "", None),
+        (SUPPRESSED, 5, "_COMM=sshd", "", None),
+        (SUPPRESSED, 5, "", &without("shop.service"), None),
+        (MISSED, 5, "_SYSTEMD_UNIT=shop.service", "", None),
+        (&forged, 5, "", "", None),
+    ] {
+        let mut host = Host::new("", "");
+        let path = host.path("journal");
+        fs::create_dir(&path).unwrap();
+        host.add_job(
+            "journal",
+            &format!("journal: {{path: {path}, matches: '{matches}', labels: {{job: a}}}}, relabel_configs: [{rule}]"),
+        );
+        let place = Place { realtime: ((START + seconds * SECOND) / 1000) as u64, ..recent(1, [1])[0] };
+        let file = journal::journal_of(&[place], |_| notice.split('|').map(str::to_owned).collect()).0;
+        fs::write(host.path("journal/system.journal"), file).unwrap();
+
+        host.state().is_down = true;
+        host.run(10).await;
+        host.restart().await;
+        host.state().is_down = false;
+        host.run(35).await;
+
+        let expected = Counts::from_iter(expected.map(|(reason, count)| (reason.to_owned(), count)));
+        assert_eq!(host.losses(), expected, "{notice} {seconds} {matches} {rule}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_names_the_files_whose_text_was_altered_and_no_others() {
+    let mut host = Host::new("", "");
+    fs::write(host.path("a.log"), b"0 0 Zahlung ung\xfcltig\n").unwrap();
+    fs::write(host.path("b.log"), "0 0 Zahlung ung\u{fc}ltig \u{fffd}\n").unwrap();
+    host.run(40).await;
+
+    let report = host.last_report();
+    assert!(report.alterations.len() == 1 && report.alterations[0].contains("a.log: "), "{report:?}");
+    assert!(report.losses.is_empty() && report.problems.is_empty(), "{report:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_state_that_cannot_be_saved_is_a_problem_while_that_lasts() {
     let mut host = Host::new("", "");

@@ -61,7 +61,7 @@ impl Profile {
 pub(crate) struct Acknowledged {
     /// The order of a loss. It covers the earlier ones too.
     pub(crate) loss: Option<i64>,
-    /// The fingerprints of files that no job reads.
+    /// The fingerprints of the subjects of notes, such as files that no job reads.
     pub(crate) files: BTreeSet<u64>,
 }
 

@@ -47,7 +47,7 @@ pub(crate) enum Event {
     Missing = 11,
     /// That restore has lost none of its lines, or an operator has acknowledged the loss.
     Settled = 12,
-    /// It has lost lines again, and that is worth another notification.
+    /// It has lost lines for a further reason, which is worth another notification.
     FurtherLoss = 13,
 }
 

@@ -145,23 +145,65 @@ async fn changing_problems_raise_few_alerts_and_one_that_lasts_is_announced_in_t
 }
 
 #[tokio::test]
-async fn a_further_loss_is_announced_but_not_each_of_a_series() {
+async fn a_repeated_loss_is_one_alert_and_another_reason_is_announced() {
     let mut server = Server::new().await;
     let web = server.join("web").await;
     server.admin("POST /hosts/web/settings", json!({"silent_after_seconds": 24 * HOUR})).await;
     let mut announced = BTreeSet::new();
 
-    for (pause, losses, expected) in [
-        (0, json!({"file_gone": 1}), 1),
-        (0, json!({"file_gone": 1}), 1),
-        (0, json!({"file_gone": 2}), 2),
-        (HOUR, json!({"file_gone": 3}), 2),
-        (0, json!({"file_gone": 3, "journal_gap": 9}), 3),
-        (5 * HOUR, json!({"file_gone": 4, "journal_gap": 9}), 4),
+    for (pause, process, losses, expected) in [
+        (0, 1, json!({"file_gone": 1}), 1),
+        (0, 1, json!({"file_gone": 2}), 1),
+        (5 * HOUR, 1, json!({"file_gone": 3}), 1),
+        (0, 2, json!({"file_gone": 1}), 1),
+        (0, 3, json!({"journal_gap": 9}), 2),
+        (5 * HOUR, 3, json!({"file_gone": 4, "journal_gap": 9}), 2),
     ] {
         server.pass(pause).await;
-        server.keep_reporting(&web, json!({"losses": losses})).await;
+        server.keep_reporting(&web, json!({"process": process, "losses": losses})).await;
         announced.extend(server.problem_labels().await);
         assert_eq!(announced.len(), expected, "{losses}: {announced:?}");
     }
+}
+
+#[tokio::test]
+async fn the_losses_of_restarted_agents_add_up_until_they_are_acknowledged() {
+    let server = Server::new().await;
+    let web = server.join("web").await;
+    let description = async |process: u32, losses: Value| {
+        server.report(&web, json!({"process": process, "losses": losses})).await;
+        server.admin("GET /hosts", Value::Null).await.to_string()
+    };
+
+    assert!(description(1, json!({"file_gone": 2})).await.contains("(file_gone: 2)"));
+    assert!(description(2, json!({})).await.contains("(file_gone: 2)"));
+    for (process, count, earlier) in [(2, 1, 2), (2, 3, 2), (3, 1, 5)] {
+        let expected = format!("(file_gone: {count}; before a restart of the agent, file_gone: {earlier})");
+        let found = description(process, json!({"file_gone": count})).await;
+        assert!(found.contains(&expected), "{found}");
+    }
+
+    server.admin("POST /host/acknowledgements", json!({})).await;
+    assert!(!description(4, json!({})).await.contains("file_gone"));
+    assert!(description(4, json!({"file_gone": 1})).await.contains("(file_gone: 1)"));
+}
+
+#[tokio::test]
+async fn altered_lines_are_a_note_until_their_source_is_acknowledged() {
+    let mut server = Server::new().await;
+    let web = server.join("web").await;
+    let altered = |files: &[&str]| json!({"alterations": Vec::from_iter(files.iter().map(|file| format!("{file}: replaced invalid bytes")))});
+    server.push(&web, json!({"team": "x"}), "a").await;
+
+    server.keep_reporting(&web, altered(&["/var/log/till.log"])).await;
+    assert_eq!(server.list("admin").await, ["web healthy altered_lines"]);
+    assert_eq!(server.alerts("admin").await, NONE);
+    assert!(!server.call("team", "GET /hosts", Value::Null).await.1.to_string().contains("/var/log"));
+
+    server.admin("POST /host/acknowledgements", json!({})).await;
+    assert_eq!(server.list("admin").await, ["web healthy"]);
+
+    server.keep_reporting(&web, altered(&["/var/log/till.log", "/var/log/scale.log"])).await;
+    let listed = server.admin("GET /hosts", Value::Null).await.to_string();
+    assert!(listed.contains("scale.log") && !listed.contains("till.log"), "{listed}");
 }
