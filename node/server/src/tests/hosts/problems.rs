@@ -192,7 +192,10 @@ async fn the_losses_of_restarted_agents_add_up_until_they_are_acknowledged() {
 async fn altered_lines_are_a_note_until_their_source_is_acknowledged() {
     let mut server = Server::new().await;
     let web = server.join("web").await;
-    let altered = |files: &[&str]| json!({"alterations": Vec::from_iter(files.iter().map(|file| format!("{file}: replaced invalid bytes")))});
+    let altered = |files: &[&str]| {
+        let texts = Vec::from_iter(files.iter().map(|file| format!("{file}: replaced invalid bytes")));
+        json!({"alterations": texts})
+    };
     server.push(&web, json!({"team": "x"}), "a").await;
 
     server.keep_reporting(&web, altered(&["/var/log/till.log"])).await;
