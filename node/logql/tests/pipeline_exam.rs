@@ -18,12 +18,14 @@ const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/exam/logq
 const TIMESTAMP: i64 = 1_700_000_000_123_456_789;
 
 /// What is answered otherwise on purpose: a query, a line, and its parsed labels here, or `None` if it is dropped.
-const DELIBERATE: [(&str, &str, Option<&str>); 9] = [
+const DELIBERATE: [(&str, &str, Option<&str>); 10] = [
     // Loki misses an address that the full stop of a sentence follows.
     (r#"{app="x"} |= ip("10.0.0.1-10.0.0.7")"#, "10.0.0.5.", Some("")),
     // Loki drops a value that contains `=`.
     (KEEP_EMPTY, "a=b=c d=e", Some("a:b=c d:e")),
     (KEEP_EMPTY, "a=b;c=d", Some("a:b;c=d")),
+    // Loki drops a value with an unknown escape.
+    (KEEP_EMPTY, r#"a="\x" b=c"#, Some(r"a:\x b:c")),
     // Loki takes an empty expression to match every value.
     (NOT_EMPTY, "a=1", Some("a:1")),
     (NOT_EMPTY, "a=2 b=2", Some("a:2 b:2")),

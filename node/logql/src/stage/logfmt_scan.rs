@@ -1,7 +1,8 @@
 //! A scanner over `key=value key="quoted value" key`, copying only values with escapes.
 //!
 //! The grammar is that of `github.com/go-logfmt/logfmt`, except that a value may end in `=`, as base64 does. Unless the
-//! scanner is strict, a value may also contain `=`, as a URL does. After an error, scanning resumes after the next space.
+//! scanner is strict, a value may also contain `=`, as a URL does, and backslashes that escape nothing, as a Windows path does.
+//! After an error, scanning resumes after the next space.
 
 use memchr::memchr2;
 use thiserror::Error;
@@ -116,11 +117,13 @@ impl<'l, 'b> Pairs<'l, 'b> {
             return Ok(Found::InLine(raw));
         }
         self.unquoted.clear();
-        if unquote(raw, self.unquoted).is_none() {
+        match unquote(raw, self.unquoted) {
+            Some(()) => Ok(Found::Unquoted),
+            // Its writer has other escapes or none, so the value stays as it is.
+            None if !self.is_strict => Ok(Found::InLine(raw)),
             // Only for this error does Loki resume directly after the quote.
-            return Err(LogfmtError { position: self.at + 1, reason: Reason::InvalidQuote });
+            None => Err(LogfmtError { position: self.at + 1, reason: Reason::InvalidQuote }),
         }
-        Ok(Found::Unquoted)
     }
 
     fn unexpected(&mut self, byte: u8) -> LogfmtError {
@@ -238,6 +241,15 @@ mod tests {
         assert_eq!(pairs.next(), Some(Ok((&b"path"[..], &b"/search?q=cats&n=1"[..]))));
         pairs.next().unwrap().unwrap_err();
         assert_eq!(pairs.next(), Some(Ok((&b"dn"[..], &b"cn=ada,dc=org"[..]))));
+    }
+
+    #[test]
+    fn a_value_with_an_unknown_escape_is_kept_as_it_is_written() {
+        let mut unquoted = Vec::new();
+        let mut pairs = Pairs::new(br#"path="C:\Users\bob" color="\x1b[0m""#, false, &mut unquoted);
+
+        assert_eq!(pairs.next(), Some(Ok((&b"path"[..], &br"C:\Users\bob"[..]))));
+        assert_eq!(pairs.next(), Some(Ok((&b"color"[..], &br"\x1b[0m"[..]))));
     }
 
     #[test]
