@@ -23,7 +23,7 @@ const SECRET_BYTES_MIN: usize = 6;
 type Check = fn(&[u8]) -> bool;
 
 static FORMS: LazyLock<Vec<(Regex, Check)>> = LazyLock::new(|| {
-    let forms: [(String, Check); 16] = [
+    let forms: [(String, Check); 17] = [
         // A password may contain `@` or `/`, but digits before a `/` are a port. A shortened text can end within it.
         (
             r#"://[^\s/:@"]*:([^\s/"]+|[^\s/0-9"][^\s"]*)@|://[^\s/:@"]*:([^\s/@0-9"][^\s/@"]*)\xE2\x80\xA6"#
@@ -52,6 +52,13 @@ static FORMS: LazyLock<Vec<(Regex, Check)>> = LazyLock::new(|| {
         ),
         (format!(r#"{NAME}(?:[ \t]*(?::|=>|=[ \t])|[ \t]=)[ \t]*["']?([^\s"',]+)"#), looks_secret),
         (format!(r"--[\w-]*{NAME} ([^\s-]\S*)"), looks_secret),
+        // A name and its value as two items. A list of names, as in `missing: ["password", "email"]`, is no such pair.
+        (
+            format!(
+                r#"{NAME}["'], ?["']value["']: ?(?:{QUOTED})|[\[(] ?["'][\w.-]*[_.]{NAME}["'], ?["']([^"'_.]+)["'] ?[\])]"#
+            ),
+            is_value,
+        ),
         // Headers, XML elements, INI files and Go's structs cannot be prose.
         (format!(r#"\bx-[\w-]*{NAME}: ?([^\s"',]+)|<[\w:-]*{NAME}>([^<\n]+)</"#), is_value),
         (r"pass(?:word|wd) = ([^\s?$:'\x22]\S*)|[{ ](?-i:\w*(?:Password|Secret)):([^\s}]+)".into(), is_value),
@@ -180,6 +187,8 @@ mod tests {
             "<password>#</password>",
             "password = #",
             "{Username:bob Password:#}",
+            r##"{"name":"DB_PASSWORD","value":"#"}"##,
+            r##"{"method":"set","params":["alerts.smtp_password","#"]}"##,
             "mysqldump -uroot -p# shop",
             "curl -s -u admin:# http://shop/",
             "POST https://hooks.slack.com/services/# failed",
@@ -203,6 +212,7 @@ mod tests {
             "cannot read secret: /run/secrets/db1",
             "SyntaxError: Unexpected token: '<'",
             "invalid password: expired",
+            r#"missing fields: ["password", "email"], ["db_password", "db_user"]"#,
             "mysql -h db1 -P3306 -p shop",
             "UPDATE users SET password = $1 WHERE id = $2",
             "GET http://shop:8080/users/ada@example.org failed",
