@@ -146,6 +146,12 @@ fn parse_matcher(text: &str, in_list: bool) -> Result<(Matcher, &str), String> {
             if value.starts_with(['“', '”', '„', '‘', '’', '‚', '«', '»']) {
                 return Err(format!("the value of `{name}` has typographic quotes; use straight ones (\")"));
             }
+            let is_matcher = |word: &str| word.contains('=') || word.contains("!~");
+            if in_list && (value.starts_with('=') || value.split_whitespace().skip(1).any(is_matcher)) {
+                return Err(format!(
+                    "the value of `{name}` contains an operator; write one `=`, put a comma between matchers, or quote the value"
+                ));
+            }
             (unescape(value.trim_end()), rest)
         }
     };
@@ -287,6 +293,13 @@ mod tests {
         {
             assert!(Matcher::read_all(text).is_err(), "{text}");
         }
+        for text in ["severity==critical", "severity=critical team=ops", "a=b and c != d"] {
+            assert!(Matcher::read_all(text).unwrap_err().contains("contains an operator"), "{text}");
+        }
+        assert_eq!(
+            Matcher::read_all("a=disk full,b=/?q=1").map(shown).as_deref(),
+            Ok("<a=disk full><b=/?q=1>")
+        );
         assert!(Matcher::read_all("a=“b”").unwrap_err().to_string().contains("typographic quotes"));
         assert_eq!(Matcher::read_all(r#"a="“b”",c=d’s"#).map(shown).as_deref(), Ok("<a=“b”><c=d’s>"));
         let filters = Matcher::read_filters(["a=~b{1,2}", r#"c="d",e="f""#, "{g=h}"].into_iter());

@@ -1,4 +1,5 @@
-//! Parses rule groups from YAML as Loki does: any scalar is accepted as a string, and unknown fields are ignored.
+//! Parses rule groups from YAML as Loki does: any scalar is accepted as a string, and unknown fields are ignored. In a file, a
+//! misspelled or misplaced field is an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +13,12 @@ use super::yaml::{self, Allowance};
 /// Why a text is not a valid rule group or rule file.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The YAML is invalid or exceeds a limit.
+    /// The YAML is invalid, exceeds a limit, or has a wrong field.
     #[error(transparent)]
     Yaml(#[from] Problem),
-    /// A field has the wrong type or an invalid value.
-    #[error("invalid value for `{0}`")]
-    Field(&'static str),
     /// A file that has no groups.
     #[error("the file has no `groups:`; add `groups:` at the top level, with each group as a list item")]
     NoGroups,
-    /// Two groups of a file have the same name.
-    #[error("the file has two groups named `{0}`")]
-    Twice(String),
 }
 
 type Result<T> = std::result::Result<T, ReadError>;
@@ -45,28 +40,62 @@ pub fn file(text: &str) -> Result<Vec<Group>> {
     let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
     for node in group_nodes(text)? {
         let group = group_of(&node)?;
+        check_field_names(&node)?;
         if !names.insert(group.name.clone()) {
-            return Err(ReadError::Twice(group.name));
+            let text = format!("the file has two groups named `{}`", shortened(&group.name));
+            return Err(Problem::new(node.line, text).into());
         }
         groups.push(group);
     }
     Ok(groups)
 }
 
-/// Warnings about the unknown fields of a rule file, with suggestions. Loki rejects such a file.
+/// Rejects a field that would be ignored although it is meant to have an effect.
+fn check_field_names(group: &Node) -> Result<()> {
+    let check = |node: &Node, known: &[&str], (other_part, of_other): (&str, &[&str])| -> Result<()> {
+        let pairs = fields("group", node)?;
+        let absent = || known.iter().copied().filter(|field| pairs.iter().all(|(_, name, _)| name != field));
+
+        for (line, name, _) in pairs.iter().filter(|(_, name, _)| !known.contains(&name.as_str())) {
+            // Users give names to their rules, which does no harm.
+            let text = if name != "name" && of_other.contains(&name.as_str()) {
+                format!("`{name}` is a field of {other_part}; check its indentation")
+            } else if let Some(meant) = nearest(shortened(name), absent())
+                .filter(|meant| meant[..1] == name[..name.ceil_char_boundary(1)])
+            {
+                format!("unknown field `{name}`; did you mean `{meant}`?")
+            } else {
+                continue;
+            };
+            return Err(Problem::new(*line, text).into());
+        }
+        Ok(())
+    };
+
+    check(group, &GROUP_FIELDS, ("a rule", &RULE_FIELDS))?;
+    rules_among(fields("group", group)?)
+        .try_for_each(|rule| check(rule, &RULE_FIELDS, ("the group", &GROUP_FIELDS)))
+}
+
+/// The rules in the fields of a group.
+fn rules_among(pairs: &[(usize, String, Node)]) -> impl Iterator<Item = &Node> {
+    pairs.iter().flat_map(|(_, name, rules)| match &rules.content {
+        Content::List(rules) if name == "rules" => rules.as_slice(),
+        _ => &[],
+    })
+}
+
+/// Warnings about the other unknown fields of a rule file, with suggestions. Loki rejects such a file.
 pub fn strangers(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for group in group_nodes(text).unwrap_or_default() {
         let Content::Map(pairs) = &group.content else { continue };
         let name = name_among(pairs, &["name"]);
         collect_unknown_fields(pairs, &GROUP_FIELDS, &format!("group `{name}`"), &mut found);
-        for (_, _, rules) in pairs.iter().filter(|(_, name, _)| name == "rules") {
-            let Content::List(rules) = &rules.content else { continue };
-            for rule in rules {
-                let Content::Map(pairs) = &rule.content else { continue };
-                let name = name_among(pairs, &["alert", "record"]);
-                collect_unknown_fields(pairs, &RULE_FIELDS, &format!("rule `{name}`"), &mut found);
-            }
+        for rule in rules_among(pairs) {
+            let Content::Map(pairs) = &rule.content else { continue };
+            let name = name_among(pairs, &["alert", "record"]);
+            collect_unknown_fields(pairs, &RULE_FIELDS, &format!("rule `{name}`"), &mut found);
         }
     }
     found
@@ -197,7 +226,7 @@ fn rules(node: &Node) -> Result<Vec<Rule>> {
     match &node.content {
         Content::Null => Ok(Vec::new()),
         Content::List(items) => items.iter().map(rule).collect(),
-        Content::Text(_) | Content::Map(_) => Err(ReadError::Field("rules")),
+        Content::Text(_) | Content::Map(_) => Err(invalid("rules", node, "a list")),
     }
 }
 
@@ -241,7 +270,7 @@ fn fields<'n>(what: &'static str, node: &'n Node) -> Result<&'n [(usize, String,
     match &node.content {
         Content::Null => Ok(&[]),
         Content::Map(pairs) => Ok(pairs),
-        Content::Text(_) | Content::List(_) => Err(ReadError::Field(what)),
+        Content::Text(_) | Content::List(_) => Err(invalid(what, node, "names with values")),
     }
 }
 
@@ -249,7 +278,9 @@ fn text_of(what: &'static str, node: &Node) -> Result<String> {
     match &node.content {
         Content::Null => Ok(String::new()),
         Content::Text(text) => Ok(text.clone()),
-        Content::List(_) | Content::Map(_) => Err(ReadError::Field(what)),
+        Content::List(_) | Content::Map(_) => {
+            Err(invalid(what, node, "text, in quotes if it starts with `{` or `[`"))
+        }
     }
 }
 
@@ -258,19 +289,27 @@ fn texts(what: &'static str, node: &Node) -> Result<BTreeMap<String, String>> {
 }
 
 fn duration(what: &'static str, node: &Node) -> Result<i64> {
+    let invalid = || invalid(what, node, "a duration with a unit, such as `5m` or `1h30m`");
+
     match &node.content {
         Content::Null => Ok(0),
-        Content::Text(text) => parse_prometheus_duration(text).map_err(|_| ReadError::Field(what)),
-        Content::List(_) | Content::Map(_) => Err(ReadError::Field(what)),
+        Content::Text(text) => parse_prometheus_duration(text).map_err(|_| invalid()),
+        Content::List(_) | Content::Map(_) => Err(invalid()),
     }
 }
 
 fn whole_number(what: &'static str, node: &Node) -> Result<i64> {
+    let invalid = || invalid(what, node, "a whole number");
+
     match &node.content {
         Content::Null => Ok(0),
-        Content::Text(text) if !node.is_quoted => text.parse().map_err(|_| ReadError::Field(what)),
-        _ => Err(ReadError::Field(what)),
+        Content::Text(text) if !node.is_quoted => text.parse().map_err(|_| invalid()),
+        _ => Err(invalid()),
     }
+}
+
+fn invalid(field: &str, value: &Node, expected: &str) -> ReadError {
+    Problem::new(value.line, format!("invalid value for `{field}`; expected {expected}")).into()
 }
 
 #[cfg(test)]
@@ -321,6 +360,29 @@ mod tests {
         assert!(error.contains('6') && error.contains("`for` is indented below `labels`"), "{error}");
         for valid in ["  for: 5m", "    for: sales", "    for: '5m'"] {
             rule(valid).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_mistake_in_a_file_is_an_error_with_its_line_and_cause() {
+        let read = |last: &str| file(&format!("groups:\n- name: a\n  rules:\n  - alert: B\n{last}\n"));
+
+        for (last, cause) in [
+            ("    lables: {c: d}", "did you mean `labels`?"),
+            ("  intervall: 1m", "did you mean `interval`?"),
+            ("  for: 5m", "`for` is a field of a rule"),
+            ("    interval: 5m", "`interval` is a field of the group"),
+            ("    for: 5", "a duration with a unit"),
+            ("    expr: {app=\"a\"}", "in quotes"),
+            ("- name: a", "two groups named `a`"),
+        ] {
+            let error = read(last).unwrap_err().to_string();
+            assert!(error.starts_with("line 5: ") && error.contains(cause), "{last}: {error}");
+        }
+        for harmless in
+            ["    name: b", "    severity: high", "    x: 1", "  source_tenants: [a]", "  type: vlogs"]
+        {
+            read(harmless).unwrap();
         }
     }
 
