@@ -5,7 +5,9 @@ use std::process::Output;
 
 use tempfile::TempDir;
 
+use crate::harness::client::target;
 use crate::harness::cluster::printed;
+use crate::harness::http::Request;
 use crate::harness::node::{Node, Serve};
 use crate::harness::push::{Form, Push};
 
@@ -99,6 +101,25 @@ fn a_deletion_spares_the_late_lines_of_other_hosts_and_lists_no_secret() {
     assert_eq!([lines(&node, "host:web-1").len(), lines(&node, "host:web-2").len()], [200, 300]);
     let list: String = printed(&node.run(&["delete", "--list"]));
     assert!(list.contains("[lines: 100]") && !list.contains("card"), "{list}");
+}
+
+#[test]
+fn a_comparison_deletes_no_line_whose_value_is_not_a_number() {
+    let dir = TempDir::new().unwrap();
+    let node: Node = Serve::on(dir.path()).start();
+    let start: i64 = node.now_ns() - 1000 * SECOND;
+    let texts = Vec::from_iter((start..).zip(["status=200", "status=500", "status=-"].map(str::to_owned)));
+    node.push(Form::Json, &["api", "command"].map(|name| Push::new([("service_name", name)], texts.clone())));
+    let query = |name: &str| format!(r#"{{service_name="{name}"}} | logfmt | status>=500"#);
+
+    let url = target("/loki/api/v1/delete", &[("query", &query("api")), ("start", "1600000000")]);
+    node.send(Request::post(&url, "")).unwrap().expect(204);
+    let said: String = printed(&node.run(&["delete", &query("command"), "--since=1h", "--yes"]));
+
+    assert!(said.starts_with("Found 1 line "), "{said}");
+    for service in ["service:api", "service:command"] {
+        assert_eq!(Vec::from_iter(lines(&node, service)), ["status=-", "status=200"]);
+    }
 }
 
 #[test]

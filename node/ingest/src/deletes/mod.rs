@@ -3,6 +3,7 @@
 //! Every node stores all requests and applies them to its own data. A request is processed once all nodes have finished it, and
 //! then has no effect on new lines. It runs again when old data returns, unless that could delete such lines; see `rounds`.
 
+pub mod comparisons;
 pub mod file;
 pub mod line_set;
 pub mod matcher;

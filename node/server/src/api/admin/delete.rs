@@ -10,6 +10,7 @@ use grapevine_base::config::limits::{DeletionMode, TenantLimits};
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::env::Env;
 use grapevine_cluster::Cluster;
+use grapevine_ingest::deletes::comparisons::without_errors;
 use grapevine_ingest::deletes::line_set::LineSet;
 use grapevine_ingest::deletes::stored::is_inexact;
 use grapevine_ingest::deletes::{DeleteError, DeleteRequest, Deletes, SPENT_QUERY, Status};
@@ -123,7 +124,7 @@ pub async fn create(
 
     let query: String = match formats::are_used_by(&log.stages) {
         true => Box::pin(stored_query(&service.querier, &context, &tenant, &log, range)).await?,
-        false => query.to_owned(),
+        false => without_errors(query, &log),
     };
     let id = service.deletes.create(&tenant, &query, start, end).await?;
     Notes::of(&extensions).set("request_id", || id.clone());

@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal};
 use anyhow::{Context, Result};
 use clap::Args;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
+use grapevine_ingest::deletes::comparisons::without_errors;
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::formats;
 use grapevine_logql::parse::parse_log;
@@ -103,7 +104,7 @@ impl DeleteArgs {
             let message = "a LogQL query cannot delete with __search__ or __fields__; pass only the search, or use filters";
             return Err(failure(Exit::Usage, message));
         }
-        Ok((query, None))
+        Ok((without_errors(&query, &log), None))
     }
 
     /// The start and the exclusive end. A request cannot reach into the future.
