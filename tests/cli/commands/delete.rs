@@ -140,9 +140,7 @@ fn nothing_is_deleted_without_a_range_a_confirmation_or_a_complete_result() {
     refused(&[r#"count_over_time({host="web-1"}[1m])"#, "--since=1h", "--yes"], 2, "a log query");
 
     let preview: String = refused(&["token", "--since=1h"], 2, "add --yes");
-    for part in
-        ["Found 300 lines", "with a Token 299", "--cancel ID` until 20", "audit trail", "Backups keep"]
-    {
+    for part in ["Found 300 lines", "with a Token 299", "--cancel ID` until 20", "Backups keep"] {
         assert!(preview.contains(part), "{part}: {preview}");
     }
 

@@ -32,7 +32,7 @@ impl Matches {
     pub(super) async fn find(client: &Client, query: &str, range: (i64, i64)) -> Result<Self> {
         let mut found = Matches { first: i64::MAX, last: i64::MIN, ..Matches::default() };
 
-        Box::pin(all_lines::visit(client, query, range, 0, &mut |line| found.add(line))).await?;
+        Box::pin(all_lines::visit(client, query, range, &mut |line| found.add(line))).await?;
         Ok(found)
     }
 

@@ -29,7 +29,7 @@ use crate::cli::time::TimeArgs;
 #[derive(Debug, Args)]
 #[command(mut_arg("since", |since| since.default_value("").hide_default_value(true)))]
 pub(crate) struct DeleteArgs {
-    /// Search terms or a LogQL log query. The audit trail keeps them, so do not type the secret itself.
+    /// Search terms or a LogQL log query.
     #[arg(required_unless_present_any = ["list", "cancel"])]
     search: Vec<String>,
     #[command(flatten)]
@@ -144,7 +144,6 @@ fn consequences(listing: &Listing, zone: &TimeZone) -> String {
     format!(
         "Queries hide these lines at once. You can cancel with `grapevine delete --cancel ID` until {deadline}.\n\
          {removal}\n\
-         The audit trail keeps this search, so it should not contain the secret.\n\
          Backups keep the lines, and sent notifications, silences and recorded series keep what they quote.\n"
     )
 }

@@ -1,4 +1,4 @@
-//! Reads the lines of a log query for another command, which prints none of them.
+//! Reads all lines that a deletion would remove.
 
 use anyhow::Result;
 
@@ -12,19 +12,20 @@ use crate::cli::querying::pages::Pages;
 /// The number of lines in one request, as in `grapevine query`.
 const BATCH: usize = 1000;
 
-/// Visits the newest `limit` lines, or all if that is 0, with the labels of their streams. A partial result is an error.
+/// Visits the lines from the newest on, with the labels of their streams. A partial result is an error.
 pub(crate) async fn visit(
     client: &Client,
     query: &str,
     (start, end): (i64, i64),
-    limit: usize,
     visit: &mut (dyn FnMut(Line) + Send),
 ) -> Result<()> {
     let incomplete = |message: String| ExitError { exit: Exit::Incomplete, message };
-    let mut pages = Pages::new(start, end, false, limit, BATCH);
+    let mut pages = Pages::new(start, end, false, 0, BATCH);
 
     while let Some(page) = pages.poll_next() {
-        let parameters = page_parameters(query, page, false, OutputFormat::Raw);
+        let mut parameters = page_parameters(query, page, false, OutputFormat::Raw);
+        // The audit trail then omits the filters, which may contain a secret.
+        parameters.push(("purpose", "delete".to_owned()));
         let answer: Answer = match query_range(client, query, &parameters).await {
             Ok(answer) => answer,
             Err(error) => {

@@ -12,7 +12,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use grapevine_access::Access;
 use grapevine_access::login::{Attempt, Denial};
-use grapevine_access::principal::Principal;
+use grapevine_access::principal::{Principal, Privilege};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::tenant::tenants;
@@ -31,8 +31,8 @@ use crate::audit::event::{Event, Fields, Outcome};
 use crate::audit::queue::OTHER_TENANT;
 
 /// The parameters that are recorded under their own names, beside `query`.
-const PARAMETERS: [&str; 9] =
-    ["start", "end", "since", "time", "limit", "cursor", "regexp", "request_id", "log_level"];
+const PARAMETERS: [&str; 10] =
+    ["start", "end", "since", "time", "limit", "cursor", "regexp", "request_id", "log_level", "purpose"];
 /// A paged query with at least this page size is an export. The web UI displays pages of up to this size.
 const EXPORT_PAGE_MIN: u64 = 1000;
 
@@ -186,22 +186,27 @@ impl Pending {
         fields.set_text("user", &user.name);
         fields.set_text("login", user.method);
         self.describe(&mut fields);
+        let tenants = if self.class.has_tenants() { self.tenants(user) } else { Vec::new() };
+        let is_preview = is_query
+            && details.text("purpose") == Some("delete")
+            && tenants.iter().all(|tenant| user.has_for(Privilege::Delete, tenant));
         // The path and parameters of an unknown route may be meant for another service, and contain its secrets.
         if let Some(route) = &self.route {
             if *route != self.path {
                 fields.set_text("path", &percent_decode_str(&self.path).decode_utf8_lossy());
             }
-            // The filters of a delete request may contain the secret that it removes.
-            if self.class.audit == Audit::Delete
+            // The filters of a delete request and of its preview may contain the secret that it removes.
+            if (self.class.audit == Audit::Delete || is_preview)
                 && let Some(query) = details.text("query")
             {
                 let selector =
                     parse_any_log(query).map(|log| LogExpr { stages: Vec::new(), ..log }.to_string());
-                details.set_text("query", &selector.unwrap_or_default());
+                if selector.is_ok() || !is_preview {
+                    details.set_text("query", &selector.unwrap_or_default());
+                }
             }
             fields.extend(details);
         }
-        let tenants = if self.class.has_tenants() { self.tenants(user) } else { Vec::new() };
         let event = Event { kind, outcome, tenants, fields };
         let may_be_poll = self.is_from_web_ui && kind != "export" && (is_query || self.method == Method::GET);
         match self.class.is_routine {

@@ -297,6 +297,17 @@ async fn failed_logins_are_throttled_and_summarized_without_secrets() {
 }
 
 #[tokio::test]
+async fn the_preview_of_a_deletion_is_recorded_without_its_filters_if_its_user_may_delete() {
+    let search = r#"{app="x"} |= "hush""#;
+
+    for (user, expected) in [(ADMIN, r#"{app="x"}"#), (READER, search)] {
+        let (bed, _dir) = bed(&[]).await;
+        assert_eq!(send(&bed, &(query(search) + "&purpose=delete"), user, "a", "").await, 200);
+        assert_record(&bed, ALL, json!({"query": expected, "purpose": "delete"})).await;
+    }
+}
+
+#[tokio::test]
 async fn nobody_can_push_into_the_trail_or_delete_from_it() {
     let (bed, _dir) = bed(&[]).await;
     let (post, ordinary) = (format!("POST {PUSH}"), json!({"app": "x"}));
