@@ -1,7 +1,7 @@
 //! `grapevine user`, and logins through a trusted proxy.
 
 use std::fs::{self, Permissions};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::process::{Command, Stdio};
 
@@ -11,6 +11,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use crate::harness::http::Request;
 use crate::harness::node::{GRAPEVINE, Serve};
+use crate::harness::push::{Form, Push};
 use crate::harness::until;
 use crate::query::live_tail::next;
 
@@ -260,4 +261,35 @@ fn the_log_of_a_node_has_no_credentials() {
     node.terminate();
     let log = node.last_words();
     assert!(log.contains("invalid log level `[masked]`") && !log.contains(token), "{log}");
+}
+
+#[test]
+fn an_export_fails_if_its_access_is_narrowed_between_two_pages() {
+    let setup = Setup::new("");
+    let token = setup.user(&["token", "ada", "--permission=read,write"], "").trim_end().to_owned();
+    let node = setup.serve().start();
+    let (ada, start) = (node.user(&token), jiff::Timestamp::now().as_nanosecond() as i64 - 1_000_000_000);
+    let lines = Vec::from_iter((0..3000).map(|number| (start + number, format!("{number:500}"))));
+    ada.push(Form::Json, &[Push::new([("service_name", "a")], lines)]);
+    let page = |cursor: &str| {
+        ada.ask("/loki/api/v1/query_range", &[("query", r#"{service_name=~".+"}"#), ("cursor", cursor)])
+    };
+    let cursor = page("start").expect(200).json()["data"]["next"].as_str().unwrap().to_owned();
+    page(&cursor).expect(200);
+
+    // The first page is larger than the pipe, so the command waits for this reader.
+    let mut command = Command::new(GRAPEVINE);
+    command.args(["query", "--limit=0", "--output=raw", "--addr", &node.url(), "service:a"]);
+    command.env("GRAPEVINE_BEARER_TOKEN", &token).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut export = command.spawn().unwrap();
+    export.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+    setup.user(&["add", "ada", "--update", "--no-password", "--selector", r#"{service_name="b"}"#], "");
+    until("the rejection of the cursor", || {
+        page(&cursor).text().contains("access has changed").then_some(())
+    });
+
+    let output = export.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(5));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("access to streams changed"));
 }

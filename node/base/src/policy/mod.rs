@@ -11,9 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grapevine_logql::ast::{Expr, MatchOp, Matcher, SampleExpr};
+use xxhash_rust::xxh3::xxh3_64;
 
 use self::stream_filter::StreamFilter;
 use crate::config::sections::audit::{AUDIT_LABEL, AUDIT_TENANT, OTHER_TENANT};
+
+/// The response header with the [`Policy::fingerprint`] of the request.
+pub const FINGERPRINT_HEADER: &str = "x-grapevine-access";
 
 tokio::task_local! {
     static POLICY: Arc<Policy>;
@@ -87,6 +91,16 @@ impl Policy {
             return StreamFilter::default();
         }
         self.filters.get(tenant).cloned().unwrap_or_else(StreamFilter::nothing)
+    }
+
+    /// A hash of its limits on streams, if it has any. It lets a client notice that they change between two pages of a result.
+    pub fn fingerprint(&self) -> Option<u64> {
+        let limits = self.filters.iter().filter(|(_, filter)| !filter.is_open());
+        let texts = limits.map(|(tenant, filter)| {
+            format!("{tenant}{:?}", Vec::from_iter(filter.conditions().map(Vec::from_iter)))
+        });
+
+        texts.map(|text| xxh3_64(text.as_bytes())).reduce(u64::wrapping_add)
     }
 
     /// The policy for reading the audit records of these tenants, or `None` if no tenant allows that.

@@ -40,6 +40,8 @@ pub(crate) struct Pages {
     done: bool,
     /// Whether a response had more lines than were wanted.
     has_surplus: bool,
+    /// The access with which the first response was made, which is empty for all streams.
+    access: Option<Vec<u8>>,
 }
 
 impl Pages {
@@ -60,6 +62,7 @@ impl Pages {
             stuck: false,
             done: start >= end,
             has_surplus: false,
+            access: None,
         }
     }
 
@@ -91,6 +94,20 @@ impl Pages {
             self.length_max = Some(length);
         }
         is_stricter
+    }
+
+    /// Takes the fingerprint of the user's access in a response.
+    ///
+    /// # Errors
+    /// It differs from that of the first page.
+    pub(crate) fn handle_access(&mut self, access: Option<Vec<u8>>) -> Result<(), String> {
+        let access = access.unwrap_or_default();
+        if *self.access.get_or_insert_with(|| access.clone()) == access {
+            return Ok(());
+        }
+
+        Err("your access to streams changed during the query, so its result is incomplete; run it again"
+            .to_owned())
     }
 
     /// Takes the lines of a response in query order, and returns those that are new.

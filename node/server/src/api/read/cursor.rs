@@ -90,13 +90,15 @@ pub async fn page(
     if params.interval > 0 {
         return Err(ApiError::bad("`interval` and `cursor` cannot be used together"));
     }
-    let query_hash = query_hash(tenants, &params);
+    // With other access, the remaining pages would not complete the earlier ones.
+    let query_hash =
+        query_hash(tenants, &params) ^ grapevine_base::policy::of_request().fingerprint().unwrap_or(0);
     if cursor != START {
         let known = Cursor::parse(cursor).filter(|cursor| cursor.query_hash == query_hash);
         let why = || {
             format!(
-                "invalid `cursor` `{cursor}`: it is not from a response to this query; request the first \
-                 page with `{START}`"
+                "invalid `cursor` `{cursor}`: it is not from a response to this query, or your access has \
+                 changed since; request the first page with `{START}`"
             )
         };
         params.bounds = known.ok_or_else(|| ApiError::bad(why()))?.bounds;

@@ -39,6 +39,7 @@ pub(crate) async fn visit(
             );
         }
 
+        pages.handle_access(answer.access).map_err(incomplete)?;
         let entries = pages.handle_entries(page, stream_lines_of(answer.data.result, false, false)?);
         entries.map_err(incomplete)?.into_iter().for_each(|entry| visit(entry.line));
     }

@@ -50,6 +50,7 @@ pub(super) async fn query(client: &Client, args: &QueryArgs, page: Page, length_
     let result =
         series.into_iter().map(|(metric, values)| json!({"metric": metric, "values": values})).collect();
     Ok(Answer {
+        access: None,
         data: Data { result_type: "matrix".to_owned(), result, explain },
         warnings: Vec::from_iter(warnings),
     })

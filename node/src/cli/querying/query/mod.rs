@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use grapevine_base::policy::FINGERPRINT_HEADER;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_logql::parse::{parse, parse_log};
 use jiff::tz::TimeZone;
@@ -120,6 +121,9 @@ struct Answer {
     data: Data,
     #[serde(default)]
     warnings: Vec<String>,
+    /// Identifies the streams that the user may read, unless that is all.
+    #[serde(skip)]
+    access: Option<Vec<u8>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -225,8 +229,10 @@ async fn print_pages(
             return Ok((exit, None));
         }
 
+        let incomplete = |message: String| ExitError { exit: Exit::Incomplete, message };
+        pages.handle_access(answer.access).map_err(incomplete)?;
         let entries = pages.handle_entries(page, stream_lines_of(answer.data.result, forward, true)?);
-        let entries = entries.map_err(|message| ExitError { exit: Exit::Incomplete, message })?;
+        let entries = entries.map_err(incomplete)?;
         let is_first = printed == 0;
         printed += entries.len();
 
@@ -452,14 +458,17 @@ async fn query_range(client: &Client, query: &str, parameters: &[(&str, String)]
         .request(reqwest::Method::GET, "/loki/api/v1/query_range")
         .header("X-Loki-Response-Encoding-Flags", "categorize-labels")
         .query(parameters);
-    let body =
-        client.send(request, Some(query)).await?.bytes().await.map_err(|error| client.unreachable(&error))?;
-    serde_json::from_slice(&body).with_context(|| {
+    let response = client.send(request, Some(query)).await?;
+    let access = response.headers().get(FINGERPRINT_HEADER).map(|value| value.as_bytes().to_vec());
+
+    let body = response.bytes().await.map_err(|error| client.unreachable(&error))?;
+    let answer = serde_json::from_slice(&body).with_context(|| {
         format!(
             "unexpected response from `{}/loki/api/v1/query_range`; check that it is a Grapevine node",
             client.base()
         )
-    })
+    })?;
+    Ok(Answer { access, ..answer })
 }
 
 /// Merges the lines of all streams in timestamp order. With `has_fields`, their labels include metadata and parsed fields.

@@ -32,10 +32,17 @@ type HeaderPolicies = BTreeMap<String, Vec<Vec<Matcher>>>;
 
 /// Runs a request within its policy.
 pub(crate) async fn apply(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
-    match policy_of(&node, &mut request) {
-        Ok(policy) => policy::within(Arc::new(policy), next.run(request)).await,
-        Err(error) => error.into_response(),
+    let policy = match policy_of(&node, &mut request) {
+        Ok(policy) => policy,
+        Err(error) => return error.into_response(),
+    };
+    let fingerprint = if Class::of(request.extensions()).is_push() { None } else { policy.fingerprint() };
+
+    let mut response = policy::within(Arc::new(policy), next.run(request)).await;
+    if let Some(fingerprint) = fingerprint {
+        response.headers_mut().insert(policy::FINGERPRINT_HEADER, fingerprint.into());
     }
+    response
 }
 
 /// The policy of a request. Public routes and those for the whole node get no streams.
