@@ -46,6 +46,11 @@ impl Entry {
         self.extracted.is_stamped = false;
     }
 
+    /// Whether the line has its time from [`Self::stamp`].
+    pub(crate) fn is_stamped(&self) -> bool {
+        self.extracted.is_stamped
+    }
+
     /// Moves the line by the offset of the host's clock, unless it has its own time.
     #[inline]
     pub fn correct_stamp(&mut self, offset: i64) {
@@ -76,6 +81,8 @@ pub struct Extracted {
     pub(crate) document: Option<String>,
     /// The modification time of the line's file when the line was read, in nanoseconds since the Unix epoch.
     pub modified: Option<NonZeroI64>,
+    /// Whether the line was the last of its file when it was read, so that `modified` is the time of its own write.
+    pub is_last_in_file: bool,
     /// Whether the line's time is from [`Entry::stamp`].
     is_stamped: bool,
     /// Whether the line was written before its source was collected. It is skipped if the server rejects it as too old.
@@ -158,6 +165,7 @@ impl Extracted {
             found: metadata.map(|(name, value)| (name, Some(Value::Text(value)))).collect(),
             document,
             modified: None,
+            is_last_in_file: false,
             is_stamped: false,
             is_history: false,
         }

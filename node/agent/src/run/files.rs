@@ -42,6 +42,8 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 const LIMITED_LOGS_MAX: usize = 4;
 /// How long the last read may delay a shutdown. The rest of [`crate::limits::END_WAIT`] is left for sending.
 const LAST_READ_WAIT: Duration = Duration::from_millis(1500);
+/// A read has reached the end of a file if less is left, such as a part of a line, or what was written meanwhile.
+const END_BYTES_MAX: u64 = 4096;
 /// The number of a job's unreadable paths that are published as problems. It leaves room for those of other jobs.
 const UNREADABLE_MAX: usize = 30;
 
@@ -333,6 +335,11 @@ impl FileReader {
             entry.extracted.modified = modified;
             entry.extracted.is_history = is_history;
             entries.push(entry);
+        }
+
+        if let Some(last) = entries.last_mut() {
+            last.extracted.is_last_in_file =
+                chunk.size.checked_sub(chunk.offset).is_some_and(|left| left < END_BYTES_MAX);
         }
         chunk.lines.receipts.settle();
         entries
