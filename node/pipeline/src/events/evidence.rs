@@ -54,6 +54,13 @@ static GO_FUNCTION: LazyLock<Regex> =
     LazyLock::new(|| compile(r"^(?:created by .*|panic\(.*\)|[\w./-]+\.[\w.()*\[\]-]+(?:\(.*\))?)$"));
 static GO_LOCATION: LazyLock<Regex> = LazyLock::new(|| compile(r"^(?:\t\S+\.(?:go|s):\d+|goroutine \d+ \[)"));
 
+/// Any of the expressions that can apply to plain text. Most lines fail it within their first word.
+static ANY_MARK: LazyLock<Regex> = LazyLock::new(|| {
+    let all = [&CRASH, &TRACE_LINE, &MESSAGE_START, &NODE_SOURCE, &PYTHON_TITLE];
+
+    compile(&all.map(|pattern| format!("(?:{})", pattern.as_str())).join("|"))
+});
+
 pub(super) fn compile(pattern: &str) -> Regex {
     RegexBuilder::new(pattern).unicode(false).build().expect("the pattern is valid")
 }
@@ -122,13 +129,17 @@ impl Evidence {
             Position::Header
         } else if self.has_traceback {
             Position::PythonFrames
+        } else if is_exception_group(line) {
+            Position::Body
+        } else if !ANY_MARK.is_match(line) {
+            Position::Text
         } else if MESSAGE_START.is_match(line) {
             Position::Message(0)
         } else if NODE_SOURCE.is_match(line) {
             Position::NodeSource
         } else if PYTHON_TITLE.is_match(line) {
             Position::PythonLink
-        } else if CRASH.is_match(line) || is_exception_group(line) {
+        } else if CRASH.is_match(line) {
             Position::Body
         } else {
             Position::Text
@@ -161,12 +172,14 @@ impl Evidence {
         if is_indented(line) {
             return true;
         }
-        if CRASH.is_match(line) || NODE_SOURCE.is_match(line) {
+
+        let has_mark = ANY_MARK.is_match(line);
+        if has_mark && (CRASH.is_match(line) || NODE_SOURCE.is_match(line)) {
             return self.is_introducing;
         }
         if self.is_introducing
             || self.open_brackets > 0
-            || TRACE_LINE.is_match(line)
+            || has_mark && TRACE_LINE.is_match(line)
             || self.severity() == Severity::Problem
         {
             return true;

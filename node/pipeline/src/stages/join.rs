@@ -26,7 +26,8 @@ pub(super) const SPLIT: Loss = Loss {
 #[derive(Debug)]
 pub(super) struct Block {
     first: Entry,
-    text: BytesMut,
+    /// The text, once a second line has come.
+    text: Option<BytesMut>,
     /// Whether the last line ended with a newline.
     has_newline: bool,
     lines: u64,
@@ -36,20 +37,24 @@ pub(super) struct Block {
 
 impl Block {
     pub(super) fn new(first: Entry, now: i64) -> Block {
-        let (text, has_newline) = (BytesMut::from(&first.line[..]), first.line.ends_with(b"\n"));
-        Block { first, text, has_newline, lines: 1, changed: now }
+        Block { has_newline: first.line.ends_with(b"\n"), first, text: None, lines: 1, changed: now }
     }
 
     pub(super) fn append(&mut self, entry: Entry, now: i64) {
+        let text = self.text.get_or_insert_with(|| BytesMut::from(&self.first.line[..]));
         // The `docker` stage leaves the newline at the end of each line.
         if !self.has_newline {
-            self.text.extend_from_slice(b"\n");
+            text.extend_from_slice(b"\n");
         }
         self.has_newline = entry.line.ends_with(b"\n");
-        self.text.extend_from_slice(&entry.line);
+        text.extend_from_slice(&entry.line);
         self.first.receipts.join(entry.receipts);
         self.lines += 1;
         self.changed = now;
+    }
+
+    fn bytes(&self) -> usize {
+        self.text.as_ref().map_or(self.first.line.len(), BytesMut::len)
     }
 
     /// Prevents the block from being skipped if the server rejects it as too old.
@@ -59,7 +64,9 @@ impl Block {
 
     pub(super) fn into_entry(self) -> Entry {
         let mut entry = self.first;
-        entry.line = self.text.freeze();
+        if let Some(text) = self.text {
+            entry.line = text.freeze();
+        }
         entry
     }
 }
@@ -120,7 +127,7 @@ impl Stage for Multiline {
                 empty.insert(Block::new(entry, now.time))
             }
         };
-        if block.lines == self.lines_max || block.text.len() >= LINE_BYTES_MAX {
+        if block.lines == self.lines_max || block.bytes() >= LINE_BYTES_MAX {
             let labels = block.first.labels.clone();
             let full = self.blocks.get_mut(&labels).and_then(Option::take);
             full.into_iter().for_each(|block| next(block.into_entry()));
