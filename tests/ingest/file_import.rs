@@ -171,6 +171,25 @@ fn dates_without_a_year_are_counted_back_from_the_end_of_the_file() {
 }
 
 #[test]
+fn the_order_of_day_and_year_follows_the_file_or_is_asked_for() {
+    let mut import = Import::new();
+    import.check(&[("2025-10-01T10:00", "01/10/25 12:00:00 a"), ("2025-10-24T10:00", "24/10/25 12:00:00 b")]);
+
+    import.job += 1;
+    let output = import.push("09/06/17 12:00:00 a\n", &[]);
+    assert!(
+        !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("--time-format"),
+        "{output:?}"
+    );
+    assert_eq!(entries(&import.node, r#"{job="2"}"#), []);
+
+    assert_eq!(
+        import.run("09/06/17 12:00:00 a\n", &["--time-format=%d/%m/%y %T"])[0].0,
+        "2017-06-09T10:00:00Z"
+    );
+}
+
+#[test]
 fn lines_are_joined_only_on_request() {
     let events = [
         "2025-09-22 06:51:00,120 ERROR [main] failed\njava.io.IOException: reset\n\tat A.b(A.java:4)\n\nsee above",

@@ -60,6 +60,8 @@ pub(crate) fn explain_file(
         };
         let mut entry =
             Entry { labels: labels.clone(), timestamp: stamps.take(time, 1), line, ..Entry::default() };
+        // Sample lines are old, and are not judged as if they had just been written.
+        entry.extracted.is_history = true;
         entry.extracted.take_labels(&entry.labels);
         let (mut before, now) = (describe(&entry), Now::new(time, &metrics));
         let sent = pipeline

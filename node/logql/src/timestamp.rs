@@ -9,6 +9,9 @@ use std::sync::LazyLock;
 use regex::bytes::{Regex, RegexBuilder};
 
 const CLOCK: &str = r"(?<h>\d{1,2}):(?<m>\d\d):(?<s>\d\d)(?:[.,](?<f>\d{1,9}))?";
+/// What separates a date from its time of day.
+const GAP: &str = r"(?:[T ]{1,2}|[\t:]| ?[|,;@-] ?|\] ?\[)";
+const HALF: &str = r"(?: ?(?<p>[AP]M)\b)?";
 const ZONE: &str = r"\s?(?<z>Z|(?:UTC|GMT)(?:[+-]\d{1,2}(?::?\d\d)?\b)?|[+-]\d\d:?\d\d\b|[+-]0\d\b|[A-Z]{2,3}T\b|MSK\b|MES?Z\b)?";
 /// The zone that network devices write after a date without a year.
 const DEVICE_ZONE: &str = "(?: ?(?<z>UTC|[A-Z]{2,3}T|MES?Z) ?:)?";
@@ -30,36 +33,67 @@ const LAYOUTS: &[&str] = &[
     // Sep 22 04:51:01, [Tue Sep 22 04:51:01.5 2026]
     r"^(?:<\d+>)?\[?(?:[A-Z][a-z]{2} )?MONTH {1,2}(?<D>\d{1,2}) CLOCK(?: YEAR)?DEVICE",
     // 2026-09-22T04:51:01.5+02:00, 2026/09/22 04:51:01,500
-    r"\b(?<Y>\d{4})[-/.](?<M>\d{1,2})[-/.](?<D>\d{1,2})[T ]{1,2}CLOCKZONE",
+    r"\b(?<Y>\d{4})[-/.](?<M>\d{1,2})[-/.](?<D>\d{1,2})GAPCLOCKHALFZONE",
     // [22/Sep/2026:04:51:01 +0200], 22-Sep-2026 04:51:01.123, 22 Sep 2026 04:51:01
-    r"\b(?<D>\d{1,2})[-/ ]MONTH[-/ ](?<Y>\d{4})[: ]CLOCKZONE",
+    r"\b(?<D>\d{1,2})[-/ ]MONTH[-/ ](?<Y>\d{4})GAPCLOCKHALFZONE",
     // Sep 22, 2026 4:51:01 AM
-    r"\bMONTH {1,2}(?<D>\d{1,2}),? (?<Y>\d{4}),? CLOCK(?: (?<p>[AP]M))?ZONE",
+    r"\bMONTH {1,2}(?<D>\d{1,2}),? (?<Y>\d{4})GAPCLOCK(?: (?<p>[AP]M))?ZONE",
     // Tue Sep 22 04:51:01 UTC 2026
     r"\b[A-Z][a-z]{2} MONTH {1,2}(?<D>\d{1,2}) CLOCK (?:(?<z>[A-Z]{3,5}|[+-]\d\d(?:\d\d)?) )?YEAR",
     // 2026-09-22-04.51.01.123456
     r"\b(?<Y>\d{4})-(?<M>\d\d)-(?<D>\d\d)-(?<h>\d\d)[.:](?<m>\d\d)[.:](?<s>\d\d)(?:\.(?<f>\d{1,9}))?",
     // 20260922-4:51:1:500, 20260922 04:51:01.5
-    r"\b(?<Y>(?:19|20)\d\d)(?<M>\d\d)(?<D>\d\d)[-T ](?<h>\d{1,2}):(?<m>\d{1,2}):(?<s>\d{1,2})(?::(?<L>\d{1,3})\b|[.,](?<f>\d{1,9}))?",
+    r"\b(?<Y>(?:19|20)\d\d)(?<M>\d\d)(?<D>\d\d)[-T ](?<h>\d{1,2}):(?<m>\d{1,2}):(?<s>\d{1,2})(?::(?<L>\d{1,3})\b|[.,](?<f>\d{1,9}))?ZONE",
     // 20260922T045101Z, 20260922045101
-    r"^\[?(?<Y>(?:19|20)\d\d)(?<M>\d\d)(?<D>\d\d)[-T_ ]?(?<h>\d\d)(?<m>\d\d)(?<s>\d\d)(?:\.(?<f>\d{1,9}))?(?:(?<z>Z)|\b)",
+    r"^\[?(?<Y>(?:19|20)\d\d)(?<M>\d\d)(?<D>\d\d)[-T_ ]?(?<h>\d\d)(?<m>\d\d)(?<s>\d\d)(?:\.(?<f>\d{1,9}))?(?:(?<z>Z|[+-]\d\d:?\d\d\b)|\b)",
     // 260922 045101, 260922  4:51:01
     r"^\[?(?<y>\d\d)(?<M>\d\d)(?<D>\d\d) {1,2}(?<h>\d{1,2}):?(?<m>\d\d):?(?<s>\d\d)\b",
     // 26/09/22 04:51:01
-    r"^\[?(?<y>\d\d)[-/](?<M>\d\d)[-/](?<D>\d\d) CLOCK",
+    r"^\[?(?<y>\d\d)[-/](?<M>\d\d)[-/](?<D>\d\d)GAPCLOCKHALFZONE",
     // 09-22 04:51:01.500, [09.22 04:51:01]
     r"^\[?(?<M>\d\d)[-/.](?<D>\d\d) CLOCK",
     // I0922 04:51:01.500000
     r"^[IWEF](?<Y>20\d\d)?(?<M>\d\d)(?<D>\d\d) CLOCK",
     // 22.09.2026 04:51:01
-    r"\b(?<D>\d{1,2})\.(?<M>\d{1,2})\.(?<Y>\d{4}),? CLOCK",
+    r"\b(?<D>\d{1,2})\.(?<M>\d{1,2})\.(?<Y>\d{4})GAPCLOCKHALFZONE",
     // 9/22/2026 4:51:01 AM
-    r"\b(?<M>\d{1,2})/(?<D>\d{1,2})/(?<Y>\d{4}),? CLOCK (?<p>[AP]M)",
+    r"\b(?<M>\d{1,2})/(?<D>\d{1,2})/(?<Y>\d{4})GAPCLOCK (?<p>[AP]M)ZONE",
     // 22 Sep 04:51:01.500
     r"^(?<D>\d\d) MONTH CLOCK",
     // 2026 Sep 22 04:51:01
     r"^(?<Y>20\d\d) MONTH {1,2}(?<D>\d{1,2}) CLOCKZONE",
+    // 2026-09-22_04:51:01. Later in a line, it is more likely part of a file name.
+    r"^\[?(?<Y>\d{4})-(?<M>\d\d)-(?<D>\d\d)_CLOCKZONE",
 ];
+
+/// Whether a text can contain one of [`DATES`]. It is much faster than they are, and does not compile them.
+pub fn may_have_date(text: &[u8]) -> bool {
+    let is_clock = |at: usize| {
+        matches!(text[..at], [.., b'0'..=b'9'])
+            && matches!(
+                text[at..],
+                [b':', b'0'..=b'9', b':', b'0'..=b'9', ..]
+                    | [_, b'0'..=b'9', b'0'..=b'9', b':' | b'.', b'0'..=b'9', ..]
+            )
+            && (text[at] == b':' || matches!(text[..at], [.., b'-', _, _]))
+    };
+    let start = text.strip_prefix(b"[").unwrap_or(text).get(..6);
+
+    start.is_some_and(|start| start.iter().all(u8::is_ascii_digit))
+        || memchr::memchr2_iter(b':', b'.', text).any(is_clock)
+}
+
+/// Like [`may_have_date`], for [`UNIX`].
+pub fn may_have_unix_time(text: &[u8]) -> bool {
+    let mut start = 0;
+    while let Some(window) = text.get(start..start + 10) {
+        match window.iter().rposition(|byte| !byte.is_ascii_digit()) {
+            Some(other) => start += other + 1,
+            None => return true,
+        }
+    }
+    false
+}
 
 /// Formats with a calendar date.
 pub static DATES: LazyLock<Vec<Regex>> = LazyLock::new(|| {
@@ -74,7 +108,10 @@ pub(crate) static DATETIME: LazyLock<String> = LazyLock::new(|| {
         let starts = ["^", r"\b", r"(?:<\d+>)?", r"\[?", "(?:[A-Z][a-z]{2} )?", "[A-Z][a-z]{2} "];
         let layout = starts.iter().fold(*layout, |rest, start| rest.strip_prefix(start).unwrap_or(rest));
 
-        expand(&layout.replace("ZONE", "").replace("DEVICE", "").replace("YEAR", r"(?:19|20)\d\d\b"))
+        let layout =
+            ["HALF", "ZONE", "DEVICE"].iter().fold(layout.to_owned(), |text, end| text.replace(end, ""));
+
+        expand(&layout.replace("YEAR", r"(?:19|20)\d\d\b"))
     };
     // The first format is a prefix of a later one, and the first alternative that matches applies.
     let named = Vec::from_iter(LAYOUTS.iter().rev().map(bare)).join("|");
@@ -85,7 +122,15 @@ pub(crate) static DATETIME: LazyLock<String> = LazyLock::new(|| {
 });
 
 fn expand(layout: &str) -> String {
-    let parts = [("CLOCK", CLOCK), ("ZONE", ZONE), ("DEVICE", DEVICE_ZONE), ("MONTH", MONTH), ("YEAR", YEAR)];
+    let parts = [
+        ("GAP", GAP),
+        ("CLOCK", CLOCK),
+        ("HALF", HALF),
+        ("ZONE", ZONE),
+        ("DEVICE", DEVICE_ZONE),
+        ("MONTH", MONTH),
+        ("YEAR", YEAR),
+    ];
 
     parts.iter().fold(layout.to_owned(), |text, (name, part)| text.replace(name, part))
 }

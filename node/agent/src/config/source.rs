@@ -218,8 +218,8 @@ pub struct Syslog {
     pub labels: Labels,
     /// Whether structured data become labels.
     pub labels_data: bool,
-    /// Whether a line gets the message's timestamp instead of its arrival time.
-    pub keeps_time: bool,
+    /// Whether a line gets the message's timestamp instead of its arrival time. By default it does if that is plausible.
+    pub keeps_time: Option<bool>,
     /// Whether a line is the whole message.
     pub keeps_message: bool,
     /// Whether messages are in RFC 3164 format.
@@ -256,7 +256,7 @@ impl Syslog {
             idle_timeout: section.duration("idle_timeout")?.unwrap_or(Duration::from_secs(120)),
             labels: section.labels("labels")?,
             labels_data: section.truth("label_structured_data")?.unwrap_or(false),
-            keeps_time: section.truth("use_incoming_timestamp")?.unwrap_or(false),
+            keeps_time: section.truth("use_incoming_timestamp")?,
             keeps_message: section.truth("use_rfc5424_message")?.unwrap_or(false),
             is_old: format == "rfc3164",
             encoding: encoding::for_syslog(section.text("encoding")?.as_deref().unwrap_or("utf-8"))

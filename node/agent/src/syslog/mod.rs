@@ -12,10 +12,12 @@ use grapevine_pipeline::labels::{Labels, visible};
 use grapevine_pipeline::loss::Loss;
 use grapevine_pipeline::relabel::{Rule, relabel};
 use grapevine_pipeline::syslog::frame::Frame;
+use grapevine_pipeline::syslog::header_times::HeaderTimes;
 use grapevine_pipeline::syslog::listen::{Bounds, Listener, Take, Transport};
 use grapevine_pipeline::syslog::names::{Names, TOO_MANY_NAMES};
 use grapevine_pipeline::syslog::record::{EMPTY, IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP, Record};
 use grapevine_pipeline::syslog::{record, tls};
+use grapevine_pipeline::timestamp::Choice;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -45,7 +47,14 @@ pub struct Receiver {
     /// Whether a rule reads [`CONNECTION_HOST`].
     needs_connection_host: bool,
     names: Mutex<Names>,
-    times: Arc<Mutex<DistinctTimes>>,
+    times: Arc<Times>,
+}
+
+/// What the earlier messages of a socket mean for the times of the next ones.
+#[derive(Debug, Default)]
+struct Times {
+    headers: HeaderTimes,
+    distinct: Mutex<DistinctTimes>,
 }
 
 impl Receiver {
@@ -80,6 +89,9 @@ impl Receiver {
         if !has_header && !frame.bytes.is_empty() {
             metrics.add(&SYSLOG_ERRORS, &[], 1.0);
         }
+        let choice = written_time
+            .is_some()
+            .then(|| self.times.headers.choose(self.config.keeps_time, &message, sender, now));
         let keeps_header = self.config.keeps_message && has_header;
         let whole = keeps_header.then(|| record::decode(frame, self.config.encoding).text.into_owned());
         let Some(line) = whole.or(message.text) else {
@@ -99,15 +111,19 @@ impl Receiver {
             labels.insert(format!("__syslog_message_sd_{}_{name}", id.replace('@', "_")), value);
         }
         let (labels, mut metadata) = self.relabel(labels, sender, now)?;
+
         let mut timestamp = None;
-        if let Some(written) = written_time.filter(|_| self.config.keeps_time) {
-            if let Some(time) = message.time.filter(|time| *time <= now.saturating_add(FUTURE_MAX)) {
-                let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        match choice.zip(written_time) {
+            Some((Choice::Own(time), _)) if time <= now.saturating_add(FUTURE_MAX) => {
+                let mut times = self.times.distinct.lock().unwrap_or_else(PoisonError::into_inner);
                 timestamp = Some(times.assign(distinct::key(&labels, b""), time));
-            } else {
+            }
+            // Some servers reject metadata, so it is added only if the user has asked for the header's time.
+            Some((_, written)) if self.config.keeps_time == Some(true) => {
                 self.report(&IMPOSSIBLE_TIMESTAMP, &address, 1, &written);
                 metadata.push((ORIGINAL_TIMESTAMP.to_owned(), written));
             }
+            _ => {}
         }
         Some((Arrived { labels: Arc::new(labels), timestamp, line: line.into() }, metadata))
     }
@@ -239,17 +255,22 @@ mod tests {
 
     /// The entries of some messages, and the number of alterations that were reported for `reason`.
     async fn receive(messages: Vec<Bytes>, reason: &str) -> (Vec<Entry>, Option<f64>) {
-        receive_in("utf-8", messages, reason).await
+        receive_in("utf-8", Some(true), messages, reason).await
     }
 
-    async fn receive_in(encoding: &str, messages: Vec<Bytes>, reason: &str) -> (Vec<Entry>, Option<f64>) {
+    async fn receive_in(
+        encoding: &str,
+        keeps_time: Option<bool>,
+        messages: Vec<Bytes>,
+        reason: &str,
+    ) -> (Vec<Entry>, Option<f64>) {
         let config = Syslog {
             listen: String::new(),
             is_udp: false,
             idle_timeout: Duration::ZERO,
             labels: [("job".to_owned(), "devices".to_owned())].into(),
             labels_data: false,
-            keeps_time: true,
+            keeps_time,
             keeps_message: false,
             is_old: false,
             encoding: grapevine_tls::encoding::named(encoding).unwrap(),
@@ -280,6 +301,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_plausible_time_is_kept_unless_the_job_asks_for_the_arrival_time() {
+        let messages = ["2023-11-14T20:13:20Z", "2019-01-01T00:00:00Z"]
+            .map(|time| Bytes::from(format!("<14>1 {time} h a - - - x")));
+
+        for (setting, expected) in [(None, [7200, 0]), (Some(false), [0, 0])] {
+            let (entries, reported) =
+                receive_in("utf-8", setting, messages.to_vec(), "impossible_timestamp").await;
+
+            assert_eq!(
+                Vec::from_iter(entries.iter().map(|entry| (NOW - entry.timestamp) / 1_000_000_000)),
+                expected
+            );
+            assert_eq!((reported, entries[1].metadata.len()), (None, 0));
+        }
+    }
+
+    #[tokio::test]
     async fn ids_in_the_app_name_create_a_limited_number_of_streams() {
         let messages = (1000..2000).map(|id| Bytes::from(format!("<14>1 - h job-{id} - - - x")));
         let (entries, reported) = receive(messages.collect(), "too_many_names").await;
@@ -296,7 +334,7 @@ mod tests {
         for (encoding, first, expected) in
             [("utf-8", "K\u{fffd}hlung", Some(1.0)), ("latin1", "Kühlung", None)]
         {
-            let (entries, reported) = receive_in(encoding, messages.to_vec(), "invalid_utf8").await;
+            let (entries, reported) = receive_in(encoding, None, messages.to_vec(), "invalid_utf8").await;
             assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.line.clone())), [first, "Kühlung"]);
             assert_eq!(reported, expected);
         }

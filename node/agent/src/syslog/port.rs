@@ -2,17 +2,16 @@
 
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use anyhow::Result;
-use grapevine_pipeline::distinct::DistinctTimes;
 use grapevine_pipeline::loss::Loss;
 use grapevine_pipeline::syslog::frame::Frame;
 use grapevine_pipeline::syslog::listen::{Take, Transport, finish};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::Receiver;
+use super::{Receiver, Times};
 use crate::config::Syslog;
 use crate::limits::END_WAIT;
 use crate::metrics::Metrics;
@@ -23,7 +22,7 @@ pub(crate) struct Port {
     config: Syslog,
     receiver: watch::Sender<Option<Arc<Receiver>>>,
     /// Shared by all receivers, which keeps equal messages before and after a reload apart.
-    times: Arc<Mutex<DistinctTimes>>,
+    times: Arc<Times>,
     stop: watch::Sender<bool>,
     tasks: JoinSet<()>,
 }

@@ -73,6 +73,7 @@ fn write_key(page: &mut String, paths: &[String], key: &Key) {
 fn type_name(kind: &str) -> &'static str {
     match kind.replace(' ', "").as_str() {
         "bool" => "boolean",
+        "AutoBool" => "boolean or string",
         "u8" | "u16" | "u32" | "u64" | "usize" => "integer",
         "f64" => "number",
         "ByteSize" => "size",

@@ -345,7 +345,7 @@ fn a_later_line_never_takes_the_time_of_history() {
         for line in ["no time", "\tat a"] {
             assert_eq!(ages(stages, 0, &[OLD], &[line]), [(60, true), (0, false)]);
         }
-        assert_eq!(ages(stages, 0, &[], &[OLD, "no time"]), [(60, false); 2]);
+        assert_eq!(ages(stages, 0, &[], &[OLD, "no time", OLD]), [(60, false); 3]);
     }
 
     assert_eq!(ages(TIMESTAMP, 0, &[OLD], &["no time"]), [(60, true), (60, false)]);

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use super::time::{self, Stamp};
 use crate::labels::Labels;
+use crate::timestamp::Stated;
 
 const SEVERITIES: [&str; 8] =
     ["emergency", "alert", "critical", "error", "warning", "notice", "informational", "debug"];
@@ -68,8 +69,8 @@ const HOST_BYTES_MAX: usize = 255;
 pub struct Message {
     /// The header fields that are present: `severity`, `facility`, `hostname`, `app_name`, `proc_id` and `msg_id`.
     pub header: Labels,
-    /// The timestamp in nanoseconds since the Unix epoch, if there is a possible one.
-    pub time: Option<i64>,
+    /// The timestamp, if there is a possible one.
+    pub time: Option<Stated>,
     /// Structured data: element ID, parameter name and value.
     pub data: Vec<(String, String, String)>,
     /// The text. A message without one has its structured data or message ID here, or else `None`.

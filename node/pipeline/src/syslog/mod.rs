@@ -2,6 +2,7 @@
 
 pub mod foreign;
 pub mod frame;
+pub mod header_times;
 pub mod listen;
 pub mod message;
 pub mod names;

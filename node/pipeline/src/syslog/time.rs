@@ -6,6 +6,8 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 
+use crate::timestamp::Stated;
+
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
@@ -50,8 +52,8 @@ static LOCAL: LazyLock<TimeZone> = LazyLock::new(TimeZone::system);
 pub(super) struct Stamp<'t> {
     /// The timestamp as it was written.
     pub(super) text: &'t str,
-    /// Nanoseconds since the Unix epoch, or `None` if the date does not exist or comes from a clock that was never set.
-    pub(super) time: Option<i64>,
+    /// It is `None` if the date does not exist or comes from a clock that was never set.
+    pub(super) time: Option<Stated>,
     /// The text after the timestamp.
     pub(super) rest: &'t str,
 }
@@ -77,28 +79,32 @@ pub(super) fn read(text: &str, now: i64) -> Option<Stamp<'_>> {
     let time = match fields.year {
         Some(year) => fields.instant(year),
         None => {
-            let is_near = |time: &i64| time.abs_diff(now) < 183 * DAY;
+            let is_near = |stated: &Stated| stated.time.abs_diff(now) < 183 * DAY;
             let nearest =
                 [0, -1, 1].into_iter().filter_map(|years| fields.instant(this_year + years)).find(is_near);
             // A device that has just started without a clock says January 1.
-            nearest.filter(|time| (fields.month, fields.day) != (1, 1) || time.abs_diff(now) < 7 * DAY)
+            nearest
+                .filter(|stated| (fields.month, fields.day) != (1, 1) || stated.time.abs_diff(now) < 7 * DAY)
         }
     };
-    Some(Stamp { text: &text[..text.len() - rest.len()], time: time.filter(|time| *time >= EARLIEST), rest })
+    Some(Stamp {
+        text: &text[..text.len() - rest.len()],
+        time: time.filter(|stated| stated.time >= EARLIEST),
+        rest,
+    })
 }
 
 impl Fields {
-    fn instant(&self, year: i32) -> Option<i64> {
+    fn instant(&self, year: i32) -> Option<Stated> {
         let small = |value: i32| i8::try_from(value).ok();
         let [hour, minute, second, nanosecond] = self.clock;
         let (year, month, day) = (i16::try_from(year).ok()?, small(self.month)?, small(self.day)?);
         let second = if second == 60 { 59 } else { small(second)? };
         let civil = DateTime::new(year, month, day, small(hour)?, small(minute)?, second, nanosecond).ok()?;
-        let time = match self.offset {
-            Some(seconds) => Offset::from_seconds(seconds).ok()?.to_timestamp(civil).ok()?,
-            None => LOCAL.to_timestamp(civil).ok()?,
-        };
-        i64::try_from(time.as_nanosecond()).ok()
+        let Some(seconds) = self.offset else { return Stated::local(civil, &LOCAL) };
+
+        let time = Offset::from_seconds(seconds).ok()?.to_timestamp(civil).ok()?;
+        i64::try_from(time.as_nanosecond()).ok().map(Stated::absolute)
     }
 }
 
@@ -194,7 +200,7 @@ mod tests {
             let text = format!("{stamp} host");
             let found = read(&text, NOW).unwrap();
             assert_eq!(
-                (found.text, found.time, found.rest),
+                (found.text, found.time.map(|stated| stated.time), found.rest),
                 (stamp, Some(NOW + milliseconds * 1_000_000), " host")
             );
         }
@@ -204,8 +210,11 @@ mod tests {
     #[test]
     fn a_date_without_a_year_is_the_nearest() {
         let new_year = 1_704_067_200_000_000_000;
-        assert_eq!(read("Dec 31 23:59:59 UTC", new_year).unwrap().time, Some(new_year - 1_000_000_000));
-        assert_eq!(read("Jan  1 00:00:00 UTC", new_year - 5).unwrap().time, Some(new_year));
+        assert_eq!(
+            read("Dec 31 23:59:59 UTC", new_year).unwrap().time.unwrap().time,
+            new_year - 1_000_000_000
+        );
+        assert_eq!(read("Jan  1 00:00:00 UTC", new_year - 5).unwrap().time.unwrap().time, new_year);
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Tells the header of a line from a message that mentions a date, by the text before that date.
 
+use super::Place;
+
+const WEEKDAYS: [&[u8]; 7] = [b"Mon", b"Tue", b"Wed", b"Thu", b"Fri", b"Sat", b"Sun"];
 const WORDS_MAX: usize = 3;
 const TIME_KEYS: [&str; 5] = ["t", "ts", "time", "timestamp", "date"];
 
@@ -7,8 +10,26 @@ pub(crate) fn is_indented(line: &[u8]) -> bool {
     matches!(line.first(), Some(b' ' | b'\t'))
 }
 
+/// The kind of place that a date has after this text, if no log format has named it.
+pub(super) fn place_after(text: &[u8]) -> Place {
+    let words = text.rsplit(|byte| b" \t[(,".contains(byte));
+    let last = words
+        .map(|word| word.strip_suffix(b":").unwrap_or(word))
+        .find(|word| !word.is_empty() && !WEEKDAYS.contains(word));
+    let is_word = |word: &[u8]| {
+        word[0].is_ascii_alphabetic()
+            && word.iter().all(|byte| byte.is_ascii_alphabetic() || b"-_".contains(byte))
+    };
+
+    if last.is_some_and(is_word) { Place::Label } else { Place::Plain }
+}
+
 /// Whether a line's own date can follow this text.
 pub(super) fn precedes_date(text: &[u8]) -> bool {
+    if matches!(text, [] | [b'[']) {
+        return true;
+    }
+
     let is_code = text.iter().any(|byte| b"'\"={".contains(byte));
     let is_exception = memchr::memmem::find(text, b"Exception").is_some();
     let words: Vec<&[u8]> = text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();

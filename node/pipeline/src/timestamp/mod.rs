@@ -1,10 +1,19 @@
 //! The one parser of timestamps, for the lines of a text log and for the fields of documents.
 //!
-//! A line without a timestamp follows the line before it, as in a stack trace. Lines before the first timestamp get the
-//! file's modification time. Reading a file again gives the same times, so that its lines are not stored twice.
+//! [`LineClock`] finds the time that a line states, and `Timeline` decides whether it is the time of that line.
+//!
+//! In an import, a line without a timestamp follows the line before it, as in a stack trace. Lines before the first timestamp
+//! get the file's modification time. Reading a file again gives the same times, so that its lines are not stored twice.
 
+mod calendar;
 pub mod format;
+mod groups;
 mod header;
+mod order;
+mod senders;
+#[cfg(test)]
+mod tests;
+mod timeline;
 pub mod units;
 mod value;
 mod years;
@@ -13,13 +22,19 @@ mod zone;
 use std::collections::BTreeMap;
 
 use grapevine_logql::formats::Event;
-use grapevine_logql::timestamp::{COMMON, DATES, TimeFormat, UNIX};
-use jiff::civil::DateTime;
-use jiff::tz::{Offset, TimeZone};
-use regex::bytes::{Captures, Regex};
+use grapevine_logql::timestamp::{COMMON, DATES, TimeFormat, UNIX, may_have_date, may_have_unix_time};
+use jiff::tz::TimeZone;
+use regex::bytes::Regex;
 use serde_json::value::RawValue;
 
+use self::calendar::Minute;
+use self::groups::{Groups, Shapes};
 pub(crate) use self::header::is_indented;
+use self::order::DateOrder;
+pub(crate) use self::senders::SenderClocks;
+pub use self::senders::{Choice, DocumentTimes};
+pub use self::timeline::Stated;
+pub(crate) use self::timeline::{CURRENT_NS, Place, Run, Timeline, Verdict};
 pub use self::value::{FIELDS, of_text, of_value};
 use self::years::Years;
 use crate::distinct::DistinctTimes;
@@ -34,10 +49,6 @@ const DAY_NS: i64 = 86_400_000_000_000;
 const FUTURE_MAX_NS: i64 = 600_000_000_000;
 /// How far a wrong time zone can put a line into the future. A later date without a year is from last year.
 const ZONE_ERROR_MAX_NS: i64 = 14 * 3_600_000_000_000;
-/// How far lines may be out of order in the hour that occurs twice. A larger step back starts its second occurrence.
-const DISORDER_MAX_NS: i64 = 300_000_000_000;
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /// Reads the timestamps of one file's lines.
 #[derive(Debug)]
@@ -50,6 +61,8 @@ pub struct LineClock {
     format: Option<TimeFormat>,
     /// Whether a timestamp counts only if it is in the header of its line.
     needs_header: bool,
+    /// Whether the user has named `zone`, so that no other one is considered.
+    has_named_zone: bool,
     /// The zone that the log format of the most recent recognized line prescribes.
     format_zone: Option<TimeZone>,
     /// Whether the current event has a multi-line format, and whether its first line is indented.
@@ -58,8 +71,13 @@ pub struct LineClock {
     /// The most recent timestamp.
     previous: Option<Candidate>,
     years: Years,
-    /// The result of [`Self::anniversaries`] for the whole file.
+    /// How many anniversaries of the file's modification time the dates without a year pass in the whole file.
     anniversaries: u8,
+    order: DateOrder,
+    shapes: Shapes,
+    minute: Option<Minute>,
+    /// The zone of a pipe's timestamps.
+    timeline: Timeline,
     /// The time that the previous line was given.
     last: Option<i64>,
     times: DistinctTimes,
@@ -68,7 +86,7 @@ pub struct LineClock {
 /// A timestamp in a line.
 #[derive(Clone, Copy, Debug)]
 struct Candidate {
-    time: i64,
+    stated: Stated,
     style: Style,
     start: usize,
     end: usize,
@@ -102,12 +120,17 @@ impl LineClock {
             now: None,
             format: None,
             needs_header: false,
+            has_named_zone: false,
             format_zone: None,
             is_multiline: false,
             is_indented: false,
             previous: None,
             years: Years::default(),
             anniversaries: 0,
+            order: DateOrder::default(),
+            shapes: Shapes::default(),
+            minute: None,
+            timeline: Timeline::default(),
             last: None,
             times,
         }
@@ -123,14 +146,25 @@ impl LineClock {
         LineClock { needs_header: format.is_none(), format, ..self }
     }
 
-    /// How many anniversaries of the file's modification time the dates without a year have passed, if there were such dates.
-    pub fn anniversaries(&self) -> Option<u8> {
-        self.years.total()
+    /// Makes the zone certain, as if each timestamp had it.
+    pub(crate) fn with_named_zone(self, has_named_zone: bool) -> Self {
+        LineClock { has_named_zone, ..self }
     }
 
-    /// Takes the result of [`Self::anniversaries`] from an earlier pass over the file.
-    pub fn set_anniversaries(&mut self, count: u8) {
-        self.anniversaries = count;
+    /// Whether a date had no year or no certain order of day and month, which only the whole file can tell.
+    pub fn needs_whole_file(&self) -> bool {
+        self.years.total().is_some() || self.order.is_needed()
+    }
+
+    /// Takes what an earlier pass has learned from the whole file.
+    pub fn learn_from(&mut self, earlier: &LineClock) {
+        self.anniversaries = earlier.years.total().unwrap_or(0);
+        self.order = earlier.order.for_second_pass(earlier.written);
+    }
+
+    /// Whether a date with a year of two digits could be read in several ways, and the file's time has not decided.
+    pub fn has_ambiguous_date(&self) -> bool {
+        self.order.is_guess()
     }
 
     /// Accepts timestamps up to the current time, whatever the file's modification time is.
@@ -141,6 +175,13 @@ impl LineClock {
     /// The file has been written to again.
     pub fn handle_written(&mut self, at: i64) {
         self.written = at;
+    }
+
+    /// The line that was read last has just come from a pipe, and no other one is waiting.
+    pub fn handle_caught_up(&mut self) {
+        if let Some(previous) = self.previous {
+            self.timeline.observe(previous.stated, self.written, false);
+        }
     }
 
     /// The time of the next line, in nanoseconds since 1970. No two lines get the same time.
@@ -164,9 +205,11 @@ impl LineClock {
     }
 
     /// The timestamp in a line, if it is in one of the most common formats and not later than the file.
-    pub fn told(&self, line: &str) -> Option<i64> {
-        let found = DATES[..COMMON].iter().find_map(|format| format.captures(prefix(line.as_bytes())))?;
-        self.time(&found).filter(|time| *time <= self.latest())
+    pub fn told(&mut self, line: &str) -> Option<i64> {
+        let line = prefix(line.as_bytes());
+        let groups = DATES[..COMMON].iter().find_map(|layout| self.shapes.find(layout, line))?;
+
+        Some(self.stated_by(&groups, line, false)?.time).filter(|time| *time <= self.latest())
     }
 
     fn latest(&self) -> i64 {
@@ -179,6 +222,14 @@ impl LineClock {
 
     /// What the next line says about its time.
     pub fn timestamp(&mut self, line: &[u8], event: &Event) -> Timestamp {
+        let Some(stated) = self.stated(line, event) else { return Timestamp::Missing };
+        let now = self.latest().saturating_sub(FUTURE_MAX_NS);
+
+        self.timeline.judge(stated, self.written, now).time().map_or(Timestamp::Future, Timestamp::Usable)
+    }
+
+    /// The timestamp in the next line, unless its text shows that it is only mentioned.
+    pub(crate) fn stated(&mut self, line: &[u8], event: &Event) -> Option<Stated> {
         let formats = event.formats();
         let is_multiline = formats.iter().any(|format| format.is_multiline());
         if !formats.is_empty() {
@@ -186,61 +237,72 @@ impl LineClock {
             self.is_multiline = is_multiline;
         }
 
-        let Some(mut found) = self.find(line, event) else { return Timestamp::Missing };
+        let mut found = self.find(line, event)?;
         if !found.has_year {
-            let back = self.anniversaries.saturating_sub(self.years.add(found.time));
-            let back = self.age_of_message(found.time, event).unwrap_or(back);
-            found.time = self.years_before(found.time, back).unwrap_or(found.time);
+            let back = self.anniversaries.saturating_sub(self.years.add(found.stated.time));
+            let back = self.age_of_message(found.stated.time, event).unwrap_or(back);
+            found.stated = self.years_before(found.stated.time, back).unwrap_or(found.stated);
+        }
+        if self.has_named_zone || self.format_zone.is_some() {
+            found.stated.civil = None;
         }
 
         self.previous = Some(found);
         self.is_multiline = is_multiline;
         self.is_indented = is_indented(line);
-        if found.time > self.latest() { Timestamp::Future } else { Timestamp::Usable(found.time) }
+        Some(found.stated)
     }
 
     /// How many years before `time` a line is, if its message repeats the date of the syslog header with a year.
-    fn age_of_message(&self, time: i64, event: &Event) -> Option<u8> {
-        let inner = self.in_text(prefix(event.inner_time()?)).filter(|inner| inner.has_year)?;
-        let years = u8::try_from((time.saturating_sub(inner.time) / DAY_NS + 180) / 365).ok()?;
+    fn age_of_message(&mut self, time: i64, event: &Event) -> Option<u8> {
+        let inner = self.in_text(prefix(event.inner_time()?)).filter(|inner| inner.has_year)?.stated.time;
+        let years = u8::try_from((time.saturating_sub(inner) / DAY_NS + 180) / 365).ok()?;
 
-        (self.years_before(time, years)?.abs_diff(inner.time) < DAY_NS.unsigned_abs()).then_some(years)
-    }
-
-    fn years_before(&self, time: i64, years: u8) -> Option<i64> {
-        let time = jiff::Timestamp::from_nanosecond(time.into()).ok().filter(|_| years > 0)?;
-        let civil = self.zone().to_datetime(time);
-        let earlier = civil.with().year(civil.year() - i16::from(years)).build().ok()?;
-
-        self.local(earlier).filter(|time| *time > 0)
+        (self.years_before(time, years)?.time.abs_diff(inner) < DAY_NS.unsigned_abs()).then_some(years)
     }
 
     /// The timestamp that a format names, or else the first one. Later ones are part of the message.
-    fn find(&self, line: &[u8], event: &Event) -> Option<Candidate> {
-        let is_own = |found: &Candidate| !self.is_mentioned(line, event, found);
-        let is_start = !event.formats().iter().any(|format| format.is_continuation(line));
-        let captured = event.time().filter(|_| is_start);
-        let declared = || {
-            let text = captured?;
-            let found =
-                event.formats().iter().find_map(|format| self.in_layout(format.time_layout()?, text))?;
+    fn find(&mut self, line: &[u8], event: &Event) -> Option<Candidate> {
+        let captured =
+            event.time().filter(|_| !event.formats().iter().any(|format| format.is_continuation(line)));
 
-            Some(Candidate { start: memchr::memmem::find(line, text).unwrap_or(0), ..found })
-        };
+        // The format is borrowed for the search, which needs the rest of the clock.
+        if let Some(format) = self.format.take() {
+            let found = event
+                .time()
+                .and_then(|text| self.in_layout(&format, text))
+                .or_else(|| self.as_declared(line, event, captured?))
+                .or_else(|| {
+                    self.in_layout(&format, line).filter(|found| !self.is_mentioned(line, event, found))
+                });
 
-        if let Some(format) = &self.format {
-            let given = event.time().and_then(|text| self.in_layout(format, text));
-            return given.or_else(declared).or_else(|| self.in_layout(format, line).filter(is_own));
+            self.format = Some(format);
+            return found;
         }
 
-        declared()
-            .or_else(|| self.in_capture(line, captured?))
-            .or_else(|| self.in_json_field(line))
-            .or_else(|| self.in_text(prefix(line)).filter(is_own))
+        let named = captured
+            .and_then(|text| self.as_declared(line, event, text).or_else(|| self.in_capture(line, text)));
+        named.or_else(|| self.in_json_field(line)).or_else(|| {
+            let mut found = self.in_text(prefix(line))?;
+            found.stated.place = header::place_after(&line[..found.start]);
+
+            (!self.is_mentioned(line, event, &found)).then_some(found)
+        })
     }
 
-    fn in_layout(&self, layout: &TimeFormat, text: &[u8]) -> Option<Candidate> {
-        layout.regex().captures_iter(text).find_map(|found| self.candidate(&found, Style::Other))
+    /// Parses the text that a log format has captured, if the format declares its layout.
+    fn as_declared(&mut self, line: &[u8], event: &Event, text: &[u8]) -> Option<Candidate> {
+        let found = event.formats().iter().find_map(|format| self.in_layout(format.time_layout()?, text))?;
+
+        Some(Candidate { start: position(line, text).unwrap_or(0), ..found })
+    }
+
+    fn in_layout(&mut self, layout: &TimeFormat, text: &[u8]) -> Option<Candidate> {
+        let layout = layout.regex();
+
+        layout
+            .captures_iter(text)
+            .find_map(|found| self.candidate(&Groups::of(layout, &found), text, Style::Other))
     }
 
     /// Whether a timestamp is part of a message, such as a line of an SQL statement.
@@ -256,16 +318,20 @@ impl LineClock {
         let Some(previous) = self.previous else {
             return needs_header && !is_header();
         };
+        if found.stated.is_mentioned_after(previous.stated, self.written) {
+            return true;
+        }
+
         let is_quoted = before.ends_with(b"'") && previous.start <= 1;
         if found.start > previous.start && is_indented(line) && !self.is_indented {
-            return !is_header() || found.time.abs_diff(previous.time) > DAY_NS.unsigned_abs();
+            return !is_header() || found.stated.time.abs_diff(previous.stated.time) > DAY_NS.unsigned_abs();
         }
         (needs_header || is_quoted) && !is_header()
     }
 
     /// Parses the text that a log format has captured. It is read in its place, because a zone or a year may follow it.
-    fn in_capture(&self, line: &[u8], text: &[u8]) -> Option<Candidate> {
-        let place = memchr::memmem::find(line, text);
+    fn in_capture(&mut self, line: &[u8], text: &[u8]) -> Option<Candidate> {
+        let place = position(line, text);
         let context = prefix(place.map_or(text, |start| &line[start..]));
         // A weekday may come first.
         let is_whole = |found: &Candidate| {
@@ -284,106 +350,64 @@ impl LineClock {
     }
 
     fn in_value(&self, text: &[u8]) -> Option<Candidate> {
-        let time = of_value(text, self.written, self.zone())?;
-        let is_local = |_: &i64| of_value(text, self.written, &TimeZone::UTC) != Some(time);
-        let time = self.second_occurrence(time).filter(is_local).unwrap_or(time);
+        let mut stated = value::stated(text, self.written, self.zone())?;
+        if stated.civil.is_some() {
+            stated.time = self.second_occurrence(stated.time).unwrap_or(stated.time);
+        }
 
-        Some(Candidate { time, style: Style::Other, start: 0, end: 0, has_year: true })
+        Some(Candidate { stated, style: Style::Other, start: 0, end: 0, has_year: true })
     }
 
-    fn in_text(&self, line: &[u8]) -> Option<Candidate> {
-        let matched = |format: &Regex, style| self.candidate(&format.captures(line)?, style);
-        let dated = |index: usize| matched(&DATES[index], Style::Date(index));
-        let unix = || matched(&UNIX, Style::Unix).filter(|found| found.time <= self.latest());
+    fn in_text(&mut self, line: &[u8]) -> Option<Candidate> {
         let as_before = self.previous.and_then(|previous| match previous.style {
-            Style::Date(index) => dated(index).filter(|found| found.start <= previous.start),
-            Style::Unix => unix(),
-            Style::Other => None,
+            Style::Date(index) if may_have_date(line) => {
+                self.dated(index, line).filter(|found| found.start <= previous.start)
+            }
+            Style::Unix => self.unix(line),
+            _ => None,
         });
         if as_before.is_some() {
             return as_before;
         }
 
-        let date =
-            (0..DATES.len()).filter_map(dated).min_by_key(|found| (found.start, usize::MAX - found.end));
+        let layouts = if may_have_date(line) { DATES.len() } else { 0 };
+        let date = (0..layouts)
+            .filter_map(|index| self.dated(index, line))
+            .min_by_key(|found| (found.start, usize::MAX - found.end));
         // A number may be anything. It counts as a time in a file without dates, or if the date after it agrees.
-        let unix = unix().filter(|number| match date {
+        let unix = self.unix(line).filter(|number| match date {
             Some(date) => {
-                number.start < date.start && number.time.abs_diff(date.time) < DAY_NS.unsigned_abs()
+                number.start < date.start
+                    && number.stated.time.abs_diff(date.stated.time) < DAY_NS.unsigned_abs()
             }
             None => !matches!(self.previous, Some(Candidate { style: Style::Date(_), .. })),
         });
         unix.or(date)
     }
 
-    fn candidate(&self, found: &Captures<'_>, style: Style) -> Option<Candidate> {
-        let span = found.name("e").or(found.get(0))?;
-        let has_year = ["Y", "y", "e"].iter().any(|name| found.name(name).is_some());
-
-        Some(Candidate { time: self.time(found)?, style, start: span.start(), end: span.end(), has_year })
+    fn dated(&mut self, index: usize, line: &[u8]) -> Option<Candidate> {
+        self.matched(&DATES[index], line, Style::Date(index))
     }
 
-    fn time(&self, found: &Captures<'_>) -> Option<i64> {
-        if let Some(digits) = text(found, "e") {
-            let unit = 10_i64.pow(19 - digits.len() as u32);
-            let fraction = i64::from(fraction(found)) * unit / 1_000_000_000;
-            return number(found, "e")?.checked_mul(unit)?.checked_add(fraction);
-        }
-        let short_year = number(found, "y").map(|year| year + if year < 69 { 2000 } else { 1900 });
-        let time = match number(found, "Y").or(short_year) {
-            Some(year) => self.at(found, i16::try_from(year).ok()?),
-            None => {
-                // The latest year in which the date is not after the file's end. February 29 may be years back.
-                let future = self.now.map_or(i64::MAX, |now| now.saturating_add(ZONE_ERROR_MAX_NS));
-                let end = self.written.saturating_add(DAY_NS).min(future);
-                let last_year =
-                    self.zone().to_datetime(jiff::Timestamp::from_nanosecond(end.into()).ok()?).year();
-                (0..5).filter_map(|back| self.at(found, last_year - back)).find(|time| *time <= end)
-            }
-        };
-        time.filter(|time| *time > 0)
+    fn unix(&mut self, line: &[u8]) -> Option<Candidate> {
+        may_have_unix_time(line).then_some(())?;
+
+        self.matched(&UNIX, line, Style::Unix).filter(|found| found.stated.time <= self.latest())
     }
 
-    fn at(&self, found: &Captures<'_>, year: i16) -> Option<i64> {
-        let month = match text(found, "N") {
-            Some(name) => 1 + MONTHS.iter().position(|month| month.eq_ignore_ascii_case(name))? as i64,
-            None => number(found, "M")?,
-        };
-        let [mut hour, minute, second] = ["h", "m", "s"].map(|name| number(found, name).unwrap_or(0));
-        if let Some(half) = text(found, "p") {
-            hour = hour % 12 + if half.eq_ignore_ascii_case("PM") { 12 } else { 0 };
-        }
-        let small = |value: i64| i8::try_from(value).ok();
-        let (month, day) = (small(month)?, small(number(found, "D")?)?);
-        // The calendar has no leap seconds.
-        let second = small(second.min(59))?;
-        let civil =
-            DateTime::new(year, month, day, small(hour)?, small(minute)?, second, fraction(found)).ok()?;
-        let zoned = match text(found, "z") {
-            Some(zone) if zone.contains(['+', '-']) => {
-                Some(offset(zone.trim_start_matches(char::is_alphabetic))?.to_timestamp(civil).ok()?)
-            }
-            name => name.and_then(|name| zone::resolve(civil, name, self.zone())),
-        };
-        zoned.map_or_else(|| self.local(civil), |time| i64::try_from(time.as_nanosecond()).ok())
+    fn matched(&mut self, layout: &'static Regex, line: &[u8], style: Style) -> Option<Candidate> {
+        let groups = self.shapes.find(layout, line)?;
+
+        self.candidate(&groups, line, style)
     }
 
-    fn local(&self, civil: DateTime) -> Option<i64> {
-        let time = i64::try_from(self.zone().to_timestamp(civil).ok()?.as_nanosecond()).ok()?;
+    fn candidate(&mut self, groups: &Groups, text: &[u8], style: Style) -> Option<Candidate> {
+        let unix = groups.place::<b'e'>();
+        let has_year = unix.is_some() || groups.place::<b'Y'>().is_some() || groups.place::<b'y'>().is_some();
+        let span = unix.unwrap_or(groups.whole.clone());
+        let stated = self.stated_by(groups, text, style != Style::Other)?;
 
-        Some(self.second_occurrence(time).unwrap_or(time))
-    }
-
-    /// The later meaning of a local time that occurs twice, if the log has passed the earlier one.
-    fn second_occurrence(&self, first: i64) -> Option<i64> {
-        let second = zone::repetition(first, self.zone())?;
-        let step = self.previous.map_or(i64::MAX, |previous| first.saturating_sub(previous.time));
-        // A quiet log shows no step back, but its modification time dates its last line.
-        let is_last_write = step > DISORDER_MAX_NS && self.written.abs_diff(second) < 10_000_000_000;
-        let has_begun =
-            self.previous.is_some_and(|previous| zone::changes_between(first, previous.time, self.zone()));
-
-        (has_begun || step < -DISORDER_MAX_NS || is_last_write).then_some(second)
+        Some(Candidate { stated, style, start: span.start, end: span.end, has_year })
     }
 }
 
@@ -391,165 +415,6 @@ fn prefix(line: &[u8]) -> &[u8] {
     &line[..line.len().min(PREFIX_BYTES_MAX)]
 }
 
-fn text<'l>(found: &Captures<'l>, name: &str) -> Option<&'l str> {
-    str::from_utf8(found.name(name)?.as_bytes()).ok()
-}
-
-fn number(found: &Captures<'_>, name: &str) -> Option<i64> {
-    text(found, name)?.parse().ok()
-}
-
-/// The fraction of the second, in nanoseconds.
-fn fraction(found: &Captures<'_>) -> i32 {
-    match text(found, "L") {
-        Some(milliseconds) => milliseconds.parse().unwrap_or(0) * 1_000_000,
-        None => format!("{:0<9}", text(found, "f").unwrap_or_default()).parse().unwrap_or(0),
-    }
-}
-
-fn offset(text: &str) -> Option<Offset> {
-    let digits: String = text[1..].chars().filter(char::is_ascii_digit).collect();
-    let (hours, minutes) = digits.split_at_checked(2 - digits.len() % 2)?;
-    let seconds = hours.parse::<i32>().ok()? * 3600 + minutes.parse::<i32>().unwrap_or(0) * 60;
-    Offset::from_seconds(if text.starts_with('-') { -seconds } else { seconds }).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use jiff::tz::{Offset, TimeZone};
-    use proptest::prelude::*;
-
-    use super::LineClock;
-    use super::format::TimeFormat;
-
-    fn clock() -> LineClock {
-        let written: jiff::Timestamp = "2026-01-02T12:00:00Z".parse().unwrap();
-        let zone = TimeZone::fixed(Offset::from_seconds(3600).unwrap());
-        LineClock::new(i64::try_from(written.as_nanosecond()).unwrap(), zone)
-    }
-
-    fn check(line: &str, time: &str) {
-        let told = clock().time_of(line);
-        assert_eq!(jiff::Timestamp::from_nanosecond(told.into()).unwrap().to_string(), time, "{line}");
-    }
-
-    #[test]
-    fn a_zone_counts_after_a_date_that_starts_with_a_weekday() {
-        check("Mon Sep 22 2025 04:51:01 -0500 (Eastern Standard Time) started", "2025-09-22T09:51:01Z");
-        check("Mon Sep 22 2025 04:51:01 GMT-0500 (Eastern Standard Time) started", "2025-09-22T09:51:01Z");
-    }
-
-    #[test]
-    fn usual_shapes_are_read() {
-        check("2025-09-22T04:51:01.5+02:00 host x: y", "2025-09-22T02:51:01.5Z");
-        check("2025-09-22T04:51:01Z x", "2025-09-22T04:51:01Z");
-        check("2025-09-22 04:51:01 status installed", "2025-09-22T03:51:01Z");
-        check("2025-09-22 04:51:01.123 UTC [7] LOG: x", "2025-09-22T04:51:01.123Z");
-        check("2025/09/22 04:51:01 [error] 7#7: x", "2025-09-22T03:51:01Z");
-        check("Start-Date: 2025-09-22  04:51:01", "2025-09-22T03:51:01Z");
-        check("[2025-09-22 04:51:01,250] INFO x", "2025-09-22T03:51:01.25Z");
-        check("10.0.0.1 - - [22/Sep/2025:04:51:01 -0200] \"GET / HTTP/1.1\" 200", "2025-09-22T06:51:01Z");
-        check("[Mon Sep 22 04:51:01.5 2025] [core:notice] x", "2025-09-22T03:51:01.5Z");
-        check("Jan  2 04:51:01 host sshd[1]: x", "2026-01-02T03:51:01Z");
-    }
-
-    #[test]
-    fn compact_short_and_numeric_formats_are_read() {
-        check("09-22 04:51:01.250  811  902 D Radio: on", "2025-09-22T03:51:01.25Z");
-        check("[09.22 04:51:01] app.exe - open", "2025-09-22T03:51:01Z");
-        check("250922 045101 17 INFO x", "2025-09-22T03:51:01Z");
-        check("25/09/22 04:51:01 INFO x", "2025-09-22T03:51:01Z");
-        check("20250922-4:51:1:25|Steps|x", "2025-09-22T03:51:01.025Z");
-        check("20250922T045101Z x", "2025-09-22T04:51:01Z");
-        check("I0922 04:51:01.500000 7 main.go:1] x", "2025-09-22T03:51:01.5Z");
-        check("22 Sep 04:51:01.5 x", "2025-09-22T03:51:01.5Z");
-        check("2024 Sep 22 04:51:01 x", "2024-09-22T03:51:01Z");
-        check("I20240922 04:51:01.5 x", "2024-09-22T03:51:01.5Z");
-        check("7:M 22 Sep 2025 04:51:01.5 * ready", "2025-09-22T03:51:01.5Z");
-        check("Sep 22, 2025 4:51:01 PM Main run", "2025-09-22T15:51:01Z");
-        check("Mon Sep 22 04:51:01 UTC 2024 x", "2024-09-22T04:51:01Z");
-        check("22.09.2025 04:51:01 x", "2025-09-22T03:51:01Z");
-        check("9/22/2025 12:51:01 AM x", "2025-09-21T23:51:01Z");
-        check("2025-09-22-04.51.01.500000 x", "2025-09-22T03:51:01.5Z");
-        check("1758516661.5 12 10.0.0.1 TCP_MISS/200", "2025-09-22T04:51:01.5Z");
-        check("81 rack-2 fan state.slow 1758516661 1 x", "2025-09-22T04:51:01Z");
-        check(r#"{"level":"info","ts":1758516661250}"#, "2025-09-22T04:51:01.25Z");
-    }
-
-    #[test]
-    fn zone_names_and_short_offsets_are_applied() {
-        check("2025-09-22 04:51:01.5 CEST [7] LOG: x", "2025-09-22T02:51:01.5Z");
-        check("Sep 22 04:51:01 MESZ: x", "2025-09-22T02:51:01Z");
-        check("2025-09-22 04:51:01 PDT x", "2025-09-22T11:51:01Z");
-        check("2025-09-22 04:51:01 +03 [7] LOG: x", "2025-09-22T01:51:01Z");
-        check("Mon Sep 22 04:51:01 JST 2025 x", "2025-09-21T19:51:01Z");
-        // Neither is a zone, and `CST` has three meanings.
-        for rest in ["GET /", "-12 degrees", "CST x"] {
-            check(&format!("2025-09-22 04:51:01 {rest}"), "2025-09-22T03:51:01Z");
-        }
-    }
-
-    #[test]
-    fn a_name_of_the_local_zone_decides_an_hour_that_occurs_twice() {
-        let zone = TimeZone::posix("CST6CDT,M3.2.0,M11.1.0").unwrap();
-        let mut clock = LineClock::new(i64::MAX / 2, zone);
-        let summer = clock.time_of("2025-11-02 01:30:00 CDT x");
-        assert_eq!(clock.time_of("2025-11-02 01:30:00 CST x") - summer, 3_600_000_000_000);
-    }
-
-    #[test]
-    fn the_first_timestamp_counts_and_other_numbers_do_not() {
-        check("25/09/22 04:51:01 expires 2025-12-01 00:00:00", "2025-09-22T03:51:01Z");
-        check("1234567890 2025-09-22 04:51:01 x", "2025-09-22T03:51:01Z");
-        check("- 1758516661 n7 2025-09-21-21.51.01.5 x", "2025-09-22T04:51:01Z");
-        let mut clock = clock();
-        let first = clock.time_of("2025-09-22 04:51:01 failed");
-        assert_eq!(clock.time_of("  order 1234567890"), first + 1);
-    }
-
-    #[test]
-    fn a_format_from_the_user_is_found_anywhere_in_the_line() {
-        for (format, line) in [
-            ("%d/%m/%Y %H:%M:%S", "till 3: 02/09/2025 04:51:01 paid"),
-            ("02/01/06 15:04:05.000 -0700", "02/09/25 05:51:01.000 +0200 paid"),
-            ("%Y年%m月%d日 %I:%M:%S %p", "2025年9月2日 4:51:01 am"),
-            ("UnixMs", "id=7 at=1756785061000"),
-        ] {
-            let mut clock = clock().for_import(Some(TimeFormat::parse(format).unwrap()));
-            assert_eq!(clock.time_of(line), 1_756_785_061_000_000_000, "{format}");
-        }
-        for format in ["yyyy-MM-dd HH:mm:ss", "%H:%M", "%m %d %Q", "%m %d %d"] {
-            TimeFormat::parse(format).unwrap_err();
-        }
-    }
-
-    #[test]
-    fn a_date_without_a_year_is_never_after_the_file() {
-        check("Dec 31 04:51:01 host sshd[1]: x", "2025-12-31T03:51:01Z");
-    }
-
-    #[test]
-    fn no_time_or_an_impossible_one_is_that_of_the_file() {
-        for line in ["hello", "", "2025-13-40 99:00:00 x", "2099-01-01 00:00:00 x", "Xyz 10 10:10:10 x"] {
-            check(line, "2026-01-02T12:00:00Z");
-        }
-    }
-
-    #[test]
-    fn lines_without_a_time_follow_the_one_before_and_lines_of_one_second_stay_apart() {
-        let mut clock = clock();
-        let first = clock.time_of("2025-09-22 04:51:01 x");
-        let others = ["  at frame", "2025-09-22 04:51:01 x", "more"].map(|line| clock.time_of(line));
-        assert_eq!(others, [first + 1, first + 2, first + 3]);
-        assert_eq!(clock.time_of("2025-09-22 04:51:02 x"), first + 1_000_000_000);
-        assert_eq!(clock.time_of("2025-09-22 04:51:01 x"), first + 4);
-    }
-
-    proptest! {
-        #[test]
-        fn no_line_is_too_strange(line in "\\PC{0,300}", stamp in "[0-9:/ TZ+.-]{0,40}") {
-            clock().time_of(&line);
-            clock().time_of(&stamp);
-        }
-    }
+fn position(line: &[u8], text: &[u8]) -> Option<usize> {
+    if line.starts_with(text) { Some(0) } else { memchr::memmem::find(line, text) }
 }

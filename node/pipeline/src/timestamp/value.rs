@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 
 use super::units::{self, NANOSECONDS_FROM};
-use super::{LineClock, prefix};
+use super::{DocumentTimes, LineClock, Stated, prefix};
 
 /// The fields that can hold the timestamp, in order of priority.
 pub const FIELDS: [&str; 14] = [
@@ -30,27 +30,34 @@ const DATE_AND_TIME_BYTES_MIN: usize = 16;
 /// Parses a date and time, which is in `zone` unless it has an offset, or a Unix time in any unit. A time before March 1973
 /// is not accepted: such a number is a duration or a counter, and such a date comes from a clock that was never set.
 pub fn of_value(value: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
+    stated(value, now, zone).map(|stated| stated.time)
+}
+
+/// Like [`of_value`], and tells whether the value has a zone.
+#[inline]
+pub(super) fn stated(value: &[u8], now: i64, zone: &TimeZone) -> Option<Stated> {
     let text = std::str::from_utf8(value).ok().filter(|text| text.len() <= TIME_BYTES_MAX)?;
-    let time = match value.get(4) {
+    let stated = match value.get(4) {
         Some(b'-') => date_and_time(text, zone),
-        _ => seconds_or_integer(text).or_else(|| units::read(text)),
+        _ => seconds_or_integer(text).or_else(|| units::read(text)).map(Stated::absolute),
     };
-    time.or_else(|| of_text(value, now, zone)).filter(|time| *time >= NANOSECONDS_FROM)
+    stated.or_else(|| in_text(value, now, zone)).filter(|stated| stated.time >= NANOSECONDS_FROM)
 }
 
-/// The first timestamp in a text, in any known format. `now` supplies a missing year.
+/// The time of a document by the first timestamp in its text, in any known format. It has arrived at `now`.
 pub fn of_text(text: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
-    LineClock::new(now, zone.clone()).in_text(prefix(text)).map(|found| found.time)
+    Some(DocumentTimes::default().decide(in_text(text, now, zone)?, now))
 }
 
-fn date_and_time(text: &str, zone: &TimeZone) -> Option<i64> {
-    let in_zone = || {
-        let civil: jiff::civil::DateTime =
-            text.parse().ok().filter(|_| text.len() >= DATE_AND_TIME_BYTES_MIN)?;
-        zone.to_timestamp(civil).ok()
-    };
-    let time: jiff::Timestamp = text.parse().ok().or_else(in_zone)?;
-    i64::try_from(time.as_nanosecond()).ok()
+fn in_text(text: &[u8], now: i64, zone: &TimeZone) -> Option<Stated> {
+    LineClock::new(now, zone.clone()).in_text(prefix(text)).map(|found| found.stated)
+}
+
+fn date_and_time(text: &str, zone: &TimeZone) -> Option<Stated> {
+    match text.parse::<jiff::Timestamp>() {
+        Ok(time) => i64::try_from(time.as_nanosecond()).ok().map(Stated::absolute),
+        Err(_) => Stated::local(text.parse().ok().filter(|_| text.len() >= DATE_AND_TIME_BYTES_MIN)?, zone),
+    }
 }
 
 /// Parses the common forms of a Unix time without allocating: an integer, or ten digits of seconds with a fraction.

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use grapevine_access::hash::new_token;
-use grapevine_base::config::sections::collecting::Syslog;
+use grapevine_base::config::sections::collecting::{AutoBool, Syslog};
 use grapevine_base::config::sections::server::Tenancy;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::push::formats::lines::Line;
@@ -89,7 +89,7 @@ async fn send_with_key(bed: &Testbed, protocol: &str, records: &[String], key: O
     let path = match protocol {
         "syslog" => {
             let receiver = Receiver::new(
-                &Syslog { use_incoming_timestamp: true, ..Syslog::default() },
+                &Syslog { use_incoming_timestamp: AutoBool(Some(true)), ..Syslog::default() },
                 bed.node.intake("fake".into()),
             );
             let frames =

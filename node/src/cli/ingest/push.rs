@@ -14,6 +14,7 @@ use grapevine_agent::send::link::Link;
 use grapevine_base::config::units::ByteSize;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_base::tls::encoding::{self, Encoding};
+use grapevine_logql::formats::Event;
 use grapevine_pipeline::events::{Boundaries, Boundary, Recognizer};
 use grapevine_pipeline::timestamp::format::TimeFormat;
 use grapevine_pipeline::timestamp::{LineClock, Timestamp};
@@ -38,8 +39,8 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 const AHEAD: usize = 2;
 /// How long an event from a pipe waits for its next line.
 const EVENT_WAIT: Duration = Duration::from_secs(3);
-/// A file is read twice to count its years only if one of this many first lines has a date without a year.
-const YEAR_PROBE_LINES: u64 = 1000;
+/// A file is read twice only if one of this many first lines has a date without a year, or without a certain order.
+const PROBE_LINES: u64 = 1000;
 /// How long to retry a node that has accepted lines before, and the interval between attempts.
 const AWAY_MAX: Duration = Duration::from_secs(600);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -328,6 +329,13 @@ fn usage(message: String) -> ExitError {
     ExitError { exit: Exit::Usage, message }
 }
 
+fn ambiguous_date(name: &str, line: u64) -> ExitError {
+    usage(format!(
+        "the date in line {line} of `{name}` can be read in several ways; give its order with --time-format, such as \
+         '%d/%m/%y %H:%M:%S' or '%y/%m/%d %H:%M:%S'"
+    ))
+}
+
 fn bytes(batch: &Batch) -> usize {
     batch.iter().map(|(_, line, _)| line.len()).sum()
 }
@@ -352,18 +360,18 @@ impl Reader {
         LineClock::new(written, TimeZone::system()).for_import(self.options.format.clone())
     }
 
-    /// Reads a file whose dates have no year, to find how many years before its end it starts. The second pass reports errors.
-    fn count_years(&mut self, modified: i64) -> Option<u8> {
+    /// Reads a file whose dates can be understood only as a whole. The second pass reports errors.
+    fn survey(&mut self, modified: i64) -> Option<LineClock> {
         let mut lines = Lines::new(line_reader::open(&self.path).ok()?, "", self.options.encoding).ok()?;
         let mut clock = self.clock(modified);
         clock.set_now(SystemClock.now());
 
-        while (lines.read < YEAR_PROBE_LINES || clock.anniversaries().is_some())
+        while (lines.read < PROBE_LINES || clock.needs_whole_file())
             && let Ok(Some(line)) = lines.line()
         {
             clock.read_event(line.as_bytes(), self.options.recognizer.read(line.as_bytes()));
         }
-        clock.anniversaries()
+        Some(clock)
     }
 
     /// Reads until the input ends or the receiver is dropped, and returns the report.
@@ -378,8 +386,8 @@ impl Reader {
         })?;
         let modified = modified(&self.path);
         let mut clock = self.clock(modified.unwrap_or_default());
-        if let Some(modified) = modified.filter(|_| own_times) {
-            clock.set_anniversaries(self.count_years(modified).unwrap_or(0));
+        if let Some(earlier) = modified.filter(|_| own_times).and_then(|modified| self.survey(modified)) {
+            clock.learn_from(&earlier);
         }
 
         let mut boundaries = Boundaries::default();
@@ -396,8 +404,20 @@ impl Reader {
                 clock.set_now(now);
                 clock.handle_written(modified.unwrap_or(now));
 
-                let event = self.options.recognizer.read(line.as_bytes());
+                // The note about --own-times is not worth compiling the formats.
+                let event = if own_times || multiline {
+                    self.options.recognizer.read(line.as_bytes())
+                } else {
+                    &Event::default()
+                };
                 let found = clock.read_event(line.as_bytes(), event);
+                if own_times && clock.has_ambiguous_date() {
+                    return Err(ambiguous_date(&name, lines.read).into());
+                }
+                if modified.is_none() && found.1 != Timestamp::Missing && !lines.has_more() {
+                    clock.handle_caught_up();
+                }
+
                 if multiline {
                     boundary = boundaries.classify(line.as_bytes(), event, found.1);
                 }

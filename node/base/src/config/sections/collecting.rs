@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::server::check_address;
 use crate::config::keys::table;
@@ -19,9 +20,9 @@ table! {
         listen_protocol: Protocol = Protocol::Both,
         /// Tenant for syslog messages. Required if `tenancy` is `header`.
         tenant: String = String::new(),
-        /// Whether lines get the timestamp in their header instead of their arrival time. A line with an impossible timestamp
-        /// gets its arrival time, and the original is kept as metadata.
-        use_incoming_timestamp: bool = false,
+        /// Whether lines get the timestamp in their header instead of their arrival time: `true`, `false`, or `"auto"` for those
+        /// that are plausible. A line with an impossible timestamp gets its arrival time, and the original is kept as metadata.
+        use_incoming_timestamp: AutoBool = AutoBool(None),
         /// Encoding of messages that have no byte order mark, such as `windows-1252` or `shift_jis`. Invalid bytes are replaced
         /// with U+FFFD, with a warning.
         encoding: String = "utf-8".to_owned(),
@@ -56,6 +57,31 @@ table! {
         config_file: PathBuf = PathBuf::new(),
         /// Tenant for the lines that the agent collects. Required if `tenancy` is `header`.
         tenant: String = String::new(),
+    }
+}
+
+/// A boolean, or `"auto"` for `None`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AutoBool(pub Option<bool>);
+
+impl Serialize for AutoBool {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Some(value) => serializer.serialize_bool(value),
+            None => serializer.serialize_str("auto"),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for AutoBool {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match toml::Value::deserialize(deserializer)? {
+            toml::Value::Boolean(value) => Ok(AutoBool(Some(value))),
+            toml::Value::String(text) if text == "auto" => Ok(AutoBool(None)),
+            other => {
+                Err(D::Error::custom(format!("invalid value {other}; expected true, false or \"auto\"")))
+            }
+        }
     }
 }
 

@@ -157,7 +157,10 @@ fn all_fields_of_rfc_5424_are_read() {
     );
     let data: Vec<_> = message.data.iter().map(|(id, name, value)| format!("{id}.{name}={value}")).collect();
     assert_eq!(data, ["a.b=\"]", "a.c=", "d.e=f"]);
-    assert_eq!((message.time, message.text.as_deref()), (Some(NOW + 500_000_000), Some("t")));
+    assert_eq!(
+        (message.time.map(|stated| stated.time), message.text.as_deref()),
+        (Some(NOW + 500_000_000), Some("t"))
+    );
     assert_eq!(read("<165>1 - - - - - -", NOW).unwrap().text, None);
 }
 
@@ -212,7 +215,7 @@ fn messages_of_docker_are_recognized_by_their_header() {
 
 #[test]
 fn the_time_of_a_cisco_message_is_read() {
-    assert_eq!(read("<189>7: sw: *Nov 14 22:13:20 UTC: %A-5-B: c", NOW).unwrap().time, Some(NOW));
+    assert_eq!(read("<189>7: sw: *Nov 14 22:13:20 UTC: %A-5-B: c", NOW).unwrap().time.unwrap().time, NOW);
 }
 
 #[test]

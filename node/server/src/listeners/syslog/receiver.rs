@@ -14,12 +14,14 @@ use grapevine_logql::severity::Severity;
 use grapevine_pipeline::clock::Stamps;
 use grapevine_pipeline::loss::Loss;
 use grapevine_pipeline::syslog::frame::Frame;
+use grapevine_pipeline::syslog::header_times::HeaderTimes;
 use grapevine_pipeline::syslog::listen::{Take, Transport};
 use grapevine_pipeline::syslog::message::Message;
 use grapevine_pipeline::syslog::names::{Names, TOO_MANY_NAMES};
 use grapevine_pipeline::syslog::record::{
     EMPTY, IMPOSSIBLE_TIMESTAMP, INVALID_BYTES, ORIGINAL_TIMESTAMP, Record,
 };
+use grapevine_pipeline::timestamp::Choice;
 
 use super::intake::{Input, Intake, Sender};
 
@@ -30,7 +32,8 @@ type Pairs = Vec<(String, String)>;
 pub(crate) struct Receiver {
     intake: Intake,
     stamps: Stamps,
-    keeps_time: bool,
+    keeps_time: Option<bool>,
+    times: HeaderTimes,
     encoding: &'static Encoding,
     names: Mutex<Names>,
 }
@@ -40,7 +43,8 @@ impl Receiver {
         Receiver {
             intake,
             stamps: Stamps::default(),
-            keeps_time: config.use_incoming_timestamp,
+            keeps_time: config.use_incoming_timestamp.0,
+            times: HeaderTimes::default(),
             encoding: encoding::for_syslog(&config.encoding).expect("the settings have been validated"),
             names: Mutex::new(Names::new(config.max_hosts_per_sender, config.max_apps_per_host)),
         }
@@ -56,14 +60,19 @@ impl Receiver {
         };
         let mut metadata = metadata(&message);
         let labels = self.labels(&message, sender, arrival, &mut metadata);
+
         let mut timestamp = arrival;
-        if let Some(written) = written_time.filter(|_| self.keeps_time) {
-            if let Some(time) = message.time.filter(|time| self.intake.accepts_time(&labels, *time, arrival))
-            {
-                timestamp = time;
-            } else {
-                self.report(&IMPOSSIBLE_TIMESTAMP, &sender.to_string(), 1, &written);
-                metadata.push((ORIGINAL_TIMESTAMP.to_owned(), written));
+        if let Some(written) = written_time {
+            match self.times.choose(self.keeps_time, &message, sender, arrival) {
+                Choice::Arrival => {}
+                Choice::Own(time) if self.intake.accepts_time(&labels, time, arrival) => timestamp = time,
+                _ => {
+                    // Many devices have a wrong clock for good, which is a problem only if the user has asked for their times.
+                    if self.keeps_time == Some(true) {
+                        self.report(&IMPOSSIBLE_TIMESTAMP, &sender.to_string(), 1, &written);
+                    }
+                    metadata.push((ORIGINAL_TIMESTAMP.to_owned(), written));
+                }
             }
         }
         Some((labels, Line { timestamp, text: text.into_bytes(), metadata }))
@@ -151,7 +160,7 @@ fn level(severity: &str) -> &str {
 mod tests {
     use std::time::Duration;
 
-    use grapevine_base::config::sections::collecting::Syslog;
+    use grapevine_base::config::sections::collecting::{AutoBool, Syslog};
     use grapevine_ingest::tenant::SINGLE_TENANT;
     use grapevine_pipeline::syslog::frame::of_datagram;
     use grapevine_pipeline::syslog::listen::{Take, Transport};
@@ -165,8 +174,12 @@ mod tests {
     const NOW: i64 = 1_700_000_000 * SECOND;
 
     async fn start(settings: &[(&str, &str)]) -> (Testbed, Receiver) {
+        start_with(Syslog { use_incoming_timestamp: AutoBool(Some(true)), ..Syslog::default() }, settings)
+            .await
+    }
+
+    async fn start_with(config: Syslog, settings: &[(&str, &str)]) -> (Testbed, Receiver) {
         let bed = Testbed::new(NOW, settings).await;
-        let config = Syslog { use_incoming_timestamp: true, ..Syslog::default() };
         let node = &bed.node;
         let parts = NodeParts {
             limits: node.limits.clone(),
@@ -256,6 +269,28 @@ mod tests {
             );
         }
         assert_reported(&bed, "impossible_timestamp", 4).await;
+    }
+
+    #[tokio::test]
+    async fn by_default_a_queued_message_keeps_its_time_and_a_wrong_clock_does_not() {
+        let messages =
+            ["<14>1 2023-11-14T20:13:20Z a x - - - queued", "<14>1 2019-01-01T00:00:00Z b x - - - wrong"];
+
+        let (bed, receiver) = start_with(Syslog::default(), &[]).await;
+        send(&receiver, &messages).await;
+        assert_eq!(
+            bed.lines(r#"{job="syslog"}"#, NOW - 7200 * SECOND, NOW - 7199 * SECOND).await,
+            ["queued"]
+        );
+        assert_eq!(
+            lines(&bed, r#"{job="syslog"} | original_timestamp="2019-01-01T00:00:00Z""#).await,
+            ["wrong"]
+        );
+
+        let config = Syslog { use_incoming_timestamp: AutoBool(Some(false)), ..Syslog::default() };
+        let (bed, receiver) = start_with(config, &[]).await;
+        send(&receiver, &messages).await;
+        assert_eq!(lines(&bed, r#"{job="syslog"} | original_timestamp="""#).await.len(), 2);
     }
 
     #[tokio::test]

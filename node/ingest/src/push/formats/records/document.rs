@@ -1,7 +1,7 @@
 //! Scans a JSON object into a flat list of fields, and finds those that have a role.
 
 use grapevine_logql::severity::Severity;
-use grapevine_pipeline::timestamp;
+use grapevine_pipeline::timestamp::DocumentTimes;
 use jiff::tz::TimeZone;
 
 use super::names::{NameId, Names};
@@ -51,6 +51,7 @@ pub(super) struct Document {
     /// Indexed by [`Role::index`].
     chosen: Vec<Option<Chosen>>,
     path: Vec<u8>,
+    times: DocumentTimes,
 }
 
 impl Document {
@@ -170,7 +171,7 @@ impl Scanner<'_> {
     }
 
     /// Returns the parsed value and what to add to its rank, or `None` if it cannot fill the role and stays an ordinary field.
-    fn parse(&self, role: Role, (name, value): Field, first: u8) -> Option<(i64, usize)> {
+    fn parse(&mut self, role: Role, (name, value): Field, first: u8) -> Option<(i64, usize)> {
         let (text, Context { limits, now, .. }) = (self.builder.text(value), *self.context);
         match role {
             Role::Message => (first == b'"').then_some((0, if text.is_empty() { LAST_RESORT } else { 0 })),
@@ -180,7 +181,9 @@ impl Scanner<'_> {
                 let is_local = self.names.get(name).sent() == b"EventTime";
                 let zone = if is_local { TimeZone::system() } else { TimeZone::UTC };
 
-                timestamp::of_value(text, now, &zone)
+                self.document
+                    .times
+                    .read(text, now, &zone)
                     .filter(|time| *time <= self.context.newest_time())
                     .map(|time| (time, 0))
             }
