@@ -263,8 +263,8 @@ impl LineClock {
 
     /// The timestamp that a format names, or else the first one. Later ones are part of the message.
     fn find(&mut self, line: &[u8], event: &Event) -> Option<Candidate> {
-        let captured =
-            event.time().filter(|_| !event.formats().iter().any(|format| format.is_continuation(line)));
+        let is_start = || !event.formats().iter().any(|format| format.is_continuation(line));
+        let captured = event.time().filter(|text| line.starts_with(text) || is_start());
 
         // The format is borrowed for the search, which needs the rest of the clock.
         if let Some(format) = self.format.take() {

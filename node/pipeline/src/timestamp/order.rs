@@ -96,7 +96,9 @@ impl DateOrder {
         let last = self.last.unwrap_or_default();
         let travel =
             [0, 1, 2].map(|order| last[order].map(|_| self.travel[order].max(DAY_NS.unsigned_abs())));
-        let fixed = clearly_least(travel, [Some(0), Some(1), Some(2)])
+        let fixed = (0..3)
+            .find(|order| last[*order].is_some_and(|time| time.abs_diff(written) < DAY_NS.unsigned_abs()))
+            .or_else(|| clearly_least(travel, [Some(0), Some(1), Some(2)]))
             .or_else(|| clearly_least(distances(last, written), last));
 
         DateOrder { fixed, ..DateOrder::default() }

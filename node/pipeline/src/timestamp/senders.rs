@@ -121,7 +121,7 @@ impl Host {
         }
     }
 
-    /// The arrival time replaces a time that is ahead of it, or that names only its second. The messages of one second stay in order.
+    /// The arrival time replaces a time that is ahead of it, or names only its second. Messages with one time stay in order.
     fn keep(&mut self, stated: Stated, verdict: Verdict, arrival: i64) -> Choice {
         let time = verdict.time().unwrap_or(arrival);
         self.timeline.accept(stated, verdict);

@@ -1,4 +1,4 @@
-//! Decides whether a stated time is the time of its line, from when the line was written or arrived, and from the lines before it.
+//! Decides whether a stated time is that of its line, from the time of the write or arrival, and the lines before it.
 //!
 //! Files, imports, syslog and documents all call [`Timeline::judge`]. They differ in what they can do about a doubtful time.
 //! The agent waits for the next lines of the file, and asks [`Timeline::is_log`]. Network listeners cannot wait, and an
