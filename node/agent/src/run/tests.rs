@@ -48,6 +48,8 @@ struct World(Instant, Arc<Mutex<State>>);
 struct State {
     is_down: bool,
     hides_time: bool,
+    /// Whether it rejects no time in the future.
+    accepts_future: bool,
     /// If the server is not a node: by how much the `Date` headers of its proxy are ahead.
     date_ahead: Option<i64>,
     ahead: i64,
@@ -113,7 +115,7 @@ impl Store for World {
         for line in &lines {
             if let Some((status, text)) = state.rule.and_then(|rule| rule(line, &lines)) {
                 error.get_or_insert((status, text.to_owned()));
-            } else if line.timestamp > self.true_time() + HOUR / 6 {
+            } else if line.timestamp > self.true_time() + HOUR / 6 && !state.accepts_future {
                 error.get_or_insert((400, format!("has timestamp too new: {}", text(line.timestamp))));
             } else if line.timestamp < oldest {
                 error.get_or_insert((400, format!("oldest acceptable timestamp is: {}", text(oldest))));
@@ -295,6 +297,20 @@ async fn the_cap_limits_the_bytes_until_a_reload_lifts_it() {
     host.reload().await.unwrap();
     host.run(5).await;
     host.has_stored("a.log", 0..10_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_times_of_a_clock_that_is_far_ahead_are_corrected_without_a_rejection() {
+    for (ahead, stored_ahead) in [(HOUR, 0), (HOUR / 12, HOUR / 12)] {
+        let mut host = Host::new("", OWN_TIME);
+        *host.state() = State { ahead, accepts_future: true, ..State::default() };
+        let written = host.world.true_time();
+        host.write("a.log", 0..1);
+        host.run(20).await;
+
+        let line = host.state().stored.last().unwrap().clone();
+        assert!((line.timestamp - written - stored_ahead).abs() <= 2 * SECOND, "{ahead} {line:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

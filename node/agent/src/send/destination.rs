@@ -359,12 +359,17 @@ impl Destination {
         }
     }
 
-    /// Whether the server has rejected timestamps recently.
-    pub(super) fn has_time_limits(&self) -> bool {
+    /// Whether the server has rejected timestamps recently, or would not keep those of a tenant's new lines.
+    pub(super) fn has_time_limits(&self, tenant: Option<&str>) -> bool {
+        let is_far_ahead = self.time().is_some_and(ServerTime::is_host_far_ahead);
         let mut state = self.lock();
         state.time_limits.retain(|_, limits| limits.is_current(Instant::now()));
         if state.time_limits.is_empty() {
             state.server_clock.forget_rejections();
+        }
+        if is_far_ahead {
+            let limits = state.time_limits.entry(tenant.map(str::to_owned));
+            limits.or_insert(TimeLimits::new(Instant::now())).expect_too_new();
         }
 
         !state.time_limits.is_empty()

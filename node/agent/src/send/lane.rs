@@ -415,7 +415,7 @@ impl Lane {
         let ranges = if self.spool.is_some() { TimeRanges::default() } else { batch.time_ranges() };
         let mut body = batch.body();
         let (mut manifest, receipts) = batch.into_parts();
-        if self.destination.has_time_limits() {
+        if self.destination.has_time_limits(manifest.tenant.as_deref()) {
             let mut lines = body::decode(body.into()).expect("a batch gives a valid body");
             self.destination.restamp(manifest.tenant.as_deref(), &mut lines, None);
             manifest = describe(&lines, &manifest);

@@ -3,6 +3,9 @@
 //! If the offset of the host's clock explains a time, the line is moved by that offset. Any other line gets the current time,
 //! in a stream of its own. In its original stream, it would make Loki reject the rest of a backlog as too far behind.
 //!
+//! A node replaces a time in the future instead of rejecting it, but knows no offset. If the host's clock is known to be that far
+//! ahead, new lines are therefore moved before they are sent.
+//!
 //! History is the exception: old lines that a source had before its first read are skipped, or they would become today's.
 
 use std::collections::BTreeMap;
@@ -47,6 +50,13 @@ pub(super) struct ServerTime {
     pub(super) offset: i64,
 }
 
+impl ServerTime {
+    /// Whether the server would not keep the current time of the host's clock.
+    pub(super) fn is_host_far_ahead(self) -> bool {
+        self.offset < -AHEAD_MAX
+    }
+}
+
 /// The limits on timestamps that a server has named recently for one tenant.
 #[derive(Debug)]
 pub(super) struct TimeLimits {
@@ -68,6 +78,11 @@ impl TimeLimits {
 
     pub(super) fn handle_too_new(&mut self, timestamp: i64, time: ServerTime) {
         self.ahead = Some(timestamp.saturating_sub(time.now).clamp(TOLERANCE, AHEAD_MAX));
+    }
+
+    /// Assumes the default limit, unless the server has named another.
+    pub(super) fn expect_too_new(&mut self) {
+        self.ahead.get_or_insert(AHEAD_MAX);
     }
 
     pub(super) fn handle_too_old(&mut self, stream: Arc<str>, oldest: i64) {
