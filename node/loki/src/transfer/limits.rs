@@ -56,6 +56,21 @@ impl Limits {
         self.size("max_line_size").filter(|_| self.0["max_line_size_truncate"] == true).unwrap_or(usize::MAX)
     }
 
+    /// Whether the node keeps a stream with this many labels as it is.
+    pub(super) fn allows_label_count(&self, count: usize) -> bool {
+        self.is_within("max_label_names_per_series", count)
+    }
+
+    /// Whether the node keeps a label of this size as it is.
+    pub(super) fn allows_label(&self, name: &str, value: &str) -> bool {
+        self.is_within("max_label_name_length", name.len())
+            && self.is_within("max_label_value_length", value.len())
+    }
+
+    fn is_within(&self, name: &str, number: usize) -> bool {
+        self.0[name].as_u64().is_none_or(|limit| number as u64 <= limit)
+    }
+
     pub(super) fn increments_timestamps(&self) -> bool {
         self.0["increment_duplicate_timestamp"] == true
     }

@@ -120,6 +120,8 @@ impl<'a> Merger<'a> {
         self.send_until(first.saturating_sub(1)).await?;
         if self.open_bytes > OPEN_BYTES_MAX {
             self.send_until(i64::MAX).await?;
+            // The node merges duplicates only if they are in different pushes.
+            self.sender.send().await?;
         }
         self.added += 1;
         self.insert(self.added, Box::new(cursor));

@@ -180,7 +180,7 @@ impl<'a> Import<'a> {
         let mut merger = Merger::new(Sender::new(&tenant.target, &tenant.limits), self.options.normalize);
         inputs.send(&mut merger, &mut state.groups, &mut state.meter).await?;
         let Sender { mut record, rejection, sent, .. } = merger.sender;
-        let verified = verify::verify(&tenant.target, &mut record, &sent).await;
+        let verified = verify::verify(&tenant.target, &tenant.limits, &mut record, &sent).await;
         if let Some(problem) = describe_problem(verified.map(|()| record.counts), rejection) {
             self.reporter.error(format!("tenant `{}`, {}: {problem}", inputs.tenant, inputs.day));
         }

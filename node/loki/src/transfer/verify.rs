@@ -10,6 +10,7 @@ use grapevine_logql::quote::quote;
 use grapevine_storage::stream::Labels;
 
 use super::journal::DayRecord;
+use super::limits::Limits;
 use super::target::Target;
 
 /// The node may add this label to any stream.
@@ -22,13 +23,14 @@ const SAMPLES: usize = 3;
 /// Completes the record with the node's counts. `streams` has the number of entries that were sent for each stream.
 pub(super) async fn verify(
     target: &Target,
+    limits: &Limits,
     record: &mut DayRecord,
     streams: &BTreeMap<Labels, u64>,
 ) -> Result<()> {
     let Some(times) = record.times else { return Ok(()) };
     record.on_node = total(target, &record.labels, times).await?;
     let (sent, names) = (record.counts.entries, target.label_names(times).await?);
-    let selectors = streams.iter().map(|(labels, count)| (selector(labels, &names), *count));
+    let selectors = streams.iter().map(|(labels, count)| (selector(labels, &names, limits), *count));
     record.samples = selectors.clone().take(SAMPLES).collect();
     if record.on_node <= sent {
         record.counts.verified = record.on_node;
@@ -73,14 +75,27 @@ async fn missing(
     Ok(missing)
 }
 
-/// Selects a stream, but not the streams that have any more of the tenant's label `names`.
-fn selector(labels: &Labels, names: &[String]) -> String {
-    let absent = names.iter().filter(|name| *name != SERVICE_NAME && labels.get(name).is_none());
-    let pairs = labels.iter().chain(absent.map(|name| (name.as_str(), "")));
-    let selectable =
-        pairs.filter(|(name, _)| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'));
-    format!(
-        "{{{}}}",
-        Vec::from_iter(selectable.map(|(name, value)| format!("{name}={}", quote(value)))).join(",")
-    )
+/// Selects a stream, but not the streams that have any more of the tenant's label `names`. If the node may have turned some of
+/// its labels into metadata, they are compared by filters, which match both.
+fn selector(labels: &Labels, names: &[String], limits: &Limits) -> String {
+    let is_selectable = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let matcher = |(name, value): (&str, &str)| format!("{name}={}", quote(value));
+
+    let mut own = Vec::from_iter(
+        labels.iter().filter(|(name, value)| is_selectable(name) && limits.allows_label(name, value)),
+    );
+    let mut filters = Vec::new();
+    if !limits.allows_label_count(labels.iter().filter(|(name, _)| *name != SERVICE_NAME).count()) {
+        // The node keeps the shortest names.
+        own.sort_by_key(|(name, _)| name.len());
+        filters = own.split_off(own.len().min(1));
+    }
+
+    let any = own.is_empty().then(|| format!("{SERVICE_NAME}=~\".+\""));
+    let absent = names
+        .iter()
+        .filter(|name| *name != SERVICE_NAME && labels.get(name).is_none() && is_selectable(name));
+    let matchers = own.into_iter().chain(absent.map(|name| (name.as_str(), ""))).map(matcher).chain(any);
+    let filters: String = filters.into_iter().flat_map(|pair| [" | ".to_owned(), matcher(pair)]).collect();
+    format!("{{{}}}{filters}", Vec::from_iter(matchers).join(","))
 }
