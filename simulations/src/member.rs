@@ -129,6 +129,8 @@ fn configuration_with(scenario: &Scenario, node: usize, seed: u64, token: Option
     // The caches would hide the faults of the store from queries.
     membership.push(("disk.read_cache_percent", "0".into()));
     membership.push(("disk.background_columns", "false".into()));
+    // The checks expect each line at its own time, so a node whose clock is behind must reject it.
+    membership.push(("limits.creation_grace_period", "10m".into()));
     membership.extend(token.map(|token| ("site.join", token.clone())));
     if !scenario.sites.is_empty() {
         // The checks read all lines at once, however long the outages were.

@@ -94,7 +94,7 @@ fn every_alert_that_is_shipped_is_silent_until_its_fault_and_fires_then() {
         .unwrap();
     let lone =
         s3.store_of(Serve::on(&dir.path().join("lone"))).set("rules.receivers", receivers.to_str().unwrap());
-    let lone = lone.listing("").start();
+    let lone = lone.set("limits.creation_grace_period", "10m").listing("").start();
     std::os::unix::fs::symlink(disk.path(), site.data_dir(3)).unwrap();
     let members = [site.serve(1), site.joining(2), site.joining(3)]
         .map(|serve| serve.set("hub.alert_after", "1s").listing("").start_listening());

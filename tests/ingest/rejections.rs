@@ -23,7 +23,13 @@ const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
 
 fn node(dir: &TempDir) -> Node {
-    let node = Serve::on(dir.path()).set("limits.reject_old_samples", "true");
+    let node = Serve::on(dir.path())
+        .set("limits.reject_old_samples", "true")
+        .set("limits.creation_grace_period", "10m")
+        .set("limits.max_line_size", "256KB")
+        .set("limits.max_label_names_per_series", "15")
+        .set("limits.max_label_name_length", "1024")
+        .set("limits.max_label_value_length", "2048");
     // The node also logs rejected lines.
     node.listing("rejected lines").start()
 }
@@ -82,6 +88,7 @@ fn push_from_hosts(node: &Node, entries: &[(&str, i64, usize)]) -> Answer {
 fn node_with_low_limits(dir: &TempDir) -> Node {
     Serve::on(dir.path())
         .set("limits.retention_period", "30d")
+        .set("limits.creation_grace_period", "10m")
         .set("limits.max_line_size", "1000B")
         .set("limits.max_global_streams_per_user", "1")
         .set("limits.per_stream_rate_limit", "1B")

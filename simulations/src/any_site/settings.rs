@@ -13,11 +13,13 @@ pub(super) type Settings = BTreeMap<String, String>;
 pub(super) const TRANSFER_RATE: &str = "cluster.transfer_rate_max";
 
 /// These apply unless a plan sets them. Short periods let maintenance finish within a short run.
-const DEFAULTS: [(&str, &str); 8] = [
+const DEFAULTS: [(&str, &str); 9] = [
     ("cold.after", "1d"),
     ("disk.background_columns", "false"),
     ("disk.read_cache_percent", "0"),
     ("housekeeping.delete_after", "20s"),
+    // The model has each line at its own time, so a node whose clock is behind must reject it.
+    ("limits.creation_grace_period", "10m"),
     ("limits.delete_request_cancel_period", "5s"),
     ("limits.max_entries_limit_per_query", "1000000"),
     ("limits.max_query_length", "0s"),

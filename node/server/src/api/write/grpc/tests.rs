@@ -82,7 +82,7 @@ async fn lines(bed: &Testbed) -> Vec<String> {
 
 #[tokio::test]
 async fn otlp_is_stored_and_a_bad_record_is_a_partial_success() {
-    let bed = Testbed::new(NOW, &[]).await;
+    let bed = Testbed::new(NOW, &[("limits.creation_grace_period", "10m")]).await;
     let address = serve(router(bed.node.clone())).await;
     for body in [
         framed(0, &export(&[(NOW, "plain")])),
@@ -123,7 +123,7 @@ async fn a_loki_push_is_stored_over_both_versions_of_http() {
 
 #[tokio::test]
 async fn only_temporary_failures_have_the_code_that_clients_retry() {
-    let (bed, door) = (Testbed::new(NOW, &[]).await, Door::default());
+    let (bed, door) = (Testbed::new(NOW, &[("limits.creation_grace_period", "10m")]).await, Door::default());
     let address = serve(door.clone().routes()).await;
     let check = async |path: &str, body: Bytes, code: Code, text: &str| {
         let (status, _) = call(address, path, body).await;
