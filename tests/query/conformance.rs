@@ -9,7 +9,7 @@ use std::process::Command;
 use crate::harness::multi_tenant::Node;
 
 /// Cases of the HTTP suite, as `scenario / name`, that deliberately differ from Loki, with the reason.
-const DELIBERATE: [(&str, &str); 16] = [
+const DELIBERATE: [(&str, &str); 19] = [
     ("push_json / line number", ANY_VALUE),
     ("push_json / line null", ANY_VALUE),
     ("push_json / sm number value", ANY_VALUE),
@@ -20,6 +20,9 @@ const DELIBERATE: [(&str, &str); 16] = [
     ("push_json / streams empty", NOTHING_TO_REPORT),
     ("push_json / streams null", NOTHING_TO_REPORT),
     ("push_json / deflate zlib", "both forms of deflate are told apart by their first bytes"),
+    ("push_json / ooo readback fwd", EQUAL_LINES),
+    ("push_json / tfb readback", EQUAL_LINES),
+    ("push_json / dup readback", EQUAL_LINES),
     ("push_json / sm key sanitising", ANY_SCRIPT),
     ("push_json / sm key readback", ANY_SCRIPT),
     ("push_json / sm key readback plain", ANY_SCRIPT),
@@ -30,6 +33,7 @@ const DELIBERATE: [(&str, &str); 16] = [
 const ANY_VALUE: &str = "a line is not lost because a client writes a number or null where a text belongs";
 const BOTH_SHAPES: &str = "Loki refuses these lines, or drops them without a word";
 const NOTHING_TO_REPORT: &str = "a client that has nothing to send would try again for ever";
+const EQUAL_LINES: &str = "equal lines of one push are separate events";
 const ANY_SCRIPT: &str = "metadata named in another script does not cost its line";
 
 /// Queries of the LogQL suite that deliberately differ from Loki: keywords as label names, and an IP address followed
