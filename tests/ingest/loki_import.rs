@@ -234,6 +234,32 @@ fn an_import_continues_after_it_was_killed_and_after_the_node_was_killed() {
 }
 
 #[test]
+fn entries_beyond_the_default_limits_are_imported_once_and_verified() {
+    let loki = Loki::new("");
+    let (names, long) = (Vec::from_iter((0..20).map(|n| format!("l{n}"))), "x".repeat(300 << 10));
+    let many = Vec::from_iter(names.iter().map(|name| (name.as_str(), "v")).chain([("app", "many")]));
+    loki.store.chunk(&Chunk::new("fake", &many, [Entry::new(1, "many labels")]));
+    loki.store.chunk(&Chunk::new(
+        "fake",
+        &[("app", "wide"), ("url", &long[..3000])],
+        [Entry::new(2, "long label")],
+    ));
+    loki.store.chunk(&Chunk::new("fake", &[("app", "long")], [Entry::new(3, long.as_str())]));
+    let node = loki.serve().listing("splitting it").listing("too many or too long labels").start();
+
+    for _ in 0..2 {
+        loki.import(&node, &[], 0, &["3 3"]);
+
+        let mut found = node.lines(&forward(ALL, START, START + DAY)).all();
+        found.sort();
+        assert!(
+            String::from_iter(found.into_iter().map(|(_, line)| line))
+                == format!("many labelslong label{long}")
+        );
+    }
+}
+
+#[test]
 fn the_limits_of_the_node_slow_the_import_down_or_are_reported() {
     let loki = Loki::new("");
     let mut chunks = Vec::from_iter((0..7).map(|app| chunk("fake", &app.to_string(), 1)));

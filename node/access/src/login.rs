@@ -1,5 +1,6 @@
 //! Authenticates a request with the first login method that applies to it.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -101,6 +102,11 @@ impl Access {
             return self.directory_user(directory, &name, &password).await;
         }
         self.local_user(exec, authorization).await
+    }
+
+    /// The labels by which the users file limits access.
+    pub fn selected_labels(&self) -> BTreeSet<String> {
+        self.current_users().selected_labels.clone()
     }
 
     pub(super) fn current_users(&self) -> Arc<Users> {

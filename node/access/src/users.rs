@@ -48,6 +48,8 @@ pub struct Users {
     folded_names: BTreeSet<String>,
     /// The grants of groups by the names that a directory considers equal.
     directory_grants: BTreeMap<GroupName, Vec<Arc<Grant>>>,
+    /// The labels that the selectors of any user or group name.
+    pub(super) selected_labels: BTreeSet<String>,
 }
 
 /// Whether each user needs a password or a token.
@@ -140,6 +142,10 @@ impl Users {
             users.directory_grants.entry(GroupName::of_table(&name)).or_default().push(grant.clone());
             users.group_grants.insert(name, grant);
         }
+
+        let grants = users.user_grants.values().chain(users.group_grants.values());
+        let matchers = grants.flat_map(|grant| grant.selectors.iter().flatten().flatten());
+        users.selected_labels = matchers.map(|matcher| matcher.name.clone()).collect();
         Ok(users)
     }
 

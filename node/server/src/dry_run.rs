@@ -94,7 +94,7 @@ pub fn process(
 ) -> Result<(Vec<(String, PushBatch)>, Report), PushError> {
     let mut origin = std::mem::take(&mut *batch.origin);
     let (mut batches, mut report) = pipeline.apply(&batch, &mut origin, context)?;
-    batches.iter_mut().try_for_each(|(_, batch)| fit_entries(batch, &mut origin, context.limits))?;
+    batches.iter_mut().try_for_each(|(_, batch)| fit_entries(batch, &mut origin, context, &|_| false))?;
     report.losses.append(&mut origin.losses);
     Ok((batches, report))
 }

@@ -12,6 +12,8 @@ use crate::wire::{Client, KEY_MARK};
 
 const PATH: &str = "/ingest/jsonl";
 const SECOND: i64 = 1_000_000_000;
+/// Lines that are so far in the future get their arrival time.
+const AHEAD_MS: i64 = 86_400_000;
 /// Each second has this many lines of each kind.
 const LINES: u64 = 12;
 /// The number of tries to get a count without a warning, one second apart.
@@ -37,15 +39,18 @@ impl Clients {
                 self.must(client, &mut random, PATH, probe.as_bytes(), 204).await;
             }
 
-            let queue =
-                Vec::from_iter((sent..sent + LINES).map(|n| line(second + 7, &format!("session {n}"))));
-            self.send_queue(client, &mut random, &queue).await;
+            for (time, text) in [(second + 7, "session"), (second + 7 + AHEAD_MS, "ahead")] {
+                let queue = Vec::from_iter((sent..sent + LINES).map(|n| line(time, &format!("{text} {n}"))));
+                self.send_queue(client, &mut random, &queue).await;
+            }
             self.send_with_key(client, &mut random, &line(second, "denied").repeat(LINES as usize)).await;
             sent += LINES;
         }
 
         // Without a key, a retry of equal lines or of a whole second is stored again.
-        for (text, most) in [("flood", u64::MAX), ("probe", u64::MAX), ("denied", sent), ("session", sent)] {
+        for (text, most) in
+            [("flood", u64::MAX), ("probe", u64::MAX), ("denied", sent), ("session", sent), ("ahead", sent)]
+        {
             match self.count_json_lines(client, &mut random, text).await {
                 Some(count) if (sent..=most).contains(&count) => {}
                 Some(count) => {

@@ -42,7 +42,11 @@ macro_rules! regressions {
 regressions! {
     lost_lines {
         concurrent_compactions { allows_replacement_cycles violates Completeness }
-        equal_lines { claims_locally violates Completeness, keeps_one_history violates NoDuplicates }
+        equal_lines {
+            claims_locally violates Completeness,
+            keeps_one_history violates NoDuplicates,
+            forgets_arrival_times violates NoDuplicates
+        }
         failed_writes { answers_unheld violates Completeness }
         fallback_write { trusts_fallback_writes violates Completeness }
         half_of_the_nodes { hides_half violates Completeness }

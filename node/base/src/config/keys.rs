@@ -40,18 +40,21 @@ pub(crate) fn doc(lines: &[&str]) -> String {
 }
 
 /// Declares a table: `$written` with every key optional and unknown ones refused, `$meant` with every key
-/// present. `$written::over` lays what was written over a base; `$meant::table` documents.
+/// present. `$written::over` lays what was written over a base; `$meant::table` documents. The `derived` fields of `$meant`
+/// are not settings, and are taken from the base.
 macro_rules! table {
     (
         $(#[doc = $about:literal])+
         $written:ident => $meant:ident {
             $( $(#[doc = $doc:literal])+ $name:ident: $kind:ty = $default:expr, )*
         }
+        $( derived { $( $(#[doc = $derived_doc:literal])+ $derived:ident: $derived_kind:ty, )* } )?
     ) => {
         $(#[doc = $about])+
         #[derive(Clone, Debug, PartialEq, serde::Serialize)]
         pub struct $meant {
             $( $(#[doc = $doc])+ pub $name: $kind, )*
+            $($( $(#[doc = $derived_doc])+ #[serde(skip)] pub $derived: $derived_kind, )*)?
         }
 
         #[doc = concat!("The settings of [`", stringify!($meant), "`] that were set explicitly.")]
@@ -63,14 +66,17 @@ macro_rules! table {
 
         impl Default for $meant {
             fn default() -> Self {
-                $meant { $( $name: $default, )* }
+                $meant { $( $name: $default, )* $($( $derived: Default::default(), )*)? }
             }
         }
 
         impl $written {
             /// What is meant: the keys written here, and for the others those of `base`.
             pub fn over(self, base: &$meant) -> $meant {
-                $meant { $( $name: self.$name.unwrap_or_else(|| base.$name.clone()), )* }
+                $meant {
+                    $( $name: self.$name.unwrap_or_else(|| base.$name.clone()), )*
+                    $($( $derived: base.$derived.clone(), )*)?
+                }
             }
         }
 

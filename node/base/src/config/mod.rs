@@ -81,11 +81,13 @@ macro_rules! sections {
             /// Fills in the defaults. A tenant inherits the limits that it does not set.
             fn resolve(self) -> Config {
                 let server = self.server.over(&Server::default());
-                let defaults = Config { limits: Limits::default_for(server.tenancy), ..Config::default() };
+                let limits = Limits::default_for(server.tenancy).hardened_by(&self.limits);
+                let defaults = Config { limits, ..Config::default() };
                 let mut config = Config { server, $($name: self.$name.over(&defaults.$name),)+ tenants: BTreeMap::new() };
 
                 for (name, tenant) in self.tenants {
-                    config.tenants.insert(name, Tenant { limits: tenant.limits.over(&config.limits) });
+                    let inherited = config.limits.hardened_by(&tenant.limits);
+                    config.tenants.insert(name, Tenant { limits: tenant.limits.over(&inherited) });
                 }
                 config
             }
@@ -344,9 +346,23 @@ impl Config {
         Self::load("", [], []).expect("nothing is wrong with saying nothing")
     }
 
-    /// The configuration in effect as a TOML file, secrets hidden.
+    /// The configuration in effect as a TOML file, secrets hidden. Soft limits are comments, because a file that set them would
+    /// make them reject entries.
     pub fn to_toml(&self) -> String {
-        toml::to_string(self).expect("every key is a TOML value")
+        let mut tables = [&self.limits].into_iter().chain(self.tenants.values().map(|tenant| &tenant.limits));
+        let mut limits: Option<&Limits> = None;
+        let mut text = String::new();
+
+        for line in toml::to_string(self).expect("every key is a TOML value").lines() {
+            if line == "[limits]" || line.starts_with("[tenants.") && line.ends_with(".limits]") {
+                limits = tables.next();
+            }
+            let key = line.split_once(" = ").map(|(key, _)| key);
+            let is_soft =
+                limits.is_some_and(|limits| limits.soft.iter().any(|limit| Some(limit.key()) == key));
+            text.extend([if is_soft { "# " } else { "" }, line, "\n"]);
+        }
+        text
     }
 
     /// The same, of the keys alone that differ from what they are where nothing is said.

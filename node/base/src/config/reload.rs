@@ -92,9 +92,29 @@ fn differing(one: &Config, other: &Config) -> Vec<String> {
             names.push(format!("{section}.session_token"));
         }
     }
+    names.extend(differing_soft_limits(one, other));
 
     names.sort();
     names.dedup();
+    names
+}
+
+/// The limits that reject entries in only one of two configurations, which their values do not show.
+fn differing_soft_limits(one: &Config, other: &Config) -> Vec<String> {
+    if one.server.tenancy != other.server.tenancy {
+        return Vec::new();
+    }
+
+    let mut names = Vec::new();
+    for tenant in one.tenants.keys().chain(other.tenants.keys()).map(Some).chain([None]) {
+        let table = tenant.map_or_else(|| "limits".to_owned(), |tenant| format!("tenants.{tenant}.limits"));
+        let [one, other] = [one, other].map(|config| {
+            tenant.and_then(|tenant| config.tenants.get(tenant)).map_or(&config.limits, |own| &own.limits)
+        });
+        names.extend(
+            one.soft.symmetric_difference(&other.soft).map(|limit| format!("{table}.{}", limit.key())),
+        );
+    }
     names
 }
 

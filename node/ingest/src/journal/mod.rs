@@ -14,6 +14,7 @@ use grapevine_pipeline::syslog::record::{EMPTY, ORIGINAL_TIMESTAMP};
 
 use self::export::{Entry, Malformed, Reader, TRUNCATED};
 use self::packed::{UnpackError, Unpacker};
+use crate::push::checks::fit::NO_TIMESTAMP;
 use crate::push::formats::lines::{Line, StreamLines};
 
 const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "error", "warn", "notice", "info", "debug"];
@@ -22,9 +23,6 @@ const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "error", "warn", "notice", 
 const UNIT_BYTES_MAX: usize = 256;
 /// The number of recent timestamps for which repeated lines are kept apart.
 const TIMES_MAX: usize = 256;
-
-/// The timestamp of a line that has none. It is replaced by the arrival time, like any other that is in the future.
-const NO_TIMESTAMP: i64 = i64::MAX;
 
 const TOO_LONG: Loss = Loss {
     effect: Effect::Altered,

@@ -56,7 +56,7 @@ pub struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// The latest timestamp that the tenant accepts.
+    /// The latest timestamp that is stored as it was sent.
     pub(crate) fn newest_time(&self) -> i64 {
         self.now.saturating_add(self.limits.creation_grace_period.nanos())
     }

@@ -24,12 +24,11 @@ pub(crate) fn read_entries(
     limits: &Limits,
     mut each: impl FnMut(u32, EntryRef<'_>) -> Result<(), PushError>,
 ) -> Result<(), PushError> {
-    let is_exact = batch.times_are_exact || limits.reject_old_samples;
+    let nanoseconds_from = batch.nanoseconds_from(limits);
     let mut metadata = Vec::new();
     for at in stream.entries.clone() {
         let PushEntry { timestamp, ordinal, .. } = batch.entries[at];
-        let is_nanoseconds = is_exact || timestamp >= time_units::NANOSECONDS_FROM;
-        let timestamp = if is_nanoseconds { timestamp } else { time_units::meant(timestamp) };
+        let timestamp = if timestamp >= nanoseconds_from { timestamp } else { time_units::meant(timestamp) };
         metadata.clear();
         metadata.extend(batch.metadata_of(at));
         each(ordinal, EntryRef { timestamp, line: batch.line_of(at), metadata: &metadata })?;

@@ -1,7 +1,9 @@
 //! The path of every decoded push: the pipeline, each tenant's limits, and the separation of equal events. It does no I/O.
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use grapevine_base::config::limits::{Limits, RateStrategy};
 use grapevine_base::policy::Policy;
@@ -9,7 +11,7 @@ use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::runtime::exec::lock;
 use grapevine_ingest::pipeline::Pipeline;
 use grapevine_ingest::pipeline::apply::{RejectedStreams, Report};
-use grapevine_ingest::push::batch::origin::{Fitting, Identity, Origin};
+use grapevine_ingest::push::batch::origin::{Identity, Origin};
 use grapevine_ingest::push::batch::{PushBatch, PushStream};
 use grapevine_ingest::push::checks::admit::{
     admit, admit_streams, drop_excess, drop_expired, drop_forbidden, drop_labeled, drop_late, refund, size,
@@ -19,15 +21,16 @@ use grapevine_ingest::push::checks::rejection::{Ignored, Reason};
 use grapevine_ingest::push::checks::validate::{Outcome, validate};
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{replace_former_names, set_host, set_labels};
+use grapevine_ingest::push::labeling::stream_cache::NamedStream;
 use grapevine_ingest::push::receipt::{Tracker, Verdict};
+use grapevine_ingest::push::repeats::keyed::LineKeys;
 use grapevine_ingest::push::repeats::merged::Fingerprints;
-use grapevine_ingest::push::repeats::{self, Claims};
+use grapevine_ingest::push::repeats::{self, Claims, arrivals};
 use grapevine_ingest::push::request::Context;
 use grapevine_ingest::tenant::AUDIT_LABEL;
 use grapevine_pipeline::loss::Loss;
 use grapevine_ruler::Labels;
 
-use super::retries::Key;
 use super::{Distributor, Rates};
 use crate::metadata::rules::late::Spans;
 
@@ -45,17 +48,27 @@ pub(super) struct Part {
     pub(super) errors: Vec<PushError>,
     pub(super) late: Spans,
     pub(super) claims: Claims,
+    pub(super) keys: LineKeys,
     pub(super) fingerprints: Fingerprints,
 }
+
+impl Part {
+    pub(super) fn memory(&self) -> usize {
+        self.batch.memory() + self.keys.memory() + self.fingerprints.memory()
+    }
+}
+
+/// For each way in which entries were fitted to the limits, a stream to name in the log.
+pub(super) type AlteredStreams = BTreeMap<Loss, Arc<NamedStream>>;
 
 /// A push after the pipeline and the limits of its tenants.
 pub(super) struct Admitted {
     pub(super) parts: Vec<(String, Part)>,
-    pub(super) key: Option<Key>,
     pub(super) protocol: &'static str,
     pub(super) error: Option<PushError>,
     pub(super) report: Report,
     pub(super) rejected_streams: RejectedStreams,
+    pub(super) altered_streams: AlteredStreams,
     pub(super) verdicts: Vec<Verdict>,
     /// The losses that a listener reports itself, because it knows the senders.
     pub(super) losses: BTreeMap<Loss, u64>,
@@ -86,7 +99,6 @@ impl Distributor {
         }
 
         let mut origin = std::mem::take(&mut *batch.origin);
-        let key = origin.key().map(|hash| Key { hash, is_private: pipeline.is_some() });
         if matches!(origin.identity, Identity::Request(_)) {
             origin.attempt = rand::random();
         }
@@ -131,12 +143,19 @@ impl Distributor {
             }
 
             let entries = batch.entry_count();
-            match self.admit(&context, writable, batch, &mut origin, &mut tracker, oldest_as_sent) {
+            tracker.start(&batch);
+            let admitted = self
+                .fit(&context, &labels, &mut batch, &mut origin)
+                .and_then(|()| self.admit(&context, writable, batch, &origin, &mut tracker, oldest_as_sent));
+            match admitted {
                 Ok(mut part) => {
-                    rejected += entries.saturating_sub(part.batch.entry_count());
+                    if !part.errors.is_empty() {
+                        rejected += entries - part.batch.line_count();
+                    }
                     errors.append(&mut part.errors);
                     self.hosts.iter().for_each(|hosts| hosts.record_lines(&tenant, &part.batch));
                     part.fingerprints = Fingerprints::of(&part.batch);
+                    part.keys = arrivals::assign(&mut part.batch, &origin, &self.arrivals, context.now);
                     part.claims = Claims::separate(&mut part.batch, &origin);
                     parts.push((tenant, part));
                 }
@@ -173,30 +192,54 @@ impl Distributor {
             }
             error => error,
         };
-        if origin.fitting != Fitting::MetadataAndLines {
+        if !origin.has_messages {
             report.losses.append(&mut origin.losses);
         }
         let protocol = origin.protocol.unwrap_or(LOKI);
         Ok(Admitted {
             parts,
-            key,
             protocol,
             error,
             report,
             rejected_streams,
+            altered_streams: origin.altered_streams,
             verdicts: tracker.finish(),
             losses: origin.losses,
         })
     }
 
-    /// Redacts secrets, applies one tenant's limits, and counts what they reject. `oldest_as_sent` is the time from
+    /// Redacts secrets, and fits a batch to its tenant's limits. `host_labels` are those that the node has added.
+    fn fit(
+        &self,
+        context: &Context<'_>,
+        host_labels: &[(i64, Labels)],
+        batch: &mut PushBatch,
+        origin: &mut Origin,
+    ) -> Result<(), PushError> {
+        let Context { tenant, limits, .. } = *context;
+        // This precedes fitting, which could cut a secret.
+        self.redact(tenant, batch, origin)?;
+
+        if let Some(active) =
+            self.ingester.heads().active_near(batch, tenant, chosen_streams_max(origin, limits))
+        {
+            fit_streams(batch, origin, context, active)?;
+        }
+
+        let pinned = LazyCell::new(|| self.pinned_labels(tenant));
+        fit_entries(batch, origin, context, &|name| {
+            pinned.contains(name) || host_labels.iter().any(|(_, labels)| labels.contains_key(name))
+        })
+    }
+
+    /// Applies one tenant's limits, and counts what they reject. `oldest_as_sent` is the time from
     /// which retention would keep all lines if the pipeline had not changed their labels.
     pub(super) fn admit(
         &self,
         context: &Context<'_>,
         writable: &StreamFilter,
         mut batch: PushBatch,
-        origin: &mut Origin,
+        origin: &Origin,
         tracker: &mut Tracker,
         oldest_as_sent: Option<i64>,
     ) -> Result<Part, PushError> {
@@ -204,13 +247,6 @@ impl Distributor {
         let discard_all = |reason: Reason, batch: &PushBatch| {
             self.discard(tenant, reason.as_str(), size(batch), batch.streams().iter().map(PushStream::named));
         };
-        // This precedes fitting, which could cut a secret.
-        self.redact(tenant, &mut batch, origin)?;
-        tracker.start(&batch);
-        if let Some(active) = heads.active_near(&batch, tenant, chosen_streams_max(origin, limits)) {
-            fit_streams(&mut batch, origin, context, active)?;
-        }
-        fit_entries(&mut batch, origin, limits)?;
         tracker.start(&batch);
         let mut outcome = validate(&mut batch, tenant, limits, now).inspect_err(|error| {
             if matches!(error.code, ErrorCode::Blocked(_)) {
@@ -277,6 +313,7 @@ impl Distributor {
         let late = self.late.get().map(|late| late.find(tenant, &batch, now)).unwrap_or_default();
         Ok(Part {
             claims: Claims::default(),
+            keys: LineKeys::default(),
             fingerprints: Fingerprints::default(),
             batch,
             outcome,

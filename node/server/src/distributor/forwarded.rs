@@ -1,7 +1,8 @@
 //! Stores the lines that a site forwards, unchanged except for secrets that the site has not redacted.
 //!
-//! The site has already accepted them, so the ingest pipeline and the limits on their age do not apply. Size limits and
-//! retention reject single lines. All other limits fail the whole batch, which the site sends again.
+//! The site has already accepted them, so the ingest pipeline and the limits on their age do not apply. Neither do soft
+//! limits, because a changed line would not be recognized as the site's copy. Other size limits and retention reject single
+//! lines. All other limits fail the whole batch, which the site sends again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,14 +61,16 @@ impl Distributor {
     }
 
     fn admit_forwarded(&self, tenant: &str, streams: &[StreamLines], now: i64) -> Result<Part, PushError> {
-        let batch = lines::batch(streams, Naming { tenant, service_name_sources: &[] }, &self.cache)?;
+        let mut batch = lines::batch(streams, Naming { tenant, service_name_sources: &[] }, &self.cache)?;
+        self.redact(tenant, &mut batch, &mut Origin::default())?;
+
         let context =
             Context { tenant, limits: &for_forwarded(self.limits.of(tenant)), cache: &self.cache, now };
         let mut part = self.admit(
             &context,
             &StreamFilter::default(),
             batch,
-            &mut Origin::default(),
+            &Origin::default(),
             &mut Tracker::off(),
             None,
         )?;

@@ -5,6 +5,7 @@
 mod admission;
 mod claims;
 pub(crate) mod forwarded;
+mod pinned;
 mod rejection_log;
 mod retries;
 pub(crate) mod secrets;
@@ -39,14 +40,16 @@ use grapevine_ingest::push::request::{Context, Endpoint, Headers, decode};
 use grapevine_ingest::push::secrets::Redactor;
 use grapevine_ingest::tenant::{AUDIT_TENANT, check_name};
 use grapevine_macros::compile_once;
+use grapevine_pipeline::clock::Stamps;
 use grapevine_pipeline::labels::to_name_part;
 use grapevine_pipeline::loss::Warnings;
 use grapevine_storage::stream::StreamId;
 
-use self::admission::{Admitted, LOKI, Part};
+use self::admission::{Admitted, AlteredStreams, LOKI, Part};
 use self::claims::LocalLedger;
+use self::pinned::PinnedLabels;
 use self::rejection_log::{RejectionLog, host_of};
-use self::retries::{Key, LocalKeys};
+use self::retries::LocalKeys;
 use crate::hosts::list::Hosts;
 use crate::metadata::rules::late::LateLines;
 use crate::replication::Replication;
@@ -80,6 +83,9 @@ pub struct Distributor {
     stored: Stored,
     ledger: Arc<LocalLedger>,
     keys: Arc<LocalKeys>,
+    /// The timestamps of lines whose own are in the future.
+    arrivals: Stamps,
+    pinned: PinnedLabels,
     recent: Mutex<RecentLines>,
     /// `cluster.write_acks`, if a strict quorum requires more than the one copy that a node without a cluster can store.
     unreachable_quorum: OnceLock<usize>,
@@ -169,6 +175,8 @@ impl Distributor {
         Distributor {
             ledger: Arc::new(LocalLedger::new(env.exec.clone())),
             keys: Arc::new(LocalKeys::new(&env)),
+            arrivals: Stamps::default(),
+            pinned: PinnedLabels::default(),
             recent: Mutex::default(),
             decoding: Semaphore::new(2 * env.exec.parallelism()),
             env,
@@ -298,7 +306,7 @@ impl Distributor {
                 backfill_shard: headers.backfill_shard.as_deref(),
             };
             let mut batch = decode(endpoint, headers, &body, context)?;
-            // In Loki's protocol, equal entries are one event anyway.
+            // In Loki's protocol, an entry that equals one of another request is a retry anyway.
             batch.origin.set_key(key.as_deref().filter(|_| endpoint == Endpoint::Otlp), &body);
             let lines = batch.entry_count() as u32;
             Ok((batch, lines))
@@ -473,7 +481,7 @@ impl Distributor {
             check_name(&tenant)?;
         }
         self.check_writable()?;
-        let policy = policy::current();
+        let (policy, is_private) = (policy::current(), pipeline.is_some());
         let (this, owner, pipeline) = (self.clone(), tenant.clone(), pipeline.map(PipelineFile::current));
         let decode = move || {
             size_limit::within(this.push_bytes_max(), || {
@@ -488,22 +496,31 @@ impl Distributor {
         };
         let turn = self.decoding.acquire().await;
         let (
-            Admitted { mut parts, key, protocol, error, report, rejected_streams, verdicts, losses },
+            Admitted {
+                mut parts,
+                protocol,
+                error,
+                report,
+                rejected_streams,
+                altered_streams,
+                verdicts,
+                losses,
+            },
             decoded,
         ) = self.env.exec.run(Lane::Decode, decode).await?;
-        let memory = parts.iter().map(|(_, part)| part.batch.memory() + part.fingerprints.memory()).sum();
+        let memory = parts.iter().map(|(_, part)| part.memory()).sum();
         let _room = self.in_flight.decoded.enter(memory).await;
         drop(turn);
-        Box::pin(self.assign_timestamps(&tenant, key, &mut parts)).await;
+        Box::pin(self.assign_timestamps(&tenant, is_private, &mut parts)).await;
         let stored =
             join_all(parts.into_iter().map(|(tenant, part)| self.store_part(tenant, protocol, part))).await;
         stored.into_iter().collect::<Result<(), PushError>>()?;
-        self.count_report(&tenant, &report, &rejected_streams);
+        self.count_report(&tenant, &report, &rejected_streams, &altered_streams);
         Ok(Receipt { decoded, verdicts, losses, error })
     }
 
     /// Moves equal events apart, and retried lines to the timestamps of their first attempt.
-    async fn assign_timestamps(&self, tenant: &str, key: Option<Key>, parts: &mut [(String, Part)]) {
+    async fn assign_timestamps(&self, tenant: &str, is_private: bool, parts: &mut [(String, Part)]) {
         let replication = self.replication.as_deref();
         let mut claims = Vec::new();
         for (_, part) in parts.iter_mut() {
@@ -517,9 +534,9 @@ impl Distributor {
         }
         join_all(claims).await;
 
-        let Some(key) = key else { return };
-        for (_, part) in parts {
-            self.keys.resolve(replication.map(Replication::cluster), tenant, key, &mut part.batch).await;
+        let cluster = replication.map(Replication::cluster);
+        for (_, part) in parts.iter_mut().filter(|(_, part)| !part.keys.is_empty()) {
+            self.keys.resolve(cluster, tenant, &part.keys, is_private, &mut part.batch).await;
         }
     }
 
@@ -544,7 +561,13 @@ impl Distributor {
         }
     }
 
-    fn count_report(&self, tenant: &str, report: &Report, streams: &RejectedStreams) {
+    fn count_report(
+        &self,
+        tenant: &str,
+        report: &Report,
+        streams: &RejectedStreams,
+        altered: &AlteredStreams,
+    ) {
         for (dropped, lines) in &report.dropped {
             let label = PipelineDrop { reason: to_name_part(&dropped.reason), tenant: tenant.to_owned() };
             self.metrics.pipeline_dropped_lines.get_or_create(&label).inc_by(*lines);
@@ -560,7 +583,14 @@ impl Distributor {
         for (loss, lines) in &report.losses {
             let label = LossLabel { effect: loss.effect.name(), reason: loss.reason };
             self.metrics.input_losses.get_or_create(&label).inc_by(*lines);
-            self.warnings.warn(loss, &format!("a push for tenant {tenant}"), *lines, &"");
+
+            let stream = altered.get(loss);
+            let source = match stream.and_then(|stream| host_of(stream)) {
+                Some(host) => format!("a push of host {} for tenant {tenant}", shorten(host)),
+                None => format!("a push for tenant {tenant}"),
+            };
+            let labels = stream.map(|stream| shorten(&stream.labels.to_string()));
+            self.warnings.warn(loss, &source, *lines, &labels.unwrap_or_default());
         }
     }
 
@@ -589,7 +619,6 @@ impl Distributor {
 
         let now = Instant::now();
         let allow_more = || self.metrics.discard_log.allow();
-        let shorten = |text: &str| text.chars().take(LOGGED_CHARS_MAX).collect::<String>();
         for stream in streams {
             if lock(&self.rejection_log).is_due(now, tenant, reason, stream, allow_more) {
                 tracing::warn!(
@@ -604,6 +633,10 @@ impl Distributor {
             }
         }
     }
+}
+
+fn shorten(text: &str) -> String {
+    text.chars().take(LOGGED_CHARS_MAX).collect()
 }
 
 fn to_push_error(error: &AppendError) -> PushError {

@@ -1,4 +1,4 @@
-//! Gives the retry of a request with an idempotency key its first timestamps, which two nodes keep for each tenant.
+//! Gives retried lines with a key or a time in the future their first timestamps, which two nodes keep for each tenant.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::rpc::{self, Handler, Reply, Served};
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::repeats::key_file::KeyFile;
-use grapevine_ingest::push::repeats::keyed::{self, LineTime};
+use grapevine_ingest::push::repeats::keyed::{LineKeys, LineTime};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -27,14 +27,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const COPIES: usize = 2;
 /// The number of lines in a message, and under one lock of the file.
 const BATCH_MAX: usize = 16_384;
-
-/// The idempotency key of a request.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Key {
-    pub(super) hash: u64,
-    /// Whether the hash may cover a secret that the pipeline has masked. A short one could be guessed from it.
-    pub(super) is_private: bool,
-}
 
 /// The keys that this node keeps.
 #[derive(Debug)]
@@ -60,23 +52,26 @@ impl LocalKeys {
     }
 
     /// Moves the lines of a batch to their first timestamps. If no node knows those, the lines stay where they are.
+    ///
+    /// Keys are private if they may cover a secret that the pipeline has masked. A short one could be guessed from them.
     pub(super) async fn resolve(
         &self,
         cluster: Option<&Cluster>,
         tenant: &str,
-        key: Key,
+        keys: &LineKeys,
+        is_private: bool,
         batch: &mut PushBatch,
     ) {
         let mut resolved: Vec<LineTime> = Vec::new();
 
-        for lines in keyed::line_times(batch, key.hash).chunks(BATCH_MAX) {
-            let request = (lines.to_vec(), key.is_private);
+        for lines in keys.times(batch).chunks(BATCH_MAX) {
+            let request = (lines.to_vec(), is_private);
             resolved.extend(match cluster {
                 Some(cluster) => self.look_up_in_cluster(cluster, tenant, request).await,
                 None => self.look_up(request).await,
             });
         }
-        keyed::set_times(batch, &resolved);
+        keys.set_times(batch, &resolved);
     }
 
     /// Each node gets the answer of the previous one, so that either can have missed the first attempt.

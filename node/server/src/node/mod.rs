@@ -367,6 +367,8 @@ impl Node {
         let compactor = Arc::new(compactor.with_clock_check(clock.clone(), cluster.clone(), &config));
         guard_uploads(&ingester, compactor.expiry().storage.clone());
         let access = open_access(&env, &config, &metrics).await?;
+        access.iter().for_each(|access| distributor.pin_labels_of_users(access));
+        distributor.pin_labels_of_site(&config.site);
         let audit = access.is_some().then(|| {
             let name = cluster.as_ref().map(|cluster| cluster.me().as_str().to_owned());
             Arc::new(Trail::new(env.clock.clone(), distributor.clone(), metrics.clone(), name))

@@ -58,6 +58,7 @@ impl Node {
         if let Some(receivers) = receivers {
             self.ruler.tell_these(receivers);
         }
+        self.distributor.pin_labels_of_site(&change.config.site);
         self.uplink.reload(site);
         self.hosts.reload(&change.config);
         rotate_keys(&self.store, &in_effect, &change.config);

@@ -6,3 +6,4 @@ pub(crate) mod pipeline;
 mod protocols;
 pub(crate) mod querier;
 mod safeguards;
+mod soft_limits;

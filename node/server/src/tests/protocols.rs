@@ -20,8 +20,8 @@ use crate::listeners::syslog::receiver::Receiver;
 use crate::replication::tests::{NOW, Trio};
 use crate::testbed::{SECOND, Testbed};
 
-const THEN: i64 = (NOW / SECOND - 60) * SECOND;
-const WITH_FIELDS: [&str; 5] = ["jsonl", "bulk", "hec", "otlp", "gelf"];
+pub(super) const THEN: i64 = (NOW / SECOND - 60) * SECOND;
+pub(super) const WITH_FIELDS: [&str; 5] = ["jsonl", "bulk", "hec", "otlp", "gelf"];
 
 fn any_value(value: &Value) -> Value {
     match value {
@@ -41,7 +41,7 @@ fn attributes(fields: &Value) -> Vec<Value> {
 }
 
 /// An error of the service that is named like the protocol.
-fn record(protocol: &str, line: &str, fields: &Value) -> String {
+pub(super) fn record(protocol: &str, line: &str, fields: &Value) -> String {
     let mut document =
         json!({"message": line, "app": protocol, "level": "error", "timestamp": THEN / SECOND});
     document.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -81,7 +81,7 @@ fn record_with_fraction(protocol: &str, line: &str) -> String {
 }
 
 /// Sends records in one request, and returns whether it succeeded.
-async fn send(bed: &Testbed, protocol: &str, records: &[String]) -> bool {
+pub(super) async fn send(bed: &Testbed, protocol: &str, records: &[String]) -> bool {
     send_with_key(bed, protocol, records, None).await
 }
 
@@ -111,7 +111,7 @@ async fn send_with_key(bed: &Testbed, protocol: &str, records: &[String], key: O
     bed.call_text("POST", path, &headers, &body).await.0.is_success()
 }
 
-async fn stored(bed: &Testbed, protocol: &str, stages: &str) -> Vec<String> {
+pub(super) async fn stored(bed: &Testbed, protocol: &str, stages: &str) -> Vec<String> {
     let query = format!(r#"{{service_name="{protocol}"}} {stages} | keep service_name"#);
     let params = [
         ("query", query.as_str()),
@@ -129,7 +129,7 @@ async fn stored(bed: &Testbed, protocol: &str, stages: &str) -> Vec<String> {
         .collect()
 }
 
-async fn with_pipeline(stages: &str) -> Testbed {
+pub(super) async fn with_pipeline(stages: &str) -> Testbed {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, stages).unwrap();
     Testbed::new(NOW, &[("ingest.pipeline_file", file.path().to_str().unwrap())]).await

@@ -9,8 +9,9 @@ pub mod generic_fields;
 pub mod otlp;
 pub mod retention;
 pub mod service_name;
+pub mod soft;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grapevine_logql::level::{LevelSources, USUAL_FIELDS, USUAL_JSON_DEPTH};
@@ -20,6 +21,7 @@ pub use self::blocked::{BlockedQuery, QueryKind};
 use self::generic_fields::GenericFields;
 use self::otlp::OtlpConfig;
 use self::service_name::DEFAULT_SOURCES;
+use self::soft::SoftLimit;
 use crate::config::keys::table;
 use crate::config::latest::{Latest, TooOften};
 use crate::config::sections::audit::AUDIT_TENANT;
@@ -31,7 +33,7 @@ const RETENTION_STREAMS_MAX: usize = 256;
 
 table! {
     /// Ingestion, query and retention limits for each tenant. `[tenants.<id>.limits]` accepts the same settings and
-    /// overrides them for one tenant.
+    /// overrides them for one tenant. A soft limit rejects entries only if it is set, or if `tenancy` is `header`.
     LimitsWritten => Limits {
         /// Maximum average ingest rate of a tenant, in MB (2^20 bytes) per second. A push above the rate is rejected as a
         /// whole with 429. 0 means no limit, and is the default if `tenancy` is `single`.
@@ -59,27 +61,33 @@ table! {
         /// How much older an entry may be than the newest entry of its stream. 0 means no limit. Loki uses half of its
         /// `max_chunk_age`, which gives `1h`.
         max_out_of_order_age: Period = Period::ZERO,
-        /// How far in the future the timestamp of an entry may be, to allow for clock skew.
+        /// How far in the future the timestamp of an entry may be, to allow for clock skew. It is a soft limit: by
+        /// default, a later entry gets its arrival time.
         creation_grace_period: Period = Period::seconds(600),
-        /// Maximum size of a line. 0 means no limit.
+        /// Maximum size of a line. 0 means no limit. It is a soft limit: by default, a longer line is stored in pieces.
         max_line_size: ByteSize = ByteSize::kib(256),
-        /// Truncates lines that exceed `max_line_size` instead of rejecting them.
+        /// Truncates lines that exceed `max_line_size` instead of splitting or rejecting them.
         max_line_size_truncate: bool = false,
         /// Suffix appended to a truncated line. It counts toward `max_line_size`.
         max_line_size_truncate_identifier: String = String::new(),
-        /// Maximum length of a label name, in bytes.
+        /// Maximum length of a label name, in bytes. It is a soft limit: by default, a longer label becomes structured
+        /// metadata.
         max_label_name_length: usize = 1024,
-        /// Maximum length of a label value, in bytes.
+        /// Maximum length of a label value, in bytes. It is a soft limit: by default, a longer label becomes structured
+        /// metadata.
         max_label_value_length: usize = 2048,
-        /// Maximum number of labels of a stream, not counting `service_name`.
+        /// Maximum number of labels of a stream, not counting `service_name`. It is a soft limit: by default, further
+        /// labels become structured metadata.
         max_label_names_per_series: usize = 15,
         /// Labels that every pushed stream must have.
         enforced_labels: Vec<String> = Vec::new(),
         /// Accepts structured metadata. If it is off, entries with structured metadata are rejected.
         allow_structured_metadata: bool = true,
-        /// Maximum total size of the names and values in an entry's structured metadata. 0 means no limit.
+        /// Maximum total size of the names and values in an entry's structured metadata. 0 means no limit. It is a soft
+        /// limit: by default, the excess is appended to the line.
         max_structured_metadata_size: ByteSize = ByteSize::kib(64),
-        /// Maximum number of name-value pairs in an entry's structured metadata. 0 means no limit.
+        /// Maximum number of name-value pairs in an entry's structured metadata. 0 means no limit. It is a soft limit: by
+        /// default, the excess is appended to the line.
         max_structured_metadata_entries_count: usize = 128,
         /// Labels from which `service_name` is derived if a stream does not have it. The first label that is present is
         /// used. An empty list turns this off. Grafana's Logs Drilldown needs `service_name`.
@@ -164,6 +172,10 @@ table! {
         ruler_max_rules_per_rule_group: usize = 0,
         /// Maximum number of rule groups of a tenant. With 0, only the node's limit for all tenants together applies.
         ruler_max_rule_groups_per_tenant: usize = 0,
+    }
+    derived {
+        /// The limits to which entries are fitted, instead of being rejected.
+        soft: BTreeSet<SoftLimit>,
     }
 }
 
@@ -307,7 +319,8 @@ impl Limits {
         (self.discover_log_levels && self.allow_structured_metadata).then(|| self.levels())
     }
 
-    /// The defaults under a tenancy. Limits that protect tenants from each other are off where there is one.
+    /// The defaults under a tenancy. Limits that protect tenants from each other are off where there is one, and
+    /// none of the others drops text.
     pub fn default_for(tenancy: Tenancy) -> Self {
         match tenancy {
             Tenancy::Header => Limits::default(),
@@ -315,6 +328,7 @@ impl Limits {
                 ingestion_rate_mb: 0.0,
                 per_stream_rate_limit: ByteSize(0),
                 max_global_streams_per_user: 0,
+                soft: SoftLimit::ALL.into(),
                 ..Limits::default()
             },
         }

@@ -161,6 +161,14 @@ impl Retention {
             && self.others().iter().all(|other| other.of(tenant).is_limited())
     }
 
+    /// The labels on which the retention of a tenant's streams depends, on any node.
+    pub fn selected_labels(&self, tenant: &str) -> Vec<String> {
+        let others = self.others();
+        let rules = others.iter().chain([&*self.by_tenant]).flat_map(|node| &node.of(tenant).streams);
+
+        rules.flat_map(|rule| &rule.matchers).map(|matcher| matcher.name.clone()).collect()
+    }
+
     /// How many of a tenant's periods have passed a day: as long as that is the same, no more of the day has expired.
     pub(crate) fn periods_passed(&self, tenant: &str, day: Day, now: i64) -> usize {
         let (others, now) = (self.others(), self.confirmed(now));

@@ -293,7 +293,7 @@ metrics! {
     discarded_bytes: Family<Discard, Counter> = Family::default(), "loki_discarded_bytes";
     /// Number of log lines that stages of the ingest pipeline dropped.
     pipeline_dropped_lines: Family<PipelineDrop, Counter> = Family::default(), "grapevine_pipeline_dropped_lines";
-    /// Number of syslog and GELF messages, journal entries and lines in the ingest pipeline that were dropped or altered.
+    /// Number of received lines that were altered, or that a listener or the ingest pipeline dropped.
     input_losses: Family<LossLabel, Counter> = Family::default(), "grapevine_input_losses";
     /// Number of lines that were merged as retries of one of the latest 100,000 lines that this node received, by protocol.
     retried_lines: Family<ProtocolLabel, Counter> = Family::default(), "grapevine_retried_lines";

@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grapevine_base::config::limits::Limits;
 use grapevine_storage::entry::EntryRef;
 use grapevine_storage::head::BlockExtent;
 use grapevine_storage::index::Day;
@@ -19,6 +20,7 @@ use grapevine_storage::stream::{Labels, StreamId};
 pub use self::builder::BatchBuilder;
 use self::origin::Origin;
 use super::body::content;
+use super::checks::time_units::NANOSECONDS_FROM;
 use super::error::{ErrorCode, PushError};
 use super::labeling::metadata;
 use super::labeling::stream_cache::NamedStream;
@@ -125,6 +127,7 @@ pub(super) struct PushEntry {
     pub(super) metadata_start: u32,
     pub(super) metadata_len: u32,
     /// The position of the entry among all that its decoder added. It identifies the entry after others were removed.
+    /// The pieces of a split line are adjacent, and have the same.
     pub(super) ordinal: u32,
 }
 
@@ -176,6 +179,43 @@ impl PushBatch {
     /// The total number of entries.
     pub fn entry_count(&self) -> usize {
         self.streams.iter().map(PushStream::len).sum()
+    }
+
+    /// The number of lines as they were sent, before any was split.
+    pub fn line_count(&self) -> usize {
+        self.streams.iter().flat_map(|stream| self.line_starts(stream)).count()
+    }
+
+    /// The positions of a stream's entries that do not continue a split line.
+    pub(super) fn line_starts(&self, stream: &PushStream) -> impl Iterator<Item = usize> {
+        let start = stream.entries.start;
+
+        stream
+            .entries
+            .clone()
+            .filter(move |at| *at == start || self.entries[at - 1].ordinal != self.entries[*at].ordinal)
+    }
+
+    /// The positions of the pieces of the line that starts at a position. A line that is not split has one.
+    #[inline]
+    pub(super) fn pieces(&self, at: usize) -> Range<usize> {
+        let ordinal = self.entries[at].ordinal;
+
+        at..at + 1 + self.entries[at + 1..].iter().take_while(|entry| entry.ordinal == ordinal).count()
+    }
+
+    /// Timestamps below this value are in another unit.
+    pub(super) fn nanoseconds_from(&self, limits: &Limits) -> i64 {
+        if self.times_are_exact || limits.reject_old_samples { i64::MIN } else { NANOSECONDS_FROM }
+    }
+
+    /// The size of the names and values in an entry's metadata.
+    #[inline]
+    pub(super) fn metadata_size(&self, entry: &PushEntry) -> usize {
+        match entry.metadata_len {
+            0 => 0,
+            _ => self.metadata[entry.metadata()].iter().map(|(name, value)| name.len() + value.len()).sum(),
+        }
     }
 
     /// The ordinals of the entries. An ordinal counts the entries that the decoder added earlier.
@@ -307,7 +347,17 @@ impl PushBatch {
     /// # Errors
     /// More than [`ADDED_BYTES_MAX`] bytes of text.
     pub(super) fn normalise_metadata(&mut self, entry: usize) -> Result<bool, PushError> {
-        let range = self.entries[entry].metadata();
+        let mut normal = self.entries[entry];
+        let are_lokis = self.normalise_pairs(&mut normal)?;
+
+        self.entries[entry].metadata_len = normal.metadata_len;
+        Ok(are_lokis)
+    }
+
+    /// Like [`Self::normalise_metadata`], for an entry that is not in the batch yet.
+    #[inline]
+    pub(super) fn normalise_pairs(&mut self, entry: &mut PushEntry) -> Result<bool, PushError> {
+        let range = entry.metadata();
         let mut are_lokis = true;
         for at in range.clone() {
             let (name, value) = self.metadata[at];
@@ -324,7 +374,7 @@ impl PushBatch {
             pairs.reverse();
             pairs.sort_by(|a, b| name(a).cmp(name(b)));
             let kept = keep_first_of_equal(pairs, |a, b| name(a) == name(b));
-            self.entries[entry].metadata_len = kept as u32;
+            entry.metadata_len = kept as u32;
         }
         Ok(are_lokis)
     }

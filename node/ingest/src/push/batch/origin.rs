@@ -2,32 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
+use grapevine_base::config::limits::soft::SoftLimit;
 use grapevine_pipeline::loss::Loss;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::Span;
+use crate::push::labeling::stream_cache::NamedStream;
 
 /// How a retry is told from equal events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Identity {
-    /// Entries that are equal as sent are one event, as in Loki.
+    /// An entry that equals one of another request is its retry, as in Loki.
     #[default]
     Entries,
     /// The timestamps and the key decide which lines can be retries. The number is a hash of the request.
     Request(u64),
     /// An equal request has other events. The number is random.
     Unique(u64),
-}
-
-/// What is changed to fit the limits, instead of being rejected.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fitting {
-    #[default]
-    Nothing,
-    Metadata,
-    /// For senders that ignore rejections.
-    MetadataAndLines,
 }
 
 /// The labels that Grapevine takes from fields on its own, in the order in which it gives them up.
@@ -43,7 +36,11 @@ pub struct Origin {
     pub attempt: u64,
     /// Whether the request has lines that only a key could tell from their retry.
     pub has_unproven_lines: bool,
-    pub fitting: Fitting,
+    /// The limits to which the entries are fitted even if they are not soft, because the sender has not chosen what
+    /// exceeds them, or would not notice a rejection.
+    pub(crate) always_fitted: &'static [SoftLimit],
+    /// Whether the entries are messages that a listener has received. It reports their losses, because it knows the senders.
+    pub has_messages: bool,
     /// Those of [`CHOSEN_LABELS`] that the sender has not asked for.
     pub chosen_labels: Vec<&'static str>,
     /// Whether the sender repeats only the rejected entries, and not the whole request.
@@ -52,6 +49,10 @@ pub struct Origin {
     pub has_fields: bool,
     /// The number of entries that were altered, by cause.
     pub losses: BTreeMap<Loss, u64>,
+    /// For some of these causes, the stream of the first entry.
+    pub altered_streams: BTreeMap<Loss, Arc<NamedStream>>,
+    /// For the entries whose time was in the future, by ordinal, that time.
+    pub(crate) future_times: BTreeMap<u32, i64>,
     /// The timestamps of the entries that have their arrival time, which a retry would change.
     pub(crate) arrivals: Range<i64>,
     /// Whether the protocol has precise timestamps, and prescribes that a retry has the same body.
@@ -71,7 +72,13 @@ impl Origin {
     pub fn of_messages(id: u64, has_fields: bool) -> Self {
         Origin {
             identity: Identity::Unique(id),
-            fitting: Fitting::MetadataAndLines,
+            always_fitted: &[
+                SoftLimit::FutureTime,
+                SoftLimit::LineSize,
+                SoftLimit::MetadataCount,
+                SoftLimit::MetadataSize,
+            ],
+            has_messages: true,
             chosen_labels: CHOSEN_LABELS.into(),
             has_fields,
             ..Origin::default()
@@ -89,11 +96,6 @@ impl Origin {
             .map(|key| xxh3_64_with_seed(body, xxh3_64(key.as_bytes())));
     }
 
-    /// The hash of the idempotency key, if the request has one.
-    pub fn key(&self) -> Option<u64> {
-        self.key
-    }
-
     /// Whether the entries that were stored would be stored again when the sender retries the others.
     pub fn duplicates_on_retry(&self) -> bool {
         let is_unique = self.key.is_none() && matches!(self.identity, Identity::Unique(_));
@@ -103,5 +105,11 @@ impl Origin {
 
     pub(crate) fn count(&mut self, loss: Loss, entries: usize) {
         *self.losses.entry(loss).or_default() += entries as u64;
+    }
+
+    /// Counts one altered entry of a stream.
+    pub(crate) fn count_in(&mut self, stream: &Arc<NamedStream>, loss: Loss) {
+        self.count(loss, 1);
+        self.altered_streams.entry(loss).or_insert_with(|| stream.clone());
     }
 }

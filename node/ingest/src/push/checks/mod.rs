@@ -1,6 +1,7 @@
 //! Decides which entries of a decoded push are accepted.
 
 pub mod admit;
+mod bounds;
 pub mod fit;
 pub mod idempotency;
 pub mod rate_limit;

@@ -1,19 +1,19 @@
 //! Validates a push against the tenant's limits, in the same order as Loki.
 //!
-//! Rejected entries are removed from the batch and reported to the client, and the others are stored. This module does no IO
-//! and does not read the clock.
+//! Rejected entries are removed from the batch and reported to the client, and the others are stored. A soft limit rejects
+//! nothing. This module does no IO and does not read the clock.
 
 use std::collections::BTreeMap;
 
 use grapevine_base::config::limits::Limits;
 use grapevine_logql::field_sources::FieldSources;
 
+use super::bounds::{Bounds, is_lokis_own};
 use super::rejection::{self, Complaints, Fault, Reason};
-use super::time_units::{self, NANOSECONDS_FROM};
+use super::time_units;
 use crate::push::batch::{PushBatch, PushEntry, PushStream};
 use crate::push::error::PushError;
 use crate::push::labeling::generic_fields;
-use crate::push::labeling::service_name::{LOKI_OWN, SERVICE_NAME};
 use crate::push::labeling::stream_cache::NamedStream;
 
 /// How much was discarded for one reason.
@@ -53,11 +53,8 @@ pub fn validate(
     let mut pass = Pass {
         limits,
         oldest: now.saturating_sub(limits.reject_old_samples_max_age.nanos()),
-        newest: now.saturating_add(limits.creation_grace_period.nanos()),
-        nanoseconds_from: match limits.reject_old_samples || batch.times_are_exact {
-            true => i64::MIN,
-            false => NANOSECONDS_FROM,
-        },
+        bounds: Bounds::rejecting(limits, now, &[]),
+        nanoseconds_from: batch.nanoseconds_from(limits),
         fields: match limits.allow_structured_metadata {
             true => generic_fields::compile(&limits.discover_generic_fields),
             false => Vec::new(),
@@ -70,7 +67,7 @@ pub fn validate(
     let mut kept = 0;
     for mut stream in streams {
         let start = kept;
-        match stream_fault(&stream.named, tenant, limits) {
+        match stream_fault(&stream.named, tenant, limits, &pass.bounds) {
             Some(fault) => pass.discard_stream(batch, &stream, fault),
             None => kept = pass.stream(batch, &stream, start)?,
         }
@@ -93,32 +90,18 @@ pub fn validate(
 }
 
 /// Validates a stream's labels.
-fn stream_fault(stream: &NamedStream, tenant: &str, limits: &Limits) -> Option<Fault> {
+fn stream_fault(stream: &NamedStream, tenant: &str, limits: &Limits, bounds: &Bounds) -> Option<Fault> {
     let labels = &stream.labels;
     if labels.is_empty() {
         return Some(Fault::NoLabels);
     }
-    if LOKI_OWN.iter().any(|name| labels.get(name).is_some()) {
-        return None;
-    }
-    let count = labels.len() - usize::from(labels.get(SERVICE_NAME).is_some());
-    if count > limits.max_label_names_per_series {
-        return Some(Fault::TooManyLabels { count, limit: limits.max_label_names_per_series });
-    }
-    for (name, value) in labels.iter() {
-        if name.len() > limits.max_label_name_length {
-            return Some(Fault::NameTooLong(name.into()));
-        }
-        if value.len() > limits.max_label_value_length {
-            return Some(Fault::ValueTooLong(value.into()));
-        }
-        if let Some(duplicate) = stream.duplicate.as_ref().filter(|duplicate| &*duplicate.name == name) {
-            return Some(Fault::DuplicateName(duplicate.clone()));
-        }
+    if let Some(fault) = bounds.label_fault(stream) {
+        return Some(fault);
     }
     let missing: Vec<&str> =
         limits.enforced_labels.iter().map(String::as_str).filter(|name| labels.get(name).is_none()).collect();
-    (!missing.is_empty()).then(|| Fault::LabelsMissing { names: missing.join(","), tenant: tenant.into() })
+    (!missing.is_empty() && !is_lokis_own(stream))
+        .then(|| Fault::LabelsMissing { names: missing.join(","), tenant: tenant.into() })
 }
 
 struct Pass<'a> {
@@ -126,7 +109,7 @@ struct Pass<'a> {
     /// The fields to detect in each entry.
     fields: Vec<(&'a str, FieldSources)>,
     oldest: i64,
-    newest: i64,
+    bounds: Bounds,
     /// Timestamps below this value are in another unit.
     nanoseconds_from: i64,
     outcome: Outcome,
@@ -137,7 +120,7 @@ struct Pass<'a> {
 impl Pass<'_> {
     fn discard_stream(&mut self, batch: &PushBatch, stream: &PushStream, fault: Fault) {
         for entry in &batch.entries[stream.entries.clone()] {
-            self.count_discarded(fault.reason(), entry_size(batch, entry));
+            self.count_discarded(fault.reason(), entry.line.len() + batch.metadata_size(entry));
         }
         self.outcome.complaints.add(&stream.named, fault);
         self.changed = true;
@@ -168,7 +151,7 @@ impl Pass<'_> {
             if self.limits.max_line_size_truncate {
                 self.truncate(batch, &mut entry)?;
             }
-            let metadata_bytes = metadata_size(batch, &entry);
+            let metadata_bytes = batch.metadata_size(&entry);
             if let Some(fault) = self.entry_fault(&entry, metadata_bytes) {
                 self.count_discarded(fault.reason(), entry.line.len() + metadata_bytes);
                 self.outcome.complaints.add(&stream.named, fault);
@@ -213,25 +196,7 @@ impl Pass<'_> {
         if limits.reject_old_samples && timestamp < self.oldest {
             return Some(Fault::TooOld { timestamp, oldest: self.oldest });
         }
-        if timestamp > self.newest {
-            return Some(Fault::TooNew { timestamp });
-        }
-        let limit = limits.max_line_size.0;
-        if limit != 0 && entry.line.len() as u64 > limit {
-            return Some(Fault::LineTooLong { len: entry.line.len(), limit });
-        }
-        if entry.metadata_len == 0 {
-            return None;
-        }
-        if !limits.allow_structured_metadata {
-            return Some(Fault::MetadataDisallowed);
-        }
-        let limit = limits.max_structured_metadata_size.0;
-        if limit != 0 && metadata_bytes as u64 > limit {
-            return Some(Fault::MetadataTooLarge { size: metadata_bytes, limit });
-        }
-        let (count, limit) = (entry.metadata_len as usize, limits.max_structured_metadata_entries_count);
-        (limit != 0 && count > limit).then_some(Fault::MetadataTooMany { count, limit })
+        self.bounds.entry_fault(entry, metadata_bytes)
     }
 
     /// Implements Loki's `increment_duplicate_timestamp`. If an entry has a different line than the previous one, but
@@ -255,14 +220,6 @@ impl Pass<'_> {
         self.changed = true;
         previous
     }
-}
-
-fn metadata_size(batch: &PushBatch, entry: &PushEntry) -> usize {
-    batch.metadata[entry.metadata()].iter().map(|(name, value)| name.len() + value.len()).sum()
-}
-
-fn entry_size(batch: &PushBatch, entry: &PushEntry) -> usize {
-    entry.line.len() + metadata_size(batch, entry)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Gives the retry of a request with an idempotency key the timestamps of its first attempt. It does no I/O.
+//! Gives retried lines the timestamps of their first attempt, if those cannot be computed again. It does no I/O.
 
 use std::collections::HashMap;
 
@@ -11,28 +11,46 @@ pub(super) const GENERATION_MAX: usize = 100_000;
 /// A hash of a line's key, stream and position, and the timestamp of that line.
 pub type LineTime = (u64, i64);
 
-/// The lines of a batch, in the order in which [`set_times`] expects them.
-pub fn line_times(batch: &PushBatch, key: u64) -> Vec<LineTime> {
-    let mut lines = Vec::with_capacity(batch.entries.len());
+/// The position of each entry whose first timestamp is remembered, and a hash that it has in every attempt.
+#[derive(Debug, Default)]
+pub struct LineKeys(Vec<(usize, u64)>);
 
-    for stream in &batch.streams {
-        // The pieces of a split line have one ordinal.
-        for pieces in
-            batch.entries[stream.entries.clone()].chunk_by(|one, other| one.ordinal == other.ordinal)
-        {
-            let line = mix(key, slot(stream.id(), pieces[0].ordinal.into()));
-            lines.extend(pieces.iter().zip(0..).map(|(piece, number)| (mix(line, number), piece.timestamp)));
+impl LineKeys {
+    /// The keys of all lines of a request with an idempotency key.
+    pub(super) fn of_request(batch: &PushBatch, key: u64) -> Self {
+        let mut keys = LineKeys(Vec::with_capacity(batch.entries.len()));
+
+        for stream in &batch.streams {
+            for at in batch.line_starts(stream) {
+                keys.add(batch, at, mix(key, slot(stream.id(), batch.entries[at].ordinal.into())));
+            }
         }
+        keys
     }
-    lines
-}
 
-/// Replaces the timestamps of a batch.
-pub fn set_times(batch: &mut PushBatch, lines: &[LineTime]) {
-    let positions = batch.streams.iter().flat_map(|stream| stream.entries.clone());
+    /// Adds the pieces of the line at a position.
+    pub(super) fn add(&mut self, batch: &PushBatch, at: usize, line: u64) {
+        self.0.extend(batch.pieces(at).zip(0..).map(|(at, number)| (at, mix(line, number))));
+    }
 
-    for (at, (_, time)) in positions.zip(lines) {
-        batch.entries[at].timestamp = *time;
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn memory(&self) -> usize {
+        size_of_val(&self.0[..])
+    }
+
+    /// The lines with their current timestamps, in the order in which [`Self::set_times`] expects them.
+    pub fn times(&self, batch: &PushBatch) -> Vec<LineTime> {
+        self.0.iter().map(|(at, line)| (*line, batch.entries[*at].timestamp)).collect()
+    }
+
+    /// Replaces the timestamps of the lines.
+    pub fn set_times(&self, batch: &mut PushBatch, lines: &[LineTime]) {
+        for ((at, _), (_, time)) in self.0.iter().zip(lines) {
+            batch.entries[*at].timestamp = *time;
+        }
     }
 }
 

@@ -1,9 +1,11 @@
 //! Keeps equal events apart, and retried lines together. The store merges entries with the same stream, timestamp, line
 //! and metadata, so both are a matter of timestamps, and no line is ever dropped here.
 //!
-//! A line that may be a retry keeps its timestamp. Any other line claims a nanosecond of its own from the stream's [`Ledger`].
+//! A line that may be a retry keeps its timestamp. Any other line claims a nanosecond of its own from the stream's [`ledger`].
 //! A request with an idempotency key always claims, and [`keyed`] gives its retries the same timestamps again.
+//! A split line counts as one line, whose pieces get consecutive nanoseconds.
 
+pub mod arrivals;
 pub mod key_file;
 pub mod keyed;
 pub mod ledger;
@@ -16,9 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use grapevine_storage::stream::StreamId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::ledger::{Claim, Ledger};
-use super::batch::origin::{Fitting, Identity, Origin};
-use super::batch::{PushBatch, PushEntry};
+use self::ledger::Claim;
+use super::batch::origin::{Identity, Origin};
+use super::batch::{PushBatch, PushEntry, PushStream};
 
 const MILLISECOND: i64 = 1_000_000;
 const SECOND: i64 = 1_000_000_000;
@@ -40,7 +42,7 @@ fn slot(stream: StreamId, timestamp: i64) -> u64 {
     xxh3_64_with_seed(&stream.0.to_le_bytes(), timestamp as u64)
 }
 
-/// The timestamp and the position of each entry of a stream that has that timestamp.
+/// The timestamp and the position of each line of a stream that has that timestamp.
 type Run = [(i64, usize)];
 
 /// Whether a retry of a batch would store some of its lines again.
@@ -57,8 +59,10 @@ pub fn has_unproven_lines(batch: &PushBatch, origin: &Origin) -> bool {
 /// Whether an OTLP request has a record whose own timestamp is finer than a millisecond. An equal request is then a retry.
 fn has_precise_record(batch: &PushBatch, origin: &Origin) -> bool {
     let is_precise = |entry: &PushEntry| {
-        entry.timestamp % MILLISECOND != 0
-            && !origin.arrivals.contains(&entry.timestamp)
+        let timestamp = time_as_sent(origin, entry);
+
+        timestamp % MILLISECOND != 0
+            && !origin.arrivals.contains(&timestamp)
             && !origin.sent.contains_key(&entry.ordinal)
     };
 
@@ -77,12 +81,12 @@ struct Evidence<'a> {
 
 impl<'a> Evidence<'a> {
     fn of(batch: &PushBatch, origin: &'a Origin) -> Self {
-        let mut texts = batch.entries.iter().map(|entry| as_sent(batch, origin, entry));
-        let first = texts.next();
-        let has_one_text = texts.all(|text| Some(text) == first);
+        let lines =
+            || batch.entries.chunk_by(|one, next| one.ordinal == next.ordinal).map(|pieces| &pieces[0]);
+        let has_one_text = are_equal(lines().map(|entry| as_sent(batch, origin, entry)));
+        let has_one_time = are_equal(lines().map(|entry| time_as_sent(origin, entry)));
 
-        let has_one_time = batch.entries.windows(2).all(|pair| pair[0].timestamp == pair[1].timestamp);
-        let is_large_export = origin.resends_unchanged && batch.entries.len() > SMALL_EXPORT_MAX;
+        let is_large_export = origin.resends_unchanged && lines().nth(SMALL_EXPORT_MAX).is_some();
         Evidence {
             origin,
             has_one_text,
@@ -119,6 +123,15 @@ impl<'a> Evidence<'a> {
     }
 }
 
+fn are_equal<T: PartialEq>(mut items: impl Iterator<Item = T>) -> bool {
+    items.next().is_none_or(|first| items.all(|item| item == first))
+}
+
+/// The timestamp of an entry before a time in the future was replaced.
+fn time_as_sent(origin: &Origin, entry: &PushEntry) -> i64 {
+    origin.future_times.get(&entry.ordinal).copied().unwrap_or(entry.timestamp)
+}
+
 /// A hash of an entry before the pipeline.
 fn as_sent(batch: &PushBatch, origin: &Origin, entry: &PushEntry) -> u64 {
     origin.sent.get(&entry.ordinal).copied().unwrap_or_else(|| content(batch, entry))
@@ -148,25 +161,34 @@ impl Claims {
     /// Separates the equal entries within a batch, and returns the claims that separate them from those of other batches.
     pub fn separate(batch: &mut PushBatch, origin: &Origin) -> Self {
         let mut claims = Claims::default();
-        if origin.identity == Identity::Entries {
-            claims.separate_changed(batch, origin);
-            return claims;
-        }
+        let evidence = (origin.identity != Identity::Entries).then(|| Evidence::of(batch, origin));
 
         // A batch can list one stream several times.
-        let mut streams: BTreeMap<StreamId, Vec<(i64, usize)>> = BTreeMap::new();
-        for stream in &batch.streams {
-            streams
-                .entry(stream.id())
-                .or_default()
-                .extend(stream.entries.clone().map(|at| (batch.entries[at].timestamp, at)));
-        }
+        let streams = std::mem::take(&mut batch.streams);
+        let mut sorted: Vec<&PushStream> = streams.iter().collect();
+        sorted.sort_unstable_by_key(|stream| (stream.id(), stream.entries.start));
 
-        let evidence = Evidence::of(batch, origin);
-        for (stream, mut entries) in streams {
-            entries.sort_unstable();
-            claims.separate_stream(batch, stream, &entries, &evidence);
+        let mut lines: Vec<(i64, usize)> = Vec::new();
+        for parts in sorted.chunk_by(|one, other| one.id() == other.id()) {
+            if evidence.is_none() && origin.sent.is_empty() && is_ascending(batch, parts) {
+                continue;
+            }
+
+            lines.clear();
+            for part in parts {
+                lines.extend(batch.line_starts(part).map(|at| (batch.entries[at].timestamp, at)));
+            }
+            if !origin.future_times.is_empty() {
+                lines.retain(|(_, at)| !origin.future_times.contains_key(&batch.entries[*at].ordinal));
+            }
+            lines.sort_unstable();
+
+            match &evidence {
+                Some(evidence) => claims.separate_stream(batch, parts[0].id(), &lines, evidence),
+                None => claims.separate_equal(batch, parts[0].id(), &lines, origin),
+            }
         }
+        batch.streams = streams;
         claims
     }
 
@@ -177,8 +199,8 @@ impl Claims {
         entries: &Run,
         evidence: &Evidence<'_>,
     ) {
-        // Messages and the pieces of split lines also keep their order in clients that sort by time.
-        let moves_each = evidence.origin.fitting == Fitting::MetadataAndLines;
+        // Messages also keep their order in clients that sort by time.
+        let moves_each = evidence.origin.has_messages;
         let mut last = i64::MIN;
         let mut group: Option<usize> = None;
 
@@ -199,9 +221,13 @@ impl Claims {
                         group = Some(self.add(stream, claim, skip));
                     }
                     Rule::Singly { claimant } => {
-                        run.iter().for_each(|(_, at)| {
-                            self.claim_singly(batch, evidence.origin, stream, *at, claimant)
-                        });
+                        for (_, at) in run {
+                            set_time(batch, *at, timestamp);
+                            let sent = || evidence.origin.sent.get(&batch.entries[*at].ordinal).copied();
+                            if let Some(own) = claimant.or_else(sent) {
+                                self.claim_singly(batch, stream, *at, own, claimant.is_some());
+                            }
+                        }
                         continue;
                     }
                     Rule::NoClaim => {}
@@ -212,38 +238,70 @@ impl Claims {
             if let Some(number) = group {
                 let claim = &mut self.list[number].1;
                 claim.width = (last - claim.timestamp + 1) as u32;
-                self.entries.extend(run.iter().map(|(_, at)| (*at as u32, number as u32)));
+                run.iter().for_each(|(_, at)| self.move_with(number, batch, *at));
             }
         }
     }
 
-    /// Separates the entries that differed as sent, and that the pipeline may have made equal.
-    fn separate_changed(&mut self, batch: &mut PushBatch, origin: &Origin) {
-        let mut within_batch = Ledger::default();
-        for stream in batch.streams.iter().filter(|_| !origin.sent.is_empty()) {
-            for at in stream.entries.clone() {
-                let timestamp = batch.entries[at].timestamp;
-                if timestamp % MILLISECOND == 0 {
-                    self.claim_singly(batch, origin, stream.id(), at, None);
-                } else if let Some(claim) = single_claim(batch, origin, stream.id(), at, None) {
-                    batch.entries[at].timestamp = timestamp.saturating_add(within_batch.claim(&claim).into());
+    /// Moves only the lines that equal an earlier one. All others keep their timestamps, so a retry may have any part of the
+    /// lines.
+    fn separate_equal(&mut self, batch: &mut PushBatch, stream: StreamId, lines: &Run, origin: &Origin) {
+        // The latest timestamp of each text, and the highest of these.
+        let mut latest: BTreeMap<u64, i64> = BTreeMap::new();
+        let mut end = i64::MIN;
+
+        for run in lines.chunk_by(|one, other| one.0 == other.0) {
+            let timestamp = run[0].0;
+            if timestamp > end {
+                latest.clear();
+            }
+
+            let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
+            for (_, at) in run {
+                let sent = || origin.sent.get(&batch.entries[*at].ordinal).copied();
+                // With a coarse timestamp, the pipeline may also have made the line equal to one of another request.
+                if let Some(sent) = (timestamp % MILLISECOND == 0).then(sent).flatten() {
+                    let count = counts.entry(sent).or_default();
+                    set_time(batch, *at, timestamp);
+                    self.claim_singly(batch, stream, *at, sent.wrapping_add(*count), false);
+                    *count += 1;
+                } else if run.len() > 1 || timestamp <= end || batch.pieces(*at).len() > 1 {
+                    let last = latest.entry(content(batch, &batch.entries[*at])).or_insert(i64::MIN);
+                    *last = set_time(batch, *at, timestamp.max(last.saturating_add(1)));
+                    end = end.max(*last);
+                    if *last != timestamp {
+                        batch.replayable = None;
+                    }
                 }
             }
         }
     }
 
+    /// Adds the claim of one line among its equals.
     fn claim_singly(
         &mut self,
         batch: &PushBatch,
-        origin: &Origin,
         stream: StreamId,
         at: usize,
-        claimant: Option<u64>,
+        claimant: u64,
+        is_repetitive: bool,
     ) {
-        if let Some(claim) = single_claim(batch, origin, stream, at, claimant) {
-            let number = self.add(stream, claim, 0);
-            self.entries.push((at as u32, number as u32));
-        }
+        let entry = &batch.entries[at];
+        let claim = Claim {
+            claimant,
+            slot: slot(stream, entry.timestamp) ^ content(batch, entry),
+            timestamp: entry.timestamp,
+            width: batch.pieces(at).len() as u32,
+            is_repetitive,
+        };
+
+        let number = self.add(stream, claim, 0);
+        self.move_with(number, batch, at);
+    }
+
+    /// Lets the line at a position move with a claim.
+    fn move_with(&mut self, claim: usize, batch: &PushBatch, at: usize) {
+        self.entries.extend(batch.pieces(at).map(|at| (at as u32, claim as u32)));
     }
 
     /// Returns the position of the new claim.
@@ -265,37 +323,40 @@ impl Claims {
     }
 }
 
-/// The claim of one entry among its equals. Without a claimant, only an entry that the pipeline has changed needs one.
-fn single_claim(
-    batch: &PushBatch,
-    origin: &Origin,
-    stream: StreamId,
-    at: usize,
-    claimant: Option<u64>,
-) -> Option<Claim> {
-    let entry = &batch.entries[at];
+/// Whether each entry of a stream is later than the one before, as in nearly all pushes.
+fn is_ascending(batch: &PushBatch, parts: &[&PushStream]) -> bool {
+    let [stream] = parts else { return false };
 
-    Some(Claim {
-        claimant: claimant.or_else(|| origin.sent.get(&entry.ordinal).copied())?,
-        slot: slot(stream, entry.timestamp) ^ content(batch, entry),
-        timestamp: entry.timestamp,
-        width: 1,
-        is_repetitive: claimant.is_some(),
-    })
+    batch.entries[stream.entries.clone()].is_sorted_by(|one, next| one.timestamp < next.timestamp)
 }
 
-/// Gives entries ascending timestamps from `time` on, so that no two equal ones share one. Returns the last.
+/// Gives the pieces of the line at a position consecutive timestamps from `time` on. Returns the last.
+#[inline]
+fn set_time(batch: &mut PushBatch, at: usize, time: i64) -> i64 {
+    let mut last = time;
+    for (at, later) in batch.pieces(at).zip(0..) {
+        last = time.saturating_add(later);
+        batch.entries[at].timestamp = last;
+    }
+    last
+}
+
+/// Gives lines ascending timestamps from `time` on, so that no two equal ones share one. Returns the last.
 fn spread(batch: &mut PushBatch, run: &Run, mut time: i64, moves_each: bool) -> i64 {
     let mut seen: BTreeSet<u64> = BTreeSet::new();
+    let mut follows_pieces = false;
     for (_, at) in run {
         if run.len() > 1 {
             let hash = if moves_each { 0 } else { content(batch, &batch.entries[*at]) };
-            if !seen.insert(hash) {
+            if !seen.insert(hash) || follows_pieces {
                 seen.retain(|other| *other == hash);
                 time = time.saturating_add(1);
             }
         }
-        batch.entries[*at].timestamp = time;
+
+        let last = set_time(batch, *at, time);
+        follows_pieces = last > time;
+        time = last;
     }
     time
 }

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use super::key_file::{CURRENT, KeyFile};
 use super::ledger::Ledger;
 use super::merged::{Fingerprints, RecentLines};
-use super::{Claims, keyed, mix};
+use super::{Claims, arrivals, mix};
 use crate::push::formats::records::decode;
 use crate::push::formats::records::options::{Options, Protocol};
 use crate::push::request::Context;
@@ -70,14 +70,13 @@ impl Node {
         origin.set_key(Some(key.trim()), body.as_bytes());
 
         let fingerprints = Fingerprints::of(&batch);
+        let keys = arrivals::assign(&mut batch, &origin, &Default::default(), NOW);
         let claims = Claims::separate(&mut batch, &origin);
         let offsets = Vec::from_iter(claims.list.iter().map(|(_, claim)| self.ledger.claim(claim)));
         claims.apply(&mut batch, &offsets);
-        if let Some(key) = origin.key() {
-            let mut lines = keyed::line_times(&batch, key);
-            self.keys.resolve(&mut lines, false);
-            keyed::set_times(&mut batch, &lines);
-        }
+        let mut lines = keys.times(&batch);
+        self.keys.resolve(&mut lines, false);
+        keys.set_times(&mut batch, &lines);
 
         for stream in batch.streams() {
             batch.for_each_entry(stream, |entry| {

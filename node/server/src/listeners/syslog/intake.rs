@@ -24,9 +24,7 @@ use grapevine_ingest::push::labeling::stream_cache::{NamedStream, Naming, Stream
 use grapevine_ingest::push::receipt::{Receipt, Verdict};
 use grapevine_ingest::push::request::{Context, accept_lines};
 use grapevine_ingest::tenant::check_name;
-use grapevine_pipeline::clock::Stamps;
 use grapevine_pipeline::loss::{Effect, Loss, Warnings};
-use grapevine_pipeline::syslog::record::{IMPOSSIBLE_TIMESTAMP, ORIGINAL_TIMESTAMP};
 use tokio::time::{Instant, sleep};
 
 use crate::distributor::Distributor;
@@ -85,7 +83,6 @@ pub struct Intake {
     /// The retention rules, and the limits from which they were compiled. A reload replaces the limits.
     retention: Mutex<Option<(Arc<Limits>, Retention)>>,
     cache: StreamCache,
-    stamps: Stamps,
     /// Whether the messages have fields, as those of GELF do.
     pub(crate) has_fields: bool,
 }
@@ -103,8 +100,8 @@ impl Intake {
 
     /// An intake with the default limits that can store nothing.
     pub(crate) fn for_dry_run(clock: Arc<dyn WallClock>, tenant: String) -> Intake {
-        let (retention, cache, stamps) = Default::default();
-        Intake { distributor: None, clock, tenant, node: None, retention, cache, stamps, has_fields: false }
+        let (retention, cache) = Default::default();
+        Intake { distributor: None, clock, tenant, node: None, retention, cache, has_fields: false }
     }
 
     /// The current time.
@@ -319,7 +316,7 @@ impl Intake {
         if limits.per_stream_rate_limit.0 > 0 {
             burst = burst.min(limits.per_stream_rate_limit_burst.bytes());
         }
-        let (bytes_max, now) = (burst.min(BATCH_BYTES_MAX), self.now());
+        let bytes_max = burst.min(BATCH_BYTES_MAX);
         let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
         for Input { source, stream: StreamLines { labels, lines } } in
             inputs.into_iter().filter_map(|input| self.validate(input))
@@ -329,8 +326,7 @@ impl Intake {
                 stream: StreamLines { labels: labels.clone(), lines },
             };
             let mut current = Vec::new();
-            for mut line in lines {
-                self.replace_future_time(&mut line, &source, now);
+            for line in lines {
                 if bytes > 0 && bytes + line.text.len() > bytes_max {
                     batch.extend((!current.is_empty()).then(|| part(std::mem::take(&mut current))));
                     batches.push(std::mem::take(&mut batch));
@@ -343,21 +339,6 @@ impl Intake {
         }
         batches.push(batch);
         batches
-    }
-
-    /// Gives a line its arrival time if the limits would reject its own as too far ahead.
-    fn replace_future_time(&self, line: &mut Line, source: &str, now: i64) {
-        if line.timestamp > now.saturating_add(self.limits().creation_grace_period.nanos()) {
-            let original = jiff::Timestamp::from_nanosecond(line.timestamp.into()).unwrap_or_default();
-            // `i64::MAX` means that the line has no timestamp.
-            let original = (line.timestamp < i64::MAX).then(|| original.to_string());
-            self.report(&IMPOSSIBLE_TIMESTAMP, source, 1, &original.as_deref().unwrap_or_default());
-            line.metadata.extend(original.map(|original| (ORIGINAL_TIMESTAMP.to_owned(), original)));
-            // The line may be split.
-            line.timestamp = self
-                .stamps
-                .take(now, line.text.len().checked_div(self.limits().max_line_size.bytes()).unwrap_or(0) + 1);
-        }
     }
 
     fn limits(&self) -> &Arc<Limits> {

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use grapevine_base::config::limits::otlp::{Action, OtlpConfig};
+use grapevine_base::config::limits::soft::SoftLimit;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
@@ -14,7 +15,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::value;
-use crate::push::batch::origin::{Fitting, Identity, Origin};
+use crate::push::batch::origin::{Identity, Origin};
 use crate::push::batch::{BatchBuilder, PushBatch, Span};
 use crate::push::error::PushError;
 use crate::push::labeling::metadata::{may_be_data, normal_name};
@@ -60,7 +61,7 @@ impl<'a> Mapping<'a> {
             pending: Vec::new(),
             origin: Origin {
                 protocol: Some("otlp"),
-                fitting: Fitting::Metadata,
+                always_fitted: &[SoftLimit::MetadataCount, SoftLimit::MetadataSize],
                 has_fields: true,
                 resends_unchanged: true,
                 ..Origin::default()

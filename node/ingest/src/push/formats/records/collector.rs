@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use grapevine_base::config::limits::soft::SoftLimit;
 use grapevine_logql::severity::Severity;
 use grapevine_pipeline::syslog::names::TOO_MANY_NAMES;
 use grapevine_pipeline::syslog::record::IMPOSSIBLE_TIMESTAMP;
@@ -18,7 +19,7 @@ use super::names::{NameId, Names};
 use super::options::{HOST, INDEX, Options, SERVICE_NAME, SOURCETYPE};
 use super::roles::Role;
 use super::streams::Streams;
-use crate::push::batch::origin::{CHOSEN_LABELS, Fitting, Identity, Origin};
+use crate::push::batch::origin::{CHOSEN_LABELS, Identity, Origin};
 use crate::push::batch::{BatchBuilder, PushBatch, Span};
 use crate::push::error::PushError;
 use crate::push::formats::json::reader::Reader;
@@ -119,7 +120,7 @@ impl<'a> Collector<'a> {
         let origin = Origin {
             protocol: Some(options.protocol.name()),
             identity: Identity::Request(xxh3_64_with_seed(body, options.hash)),
-            fitting: Fitting::Metadata,
+            always_fitted: &[SoftLimit::FutureTime, SoftLimit::MetadataCount, SoftLimit::MetadataSize],
             chosen_labels: CHOSEN_LABELS.into_iter().filter(is_chosen).collect(),
             ..Origin::default()
         };
@@ -293,7 +294,7 @@ impl<'a> Collector<'a> {
     }
 
     fn list_metadata(&mut self, form: Form) {
-        let Collector { document, names, metadata, builder, .. } = self;
+        let Collector { document, names, metadata, builder, context, .. } = self;
         metadata.clear();
         for (at, field) in document.fields.iter().enumerate().filter(|_| form != Form::Whole) {
             let name = names.get(field.0);
@@ -305,6 +306,10 @@ impl<'a> Collector<'a> {
                     .chosen(Role::Message)
                     .is_some_and(|line| builder.text(line.value) == builder.text(field.1)),
                 Some((Role::Level | Role::EventId, _)) | None => false,
+                // A time in the future is replaced later, and may mean something else, such as a due date.
+                Some((Role::Time, _)) => document
+                    .chosen(Role::Time)
+                    .is_some_and(|chosen| chosen.at == at && chosen.parsed <= context.newest_time()),
                 Some((role, _)) => document.chosen(role).is_some_and(|chosen| chosen.at == at),
             };
             if !is_stored_elsewhere && (form == Form::Message || name.is_envelope) {

@@ -181,11 +181,8 @@ impl Scanner<'_> {
                 let is_local = self.names.get(name).sent() == b"EventTime";
                 let zone = if is_local { TimeZone::system() } else { TimeZone::UTC };
 
-                self.document
-                    .times
-                    .read(text, now, &zone)
-                    .filter(|time| *time <= self.context.newest_time())
-                    .map(|time| (time, 0))
+                let time = self.document.times.read(text, now, &zone);
+                time.map(|time| (time, if time > self.context.newest_time() { LAST_RESORT } else { 0 }))
             }
             Role::Level => Severity::of_word(text).map(|level| (level as i64, 0)).or_else(|| {
                 Some((Severity::of_number(self.names.get(name).sent(), text)? as i64, LAST_RESORT))

@@ -12,6 +12,7 @@ use super::names::NAMES_MAX;
 use super::options::{Options, Protocol};
 use super::{body, decode};
 use crate::push::batch::PushBatch;
+use crate::push::checks::fit::fit_entries;
 use crate::push::checks::validate::validate;
 use crate::push::error::PushError;
 use crate::push::labeling::stream_cache::StreamCache;
@@ -43,8 +44,9 @@ pub(in crate::push) fn run<T>(
     let context = Context { tenant: "t", limits, cache: &StreamCache::default(), now: NOW };
     let (mut batch, decoded) =
         decode(&body::text(&Bytes::copy_from_slice(body), None, None)?.bytes, &options, &context)?;
+    let mut origin = std::mem::take(&mut batch.origin);
+    fit_entries(&mut batch, &mut origin, &context, &|_| false)?;
     assert_eq!(validate(&mut batch, "t", limits, NOW)?.complaints.error(), None);
-    let origin = std::mem::take(&mut batch.origin);
     Claims::separate(&mut batch, &origin);
     let mut stored = Vec::new();
     for stream in batch.streams() {
@@ -122,18 +124,22 @@ fn timestamps_are_read_in_any_unit_and_an_unusable_one_is_kept_as_metadata() {
         let entry = one("", json!({"time": time, "msg": "a"}));
         assert_eq!((entry.time, entry.metadata), (-SECOND / 2, json!({})), "{time}");
     }
-    for time in [
-        "yesterday",
-        "0.25",
-        "12",
-        "-1699999999",
-        "2023-11-14",
-        "2024-01-01T00:00:00Z",
-        "1970-01-01T00:00:01Z",
-    ] {
+    for time in ["yesterday", "0.25", "12", "-1699999999", "2023-11-14", "1970-01-01T00:00:01Z"] {
         let entry = one("", json!({"time": time, "msg": "a"}));
         assert_eq!((entry.time, entry.metadata), (0, json!({"time": time})));
     }
+}
+
+#[test]
+fn a_time_in_the_future_remains_a_field_and_counts_only_if_there_is_no_other() {
+    let future = "2024-01-01T01:00:00+01:00";
+
+    let entry = one("", json!({"time": future, "msg": "a"}));
+    let metadata = json!({"time": future, "original_timestamp": "2024-01-01T00:00:00Z"});
+    assert_eq!((entry.time, entry.metadata), (0, metadata));
+
+    let entry = one("", json!({"time": future, "date": 1_699_999_999, "msg": "a"}));
+    assert_eq!((entry.time, entry.metadata), (-SECOND, json!({"time": future})));
 }
 
 #[test]
