@@ -190,6 +190,94 @@ fn copies_by_logrotate_and_rsync_cause_no_duplicates() {
     assert_eq!(node.metric("loki_distributor_lines_received_total"), f64::from(written));
 }
 
+fn shell(dir: &Path, script: &str) {
+    printed(&Command::new("sh").args(["-ec", script]).current_dir(dir).output().unwrap());
+}
+
+#[test]
+fn edits_cause_no_duplicates_and_each_run_of_a_job_is_read() {
+    let (data, logs) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (dir, node) = (logs.path(), Serve::on(data.path()).start());
+    let edits = [
+        "tail -n 50 $f > next; mv next $f",
+        "tail -c 900 $f > next; cat next > $f",
+        "sed -i '$d' $f",
+        "sed -i.bak 's/step 7 /a step /' $f",
+        "grep -v '0 of' $f > next; cat next > $f",
+        "touch $f",
+        "cp $f next; rsync -I next $f",
+    ];
+    let write = |round: u32, edits_first: bool| {
+        for (number, edit) in edits.iter().enumerate() {
+            let edit = if edits_first { edit } else { "true" };
+            let lines = format!("seq -f \"$(date '+%F %T') step %g of round {round}\" 60");
+            shell(dir, &format!("f={number}.log; {edit}; {lines} >> $f"));
+        }
+    };
+    let run_job = |result: &str| {
+        shell(dir, &format!("{{ seq 1000 1299; echo {result}; seq 2000 2299; }} > next; cat next > job.log"));
+    };
+    let round = 60 * edits.len() as u32 + 601;
+
+    write(1, false);
+    run_job("good");
+    let mut agent = start(dir, &node);
+    arrive(&node, round);
+
+    write(2, true);
+    run_job("fail");
+    arrive(&node, 2 * round);
+    stop(&mut agent);
+
+    write(3, true);
+    run_job("fail");
+    let mut agent = start(dir, &node);
+    arrive(&node, 3 * round);
+
+    shell(dir, "touch job.log; cp job.log next; rsync -t --inplace next job.log");
+    write(4, false);
+    arrive(&node, 4 * round - 601);
+    stop(&mut agent);
+    assert_eq!(node.metric("loki_distributor_lines_received_total"), f64::from(4 * round - 601));
+}
+
+#[test]
+fn an_olddir_that_no_pattern_matches_is_read_after_a_stop() {
+    let Some(logrotate) = tool("debian/usr/sbin/logrotate") else { return };
+    let (data, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (dir, node) = (place.path(), Serve::on(data.path()).start());
+    shell(dir, "mkdir -p logs/shop/old logs/archive");
+    let ways = [
+        ("logs/shop/a.log", "create\nolddir old"),
+        ("logs/shop/b.log", "create\nolddir ../archive\ncompress"),
+        ("logs/shop/c.log", "copytruncate\nolddir ..\ncompress\ndelaycompress"),
+    ];
+    let config = ways.map(|(name, way)| format!("{}/{name} {{\nrotate 99\n{way}\n}}\n", dir.display()));
+    fs::write(dir.join("logrotate.conf"), config.concat()).unwrap();
+
+    let mut written = 0;
+    let mut write = |rotations| {
+        for round in 0..=rotations {
+            if round > 0 {
+                shell(dir, &format!("{} --force --state=state logrotate.conf", logrotate.display()));
+            }
+            for (name, _) in ways {
+                append(dir, name, written..written + 200);
+                written += 200;
+            }
+        }
+        written
+    };
+
+    for rotations in [0, 2, 1] {
+        let all = write(rotations);
+        let mut agent = start_with(dir, &node, &job(dir, "logs/**/*.log"));
+        arrive(&node, all);
+        stop(&mut agent);
+    }
+    assert_eq!(node.metric("loki_distributor_lines_received_total"), f64::from(written));
+}
+
 #[test]
 fn more_files_than_the_hard_descriptor_limit_are_read() {
     let (data, logs) = (TempDir::new().unwrap(), TempDir::new().unwrap());

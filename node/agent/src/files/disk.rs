@@ -151,7 +151,7 @@ pub trait OpenFile: Debug + Send {
         false
     }
 
-    /// Whether the last change of the modification time may have come from `touch`. Reading the file erases that sign.
+    /// Whether the last change of the modification time may have come from `touch` or rsync. Reading the file erases that sign.
     fn may_be_touched(&self) -> bool {
         true
     }
@@ -310,7 +310,13 @@ impl OpenFile for CountedFile {
     }
 
     fn may_be_touched(&self) -> bool {
-        self.0.metadata().map_or(true, |metadata| metadata.accessed().ok() == metadata.modified().ok())
+        let Ok(metadata) = self.0.metadata() else { return true };
+        let accessed = (metadata.atime(), metadata.atime_nsec());
+        let modified = (metadata.mtime(), metadata.mtime_nsec());
+        let changed = (metadata.ctime(), metadata.ctime_nsec());
+
+        // rsync sets the source's modification time together with the present access time.
+        accessed == modified || accessed == changed && modified < changed
     }
 }
 

@@ -14,11 +14,13 @@ use super::idle::IdlePeriod;
 use super::name::display;
 use super::positions::Record;
 use super::rewrite::RewriteWatch;
-use super::rotation::{is_derived, is_rotated_path, uncompressed};
+use super::rotation::{is_backup, is_derived, is_rotated_path, uncompressed};
+use super::summary::Summary;
 use super::survey::Found;
 use super::tail::{Lines, Position, Print, Read, Tail};
 use super::waiting::Waiting;
 use super::{binary, losses};
+use crate::limits::READ_BYTES;
 use crate::metrics::Metrics;
 pub(super) use grapevine_pipeline::clock::SECOND;
 
@@ -70,6 +72,12 @@ pub(super) struct Known {
     pub(super) copied_bytes: u64,
     /// Its disappearance has been examined for a loss.
     pub(super) is_examined: bool,
+    /// It was searched for in other directories since it went missing.
+    pub(super) is_searched: bool,
+    /// The last scan at which it was unclear whether the next file at its path continues it.
+    pub(super) awaits_successor: Option<i64>,
+    /// The scan that found it renamed from the log's name to that of a backup, as by `sed -i.bak`.
+    pub(super) became_backup: Option<i64>,
     pub(super) idle_period: Option<IdlePeriod>,
     /// It was idle at the last scan, and has left its path.
     has_left_idle: bool,
@@ -124,8 +132,16 @@ impl Open {
         self.tail.has_unfinished_line() && self.idle_time(now) >= LAST_LINE_WAIT
     }
 
+    fn watch_for_rewrite(&self, watch: &mut RewriteWatch, now: i64) {
+        if let Some(end) = self.tail.end().filter(|end| RewriteWatch::applies_to(*end))
+            && let Ok(stat) = self.tail.stat()
+        {
+            watch.observe(end, stat, now, || Some(self.tail.may_be_touched()));
+        }
+    }
+
     fn is_rewritten(&self, watch: &RewriteWatch, now: i64) -> bool {
-        self.tail.end().is_some_and(|end| watch.is_confirmed(end, now))
+        self.tail.end().is_some_and(|end| watch.is_confirmed(end, now) && self.tail.may_be_repeated(end.1))
     }
 
     fn read(&mut self, now: i64) -> io::Result<Read> {
@@ -161,6 +177,9 @@ impl Known {
             is_superseded: false,
             copied_bytes: 0,
             is_examined: false,
+            is_searched: false,
+            awaits_successor: None,
+            became_backup: None,
             idle_period: None,
             has_left_idle: false,
             is_volatile: false,
@@ -243,7 +262,7 @@ impl Known {
     pub(super) fn is_surely(&self, found: &Found<'_>) -> bool {
         match &self.open {
             Some(open) if open.key.1 != found.stat.id => {
-                self.seen.is_some_and(|(stat, _)| stat == found.stat)
+                open.state != State::Failed && self.seen.is_some_and(|(stat, _)| stat == found.stat)
             }
             Some(open) => {
                 // Neither a released file nor a decoder notices a change by itself.
@@ -263,10 +282,28 @@ impl Known {
         }
     }
 
+    /// The summary of the text before the read position.
+    pub(super) fn summary(&self) -> &Summary {
+        self.open.as_ref().map_or(&self.record.summary, |open| open.tail.summary())
+    }
+
+    /// Whether `found` is an archive of the open file, which then stays open: its program may not have reopened the log
+    /// yet. With a backlog, the archive is read instead, so that the file's disk space is freed.
+    pub(super) fn is_archived_in(&mut self, found: &Found<'_>, disk: &dyn Disk) -> io::Result<bool> {
+        if uncompressed(&found.path).is_none() || self.unread_bytes() > READ_BYTES as u64 {
+            return Ok(false);
+        }
+        let is_usable = |open: &&mut Box<Open>| open.is_readable() && !open.tail.is_compressed();
+        let Some(open) = self.open.as_mut().filter(is_usable) else { return Ok(false) };
+
+        let (mut archive, is_compressed) = found.open(disk)?;
+        Ok(is_compressed && open.tail.begins_with(&mut *archive)?)
+    }
+
     /// Checks whether `found`, which has the same ID, was overwritten with as many bytes.
     pub(super) fn watch_for_rewrite(&mut self, found: &Found<'_>, disk: &dyn Disk, now: i64) {
         let may_be_touched =
-            || disk.open_with(&found.path, &found.access()).map_or(true, |file| file.may_be_touched());
+            || disk.open_with(&found.path, &found.access()).ok().map(|file| file.may_be_touched());
 
         if let Some(end) = self.end().filter(|end| end.0 == self.fingerprint().1.offset) {
             self.rewrite.observe(end, found.stat, now, may_be_touched);
@@ -279,6 +316,15 @@ impl Known {
         if open.tail.is_intact().is_ok_and(|is_intact| !is_intact) {
             open.state = State::Emptied;
         }
+    }
+
+    /// Like [`Self::look_inside`], outside of a scan. The read would erase the sign of `touch`.
+    pub(super) fn check_truncation(&mut self, now: i64) {
+        if let Some(open) = self.open.as_ref().filter(|open| open.is_readable()) {
+            open.watch_for_rewrite(&mut self.rewrite, now);
+        }
+
+        self.look_inside();
     }
 
     /// Whether a file that begins like this one but ends before the position can be a copy made just before the last
@@ -301,13 +347,21 @@ impl Known {
     }
 
     /// Records `found` as the current location of this file, without changing the reader.
-    pub(super) fn see(&mut self, found: &Found<'_>) {
+    pub(super) fn see(&mut self, found: &Found<'_>, now: i64) {
+        if self.record.path == self.record.log && is_backup(&found.path, &self.record.log) {
+            self.became_backup = Some(now);
+        } else if found.path != self.record.log && self.became_backup != Some(now) {
+            self.record.summary = Summary::default();
+        }
+
+        self.record.old_dir.clone_from(&found.old_dir);
         self.record.path.clone_from(&found.path);
         self.record.id = found.stat.id;
         self.record.end = self.open.is_none().then_some((found.stat.size, found.stat.modified));
         (self.seen, self.missing) = (Some((found.stat, found.is_named())), None);
         (self.is_overwritten, self.is_superseded, self.is_examined) = (false, false, false);
         (self.was_unreachable, self.has_left_idle) = (false, false);
+        (self.is_searched, self.awaits_successor) = (false, None);
     }
 
     /// Continues reading in `found`.
@@ -324,6 +378,7 @@ impl Known {
         let (head, position) = self.fingerprint();
         let mut tail = Tail::new(file, is_compressed, position, encoding, origin)?;
         tail.keep_head(head);
+        tail.keep_summary(self.summary().clone())?;
         let (mut is_resumed, mut released) = (self.seen.is_none() && tail.position().offset > 0, now);
         if let Some(before) = self.open.take() {
             is_resumed = before.is_resumed;
@@ -353,7 +408,7 @@ impl Known {
             is_damage_reported: false,
             is_resumed,
         }));
-        self.see(found);
+        self.see(found, now);
         Ok(())
     }
 
@@ -398,11 +453,7 @@ impl Known {
         open.idle.get_or_insert(now);
         if open.is_readable() {
             let start = open.tail.position().offset;
-            if let Some(end) = open.tail.end().filter(|end| RewriteWatch::applies_to(*end))
-                && let Ok(stat) = open.tail.stat()
-            {
-                self.rewrite.observe(end, stat, now, || open.tail.may_be_touched());
-            }
+            open.watch_for_rewrite(&mut self.rewrite, now);
 
             match open.read(now) {
                 Ok(Read::Lines(mut lines)) => {
@@ -595,6 +646,9 @@ impl Known {
         if self.missing.is_none() || self.is_examined || self.is_copy() || self.is_binary() {
             return;
         }
+        if self.awaits_successor == Some(now) {
+            return;
+        }
         let was_idle = self.was_idle(now);
         self.has_left_idle = was_idle && self.has_left_its_path(disk);
 
@@ -653,7 +707,10 @@ impl Known {
                 "a file was removed while the agent was stopped; any lines from that time are missing"
             );
         } else if disk.stat(&self.record.path).is_ok() {
-            tracing::info!(path, "a file was replaced; any lines that the new one repeats are sent again");
+            tracing::info!(
+                path,
+                "a file was replaced by one that is not an edit of it; reading that from the start"
+            );
         }
     }
 
@@ -661,12 +718,24 @@ impl Known {
     pub(super) fn progress(&mut self) -> Record {
         let Some(open) = &mut self.open else { return self.record.clone() };
         let position = open.tail.settled();
-        let is_done =
-            open.state == State::Reading && open.key.1 == self.record.id && position == open.tail.position();
+        let end = open.tail.end().filter(|_| open.state == State::Reading);
+        let end = if open.key.1 == self.record.id {
+            let earlier_end =
+                |end| self.rewrite.earlier_end(end).filter(|_| open.tail.may_be_repeated(end.1));
+            open.tail.end().filter(|_| !self.is_superseded).and_then(earlier_end).or(end)
+        } else {
+            // A copy that is not being read has no more text than the file that is.
+            let is_read = end.is_some_and(|(size, _)| open.tail.stat().is_ok_and(|stat| stat.size == size));
+            let is_finished = is_read || open.state == State::Emptied && self.missing.is_none();
+            self.seen.filter(|_| is_finished).map(|(stat, _)| (stat.size, stat.modified))
+        };
+
+        let is_current = self.record.path == self.record.log;
         Record {
             head: open.tail.head_for(position),
             position,
-            end: open.tail.end().filter(|_| is_done),
+            end: end.filter(|_| position == open.tail.position()),
+            summary: if is_current { open.tail.settled_summary().clone() } else { Summary::default() },
             ..self.record.clone()
         }
     }

@@ -6,10 +6,13 @@
 //!
 //! [`Tracker`] is given the current time and never sleeps.
 
+mod align;
 pub(crate) mod allowed;
 pub(crate) mod binary;
 mod copies;
+mod dated;
 pub mod disk;
+mod edit;
 pub(crate) mod finished;
 mod gap;
 pub(crate) mod history;
@@ -19,6 +22,7 @@ mod known;
 pub(crate) mod links;
 pub(crate) mod losses;
 pub(crate) mod name;
+mod olddir;
 pub mod pattern;
 mod permissions;
 pub mod positions;
@@ -26,6 +30,7 @@ mod recognize;
 mod rewrite;
 pub mod rotation;
 pub(crate) mod shares;
+mod summary;
 mod survey;
 pub mod tail;
 pub(crate) mod uncollected;
@@ -41,6 +46,7 @@ use encoding_rs::Encoding;
 
 use self::copies::{CopyDetector, Decision, Pending};
 use self::disk::{Access, Disk, ErrorCollector, FileId, is_unresponsive};
+use self::edit::Start;
 use self::gap::Gap;
 pub(crate) use self::known::COPY_ORIGIN;
 pub use self::known::Chunk;
@@ -48,7 +54,7 @@ use self::known::{AWAY_WAIT, Known, SECOND};
 use self::pattern::Pattern;
 use self::positions::Record;
 use self::recognize::Recognition;
-use self::rotation::{is_alike, is_rotated_path, stem, uncompressed};
+use self::rotation::{is_alike, is_rotated_path, split, stem, uncompressed};
 pub use self::survey::Target;
 use self::survey::{Found, Log, Survey, Watched};
 use self::tail::{Position, Print};
@@ -203,12 +209,21 @@ impl Tracker {
         let scanned = ErrorCollector::new(disk);
         let mut survey = Survey::of(&scanned, self.start_of_recent_gap(now));
         let found = survey.files(&targets, &self.logs(now), self.own.as_deref());
+        let mut recognition = Recognition::of(&found, disk);
+        recognition.recognize(&mut self.files, &self.job, self.encoding, now);
+
+        let with_moved;
+        let files = self.files.iter_mut().filter(|file| file.record.job == self.job);
+        if olddir::search(files, self.own.as_deref(), &targets, now, disk) {
+            with_moved = survey.files(&targets, &self.logs(now), self.own.as_deref());
+            recognition = Recognition::of(&with_moved, disk);
+            recognition.recognize(&mut self.files, &self.job, self.encoding, now);
+        }
+
         let mut errors = scanned.take_errors();
         errors.retain(|path, _| !targets.iter().any(|target| target.excludes(path)));
         errors.extend(self.skip_special(scanned.take_special(), &targets, disk));
         errors.append(&mut survey.refused.errors);
-        let mut recognition = Recognition::of(&found, disk);
-        recognition.recognize(&mut self.files, &self.job, self.encoding, now);
         errors.append(&mut recognition.errors);
         let mut detector = CopyDetector::new(&recognition, disk, std::mem::take(&mut self.copies), now);
         for file in recognition.unknown() {
@@ -217,7 +232,7 @@ impl Tracker {
                     Decision::Read if self.is_new(file, &recognition) => {
                         self.begin(file, &mut survey, now, disk)?
                     }
-                    Decision::Skip(head, end) => self.record_copy(file, head, end, &mut survey, disk),
+                    Decision::Skip(head, end) => self.record_copy(file, head, end, &mut survey, now, disk),
                     Decision::Read | Decision::Wait => {}
                 }
                 Ok(())
@@ -234,7 +249,7 @@ impl Tracker {
             // The search for a file begins when its share responds again.
             if has_timeouts && file.missing.is_some() && is_unresponsive(disk, &file.record.path) {
                 file.missing = Some(now);
-                file.was_unreachable = true;
+                (file.was_unreachable, file.is_searched) = (true, false);
             }
             file.recall_binary(disk, &self.metrics);
             file.watch(now, errors.contains_key(&file.record.path));
@@ -336,6 +351,10 @@ impl Tracker {
             let log = logs.entry(&file.record.log).or_default();
             log.since = log.since.max(file.record.since);
             log.links.extend(file.record.link.as_deref());
+            if let Some(old) = &file.record.old_dir {
+                let since = log.old_dirs.entry(&old.path).or_insert(old.since);
+                *since = old.since.min(*since);
+            }
             log.ids.insert(file.record.id);
             if file.seen.is_some()
                 && file.missing.is_none()
@@ -353,7 +372,8 @@ impl Tracker {
         if found.is_named() && recognition.originals(found).next().is_none() {
             return true;
         }
-        let mut is_of_the_log = found.path.starts_with(&found.log);
+        let mut is_of_the_log = found.path.starts_with(&found.log)
+            || found.old_dir.is_some() && split(&found.path).1.starts_with(split(&found.log).1);
         for file in &mut self.files {
             if file.record.log == found.log || is_rotated_path(&found.log, &file.record.log) {
                 // This may be a copy of the truncated file. The next scan will decide.
@@ -394,17 +414,18 @@ impl Tracker {
         head: Print,
         end: Position,
         survey: &mut Survey<'_>,
+        now: i64,
         disk: &dyn Disk,
     ) {
         let path = name::display(&found.path);
         tracing::info!(job = self.job, path, "skipped a copy of a file whose lines were already sent");
         let record = self.new_record(found, COPY_ORIGIN.to_owned(), survey, disk);
         let mut file = Known::closed(Record { head, position: end, ..record });
-        file.see(found);
+        file.see(found, now);
         self.files.push(file);
     }
 
-    /// Starts reading a file, from its beginning or from Promtail's position.
+    /// Starts reading a file, from its beginning, after the lines that an edit has left in it, or from Promtail's position.
     fn begin(
         &mut self,
         found: &Found<'_>,
@@ -412,6 +433,12 @@ impl Tracker {
         now: i64,
         disk: &dyn Disk,
     ) -> io::Result<()> {
+        let known_end = match edit::start_of(self.own_files(), found, now, disk)? {
+            Start::Beginning => None,
+            Start::After(end) => Some(end),
+            Start::Undecided => return Ok(()),
+        };
+
         // Origin names must be unique. They use the clock because it also advances while the agent is stopped.
         self.newest = now.max(self.newest + 1);
         let mut record = self.new_record(found, format!("{}/{}", self.job, self.newest), survey, disk);
@@ -421,6 +448,15 @@ impl Tracker {
             Some(lines) if found.open(disk)?.1 => record.sent_before = lines,
             Some(offset) if offset <= found.stat.size => record.position.offset = offset,
             _ => {}
+        }
+        if let Some(end) = known_end {
+            let path = name::display(&found.path);
+            tracing::info!(
+                job = self.job,
+                path,
+                "a file was edited; continuing after the lines that were sent"
+            );
+            (record.position, record.summary.has_grown) = (end, true);
         }
         let mut file = Known::closed(record);
         file.go_on_in(found, self.encoding, disk, now)?;
@@ -498,8 +534,8 @@ impl Tracker {
     }
 
     /// Finds the files that were truncated, which otherwise only a read does.
-    pub(crate) fn check_truncations(&mut self) {
-        self.files.iter_mut().for_each(Known::look_inside);
+    pub(crate) fn check_truncations(&mut self, now: i64) {
+        self.files.iter_mut().for_each(|file| file.check_truncation(now));
     }
 
     /// Whether files that are gone or volatile may have lines that a restart would lose. The others are closed when they
@@ -548,7 +584,7 @@ impl Tracker {
 
     /// The files of this job. Files of other jobs are listed only so that they can be taken over, and those jobs track
     /// them.
-    fn own_files(&mut self) -> impl Iterator<Item = &mut Known> {
+    fn own_files(&mut self) -> impl DoubleEndedIterator<Item = &mut Known> {
         self.files.iter_mut().filter(|file| file.record.job == self.job)
     }
 

@@ -65,6 +65,17 @@ impl Pattern {
         self.alternatives.iter().any(|parts| fits(parts, &names))
     }
 
+    /// If a path matches, the directory that the pattern names before its first wildcard.
+    pub(super) fn directory_of(&self, path: &str) -> Option<String> {
+        let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+        let matching = self.alternatives.iter().filter(|parts| fits(parts, &names));
+        let depths =
+            matching.map(|parts| parts.iter().take_while(|part| matches!(part, Part::Name(_))).count());
+        let depth = depths.min()?.min(names.len().checked_sub(1)?);
+
+        Some(names[..depth].iter().flat_map(|name| ["/", name]).collect())
+    }
+
     /// The number of patterns without braces that it stands for.
     pub(crate) fn alternatives(&self) -> usize {
         self.alternatives.len()

@@ -16,6 +16,7 @@ use grapevine_pipeline::yaml::{self, Content};
 use serde::{Deserialize, Serialize};
 
 use super::disk::FileId;
+use super::summary::Summary;
 use super::tail::{Position, Print};
 
 const VERSION: u32 = 1;
@@ -48,6 +49,20 @@ pub struct Record {
     /// For a compressed file, the number of leading lines that Promtail had already sent.
     #[serde(default)]
     pub sent_before: u64,
+    /// The summary of the text before the position. A rotated file has none.
+    #[serde(default, skip_serializing_if = "Summary::is_empty")]
+    pub summary: Summary,
+    /// Where the file was rotated to, if no pattern leads there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_dir: Option<OldDir>,
+}
+
+/// Another directory that has rotated files of a log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldDir {
+    pub(super) path: String,
+    /// The modification time of the first file that was found there. Earlier ones may be older than the job.
+    pub(super) since: i64,
 }
 
 /// The read progress for one destination.
@@ -235,7 +250,8 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
 mod tests {
     use std::fs;
 
-    use super::{FileId, Positions, Print, Progress, Record, beside};
+    use super::{FileId, OldDir, Positions, Print, Progress, Record, Summary, beside};
+    use crate::files::summary::LineHash;
     use crate::files::tail::Position;
 
     #[test]
@@ -255,6 +271,12 @@ mod tests {
             end: Some((7, 8)),
             origin: "a/1".into(),
             sent_before: 0,
+            summary: Summary {
+                lines: [LineHash::of(b"a\n")].into(),
+                checksum: Some(9),
+                ..Summary::default()
+            },
+            old_dir: Some(OldDir { path: "/var/log/old".into(), since: 8 }),
         };
         let progress = Progress {
             files: vec![record],

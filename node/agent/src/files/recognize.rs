@@ -14,14 +14,14 @@ use encoding_rs::Encoding;
 use super::disk::{Disk, FileId};
 use super::known::{AWAY_WAIT, Known};
 use super::rotation::{
-    is_below, is_derived, is_numbered, is_renumbered, is_rotated_path, original_names, split, stem,
+    is_backup, is_below, is_derived, is_renumbered, is_rotated_path, original_names, split, stem,
     uncompressed,
 };
 use super::survey::Found;
 use super::tail::{Likeness, Position, compare, continues_at, end_of, head_of};
 
 /// A file that replaces an identical one below this size is read again: a program may write the same message every time.
-const IDENTICAL_BYTES_MIN: u64 = 128;
+pub(super) const IDENTICAL_BYTES_MIN: u64 = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Claim {
@@ -84,7 +84,7 @@ impl<'a> Recognition<'a> {
 
             match same.into_iter().find(|at| file.record.job == job && file.is_surely(&self.found[*at])) {
                 Some(at) => {
-                    file.see(&self.found[at]);
+                    file.see(&self.found[at], now);
                     self.claims[at] = Claim::Taken(index);
                 }
                 None => {
@@ -197,23 +197,27 @@ impl<'a> Recognition<'a> {
             let found = &self.found[at];
             let taken = self.likeness(file, found).and_then(|likeness| match likeness {
                 Likeness::Same if file.is_copy() => {
-                    file.see(found);
+                    file.see(found, now);
                     Ok(Some(at))
                 }
                 Likeness::Same => {
                     let longest = self.longest(at, &candidates[tried + 1..], &file.record.log);
-                    file.go_on_in(&self.found[longest], encoding, self.disk, now).map(|()| Some(longest))
+                    if file.is_archived_in(&self.found[longest], self.disk)? {
+                        file.see(&self.found[longest], now);
+                    } else {
+                        file.go_on_in(&self.found[longest], encoding, self.disk, now)?;
+                    }
+                    Ok(Some(longest))
                 }
-                // Lines were written and read between the copy and the truncation.
-                Likeness::Shorter
-                    if (is_rotated_from(found, &file.record.log)
-                        || is_derived(&found.path, &file.record.log))
-                        && file.may_end_early_in(found) =>
-                {
-                    shorter = shorter.or(Some(at));
+                // Lines may have been written and read after the file was copied or compressed.
+                Likeness::Shorter | Likeness::Other => {
+                    let log = &file.record.log;
+                    let is_prefix = (is_rotated_from(found, log) || is_derived(&found.path, log))
+                        && (likeness == Likeness::Shorter && file.may_end_early_in(found)
+                            || file.is_archived_in(found, self.disk)?);
+                    shorter = shorter.or(is_prefix.then_some(at));
                     Ok(None)
                 }
-                Likeness::Shorter | Likeness::Other => Ok(None),
             });
             match taken {
                 Ok(Some(at)) => return Some(at),
@@ -224,12 +228,12 @@ impl<'a> Recognition<'a> {
                 }
             }
         }
-        file.see(&self.found[shorter?]);
+        file.see(&self.found[shorter?], now);
         shorter
     }
 
     fn likeness(&self, file: &Known, found: &Found<'_>) -> io::Result<Likeness> {
-        let ((head, position), (mut text, _)) = (file.fingerprint(), found.open(self.disk)?);
+        let ((head, position), (mut text, is_compressed)) = (file.fingerprint(), found.open(self.disk)?);
         if injected::is("knows-files-by-inode") && found.stat.id == file.record.id {
             return Ok(Likeness::Same);
         }
@@ -237,6 +241,12 @@ impl<'a> Recognition<'a> {
         // The record of a copy is valid only for exactly that content.
         let is_other =
             file.is_copy() && (likeness != Likeness::Same || continues_at(&mut *text, position.offset)?);
+        // A job's next output can differ from its last one anywhere. A log that has grown further needs no such check.
+        let has_grown =
+            file.summary().has_grown && found.stat.id == file.record.id && found.stat.size > position.offset;
+        let is_suspect =
+            likeness == Likeness::Same && found.path == file.record.log && !is_compressed && !has_grown;
+        let is_other = is_other || is_suspect && file.summary().differs_from(&mut *text, position.offset)?;
         Ok(if is_other { Likeness::Other } else { likeness })
     }
 
@@ -280,11 +290,6 @@ impl<'a> Recognition<'a> {
         shorter
             .filter(|other| is_rotated_from(of, &other.path) || uncompressed(&of.path) == Some(&other.path))
     }
-}
-
-/// Whether a file has neither the name of the log nor one that rotation gives.
-fn is_backup(path: &str, log: &str) -> bool {
-    path != log && !is_numbered(split(path).1, split(log).1)
 }
 
 fn is_rotated_from(found: &Found<'_>, log: &str) -> bool {

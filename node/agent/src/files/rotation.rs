@@ -94,6 +94,11 @@ pub(super) fn is_numbered(name: &str, log: &str) -> bool {
         || name != log && name.split(SEPARATORS).any(|part| matches!(part, "old" | "prev"))
 }
 
+/// Whether a file has neither the name of the log nor one that rotation gives.
+pub(super) fn is_backup(path: &str, log: &str) -> bool {
+    path != log && !is_numbered(split(path).1, split(log).1)
+}
+
 /// Whether two paths are rotated files of one log, such as `app.log.1` and `app.log.2`.
 pub(super) fn is_renumbered(one: &str, other: &str) -> bool {
     let log = |path| original_names(split(path).1).into_iter().rfind(|(_, how)| *how == NameMatch::Certain);

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use grapevine_pipeline::clock::SECOND;
 use grapevine_pipeline::labels::Labels;
 
 use super::disk::{Access, Disk, FileId, OpenFile, Stat, has_directory};
 use super::inflate;
 use super::pattern::Pattern;
-use super::rotation::{NameMatch, is_rotated_name, original_names, split};
+use super::positions::OldDir;
+use super::rotation::{NameMatch, is_below, is_rotated_name, original_names, split};
 
 /// A set of files to read, and their labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +48,8 @@ pub(super) struct Log<'a> {
     pub(super) since: i64,
     /// Where the path has led, if it has a symbolic link.
     pub(super) links: BTreeSet<&'a str>,
+    /// The other directories that have its rotated files, each with its [`OldDir::since`].
+    pub(super) old_dirs: BTreeMap<&'a str, i64>,
     pub(super) ids: BTreeSet<FileId>,
     /// The files that the last scan found and accepted, with their paths.
     pub(super) accepted: BTreeSet<(FileId, &'a str)>,
@@ -63,6 +67,8 @@ pub(super) struct Found<'a> {
     pub(super) log: String,
     /// As [`Log::since`], or `None` for a new log.
     pub(super) since: Option<i64>,
+    /// Its directory, if the file was found as a rotated file outside of the log's own.
+    pub(super) old_dir: Option<OldDir>,
     /// As [`Access::is_link_target`].
     is_link_target: bool,
     /// As [`Access::is_known`].
@@ -158,6 +164,7 @@ impl<'a> Survey<'a> {
                     path,
                     stat,
                     since: known.map(|(_, log)| log.since),
+                    old_dir: None,
                     is_link_target: false,
                     is_known: known.is_some_and(|(_, log)| log.ids.contains(&stat.id)),
                 });
@@ -186,10 +193,12 @@ impl<'a> Survey<'a> {
                     stat,
                     log: (*path).to_owned(),
                     since: Some(log.since),
+                    old_dir: None,
                     is_link_target: at >= beside,
                     is_known: log.ids.contains(&stat.id),
                 };
-                let files = files.into_iter().enumerate().map(found);
+                let files =
+                    files.into_iter().enumerate().map(found).chain(self.in_old_dirs(target, path, log));
                 all.extend(files.filter(|found| found.stat.modified > log.since || found.is_known));
             }
         }
@@ -200,6 +209,33 @@ impl<'a> Survey<'a> {
             !seen.contains(&key) && self.accepts(found, logs) && seen.insert(key)
         });
         all.sort_by_key(|found| (found.stat.modified, found.is_named()));
+        all
+    }
+
+    /// Returns the files of the log at `path` that were rotated into other directories.
+    fn in_old_dirs<'t>(&mut self, target: &'t Watched, path: &str, log: &Log<'_>) -> Vec<Found<'t>> {
+        let mut all = Vec::new();
+
+        for (&directory, &since) in &log.old_dirs {
+            let moved = format!("{directory}/{}", split(path).1);
+            let is_shared = has_other_log(directory, path, self.disk);
+
+            for (rotated, stat) in self.rotated(&moved).into_iter().chain(file(self.disk, moved)) {
+                let is_known = log.ids.contains(&stat.id);
+                if (is_known || !is_shared && is_as_new_as(stat, since)) && !target.excludes(&rotated) {
+                    all.push(Found {
+                        target,
+                        path: rotated,
+                        stat,
+                        log: path.to_owned(),
+                        since: Some(log.since),
+                        old_dir: Some(OldDir { path: directory.to_owned(), since }),
+                        is_link_target: false,
+                        is_known,
+                    });
+                }
+            }
+        }
         all
     }
 
@@ -233,6 +269,7 @@ impl<'a> Survey<'a> {
                 stat,
                 log,
                 since: Some(since),
+                old_dir: None,
                 is_link_target: false,
                 is_known: false,
             })
@@ -272,6 +309,19 @@ impl<'a> Survey<'a> {
         let rotated = near.filter(|other| is_rotated_name(other, name));
         rotated.filter_map(|other| file(disk, format!("{directory}/{other}"))).collect()
     }
+}
+
+/// Whether a file can have the text that was last written at `time`. Some compressors keep only whole seconds.
+pub(super) fn is_as_new_as(stat: Stat, time: i64) -> bool {
+    stat.modified >= time || stat.modified == time - time % SECOND
+}
+
+/// Whether the rotated files in a directory belong to another log with the same name, in it or in a parent that `log` is not in.
+pub(super) fn has_other_log(directory: &str, log: &str, disk: &dyn Disk) -> bool {
+    let parents = directory.rmatch_indices('/').map(|(end, _)| &directory[..end]);
+    let mut homes = [directory].into_iter().chain(parents.take_while(|parent| !is_below(log, parent)));
+
+    homes.any(|home| disk.stat(&format!("{home}/{}", split(log).1)).is_ok())
 }
 
 /// Returns the regular file at a path. If `stat` fails, the next scan tries again.

@@ -1,7 +1,7 @@
 //! Reads one file line by line, from the saved position to its current end.
 //!
-//! An unfinished line is not buffered; the next read starts at its beginning. Each read also compares the bytes just
-//! before the position, which detects a file that was truncated and has grown again, whatever its size.
+//! An unfinished line is not buffered; the next read starts at its beginning. Each read also compares the file's beginning
+//! and the bytes just before the position, which detects a file that was truncated and has grown again, whatever its size.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::disk::{OpenFile, Stat, read_full};
-use super::{binary, inflate, losses};
+use super::summary::{LOG_BYTES_MAX, Summary};
+use super::{binary, dated, inflate, losses};
 use crate::limits::READ_BYTES;
 use crate::metrics::Metrics;
 
@@ -27,8 +28,8 @@ const HEAD_BYTES: usize = 1024;
 /// file with the same header. After a crash, lines that were already sent are skipped by line number, which must not
 /// happen in a later file with that header.
 const LONG_HEAD_BYTES: usize = 16 << 10;
-/// Number of bytes before a position that are compared.
-const OVERLAP_BYTES: usize = 64;
+/// Number of bytes before a position that are compared. Many lines end alike, so it spans several.
+const OVERLAP_BYTES: usize = 1024;
 /// Maximum size of the text that [`Tail::lines_before`] returns.
 const CONTEXT_BYTES: u64 = 64 << 10;
 
@@ -187,8 +188,10 @@ pub struct Tail {
     next: Position,
     /// The bytes just before the position.
     overlap: Vec<u8>,
-    settled: Position,
-    ledger: Ledger<Position>,
+    /// Of the text before the position.
+    summary: Summary,
+    settled: (Position, Summary),
+    ledger: Ledger<(Position, Summary)>,
     encoding: &'static Encoding,
     /// The size and modification time when a read last found nothing new. Reads are skipped until they change.
     seen: Option<(u64, i64)>,
@@ -234,7 +237,8 @@ impl Tail {
             long_head: Print::default(),
             next,
             overlap,
-            settled: next,
+            summary: Summary::default(),
+            settled: (next, Summary::default()),
             ledger: Ledger::new(origin),
             encoding,
             seen: None,
@@ -352,11 +356,49 @@ impl Tail {
         self.long_head = head;
     }
 
+    /// Continues the summary of the text before the position, or makes one if that text is unknown.
+    pub(super) fn keep_summary(&mut self, mut summary: Summary) -> io::Result<()> {
+        let is_known = summary.checksum.is_some() || !summary.lines.is_empty();
+        if !is_known && !self.is_compressed && self.unit().0 == 1 || self.next.offset == 0 {
+            summary.recall(&mut *self.file, self.next.offset)?;
+        }
+
+        (self.settled.1, self.summary) = (summary.clone(), summary);
+        Ok(())
+    }
+
+    /// The summary of the text before the read position.
+    pub(super) fn summary(&self) -> &Summary {
+        &self.summary
+    }
+
+    /// The summary of the text before the position that [`Self::settled`] has last returned.
+    pub(super) fn settled_summary(&self) -> &Summary {
+        &self.settled.1
+    }
+
+    /// Whether the file can be the output of a job that prints the same text at each run.
+    pub(super) fn may_be_repeated(&self, modified: i64) -> bool {
+        self.next.offset < HEAD_BYTES as u64
+            || !self.summary.has_grown && !dated::is_log(&self.overlap, modified)
+    }
+
+    /// Whether a compressed file is complete, and its text is a prefix of this file.
+    pub(super) fn begins_with(&mut self, archive: &mut dyn OpenFile) -> io::Result<bool> {
+        let head = head_of(archive)?;
+        if head.length == 0 || compare(&mut *self.file, head, Position::default())? != Likeness::Same {
+            return Ok(false);
+        }
+
+        let end = end_of(archive, true)?;
+        Ok(archive.damage().is_none() && compare(&mut *self.file, head, end)? == Likeness::Same)
+    }
+
     /// Extends the long fingerprint over the lines that were just read, and has the positions saved before they are sent.
     fn extend_long_head(&mut self) {
         let length = self.next.offset.min(LONG_HEAD_BYTES as u64);
         if length > self.long_head.length.max(self.head.length)
-            && self.settled.offset < length
+            && self.settled.0.offset < length
             && let Ok(print) = Print::at(&mut *self.file, 0, length)
         {
             self.long_head = print;
@@ -376,10 +418,10 @@ impl Tail {
 
     /// The position up to which lines are acknowledged.
     pub fn settled(&mut self) -> Position {
-        if let Some(position) = self.ledger.settled() {
-            self.settled = position;
+        if let Some(settled) = self.ledger.settled() {
+            self.settled = settled;
         }
-        if injected::is("moves-positions-early") { self.next } else { self.settled }
+        if injected::is("moves-positions-early") { self.next } else { self.settled.0 }
     }
 
     /// The size and modification time of the file, if it was read to its end.
@@ -395,13 +437,13 @@ impl Tail {
     pub fn is_intact(&mut self) -> io::Result<bool> {
         Ok(self.is_compressed
             || compare(&mut *self.file, Print::default(), self.next)? == Likeness::Same
-                && self.begins_as_before()?)
+                && self.begins_as_before()?
+                && !self.is_overwritten(self.file.stat()?)?)
     }
 
-    /// Whether the file's beginning is unchanged. Also extends the fingerprint if the file has grown. Past the head,
-    /// the check of the bytes before the position is sufficient.
+    /// Whether the file's beginning is unchanged. Also extends the fingerprint if the file has grown.
     fn begins_as_before(&mut self) -> io::Result<bool> {
-        if self.is_compressed || self.next.offset >= HEAD_BYTES as u64 {
+        if self.is_compressed {
             return Ok(true);
         }
         let head = read_head(&mut *self.file)?;
@@ -414,6 +456,21 @@ impl Tail {
             self.ledger.origin().is_written.store(false, Ordering::Relaxed);
         }
         Ok(true)
+    }
+
+    /// Whether the text between the fingerprints has changed since the file was idle. A log that grows further is not examined.
+    fn is_overwritten(&mut self, stat: Stat) -> io::Result<bool> {
+        let is_suspect = self.seen.is_some_and(|(size, modified)| {
+            modified != stat.modified && (size == stat.size || !self.summary.has_grown)
+        });
+        if !is_suspect || self.is_compressed {
+            return Ok(false);
+        }
+
+        let differs = self.summary.differs_from(&mut *self.file, self.next.offset)?;
+        // On a full disk, each failed write changes the time.
+        self.summary.has_grown |= !differs && self.next.offset > LOG_BYTES_MAX;
+        Ok(differs)
     }
 
     /// Whether all lines that were read are acknowledged.
@@ -443,6 +500,9 @@ impl Tail {
         if !ends && self.seen == Some(now) {
             return Ok(Read::Nothing);
         }
+        if self.is_overwritten(stat)? {
+            return Ok(Read::Emptied);
+        }
         self.is_finished = ends;
         // Request one extra byte, so that a short read signals the end of the file.
         let left = usize::try_from(stat.size.saturating_sub(self.next.offset)).unwrap_or(READ_BYTES);
@@ -459,6 +519,9 @@ impl Tail {
             if self.next.offset == 0 && !self.detect_format(&buffer) {
                 self.seen = Some(now);
                 return Ok(Read::Nothing);
+            }
+            if read > back && self.seen.is_none_or(|(size, _)| size != stat.size) {
+                self.summary.add_write(stat.modified);
             }
             self.damage = self.file.damage().map(str::to_owned);
             let ends = ends || self.is_compressed && self.damage.is_none();
@@ -579,9 +642,10 @@ impl Tail {
                 return Ok(Read::Nothing);
             }
             if let Some(text) = buffer[..read].iter().position(|byte| *byte != 0) {
-                self.next.offset = offset + text as u64;
-                self.overlap =
-                    vec![0; OVERLAP_BYTES.min(usize::try_from(self.next.offset).unwrap_or(OVERLAP_BYTES))];
+                let zeros = offset + text as u64 - self.next.offset;
+                self.next.offset += zeros;
+                self.summary.checksum = None;
+                self.overlap = vec![0; OVERLAP_BYTES.min(usize::try_from(zeros).unwrap_or(OVERLAP_BYTES))];
                 self.next.before = Print::of(&self.overlap);
                 self.alterations.nul_runs += 1;
                 return self.read(ends);
@@ -592,6 +656,7 @@ impl Tail {
 
     /// Advances the position to `end` in a buffer that begins with the overlap.
     fn advance(&mut self, buffer: &[u8], end: usize, lines: u64) {
+        self.summary.add_bytes(&buffer[self.overlap.len()..end]);
         self.next.offset += (end - self.overlap.len()) as u64;
         self.next.lines += lines;
         self.overlap = buffer[end.saturating_sub(OVERLAP_BYTES)..end].to_vec();
@@ -612,6 +677,9 @@ impl Tail {
                 self.alterations.continued += 1;
             }
         }
+        if self.unit().0 == 1 && !self.is_compressed {
+            self.summary.add_lines(&whole[start..end]);
+        }
         self.was_split = false;
         self.advance(&whole, end, count);
         Lines { texts, first, receipts: Receipts::default() }
@@ -620,7 +688,7 @@ impl Tail {
     /// Ties lines to the current position, which is saved once they are acknowledged.
     fn with_receipts(&mut self, lines: Lines) -> Lines {
         self.extend_long_head();
-        Lines { receipts: self.ledger.open(self.next), ..lines }
+        Lines { receipts: self.ledger.open((self.next, self.summary.clone())), ..lines }
     }
 
     /// Returns the width of a code unit, and the index of the newline byte within it.

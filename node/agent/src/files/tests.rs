@@ -15,9 +15,11 @@ use super::{Target, Tracker};
 use crate::metrics::INPUT_LOSSES;
 
 mod copies;
+mod edits;
 mod finished;
 mod gaps;
 mod links;
+mod olddir;
 mod reading;
 mod rewrites;
 mod skipped;
@@ -88,7 +90,8 @@ impl Site {
 
     /// Stops the agent, runs `meanwhile`, and starts it again.
     fn restart(&mut self, pattern: &str, meanwhile: impl FnOnce(&Site)) {
-        let records = self.tracker.progress();
+        let records = serde_json::to_string(&self.tracker.progress()).unwrap();
+        let records = serde_json::from_str(&records).unwrap();
         let mut numbers = BTreeMap::new();
         self.tracker.save_finished(&mut numbers);
 

@@ -257,7 +257,7 @@ impl FileReader {
         let start = Instant::now();
         let mut tracker = lock(&self.tracker);
         if is_behind {
-            tracker.check_truncations();
+            tracker.check_truncations(self.steady_time());
         }
 
         for (path, error) in tracker.look(self.steady_time(), &*self.disk) {

@@ -1,6 +1,7 @@
 //! Copies cause no duplicates, and files that only look like copies are read.
 
 use std::fs;
+use std::io::Write;
 use std::ops::Range;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -9,14 +10,14 @@ use super::{COPY_WAIT, Site, gzip};
 /// Lengths in lines, below and above the size of a fingerprint.
 const LENGTHS: [u32; 2] = [3, 40];
 
-fn text(lines: Range<u32>) -> String {
+pub(super) fn text(lines: Range<u32>) -> String {
     lines.map(|n| format!("line {n:04}, with enough text to be an ordinary line of a log\n")).collect()
 }
 
 impl Site {
     /// Reads until every wait is over, and expects exactly these lines, whatever their file names.
     #[track_caller]
-    fn expect(&mut self, expected: &str) {
+    pub(super) fn expect(&mut self, expected: &str) {
         let mut found = Vec::new();
         for _ in 0..4 {
             found.extend(self.read().iter().map(|line| line.split_once(": ").unwrap().1.to_owned()));
@@ -39,14 +40,14 @@ impl Site {
         self.postdate(to);
     }
 
-    fn compress(&self, name: &str) {
+    pub(super) fn compress(&self, name: &str) {
         let compressed = format!("{name}.gz");
         self.append_bytes(&compressed, &gzip(&fs::read(self.path(name)).unwrap()));
         self.postdate(&compressed);
         fs::remove_file(self.path(name)).unwrap();
     }
 
-    fn replace(&self, name: &str, text: &str) {
+    pub(super) fn replace(&self, name: &str, text: &str) {
         self.append("next.tmp", text);
         self.rename("next.tmp", name);
     }
@@ -131,6 +132,31 @@ fn rotation_into_another_directory_causes_no_duplicates() {
         assert!(lines.len() == 2 && lines.iter().all(|line| line.starts_with("a.log: ")), "{lines:?}");
         site.expect("");
         assert!(site.reasons().is_empty(), "{:?}", site.reasons());
+    }
+}
+
+#[test]
+fn lines_that_are_written_after_the_compression_are_read_and_repeat_nothing() {
+    for (length, scans_before) in LENGTHS.into_iter().flat_map(|length| [(length, 0), (length, 3)]) {
+        for is_read_first in [false, true] {
+            let mut site = Site::new("*.log");
+            site.append("a.log", &text(0..length));
+            site.expect(&text(0..length));
+
+            let mut program = fs::File::options().append(true).open(site.path("a.log")).unwrap();
+            site.rename("a.log", "a.log.1");
+            site.compress("a.log.1");
+            site.pass(scans_before);
+            program.write_all(text(50..51).as_bytes()).unwrap();
+            site.append("a.log", &text(51..52));
+
+            let early = is_read_first.then(|| site.tracker.read(site.now).unwrap().lines.receipts.settle());
+            site.expect(&text(50 + u32::from(early.is_some())..52));
+            let case = format!("{length} {scans_before} {is_read_first}");
+            assert_eq!((site.pass(130), site.reasons()), (Vec::new(), Vec::new()), "{case}");
+            site.restart("*.log", |site| site.rename("a.log.1.gz", "a.log.2.gz"));
+            assert_eq!((site.pass(10), site.reasons()), (Vec::new(), Vec::new()), "{case}");
+        }
     }
 }
 

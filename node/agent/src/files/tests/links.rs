@@ -123,3 +123,22 @@ fn paths_resolve_as_in_the_kernel_and_only_regular_files_are_opened() {
         assert_eq!(id(&site.path(name)), None, "{name}");
     }
 }
+
+#[test]
+fn links_in_an_olddir_are_refused_too() {
+    const PATTERN: &str = "open/*.log";
+    let mut site = Site::shared(PATTERN);
+    fs::create_dir(site.path("open/old")).unwrap();
+    site.chmod("open/old", 0o777);
+    site.append("open/a.log", "1\n");
+    site.check(&["a.log: 1"]);
+
+    site.restart(PATTERN, |site| {
+        site.append("open/a.log", "2\n");
+        site.rename("open/a.log", "open/old/a.log.1");
+        site.append_private("private/keys", "1\nsecret\n");
+        site.hard_link("private/keys", "open/old/a.log.2");
+    });
+    assert_eq!(site.pass(20), ["a.log: 2"]);
+    assert_eq!(site.refused(), ["a.log.2"]);
+}
