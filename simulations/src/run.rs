@@ -254,6 +254,8 @@ impl Run {
             scenario.expect.agent.then(|| Machine::new(programs.len(), clients.collected.clone(), seed));
         let agent =
             agent.map(|agent| if scenario.expect.agent_copies { agent.with_copies(seed) } else { agent });
+        let agent =
+            agent.map(|agent| if scenario.expect.agent_edits { agent.with_edits(seed) } else { agent });
         let agent = agent.map(|agent| if scenario.expect.agent_at_sea { agent.at_sea() } else { agent });
         let agent = agent.map(|agent| if scenario.expect.agent_has_joined { agent.joined() } else { agent });
         if let Some(agent) = &agent {

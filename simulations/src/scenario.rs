@@ -83,6 +83,7 @@ pub const SCENARIOS: &[Shipped] = &shipped![
     "clean-stop-behind-a-partition",
     "agent-through-rotations",
     "agent-through-copies",
+    "agent-through-edits",
     "bit-rot",
     "bit-rot-on-one-node",
     "two-damaged-replicas",

@@ -214,4 +214,8 @@ impl OpenFile for OnShare<Box<dyn OpenFile>> {
     fn is_linked(&self) -> bool {
         self.reach().map_or(true, |file| file.is_linked())
     }
+
+    fn may_be_touched(&self) -> bool {
+        self.0.may_be_touched()
+    }
 }

@@ -37,6 +37,8 @@ struct Inode {
     number: u64,
     bytes: Vec<u8>,
     modified: i64,
+    /// Its last change was [`File::overwrite`]. A real file shows that by its access time.
+    is_overwritten: bool,
 }
 
 impl Folder {
@@ -45,7 +47,12 @@ impl Folder {
         let mut names = lock(&self.0);
         let free = names.inodes.iter().position(|inode| inode.strong_count() == 0);
         let number = free.unwrap_or(names.inodes.len());
-        let file = File(Arc::new(Mutex::new(Inode { number: number as u64, bytes, modified: now() })));
+        let file = File(Arc::new(Mutex::new(Inode {
+            number: number as u64,
+            bytes,
+            modified: now(),
+            is_overwritten: false,
+        })));
         match free {
             Some(free) => names.inodes[free] = Arc::downgrade(&file.0),
             None => names.inodes.push(Arc::downgrade(&file.0)),
@@ -97,7 +104,13 @@ impl File {
     pub fn write(&self, change: impl FnOnce(&mut Vec<u8>)) {
         let mut inode = lock(&self.0);
         change(&mut inode.bytes);
-        inode.modified = now();
+        (inode.modified, inode.is_overwritten) = (now(), false);
+    }
+
+    /// Replaces the contents of the file, as `>` does.
+    pub(super) fn overwrite(&self, text: Vec<u8>) {
+        self.write(|bytes| *bytes = text);
+        lock(&self.0).is_overwritten = true;
     }
 }
 
@@ -111,15 +124,17 @@ impl Disk for Folder {
         let prefix = directory.strip_prefix(PATH).ok_or(ErrorKind::NotFound)?;
         let names = lock(&self.0);
         let inside = names.files.keys().filter_map(|name| name.strip_prefix(prefix));
-        Ok(inside.filter(|name| !name.contains('/')).map(str::to_owned).collect())
+        let mut entries: Vec<&str> = inside.filter_map(|name| name.split('/').next()).collect();
+        entries.dedup();
+        Ok(entries.into_iter().map(str::to_owned).collect())
     }
 
     fn stat(&self, path: &str) -> io::Result<Stat> {
         self.at(path)?.stat()
     }
 
-    fn is_own_dir(&self, _: &str) -> bool {
-        false
+    fn is_own_dir(&self, path: &str) -> bool {
+        self.list(path).is_ok_and(|names| !names.is_empty())
     }
 
     fn link(&self, _: &str) -> Option<String> {
@@ -157,5 +172,9 @@ impl OpenFile for File {
         let length = rest.len().min(buffer.len()).min(READ_BYTES_MAX);
         buffer[..length].copy_from_slice(&rest[..length]);
         Ok(length)
+    }
+
+    fn may_be_touched(&self) -> bool {
+        !lock(&self.0).is_overwritten
     }
 }

@@ -1,6 +1,7 @@
 //! A simulated host with an agent: programs write logs, the logs are rotated, and faults are injected.
 
 mod at_sea;
+mod editor;
 pub mod folder;
 mod joined;
 pub mod ledger;
@@ -16,6 +17,7 @@ use anyhow::Result;
 use grapevine_agent::metrics::Metrics;
 
 use self::at_sea::Conditions;
+use self::editor::{DELIVERY_TIME, Editor};
 use self::folder::{Folder, PATH};
 use self::ledger::Ledger;
 use self::writer::Writer;
@@ -44,6 +46,9 @@ pub struct Machine {
     folder: Folder,
     ledger: Ledger,
     writers: [Writer; 2],
+    editors: Vec<Editor>,
+    /// Whether the current period has a fault.
+    has_fault: bool,
     random: Random,
     /// Whether the disk can fill up in this run, and whether it has.
     fills: bool,
@@ -78,6 +83,8 @@ impl Machine {
             folder,
             ledger,
             writers,
+            editors: Vec::new(),
+            has_fault: false,
             random,
             fills,
             was_full: false,
@@ -102,6 +109,12 @@ impl Machine {
             self.folder.limit_descriptors();
         }
         self.writers.iter_mut().for_each(Writer::draw_copies);
+        self
+    }
+
+    /// Adds logs that are edited, overwritten, or rotated to where no pattern leads.
+    pub(crate) fn with_edits(mut self, seed: u64) -> Self {
+        self.editors = Editor::all(&self.folder, &self.ledger, seed);
         self
     }
 
@@ -165,6 +178,12 @@ impl Machine {
         if now >= self.next_step {
             self.next_step = now + STEP;
             self.writers.iter_mut().for_each(Writer::step);
+            let is_healthy = cluster.is_up(self.host) && !self.has_fault;
+            for editor in &mut self.editors {
+                if editor.step(now, is_healthy) {
+                    self.next_fault = self.next_fault.max(now + DELIVERY_TIME);
+                }
+            }
             if self.deletes {
                 self.writers.iter_mut().for_each(|writer| writer.delete_older_than(ROTATED_AGE_MAX));
             }
@@ -204,6 +223,12 @@ impl Machine {
     fn inflict(&mut self, cluster: &mut Cluster) -> Result<()> {
         let (host, amount) = (self.host, self.random.below(30));
         let was_stopping = self.shutdown_at.take().is_some();
+        // The editors wait for a time without faults.
+        self.has_fault = self.editors.is_empty() || was_stopping || self.random.permille(300);
+        if !self.has_fault {
+            return Ok(());
+        }
+
         let kind = match self.interrupts {
             true => self.random.below(if self.is_at_sea { 9 } else { 7 }),
             false if self.random.permille(400) => return Ok(()),

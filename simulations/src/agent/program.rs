@@ -28,9 +28,10 @@ use crate::wire;
 
 /// The agent has its own timeouts.
 const PATIENCE: Duration = Duration::from_secs(3600);
+const PATTERN: &str = "{a.log,b.log*,job-*.log,edited-*.log,old/*}";
 const SECOND: i64 = 1_000_000_000;
 
-/// Reads `a.log` and `b.log`, the rotated files of `b.log` by name too, and everything in `old/`. Sends to any of the nodes.
+/// Reads the logs, the rotated files of `b.log` by name too, and everything in `old/`. Sends to any of the nodes.
 pub(super) fn program(folder: Folder, conditions: Conditions, ledger: Ledger, nodes: usize) -> Program {
     Box::new(move |birth| Box::pin(collect(birth, folder.clone(), conditions.clone(), ledger.clone(), nodes)))
 }
@@ -43,7 +44,7 @@ fn load(data_dir: &Path, conditions: &Conditions) -> Result<Config> {
         "server: {{disable: true}}\npositions: {{filename: {}/agent/positions.yaml}}\nclients:\n\
          - {{{}, backoff_config: {{max_period: 2s}}, {}}}\n\
          scrape_configs:\n\
-         - {{{}, static_configs: [{{labels: {{job: agent, __path__: '{PATH}{{a.log,b.log*,job-*.log,old/*}}'}}}}]}}\n",
+         - {{{}, static_configs: [{{labels: {{job: agent, __path__: '{PATH}{PATTERN}'}}}}]}}\n",
         data_dir.display(),
         if state.moves.is_some() { joined::CLIENT } else { "url: 'http://nodes/loki/api/v1/push'" },
         state.client,

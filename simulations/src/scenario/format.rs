@@ -512,6 +512,9 @@ pub struct Expect {
     pub agent: bool,
     /// Whether the agent's logs are also copied, replaced by longer copies and rotated into another directory.
     pub(crate) agent_copies: bool,
+    /// Whether the agent also has logs that are edited, overwritten, or rotated to where no pattern leads. It needs healthy
+    /// nodes.
+    pub(crate) agent_edits: bool,
     /// Whether the agent also has thin links, wrong clocks, a share that hangs and reloads, and rotated files may be deleted.
     pub(crate) agent_at_sea: bool,
     /// Whether the agent knows only the first node, and must learn the others.
@@ -559,6 +562,7 @@ impl Default for Expect {
             pushes_within: None,
             agent: false,
             agent_copies: false,
+            agent_edits: false,
             agent_at_sea: false,
             agent_has_joined: false,
             state: false,

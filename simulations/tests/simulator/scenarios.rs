@@ -61,6 +61,7 @@ scenarios! {
     clean_stop_behind_a_partition: 10..11,
     agent_through_rotations: 10..26,
     agent_through_copies: 10..26,
+    agent_through_edits: 10..18,
     agent_at_sea: 10..42,
     agent_follows_nodes: 10..14,
     bit_rot: 10..14,

@@ -69,6 +69,14 @@ injected_bugs! {
         in "agent-through-rotations";
     copies_compared_by_prefix: "compares-copies-by-head" violates AgentCompleteness
         in "agent-through-copies";
+    edited_files_are_read_again: "reads-edited-files-again" violates AgentNoDuplicates
+        in "agent-through-edits";
+    repeated_lines_are_taken_as_known: "takes-repeated-lines-as-known" violates AgentCompleteness
+        in "agent-through-edits";
+    files_compared_by_their_ends: "ignores-checksums" violates AgentCompleteness
+        in "agent-through-edits";
+    no_search_for_rotated_files: "ignores-olddir" violates AgentCompleteness
+        in "agent-through-edits";
     agent_times_out_slow_requests: "times-out-slow-requests" violates AgentCompleteness
         in "agent-at-sea";
     agent_drops_rejected_timestamps: "drops-rejected-timestamps" violates AgentCompleteness
