@@ -1,6 +1,6 @@
 //! Tells the header of a line from a message that mentions a date, by the text before that date.
 
-use super::Place;
+use super::timeline::Place;
 
 const WEEKDAYS: [&[u8]; 7] = [b"Mon", b"Tue", b"Wed", b"Thu", b"Fri", b"Sat", b"Sun"];
 const WORDS_MAX: usize = 3;

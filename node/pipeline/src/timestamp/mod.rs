@@ -35,6 +35,7 @@ pub(crate) use self::senders::SenderClocks;
 pub use self::senders::{Choice, DocumentTimes};
 pub use self::timeline::Stated;
 pub(crate) use self::timeline::{CURRENT_NS, Place, Run, Timeline, Verdict};
+use self::timeline::{DAY_NS, FUTURE_MAX_NS};
 pub use self::value::{FIELDS, of_text, of_value};
 use self::years::Years;
 use crate::distinct::DistinctTimes;
@@ -44,9 +45,6 @@ const PREFIX_BYTES_MAX: usize = 256;
 /// How many distinct timestamps are remembered to keep equal lines apart, by default and for an import.
 const TIMES_MAX: usize = 1 << 10;
 const IMPORT_TIMES_MAX: usize = 1 << 19;
-const DAY_NS: i64 = 86_400_000_000_000;
-/// How far an imported timestamp may be in the future. A node rejects later ones by default.
-const FUTURE_MAX_NS: i64 = 600_000_000_000;
 /// How far a wrong time zone can put a line into the future. A later date without a year is from last year.
 const ZONE_ERROR_MAX_NS: i64 = 14 * 3_600_000_000_000;
 

@@ -1,6 +1,6 @@
 //! Chooses the order of day, month and year in dates such as `24/12/26`, which can be read in several ways.
 
-use super::DAY_NS;
+use super::timeline::DAY_NS;
 
 /// A reading is clearly better than another if it is so many times closer.
 const CLEARLY: u64 = 8;

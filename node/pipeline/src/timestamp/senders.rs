@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use jiff::tz::{Offset, TimeZone};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{CURRENT_NS, DAY_NS, Stated, Timeline, Verdict, value};
+use super::timeline::{CURRENT_NS, DAY_NS, Stated, Timeline, Verdict};
 use crate::clock::{SECOND, TOLERANCE};
 
 /// The number of hosts whose clocks are remembered. Each takes about 200 bytes. Beyond it, the quiet half is forgotten.
@@ -145,13 +145,6 @@ pub struct DocumentTimes {
 }
 
 impl DocumentTimes {
-    /// The time in a field of a document that has arrived at `now`. One without an offset is in `zone`, unless it agrees with
-    /// the arrival only in UTC or in the node's zone.
-    #[inline]
-    pub fn read(&mut self, text: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
-        Some(self.decide(value::stated(text, now, zone)?, now))
-    }
-
     #[inline]
     pub(super) fn decide(&mut self, stated: Stated, now: i64) -> i64 {
         if stated.civil.is_none() { stated.time } else { self.choose_zone(stated, now, TimeZone::system) }

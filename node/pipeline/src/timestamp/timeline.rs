@@ -7,8 +7,11 @@
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 
-use super::{DAY_NS, FUTURE_MAX_NS};
 use crate::clock::SECOND;
+
+pub(super) const DAY_NS: i64 = 86_400 * SECOND;
+/// How far a timestamp may be in the future. A node does not store later ones as they are by default.
+pub(super) const FUTURE_MAX_NS: i64 = 600 * SECOND;
 
 /// A time that is at most so long before its write needs no other evidence. Lines may also be so far out of order.
 pub(crate) const CURRENT_NS: i64 = 60 * SECOND;

@@ -44,6 +44,15 @@ pub(super) fn stated(value: &[u8], now: i64, zone: &TimeZone) -> Option<Stated> 
     stated.or_else(|| in_text(value, now, zone)).filter(|stated| stated.time >= NANOSECONDS_FROM)
 }
 
+impl DocumentTimes {
+    /// The time in a field of a document that has arrived at `now`. One without an offset is in `zone`, unless it agrees with
+    /// the arrival only in UTC or in the node's zone.
+    #[inline]
+    pub fn read(&mut self, text: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
+        Some(self.decide(stated(text, now, zone)?, now))
+    }
+}
+
 /// The time of a document by the first timestamp in its text, in any known format. It has arrived at `now`.
 pub fn of_text(text: &[u8], now: i64, zone: &TimeZone) -> Option<i64> {
     Some(DocumentTimes::default().decide(in_text(text, now, zone)?, now))

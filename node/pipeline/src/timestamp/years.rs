@@ -3,7 +3,7 @@
 //! Each date is first placed in the twelve months before the file's modification time. In a longer file, these times jump
 //! back by most of a year at each anniversary.
 
-use super::DAY_NS;
+use super::timeline::DAY_NS;
 
 /// Smaller steps between two lines are ordinary disorder.
 const JUMP_MIN_NS: u64 = 7 * DAY_NS.unsigned_abs();

@@ -7,7 +7,7 @@ use crate::clock::SECOND;
 use crate::entry::Entry;
 use crate::events::Boundary;
 use crate::loss::{Effect, Loss};
-use crate::stages::Now;
+use crate::stages::stage::Now;
 use crate::timestamp::{CURRENT_NS, Place, Run, Stated, Timeline, Verdict, is_indented};
 
 const FUTURE: Loss = Loss {
