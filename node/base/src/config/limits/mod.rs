@@ -319,6 +319,21 @@ impl Limits {
         (self.discover_log_levels && self.allow_structured_metadata).then(|| self.levels())
     }
 
+    /// The same values, in which the limits that `written` sets reject entries.
+    pub(crate) fn hardened_by(&self, written: &LimitsWritten) -> Limits {
+        let is_set = |limit: SoftLimit| match limit {
+            SoftLimit::FutureTime => written.creation_grace_period.is_some(),
+            SoftLimit::LineSize => written.max_line_size.is_some(),
+            SoftLimit::LabelCount => written.max_label_names_per_series.is_some(),
+            SoftLimit::LabelNameLength => written.max_label_name_length.is_some(),
+            SoftLimit::LabelValueLength => written.max_label_value_length.is_some(),
+            SoftLimit::MetadataCount => written.max_structured_metadata_entries_count.is_some(),
+            SoftLimit::MetadataSize => written.max_structured_metadata_size.is_some(),
+        };
+
+        Limits { soft: self.soft.iter().copied().filter(|limit| !is_set(*limit)).collect(), ..self.clone() }
+    }
+
     /// The defaults under a tenancy. Limits that protect tenants from each other are off where there is one, and
     /// none of the others drops text.
     pub fn default_for(tenancy: Tenancy) -> Self {

@@ -1,9 +1,5 @@
 //! The limits to which a node can fit an entry without losing any of its text.
 
-use std::collections::BTreeSet;
-
-use super::{Limits, LimitsWritten};
-
 /// A limit that rejects entries only if the operator has set it, or if the node has several tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SoftLimit {
@@ -38,28 +34,6 @@ impl SoftLimit {
             SoftLimit::MetadataCount => "max_structured_metadata_entries_count",
             SoftLimit::MetadataSize => "max_structured_metadata_size",
         }
-    }
-
-    fn is_set(self, written: &LimitsWritten) -> bool {
-        match self {
-            SoftLimit::FutureTime => written.creation_grace_period.is_some(),
-            SoftLimit::LineSize => written.max_line_size.is_some(),
-            SoftLimit::LabelCount => written.max_label_names_per_series.is_some(),
-            SoftLimit::LabelNameLength => written.max_label_name_length.is_some(),
-            SoftLimit::LabelValueLength => written.max_label_value_length.is_some(),
-            SoftLimit::MetadataCount => written.max_structured_metadata_entries_count.is_some(),
-            SoftLimit::MetadataSize => written.max_structured_metadata_size.is_some(),
-        }
-    }
-}
-
-impl Limits {
-    /// The same values, in which the limits that `written` sets reject entries.
-    pub(crate) fn hardened_by(&self, written: &LimitsWritten) -> Limits {
-        let soft: BTreeSet<SoftLimit> =
-            self.soft.iter().copied().filter(|limit| !limit.is_set(written)).collect();
-
-        Limits { soft, ..self.clone() }
     }
 }
 
