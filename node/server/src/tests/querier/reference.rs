@@ -168,11 +168,18 @@ pub(crate) fn reference(all: &[Stored]) -> Vec<MemoryStream> {
     streams
 }
 
+/// Pushes lines. A repeated one starts another push, so that it is a retry.
 pub(crate) async fn push(bed: &Testbed, lines: &[Stored]) {
-    let entries: Vec<_> = lines
-        .iter()
-        .map(|(stream, ts, line, metadata)| (&LABELS[*stream][..], *ts, line.clone(), metadata.clone()))
-        .collect();
+    let mut entries = Vec::new();
+    let mut seen: BTreeSet<&Stored> = BTreeSet::new();
+
+    for stored @ (stream, ts, line, metadata) in lines {
+        if !seen.insert(stored) {
+            bed.push(&std::mem::take(&mut entries)).await;
+            seen = BTreeSet::from([stored]);
+        }
+        entries.push((&LABELS[*stream][..], *ts, line.clone(), metadata.clone()));
+    }
     bed.push(&entries).await;
 }
 
