@@ -37,7 +37,9 @@ pub(crate) fn house_rules() -> Result<()> {
 fn documentation() -> Result<()> {
     let arguments = ["doc", "--workspace", ALL_OF_XTASK, "--no-deps", "--locked", "--document-private-items"];
 
-    run(low_priority("cargo", &arguments).env("RUSTDOCFLAGS", "-D warnings"))
+    // No crate is published, so the documentation always includes the private items to which it links.
+    run(low_priority("cargo", &arguments)
+        .env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links"))
 }
 
 /// Checks that the embedded web UI matches its source, and runs its tests.
