@@ -85,7 +85,7 @@ fn syslog_ng_forwards_in_both_formats_and_with_octet_counts() {
         format!(r#"network({to} persist-name("bsd")); syslog({to}); network({to} transport("udp"));"#);
     let _syslog_ng = Daemon::syslog_ng(debian, data.path(), relay, "network", &destinations);
     let mut sender = TcpStream::connect(("127.0.0.1", relay)).unwrap();
-    let now = jiff::Zoned::now().strftime("%b %e %T");
+    let now = jiff::ZonedDateTime::now().strftime("%b %e %T");
     writeln!(sender, r#"<14>{now} shop till[7]: {{"paid": true}}"#).unwrap();
     assert_eq!(texts(&node, r#"{host="shop", app="till"} | proc_id="7""#, 3), [r#"{"paid": true}"#; 3]);
 }

@@ -75,8 +75,13 @@ fn the_table_has_every_kind_that_is_reported() {
         "observe(",
     ];
     /// Only `host list` shows these.
-    const NOTES: [&str; 4] =
-        ["host_renamed", "host_rejected_credential", "host_restored", "host_uncollected_files"];
+    const NOTES: [&str; 5] = [
+        "host_altered_lines",
+        "host_renamed",
+        "host_rejected_credential",
+        "host_restored",
+        "host_uncollected_files",
+    ];
 
     let files = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     let mut reported: BTreeSet<&str> = BTreeSet::new();
