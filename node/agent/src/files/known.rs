@@ -327,6 +327,11 @@ impl Known {
         self.look_inside();
     }
 
+    /// The modification time of the text that was last read.
+    pub(super) fn written(&self) -> Option<i64> {
+        self.open.as_ref().and_then(|open| open.written).or(self.record.end.map(|(_, time)| time))
+    }
+
     /// Whether a file that begins like this one but ends before the position can be a copy made just before the last
     /// lines were written. A later file of the log that begins with the same header is newer than that.
     pub(super) fn may_end_early_in(&self, found: &Found<'_>) -> bool {
@@ -334,9 +339,8 @@ impl Known {
         let last = self.seen.map(|(stat, _)| (stat.size, stat.modified)).or(self.record.end);
         let is_rotated = self.record.path != self.record.log && uncompressed(&self.record.path).is_none();
         let is_such_a_copy = is_rotated && last.is_some_and(|(size, _)| size < offset);
-        let written =
-            self.open.as_ref().and_then(|open| open.written).or(self.record.end.map(|(_, time)| time));
-        let is_earlier = written.is_some_and(|written| found.stat.modified <= written.saturating_add(SECOND));
+        let is_earlier =
+            self.written().is_some_and(|written| found.stat.modified <= written.saturating_add(SECOND));
         is_such_a_copy || is_earlier && self.copied_bytes < offset
     }
 

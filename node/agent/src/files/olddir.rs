@@ -102,7 +102,8 @@ impl Known {
 
         // No pattern names this file, so a few equal bytes must not be enough to have it sent.
         if !is_known {
-            let written = self.seen.map(|(stat, _)| stat.modified).or(self.record.end.map(|(_, time)| time));
+            // A scan may have seen the log after `copytruncate`, and so with a later time than its copy.
+            let written = self.written().or(self.seen.map(|(stat, _)| stat.modified));
             let is_recent = written.map_or(head.length > 0, |written| is_as_new_as(stat, written));
             if !is_recent
                 || is_far && head.length < IDENTICAL_BYTES_MIN

@@ -66,6 +66,16 @@ fn rotated_files_are_found_below_beside_and_above_their_log_and_older_ones_are_n
 }
 
 #[test]
+fn the_first_copy_is_found_although_a_scan_has_seen_the_truncated_log() {
+    let mut site = Site::with_directories(&["logs/shop/archive"]);
+
+    site.rotate_to("logs/shop/archive/a.log.1", true, false, 40);
+    site.date(LOG, 4_000_000_000);
+    site.expect(&text(40..42));
+    assert_eq!(site.reasons(), [""; 0]);
+}
+
+#[test]
 fn a_file_outside_the_jobs_directory_or_behind_a_link_is_a_loss() {
     let mut site = Site::with_directories(&["outside"]);
     symlink("../../outside", site.path("logs/shop/archive")).unwrap();
