@@ -12,16 +12,9 @@ const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
 /// The number of alterations that are remembered. A report has room for far fewer.
 const KEPT_MAX: usize = 100;
 
-/// The reasons for which lines keep all their text and their times. Programs cause them in their routine.
-const HARMLESS: [&str; 7] = [
-    "connection_limit",
-    "line_continued",
-    "line_split",
-    "message_too_long",
-    "multiline_split",
-    "nul_bytes",
-    "unterminated_message",
-];
+/// The reasons for which lines keep their text and their times, and which programs cause in their routine.
+const HARMLESS: [&str; 5] =
+    ["connection_limit", "line_continued", "multiline_split", "nul_bytes", "unterminated_message"];
 
 /// When each source was last altered, by its name and the warning.
 #[derive(Debug, Default)]
