@@ -283,7 +283,8 @@ fn the_limits_of_the_node_slow_the_import_down_or_are_reported() {
     node.push(Form::Json, &[Push::new([("app", "long"), ("site", "other")], others)]);
     loki.import(&node, &[], 5, &["11 10", "max entry size"]);
     node.stop();
-    loki.import(&serve().set("limits.max_line_size_truncate", "true").start(), &[], 5, &["truncated lines"]);
+    let truncating = serve().set("limits.max_line_size_truncate", "true").listing("truncated a line");
+    loki.import(&truncating.start(), &[], 5, &["truncated lines"]);
     loki.import(
         &serve().set("limits.retention_period", "7d").start(),
         &["--dry-run"],
