@@ -197,7 +197,8 @@ struct Report {
 
 impl Report {
     fn of_decoding(lines: &Lines, name: &str) -> Report {
-        let replaced = "had invalid bytes, which were replaced with U+FFFD; if it is not UTF-8, name the encoding with --encoding";
+        let replaced =
+            "had invalid bytes, which were replaced with U+FFFD; if it is not UTF-8, set --encoding";
 
         let mut report = Report::default();
         report.warn(lines.replaced, true, name, replaced);
