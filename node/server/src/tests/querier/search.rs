@@ -98,6 +98,10 @@ async fn a_search_and_a_rule_test_have_the_same_notes() {
     let lines = ["ERROR disk is slow", "FATAL disk is gone"];
     bed.push(&lines.map(|line| (&[("app", "shop")][..], NOW - 1, line.to_owned(), Vec::new()))).await;
 
+    // The first search compiles the formats, which on a busy machine can use up the time limit of the notes.
+    let first = [("query", r#"{app="shop"} | __search__="level:error""#), ("since", "1h")];
+    bed.get("/loki/api/v1/query_range", &first).await;
+
     for (search, correction) in [
         ("level:error", Some("level>=error")),
         ("disk or x", Some("disk OR x")),
