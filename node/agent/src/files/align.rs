@@ -247,7 +247,7 @@ impl<'a> Alignment<'a> {
             Some(_) => {}
         }
 
-        // A clock that stands still does not tell repeated lines apart.
+        // Repeated lines with the same timestamp cannot be distinguished.
         let has_advanced = self.seconds_until(time).is_some_and(|seconds| seconds > 0);
         self.dated_anchors += usize::from(time.is_some() && is_unique || has_advanced);
         self.anchors += 1;
