@@ -4,9 +4,9 @@
 //! name, `D`, `h`, `m`, `s`, `f` for a fraction, `L` for milliseconds, `p` for AM or PM, `z` for the zone, and `e` for
 //! Unix time.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::{Regex, RegexBuilder, RegexSet, RegexSetBuilder};
 
 const CLOCK: &str = r"(?<h>\d{1,2}):(?<m>\d\d):(?<s>\d\d)(?:[.,](?<f>\d{1,9}))?";
 /// What separates a date from its time of day.
@@ -56,6 +56,8 @@ const LAYOUTS: &[&str] = &[
     r"^[IWEF](?<Y>20\d\d)?(?<M>\d\d)(?<D>\d\d) CLOCK",
     // 22.09.2026 04:51:01
     r"\b(?<D>\d{1,2})\.(?<M>\d{1,2})\.(?<Y>\d{4})GAPCLOCKHALFZONE",
+    // 22/09/2026 04:51:01, 09/22/2026:04:51:01 GMT, 22-09-2026 04:51:01
+    r"\b(?<M>\d{1,2})[-/](?<D>\d{1,2})[-/](?<Y>\d{4})GAPCLOCKZONE",
     // 9/22/2026 4:51:01 AM
     r"\b(?<M>\d{1,2})/(?<D>\d{1,2})/(?<Y>\d{4})GAPCLOCK (?<p>[AP]M)ZONE",
     // 22 Sep 04:51:01.500
@@ -95,11 +97,19 @@ pub fn may_have_unix_time(text: &[u8]) -> bool {
     false
 }
 
-/// Formats with a calendar date.
-pub static DATES: LazyLock<Vec<Regex>> = LazyLock::new(|| {
-    let compiled = |layout: &&str| compile(&expand(layout)).expect("the tests compile these constants");
+/// The format with a calendar date that has this index. Most logs need only one, so each is compiled at its first use.
+pub fn date_format(index: usize) -> &'static Regex {
+    static FORMATS: [OnceLock<Regex>; LAYOUTS.len()] = [const { OnceLock::new() }; LAYOUTS.len()];
 
-    LAYOUTS.iter().map(compiled).collect()
+    FORMATS[index]
+        .get_or_init(|| compile(&expand(LAYOUTS[index])).expect("the tests compile these constants"))
+}
+
+/// All of [`date_format`], to find in one pass those that occur in a text.
+pub static DATES: LazyLock<RegexSet> = LazyLock::new(|| {
+    let layouts = LAYOUTS.iter().map(|layout| expand(layout));
+
+    RegexSetBuilder::new(layouts).unicode(false).build().expect("the tests compile these constants")
 });
 
 /// The pattern type `datetime`, which matches the formats of [`DATES`] without the text around them, and captures nothing.

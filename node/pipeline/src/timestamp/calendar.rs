@@ -4,6 +4,7 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
 use super::groups::Groups;
+use super::order::Usual;
 use super::{DAY_NS, LineClock, Stated, ZONE_ERROR_MAX_NS, order, zone};
 use crate::clock::SECOND;
 
@@ -59,7 +60,7 @@ impl LineClock {
 
         let name = str::from_utf8(zone).ok()?;
         let start = if is_built_in && has_uncertain_order(groups) {
-            self.in_best_order(parts, name)?
+            self.in_best_order(parts, name, usual_order(groups))?
         } else {
             self.start_of(parts, name)?
         };
@@ -74,7 +75,7 @@ impl LineClock {
         start.plus(rest)
     }
 
-    fn in_best_order(&mut self, parts: Parts, zone: &str) -> Option<Stated> {
+    fn in_best_order(&mut self, parts: Parts, zone: &str, usual: Usual) -> Option<Stated> {
         let starts = order::alternatives(parts.short_year, parts.month, parts.day).map(|date| {
             let (short_year, month, day) = date?;
             self.start_of(Parts { short_year, month, day, ..parts }, zone)
@@ -84,7 +85,7 @@ impl LineClock {
         let readings = starts.map(|start| Some(start?.time).filter(|time| *time <= latest));
         let previous = self.previous.map(|previous| previous.stated.time);
 
-        starts[self.order.choose(readings, parts.short_year.is_some(), previous, self.written).unwrap_or(0)]
+        starts[self.order.choose(readings, usual, previous, self.written).unwrap_or(0)]
     }
 
     fn start_of(&self, parts: Parts, zone: &str) -> Option<Stated> {
@@ -173,6 +174,15 @@ fn has_uncertain_order(groups: &Groups) -> bool {
         month.end < day.start && groups.place::<b'Y'>().is_none_or(|year| year.start > day.start);
 
     groups.place::<b'y'>().is_some() || starts_with_month
+}
+
+/// Only the United States write the year last and the hour with AM or PM.
+fn usual_order(groups: &Groups) -> Usual {
+    match (groups.place::<b'y'>(), groups.place::<b'Y'>(), groups.place::<b'p'>()) {
+        (Some(_), _, _) => Usual::Likely,
+        (None, Some(_), None) => Usual::Unknown,
+        _ => Usual::Assumed,
+    }
 }
 
 fn offset(text: &str) -> Option<Offset> {

@@ -131,7 +131,7 @@ fn sequel(rest: &[u8]) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use grapevine_logql::timestamp::{DATES, UNIX, may_have_date, may_have_unix_time};
+    use grapevine_logql::timestamp::{DATES, UNIX, date_format, may_have_date, may_have_unix_time};
     use proptest::prelude::*;
 
     use super::{Groups, Shapes};
@@ -160,7 +160,7 @@ mod tests {
             stamp in prop::sample::select(&STAMPS[..]),
             lines in prop::collection::vec(("(|\\[|a |7 )", ENDS, "[0-9]"), 1..12),
         ) {
-            for layout in DATES.iter().chain([&*UNIX]) {
+            for layout in (0..DATES.len()).map(date_format).chain([&*UNIX]) {
                 let mut shapes = Shapes::default();
 
                 for (start, end, digit) in &lines {

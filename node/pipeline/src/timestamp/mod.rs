@@ -22,7 +22,9 @@ mod zone;
 use std::collections::BTreeMap;
 
 use grapevine_logql::formats::Event;
-use grapevine_logql::timestamp::{COMMON, DATES, TimeFormat, UNIX, may_have_date, may_have_unix_time};
+use grapevine_logql::timestamp::{
+    COMMON, DATES, TimeFormat, UNIX, date_format, may_have_date, may_have_unix_time,
+};
 use jiff::tz::TimeZone;
 use regex::bytes::Regex;
 use serde_json::value::RawValue;
@@ -160,7 +162,7 @@ impl LineClock {
         self.order = earlier.order.for_second_pass(earlier.written);
     }
 
-    /// Whether a date with a year of two digits could be read in several ways, and the file's time has not decided.
+    /// Whether a date with a year could be read in several ways, and the file's time has not decided.
     pub fn has_ambiguous_date(&self) -> bool {
         self.order.is_guess()
     }
@@ -205,7 +207,7 @@ impl LineClock {
     /// The timestamp in a line, if it is in one of the most common formats and not later than the file.
     pub fn told(&mut self, line: &str) -> Option<i64> {
         let line = prefix(line.as_bytes());
-        let groups = DATES[..COMMON].iter().find_map(|layout| self.shapes.find(layout, line))?;
+        let groups = (0..COMMON).find_map(|index| self.shapes.find(date_format(index), line))?;
 
         Some(self.stated_by(&groups, line, false)?.time).filter(|time| *time <= self.latest())
     }
@@ -368,10 +370,7 @@ impl LineClock {
             return as_before;
         }
 
-        let layouts = if may_have_date(line) { DATES.len() } else { 0 };
-        let date = (0..layouts)
-            .filter_map(|index| self.dated(index, line))
-            .min_by_key(|found| (found.start, usize::MAX - found.end));
+        let date = if may_have_date(line) { self.first_date(line) } else { None };
         // A number may be anything. It counts as a time in a file without dates, or if the date after it agrees.
         let unix = self.unix(line).filter(|number| match date {
             Some(date) => {
@@ -383,8 +382,14 @@ impl LineClock {
         unix.or(date)
     }
 
+    fn first_date(&mut self, line: &[u8]) -> Option<Candidate> {
+        let dates = DATES.matches(line).into_iter().filter_map(|index| self.dated(index, line));
+
+        dates.min_by_key(|found| (found.start, usize::MAX - found.end))
+    }
+
     fn dated(&mut self, index: usize, line: &[u8]) -> Option<Candidate> {
-        self.matched(&DATES[index], line, Style::Date(index))
+        self.matched(date_format(index), line, Style::Date(index))
     }
 
     fn unix(&mut self, line: &[u8]) -> Option<Candidate> {

@@ -24,6 +24,16 @@ pub(super) fn alternatives(
     }
 }
 
+/// What the order of a layout is worth if nothing else decides.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Usual {
+    Assumed,
+    /// It is a guess if another reading is closer to the file's time.
+    Likely,
+    /// It is a guess if there is another reading.
+    Unknown,
+}
+
 /// What the dates of one file have shown about their order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DateOrder {
@@ -43,7 +53,7 @@ impl DateOrder {
     pub(super) fn choose(
         &mut self,
         readings: Readings,
-        has_short_year: bool,
+        usual: Usual,
         previous: Option<i64>,
         written: i64,
     ) -> Option<usize> {
@@ -64,10 +74,14 @@ impl DateOrder {
             .or(current)
             .or_else(|| clearly_least(distances(readings, written), readings));
 
-        // Without clear evidence, the layout's order stands. For a year, that is a guess if another one is closer.
-        let usual = readings.iter().position(Option::is_some);
-        self.is_guess |= has_short_year && order.is_none() && least(distances(readings, written)) != usual;
-        self.current = order.or(usual);
+        let first = readings.iter().position(Option::is_some);
+        self.is_guess |= order.is_none()
+            && match usual {
+                Usual::Assumed => false,
+                Usual::Likely => least(distances(readings, written)) != first,
+                Usual::Unknown => true,
+            };
+        self.current = order.or(first);
         self.current
     }
 
@@ -86,7 +100,7 @@ impl DateOrder {
         self.last.is_some()
     }
 
-    /// Whether a date had a reading that is closer to the file's time than the chosen one, but not clearly.
+    /// Whether the order of a date was a guess.
     pub(super) fn is_guess(&self) -> bool {
         self.is_guess
     }

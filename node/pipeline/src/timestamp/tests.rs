@@ -79,13 +79,24 @@ fn any_separator_and_an_offset_after_any_clock_are_read() {
 
 #[test]
 fn a_date_with_several_readings_follows_the_time_of_the_file() {
-    for date in ["24/12/25", "12/24/25", "25-12-24", "24/12", "12.24"] {
+    for date in
+        ["24/12/25", "12/24/25", "25-12-24", "24/12", "12.24", "24/12/2025", "12/24/2025", "24-12-2025"]
+    {
         check(&format!("{date} 04:51:01 x"), "2025-12-24T03:51:01Z");
     }
     check("02/01/2026 04:51:01 AM x", "2026-01-02T03:51:01Z");
     check("3/4/2025 04:51:01 AM x", "2025-03-04T03:51:01Z");
+    check("02/01/2026 04:51:01 x", "2026-01-02T03:51:01Z");
+    check("01/02/2026:04:51:01 GMT ns-1 0-PPE-0 : x", "2026-01-02T04:51:01Z");
 
-    for (date, is_ambiguous) in [("24/12/25", false), ("17/06/09", false), ("09/06/17", true)] {
+    for (date, is_ambiguous) in [
+        ("24/12/25", false),
+        ("17/06/09", false),
+        ("09/06/17", true),
+        ("13/04/2019", false),
+        ("04/04/2019", false),
+        ("03/04/2019", true),
+    ] {
         let mut clock = clock();
         clock.time_of(&format!("{date} 04:51:01 x"));
         assert_eq!(clock.has_ambiguous_date(), is_ambiguous, "{date}");
