@@ -62,12 +62,24 @@ impl Block {
         self.first.extracted.is_history = false;
     }
 
-    pub(super) fn into_entry(self) -> Entry {
-        let mut entry = self.first;
-        if let Some(text) = self.text {
-            entry.line = text.freeze();
+    /// Starts the next block in this one's place, which copies far less than a new one. Returns the finished entry.
+    #[inline]
+    pub(super) fn restart(&mut self, first: Entry, now: i64) -> Entry {
+        self.finish_line();
+        (self.has_newline, self.lines, self.changed) = (first.line.ends_with(b"\n"), 1, now);
+
+        std::mem::replace(&mut self.first, first)
+    }
+
+    pub(super) fn into_entry(mut self) -> Entry {
+        self.finish_line();
+        self.first
+    }
+
+    fn finish_line(&mut self) {
+        if let Some(text) = self.text.take() {
+            self.first.line = text.freeze();
         }
-        entry
     }
 }
 

@@ -148,8 +148,9 @@ impl Unfinished {
         }
 
         self.started = now.time;
-        if let Some(block) = self.block.replace(Block::new(entry, now.time)) {
-            next(block.into_entry());
+        match &mut self.block {
+            Some(block) => next(block.restart(entry, now.time)),
+            None => self.block = Some(Block::new(entry, now.time)),
         }
     }
 }
