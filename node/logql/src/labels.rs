@@ -13,7 +13,7 @@ use std::fmt;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The label that holds a line's error type, one of [`LineError`]'s names.
-pub(crate) const ERROR_LABEL: &str = "__error__";
+pub const ERROR_LABEL: &str = "__error__";
 /// The label that holds the error message.
 pub(crate) const ERROR_DETAILS_LABEL: &str = "__error_details__";
 /// The label with which Loki marks lines whose errors the query selects.

@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use grapevine_cluster::rpc::capabilities::is_earlier_release;
-use grapevine_gossip::membership::State;
+use grapevine_cluster::rpc::capabilities::{earlier_peers, is_earlier_release};
 use grapevine_logql::ast::{LogExpr, Stage};
 use grapevine_logql::formats::{are_used_by, is_stage};
 use grapevine_logql::level::LEVEL_LABEL;
@@ -38,11 +37,7 @@ pub fn upgrade_note(querier: &Querier, tenants: &[Arc<str>], log: &LogExpr) -> O
     let mut places = Vec::new();
 
     if let Some(view) = querier.neighbours.get().map(|cluster| cluster.view()) {
-        let older = view
-            .peers()
-            .values()
-            .filter(|peer| peer.profile.state != State::Left && is_earlier_release(&peer.profile.build));
-        places.extend(older.map(|peer| format!("node `{}`", peer.id)));
+        places.extend(earlier_peers(&view).map(|peer| format!("node `{}`", peer.id)));
     }
     let sites = querier.targets(tenants, std::slice::from_ref(&log.selector)).unwrap_or_default();
     let older = sites.iter().filter(|target| is_earlier_release(&target.links.version(&target.site)));

@@ -7,8 +7,8 @@ use std::time::Duration;
 use grapevine_pipeline::loss::{Effect, Loss};
 use tokio::time::Instant;
 
-/// How long a source is named after its last altered line. A node reports a loss for as long.
-const KEPT_FOR: Duration = Duration::from_secs(24 * 3600);
+/// How long a loss or an alteration is reported. A node alerts on a loss for as long.
+pub(crate) const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// The number of alterations that are remembered. A report has room for far fewer.
 const KEPT_MAX: usize = 100;
 
@@ -35,7 +35,7 @@ impl Alterations {
 
     /// Names each source and what happened to its lines, the latest first.
     pub(super) fn describe(&self, now: Instant) -> Vec<String> {
-        let mut recent = Vec::from_iter(self.0.iter().filter(|(_, last)| now - **last < KEPT_FOR));
+        let mut recent = Vec::from_iter(self.0.iter().filter(|(_, last)| now - **last < REPORTED_FOR));
         recent.sort_by_key(|(_, last)| Reverse(**last));
 
         recent.into_iter().map(|((source, message), _)| format!("{source}: {message}")).collect()
@@ -48,7 +48,7 @@ mod tests {
 
     use tokio::time::Instant;
 
-    use super::{Alterations, KEPT_FOR, KEPT_MAX};
+    use super::{Alterations, KEPT_MAX, REPORTED_FOR};
     use crate::files::losses::INVALID_ENCODING;
 
     #[test]
@@ -61,6 +61,6 @@ mod tests {
 
         let named = alterations.describe(now);
         assert!(named.len() == KEPT_MAX && named[0].starts_with("999.log: "), "{named:?}");
-        assert_eq!(alterations.describe(now + KEPT_FOR), [""; 0]);
+        assert_eq!(alterations.describe(now + REPORTED_FOR), [""; 0]);
     }
 }

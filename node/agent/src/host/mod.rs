@@ -1,6 +1,6 @@
 //! The agent as a host in the list of a node.
 
-mod alterations;
+pub(crate) mod alterations;
 pub(crate) mod health;
 pub(crate) mod lag;
 pub(crate) mod losses;

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
@@ -19,15 +18,13 @@ use crate::files::binary::is_binary_file;
 use crate::files::disk::SystemDisk;
 use crate::files::positions::Positions;
 use crate::files::{shares, uncollected};
+use crate::host::alterations::REPORTED_FOR;
 use crate::host::health::SourceState;
 use crate::host::lag::Backlog;
 use crate::host::losses;
 use crate::metrics::Metrics;
 use crate::send::Lane;
 use crate::send::outbox::WAITING;
-
-/// How long a loss is a warning. A node alerts on it for as long.
-const LOSS_WARNING: Duration = Duration::from_secs(24 * 3600);
 
 /// What an agent reads, and what it has not delivered.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -100,7 +97,7 @@ impl Status {
         let mut status = Status::default();
         let mut delay = health.reading_delay();
         let is_loss_recent: bool =
-            health.with_losses(|losses| losses.latest).is_some_and(|time| time.elapsed() < LOSS_WARNING);
+            health.with_losses(|losses| losses.latest).is_some_and(|time| time.elapsed() < REPORTED_FOR);
         let mut has_lost: bool = is_loss_recent && !lanes.iter().any(|lane| lane.is_loss_acknowledged());
 
         for lanes in lanes.chunk_by(|one, next| one.name() == next.name()) {

@@ -4,6 +4,7 @@
 //! is detected from the response to a call, and a difference within a method from the version that the node gossips. Only
 //! correctness justifies either test: a cluster of mixed releases may be slow.
 
+use grapevine_gossip::membership::{Peer, State, View};
 use grapevine_gossip::rpc::{CallError, RefusalCode};
 
 /// The major and the minor number of the oldest release that works with this one. No rule would give it for 1.0.
@@ -17,6 +18,13 @@ pub fn is_too_old(version: &str) -> bool {
 /// Whether a node or a site with this version is known to run an earlier release than this one. Patch releases do not count.
 pub fn is_earlier_release(version: &str) -> bool {
     release(version).is_some_and(|theirs| Some(theirs) < release(env!("CARGO_PKG_VERSION")))
+}
+
+/// The other members that run an earlier release than this one.
+pub fn earlier_peers(view: &View) -> impl Iterator<Item = &Peer> {
+    view.peers()
+        .values()
+        .filter(|peer| peer.profile.state != State::Left && is_earlier_release(&peer.profile.build))
 }
 
 /// The major and the minor number of a version.

@@ -3,8 +3,7 @@
 //! A query with `status>=500` also returns `status=ok`, with an error label for its reader. A deletion has no reader.
 
 use grapevine_logql::ast::{LabelFilter, LogExpr, MatchOp, Matcher, Stage};
-
-const ERROR_LABEL: &str = "__error__";
+use grapevine_logql::labels::ERROR_LABEL;
 
 /// The query for the lines that pass its comparisons. `log` is the parsed `query`.
 /// One that tests for errors itself stays as it is.

@@ -1,5 +1,6 @@
 //! Records what arrives from hosts, and lists them.
 
+use std::borrow::Cow;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
@@ -10,8 +11,7 @@ use grapevine_base::runtime::budget;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::problems::Problems;
-use grapevine_cluster::rpc::capabilities::is_earlier_release;
-use grapevine_gossip::membership::State;
+use grapevine_cluster::rpc::capabilities::earlier_peers;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of, is_placeholder};
@@ -271,12 +271,9 @@ impl Hosts {
     }
 
     fn has_earlier_release(&self) -> bool {
-        self.replication.as_ref().is_some_and(|replication| {
-            let view = replication.cluster().view();
-            view.peers()
-                .values()
-                .any(|peer| peer.profile.state != State::Left && is_earlier_release(&peer.profile.build))
-        })
+        self.replication
+            .as_ref()
+            .is_some_and(|replication| earlier_peers(&replication.cluster().view()).next().is_some())
     }
 
     /// Records the report of an agent, under the name in its credential if it has one.
@@ -292,9 +289,9 @@ impl Hosts {
             Profiles(&self.profiles.store.known()).acknowledged(tenant, name).loss;
 
         // A node of release 0.7.0 would take alterations for problems, and raise an alert.
-        let mut report = report.clone();
+        let mut report = Cow::Borrowed(report);
         if !report.alterations.is_empty() && self.has_earlier_release() {
-            report.alterations.clear();
+            report.to_mut().alterations.clear();
         }
 
         self.with_table(|table, records, now| {
