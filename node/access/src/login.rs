@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, header};
 use grapevine_base::runtime::exec::Exec;
+use grapevine_logql::ast::Matcher;
 
 use super::ldap::{Directory, Failure};
 use super::principal::{Grant, Principal, is_valid_name};
@@ -107,6 +108,11 @@ impl Access {
     /// The labels by which the users file limits access.
     pub fn selected_labels(&self) -> BTreeSet<String> {
         self.current_users().selected_labels.clone()
+    }
+
+    /// The selectors of the users file, each with the name of its table.
+    pub fn selectors(&self) -> Vec<(String, Vec<Matcher>)> {
+        self.current_users().selectors()
     }
 
     pub(super) fn current_users(&self) -> Arc<Users> {

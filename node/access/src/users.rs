@@ -149,6 +149,24 @@ impl Users {
         Ok(users)
     }
 
+    /// All selectors, each with the name of its table.
+    pub(crate) fn selectors(&self) -> Vec<(String, Vec<Matcher>)> {
+        let mut all: Vec<(String, Vec<Matcher>)> = Vec::new();
+
+        for (table, grants) in [("users", &self.user_grants), ("groups", &self.group_grants)] {
+            for (name, grant) in grants {
+                all.extend(
+                    grant
+                        .selectors
+                        .iter()
+                        .flatten()
+                        .map(|selector| (format!("{table}.{name}"), selector.clone())),
+                );
+            }
+        }
+        all
+    }
+
     fn add(&mut self, name: String, written: RawUser, credentials: Credentials) -> Result<(), String> {
         let RawUser { password, token, tenants, permissions, selectors } = written;
         if name.contains(':') {

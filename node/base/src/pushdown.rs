@@ -9,7 +9,7 @@ use grapevine_logql::formats::{self, Formats};
 use grapevine_logql::level::LEVEL_LABEL;
 use grapevine_logql::pipeline::{Term, held, split_leading, terms};
 use grapevine_logql::search::{self, Required};
-use grapevine_logql::service::SERVICE_LABEL;
+use grapevine_logql::service::{SERVICE_LABEL, former};
 use grapevine_storage::index::{Matcher, Test};
 pub use grapevine_storage::scan::ParsedLabel;
 use grapevine_storage::scan::{LineFilter, Needle, Predicate};
@@ -172,6 +172,15 @@ fn compile_one(matcher: &AstMatcher) -> Result<Matcher, BadExpression> {
 /// Whether a label set satisfies every matcher. A missing label counts as empty.
 pub fn matches(matchers: &[Matcher], labels: &Labels) -> bool {
     matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name).unwrap_or("")))
+}
+
+/// Like [`matches()`], but a matcher for `service_name` selects or excludes a stream by its [other names](former) too.
+pub fn matches_by_any_name<'a>(matchers: &[Matcher], value_of: &impl Fn(&str) -> Option<&'a str>) -> bool {
+    matchers.iter().all(|matcher| {
+        let excludes: bool = matches!(matcher.test, Test::NotEqual(_) | Test::NotRegex(_));
+
+        former::test(&matcher.name, excludes, |value| matcher.matches(value), value_of)
+    })
 }
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ impl LineSelector {
 
     /// The result if the stream selector and the line filters decide it. Otherwise, call [`Self::passes_filters`].
     pub fn preselect(&self, labels: &[(&str, &str)], line: &[u8]) -> Option<bool> {
-        let passes = self.selector.matches(labels) && self.line_filters.pass(line);
+        let passes = self.selector.matches_by_any_name(labels) && self.line_filters.pass(line);
 
         (!passes || self.pipeline.is_none()).then_some(passes)
     }

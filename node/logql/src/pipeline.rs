@@ -251,7 +251,7 @@ impl StreamPipeline<'_> {
         {
             return false;
         }
-        self.run_steps(rest, (line, None), None, metadata, run)
+        self.run_steps(rest, (line, None), metadata, run)
     }
 
     /// Like [`run`](Self::run) for the pipeline of a column plan, on the fields that were read from the line earlier.
@@ -261,15 +261,14 @@ impl StreamPipeline<'_> {
         let replay = |step: &Step, this: &mut Self| {
             step.replay(fields, &mut this.labels, &pipeline.needs, &mut this.scratch)
         };
-        self.run_steps(&pipeline.steps, (b"", fields.level), fields.service, metadata, replay)
+        self.run_steps(&pipeline.steps, (b"", fields.level), metadata, replay)
     }
 
-    /// Sets up the labels of a line, whose level and service may be known already, and runs some steps on them.
+    /// Sets up the labels of a line, whose level may be known already, and runs some steps on them.
     fn run_steps(
         &mut self,
         steps: &[Step],
         line: (&[u8], Option<&str>),
-        service: Option<&str>,
         metadata: &[(&str, &str)],
         run: impl Fn(&Step, &mut Self) -> bool,
     ) -> bool {
@@ -283,8 +282,7 @@ impl StreamPipeline<'_> {
         if let Some(services) = &mut self.services
             && metadata.iter().all(|(name, _)| *name != SERVICE_LABEL)
         {
-            let name: &str = service.unwrap_or_else(|| services.of_line(line.0, metadata));
-            self.labels.add_metadata(SERVICE_LABEL, name);
+            self.labels.add_metadata(SERVICE_LABEL, services.of_line(line.0, metadata));
         }
 
         self.add_level(LevelUse::AtStart, line, metadata);

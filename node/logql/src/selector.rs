@@ -2,6 +2,7 @@
 
 use crate::ast::Matcher;
 use crate::compile_error::CompileError;
+use crate::service::{former, value_in};
 use crate::stage::label_filter::TextMatcher;
 
 /// A compiled stream selector.
@@ -24,5 +25,14 @@ impl Selector {
         let value =
             |wanted: &str| labels.iter().find(|(name, _)| *name == wanted).map_or("", |(_, value)| value);
         self.matchers.iter().all(|matcher| matcher.fits(value(matcher.name())))
+    }
+
+    /// Like [`Self::matches`], but a matcher for `service_name` tests the [other names](former) of the stream too.
+    pub fn matches_by_any_name(&self, labels: &[(&str, &str)]) -> bool {
+        let value_of = |name: &str| value_in(labels, name);
+
+        self.matchers.iter().all(|matcher| {
+            former::test(matcher.name(), matcher.negated, |value| matcher.fits(value), &value_of)
+        })
     }
 }

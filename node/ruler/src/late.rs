@@ -96,7 +96,7 @@ fn is_selected(selector: &Selector, lines: &Late) -> bool {
     lines.labels.as_ref().is_none_or(|labels| {
         let pairs: Vec<(&str, &str)> =
             labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        selector.matches(&pairs)
+        selector.matches_by_any_name(&pairs)
     })
 }
 

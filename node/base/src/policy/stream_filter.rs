@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use grapevine_logql::ast::{LogExpr, MatchOp, Matcher as AstMatcher};
+use grapevine_logql::service::{STORED_LABEL, former};
 use grapevine_storage::index::{Matcher, StreamRef};
 use grapevine_storage::stream::Labels;
 
-use crate::pushdown::{BadExpression, compile};
+use crate::pushdown::{BadExpression, compile, matches_by_any_name};
 
 /// A selector, as it was written and compiled.
 #[derive(Debug)]
@@ -19,6 +20,12 @@ impl Selector {
     /// Whether it matches every stream that `other` matches, as far as single matchers prove that.
     fn contains(&self, other: &[AstMatcher]) -> bool {
         self.written.iter().zip(&self.compiled).all(|(written, compiled)| {
+            // No query excludes a stream by its former name.
+            if matches!(written.op, MatchOp::NotEqual | MatchOp::NotRegex) && former::may_be_named_by(written)
+            {
+                return false;
+            }
+
             let is_implied_by = |given: &AstMatcher| {
                 given == written
                     || given.name == written.name
@@ -28,6 +35,21 @@ impl Selector {
             other.iter().any(is_implied_by)
         })
     }
+}
+
+/// The matcher for all of some selectors, if each gives the same label one value.
+fn joined(any_of: &[Selector]) -> Option<AstMatcher> {
+    let name: &String = &any_of.first()?.written.first()?.name;
+    let values = any_of.iter().map(|selector| match &selector.written[..] {
+        [one] if one.name == *name && one.op == MatchOp::Equal => Some(regex::escape(&one.value)),
+        _ => None,
+    });
+
+    Some(AstMatcher {
+        name: name.clone(),
+        op: MatchOp::Regex,
+        value: values.collect::<Option<Vec<String>>>()?.join("|"),
+    })
 }
 
 /// A set of streams. A stream belongs to it if it matches at least one selector of each condition, so the default, which
@@ -70,17 +92,49 @@ impl StreamFilter {
         self.allows_with(|name| stream.labels().iter().find(|(own, _)| *own == name).map(|(_, value)| *value))
     }
 
+    /// A former name of a stream can deny access, but not grant it.
     fn allows_with<'a>(&self, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
         let matches = |matcher: &Matcher| matcher.matches(value_of(&matcher.name).unwrap_or_default());
-        self.conditions
-            .iter()
-            .all(|any_of| any_of.iter().any(|selector| selector.compiled.iter().all(matches)))
+
+        self.holds(|matchers| matchers.iter().all(matches) && matches_by_any_name(matchers, &value_of))
+    }
+
+    /// Whether a sender may write a stream. It may have sent a name that the node has replaced.
+    pub fn allows_writing(&self, labels: &Labels) -> bool {
+        self.holds(|matchers| matches_by_any_name(matchers, &|name| labels.get(name)))
+    }
+
+    fn holds(&self, matches: impl Fn(&[Matcher]) -> bool) -> bool {
+        self.conditions.iter().all(|any_of| any_of.iter().any(|selector| matches(&selector.compiled)))
     }
 
     /// Whether it certainly allows every stream that a selector matches, now and in the future. This is the case if the
     /// selector repeats an allowed one, or gives its labels allowed values.
     pub fn contains(&self, selector: &[AstMatcher]) -> bool {
-        self.conditions.iter().all(|any_of| any_of.iter().any(|allowed| allowed.contains(selector)))
+        let is_joined = |any_of: &[Selector]| joined(any_of).is_some_and(|joined| selector.contains(&joined));
+
+        self.conditions
+            .iter()
+            .all(|any_of| any_of.iter().any(|allowed| allowed.contains(selector)) || is_joined(any_of))
+    }
+
+    /// Whether it certainly allows all streams of a service.
+    pub fn contains_service(&self, service: &str) -> bool {
+        self.contains(&[AstMatcher {
+            name: STORED_LABEL.to_owned(),
+            op: MatchOp::Equal,
+            value: service.to_owned(),
+        }])
+    }
+
+    /// One selector for exactly these streams, if the selectors of each condition differ only in the value of one label.
+    pub fn as_selector(&self) -> Option<Vec<AstMatcher>> {
+        let join = |any_of: &Arc<[Selector]>| match &any_of[..] {
+            [only] => Some(only.written.clone()),
+            _ => Some(vec![joined(any_of)?]),
+        };
+
+        Some(self.conditions.iter().map(join).collect::<Option<Vec<Vec<AstMatcher>>>>()?.concat())
     }
 
     /// The selectors of each condition that can match a stream with this label value.

@@ -12,8 +12,8 @@ use super::{Pipeline, PipelineFile};
 
 /// The kind of problem of a selector that fails `grapevine config check`, or that the stored streams rule out.
 const INEFFECTIVE_SELECTOR: &str = "ineffective_selector";
-/// The kind of information about a label that no stream has yet.
-const UNMATCHED_SELECTOR: &str = "unmatched_selector";
+/// The kind of information about a selector that no stream matches yet.
+pub const UNMATCHED_SELECTOR: &str = "unmatched_selector";
 const PIPELINE_FILE: &str = "ingest.pipeline_file";
 const FIX: &str = "grapevine config check";
 

@@ -83,7 +83,7 @@ pub struct StreamColumns<'p> {
     pipeline: StreamPipeline<'p>,
     formats: Formats,
     levels: Option<Arc<LevelSources>>,
-    services: Option<StreamServices>,
+    needs_lines: bool,
     /// The hash of everything about the stream that can affect an outcome.
     seed: u128,
     /// The plan's required values that no stream label has.
@@ -104,11 +104,7 @@ impl ColumnPlan {
         let own_level = levels.and_then(|levels| levels.of_labels(labels.iter().copied()));
         let detects_level = levels.is_some() && own_level.is_none();
         let services: Option<StreamServices> = pipeline.services(labels);
-        let is_needed = |source: &&Source| match source {
-            Source::Level => detects_level,
-            Source::Service => services.as_ref().is_some_and(StreamServices::depends_on_lines),
-            _ => true,
-        };
+        let is_needed = |source: &&Source| detects_level || **source != Source::Level;
         let sources: Vec<&Source> = self.sources.iter().filter(is_needed).collect();
         let service = services.as_ref().map(|services| (SERVICE_LABEL, services.name()));
         let relevant = labels.iter().copied().filter(|(name, _)| self.names.contains(*name));
@@ -143,7 +139,7 @@ impl ColumnPlan {
             pipeline,
             formats: self.goal.pipeline().formats().for_stream(labels),
             levels: options.levels.clone(),
-            services,
+            needs_lines: services.as_ref().is_some_and(StreamServices::depends_on_lines),
             seed: seed.digest128(),
             required: required.filter(|required| labels.iter().all(|(_, value)| value != required)).collect(),
             value_label: value_label.filter(|label| labels.iter().all(|(name, _)| name != label)),
@@ -155,6 +151,11 @@ impl<'p> StreamColumns<'p> {
     /// The name of each column. Within one release, columns of equal names have equal values.
     pub fn names(&self) -> impl Iterator<Item = String> {
         self.sources.iter().map(|source| source.name(self.levels.as_deref(), &self.formats))
+    }
+
+    /// Whether the query names the service, and only the lines of this stream tell it. No column can serve then.
+    pub fn needs_lines(&self) -> bool {
+        self.needs_lines
     }
 
     pub(super) fn sources(&self) -> &[&'p Source] {
@@ -197,12 +198,9 @@ impl<'p> StreamColumns<'p> {
             Source::Errors(parser) => {
                 named(parser).is_none_or(|named| named.has_plain_paths()).then(Vec::new)
             }
-            Source::Metadata(_)
-            | Source::Level
-            | Source::SearchLevel
-            | Source::Message
-            | Source::Service
-            | Source::Length => None,
+            Source::Metadata(_) | Source::Level | Source::SearchLevel | Source::Message | Source::Length => {
+                None
+            }
         };
 
         columns.iter().filter_map(fields_of).reduce(|all, more| [all, more].concat())
@@ -215,7 +213,6 @@ impl<'p> StreamColumns<'p> {
             self.levels.clone(),
             self.plan.goal.pipeline(),
             &self.formats,
-            self.services.as_ref().map(StreamServices::duplicate),
         )
     }
 
@@ -347,7 +344,6 @@ impl<'p> StreamColumns<'p> {
                 Source::Errors(parser) => fields.failed.push((*parser, value)),
                 Source::SearchLevel => search_level = Some(value),
                 Source::Level => fields.level = Some(value),
-                Source::Service => fields.service = Some(value),
                 Source::Length | Source::Search(_) | Source::Message => {}
             }
         }

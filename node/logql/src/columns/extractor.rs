@@ -12,7 +12,6 @@ use crate::level::LevelSources;
 use crate::pipeline::Pipeline;
 use crate::search::level::LevelReader;
 use crate::search::{FoldedLine, applies, column, fold};
-use crate::service::StreamServices;
 use crate::stage::entry::{self, Field};
 use crate::stage::extract::Flow;
 use crate::stage::fields::{FieldParser, FieldScratch, FieldSink};
@@ -61,7 +60,6 @@ pub struct Extractor<'p> {
     level_buffer: Vec<u8>,
     named: Vec<(&'p NamedParser, LabelSet)>,
     search_levels: LevelReader,
-    services: Option<StreamServices>,
     folded: FoldedLine,
 }
 
@@ -71,7 +69,6 @@ impl<'p> Extractor<'p> {
         levels: Option<Arc<LevelSources>>,
         pipeline: &'p Pipeline,
         formats: &Formats,
-        services: Option<StreamServices>,
     ) -> Self {
         let mut extractor = Extractor {
             slots: Vec::new(),
@@ -82,7 +79,6 @@ impl<'p> Extractor<'p> {
             scratch: FieldScratch::new(formats),
             level_buffer: Vec::new(),
             named: pipeline.named_parsers().map(|named| (named, named.probe())).collect(),
-            services,
             folded: FoldedLine::default(),
         };
         sources.for_each(|source| extractor.add(source.clone()));
@@ -107,7 +103,6 @@ impl<'p> Extractor<'p> {
     pub fn merge(mut self, other: Self) -> Self {
         other.slots.into_iter().for_each(|slot| self.add(slot.source));
         self.named.extend(other.named);
-        self.services = self.services.or(other.services);
         self
     }
 
@@ -154,9 +149,6 @@ impl<'p> Extractor<'p> {
                 (Source::Message, _, Some(line)) => {
                     slot.set(|text| self.scratch.entry.read_message(line, metadata, text));
                     None
-                }
-                (Source::Service, _, Some(line)) => {
-                    self.services.as_mut().map(|services| services.of_line(line, metadata))
                 }
                 (Source::Length, _, Some(line)) => {
                     slot.set(|text| write!(text, "{}", line.len()).expect("a String takes any text"));

@@ -36,8 +36,6 @@ pub(super) enum Source {
     SearchLevel,
     /// The message of the line.
     Message,
-    /// The service of the line. Only the streams in which the lines decide it have this column.
-    Service,
     /// The length of the line in bytes.
     Length,
 }
@@ -82,7 +80,6 @@ impl Source {
             | Source::Search(_)
             | Source::SearchLevel
             | Source::Message
-            | Source::Service
             | Source::Length => None,
         }
     }
@@ -98,7 +95,6 @@ impl fmt::Display for Source {
             Source::Search(name) => write!(f, "search field `{name}`"),
             Source::SearchLevel => f.write_str("search level"),
             Source::Message => f.write_str("message"),
-            Source::Service => f.write_str("service"),
             Source::Length => f.write_str("line length"),
         }
     }
@@ -245,13 +241,6 @@ impl ColumnPlan {
         [1, 2].map(|count| Self::of_filters(&stages[..count]).expect("columns support a filter on the level"))
     }
 
-    /// A plan that is only for building the column of services. A stream with one service has no columns in it.
-    pub fn of_services() -> Self {
-        let plan = Self::of_filters(&[empty_filter(SERVICE_LABEL)]).expect("columns support this filter");
-
-        ColumnPlan { sources: vec![Source::Service], ..plan }
-    }
-
     /// Plans only the searches of a pipeline. The first two columns are the level and the message.
     pub fn of_messages(stages: &[Stage]) -> Self {
         let kept = stages.iter().filter(|stage| search::text_of(stage).is_some() || formats::is_stage(stage));
@@ -367,7 +356,6 @@ fn sources(pipeline: &Pipeline, stages: &[Stage]) -> Result<(BTreeSet<String>, V
                 .then_some(Source::Errors(parser)),
         );
     }
-    sources.extend(names.contains(SERVICE_LABEL).then_some(Source::Service));
     let reads_level = pipeline.detects_level() && names.contains(LEVEL_LABEL);
     match pipeline.search() {
         None => sources.extend(reads_level.then_some(Source::Level)),

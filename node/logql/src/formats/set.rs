@@ -223,7 +223,7 @@ impl Formats {
         }
 
         let is_selected =
-            |format: &Arc<Format>| format.selector.as_ref().is_none_or(|own| own.matches(labels));
+            |format: &Arc<Format>| format.selector.as_ref().is_none_or(|own| own.matches_by_any_name(labels));
         let selected: Vec<bool> = self.custom().iter().map(is_selected).collect();
         if self.custom.is_some() && !selected.contains(&true) {
             return Formats::default().for_stream(labels);

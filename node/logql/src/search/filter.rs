@@ -10,7 +10,7 @@ use super::text_of;
 use crate::ast::Stage;
 use crate::formats::Formats;
 use crate::level::LevelSources;
-use crate::service::{SERVICE_LABEL, StreamServices};
+use crate::service::{SERVICE_LABEL, StreamServices, former, value_in};
 use crate::stage::entry::general::Reading;
 use crate::stage::entry::{self, EntryScratch};
 use crate::stage::extract::Flow;
@@ -79,10 +79,16 @@ impl SearchFilter {
         let is_derived =
             |field: &String| SERVICE_TERMS.into_iter().chain([UNIT_TERM]).any(|name| applies(field, name));
 
+        // `service:journal` finds the whole journal.
+        let value_of = |name: &str| value_in(labels, name);
+        let has_service: bool = self.fields.iter().any(|field| applies(field, SERVICE_TERMS[0]));
+        let former = has_service.then(|| former::names(&value_of)).into_iter().flatten();
+        let tested = tested.copied().chain(former.map(|name| (SERVICE_TERMS[0], name)));
+
         StreamSearch {
             condition: &self.condition,
             services: self.fields.iter().any(is_derived).then(|| StreamServices::new(labels)),
-            labels: tested.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            labels: tested.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             generated: Vec::from_iter(
                 self.fields
                     .iter()
@@ -169,8 +175,10 @@ impl<'p> StreamSearch<'p> {
 
     /// Whether a term tests the service or the unit, and each line of the stream has its own.
     pub(crate) fn derives_from_lines(&self, term: &FieldTerm) -> bool {
-        self.services.as_ref().is_some_and(StreamServices::depends_on_lines)
-            && (term.name() == UNIT_TERM || SERVICE_TERMS.contains(&term.name()))
+        self.services.as_ref().is_some_and(|services| match term.name() {
+            UNIT_TERM => services.has_units(),
+            name => services.depends_on_lines() && SERVICE_TERMS.contains(&name),
+        })
     }
 
     /// Whether the service or the unit that a line names matches a term, or `None` if that does not apply.

@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::proptest;
 use proptest::sample::select;
 
-use super::{StreamServices, stored_names_pattern};
+use super::{StreamServices, former, stored_names_pattern, value_in};
 use crate::re2::Re2;
 
 fn journal(unit: &str) -> Vec<(&str, &str)> {
@@ -39,6 +39,41 @@ fn a_journal_stream_has_the_service_of_its_unit_or_program() {
     ] {
         assert_eq!(service(&journal(unit), "cron.service: Succeeded."), expected);
     }
+}
+
+#[test]
+fn a_container_in_a_unit_of_its_own_has_the_service_of_that_unit() {
+    for (name, unit, expected) in [
+        ("systemd-till", "till.service", "till"),
+        ("web", "shop@1.service", "shop"),
+        ("shop-web-1", "docker.service", "shop-web"),
+        ("web", "snap.docker.dockerd.service", "web"),
+        ("web", "podman-restart.service", "web"),
+        ("web", "user@1000.service", "web"),
+        ("web", "conmon", "web"),
+    ] {
+        let labels = [("container", name), ("job", "journal"), ("service_name", name), ("unit", unit)];
+
+        assert_eq!(service(&labels, ""), expected, "{unit}");
+    }
+}
+
+#[test]
+fn only_a_stream_that_has_the_name_of_its_service_has_a_former_name() {
+    let former =
+        |labels: &[(&str, &str)]| Vec::from_iter(former::names(&|name| value_in(labels, name))).join(" ");
+
+    assert_eq!(former(&[("job", "journal"), ("service_name", "ssh"), ("unit", "ssh.service")]), "journal");
+    assert_eq!(former(&[("job", "journal"), ("service_name", "ssh"), ("unit", "systemd")]), "journal");
+    assert_eq!(former(&[("container", "shop-web-2"), ("service_name", "shop-web")]), "shop-web-2");
+    assert_eq!(former(&[("filename", "/var/log/auth.log"), ("service_name", "sshd")]), "auth");
+
+    assert_eq!(former(&[("job", "journal"), ("service_name", "chosen"), ("unit", "ssh.service")]), "");
+    assert_eq!(
+        former(&[("filename", "/var/log/nginx/error.log"), ("job", "varlogs"), ("service_name", "nginx")]),
+        ""
+    );
+    assert_eq!([former(&journal("ssh.service")), former(&container("shop-web-2"))], ["", ""]);
 }
 
 #[test]
@@ -146,6 +181,12 @@ proptest! {
 
             assert!(!name.is_empty() && (line.contains(&name) || labels.iter().any(|label| label.1.contains(&name))));
             assert!(Re2::new(&pattern).unwrap().is_match(stored.as_bytes()), "{name} {stored}");
+
+            // The label changes no service, and tells what it has replaced.
+            let mut named = labels.clone();
+            named.iter_mut().find(|label| label.0 == "service_name").unwrap().1 = &name;
+            assert_eq!(service(&named, &line), name);
+            assert!(name == stored || former::names(&|label| value_in(&named, label)).any(|former| former == stored));
         }
     }
 }

@@ -70,8 +70,6 @@ pub(crate) struct Fields<'a> {
     pub(crate) failed: Vec<(FieldParser, &'a str)>,
     /// The detected level, if the query uses it.
     pub(crate) level: Option<&'a str>,
-    /// The detected service, if the query uses it and it depends on the line.
-    pub(crate) service: Option<&'a str>,
 }
 
 impl FieldParser {

@@ -113,7 +113,7 @@ pub(crate) fn holds<T: PartialOrd>(op: CompareOp, a: &T, b: &T) -> bool {
 #[derive(Debug)]
 pub(crate) struct TextMatcher {
     name: String,
-    negated: bool,
+    pub(crate) negated: bool,
     value: TextValue,
 }
 

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use grapevine_logql::quote::quote;
+use grapevine_logql::service;
 use grapevine_storage::stream::Labels;
 
 use super::journal::DayRecord;
 use super::limits::Limits;
 use super::target::Target;
 
-/// The node may add this label to any stream.
+/// The node may add this label to any stream, or change it.
 pub(super) const SERVICE_NAME: &str = "service_name";
 /// The number of a day's streams that can be counted one by one. Each takes memory and a query.
 pub(super) const STREAMS_MAX: usize = 50_000;
@@ -84,6 +85,10 @@ fn selector(labels: &Labels, names: &[String], limits: &Limits) -> String {
     let mut own = Vec::from_iter(
         labels.iter().filter(|(name, value)| is_selectable(name) && limits.allows_label(name, value)),
     );
+    if service::is_derived(&|name| labels.get(name)) {
+        own.retain(|(name, _)| *name != SERVICE_NAME);
+    }
+
     let mut filters = Vec::new();
     if !limits.allows_label_count(labels.iter().filter(|(name, _)| *name != SERVICE_NAME).count()) {
         // The node keeps the shortest names.

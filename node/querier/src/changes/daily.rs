@@ -10,10 +10,10 @@ use super::Run;
 use super::counts::{Counts, HISTORY_PERIODS_MAX, Period};
 use super::difference::Finding;
 use super::ranking::{Judged, Verdict};
-use super::selection::{Scope, Subject, one_of};
+use super::selection::{Scope, Subject, streams_of};
 use super::subquery::{Detail, Pass};
 use super::surroundings::{DAY, DRIFT, HISTORY_LINES, MINUTE, earlier_days};
-use super::table::{SERVICE_LABEL, Table};
+use super::table::Table;
 use super::vocabulary::Class;
 use crate::response::error::QueryError;
 
@@ -110,11 +110,10 @@ impl Run<'_> {
 
 fn of_services<'a>(log: &LogExpr, scopes: impl Iterator<Item = &'a Scope>) -> LogExpr {
     let mut log: LogExpr = log.clone();
-    let stored_name = |scope: &'a Scope| if scope.is_derived { "" } else { scope.service.as_str() };
-    let services: BTreeSet<&str> = scopes.map(stored_name).collect();
+    let services: BTreeSet<String> = scopes.map(|scope| scope.service.clone()).collect();
 
     if services.len() <= SERVICES_MAX && !services.contains("") {
-        log.selector.push(one_of(SERVICE_LABEL, services.into_iter()));
+        log.selector.push(streams_of(&Vec::from_iter(services), true));
     }
     log
 }

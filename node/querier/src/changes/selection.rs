@@ -9,7 +9,7 @@ use grapevine_logql::parse::parse_log;
 use grapevine_logql::print::to_query;
 use grapevine_logql::quote::quote;
 use grapevine_logql::search;
-use grapevine_logql::service::SERVICE_LABEL as DERIVED_LABEL;
+use grapevine_logql::service::{SERVICE_LABEL as DERIVED_LABEL, stored_names_pattern};
 
 use super::by_host::{ByHost, Host};
 use super::counts::Series;
@@ -20,6 +20,8 @@ use crate::view::labels::SITE_LABEL;
 
 /// The maximum number of hosts that a query names.
 pub(super) const HOSTS_MAX: usize = 20;
+/// With longer names in all, a selector has all streams instead of naming some.
+const NAMES_BYTES_MAX: usize = 4 << 10;
 
 /// The streams of a service on some of its hosts.
 #[derive(Clone, Debug, Default)]
@@ -232,7 +234,33 @@ pub(crate) fn equal(name: &str, value: &str) -> Matcher {
     Matcher { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned() }
 }
 
-pub(crate) fn one_of<'a>(name: &str, values: impl Iterator<Item = &'a str>) -> Matcher {
+/// Selects at least the streams of these services, given whether any of them is derived. Without names, it selects all.
+pub fn streams_of(services: &[String], has_derived: bool) -> Matcher {
+    if !has_derived {
+        return any_of(SERVICE_LABEL, services);
+    }
+
+    let names: Matcher = pattern_of(SERVICE_LABEL, services);
+    Matcher { value: stored_names_pattern(&names.value), ..names }
+}
+
+/// Selects at least the streams in which a label has one of these values. Without values, it selects all.
+pub(crate) fn any_of(label: &str, values: &[String]) -> Matcher {
+    match values {
+        [value] => equal(label, value),
+        _ => pattern_of(label, values),
+    }
+}
+
+fn pattern_of(label: &str, values: &[String]) -> Matcher {
+    if values.is_empty() || values.iter().map(|value| value.len() + 1).sum::<usize>() > NAMES_BYTES_MAX {
+        return Matcher { op: MatchOp::Regex, ..equal(label, "(?s:.*)") };
+    }
+
+    one_of(label, values.iter().map(String::as_str))
+}
+
+fn one_of<'a>(name: &str, values: impl Iterator<Item = &'a str>) -> Matcher {
     let escape = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
     let values = Vec::from_iter(values.map(|value| String::from_iter(value.chars().flat_map(escape))));
 

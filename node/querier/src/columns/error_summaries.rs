@@ -271,7 +271,7 @@ impl ErrorScan {
         let summarize = |block: ScanTask| {
             let mut sums = Sums::default();
             for rows in self.all.read_cached(packs, &block, scanner, worker)? {
-                rows.visit(&mut |rows| sums.add(rows)).ok()?;
+                sums.add(&rows).ok()?;
             }
             scanner.stats.lines += block.entries();
             Some(sums.encode(fingerprint))

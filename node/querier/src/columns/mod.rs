@@ -359,6 +359,9 @@ impl ColumnScan {
         }
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
         let stream = plan.stream(&labels, &self.options.of(&task.stream.tenant));
+        if stream.needs_lines() {
+            return Err(RowReason::SeveralServices);
+        }
         Ok((plan, Needs::new(stream, plan.aggregates() && self.packs.is_remote())))
     }
 

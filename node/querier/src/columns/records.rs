@@ -26,12 +26,6 @@ pub(super) static FORMER_BUNDLES: LazyLock<[ColumnKey; 2]> = LazyLock::new(|| {
 });
 
 static LEVEL_PLANS: LazyLock<[ColumnPlan; 2]> = LazyLock::new(ColumnPlan::of_levels);
-static SERVICE_PLAN: LazyLock<ColumnPlan> = LazyLock::new(ColumnPlan::of_services);
-
-/// The key of the column of services, if the bundles of a stream have one.
-pub(super) fn key_of_services(labels: &[(&str, &str)], options: &Options) -> Option<ColumnKey> {
-    SERVICE_PLAN.stream(labels, options).names().next().map(|name| key_of(&name))
-}
 
 /// The key of a column with this name.
 pub(super) fn key_of(name: &str) -> ColumnKey {
@@ -63,11 +57,10 @@ impl<'p> Needs<'p> {
 
 impl Needs<'static> {
     /// The queries whose inputs each bundle has.
-    pub(super) fn of_bundle(task: &ScanTask, options: &Options, has_timestamps: bool) -> [Self; 3] {
+    pub(super) fn of_bundle(task: &ScanTask, options: &Options, has_timestamps: bool) -> [Self; 2] {
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
 
-        [&LEVEL_PLANS[0], &LEVEL_PLANS[1], &*SERVICE_PLAN]
-            .map(|plan| Needs::new(plan.stream(&labels, options), has_timestamps))
+        LEVEL_PLANS.each_ref().map(|plan| Needs::new(plan.stream(&labels, options), has_timestamps))
     }
 }
 

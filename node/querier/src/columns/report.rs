@@ -14,6 +14,7 @@ pub(super) enum RowReason {
     NoSpace,
     LineFilter,
     Irregular,
+    SeveralServices,
 }
 
 impl fmt::Display for RowReason {
@@ -27,6 +28,7 @@ impl fmt::Display for RowReason {
             RowReason::NoSpace => "without room in the column cache",
             RowReason::LineFilter => "searched by a line filter",
             RowReason::Irregular => "with errors or unusual lines",
+            RowReason::SeveralServices => "with the lines of several services",
         })
     }
 }

@@ -24,7 +24,7 @@ use super::bundles::Bundles;
 use super::cache::ColumnCache;
 use super::lazy::LazyTask;
 use super::open_parts;
-use super::records::{LAYOUT, Needs, find, key_of, key_of_services};
+use super::records::{LAYOUT, Needs, find, key_of};
 use super::worker::ColumnWorker;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::{QueryError, stage_error};
@@ -60,36 +60,16 @@ pub(crate) struct Rows {
 /// The selected rows of each service. It is empty if the stream has only one.
 type RowsByService = BTreeMap<String, Vec<usize>>;
 
-/// The rows of one block or batch, which may belong to several services.
-#[derive(Debug)]
-pub(super) struct BlockRows {
-    rows: Rows,
-    services: RowsByService,
-}
-
-impl BlockRows {
-    /// Visits the rows of one service at a time.
-    pub(super) fn visit(self, visit: &mut Visit<'_>) -> Result<(), QueryError> {
-        let BlockRows { mut rows, services } = self;
-        if services.is_empty() {
-            return visit(&rows);
-        }
-
-        services.into_iter().try_for_each(|service| {
-            (rows.service, rows.selected) = service;
-            visit(&rows)
-        })
+/// Visits the rows of one service at a time.
+fn visit_services(mut rows: Rows, services: RowsByService, visit: &mut Visit<'_>) -> Result<(), QueryError> {
+    if services.is_empty() {
+        return visit(&rows);
     }
-}
 
-/// Divides some rows by their values in a column of services. Returns `None` if one has no value.
-fn by_service(column: &Values, selected: &[usize]) -> Option<RowsByService> {
-    let mut by_code: Vec<Vec<usize>> = vec![Vec::new(); column.distinct() as usize + 1];
-    selected.iter().for_each(|row| by_code[column.codes()[*row] as usize].push(*row));
-
-    let used = (0..).zip(by_code).filter(|(_, rows)| !rows.is_empty());
-    used.map(|(code, rows)| (code > 0).then(|| (column.text(code, &mut String::new()).to_owned(), rows)))
-        .collect()
+    services.into_iter().try_for_each(|service| {
+        (rows.service, rows.selected) = service;
+        visit(&rows)
+    })
 }
 
 /// The fields that [`Rows`] have.
@@ -191,8 +171,8 @@ impl RowScan {
             scanner.stats.blocks += task.block_count();
             scanner.stats.lines += task.entries();
             for block in blocks {
-                scanner.stats.lines_passed += block.rows.selected.len() as u64;
-                block.visit(visit)?;
+                scanner.stats.lines_passed += block.selected.len() as u64;
+                visit(&block)?;
             }
             return Ok(Ok(()));
         }
@@ -205,7 +185,7 @@ impl RowScan {
             passed += batch.places.len() as u64;
             let services: RowsByService = std::mem::take(&mut batch.services);
 
-            BlockRows { rows: self.of_batch(batch, &mut needs, worker.builder()), services }.visit(visit)
+            visit_services(self.of_batch(batch, &mut needs, worker.builder()), services, visit)
         };
 
         scanner.words.clone_from(&self.words);
@@ -249,7 +229,7 @@ impl RowScan {
         task: &ScanTask,
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
-    ) -> Option<Vec<BlockRows>> {
+    ) -> Option<Vec<Rows>> {
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
         let options = self.options.of(&task.stream.tenant);
         let mut needs = Needs::new(self.plan.stream(&labels, &options), packs.is_remote());
@@ -264,17 +244,15 @@ impl RowScan {
         needs: &mut Needs<'_>,
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
-    ) -> Option<Vec<BlockRows>> {
+    ) -> Option<Vec<Rows>> {
         if !self.has_only_searches || !work.is_run() || needs.stream.has_own_formats() {
             return None;
         }
 
         let labels: Vec<(&str, &str)> = work.stream.labels.iter().collect();
-        let services: Option<ColumnKey> = if StreamServices::new(&labels).depends_on_lines() {
-            Some(key_of_services(&labels, &self.options.of(&work.stream.tenant))?)
-        } else {
-            None
-        };
+        if StreamServices::new(&labels).depends_on_lines() {
+            return None;
+        }
 
         // Only the stable parts of an open block can have a bundle, and they have no more rows than this.
         if !work.is_sealed_run() && work.entries() as usize > open_parts::ROWS_MAX {
@@ -305,14 +283,7 @@ impl RowScan {
             let record = |key: ColumnKey| block.records.get(key).or_else(|| block.records.bundled(key));
             selected.retain(|row| self.span.contains(timestamps[*row]));
 
-            let services: RowsByService = match services {
-                Some(key) => by_service(&codec.decode(&record(key)?, timestamps.len()).ok()??, &selected)?,
-                None => RowsByService::new(),
-            };
-            all.push(BlockRows {
-                rows: self.decode(selected, timestamps, &record, needs, &mut codec)?,
-                services,
-            });
+            all.push(self.decode(selected, timestamps, &record, needs, &mut codec)?);
         }
         Some(all)
     }

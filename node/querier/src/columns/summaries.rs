@@ -75,7 +75,7 @@ impl ColumnScan {
             // Starting on a stream costs more than counting its blocks, so it happens at most once.
             let started: Cell<Option<StreamColumns<'_>>> = Cell::new(None);
             let series = known.entry(key).or_insert_with(|| {
-                let stream = stream();
+                let stream = Some(stream()).filter(|stream| !stream.needs_lines())?;
                 let series = LevelSeries::new(&stream);
                 started.set(Some(stream));
                 Some(series)

@@ -10,7 +10,6 @@
 mod report;
 mod run;
 pub(crate) mod samples;
-mod streams;
 pub(crate) mod subquery;
 mod surge;
 mod table;
@@ -30,9 +29,9 @@ pub use crate::columns::error_summaries::ERROR_TERMS;
 use crate::response::error::QueryError;
 use crate::{Querier, QueryContext};
 
-pub use self::streams::streams_of;
 pub use self::surge::Surge;
 pub use self::table::{HISTORY, LEARNING};
+pub use crate::changes::selection::streams_of;
 
 /// The arguments of [`find`].
 #[derive(Clone, Debug)]

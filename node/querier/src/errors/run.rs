@@ -10,13 +10,12 @@ use grapevine_logql::ast::{LogExpr, MatchOp, Matcher};
 use tokio::time::Instant;
 
 use super::report::{ErrorReport, ErrorRow, Evidence, Surges};
-use super::streams::{any_of, streams_of};
 use super::subquery::{Detail, ErrorSubquery, Pass, ReservedTable, TABLE_BYTES_MAX};
 use super::surge::{self, Surge};
 use super::table::{CLIENT_ERROR, DAY, HISTORY, LEARNING, Sighting, Table};
 use super::{ErrorQuery, samples};
 use crate::changes::Period;
-use crate::changes::selection::{all_services, as_search, equal, parse_row_query};
+use crate::changes::selection::{all_services, any_of, as_search, equal, parse_row_query, streams_of};
 use crate::changes::table::SERVICE_LABEL;
 use crate::columns::error_summaries::selects_all_lines;
 use crate::response::error::QueryError;
@@ -189,8 +188,8 @@ impl<'a> Run<'a> {
             return Ok(());
         }
 
-        let has_derived: bool = names.iter().any(|name| self.selected.table.services[name].is_derived);
-        self.read_streams(streams_of(names, has_derived), period, detail).await
+        // Older lines of a service may lack its label.
+        self.read_streams(streams_of(names, true), period, detail).await
     }
 
     /// Adds a period of some streams to the history. If that is too expensive, the rows are still worth returning.

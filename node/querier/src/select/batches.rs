@@ -16,6 +16,8 @@ use grapevine_ingest::deletes::matcher::Deletion;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_logql::ast::{MatchOp, Matcher as AstMatcher};
 use grapevine_logql::reservation::Reservation;
+use grapevine_logql::service::STORED_LABEL;
+use grapevine_logql::service::former::ANY_NAME_LABEL;
 use grapevine_ruler::recorded::LABEL as RECORDED;
 use grapevine_storage::index::{Day, Index, Matcher, StreamRef};
 use grapevine_storage::scan::{LineFilter, ParsedLabel};
@@ -133,6 +135,7 @@ struct BatchSelector {
     damaged: BTreeSet<String>,
     context: SubqueryContext,
     matchers: Vec<Matcher>,
+    by_any_name: Vec<Matcher>,
     visible: BTreeMap<Arc<str>, StreamFilter>,
     view: Arc<View>,
     sought: LineFilter,
@@ -180,6 +183,7 @@ impl BatchSelector {
         let search = Search {
             tenant: &tenant,
             matchers,
+            by_any_name: &self.by_any_name,
             visible,
             range,
             share: &context.share,
@@ -352,6 +356,10 @@ impl Querier {
     ) -> Result<BatchCursor<'_>, QueryError> {
         let selector = without_recorded(&self.view.stored_selector(selector));
         let (asked, matchers) = compile_for(&context.query.tenants, &selector)?;
+        let has_any_name: bool = matchers.iter().any(|matcher| matcher.name == ANY_NAME_LABEL);
+        let (by_any_name, matchers) =
+            matchers.into_iter().partition(|matcher| has_any_name && matcher.name == STORED_LABEL);
+
         let chooser = BatchSelector {
             ingester: self.ingester.clone(),
             index: self.index.clone(),
@@ -359,6 +367,7 @@ impl Querier {
             damaged: self.packs.damage().damaged_keys(),
             context: context.clone(),
             matchers,
+            by_any_name,
             visible: asked.iter().map(|tenant| (tenant.clone(), self.visible(tenant))).collect(),
             sought: sought.clone(),
             parsed: parsed.iter().filter(|label| self.view.is_indexed(label)).cloned().collect(),

@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use grapevine_base::policy::stream_filter::StreamFilter;
+use grapevine_base::pushdown::matches_by_any_name;
 pub use grapevine_base::pushdown::{compile, matches};
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_ingest::ingester::heads::Heads;
@@ -72,12 +73,18 @@ pub fn select(
 ) -> Result<Selection, QueryError> {
     let all = LineFilter::new(&[]).expect("nothing is wrong with no predicate");
     let visible = &StreamFilter::default();
-    Search { tenant, matchers, visible, range, share, sought: &all, parsed: &[], scope: Scope::All }.select(
-        heads,
-        index,
-        &mut |_, _| false,
-        &mut SelectionMemory::default(),
-    )
+    Search {
+        tenant,
+        matchers,
+        by_any_name: &[],
+        visible,
+        range,
+        share,
+        sought: &all,
+        parsed: &[],
+        scope: Scope::All,
+    }
+    .select(heads, index, &mut |_, _| false, &mut SelectionMemory::default())
 }
 
 /// Which streams a search considers, and how it finds them.
@@ -99,6 +106,8 @@ pub(crate) type Shortcut<'a> = dyn FnMut(&StreamRef<'_>, &[PackedChunk]) -> bool
 pub(crate) struct Search<'a> {
     pub(crate) tenant: &'a str,
     pub(crate) matchers: &'a [Matcher],
+    /// Further matchers, which the index cannot look up.
+    pub(crate) by_any_name: &'a [Matcher],
     pub(crate) visible: &'a StreamFilter,
     pub(crate) range: TimeRange,
     pub(crate) share: &'a TokenRangeSet,
@@ -127,6 +136,7 @@ impl Search<'_> {
         for (key, head) in heads.within(self.tenant, days.clone(), ids) {
             if !self.share.holds(head.id)
                 || !matches(self.matchers, &head.labels)
+                || !matches_by_any_name(self.by_any_name, &|name| head.labels.get(name))
                 || !self.visible.allows(&head.labels)
             {
                 continue;
@@ -185,7 +195,12 @@ impl Search<'_> {
         let (mut walk, mut packs, mut packed) =
             (day.walk(tenant, range, left.as_ref()), BTreeMap::new(), Vec::new());
         day.scan(tenant, matchers, range, &among, &mut |stream| {
-            if !self.share.holds(stream.id) || !self.visible.allows_indexed(&stream) {
+            let value_of =
+                |name: &str| stream.labels().iter().find(|label| label.0 == name).map(|label| label.1);
+            if !self.share.holds(stream.id)
+                || !matches_by_any_name(self.by_any_name, &value_of)
+                || !self.visible.allows_indexed(&stream)
+            {
                 return Ok(());
             }
             packed.clear();

@@ -1,10 +1,11 @@
 //! Forwarding rules, which are log queries that select the lines that a site copies to its hub.
 
-use grapevine_base::pushdown::{self, BadExpression, compile, matches};
+use grapevine_base::pushdown::{self, BadExpression, compile, matches_by_any_name};
 use grapevine_logql::ast::Matcher as AstMatcher;
 use grapevine_logql::level::LevelSources;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::pipeline::{Options, Pipeline, StreamPipeline, Wanted};
+use grapevine_logql::service::former;
 use grapevine_storage::entry::EntryRef;
 use grapevine_storage::index::Matcher;
 use grapevine_storage::scan::LineFilter;
@@ -59,7 +60,11 @@ impl ForwardRules {
 
     /// The rules for a stream with these stored labels, or `None` if none of its lines are forwarded.
     pub(crate) fn stream(&self, labels: &Labels) -> Option<StreamRules<'_>> {
-        let rules: Vec<&Rule> = self.rules.iter().filter(|rule| matches(&rule.selector, labels)).collect();
+        let rules: Vec<&Rule> = self
+            .rules
+            .iter()
+            .filter(|rule| matches_by_any_name(&rule.selector, &|name| labels.get(name)))
+            .collect();
         let filter = match rules[..] {
             [] => return None,
             [only] => &only.filter,
@@ -76,7 +81,9 @@ impl ForwardRules {
 
 impl Rule {
     fn compile(text: &str) -> Result<Self, BadExpression> {
-        let log = parse_any_log(text).map_err(|error| BadExpression(error.to_string()))?;
+        let mut log = parse_any_log(text).map_err(|error| BadExpression(error.to_string()))?;
+        former::include_in_selector(&mut log.selector);
+
         let stages = Pipeline::compile(&log.stages, &Wanted::Only([].into()))
             .map_err(|error| BadExpression(error.to_string()))?;
         Ok(Rule {

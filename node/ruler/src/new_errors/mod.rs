@@ -21,11 +21,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::SECOND;
 use crate::evaluate::{Alert, Phase};
 use crate::new_error_labels::urgency;
 use crate::silence::{Matcher, Silence};
 use crate::state::RuleState;
+use crate::{Labels, SECOND};
 
 pub use self::alert::{Announcement, Texts, set_headline};
 pub use self::known::KnownErrors;
@@ -288,6 +288,14 @@ pub fn end_alerts(state: &mut RuleState, now: i64) {
         alert.resolved_at = alert.resolved_at.min(now);
         !alert.is_forgotten(now)
     });
+}
+
+/// The service that an alert with these labels is about, if it is the built-in one about errors.
+pub fn service_of(labels: &Labels) -> Option<&str> {
+    labels
+        .get(alert::SERVICE)
+        .filter(|_| labels.get("alertname").is_some_and(|name| name == NAME))
+        .map(String::as_str)
 }
 
 /// The service whose new errors a silence mutes altogether at a time (ns).

@@ -21,6 +21,7 @@ use grapevine_ingest::push::checks::rejection::{Ignored, Reason};
 use grapevine_ingest::push::checks::validate::{Outcome, validate};
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{replace_former_names, set_host, set_labels};
+use grapevine_ingest::push::labeling::services::lacks_service;
 use grapevine_ingest::push::labeling::stream_cache::NamedStream;
 use grapevine_ingest::push::receipt::{Tracker, Verdict};
 use grapevine_ingest::push::repeats::keyed::LineKeys;
@@ -142,6 +143,8 @@ impl Distributor {
                 set_labels(&mut batch, &labels, context.naming());
             }
 
+            self.label_services(&context, &mut batch, &mut origin);
+
             let entries = batch.entry_count();
             tracker.start(&batch);
             let admitted = self
@@ -206,6 +209,24 @@ impl Distributor {
             verdicts: tracker.finish(),
             losses: origin.losses,
         })
+    }
+
+    /// Gives the lines of a batch their service as a label.
+    fn label_services(&self, context: &Context<'_>, batch: &mut PushBatch, origin: &mut Origin) {
+        // Release 0.7.0 would apply selectors to the new names without regard to the former ones.
+        if context.naming().service_name_sources.is_empty()
+            || !batch.streams().iter().any(lacks_service)
+            || self.replication.as_ref().is_some_and(|replication| replication.has_earlier_release())
+        {
+            return;
+        }
+
+        // More streams must not bring a tenant to its limit.
+        let most = Some(context.limits.max_global_streams_per_user / 2)
+            .filter(|most| *most > 0)
+            .unwrap_or(usize::MAX);
+        let active = self.ingester.heads().active_near(batch, context.tenant, most);
+        self.services.apply(batch, origin, context, active.is_none_or(|active| active.len() < most));
     }
 
     /// Redacts secrets, and fits a batch to its tenant's limits. `host_labels` are those that the node has added.

@@ -33,6 +33,7 @@ use grapevine_ingest::push::checks::rate_limit::RateLimiter;
 use grapevine_ingest::push::checks::validate::Outcome;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::formats::lines::{self, StreamLines};
+use grapevine_ingest::push::labeling::services::ServiceLabels;
 use grapevine_ingest::push::labeling::stream_cache::{NamedStream, Naming, StreamCache};
 use grapevine_ingest::push::receipt::{Receipt, Tracker};
 use grapevine_ingest::push::repeats::merged::RecentLines;
@@ -86,6 +87,7 @@ pub struct Distributor {
     /// The timestamps of lines whose own are in the future.
     arrivals: Stamps,
     pinned: PinnedLabels,
+    services: ServiceLabels,
     recent: Mutex<RecentLines>,
     /// `cluster.write_acks`, if a strict quorum requires more than the one copy that a node without a cluster can store.
     unreachable_quorum: OnceLock<usize>,
@@ -177,6 +179,7 @@ impl Distributor {
             keys: Arc::new(LocalKeys::new(&env)),
             arrivals: Stamps::default(),
             pinned: PinnedLabels::default(),
+            services: ServiceLabels::default(),
             recent: Mutex::default(),
             decoding: Semaphore::new(2 * env.exec.parallelism()),
             env,

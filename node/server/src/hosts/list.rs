@@ -11,7 +11,6 @@ use grapevine_base::runtime::budget;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::problems::Problems;
-use grapevine_cluster::rpc::capabilities::earlier_peers;
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::host::{bytes_by_stream, hosts_of, is_placeholder};
@@ -270,12 +269,6 @@ impl Hosts {
         })
     }
 
-    fn has_earlier_release(&self) -> bool {
-        self.replication
-            .as_ref()
-            .is_some_and(|replication| earlier_peers(&replication.cluster().view()).next().is_some())
-    }
-
     /// Records the report of an agent, under the name in its credential if it has one.
     pub(crate) fn record_report(
         &self,
@@ -290,7 +283,9 @@ impl Hosts {
 
         // A node of release 0.7.0 would take alterations for problems, and raise an alert.
         let mut report = Cow::Borrowed(report);
-        if !report.alterations.is_empty() && self.has_earlier_release() {
+        if !report.alterations.is_empty()
+            && self.replication.as_ref().is_some_and(|replication| replication.has_earlier_release())
+        {
             report.to_mut().alterations.clear();
         }
 

@@ -1,44 +1,165 @@
-//! Compares the suspect selectors of the configuration with the stored labels, for `grapevine doctor`.
+//! Compares the selectors of the configuration, the users and the rules with the stored streams, for `grapevine doctor`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grapevine_base::policy::selectors;
+use grapevine_base::pushdown::{compile, matches, matches_by_any_name};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_base::telemetry::problems::Problem;
-use grapevine_ingest::pipeline::lint::{Guess, guesses};
+use grapevine_ingest::pipeline::lint::{Guess, UNMATCHED_SELECTOR, guesses};
 use grapevine_ingest::tenant::SINGLE_TENANT;
+use grapevine_logql::ast::{LogExpr, MatchOp, Matcher};
+use grapevine_logql::parse::parse_any_log;
+use grapevine_logql::service::{STORED_LABEL, former};
+use grapevine_querier::{Querier, QueryContext};
+use grapevine_storage::index::TimeRange;
+use grapevine_storage::stream::Labels;
 use tokio::time::timeout;
 
 use super::Node;
 
-/// How long the labels may take. After that, no selector is reported.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long each check may take. After that, it reports no selector.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of the newest days whose tenants are looked at.
 const TENANT_DAYS: usize = 31;
+/// How far back the streams with former names are looked for, ns.
+const RECENT: i64 = 86_400_000_000_000;
+
+const OUTDATED_SELECTOR: &str = "outdated_selector";
+
+/// A finding, with its kind and its subject.
+type Found = (&'static str, String, Problem);
 
 impl Node {
-    /// The selectors with a label that no stored stream has, each with its kind of finding.
-    pub(crate) async fn unmatched_selectors(&self) -> Vec<(&'static str, Problem)> {
-        let guesses = guesses(&self.limits, self.distributor.pipeline());
-        if guesses.is_empty() {
-            return Vec::new();
-        }
+    /// The selectors that do not select what their authors expect.
+    pub(crate) async fn check_selectors(&self) -> Vec<Found> {
+        let Some(tenants) = self.recent_tenants().await else { return Vec::new() };
+        let mut all: Vec<Found> =
+            timeout(LOOKUP_TIMEOUT, Box::pin(self.outdated_selectors(&tenants))).await.unwrap_or_default();
 
-        let stored = timeout(LOOKUP_TIMEOUT, Box::pin(self.stored_labels())).await.ok().flatten();
-        let Some(stored) = stored.filter(|names| !names.is_empty()) else { return Vec::new() };
-
-        guesses.into_iter().filter(|guess| !stored.contains(&guess.label)).map(Guess::into_problem).collect()
+        let unmatched = timeout(LOOKUP_TIMEOUT, Box::pin(self.unmatched_selectors(&tenants, &all))).await;
+        all.extend(unmatched.ok().flatten().unwrap_or_default());
+        all
     }
 
-    /// The label names of all tenants, or `None` if some may be missing.
-    async fn stored_labels(&self) -> Option<BTreeSet<String>> {
-        let mut names: BTreeSet<String> = BTreeSet::new();
-
-        for tenant in self.recent_tenants().await? {
-            names.extend(self.ruler.stored_labels(tenant).await?);
+    /// The selectors with a label that no stream has, and the retention rules without a stream. It is `None` if streams may be
+    /// missing.
+    async fn unmatched_selectors(
+        &self,
+        tenants: &BTreeSet<Arc<str>>,
+        outdated: &[Found],
+    ) -> Option<Vec<Found>> {
+        let mut guesses: Vec<Guess> = guesses(&self.limits, self.distributor.pipeline());
+        let rules_of = |tenant: &Arc<str>| {
+            self.limits.of(tenant).retention_stream.iter().map(|rule| rule.selector.clone())
+        };
+        let mut rules: BTreeSet<String> = tenants.iter().flat_map(rules_of).collect();
+        if guesses.is_empty() && rules.is_empty() {
+            return None;
         }
-        Some(names)
+
+        let mut stored: BTreeSet<String> = BTreeSet::new();
+        for tenant in tenants {
+            stored.extend(self.label_names(tenant, &[]).await?);
+            for text in rules_of(tenant) {
+                let selector: Vec<Matcher> = parse_any_log(&text).ok()?.selector;
+                let is_outdated: bool =
+                    outdated.iter().any(|(_, subject, _)| subject.starts_with(&printed(&selector)));
+                if is_outdated || !self.label_names(tenant, &selector).await?.is_empty() {
+                    rules.remove(&text);
+                }
+            }
+        }
+        stored.first()?;
+
+        guesses.retain(|guess| !stored.contains(&guess.label));
+        let mut all = Vec::from_iter(guesses.into_iter().map(Guess::into_problem));
+        rules.retain(|text| all.iter().all(|(_, problem)| !problem.description.contains(text)));
+        all.extend(rules.into_iter().map(|text| {
+            let description =
+                format!("the retention rule `{text}` matches no stored stream, so it keeps no logs");
+            (
+                UNMATCHED_SELECTOR,
+                Problem { description, fix: "grapevine series # then correct `retention_stream`".to_owned() },
+            )
+        }));
+        Some(all.into_iter().map(|(kind, problem)| (kind, String::new(), problem)).collect())
+    }
+
+    /// The label names of some streams of a tenant, or `None` if some may be missing.
+    async fn label_names(&self, tenant: &Arc<str>, selector: &[Matcher]) -> Option<BTreeSet<String>> {
+        let context = QueryContext::of(&self.limits, std::slice::from_ref(tenant));
+        let names = self.querier.label_names(&context, selector, TimeRange::ALL).await.ok()?;
+
+        names.warnings.is_empty().then_some(names.found)
+    }
+
+    /// The selectors that treat a recent stream differently by its former name.
+    async fn outdated_selectors(&self, tenants: &BTreeSet<Arc<str>>) -> Vec<Found> {
+        let mut all: Vec<Found> = Vec::new();
+
+        for tenant in tenants {
+            let selectors: Vec<(String, Vec<Matcher>)> = self.selectors_of_services(tenant);
+            let streams: Vec<Labels> =
+                if selectors.is_empty() { Vec::new() } else { self.renamed_streams(tenant).await };
+
+            let find = move || {
+                Vec::from_iter(
+                    selectors.iter().filter_map(|(place, selector)| outdated(place, selector, &streams)),
+                )
+            };
+            all.extend(self.env.exec.run(Lane::Scan, find).await);
+        }
+
+        all.sort_by(|one, other| one.1.cmp(&other.1));
+        all.dedup_by(|one, other| one.1 == other.1);
+        all
+    }
+
+    /// The selectors that apply to a tenant and name some services, each with its place.
+    fn selectors_of_services(&self, tenant: &str) -> Vec<(String, Vec<Matcher>)> {
+        let config = self.in_effect();
+        let retention =
+            self.limits.of(tenant).retention_stream.iter().map(|rule| ("`retention_stream`", &rule.selector));
+        let shared = config.site.selectors.of(tenant).iter().map(|text| ("`site.selectors`", text));
+        let forwarded = config.site.forward.of(tenant).iter().map(|text| ("`site.forward`", text));
+        let settings = retention.chain(shared).chain(forwarded);
+        let mut all = Vec::from_iter(
+            settings.filter_map(|(place, text)| Some((place.to_owned(), parse_any_log(text).ok()?.selector))),
+        );
+
+        let users = self.access.iter().flat_map(|access| access.selectors());
+        all.extend(users.map(|(table, selector)| (format!("`{table}` in the users file"), selector)));
+
+        for listed in self.rules.list(tenant, None) {
+            for rule in &listed.group.rules {
+                let Ok(expr) = Querier::parse(&rule.expr) else { continue };
+                let place =
+                    format!("the rule `{}{}` in the group `{}`", rule.alert, rule.record, listed.group.name);
+                all.extend(selectors(&expr).into_iter().map(|selector| (place.clone(), selector.to_vec())));
+            }
+        }
+
+        all.retain(|(_, selector)| {
+            selector.iter().any(|matcher| matcher.name == STORED_LABEL && matcher.value != ".+")
+        });
+        all
+    }
+
+    async fn renamed_streams(&self, tenant: &Arc<str>) -> Vec<Labels> {
+        let (context, now) =
+            (QueryContext::of(&self.limits, std::slice::from_ref(tenant)), self.env.clock.now());
+        let any =
+            vec![Matcher { name: STORED_LABEL.to_owned(), op: MatchOp::NotEqual, value: String::new() }];
+        let streams = self
+            .querier
+            .series(&context, &[any], TimeRange { first: now.saturating_sub(RECENT), last: i64::MAX })
+            .await;
+
+        let streams = streams.into_iter().flat_map(|streams| streams.found);
+        streams.filter(|labels| former::names(&|name| labels.get(name)).next().is_some()).collect()
     }
 
     async fn recent_tenants(&self) -> Option<BTreeSet<Arc<str>>> {
@@ -57,6 +178,25 @@ impl Node {
             self.ingester.heads().all().into_iter().map(|(key, _)| key.tenant).collect();
         Some(&self.env.exec.run(Lane::Disk, of_packs).await? | &of_heads)
     }
+}
+
+fn outdated(place: &str, selector: &[Matcher], streams: &[Labels]) -> Option<Found> {
+    let matchers = compile(selector).ok()?;
+    let stream: &Labels = streams.iter().find(|labels| {
+        matches(&matchers, labels) != matches_by_any_name(&matchers, &|name| labels.get(name))
+    })?;
+
+    let subject = format!("{} of {place}", printed(selector));
+    let description = format!(
+        "the selector {subject} relies on a former value of `service_name`, which now names the service, as in {stream}; \
+         until it is rewritten, no log expires sooner and no user reads more"
+    );
+    let fix = "grapevine help upgrade # select the service, or use `job`, `filename` or `container` in place of `service_name`";
+    Some((OUTDATED_SELECTOR, subject, Problem { description, fix: fix.to_owned() }))
+}
+
+fn printed(selector: &[Matcher]) -> String {
+    LogExpr { selector: selector.to_vec(), stages: Vec::new() }.to_string()
 }
 
 #[cfg(test)]

@@ -50,6 +50,7 @@ use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::lock;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_cluster::Cluster;
+use grapevine_cluster::rpc::capabilities::earlier_peers;
 use grapevine_cluster::token_ranges::TokenRangeSet;
 use grapevine_gossip::ring::NodeId;
 use grapevine_ingest::deletes::{DeleteRequest, Deletes};
@@ -278,6 +279,11 @@ impl Replication {
     /// Whether fewer than half of the nodes are live.
     pub(crate) fn is_minority(&self) -> bool {
         self.owners.placements.is_minority()
+    }
+
+    /// Whether another member runs an earlier release.
+    pub(crate) fn has_earlier_release(&self) -> bool {
+        earlier_peers(&self.cluster().view()).next().is_some()
     }
 
     /// Like [`Self::swap_alerts`], for a [shared](Self::share) store.

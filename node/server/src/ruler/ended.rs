@@ -25,6 +25,7 @@ use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::history::{Record, ended};
+use grapevine_ruler::new_errors::service_of;
 use grapevine_ruler::{Labels, SECOND, evidence, rfc3339};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -295,7 +296,8 @@ fn tenant_label(tenant: &str) -> String {
     format!("alerts/{tenant}")
 }
 
-/// Whether a policy allows everything that an alert's rule could read. Without the rule, it must allow all streams of the tenant.
+/// Whether a policy allows everything that an alert's rule could read. Without the rule, it must allow all streams of the tenant,
+/// or those of the service whose errors the alert is about.
 fn may_see(policy: &Policy, tenant: &str, record: &Record) -> bool {
     let is_open: bool = policy.filter(tenant).is_open();
     let allows = |text: &str| match Querier::parse(text) {
@@ -305,6 +307,8 @@ fn may_see(policy: &Policy, tenant: &str, record: &Record) -> bool {
     };
 
     policy.is_unrestricted()
+        || record.expr.is_none()
+            && service_of(&record.labels).is_some_and(|name| policy.filter(tenant).contains_service(name))
         || record.expr.as_deref().map_or(is_open, allows)
             && (record.query.is_empty() || allows(&record.query))
 }

@@ -43,9 +43,7 @@ impl Ruler {
         if let Some(log) = lines_of_failed_unit(&line) {
             lines = read(log, at.saturating_sub(LOOKBACK), self.parts.config.lines + SYSTEMD_LINES).await;
         }
-        if let Some(last) =
-            lines.iter().find(|line| !StreamServices::new(&pairs(&line.labels.stream)).depends_on_lines())
-        {
+        if let Some(last) = lines.iter().find(|line| !describes_unit(line)) {
             headline += &format!(" Its last line: {}", querier.sentence(&context, last.clone()).await);
         }
         lines.extend(lines.is_empty().then_some(line));
@@ -61,7 +59,7 @@ fn lines_of_failed_unit(line: &LogLine) -> Option<LogExpr> {
     let labels: Vec<(&str, &str)> = pairs(&line.labels.stream);
     let mut services = StreamServices::new(&labels);
     let text = String::from_utf8_lossy(&line.line);
-    if !services.depends_on_lines() || !FAILURES.iter().any(|failure| text.contains(failure)) {
+    if !describes_unit(line) || !FAILURES.iter().any(|failure| text.contains(failure)) {
         return None;
     }
 
@@ -77,6 +75,12 @@ fn lines_of_failed_unit(line: &LogLine) -> Option<LogExpr> {
     let stages = vec![Stage::LabelFilter(LabelFilter::Text(equal(SERVICE_LABEL, service)))];
 
     (!selector.is_empty()).then_some(LogExpr { selector, stages })
+}
+
+fn describes_unit(line: &LogLine) -> bool {
+    let mut services = StreamServices::new(&pairs(&line.labels.stream));
+
+    services.unit_of_line(&line.line, &pairs(&line.labels.metadata)).is_some()
 }
 
 fn pairs(labels: &[(String, String)]) -> Vec<(&str, &str)> {

@@ -60,8 +60,6 @@ const TENANTS_AT_ONCE: usize = 4;
 const ALERTS_WITH_LINES_MAX: usize = 200;
 /// Maximum size of the reason for a failure.
 const PROBLEM_BYTES_MAX: usize = 1000;
-/// The `service_name` of the journal of a joined host.
-const JOURNAL: &str = "journal";
 
 /// This node's progress with the tenants that it checks.
 #[derive(Debug, Default)]
@@ -269,15 +267,13 @@ impl Ruler {
 
         // These services are the expensive ones, since each of their errors is looked up in the whole history.
         let muted = silences.iter().filter_map(|silence| muted_service(silence, now));
-        let muted: BTreeSet<&str> = muted.collect();
         let held: BTreeSet<String> = announced.held(is_sweep.then_some(now)).map(str::to_owned).collect();
-        let mut excluded: BTreeSet<&str> = muted.clone();
+        let mut excluded: BTreeSet<&str> = muted.collect();
         excluded.extend(held.iter().map(String::as_str).filter(|_| is_sweep));
         query.services = Services::Except(excluded.iter().map(|name| (*name).to_owned()).collect());
 
-        // Their streams need no scan either, unless those have other services too. Up to release 0.6.0, `journal` was one
-        // service, and a silence for it keeps that meaning.
-        let has_own_streams = |name: &&str| !is_collection(name) || *name == JOURNAL && muted.contains(name);
+        // Their streams need no scan either, unless those have other services too.
+        let has_own_streams = |name: &&str| !is_collection(name);
         let except = |name: &str| Matcher {
             name: "service_name".into(),
             op: MatchOp::NotEqual,

@@ -9,6 +9,7 @@ use grapevine_base::runtime::scan_queue::Client;
 use grapevine_logql::ast::Expr;
 use grapevine_logql::range::Steps;
 use grapevine_logql::series::QueryValue;
+use grapevine_logql::service::former;
 use grapevine_querier::response::result::Value;
 
 use grapevine_querier::view::labels::SITE_LABEL;
@@ -192,8 +193,10 @@ impl Ruler {
         at: i64,
         mut warnings: Vec<String>,
     ) -> Result<(Vec<Sample>, Vec<String>, Missing), EvaluationError> {
-        let querier = self.querier(context);
-        let answer = Client::Ruler.scope(querier.numbers(context, expr, &Steps::instant(at))).await;
+        let (querier, mut expr) = (self.querier(context), expr.clone());
+        former::include_in_query(&mut expr);
+
+        let answer = Client::Ruler.scope(querier.numbers(context, &expr, &Steps::instant(at))).await;
         let answer = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
 
         let samples = match answer.value {
@@ -226,8 +229,10 @@ impl Ruler {
         at: i64,
     ) -> Option<Proof> {
         let limit = self.parts.config.lines;
-        let evidence = Evidence::of(expr, &alert.series, at).filter(|_| limit > 0)?;
+        let mut evidence = Evidence::of(expr, &alert.series, at).filter(|_| limit > 0)?;
         let (query, from, to) = (evidence.query(), evidence.start, evidence.end);
+        former::include_in_selector(&mut evidence.log.selector);
+
         let asked = LogQuery { log: evidence.log, start: from, end: to, limit, forward: false, interval: 0 };
         let lines = match self.querier(context).lines(context, asked).await.map(|answer| answer.value) {
             Ok(Value::Lines(lines)) => {

@@ -1,9 +1,7 @@
 //! Checks the labels in a rule against the stored logs, to find typos and fields that nothing extracts.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use grapevine_base::policy::Policy;
 use grapevine_logql::ast::{Expr, LogExpr, MatchOp, Matcher, RangeOp, SampleExpr};
 use grapevine_logql::print::to_query;
 use grapevine_logql::search::notes::{Checks, Note};
@@ -16,16 +14,6 @@ use super::Ruler;
 use crate::search_notes::StoredLogs;
 
 impl Ruler {
-    /// The label names of all streams of a tenant, or `None` if some may be missing. They must not be sent to a client,
-    /// because its policy does not apply.
-    pub(crate) async fn stored_labels(&self, tenant: Arc<str>) -> Option<BTreeSet<String>> {
-        let context = QueryContext::of(&self.parts.limits, &[tenant]);
-        let querier = self.parts.querier.restricted(Arc::new(Policy::unrestricted()));
-        let names = querier.label_names(&context, &[], TimeRange::ALL).await.ok()?;
-
-        names.warnings.is_empty().then_some(names.found)
-    }
-
     /// Returns a warning if the selector, or a search term on a label, matches no stream.
     pub(super) async fn missing(
         &self,

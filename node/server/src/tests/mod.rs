@@ -6,4 +6,5 @@ pub(crate) mod pipeline;
 mod protocols;
 pub(crate) mod querier;
 mod safeguards;
+mod service_label;
 mod soft_limits;

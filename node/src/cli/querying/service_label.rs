@@ -13,7 +13,7 @@ use crate::cli::output::terminal::eprint_row;
 
 pub(crate) const SERVICE: &str = "service";
 /// What to use instead.
-pub(crate) const ADVICE: &str = "the label is `service_name`, or `unit` for a service of the journal";
+pub(crate) const ADVICE: &str = "the label is `service_name`";
 /// The command continues without the check after this time.
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -17,7 +17,7 @@ use super::{Limits, RetentionStream, TenantLimits};
 use crate::config::latest::{Latest, TooOften};
 use crate::config::sections::audit::AUDIT_TENANT;
 use crate::config::units::Period;
-use crate::pushdown::{compile, matches};
+use crate::pushdown::{compile, matches, matches_by_any_name};
 use crate::runtime::env::WallClock;
 
 /// A selector in `retention_stream` that cannot be used.
@@ -241,9 +241,14 @@ impl Rules {
         self.period.is_some() || !self.streams.is_empty()
     }
 
+    /// If a stream has several names, the longer period applies.
     fn period(&self, labels: &Labels) -> Option<i64> {
-        let rule = self.streams.iter().find(|rule| matches(&rule.matchers, labels));
-        rule.map(|rule| rule.period).or(self.period)
+        let period = |selects: &dyn Fn(&[Matcher]) -> bool| {
+            self.streams.iter().find(|rule| selects(&rule.matchers)).map(|rule| rule.period).or(self.period)
+        };
+
+        let by_label: i64 = period(&|matchers| matches(matchers, labels))?;
+        Some(by_label.max(period(&|matchers| matches_by_any_name(matchers, &|name| labels.get(name)))?))
     }
 
     fn longest(&self) -> Option<i64> {

@@ -130,8 +130,9 @@ pub fn drop_forbidden(
     outcome: &mut Outcome,
     writable: &StreamFilter,
 ) -> Result<(), PushError> {
-    let forbidden =
-        drop_streams(batch, outcome, Reason::InvalidLabels, |stream| !writable.allows(stream.labels()));
+    let forbidden = drop_streams(batch, outcome, Reason::InvalidLabels, |stream| {
+        !writable.allows_writing(stream.labels())
+    });
     let Some(first) = forbidden.first() else { return Ok(()) };
     let text = format!(
         "you may write only streams that match {writable}; rejected streams: {}, such as {}",

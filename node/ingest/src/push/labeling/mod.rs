@@ -5,4 +5,5 @@ pub mod host;
 pub mod labels;
 pub mod metadata;
 pub mod service_name;
+pub mod services;
 pub mod stream_cache;

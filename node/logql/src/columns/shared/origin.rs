@@ -142,7 +142,7 @@ impl Resolver<'_> {
             Source::Field(parser, name) => self.field(*parser, name),
             Source::Errors(parser) => self.errors(*parser),
             Source::Search(name) => self.search(name),
-            Source::Level | Source::SearchLevel | Source::Message | Source::Service | Source::Length => None,
+            Source::Level | Source::SearchLevel | Source::Message | Source::Length => None,
         }
     }
 

@@ -57,11 +57,11 @@ pub(crate) async fn diagnose(
 
 async fn selectors(node: &Node) -> Vec<Observation> {
     let name = node.cluster.as_ref().map_or_else(host_name, |cluster| cluster.me().to_string());
-    let found = node.unmatched_selectors().await.into_iter();
+    let found = node.check_selectors().await.into_iter();
 
     found
-        .map(|(kind, problem)| {
-            Observation::new(kind, "", Finding::new(&name, problem.description, problem.fix))
+        .map(|(kind, subject, problem)| {
+            Observation::new(kind, &subject, Finding::new(&name, problem.description, problem.fix))
         })
         .collect()
 }

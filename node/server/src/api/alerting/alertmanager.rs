@@ -8,6 +8,7 @@ use grapevine_base::policy::{self, Policy};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::message::link;
+use grapevine_ruler::new_errors::service_of;
 use grapevine_ruler::notify::EACH_ALONE;
 use grapevine_ruler::silence::{Matcher, Silence};
 use grapevine_ruler::{Labels, SECOND, rfc3339};
@@ -157,12 +158,12 @@ pub(crate) fn firing_alerts(
 ) -> Vec<(Alert, Vec<String>)> {
     let groups: BTreeSet<(&str, &str)> =
         groups.iter().map(|listed| (listed.namespace.as_str(), listed.group.name.as_str())).collect();
-    let sees_built_in = policy.filter(tenant).is_open();
-    let is_listed = |name: &Name| {
-        sees_built_in && name.namespace.is_empty()
-            || groups.contains(&(name.namespace.as_str(), name.group.as_str()))
-    };
-    service.ruler.active_alerts(tenant, is_listed)
+    let filter = policy.filter(tenant);
+
+    service.ruler.active_alerts(tenant, |name: &Name, alert: &Alert| match name.namespace.as_str() {
+        "" => filter.is_open() || service_of(&alert.labels).is_some_and(|name| filter.contains_service(name)),
+        namespace => groups.contains(&(namespace, name.group.as_str())),
+    })
 }
 
 /// The silences that the request may access, with their IDs.

@@ -86,7 +86,8 @@ pub(crate) async fn save(
     let name = group_name(&tenants, &params, &notes)?;
     let definition: Definition = serde_json::from_slice(&read_body(request, BODY_BYTES_MAX).await?)
         .map_err(|error| ApiError::bad(format!("invalid rule: {error}\n")))?;
-    let rule = definition.into_rule()?;
+    let mut rule = definition.into_rule()?;
+    rule_access::limit_search(&name.tenant, &mut rule);
     note_rule(&notes, &name, &rule);
     change(&service, cluster.as_deref(), &name, |rules| {
         match params.get("id") {

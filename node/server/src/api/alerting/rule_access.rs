@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
 use grapevine_base::policy::{self, selectors, selects_audit};
-use grapevine_logql::ast::{MatchOp, Matcher};
+use grapevine_logql::ast::{LogExpr, MatchOp, Matcher};
+use grapevine_ruler::Labels;
+use grapevine_ruler::group::Rule;
+use grapevine_ruler::new_errors::service_of;
 use grapevine_ruler::recorded::LABEL as RECORDED;
 use grapevine_ruler::silence::{Matcher as SilenceMatcher, Silence};
 
@@ -80,7 +83,26 @@ pub(crate) fn check_stored(
 /// Whether the request may access a silence: its matchers are limited to the request's streams. Naming an alert of one's
 /// own is not enough, because another team can use the same name later.
 pub(crate) fn allows_silence(tenant: &str, silence: &Silence) -> bool {
-    contains(tenant, &silence.matchers.iter().map(as_label_matcher).collect::<Vec<Matcher>>())
+    let matchers: Vec<Matcher> = silence.matchers.iter().map(as_label_matcher).collect();
+    let exact = matchers.iter().filter(|matcher| matcher.op == MatchOp::Equal);
+    let labels: Labels = exact.map(|matcher| (matcher.name.clone(), matcher.value.clone())).collect();
+
+    contains(tenant, &matchers)
+        || service_of(&labels).is_some_and(|name| policy::of_request().filter(tenant).contains_service(name))
+}
+
+/// Limits a rule from a plain search, which selects all streams, to those of the request. Its alerts get their labels, so
+/// that the user can silence them.
+pub(crate) fn limit_search(tenant: &str, rule: &mut Rule) {
+    const ALL_STREAMS: &str = r#"{service_name=~".+"}"#;
+
+    let selector = policy::of_request().filter(tenant).as_selector().filter(|selector| !selector.is_empty());
+    let Some(selector) = selector.filter(|_| rule.expr.contains(ALL_STREAMS)) else { return };
+
+    for matcher in selector.iter().filter(|matcher| matcher.op == MatchOp::Equal) {
+        rule.labels.entry(matcher.name.clone()).or_insert_with(|| matcher.value.clone());
+    }
+    rule.expr = rule.expr.replace(ALL_STREAMS, &LogExpr { selector, stages: Vec::new() }.to_string());
 }
 
 fn as_label_matcher(matcher: &SilenceMatcher) -> Matcher {

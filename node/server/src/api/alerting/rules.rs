@@ -153,7 +153,8 @@ pub async fn create(
         read.inspect_err(|error| tracing::info!(namespace, %error, "rejected an invalid rule group")).ok()
     });
     // This is Loki's exact message, including the typo.
-    let group = group.ok_or_else(|| ApiError::bad("unable to decoded rule group\n"))?;
+    let mut group = group.ok_or_else(|| ApiError::bad("unable to decoded rule group\n"))?;
+    group.rules.iter_mut().for_each(|rule| rule_access::limit_search(&tenant, rule));
     notes.set_groups(std::slice::from_ref(&group));
     rule_access::check_group(&service, &tenant, &group)?;
     rule_access::check_stored(&service, &tenant, &namespace, Some(&group.name))?;

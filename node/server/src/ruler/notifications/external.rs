@@ -40,7 +40,7 @@ impl Ruler {
     pub(crate) fn active_alerts(
         &self,
         tenant: &str,
-        is_listed: impl Fn(&Name) -> bool,
+        is_listed: impl Fn(&Name, &Alert) -> bool,
     ) -> Vec<(Alert, Vec<String>)> {
         let (now, groups, receivers) = (self.parts.env.clock.now(), self.notified_groups(), self.receivers());
         let (mut destinations, external) = (receivers.destinations(), self.external_labels(tenant));
@@ -51,9 +51,10 @@ impl Ruler {
             (self.exported(alert, tenant), wanted.map(|to| to.receiver_name.to_owned()).collect())
         };
         self.parts.alerts.look(|facts| {
-            let own =
-                reportable(&groups, facts, now).filter(|(name, _)| name.tenant == tenant && is_listed(name));
-            let firing = own.flat_map(|(_, alerts)| alerts).filter(|alert| alert.phase == Phase::Firing);
+            let own = reportable(&groups, facts, now).filter(|(name, _)| name.tenant == tenant);
+            let firing = own.flat_map(|(name, alerts)| {
+                alerts.into_iter().filter(|alert| alert.phase == Phase::Firing && is_listed(name, alert))
+            });
             firing.map(|alert| with_receivers(&alert)).collect()
         })
     }

@@ -259,6 +259,26 @@ async fn an_alert_fires_with_its_lines_is_notified_once_and_is_resolved() {
 }
 
 #[tokio::test]
+async fn a_rule_with_a_former_service_name_still_fires_with_its_lines() {
+    let site = Site::new().await;
+    site.rules(
+        r#"name: g
+rules:
+- {alert: Journal, expr: 'sum(count_over_time({service_name="journal"} [5m])) > 0'}
+- {alert: Others, expr: 'sum(count_over_time({service_name!="journal", host="h"} [5m])) > 0'}
+"#,
+    )
+    .await;
+    let labels = [("host", "h"), ("job", "journal"), ("unit", "ssh.service")];
+    site.bed.push(&[(&labels, NOW - SECOND, "no key".to_owned(), Vec::new())]).await;
+
+    site.go_to(NOW).await;
+    assert_eq!(site.posts.notified(), [("firing".to_owned(), "Journal".to_owned())]);
+    assert!(site.posts.bodies.lock().unwrap()[0].to_string().contains("no key"));
+    assert!(site.bed.call("POST", "/doctor", None).await.1.contains("the rule `Journal`"));
+}
+
+#[tokio::test]
 async fn alert_state_survives_a_restart() {
     let site = Site::new().await;
     site.rules(FAILED).await;

@@ -225,3 +225,18 @@ async fn too_many_attempts_to_log_in_are_announced_only_from_the_own_network() {
         assert_eq!(site.check_errors(0..2, true).await.len(), expected, "{address}");
     }
 }
+
+#[tokio::test]
+async fn a_user_of_one_service_sees_only_its_alerts() {
+    let site = Site::with_history(&["shop", "db"]).await;
+    site.error("shop", 0, "the disk is full").await;
+    site.error("db", 0, "the table is locked").await;
+    let policy = [("X-Prom-Label-Policy", "fake:%7Bservice_name%3D%22shop%22%7D")];
+
+    for (minutes, uri) in [(1..2, "/alertmanager/api/v2/alerts"), (100..102, "/alerts/history?since=48h")] {
+        site.check_errors(minutes, true).await;
+
+        let (_, text) = site.bed.call_with("GET", uri, &policy, None).await;
+        assert!(text.contains("disk is full") && !text.contains("table"), "{text}");
+    }
+}

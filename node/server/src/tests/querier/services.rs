@@ -14,6 +14,9 @@ const ALL: &str = r#"{service_name=~".+"}"#;
 /// Each line is repeated, so that its chunk is large enough for columns.
 const COPIES: i64 = 300;
 
+/// With this setting, a node stores `service_name` as release 0.7.0 did.
+const AS_SENT: (&str, &str) = ("limits.discover_service_name", "[]");
+
 const TRACEBACK: &str =
     "Traceback (most recent call last):\n  File \"a.py\", line 5, in load\nKeyError: 'sku'";
 
@@ -32,12 +35,12 @@ const LINES: [(&str, &str, &str, &str); 10] = [
 ];
 
 async fn log(bed: &Testbed, (label, value): (&str, &str), line: &str, times: impl Iterator<Item = i64>) {
-    let source: (&str, &str) = match (label, value) {
-        ("unit", _) => ("job", "journal"),
-        ("filename", path) => ("service_name", path.split('/').nth(3).unwrap()),
-        _ => ("job", "other"),
+    let (job, name) = match (label, value) {
+        ("unit", _) => ("journal", "journal"),
+        ("filename", path) => ("varlogs", path.split('/').nth(3).unwrap()),
+        _ => ("other", value),
     };
-    let labels = [("host", "a"), source, (label, value)];
+    let labels = [("host", "a"), ("job", job), ("service_name", name), (label, value)];
 
     bed.push(&Vec::from_iter(times.map(|time| (&labels[..], time, line.to_owned(), Vec::new())))).await;
 }
@@ -49,19 +52,23 @@ async fn build_columns(bed: &Testbed) {
     bed.set_clock(NOW);
 }
 
-/// Runs a check on unflushed lines, on packs, and on packs with their columns and summaries.
+/// Runs a check on unflushed lines, on packs, and on packs with their columns and summaries, with and without the label.
 async fn in_every_state(check: impl AsyncFn(&Testbed)) {
-    let bed = Testbed::new(NOW, &[]).await;
-    log(&bed, ("container", "shop-web-1"), "ERROR no cart", [NOW - 240 * HOUR].into_iter()).await;
-    for (at, (label, value, line, _)) in (0..).zip(LINES) {
-        log(&bed, (label, value), line, (1..=COPIES).map(|second| NOW - second * SECOND - at)).await;
-    }
+    for flags in [Vec::new(), vec![(AS_SENT.0.to_owned(), AS_SENT.1.to_owned())]] {
+        let bed = Testbed::new(NOW, &[AS_SENT]).await;
+        log(&bed, ("container", "shop-web-1"), "ERROR no cart", [NOW - 240 * HOUR].into_iter()).await;
 
-    check(&bed).await;
-    bed.flush().await;
-    check(&bed).await;
-    build_columns(&bed).await;
-    check(&bed).await;
+        let bed = Testbed::open(bed.stop().await.0, NOW, flags).await;
+        for (at, (label, value, line, _)) in (0..).zip(LINES) {
+            log(&bed, (label, value), line, (1..=COPIES).map(|second| NOW - second * SECOND - at)).await;
+        }
+
+        check(&bed).await;
+        bed.flush().await;
+        check(&bed).await;
+        build_columns(&bed).await;
+        check(&bed).await;
+    }
 }
 
 /// The number of different lines of each service.
@@ -114,7 +121,7 @@ async fn a_query_groups_and_filters_by_the_detected_service() {
 }
 
 #[tokio::test]
-async fn the_services_of_lines_are_stored_in_the_background() {
+async fn a_count_by_the_label_of_the_service_reads_no_text() {
     let bed = Testbed::new(NOW, &[]).await;
     for (at, (label, value, line, _)) in (0..).zip(LINES) {
         log(&bed, (label, value), line, (1..=COPIES).map(|second| NOW - second * SECOND - at)).await;
@@ -122,7 +129,7 @@ async fn the_services_of_lines_are_stored_in_the_background() {
     bed.flush().await;
     build_columns(&bed).await;
 
-    let query = format!("sum by (detected_service) (count_over_time({ALL} [1h]))");
+    let query = format!("sum by (service_name) (count_over_time({ALL} [1h]))");
     let params = [("query", query.as_str()), ("time", &NOW.to_string()), ("explain", "true")];
     let response: Value = bed.get("/loki/api/v1/query", &params).await;
 
@@ -149,7 +156,6 @@ async fn stored_names_still_find_their_lines_and_a_unit_has_the_lines_about_it()
         for (search, lines) in [
             ("service:journal", 6),
             ("service:shop-web-2", 1),
-            ("service_name:ssh", 0),
             ("-service:backup", 8),
             ("unit:systemd", 3),
             ("unit=backup@1.service", 2),
