@@ -1,12 +1,12 @@
 //! Tells the lines that have a date and a time. Such a line is one event wherever it appears, while a program can write any other
 //! line again.
 //!
-//! This needs neither the format nor the zone, so it works for jobs without stages.
+//! It knows the formats of [`DATES`] and needs no zone, so it works for jobs without stages.
 
-use std::sync::LazyLock;
-
+use grapevine_logql::timestamp::{DATES, UNIX, may_have_date, may_have_unix_time};
 use grapevine_pipeline::clock::SECOND;
-use regex::bytes::Regex;
+use grapevine_pipeline::timestamp::units;
+use regex::bytes::Captures;
 
 pub(super) const DAY_SECONDS: u32 = 86_400;
 /// The beginning of a line that is searched.
@@ -14,23 +14,31 @@ const LINE_BYTES_MAX: usize = 1024;
 /// A number that is further from the file's time is no Unix time.
 const AGE_SECONDS_MAX: u64 = 30 * DAY_SECONDS as u64;
 
-/// A time that follows the last digit of a date, or a Unix time.
-static TIME: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?-u)\d\D{1,5}([0-2]\d):([0-5]\d):([0-6]\d)|\b(\d{10})(?:\d{3}){0,3}\b")
-        .expect("the expression is valid")
-});
-
 /// The second of the day at which a line is dated. `modified` is the time of its file.
 pub(super) fn time_of_day(line: &[u8], modified: i64) -> Option<u32> {
-    TIME.captures_iter(&line[..line.len().min(LINE_BYTES_MAX)]).find_map(|parts| {
-        let number = |group| str::from_utf8(parts.get(group)?.as_bytes()).ok()?.parse::<i64>().ok();
-        let seconds = match number(4) {
-            Some(unix) => Some(unix).filter(|unix| unix.abs_diff(modified / SECOND) <= AGE_SECONDS_MAX)?,
-            None => (number(1)? * 60 + number(2)?) * 60 + number(3)?,
-        };
+    let line = &line[..line.len().min(LINE_BYTES_MAX)];
+    let seconds = of_date(line).or_else(|| of_unix_time(line, modified))?;
 
-        u32::try_from(seconds % i64::from(DAY_SECONDS)).ok()
-    })
+    u32::try_from(seconds % i64::from(DAY_SECONDS)).ok()
+}
+
+fn of_date(line: &[u8]) -> Option<i64> {
+    may_have_date(line).then_some(())?;
+    let matching = DATES.iter().filter_map(|layout| Some((layout.find(line)?.start(), layout)));
+    let parts = matching.min_by_key(|(start, _)| *start)?.1.captures(line)?;
+
+    Some((number(&parts, "h")? * 60 + number(&parts, "m")?) * 60 + number(&parts, "s")?)
+}
+
+fn of_unix_time(line: &[u8], modified: i64) -> Option<i64> {
+    may_have_unix_time(line).then_some(())?;
+    let seconds = units::meant(number(&UNIX.captures(line)?, "e")?) / SECOND;
+
+    (seconds.abs_diff(modified / SECOND) <= AGE_SECONDS_MAX).then_some(seconds)
+}
+
+fn number(parts: &Captures<'_>, group: &str) -> Option<i64> {
+    str::from_utf8(parts.name(group)?.as_bytes()).ok()?.parse().ok()
 }
 
 /// Whether a text is a dated log if so many of its lines are dated. The others may be stack traces.
@@ -58,6 +66,7 @@ mod tests {
             r#"{"message":"up","time":"2027-01-08T01:02:03.5Z"}"#,
             "Jan  8 01:02:03 host up",
             "[08/Jan/2027:01:02:03 +0000] up",
+            "20270108T010203Z up",
             "1799370123: up",
             "time=1799370123456 up",
         ] {
