@@ -5,18 +5,16 @@
 //! of repeating lines is read again and loses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, BufReader, Read};
-
-use grapevine_pipeline::limits::LINE_BYTES_MAX;
+use std::io;
 
 use super::dated::{self, DAY_SECONDS, time_of_day};
 use super::disk::{OpenFile, Stat};
-use super::summary::{LINES_MAX, LineHash, Summary};
+use super::summary::{LINES_MAX, LineHash, Summary, first_indexes, for_each_line};
 use super::tail::{Likeness, Position, Print, compare};
-use crate::limits::READ_BYTES;
+use super::unchanged::Span;
 
-/// The number of anchors that a file without dates needs. A program may well repeat fewer lines.
-const UNDATED_ANCHORS_MIN: usize = 8;
+/// The number of known lines that a file without dates needs. A program may well repeat fewer.
+pub(super) const UNDATED_LINES_MIN: usize = 8;
 /// How much older than the first anchor a changed line before it may be. The header of a job's output has any other time.
 const LEAD_SECONDS_MAX: u32 = 60;
 
@@ -38,10 +36,13 @@ pub(super) struct EarlierText {
     pub(super) summary: Summary,
 }
 
-/// The beginning of a file that needs no reading.
-#[derive(Clone, Copy, Debug)]
+/// The lines of a file that were sent from the earlier one.
+#[derive(Debug)]
 pub(super) struct KnownPart {
+    /// The text up to here needs no reading.
     pub(super) end: Position,
+    /// The known lines after that.
+    pub(super) unchanged: Vec<Span>,
     /// Only the end of the earlier text is missing, so any number of unread lines may be too.
     pub(super) is_cut_off: bool,
 }
@@ -58,31 +59,8 @@ pub(super) fn known_part(
     let has_same_head = compare(file, earlier.head, Position::default())? == Likeness::Same;
     let mut alignment = Alignment::new(earlier, change, file.stat()?, has_same_head);
 
-    let mut reader = BufReader::with_capacity(READ_BYTES, Sequential { file, offset: 0 });
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        reader.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
-
-        let is_complete = line.ends_with(b"\n") || line.len() == LINE_BYTES_MAX;
-        if !is_complete || !alignment.add(&line) {
-            return Ok(alignment.finish());
-        }
-    }
-}
-
-struct Sequential<'a> {
-    file: &'a mut dyn OpenFile,
-    offset: u64,
-}
-
-impl Read for Sequential<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(buffer, self.offset)?;
-
-        self.offset += read as u64;
-        Ok(read)
-    }
+    for_each_line(file, |line| alignment.add(line))?;
+    Ok(alignment.finish())
 }
 
 /// The lines since the last anchor, or since the start of the file.
@@ -104,7 +82,6 @@ struct Alignment<'a> {
     change: Change,
     stat: Stat,
     has_same_head: bool,
-    /// The first index of each line in the summary, and whether that is the only one.
     indexes: BTreeMap<LineHash, (usize, bool)>,
     /// The number of lines that were read before those of the summary.
     forgotten: usize,
@@ -129,17 +106,13 @@ struct Alignment<'a> {
 impl<'a> Alignment<'a> {
     fn new(earlier: &'a EarlierText, change: Change, stat: Stat, has_same_head: bool) -> Self {
         let lines = &earlier.summary.lines;
-        let mut indexes = BTreeMap::<_, (usize, bool)>::new();
-        for (index, hash) in lines.iter().enumerate() {
-            indexes.entry(*hash).and_modify(|(_, is_unique)| *is_unique = false).or_insert((index, true));
-        }
 
         Alignment {
             earlier,
             change,
             stat,
             has_same_head,
-            indexes,
+            indexes: first_indexes(lines),
             forgotten: usize::try_from(earlier.position.lines).unwrap_or(0).saturating_sub(lines.len()),
             read: Position::default(),
             fragment: None,
@@ -278,9 +251,9 @@ impl<'a> Alignment<'a> {
                 && !self.relies_on_dates
                 && self.gap.stranded <= 1
                 && next * 10 >= summary.lines.len() * 9
-                && self.anchors >= UNDATED_ANCHORS_MIN
+                && self.anchors >= UNDATED_LINES_MIN
         };
 
-        is_edit.then_some(KnownPart { end, is_cut_off })
+        is_edit.then_some(KnownPart { end, unchanged: Vec::new(), is_cut_off })
     }
 }

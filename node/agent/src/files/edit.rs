@@ -1,23 +1,28 @@
 //! Decides where reading begins in a file that has taken the place of a known one.
 //!
-//! An edited file gets a reader and an origin of its own, which starts after the [known lines](super::align). The earlier reader
-//! stays, because a program may keep writing to a file that `sed -i` has replaced.
+//! An edited file gets a reader and an origin of its own, which starts after the [known lines](super::align) or
+//! [leaves them out](super::diff). The earlier reader stays, because a program may keep writing to a file that `sed -i` has
+//! replaced.
 
 use std::io;
 
-use super::align::{Change, EarlierText, known_part};
-use super::disk::Disk;
+use super::align::{Change, EarlierText, KnownPart, known_part};
+use super::diff::{self, Relation};
+use super::disk::{Disk, OpenFile};
 use super::known::{Known, SECOND};
+use super::summary::{OUTPUT_BYTES_MAX, Summary};
 use super::survey::Found;
-use super::tail::Position;
 
 /// How long a file waits for the last lines of the earlier one. After that, those that it has too are sent twice.
 const PREDECESSOR_WAIT: i64 = 10 * SECOND;
+/// The number of lines up to which a replaced file that is still open is compared whole. Each takes about 50 bytes meanwhile.
+const COMPARED_LINES_MAX: u64 = 1 << 18;
 
 /// Where to begin reading a file.
 pub(super) enum Start {
     Beginning,
-    After(Position),
+    /// After the known lines. The summary says what kind of file it is.
+    After(KnownPart, Summary),
     /// Decide at the next scan.
     Undecided,
 }
@@ -73,16 +78,51 @@ impl Known {
         };
 
         let (mut file, is_compressed) = found.open(disk)?;
-        let part = if is_compressed { None } else { known_part(&mut *file, &earlier, change)? };
-        Ok(match part {
-            // An editor may still be writing it.
-            None if may_wait && file.stat()? != found.stat => Start::Undecided,
-            None => Start::Beginning,
-            Some(_) if may_wait && !is_safe => Start::Undecided,
-            Some(part) => {
-                self.is_examined |= self.missing.is_some() && !part.is_cut_off;
-                Start::After(part.end)
+        let relation =
+            if is_compressed { Relation::Unrelated } else { self.relation(&mut *file, &earlier, change)? };
+        Ok(match relation {
+            Relation::Edited(_) if may_wait && !is_safe => Start::Undecided,
+            Relation::Edited(part) => {
+                // An editor has seen the lines that it removed, while a truncation removes whatever is there.
+                let is_whole = !part.is_cut_off || change == Change::Replaced && self.end().is_some();
+                self.is_examined |= self.missing.is_some() && is_whole;
+
+                let has_grown = earlier.summary.has_grown || part.unchanged.is_empty();
+                let is_long_lived = earlier.summary.is_long_lived;
+                Start::After(part, Summary { has_grown, is_long_lived, ..Summary::default() })
             }
+            // An editor may still be writing it.
+            _ if may_wait && file.stat()? != found.stat => Start::Undecided,
+            Relation::Similar => {
+                self.is_examined |= self.missing.is_some() && self.end().is_some();
+                Start::Beginning
+            }
+            Relation::Unrelated => Start::Beginning,
+        })
+    }
+
+    /// Only a file that was renamed into place is compared line by line. One that is overwritten is how a job writes its output.
+    fn relation(
+        &mut self,
+        file: &mut dyn OpenFile,
+        earlier: &EarlierText,
+        change: Change,
+    ) -> io::Result<Relation> {
+        let part = known_part(file, earlier, change)?;
+        if change != Change::Replaced || part.as_ref().is_some_and(|part| !part.is_cut_off) {
+            return Ok(part.map_or(Relation::Unrelated, Relation::Edited));
+        }
+
+        let EarlierText { position, summary, .. } = earlier;
+        let needs_all = !summary.lines.is_empty()
+            && (summary.lines.len() as u64 + 1..=COMPARED_LINES_MAX).contains(&position.lines)
+            && position.offset <= OUTPUT_BYTES_MAX;
+        let all = if needs_all { self.hash_lines(position.offset) } else { None };
+
+        Ok(match (diff::relation(file, earlier, all.as_deref().unwrap_or(&summary.lines))?, part) {
+            (Relation::Edited(whole), _) if !whole.is_cut_off => Relation::Edited(whole),
+            (_, Some(part)) => Relation::Edited(part),
+            (relation, None) => relation,
         })
     }
 }

@@ -15,7 +15,7 @@ use super::name::display;
 use super::positions::Record;
 use super::rewrite::RewriteWatch;
 use super::rotation::{is_backup, is_derived, is_rotated_path, uncompressed};
-use super::summary::Summary;
+use super::summary::{LineHash, Summary};
 use super::survey::Found;
 use super::tail::{Lines, Position, Print, Read, Tail};
 use super::waiting::Waiting;
@@ -287,6 +287,11 @@ impl Known {
         self.open.as_ref().map_or(&self.record.summary, |open| open.tail.summary())
     }
 
+    /// The hashes of all lines before an offset, if the file is still open.
+    pub(super) fn hash_lines(&mut self, end: u64) -> Option<Vec<LineHash>> {
+        self.open.as_mut().filter(|open| open.is_readable())?.tail.hash_lines(end).ok()
+    }
+
     /// Whether `found` is an archive of the open file, which then stays open: its program may not have reopened the log
     /// yet. With a backlog, the archive is read instead, so that the file's disk space is freed.
     pub(super) fn is_archived_in(&mut self, found: &Found<'_>, disk: &dyn Disk) -> io::Result<bool> {
@@ -382,6 +387,7 @@ impl Known {
         let (head, position) = self.fingerprint();
         let mut tail = Tail::new(file, is_compressed, position, encoding, origin)?;
         tail.keep_head(head);
+        tail.skip(self.record.unchanged.clone());
         tail.keep_summary(self.summary().clone())?;
         let (mut is_resumed, mut released) = (self.seen.is_none() && tail.position().offset > 0, now);
         if let Some(before) = self.open.take() {
@@ -601,7 +607,7 @@ impl Known {
     }
 
     /// The size and the modification time at which the file was read to its end.
-    fn end(&self) -> Option<(u64, i64)> {
+    pub(super) fn end(&self) -> Option<(u64, i64)> {
         self.open.as_ref().map_or(self.record.end, |open| open.tail.end())
     }
 
@@ -668,6 +674,10 @@ impl Known {
             )
         };
         if self.is_emptied() || self.is_overwritten {
+            if !was_idle && self.awaits_search(now) {
+                return;
+            }
+
             // Without creation times, a new file can have the ID of a rotated one that was read and deleted.
             let was_read = self.open.is_none() && record.end.is_some() && record.path != record.log;
             if !was_idle && !was_read && (self.copied_bytes == 0 || self.copied_bytes < offset) {
@@ -722,6 +732,7 @@ impl Known {
     pub(super) fn progress(&mut self) -> Record {
         let Some(open) = &mut self.open else { return self.record.clone() };
         let position = open.tail.settled();
+        self.record.unchanged.retain(|span| span.end() > position.offset);
         let end = open.tail.end().filter(|_| open.state == State::Reading);
         let end = if open.key.1 == self.record.id {
             let earlier_end =

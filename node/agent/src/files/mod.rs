@@ -11,6 +11,7 @@ pub(crate) mod allowed;
 pub(crate) mod binary;
 mod copies;
 mod dated;
+mod diff;
 pub mod disk;
 mod edit;
 pub(crate) mod finished;
@@ -33,6 +34,7 @@ pub(crate) mod shares;
 mod summary;
 mod survey;
 pub mod tail;
+mod unchanged;
 pub(crate) mod uncollected;
 mod volatile;
 mod waiting;
@@ -433,9 +435,9 @@ impl Tracker {
         now: i64,
         disk: &dyn Disk,
     ) -> io::Result<()> {
-        let known_end = match edit::start_of(self.own_files(), found, now, disk)? {
+        let edit = match edit::start_of(self.own_files(), found, now, disk)? {
             Start::Beginning => None,
-            Start::After(end) => Some(end),
+            Start::After(part, summary) => Some((part, summary)),
             Start::Undecided => return Ok(()),
         };
 
@@ -449,14 +451,14 @@ impl Tracker {
             Some(offset) if offset <= found.stat.size => record.position.offset = offset,
             _ => {}
         }
-        if let Some(end) = known_end {
+        if let Some((part, summary)) = edit {
             let path = name::display(&found.path);
             tracing::info!(
                 job = self.job,
                 path,
                 "a file was edited; continuing after the lines that were sent"
             );
-            (record.position, record.summary.has_grown) = (end, true);
+            (record.position, record.unchanged, record.summary) = (part.end, part.unchanged, summary);
         }
         let mut file = Known::closed(record);
         file.go_on_in(found, self.encoding, disk, now)?;

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::disk::FileId;
 use super::summary::Summary;
 use super::tail::{Position, Print};
+use super::unchanged::Span;
 
 const VERSION: u32 = 1;
 
@@ -52,6 +53,9 @@ pub struct Record {
     /// The summary of the text before the position. A rotated file has none.
     #[serde(default, skip_serializing_if = "Summary::is_empty")]
     pub summary: Summary,
+    /// The lines after the position that were sent before the file was edited.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchanged: Vec<Span>,
     /// Where the file was rotated to, if no pattern leads there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_dir: Option<OldDir>,
@@ -271,6 +275,7 @@ mod tests {
             end: Some((7, 8)),
             origin: "a/1".into(),
             sent_before: 0,
+            unchanged: Vec::new(),
             summary: Summary {
                 lines: [LineHash::of(b"a\n")].into(),
                 checksum: Some(9),

@@ -3,12 +3,14 @@
 //! The fingerprints cover only both ends of that text. The checksum shows whether anything between them differs, and the
 //! hashes of the last lines show where reading continues after an edit.
 
-use std::io;
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use grapevine_pipeline::clock::SECOND;
+use grapevine_pipeline::limits::LINE_BYTES_MAX;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,9 +24,11 @@ const SAVED_LINES_MAX: usize = 128;
 /// The size up to which the checksum of a growing log is verified. That can happen at each poll.
 pub(super) const LOG_BYTES_MAX: u64 = 1 << 20;
 /// The same for a file that was written all at once, which is verified once.
-const OUTPUT_BYTES_MAX: u64 = 64 << 20;
+pub(super) const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// Writes within this time count as one. A job that takes longer is seen to truncate its output.
 const BURST: u64 = SECOND.unsigned_abs();
+/// A file that grows for longer than this is seen by several scans before it is complete.
+const LONG_LIFE: u64 = 60 * BURST;
 
 /// The hash of a line. Its lowest bits depend only on the line's end, which `tail -c` leaves of a first line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +65,8 @@ pub struct Summary {
     pub(super) first_write: Option<i64>,
     /// Lines were appended later, so the file is a log and not the output of a job.
     pub(super) has_grown: bool,
+    /// It has grown for so long that it cannot be replaced by a job's complete next output while the agent watches.
+    pub(super) is_long_lived: bool,
 }
 
 impl Summary {
@@ -102,7 +108,10 @@ impl Summary {
 
     /// Records the file's modification time at a read that has found text.
     pub(super) fn add_write(&mut self, modified: i64) {
-        self.has_grown |= self.first_write.get_or_insert(modified).abs_diff(modified) > BURST;
+        let age = self.first_write.get_or_insert(modified).abs_diff(modified);
+
+        self.has_grown |= age > BURST;
+        self.is_long_lived |= age > LONG_LIFE;
     }
 
     /// Whether a file is known to have other text before `offset`. One that is too long for a comparison is not.
@@ -119,6 +128,57 @@ impl Summary {
             checksum = crc32c::crc32c_append(checksum, &buffer[..read]);
         }
         Ok(checksum != expected)
+    }
+}
+
+/// The first index of each line, and whether that is the only one.
+pub(super) fn first_indexes(lines: &[LineHash]) -> BTreeMap<LineHash, (usize, bool)> {
+    let mut indexes = BTreeMap::<_, (usize, bool)>::new();
+    for (index, hash) in lines.iter().enumerate() {
+        indexes.entry(*hash).and_modify(|(_, is_unique)| *is_unique = false).or_insert((index, true));
+    }
+    indexes
+}
+
+/// Passes the complete lines of a file to `take`, until that returns false.
+pub(super) fn for_each_line(file: &mut dyn OpenFile, mut take: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
+    let mut reader = BufReader::with_capacity(READ_BYTES, Sequential { file, offset: 0 });
+    let mut line = Vec::new();
+
+    loop {
+        line.clear();
+        reader.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
+
+        let is_complete = line.ends_with(b"\n") || line.len() == LINE_BYTES_MAX;
+        if !is_complete || !take(&line) {
+            return Ok(());
+        }
+    }
+}
+
+/// The hashes of the lines that end at or before an offset.
+pub(super) fn hash_lines(file: &mut dyn OpenFile, end: u64) -> io::Result<Vec<LineHash>> {
+    let (mut hashes, mut offset) = (Vec::new(), 0);
+
+    for_each_line(file, |line| {
+        offset += line.len() as u64;
+        hashes.extend((offset <= end).then(|| LineHash::of(line)));
+        offset < end
+    })?;
+    Ok(hashes)
+}
+
+struct Sequential<'a> {
+    file: &'a mut dyn OpenFile,
+    offset: u64,
+}
+
+impl Read for Sequential<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.read_at(buffer, self.offset)?;
+
+        self.offset += read as u64;
+        Ok(read)
     }
 }
 

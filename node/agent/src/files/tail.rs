@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::disk::{OpenFile, Stat, read_full};
-use super::summary::{LOG_BYTES_MAX, Summary};
+use super::summary::{LOG_BYTES_MAX, LineHash, Summary, hash_lines};
+use super::unchanged::{self, Span};
 use super::{binary, dated, inflate, losses};
 use crate::limits::READ_BYTES;
 use crate::metrics::Metrics;
@@ -190,6 +191,8 @@ pub struct Tail {
     overlap: Vec<u8>,
     /// Of the text before the position.
     summary: Summary,
+    /// The lines that are not returned.
+    unchanged: Vec<Span>,
     settled: (Position, Summary),
     ledger: Ledger<(Position, Summary)>,
     encoding: &'static Encoding,
@@ -238,6 +241,7 @@ impl Tail {
             next,
             overlap,
             summary: Summary::default(),
+            unchanged: Vec::new(),
             settled: (next, Summary::default()),
             ledger: Ledger::new(origin),
             encoding,
@@ -365,6 +369,16 @@ impl Tail {
 
         (self.settled.1, self.summary) = (summary.clone(), summary);
         Ok(())
+    }
+
+    /// Leaves out the lines that were sent before the file was edited.
+    pub(super) fn skip(&mut self, unchanged: Vec<Span>) {
+        self.unchanged = unchanged;
+    }
+
+    /// The hashes of all lines before an offset.
+    pub(super) fn hash_lines(&mut self, end: u64) -> io::Result<Vec<LineHash>> {
+        hash_lines(&mut *self.file, end)
     }
 
     /// The summary of the text before the read position.
@@ -506,7 +520,8 @@ impl Tail {
         self.is_finished = ends;
         // Request one extra byte, so that a short read signals the end of the file.
         let left = usize::try_from(stat.size.saturating_sub(self.next.offset)).unwrap_or(READ_BYTES);
-        let mut wanted = if self.is_compressed { READ_BYTES } else { READ_BYTES.min(left + 1) };
+        let most = unchanged::read_length(&self.unchanged, self.next.offset);
+        let mut wanted = if self.is_compressed { most } else { most.min(left + 1) };
         loop {
             let back = self.overlap.len();
             let mut buffer = vec![0; back + wanted];
@@ -676,6 +691,10 @@ impl Tail {
             } else if !self.was_split {
                 self.alterations.continued += 1;
             }
+        }
+        if unchanged::contains(&self.unchanged, self.next.offset, &whole[start..end]) {
+            first += texts.len() as u64;
+            texts.clear();
         }
         if self.unit().0 == 1 && !self.is_compressed {
             self.summary.add_lines(&whole[start..end]);

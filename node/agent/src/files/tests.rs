@@ -23,6 +23,7 @@ mod olddir;
 mod reading;
 mod rewrites;
 mod skipped;
+mod substitutions;
 
 struct Site {
     dir: TempDir,
@@ -405,9 +406,9 @@ fn what_is_remembered_does_not_grow_with_the_rotated_files_that_are_kept() {
     site.check(&[]);
 }
 
-/// A disk that denies every open. File modes cannot be used for this, because root ignores them.
+/// A disk that denies the opening of paths with this text. File modes cannot be used for this, because root ignores them.
 #[derive(Debug)]
-struct Forbidden;
+struct Forbidden(&'static str);
 
 impl Disk for Forbidden {
     fn list(&self, directory: &str) -> io::Result<Vec<String>> {
@@ -426,8 +427,12 @@ impl Disk for Forbidden {
         SystemDisk.link(path)
     }
 
-    fn open(&self, _: &str) -> io::Result<Box<dyn OpenFile>> {
-        Err(io::ErrorKind::PermissionDenied.into())
+    fn open(&self, path: &str) -> io::Result<Box<dyn OpenFile>> {
+        if path.contains(self.0) {
+            Err(io::ErrorKind::PermissionDenied.into())
+        } else {
+            SystemDisk.open(path)
+        }
     }
 }
 
@@ -435,7 +440,8 @@ impl Disk for Forbidden {
 fn a_file_that_may_not_be_read_is_named_once_and_read_when_it_may() {
     let mut site = Site::new("*.log");
     site.append("a.log", "one\n");
-    let named: Vec<String> = (0..3).flat_map(|_| site.tracker.look(0, &Forbidden).into_keys()).collect();
+    let named: Vec<String> =
+        (0..3).flat_map(|_| site.tracker.look(0, &Forbidden("a.log")).into_keys()).collect();
     assert_eq!(named, [site.path("a.log")]);
     site.check(&["a.log: one"]);
 }

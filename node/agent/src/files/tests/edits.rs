@@ -16,21 +16,26 @@ fn dated(number: usize) -> String {
     format!("2027-01-08 13:{:02}:{:02} step {number} finished\n", number / 180, number / 3 % 60)
 }
 
-fn undated(number: usize) -> String {
+pub(super) fn undated(number: usize) -> String {
     format!("step {number} finished\n")
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Agent {
+pub(super) enum Agent {
     HasItOpen,
     HasClosedIt,
     IsStopped,
 }
 
-const AGENTS: [Agent; 3] = [Agent::HasItOpen, Agent::HasClosedIt, Agent::IsStopped];
+pub(super) const AGENTS: [Agent; 3] = [Agent::HasItOpen, Agent::HasClosedIt, Agent::IsStopped];
 
 /// Has the agent read a log, gives the log another text, and returns the lines that follow and the losses.
-fn change(before: &str, after: &str, is_in_place: bool, agent: Agent) -> (Vec<String>, Vec<String>) {
+pub(super) fn change(
+    before: &str,
+    after: &str,
+    is_in_place: bool,
+    agent: Agent,
+) -> (Vec<String>, Vec<String>) {
     let mut site = Site::new(PATTERN);
     site.append("a.log", before);
     assert_eq!(site.pass(7).len(), before.lines().count());
@@ -67,8 +72,8 @@ fn check_continues(line: fn(usize) -> String, count: usize, edit: Edit, is_in_pl
         let case = format!("{count} {is_in_place} {agent:?} {}", lines[0]);
         assert_eq!(found, ["a.log: later"], "{case}");
 
-        // A stopped agent cannot know how much was cut from the end.
-        let is_cut_off = before.starts_with(&lines.concat());
+        // A stopped agent cannot know how much a truncation has removed.
+        let is_cut_off = is_in_place && before.starts_with(&lines.concat());
         assert_eq!(reasons.is_empty(), !is_cut_off || agent != Agent::IsStopped, "{case}");
     }
 }
@@ -140,7 +145,6 @@ fn text_that_may_be_new_is_read_whole() {
         (list(0..100), list(0..20)),
         (list(0..100), list(97..100)),
         (format!("Monday\n{}", list(0..40)), format!("Tuesday\n{}", list(10..40))),
-        (format!("{}OK\n{}", list(0..38), list(38..40)), format!("{}FAILED\n{}", list(0..38), list(38..40))),
         (format!("OK\n{excerpt}"), format!("FAILED\n{excerpt}")),
         (format!("2027-01-08 14:00:00 OK\n{excerpt}"), format!("2027-01-08 15:00:00 FAILED\n{excerpt}")),
     ] {

@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use super::copies::text;
-use super::{Site, gzip};
+use super::{Forbidden, Site, gzip};
+use crate::files::known::SECOND;
 
 const PATTERN: &str = "logs/**/*.log";
 const LOG: &str = "logs/shop/a.log";
@@ -97,4 +98,76 @@ fn other_files_with_the_logs_name_are_not_read() {
     });
     site.expect(&text(60..61));
     assert_eq!(site.reasons(), ["file_gone"]);
+}
+
+#[test]
+fn the_first_copy_is_found_although_lines_were_read_between_the_copy_and_the_truncation() {
+    for (length, directory) in [(40, "logs/shop/archive"), (40, "logs/archive"), (5, "logs/shop/archive")] {
+        let mut site = Site::new(PATTERN);
+        let copy = format!("{directory}/a.log.1");
+        for directory in ["logs/shop", directory] {
+            fs::create_dir_all(site.path(directory)).unwrap();
+        }
+        site.append(LOG, &text(0..length));
+        site.date(LOG, 1000);
+        site.expect(&text(0..length));
+
+        fs::copy(site.path(LOG), site.path(&copy)).unwrap();
+        site.date(&copy, 1000);
+        site.append(LOG, &text(50..51));
+        site.date(LOG, 1001);
+        assert_eq!(site.read().len(), 1);
+
+        fs::write(site.path(LOG), text(51..52)).unwrap();
+        site.expect(&text(51..52));
+        assert_eq!((site.pass(130), site.reasons()), (Vec::new(), Vec::new()), "{length} {directory}");
+    }
+}
+
+#[test]
+fn a_short_log_whose_copy_has_just_the_lines_that_were_read_is_no_loss() {
+    for (unread, expected) in [(0, &[][..]), (1, &["file_truncated"])] {
+        let mut site = Site::new(PATTERN);
+        for directory in ["logs/shop", "logs/archive"] {
+            fs::create_dir_all(site.path(directory)).unwrap();
+        }
+        site.append(LOG, &text(0..1));
+        site.expect(&text(0..1));
+
+        site.restart(PATTERN, |site| {
+            site.append(LOG, &text(1..1 + unread));
+            fs::copy(site.path(LOG), site.path("logs/archive/a.log.1")).unwrap();
+            fs::write(site.path(LOG), text(5..6)).unwrap();
+        });
+        site.expect(&text(5..6));
+        assert_eq!(site.reasons(), expected);
+    }
+}
+
+#[test]
+fn a_truncation_is_a_loss_if_the_copy_is_out_of_reach_or_from_an_earlier_rotation() {
+    let mut site = Site::with_directories(&["outside", "logs/shop/archive"]);
+    site.append("logs/shop/archive/a.log.2", &text(0..30));
+    site.date("logs/shop/archive/a.log.2", 1000);
+
+    site.restart(PATTERN, |site| site.rotate_to("outside/a.log.1", true, false, 40));
+    site.expect(&text(41..42));
+    assert_eq!(site.reasons(), ["file_truncated"]);
+}
+
+#[test]
+fn a_truncation_is_a_loss_only_if_its_copy_stays_unreadable() {
+    for (scans, expected) in [(1, &[][..]), (10, &["file_truncated"])] {
+        let mut site = Site::with_directories(&["logs/shop/archive"]);
+        site.tracker.handle_stall();
+        site.rotate_to("logs/shop/archive/a.log.1", true, false, 40);
+        assert!(site.tracker.read(site.now).is_none());
+
+        for _ in 0..scans {
+            site.now += SECOND;
+            site.tracker.look(site.now, &Forbidden("archive"));
+        }
+        site.expect(&text(40..42));
+        assert_eq!(site.reasons(), expected);
+    }
 }

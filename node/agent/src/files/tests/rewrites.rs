@@ -113,14 +113,14 @@ fn a_second_run_is_read_whole_wherever_it_differs() {
 }
 
 #[test]
-fn a_replacement_of_the_same_size_is_read_only_if_it_differs() {
-    for (result, expected) in [("good", 0), ("fail", 101)] {
+fn a_replacement_of_the_same_size_is_read_only_where_it_differs() {
+    for (result, expected) in [("good", &[][..]), ("fail", &["a.log: fail"])] {
         let mut site = Site::new("*.log");
         site.overwrite(&report(100, 50, "good"));
         site.pass(10);
 
         site.replace("a.log", &report(100, 50, result));
-        assert_eq!(site.pass(10).len(), expected);
+        assert_eq!(site.pass(10), expected);
     }
 }
 
