@@ -24,6 +24,10 @@ enum Kind {
     Overwritten,
     /// A log that is rotated into `archive/`.
     Archived,
+    /// A log that is copied into `archive/` and then truncated.
+    Copied,
+    /// A log without dates in which `sed -i` changes a line.
+    Substituted,
 }
 
 /// Writes one such log.
@@ -41,6 +45,8 @@ pub(super) struct Editor {
     is_delivered: bool,
     /// The agent has had no fault since the last change, so it has the file open.
     is_open: bool,
+    /// The log was copied in the last step, and is truncated in the next.
+    is_copied: bool,
 }
 
 impl Editor {
@@ -59,10 +65,11 @@ impl Editor {
                 calm_since: None,
                 is_delivered: true,
                 is_open: false,
+                is_copied: false,
             }
         };
 
-        kinds.into_iter().enumerate().map(editor).collect()
+        kinds.into_iter().chain([Kind::Copied, Kind::Substituted]).enumerate().map(editor).collect()
     }
 
     /// May change the log. Returns whether a fault within [`DELIVERY_TIME`] could lose lines, because their file is deleted.
@@ -70,7 +77,7 @@ impl Editor {
         self.is_open &= is_healthy;
         self.calm_since = self.calm_since.or(Some(now)).filter(|_| is_healthy);
         self.is_delivered |= self.calm_since.is_some_and(|since| now - since >= DELIVERY_TIME);
-        if !self.is_delivered || !self.random.permille(20) {
+        if !self.is_copied && (!self.is_delivered || !self.random.permille(20)) {
             return false;
         }
 
@@ -80,12 +87,14 @@ impl Editor {
             _ if self.lines == 0 => self.append(40),
             Kind::Edited => self.edit(),
             Kind::Archived => self.rotate(is_late),
+            Kind::Copied => self.copy_or_truncate(),
+            Kind::Substituted => self.substitute(),
         }
         (self.calm_since, self.is_delivered, self.is_open) = (None, false, is_healthy);
         is_late
     }
 
-    /// Appends dated lines, and a repeated one before, among and after them.
+    /// Appends distinct lines, and a repeated one before, among and after them.
     fn append(&mut self, count: u64) {
         let seconds = det::elapsed().as_secs();
         let time = format!("2027-01-08 00:{:02}:{:02}", seconds / 60, seconds % 60);
@@ -94,6 +103,7 @@ impl Editor {
             self.lines += 1;
             let line = match number % (count / 2) {
                 0 => format!("<{} ping>", self.name),
+                _ if matches!(self.kind, Kind::Substituted) => format!("<{} {}>", self.name, self.lines),
                 _ => format!("{time} <{} {}>", self.name, self.lines),
             };
             self.file.write(|bytes| bytes.extend(self.ledger.write(line)));
@@ -116,6 +126,30 @@ impl Editor {
             self.file = self.folder.create(&self.name, kept);
         }
         self.append(12);
+    }
+
+    /// The log stays short enough for the agent to save a hash of each line.
+    fn substitute(&mut self) {
+        let text = self.file.bytes();
+        let mut lines: Vec<&[u8]> = text.split_inclusive(|byte| *byte == b'\n').collect();
+        let changed = self.ledger.write(format!("<{} masked {}>", self.name, self.lines));
+        lines[1 + self.random.below(30) as usize] = &changed;
+
+        self.file = self.folder.create(&self.name, lines.concat());
+        self.append(4);
+    }
+
+    /// The two steps of logrotate's `copytruncate`. The agent may scan between them.
+    fn copy_or_truncate(&mut self) {
+        if self.is_copied {
+            self.file.overwrite(Vec::new());
+            self.append(6);
+        } else {
+            self.append(6);
+            self.folder.create(&format!("archive/{}.{}", self.name, self.lines), self.file.bytes());
+        }
+
+        self.is_copied = !self.is_copied;
     }
 
     /// Writes output of the same size as before, which may differ in its middle, or only touches the file.

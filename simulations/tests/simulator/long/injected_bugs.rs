@@ -73,6 +73,8 @@ injected_bugs! {
         in "agent-through-edits";
     repeated_lines_are_taken_as_known: "takes-repeated-lines-as-known" violates AgentCompleteness
         in "agent-through-edits";
+    changed_lines_are_skipped: "skips-changed-lines" violates AgentCompleteness
+        in "agent-through-edits";
     files_compared_by_their_ends: "ignores-checksums" violates AgentCompleteness
         in "agent-through-edits";
     no_search_for_rotated_files: "ignores-olddir" violates AgentCompleteness
