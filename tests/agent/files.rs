@@ -242,6 +242,25 @@ fn edits_cause_no_duplicates_and_each_run_of_a_job_is_read() {
 }
 
 #[test]
+fn only_the_changed_line_of_a_log_without_dates_is_sent_after_sed() {
+    let (data, logs) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (dir, node) = (logs.path(), Serve::on(data.path()).start());
+    shell(dir, "seq -f 'user %g has password=x' 100 > a.log");
+    let mut agent = start(dir, &node);
+    arrive(&node, 100);
+
+    shell(dir, "sed -i '40s/=x/=***/' a.log; echo later >> a.log");
+    arrive(&node, 102);
+    stop(&mut agent);
+
+    shell(dir, "sed -i '60s/=x/=***/' a.log; echo last >> a.log");
+    let mut agent = start(dir, &node);
+    arrive(&node, 104);
+    stop(&mut agent);
+    assert_eq!(node.metric("loki_distributor_lines_received_total"), 104.0);
+}
+
+#[test]
 fn an_olddir_that_no_pattern_matches_is_read_after_a_stop() {
     let Some(logrotate) = tool("debian/usr/sbin/logrotate") else { return };
     let (data, place) = (TempDir::new().unwrap(), TempDir::new().unwrap());
