@@ -12,6 +12,7 @@ pub mod events;
 pub mod expand;
 pub mod glob;
 pub mod host_protocol;
+pub mod journal;
 pub mod labels;
 pub mod limits;
 pub mod loss;
