@@ -87,6 +87,8 @@ pub struct Extracted {
     is_stamped: bool,
     /// Whether the line was written before its source was collected. It is skipped if the server rejects it as too old.
     pub is_history: bool,
+    /// Tells apart the processes that write to one stream, so that their lines are not joined. It is 0 for most sources.
+    pub writer: u32,
 }
 
 impl Extracted {
@@ -168,6 +170,7 @@ impl Extracted {
             is_last_in_file: false,
             is_stamped: false,
             is_history: false,
+            writer: 0,
         }
     }
 

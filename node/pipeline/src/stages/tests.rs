@@ -259,6 +259,27 @@ fn every_unintended_change_is_counted_by_reason() {
 }
 
 #[test]
+fn log_format_joins_only_the_lines_of_one_writer_and_holds_few_events() {
+    let mut run = Run::new("[log_format: {timestamp: false}]");
+    let mut write = |writer: u32, text: &str| {
+        let (mut line, mut out) = (entry(text), Vec::new());
+        line.extracted.writer = writer;
+        run.pipeline.process(line, &Now::new(NANOS, &run.losses), &mut |entry| out.push(entry));
+        out
+    };
+
+    for (writer, text) in [(1, "ERROR a"), (2, "b"), (3, "ERROR c"), (1, "more of a"), (3, "more of c")] {
+        assert!(write(writer, text).is_empty());
+    }
+    let evicted: Vec<Entry> = (4..1000).flat_map(|writer| write(writer, "other")).collect();
+    assert_eq!(texts(&evicted[..3]), ["b", "ERROR a\nmore of a", "ERROR c\nmore of c"]);
+
+    let held = run.wait(1_000_000_000).len();
+    assert!(held < 100 && evicted.len() + held == 999, "{held}");
+    assert!(run.reasons().is_empty());
+}
+
+#[test]
 fn log_format_reports_future_timestamps_and_late_continuations() {
     let mut run = Run::new("[log_format: {}]");
     run.give(&[format!("{TIME} ERROR a"), "2200-01-01T00:00:00Z ERROR b".to_owned()]);

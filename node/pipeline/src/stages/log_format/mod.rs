@@ -5,6 +5,7 @@ mod dating;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ use crate::yaml::{Problem, Section};
 
 /// An event that keeps growing is sent after this multiple of `max_wait_time`.
 const WAITS_MAX: i64 = 10;
+/// Maximum number of a stream's events that wait while another process writes. Beyond it, the oldest is sent.
+const INTERRUPTED_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct LogFormat {
@@ -51,6 +54,18 @@ struct Stream {
     dating: Dating,
     /// Whether the previous line was history.
     is_history: bool,
+    event: Unfinished,
+    /// The writer of the previous line, to which `boundaries` and `event` belong.
+    writer: u32,
+    /// The events of the other writers, oldest first.
+    interrupted: Vec<Interrupted>,
+}
+
+/// An event that a line of another writer has followed.
+#[derive(Debug, Default)]
+struct Interrupted {
+    writer: u32,
+    boundaries: Boundaries,
     event: Unfinished,
 }
 
@@ -126,6 +141,8 @@ impl LogFormat {
             dating: Dating::default(),
             is_history: false,
             event: Unfinished::default(),
+            writer: entry.extracted.writer,
+            interrupted: Vec::new(),
         });
         self.positions.insert(entry.labels.clone(), self.streams.len() - 1);
         self.streams.len() - 1
@@ -153,22 +170,52 @@ impl Unfinished {
             None => self.block = Some(Block::new(entry, now.time)),
         }
     }
+
+    fn due(&self, wait: i64) -> Option<i64> {
+        let limit = self.started.saturating_add(wait.saturating_mul(WAITS_MAX));
+
+        self.block.as_ref().map(|block| block.changed.saturating_add(wait).min(limit))
+    }
+
+    fn flush(&mut self, next: Next<'_>) {
+        if let Some(block) = self.block.take() {
+            next(block.into_entry());
+        }
+    }
 }
 
 impl Stream {
+    /// When the lines of the current writer are due.
     fn due(&self, wait: i64) -> Option<i64> {
-        let wait_max = wait.saturating_mul(WAITS_MAX);
-        let limit = self.event.started.saturating_add(wait_max);
-        let event = self.event.block.as_ref().map(|block| block.changed.saturating_add(wait).min(limit));
-
-        self.dating.due(wait, wait_max).or(event)
+        self.dating.due(wait, wait.saturating_mul(WAITS_MAX)).or(self.event.due(wait))
     }
 
     fn flush(&mut self, now: &Now<'_>, next: Next<'_>) {
-        self.dating.flush(now, &mut |entry, boundary| self.event.add(entry, boundary, now, next));
+        self.flush_dating(now, next);
+        self.event.flush(next);
+    }
 
-        if let Some(block) = self.event.block.take() {
-            next(block.into_entry());
+    fn flush_dating(&mut self, now: &Now<'_>, next: Next<'_>) {
+        self.dating.flush(now, &mut |entry, boundary| self.event.add(entry, boundary, now, next));
+    }
+
+    /// Sets the current event aside, and resumes that of another writer.
+    fn switch_to(&mut self, writer: u32, now: &Now<'_>, next: Next<'_>) {
+        self.flush_dating(now, next);
+
+        let at = self.interrupted.iter().position(|other| other.writer == writer);
+        let resumed = at.map(|at| self.interrupted.remove(at)).unwrap_or_default();
+        let current = Interrupted {
+            writer: replace(&mut self.writer, writer),
+            boundaries: replace(&mut self.boundaries, resumed.boundaries),
+            event: replace(&mut self.event, resumed.event),
+        };
+
+        if current.event.block.is_some() {
+            self.interrupted.push(current);
+        }
+        if self.interrupted.len() > INTERRUPTED_MAX {
+            self.interrupted.remove(0).event.flush(next);
         }
     }
 }
@@ -179,6 +226,10 @@ impl Stage for LogFormat {
         let stream = &mut self.streams[position];
         if !Arc::ptr_eq(&entry.labels, &stream.labels) {
             entry.labels = stream.labels.clone();
+        }
+
+        if stream.writer != entry.extracted.writer {
+            stream.switch_to(entry.extracted.writer, now, next);
         }
 
         // A later line takes neither the time of history nor a place in its last event.
@@ -208,8 +259,13 @@ impl Stage for LogFormat {
     }
 
     fn release(&mut self, all: bool, now: &Now<'_>, next: Next<'_>) {
+        let is_due = |due: Option<i64>| due.is_some_and(|due| all || due <= now.time);
+
         for stream in &mut self.streams {
-            if stream.due(self.wait).is_some_and(|due| all || due <= now.time) {
+            for mut other in stream.interrupted.extract_if(.., |other| is_due(other.event.due(self.wait))) {
+                other.event.flush(next);
+            }
+            if is_due(stream.due(self.wait)) {
                 stream.flush(now, next);
             }
         }
@@ -220,6 +276,9 @@ impl Stage for LogFormat {
     }
 
     fn due(&self) -> Option<i64> {
-        self.streams.iter().filter_map(|stream| stream.due(self.wait)).min()
+        let interrupted = self.streams.iter().flat_map(|stream| &stream.interrupted);
+        let current = self.streams.iter().filter_map(|stream| stream.due(self.wait));
+
+        interrupted.filter_map(|other| other.event.due(self.wait)).chain(current).min()
     }
 }
