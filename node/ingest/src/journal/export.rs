@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_pipeline::journal::{CONTAINER_ID, DESCRIBED_UNITS, PARTIAL_ID, PARTIAL_MESSAGE};
 use memchr::{memchr, memchr2};
 
 /// Maximum length of a field name. systemd allows 64 bytes.
@@ -16,13 +17,10 @@ const OTHER_BYTES_MAX: usize = 1 << 10;
 /// A key that an [`Entry`] has if one of its values was truncated.
 pub(super) const TRUNCATED: &str = "truncated";
 
-/// The field with which Docker and Podman mark the output of a container. It is kept like those in [`FIELDS`].
-pub(super) const CONTAINER_ID: &str = "CONTAINER_ID_FULL";
+/// The fields of a container's output. They are kept like those in [`FIELDS`].
+const CONTAINER_FIELDS: [&str; 4] = [CONTAINER_ID, "CONTAINER_NAME", PARTIAL_ID, PARTIAL_MESSAGE];
 
-/// The fields that name the unit which an entry is about, in order of preference. They are kept too.
-pub(super) const DESCRIBED_UNITS: [&str; 3] = ["COREDUMP_UNIT", "USER_UNIT", "UNIT"];
-
-/// The fields that are kept in an entry, besides `CONTAINER_ID_FULL` and those of a described unit. All others are skipped.
+/// The fields that are kept in an entry, besides those of a container and of a described unit. All others are skipped.
 pub const FIELDS: [&str; 9] = [
     "__REALTIME_TIMESTAMP",
     "MESSAGE",
@@ -145,7 +143,7 @@ impl Reader {
         self.has_begun = true;
         let field = FIELDS
             .into_iter()
-            .chain([CONTAINER_ID])
+            .chain(CONTAINER_FIELDS)
             .chain(DESCRIBED_UNITS)
             .find(|field| field.as_bytes() == name);
         if field == Some("MESSAGE") && self.entry.contains_key("MESSAGE") {

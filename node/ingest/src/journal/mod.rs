@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use grapevine_logql::service::DESCRIBED_UNIT;
 use grapevine_pipeline::distinct::{self, DistinctTimes};
+use grapevine_pipeline::journal::{CONTAINER_ID, Joinable, Names, Piece, Pieces};
 use grapevine_pipeline::loss::{Effect, Loss};
 use grapevine_pipeline::syslog::record::{EMPTY, ORIGINAL_TIMESTAMP};
 
@@ -59,12 +60,43 @@ pub struct Gathered {
     losses: BTreeMap<Loss, (String, u64)>,
     /// journald gives the same timestamp to all lines of a service that it reads at once.
     times: DistinctTimes,
+    pieces: Pieces<Converted>,
+}
+
+/// The line of an entry, with its labels.
+#[derive(Debug)]
+struct Converted {
+    unit: String,
+    host: String,
+    line: Line,
+    /// Whether a field other than the message is not UTF-8.
+    has_invalid_field: bool,
+}
+
+impl Joinable for Converted {
+    fn timestamp(&self) -> i64 {
+        self.line.timestamp
+    }
+
+    fn take_text(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.line.text)
+    }
+
+    fn set_text(&mut self, text: Vec<u8>) {
+        self.line.text = text;
+    }
 }
 
 impl Default for Gathered {
     fn default() -> Self {
         let times = DistinctTimes::with_capacity(TIMES_MAX);
-        Gathered { streams: BTreeMap::new(), bytes: 0, losses: BTreeMap::new(), times }
+        Gathered {
+            streams: BTreeMap::new(),
+            bytes: 0,
+            losses: BTreeMap::new(),
+            times,
+            pieces: Pieces::default(),
+        }
     }
 }
 
@@ -86,17 +118,41 @@ impl Gathered {
         std::mem::take(&mut self.losses)
     }
 
-    fn add(&mut self, entry: &Entry) {
-        let line = to_line(entry);
-        let is_invalid = entry.values().any(|value| str::from_utf8(value).is_err());
-        for (applies, loss) in
-            [(line.is_none(), EMPTY), (entry.contains_key(TRUNCATED), TOO_LONG), (is_invalid, NOT_UTF8)]
-        {
-            if applies {
-                self.losses.entry(loss).or_insert_with(|| (host(entry), 0)).1 += 1;
-            }
+    fn add(&mut self, mut entry: Entry) {
+        let message = entry.remove("MESSAGE");
+        let mut has_invalid_field = false;
+        for value in entry.values_mut().filter(|value| str::from_utf8(value).is_err()) {
+            *value = String::from_utf8_lossy(value).into_owned().into();
+            has_invalid_field = true;
         }
-        let Some((labels, mut line)) = line else { return };
+
+        if entry.contains_key(TRUNCATED) {
+            self.count(TOO_LONG, host(&entry));
+        }
+        let Some(message) = message else { return self.count(EMPTY, host(&entry)) };
+
+        let converted = Converted { has_invalid_field, ..convert(&entry, message) };
+        let mut finished = Vec::new();
+        self.pieces.add(converted, Piece::of(|name| text(&entry, name)), &mut finished);
+        finished.into_iter().for_each(|line| self.add_whole(line));
+    }
+
+    /// Adds the unfinished lines of containers. The uploader does not send an entry again once it has a response.
+    fn release_pieces(&mut self) {
+        self.pieces.release().into_iter().for_each(|line| self.add_whole(line));
+    }
+
+    fn count(&mut self, loss: Loss, host: &str) {
+        self.losses.entry(loss).or_insert_with(|| (host.to_owned(), 0)).1 += 1;
+    }
+
+    fn add_whole(&mut self, Converted { unit, host, mut line, has_invalid_field }: Converted) {
+        if has_invalid_field || str::from_utf8(&line.text).is_err() {
+            self.count(NOT_UTF8, &host);
+        }
+
+        let labels: Vec<(String, String)> =
+            vec![("job".into(), "journal".into()), ("unit".into(), unit), ("host".into(), host)];
         if line.timestamp != NO_TIMESTAMP {
             let key = distinct::key(labels.iter().map(|(name, value)| (name, value)), &line.text);
             line.timestamp = self.times.assign(key, line.timestamp);
@@ -127,7 +183,7 @@ impl Upload {
     /// # Errors
     /// The rest of the upload cannot be read. The lines gathered so far are valid.
     pub fn add(&mut self, bytes: &[u8], lines: &mut Gathered) -> Result<(), UploadError> {
-        self.read(lines, |unpacker, give| unpacker.add(bytes, give))
+        self.read(lines, |unpacker, give| unpacker.add(bytes, give)).inspect_err(|_| lines.release_pieces())
     }
 
     /// Parses the remaining input at the end of the upload.
@@ -135,7 +191,10 @@ impl Upload {
     /// # Errors
     /// The upload is truncated.
     pub fn finish(&mut self, lines: &mut Gathered) -> Result<(), UploadError> {
-        self.read(lines, |unpacker, give| unpacker.finish(give))?;
+        let read = self.read(lines, |unpacker, give| unpacker.finish(give));
+        lines.release_pieces();
+
+        read?;
         if self.reader.is_between_entries() { Ok(()) } else { Err(UploadError::CutOff) }
     }
 
@@ -149,47 +208,53 @@ impl Upload {
             if read.is_ok() {
                 read = reader.read(text, &mut entries);
             }
-            entries.drain(..).for_each(|entry| lines.add(&entry));
+            entries.drain(..).for_each(|entry| lines.add(entry));
         });
         unpacked?;
         Ok(read?)
     }
 }
 
-fn text(entry: &Entry, name: &str) -> Option<String> {
-    let value = entry.get(name).filter(|value| !value.is_empty())?;
-    Some(String::from_utf8_lossy(value).into_owned())
+fn text<'a>(entry: &'a Entry, name: &str) -> Option<&'a str> {
+    str::from_utf8(entry.get(name)?).ok().filter(|value| !value.is_empty())
 }
 
-fn host(entry: &Entry) -> String {
-    text(entry, "_HOSTNAME").unwrap_or_else(|| "unknown".to_owned())
+fn host(entry: &Entry) -> &str {
+    text(entry, "_HOSTNAME").unwrap_or("unknown")
 }
 
-/// The labels and the line of an entry, or `None` if it has no message.
-fn to_line(entry: &Entry) -> Option<(Vec<(String, String)>, Line)> {
-    let message = entry.get("MESSAGE")?;
+/// Converts an entry whose fields are UTF-8.
+fn convert(entry: &Entry, message: Vec<u8>) -> Converted {
     let written = text(entry, "__REALTIME_TIMESTAMP");
-    let microseconds = written.as_ref().and_then(|written| written.parse::<i64>().ok());
+    let microseconds = written.and_then(|written| written.parse::<i64>().ok());
     let timestamp = microseconds.and_then(|time| time.checked_mul(1000)).filter(|time| *time >= 0);
-    let units = ["_SYSTEMD_USER_UNIT", "_SYSTEMD_UNIT"].into_iter().filter_map(|name| text(entry, name));
-    // Skip scopes, because each login session has a different one.
-    let unit = units.into_iter().find(|unit| !unit.ends_with(".scope"));
-    let name = unit.or_else(|| text(entry, "SYSLOG_IDENTIFIER")).or_else(|| text(entry, "_COMM"));
-    let mut name = name.unwrap_or_else(|| "unknown".to_owned());
-    name.truncate(name.floor_char_boundary(UNIT_BYTES_MAX));
-    let pair = |name: &str, value: String| (name.to_owned(), value);
-    let labels = vec![pair("job", "journal".to_owned()), pair("unit", name), pair("host", host(entry))];
 
-    let level = text(entry, "PRIORITY").and_then(|priority| priority.parse::<usize>().ok());
-    let level = level.and_then(|level| LEVELS.get(level)).map(|level| pair("level", (*level).to_owned()));
-    let others =
-        [("identifier", "SYSLOG_IDENTIFIER"), ("pid", "_PID"), ("container_id_full", export::CONTAINER_ID)];
-    let others = others.into_iter().filter_map(|(name, field)| Some(pair(name, text(entry, field)?)));
-    let original = written.filter(|_| timestamp.is_none()).map(|written| pair(ORIGINAL_TIMESTAMP, written));
-    let described = export::DESCRIBED_UNITS.into_iter().find_map(|field| text(entry, field));
-    let described = described.map(|unit| pair(DESCRIBED_UNIT, unit));
-    let metadata = level.into_iter().chain(others).chain(described).chain(original).collect();
-    Some((labels, Line { timestamp: timestamp.unwrap_or(NO_TIMESTAMP), text: message.clone(), metadata }))
+    let names = Names::of(|name| text(entry, name));
+    let unit = names.unit.as_deref().unwrap_or("unknown");
+    let priority = text(entry, "PRIORITY").and_then(|priority| priority.parse::<usize>().ok());
+    let metadata = [
+        ("level", priority.and_then(|priority| LEVELS.get(priority).copied())),
+        ("identifier", text(entry, "SYSLOG_IDENTIFIER")),
+        ("program", names.program),
+        ("pid", text(entry, "_PID")),
+        ("container_id_full", text(entry, CONTAINER_ID)),
+        ("unit_instance", names.unit_instance),
+        (DESCRIBED_UNIT, names.described_unit),
+        (ORIGINAL_TIMESTAMP, written.filter(|_| timestamp.is_none())),
+    ];
+    let metadata =
+        metadata.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
+
+    Converted {
+        unit: unit[..unit.floor_char_boundary(UNIT_BYTES_MAX)].to_owned(),
+        host: host(entry).to_owned(),
+        line: Line {
+            timestamp: timestamp.unwrap_or(NO_TIMESTAMP),
+            text: message,
+            metadata: metadata.collect(),
+        },
+        has_invalid_field: false,
+    }
 }
 
 #[cfg(test)]
@@ -206,6 +271,7 @@ mod tests {
             entry("_SYSTEMD_UNIT=session-3.scope\n_COMM=sudo\nMESSAGE=x"),
             entry("_SYSTEMD_UNIT=init.scope\nSYSLOG_IDENTIFIER=systemd\nUNIT=a.service\nMESSAGE=Started A."),
             entry("_SYSTEMD_UNIT=silent.service"),
+            entry("_SYSTEMD_UNIT=sshd@3-4711-0.service\nSYSLOG_IDENTIFIER=sshd\nMESSAGE=closed"),
             "MESSAGE=at no time\n\n".to_owned(),
         ];
         upload.add(stream.concat().as_bytes(), &mut lines).unwrap();
@@ -224,7 +290,8 @@ mod tests {
         assert_eq!(
             shown,
             [
-                "ssh.service: failed level=error identifier=sshd pid=7",
+                "ssh.service: failed level=error identifier=sshd program=sshd pid=7",
+                "sshd@.service: closed identifier=sshd unit_instance=sshd@3-4711-0.service",
                 "sudo: x",
                 "systemd: Started A. identifier=systemd described_unit=a.service",
                 "unknown: at no time"
@@ -243,6 +310,23 @@ mod tests {
         let losses: Vec<_> =
             lines.take_losses().into_iter().map(|(loss, count)| (loss.reason, count)).collect();
         assert_eq!(losses, [("invalid_utf8", ("till-3".to_owned(), 1))]);
+    }
+
+    #[test]
+    fn the_pieces_of_a_containers_line_are_joined_even_inside_a_character() {
+        let (mut upload, mut lines) = (Upload::new(None).unwrap(), Gathered::default());
+        for (piece, is_partial) in [(&b"K\xC3"[..], true), (b"\xBChlung\n", false), (b"no line break", true)]
+        {
+            let mark = if is_partial { "CONTAINER_PARTIAL_MESSAGE=true\n" } else { "" };
+            let fields = format!("__REALTIME_TIMESTAMP=1\nCONTAINER_ID_FULL=5f1c\n{mark}MESSAGE\n");
+            let entry = [fields.as_bytes(), &(piece.len() as u64).to_le_bytes(), piece, b"\n\n"].concat();
+            upload.add(&entry, &mut lines).unwrap();
+        }
+        upload.finish(&mut lines).unwrap();
+
+        let texts: Vec<Vec<u8>> = lines.take().remove(0).lines.into_iter().map(|line| line.text).collect();
+        assert_eq!(texts, ["K\u{fc}hlung".as_bytes(), b"no line break"]);
+        assert!(lines.take_losses().is_empty());
     }
 
     #[test]
