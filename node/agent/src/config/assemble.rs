@@ -68,13 +68,21 @@ impl Config {
             "`exclude_paths` has too many paths; use globs to stay within {EXCLUDED_MAX}"
         );
 
-        for job in self.jobs[..count].iter_mut().filter(|job| matches!(job.source, Source::Files(_))) {
-            job.rules = job.rules.iter().cloned().chain([Rule::excluding(globs.clone())]).collect();
-
-            let digest = self.job_digests.entry(job.name.clone()).or_default();
-            *digest = xxh3_64_with_seed(globs.as_bytes(), *digest);
+        for at in 0..count {
+            if matches!(self.jobs[at].source, Source::Files(_)) {
+                self.add_rules(at, vec![Rule::excluding(globs.clone())], &globs);
+            }
         }
         Ok(())
+    }
+
+    /// Appends rules to the job at an index. `text` defines them, so that a reload notices their change.
+    pub(super) fn add_rules(&mut self, at: usize, rules: Vec<Rule>, text: &str) {
+        let job = &mut self.jobs[at];
+        job.rules = job.rules.iter().cloned().chain(rules).collect();
+
+        let digest = self.job_digests.entry(job.name.clone()).or_default();
+        *digest = xxh3_64_with_seed(text.as_bytes(), *digest);
     }
 
     /// Adds the jobs of a drop-in, and returns the paths that it excludes.

@@ -3,10 +3,12 @@
 use std::mem::discriminant;
 use std::path::Path;
 
+use grapevine_pipeline::relabel::read_rules;
 use grapevine_pipeline::yaml::{self, Node, Problem, Remarks, Section};
 
+use super::container_copies::{adds_nothing_to_journal, reads_json_files};
 use super::{Config, Job, Source};
-use crate::defaults::jobs::{DefaultJobs, Sources};
+use crate::defaults::jobs::{DefaultJobs, Sources, without_log_driver};
 
 /// Adds the default jobs before those of the drop-ins, and returns their number. `written` has the jobs in the file.
 pub(super) fn add(config: &mut Config, written: &str, root: &Path) -> Result<usize, Problem> {
@@ -37,13 +39,48 @@ pub(super) fn add(config: &mut Config, written: &str, root: &Path) -> Result<usi
         }
     }
 
+    skip_container_copies(config, drop_ins, !was_written("docker"), root)?;
     config.add_to_digest(&text);
     config.jobs.rotate_left(drop_ins);
     Ok(config.jobs.len() - drop_ins)
 }
 
+/// Makes a job for containers skip those that another job reads. The first `drop_ins` jobs are those of the drop-ins.
+fn skip_container_copies(
+    config: &mut Config,
+    drop_ins: usize,
+    is_docker_new: bool,
+    root: &Path,
+) -> Result<(), Problem> {
+    let (own, defaults) = config.jobs.split_at(drop_ins);
+    let mut skipped: Vec<(usize, &str)> = Vec::new();
+
+    for (at, job) in (drop_ins..).zip(defaults) {
+        match job.source {
+            Source::Journal(_) => {
+                let copies = (0..drop_ins).filter(|at| adds_nothing_to_journal(&own[*at]));
+                skipped.extend(copies.map(|at| (at, "journald")));
+            }
+            Source::Docker(_) if is_docker_new && own.iter().any(|job| reads_json_files(job, root)) => {
+                skipped.push((at, "json-file"));
+            }
+            _ => {}
+        }
+    }
+
+    for (at, driver) in skipped {
+        let text = without_log_driver(driver);
+        config.add_rules(at, read_rules(Some(&yaml::read(&text)?), &Remarks::default())?, &text);
+        config.add_to_digest(&text);
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
+    use grapevine_pipeline::labels::Labels;
+    use grapevine_pipeline::relabel::relabel;
+
     use crate::config::loader::Loader;
     use crate::config::{Config, Job, Source};
     use crate::defaults::generated::with_checksum;
@@ -189,6 +226,71 @@ mail.err      /var/log/mail.err
             loaded(&generated, containers, "usr/bin/dockerd"),
             "varlogs(old.log a,b.log shop/x/y.log) containers"
         );
+    }
+
+    /// The log drivers whose containers each job reads, on a host with Docker and this drop-in job.
+    fn drivers(written: &str, drop_in: &str, daemon_settings: &str) -> String {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in [
+            ("agent.yml", &*with_checksum(&format!("{OLD_JOBS}{written}"))),
+            ("agent.yml.d/a.yml", &format!("scrape_configs: [{{job_name: own, {drop_in}}}]")),
+            ("usr/bin/dockerd", ""),
+            ("etc/docker/daemon.json", daemon_settings),
+        ] {
+            std::fs::create_dir_all(root.path().join(path).parent().unwrap()).unwrap();
+            std::fs::write(root.path().join(path), text).unwrap();
+        }
+
+        let describe = |job: &Job| {
+            let mut drivers = vec!["journald", "json-file", "local"];
+            drivers.retain(|driver| {
+                let labels = Labels::from([("__meta_docker_container_log_driver".into(), (*driver).into())]);
+                relabel(labels, &job.rules).is_some()
+            });
+            format!("{}({})", job.name, drivers.join(" "))
+        };
+        let config =
+            Loader::new(&Flags::default(), root.path()).load(&root.path().join("agent.yml")).unwrap();
+        let jobs = config.jobs.iter().filter(|job| matches!(job.source, Source::Docker(_)));
+        jobs.map(describe).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_drop_in_skips_the_containers_in_the_journal_only_if_it_adds_nothing_to_them() {
+        let journal = "- job_name: journal\n  journal:\n";
+        let podman = "docker_sd_configs: [{host: 'unix:///run/podman/podman.sock', refresh_interval: 1s}], relabel_configs: \
+            [{target_label: container, source_labels: [__meta_docker_container_name], regex: '/(.*)'}]";
+
+        assert_eq!(drivers(journal, podman, ""), "own(json-file local)");
+        for (written, drop_in) in [
+            ("", podman),
+            (journal, &podman.replace("unix:///run/podman/podman.sock", "tcp://other:2375")),
+            (journal, &podman.replace("target_label: container", "target_label: app")),
+            (journal, &podman.replace("[{target", "[{target_label: team, replacement: a}, {target")),
+            (journal, &format!("{podman}, pipeline_stages: [{{tenant: {{value: a}}}}]")),
+        ] {
+            assert_eq!(drivers(written, drop_in, ""), "own(journald json-file local)", "{drop_in}");
+        }
+    }
+
+    #[test]
+    fn docker_that_came_after_the_join_skips_the_containers_whose_files_a_drop_in_reads() {
+        let (all, others) = ("docker(journald json-file local)", "docker(journald local)");
+        let moved = r#"{"data-root": "/srv/docker/"}"#;
+
+        for (written, path, settings, expected) in [
+            ("", "/var/lib/docker/containers/*/*-json.log", "", others),
+            ("", "/var/lib/docker/**/*.log", "{}", others),
+            ("", "/srv/docker/containers/*/*-json.log", moved, others),
+            ("", "/var/lib/docker/containers/*/*-json.log", moved, all),
+            ("", "/var/lib/docker/containers/5f1c*/*-json.log", "", all),
+            ("", "/srv/shop/*-json.log", "", all),
+            ("- job_name: docker\n", "/var/lib/docker/containers/*/*-json.log", "", all),
+        ] {
+            let drop_in = format!("static_configs: [{{labels: {{__path__: '{path}'}}}}]");
+
+            assert_eq!(drivers(written, &drop_in, settings), expected, "{path}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 mod assemble;
 mod client;
+mod container_copies;
 mod default_jobs;
 mod drop_ins;
 mod ignored;

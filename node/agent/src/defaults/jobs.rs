@@ -9,26 +9,22 @@ use super::syslog_files::redundant_files;
 const FILES: &str = "/var/log/{**/{*.log,*_log,*.out,*.err,syslog,messages},cron,maillog,secure,\
     exim*/{main,panic,reject}log,samba/log.*}";
 
-/// The rules that give journal entries `unit` and `level`. A unit is a better name than the program, except for scopes, which
-/// differ for each login session. `container_id_full` tells queries that the level is that of a container's output, and
-/// `described_unit` which unit a line of systemd is about.
-pub const JOURNAL_RULES: &str = r"  - {source_labels: [__journal__comm], target_label: unit}
-  - {source_labels: [__journal_syslog_identifier], regex: (.+), target_label: unit}
-  - {source_labels: [__journal__systemd_unit], regex: '(.+\.(?:service|socket|timer|mount|slice))', target_label: unit}
-  - {source_labels: [__journal__systemd_user_unit], regex: '(.+\.(?:service|socket|timer|mount|slice))', target_label: unit}
+/// The rules that give journal entries `unit`, and the labels that become structured metadata. `container_id_full` tells queries
+/// that the level is that of a container's output.
+pub const JOURNAL_RULES: &str = r"  - {source_labels: [__meta_journal_unit], target_label: unit}
+  - {source_labels: [__meta_journal_unit_instance], target_label: unit_instance}
+  - {source_labels: [__meta_journal_program], target_label: program}
+  - {source_labels: [__meta_journal_described_unit], target_label: described_unit}
   - {source_labels: [__journal_priority_keyword], target_label: level}
   - {source_labels: [__journal_container_id_full], target_label: container_id_full}
-  - {source_labels: [__journal_unit], target_label: described_unit}
-  - {source_labels: [__journal_user_unit], regex: (.+), target_label: described_unit}
-  - {source_labels: [__journal_coredump_unit], regex: (.+), target_label: described_unit}
 ";
 
 /// Lines are joined before `level` is dropped, so that an event has one priority.
 const JOURNAL_END: &str =
     "  - {source_labels: [__journal_container_name], regex: (.+), target_label: container}
   pipeline_stages:
-  - structured_metadata: {described_unit: }
-  - labeldrop: [described_unit]
+  - structured_metadata: {described_unit: , program: , unit_instance: }
+  - labeldrop: [described_unit, program, unit_instance]
   - log_format: {timestamp: false}
   - structured_metadata: {level: , container_id_full: }
   - labeldrop: [level, container_id_full]
@@ -43,8 +39,11 @@ const DOCKER: &str = "- job_name: docker
   - {source_labels: [__meta_docker_container_name], regex: '/(.*)', target_label: container}
   - {source_labels: [__meta_docker_container_log_stream], target_label: stream}
 ";
-const WITHOUT_JOURNALD: &str =
-    "  - {source_labels: [__meta_docker_container_log_driver], regex: journald, action: drop}\n";
+
+/// A list with the rule that skips the containers which have this log driver.
+pub(crate) fn without_log_driver(driver: &str) -> String {
+    format!("  - {{source_labels: [__meta_docker_container_log_driver], regex: {driver}, action: drop}}\n")
+}
 
 /// The directory of a host's journal, if it has one.
 pub fn journal_directory(root: &Path) -> Option<PathBuf> {
@@ -102,7 +101,7 @@ impl DefaultJobs {
         if has_docker {
             jobs.sources.push("Docker's containers");
             jobs.text += DOCKER;
-            jobs.text += if has_journal { WITHOUT_JOURNALD } else { "" };
+            jobs.text.extend(has_journal.then(|| without_log_driver("journald")));
         }
         jobs
     }

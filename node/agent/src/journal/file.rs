@@ -11,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 
 use grapevine_pipeline::compression::journal::{Packing, TEXT_BYTES_MAX, unpack};
+use grapevine_pipeline::journal::CONTAINER_ID;
 use grapevine_pipeline::loss::Loss;
 
 use super::losses::{BAD_FIELD, DAMAGED_ENTRY, NOT_UTF8};
@@ -77,6 +78,8 @@ pub(super) struct Record {
     pub(super) entry: JournalEntry,
     /// The values that a later one of the same name replaced in the entry's fields.
     pub(super) repeated: Vec<(String, String)>,
+    /// The bytes of a container's message that is not UTF-8, which has not been reported. A piece can end inside a character.
+    pub(super) raw_message: Option<Vec<u8>>,
 }
 
 /// Is called for everything that is dropped or altered, with the cause.
@@ -292,11 +295,12 @@ impl JournalFile {
     fn record(&mut self, offset: u64, report: Report<'_>) -> io::Result<Record> {
         let (place, items) = self.place(offset)?;
         let (mut fields, mut repeated) = (BTreeMap::new(), Vec::new());
+        let mut raw_message = None;
         // In the non-compact format, each offset is followed by a hash.
         for item in items.chunks_exact(if self.is_compact { 4 } else { 16 }) {
             let width = if self.is_compact { 4 } else { 8 };
             let offset = item[..width].iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte));
-            match self.field(offset, report) {
+            match self.field(offset, &mut raw_message, report) {
                 Ok(field) => {
                     let (name, value) = &*field;
                     repeated
@@ -306,10 +310,20 @@ impl JournalFile {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Record { entry: JournalEntry { place, fields }, repeated })
+
+        if raw_message.take_if(|_| !fields.contains_key(CONTAINER_ID)).is_some() {
+            report(&NOT_UTF8, &"");
+        }
+        Ok(Record { entry: JournalEntry { place, fields }, repeated, raw_message })
     }
 
-    fn field(&mut self, offset: u64, report: Report<'_>) -> io::Result<Arc<(String, String)>> {
+    /// Returns the name and the value. The bytes of a message that is not UTF-8 also go to `raw_message`.
+    fn field(
+        &mut self,
+        offset: u64,
+        raw_message: &mut Option<Vec<u8>>,
+        report: Report<'_>,
+    ) -> io::Result<Arc<(String, String)>> {
         if let Some(field) = self.fields.get(&offset) {
             return Ok(field.clone());
         }
@@ -338,11 +352,10 @@ impl JournalFile {
         };
         let text = String::from_utf8_lossy(&payload);
         let (name, value) = text.split_once('=').ok_or_else(|| damaged("a field has no name"))?;
-        if matches!(text, Cow::Owned(_)) && name == "MESSAGE" {
-            report(&NOT_UTF8, &"");
-        }
         let field = Arc::new((name.to_owned(), value.to_owned()));
-        if payload.len() <= FIELD_KEPT_BYTES {
+        if matches!(text, Cow::Owned(_)) && name == "MESSAGE" {
+            *raw_message = Some(payload["MESSAGE=".len()..].to_vec());
+        } else if payload.len() <= FIELD_KEPT_BYTES {
             if self.fields.len() >= FIELDS_KEPT_MAX {
                 self.fields.clear();
             }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::journal::{Names, PIECE_WAIT, Piece, Pieces, writer};
 use grapevine_pipeline::labels::{Labels, visible};
 use grapevine_pipeline::relabel::{Rule, relabel};
 use grapevine_pipeline::stages::push_text;
@@ -25,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub use self::directory::Directory;
 use self::discarded::Discarded;
 use self::file::{JournalEntry, Place, Record};
-use self::losses::{NO_LABELS, NO_MESSAGE};
+use self::losses::{NO_LABELS, NO_MESSAGE, NOT_UTF8};
 use crate::config::Journal;
 use crate::files::disk::Disk;
 use crate::host::health::BacklogGauge;
@@ -75,6 +76,8 @@ pub(crate) struct JournalReader {
     pub worker: Worker,
     /// Becomes true at shutdown.
     pub end: watch::Receiver<bool>,
+    /// The unfinished lines of containers. They hold their receipts, so the position stays before them.
+    pub pieces: Pieces<Entry>,
 }
 
 impl JournalReader {
@@ -103,6 +106,7 @@ impl JournalReader {
 
         let mut next_look = Instant::now() + LOOK;
         let mut next_securing = Instant::now();
+        let mut last_read = Instant::now();
         let mut pause = Pause::default();
         let mut is_saving = false;
         let backlog = self.worker.shared.metrics.health.gauge(self.worker.client());
@@ -127,18 +131,22 @@ impl JournalReader {
                     next_securing = Instant::now() + if has_more { Duration::ZERO } else { SECURE_INTERVAL };
                 }
                 if is_stopping {
+                    self.release_pieces();
                     return self.worker;
                 }
                 continue;
             }
 
             let Some(next_pause) = self.pass_on(&mut journal, &mut previous, &backlog) else {
+                if last_read.elapsed() >= PIECE_WAIT {
+                    self.release_pieces();
+                }
                 self.worker.release_now(false);
                 self.save_deleted(&mut journal, false).await;
                 sleep(POLL).await;
                 continue;
             };
-            pause = next_pause;
+            (pause, last_read) = (next_pause, Instant::now());
             // A long run of entries that do not match must not delay shutdown.
             tokio::task::yield_now().await;
         }
@@ -153,6 +161,7 @@ impl JournalReader {
     ) -> Option<Pause> {
         let first_start = self.cursor.note(FIRST_START_NOTE);
         let mut entries = Vec::new();
+        let mut pieces: BTreeMap<u64, Piece> = BTreeMap::new();
         let mut count: usize = 0;
         for record in std::iter::from_fn(|| journal.next_record()).take(ENTRIES_MAX) {
             let place = record.entry.place;
@@ -161,7 +170,10 @@ impl JournalReader {
             if place.realtime >= first_start {
                 self.report_if_discarded(&record.entry);
             }
-            entries.extend(self.line(record, timestamp).map(|line| (place, line)));
+            if let Some((entry, piece)) = self.line(record, timestamp) {
+                entries.push((place, entry));
+                pieces.extend(piece.map(|piece| (place.line_number(), piece)));
+            }
         }
 
         let last = previous.filter(|_| count > 0);
@@ -184,7 +196,43 @@ impl JournalReader {
         stretch.settle();
 
         self.worker.shared.metrics.add(&JOURNAL_LINES, &[], entries.len() as f64);
-        Some(self.worker.process(entries))
+        let lines = self.join(entries, &pieces);
+        Some(self.process(lines))
+    }
+
+    /// Returns the lines that these entries finish. `pieces` has those of containers, by their line numbers.
+    fn join(&mut self, mut entries: Vec<Entry>, pieces: &BTreeMap<u64, Piece>) -> Vec<Entry> {
+        // This comes first, because the beginning of a line may have been sent alone before a restart.
+        self.worker.skip_sent(&mut entries);
+
+        let mut lines = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let piece = entry.receipts.lines().next().and_then(|(_, number, _)| pieces.get(&number).copied());
+            self.pieces.add(entry, piece, &mut lines);
+        }
+        lines
+    }
+
+    fn release_pieces(&mut self) {
+        let lines = self.pieces.release();
+        if !lines.is_empty() {
+            self.process(lines);
+        }
+    }
+
+    /// Gives whole lines to the worker.
+    fn process(&mut self, mut lines: Vec<Entry>) -> Pause {
+        for entry in lines.iter_mut().filter(|entry| str::from_utf8(&entry.line).is_err()) {
+            self.worker.shared.metrics.report(&NOT_UTF8, self.source(), 1, &"");
+            entry.line = String::from_utf8_lossy(&entry.line).into_owned().into();
+        }
+
+        self.worker.process(lines)
+    }
+
+    /// The name of the journal in warnings.
+    fn source(&self) -> &str {
+        self.config.path.as_deref().unwrap_or("journal")
     }
 
     /// Reports the messages of which an entry says that journald has discarded them, if this job could have collected them.
@@ -230,6 +278,9 @@ impl JournalReader {
             *pause = next_pause;
         }
 
+        if is_stopping {
+            self.release_pieces();
+        }
         self.worker.release_now(is_stopping && is_volatile);
         lane.detach_all(Duration::ZERO).await;
         Instant::now() >= deadline
@@ -248,7 +299,8 @@ impl JournalReader {
 
     /// Converts a journal entry to a log entry. Returns `None` if it is filtered out, has no message, or has no labels
     /// after relabeling.
-    fn line(&self, Record { entry, repeated }: Record, timestamp: i64) -> Option<Entry> {
+    fn line(&self, record: Record, timestamp: i64) -> Option<(Entry, Option<Piece>)> {
+        let Record { entry, repeated, raw_message } = record;
         let (fields, metrics) = (entry.fields, &self.worker.shared.metrics);
         let has = |name: &str, value: &str| {
             fields.get(name).is_some_and(|own| own == value)
@@ -257,18 +309,29 @@ impl JournalReader {
         if !matches::passes(&self.config.matches, has) {
             return None;
         }
-        let source = self.config.path.as_deref().unwrap_or("journal");
-        let line = if self.config.json {
-            to_json(&fields, &repeated)
+
+        let source = self.source();
+        let line: Vec<u8> = if self.config.json {
+            if raw_message.is_some() {
+                metrics.report(&NOT_UTF8, source, 1, &"");
+            }
+            to_json(&fields, &repeated).into()
         } else if let Some(message) = fields.get("MESSAGE") {
-            let earlier =
-                repeated.iter().filter(|(name, _)| name == "MESSAGE").map(|(_, value)| value.as_str());
-            earlier.chain([message.as_str()]).collect::<Vec<_>>().join("\n")
+            let mut messages: Vec<&str> = repeated
+                .iter()
+                .filter(|(name, _)| name == "MESSAGE")
+                .map(|(_, value)| value.as_str())
+                .collect();
+            messages.push(message);
+            raw_message.filter(|_| messages.len() == 1).unwrap_or_else(|| messages.join("\n").into())
         } else {
             metrics.add(&JOURNAL_ERRORS, &[("error", "no_message")], 1.0);
             metrics.report(&NO_MESSAGE, source, 1, &entry.place.to_text());
             return None;
         };
+
+        let field = |name: &str| fields.get(name).map(String::as_str);
+        let (writer, piece) = (writer(field), Piece::of(field).filter(|_| !self.config.json));
         let labels = entry_labels(fields, &self.config, &self.rules);
         if labels.as_ref().is_none_or(Labels::is_empty) {
             metrics.add(&JOURNAL_ERRORS, &[("error", "empty_labels")], 1.0);
@@ -278,13 +341,25 @@ impl JournalReader {
             }
             return None;
         }
-        Some(Entry { labels: Arc::new(labels?), timestamp, line: line.into(), ..Entry::default() })
+
+        let mut entry = Entry { labels: Arc::new(labels?), timestamp, line: line.into(), ..Entry::default() };
+        entry.extracted.writer = writer;
+        Some((entry, piece))
     }
 }
 
 /// The stream labels of an entry with these fields, or `None` if a rule drops it.
 pub fn entry_labels(fields: BTreeMap<String, String>, config: &Journal, rules: &[Rule]) -> Option<Labels> {
-    let mut labels = Labels::new();
+    let names = Names::of(|name| fields.get(name).map(String::as_str));
+    let derived = [
+        ("__meta_journal_unit", names.unit.as_deref()),
+        ("__meta_journal_unit_instance", names.unit_instance),
+        ("__meta_journal_program", names.program),
+        ("__meta_journal_described_unit", names.described_unit),
+    ];
+    let mut labels: Labels =
+        derived.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect();
+
     for (name, value) in fields {
         if name == "PRIORITY" {
             let keyword = value.parse::<usize>().ok().and_then(|priority| PRIORITIES.get(priority));

@@ -35,7 +35,10 @@ fn journal(places: &[Place]) -> (Vec<u8>, Vec<usize>) {
 }
 
 /// The same with any fields.
-pub(crate) fn journal_of(places: &[Place], fields: impl Fn(&Place) -> Vec<String>) -> (Vec<u8>, Vec<usize>) {
+pub(crate) fn journal_of<F: AsRef<[u8]>>(
+    places: &[Place],
+    fields: impl Fn(&Place) -> Vec<F>,
+) -> (Vec<u8>, Vec<usize>) {
     let mut bytes = vec![0; HEADER_BYTES + 24 + 8 * ARRAY_ITEMS];
     bytes[..8].copy_from_slice(b"LPKSHHRH");
     bytes[72..88].copy_from_slice(&places[0].numbered_by);
@@ -47,8 +50,8 @@ pub(crate) fn journal_of(places: &[Place], fields: impl Fn(&Place) -> Vec<String
     for (index, place) in places.iter().enumerate() {
         let mut items = Vec::new();
         for text in fields(place) {
-            let data = bytes.len();
-            bytes.extend([1].into_iter().chain([0; 63]).chain(text.bytes()));
+            let (data, text) = (bytes.len(), text.as_ref());
+            bytes.extend([1].into_iter().chain([0; 63]).chain(text.iter().copied()));
             put(&mut bytes, data + 8, 64 + text.len() as u64);
             items.extend([data as u64, 0].into_iter().flat_map(u64::to_le_bytes));
         }

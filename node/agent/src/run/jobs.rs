@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use encoding_rs::{Encoding, UTF_8};
 use grapevine_pipeline::entry::Entry;
+use grapevine_pipeline::journal::Pieces;
 use grapevine_pipeline::stages::Pipeline;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -239,6 +240,7 @@ impl RunningJob {
                 cursor,
                 worker,
                 end: self.end.subscribe(),
+                pieces: Pieces::default(),
             };
             self.spawn_reader(reader.read(), around.env)?;
         }

@@ -1,5 +1,6 @@
 //! Runs a whole agent on real files, with paused time, against a server that misbehaves in one way.
 
+mod journals;
 mod losses;
 mod reports;
 

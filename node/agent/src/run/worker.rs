@@ -207,10 +207,7 @@ impl Worker {
 
     /// Runs entries through the pipeline and adds the output to the sink, even if that is full.
     pub(crate) fn process(&mut self, mut entries: Vec<Entry>) -> Pause {
-        if let Sink::Lane(lane) = &self.sink {
-            let sent = lane.take_returning(&mut entries);
-            self.replay(sent);
-        }
+        self.skip_sent(&mut entries);
         if let Some(bytes_max) = self.limits.line_bytes {
             entries.retain_mut(|entry| self.fit(entry, bytes_max));
         }
@@ -226,6 +223,14 @@ impl Worker {
         };
 
         Pause { hold: self.sink.add(out), until: (!pause.is_zero()).then(|| Instant::now() + pause) }
+    }
+
+    /// Removes the lines that are read again after a restart, but are already in a batch.
+    pub(crate) fn skip_sent(&mut self, entries: &mut Vec<Entry>) {
+        if let Sink::Lane(lane) = &self.sink {
+            let sent = lane.take_returning(entries);
+            self.replay(sent);
+        }
     }
 
     /// The time for the stages. After the clock was stepped back, buffered lines are flushed, because their deadlines are wrong.

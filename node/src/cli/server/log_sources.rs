@@ -202,8 +202,8 @@ fn journal_job(path_setting: &str) -> String {
   relabel_configs:
   - {{source_labels: [__journal__hostname], target_label: host}}
 {JOURNAL_RULES}  pipeline_stages:
-  - structured_metadata: {{level: , container_id_full: , described_unit: }}
-  - labeldrop: [level, container_id_full, described_unit]
+  - structured_metadata: {{level: , container_id_full: , described_unit: , program: , unit_instance: }}
+  - labeldrop: [level, container_id_full, described_unit, program, unit_instance]
 "
     )
 }

@@ -50,7 +50,7 @@ impl Host {
 }
 
 /// Entries of the sequence `numbered_by` that were written just before the start.
-fn recent(numbered_by: u8, times: impl IntoIterator<Item = u64>) -> Vec<Place> {
+pub(super) fn recent(numbered_by: u8, times: impl IntoIterator<Item = u64>) -> Vec<Place> {
     let date = |place: Place| Place { realtime: (START / 1000) as u64 - 1000 + place.monotonic, ..place };
 
     journal::sequence(numbered_by, times).into_iter().map(date).collect()

@@ -81,8 +81,9 @@ impl HostJournal {
         let line = fields.remove("MESSAGE").filter(|line| !line.is_empty())?;
         let mut labels = entry_labels(fields, &self.settings, &self.rules)?;
         // The embedded agent moves these to structured metadata, which a record does not have.
-        labels.remove("level");
-        labels.remove("container_id_full");
+        for name in ["level", "container_id_full", "program", "unit_instance"] {
+            labels.remove(name);
+        }
         for value in labels.values_mut() {
             value.truncate(value.floor_char_boundary(LABEL_BYTES_MAX));
         }
