@@ -164,7 +164,9 @@ pub fn sentence(
     let unwrapped = unwrapped.map(|(event, _)| String::from_utf8_lossy(event.message()));
     let choices = [Some(summary.text.as_str()), field, unwrapped.as_deref(), Some(summary.message.as_str())];
     let text: &str = choices.into_iter().flatten().find(|text| !text.is_empty()).unwrap_or(&whole);
-    let text: &str = text.trim().lines().next().unwrap_or_default();
+    let first: &str = text.trim().lines().next().unwrap_or_default();
+    let with_word = text.lines().find(|line| message::has_word(line.as_bytes()));
+    let text: &str = with_word.filter(|_| exception.is_none()).map_or(first, str::trim);
 
     match cause.or(exception) {
         Some(cause) if text.starts_with('{') => cause.to_owned(),
@@ -284,6 +286,7 @@ mod tests {
             (r#"ts=1 msg="job done" err=null"#, "job done"),
             (&format!("{HEADER}disk full\n\tat Main.run"), "disk full"),
             (REQUEST, "502 GET /cart"),
+            ("[3f0c9a2e] \n[3f0c9a2e] Shop::Gone (no cart):", "[3f0c9a2e] Shop::Gone (no cart):"),
         ] {
             assert_eq!(sentence(&Formats::default(), &[], line.as_bytes(), &[]), expected, "{line}");
         }

@@ -1,8 +1,10 @@
 //! The message of a line whose format is known.
 
-use super::{Definition, REQUEST_PREFIX, statement, words};
-use crate::digits;
+use std::ops::Range;
+
+use super::{Definition, FRAME, REQUEST_PREFIX, statement, words};
 use crate::formats::{Event, Formats};
+use crate::{digits, exception};
 
 /// The maximum number of captures that become placeholders.
 const NAMES_MAX: usize = 16;
@@ -116,12 +118,24 @@ fn write_fields(meaning: &Meaning<'_>, field: Option<&[u8]>, definition: Definit
 
 /// Writes the text after the program's own header, with placeholders for the captured names.
 fn write_sentence(event: &Event, format: &[u8], definition: Definition, out: &mut String) {
-    let text = without_request(words::first_line(event.message()), format);
+    let mut text = without_request(words::first_line(event.message()), format);
+    let is_apache: bool = format == b"apache-error" && definition == Definition::Current;
+    if is_apache {
+        if exception::is_part_of_trace(text, 0) && !event.message().trim_ascii().contains(&b'\n') {
+            return out.push_str(FRAME);
+        }
+
+        // Apache escapes the line breaks in what PHP reports.
+        let trace = memchr::memchr_iter(b'\\', text).find(|at| text[*at..].starts_with(br"\nStack trace:"));
+        text = &text[..trace.unwrap_or(text.len())];
+    }
+
     let mut names = [(0, 0); NAMES_MAX];
     let mut count = 0;
     let mut time_end = None;
     let mut level_end = 0;
     let mut statement_start: Option<usize> = None;
+    let mut code: Option<Range<usize>> = None;
 
     for (name, place) in event.message_captures().filter(|(_, place)| place.start <= text.len()) {
         if name == "statement" && format == b"postgresql" && definition != Definition::WithoutCauses {
@@ -132,6 +146,7 @@ fn write_sentence(event: &Event, format: &[u8], definition: Definition, out: &mu
         match name {
             "time" if place.start <= HEADER_START_MAX => time_end = Some(end),
             "level" => level_end = end,
+            "code" if is_apache => code = Some(place.start..end),
             _ if is_name(name) && count < NAMES_MAX => {
                 names[count] = (place.start, end);
                 count += 1;
@@ -142,9 +157,25 @@ fn write_sentence(event: &Event, format: &[u8], definition: Definition, out: &mu
     names[..count].sort_unstable();
 
     let mut at = time_end.map_or(0, |end| end.max(level_end));
-    if at > 0 {
+    if is_apache && let Some(end) = process_end(text, level_end) {
+        at = end;
+
+        // The reason that the operating system gives comes before the client and the code.
+        if let Some(code) = code.filter(|code| code.start >= at) {
+            let reason: &[u8] = &text[at..code.start];
+            let reason: &[u8] = &reason[..memchr::memchr(b'[', reason).unwrap_or(reason.len())];
+
+            digits::read(&text[code.clone()]);
+            words::push_sentence(reason, definition, out);
+            if words::has_room(out, code.len()) {
+                out.extend(text[code.clone()].iter().map(|byte| char::from(*byte)));
+            }
+            at = code.end;
+        }
+    } else if at > 0 {
         words::push_placeholder(out);
     }
+
     for &(start, end) in &names[..count] {
         if end >= at {
             words::push_sentence(&text[at..start.max(at)], definition, out);
@@ -156,6 +187,19 @@ fn write_sentence(event: &Event, format: &[u8], definition: Definition, out: &mu
         }
     }
     words::push_sentence(&text[at..], definition, out);
+}
+
+/// The end of `[pid 71] [client 192.0.2.7:4100]`, which follows the level in Apache 2.4.
+fn process_end(text: &[u8], level_end: usize) -> Option<usize> {
+    let skip = |at: usize, start: &[u8]| {
+        let rest: &[u8] = text.get(at..)?.strip_prefix(start)?;
+        let length: usize = rest.iter().position(|byte| *byte == b' ').unwrap_or(rest.len());
+        Some(at + start.len() + length)
+    };
+    let pid: usize = skip(level_end, b"] [pid ")?;
+    let end: usize = if text[..pid].ends_with(b"]") { pid } else { skip(pid, b" ")? };
+
+    skip(end, b" [client ").or_else(|| skip(end, b" [remote ")).or(Some(end))
 }
 
 /// Web servers append the request to an error, with optional parts that would multiply the messages.

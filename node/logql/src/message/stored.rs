@@ -21,10 +21,12 @@ impl EntryScratch {
         metadata: &[(&str, &str)],
         buffer: &mut String,
     ) -> bool {
-        [Definition::WithoutCauses, Definition::WithoutExceptions].into_iter().any(|definition| {
-            self.read_earlier_message(definition, line, metadata, buffer);
-            template.matches(buffer)
-        })
+        [Definition::WithContext, Definition::WithoutExceptions, Definition::WithoutCauses].into_iter().any(
+            |definition| {
+                self.read_earlier_message(definition, line, metadata, buffer);
+                template.matches(buffer)
+            },
+        )
     }
 
     pub(super) fn read_earlier_message(

@@ -1,7 +1,7 @@
 //! The value of the search term `log_pattern`: one message, or a family of messages that differ in some words.
 
-use super::PLACEHOLDER;
-use super::words::is_word_byte;
+use super::words::{has_word, is_word_byte, push_text};
+use super::{PLACEHOLDER, REQUEST_PREFIX, is_frame};
 
 /// In a template, it matches any one word or placeholder. No message contains it.
 pub const ANY_WORD: &str = "<*>";
@@ -27,6 +27,8 @@ pub struct Template {
     has_query: bool,
     /// Whether it lists the names of fields, of which one now holds the message.
     lists_added_field: bool,
+    /// Whether it has Apache's header or starts without a word, which a current message omits.
+    has_header: bool,
 }
 
 impl Template {
@@ -47,6 +49,8 @@ impl Template {
             lists_added_field: ["fields=<", "message=<", "body=<", "log=<"]
                 .iter()
                 .any(|key| start.contains(key)),
+            has_header: start.contains("[pid <")
+                || !has_word(start.split(": ").next().unwrap_or(start).as_bytes()),
         }
     }
 
@@ -67,7 +71,7 @@ impl Template {
             return Some(is_match);
         }
 
-        // The two messages of a line agree up to its cause, its SQL command, or its first quoted path or query.
+        // The two messages of a line agree up to its cause, its SQL command, its context, or its first quotation, query or code.
         let (length, has_all) = self.common_start(message);
         let (common, rest) = message.split_at(length);
         let has_cause: bool = rest.starts_with(": ") || common.ends_with(':') && rest.starts_with(' ');
@@ -77,7 +81,13 @@ impl Template {
                 .get(at + 2..at + 4)
                 .is_some_and(|start| start.iter().all(u8::is_ascii_uppercase))
         };
+        let is_request: bool = message.starts_with(REQUEST_PREFIX) && tokens(message).nth(5).is_none();
+        let next: &str = tokens(rest).next().unwrap_or_default();
         let may_differ: bool = has_cause
+            || rest.is_empty()
+            || !is_request && (has_digit(common) || has_digit(next))
+            || is_frame(message)
+            || self.has_header
             || common.match_indices(": ").any(is_command)
             || common.contains(QUOTES)
             || self.has_query
@@ -85,6 +95,17 @@ impl Template {
             || self.starts_with_path && !has_all;
 
         (!may_differ).then_some(false)
+    }
+
+    /// Whether the search term selects the lines of another message, because an earlier release had placeholders for its codes.
+    pub fn ignores_codes_of(&self, message: &str) -> bool {
+        if !has_digit(message) || self.matches(message) {
+            return false;
+        }
+
+        let mut earlier = String::new();
+        push_text(message.as_bytes(), &mut earlier);
+        self.matches(&earlier)
     }
 
     /// The length of the start of a message that matches, and whether that takes the whole template.
@@ -100,6 +121,10 @@ impl Template {
         });
         (length, has_all)
     }
+}
+
+fn has_digit(text: &str) -> bool {
+    crate::digits::has_digit(text.as_bytes())
 }
 
 fn is_in_word(byte: u8) -> bool {

@@ -2,10 +2,12 @@
 
 use proptest::prelude::proptest;
 
-use super::{ANY_WORD, Definition, Template, is_word, tokens};
+use super::{ANY_WORD, Definition, Template, cause, is_frame, is_word, restates, tokens};
 use crate::stage::entry::EntryScratch;
 
 const POSTGRESQL: &str = "2027-01-10 00:00:02.120 UTC [77] LOG:  ";
+const APACHE: &str = "[Mon Jan 04 10:00:00.120000 2027] [core:error] [pid 81:tid 82] ";
+const LOGGER: &str = "2027-01-10 00:00:02,120 ERROR ";
 
 fn message(line: &[u8]) -> String {
     let mut out = "stale".to_owned();
@@ -28,6 +30,201 @@ fn check(line: &str, expected: &str, without_causes: &str) {
         "{line}"
     );
     assert_ne!(Template::new(without_causes).selects(expected), Some(false), "{line}");
+}
+
+/// The message of a line. It checks that the saved searches of each release keep the line.
+#[track_caller]
+fn compatible_message(line: &str) -> String {
+    let current: String = message(line.as_bytes());
+    let mut earlier = String::new();
+
+    for definition in [Definition::WithContext, Definition::WithoutExceptions, Definition::WithoutCauses] {
+        EntryScratch::default().read_earlier_message(definition, line.as_bytes(), &[], &mut earlier);
+        assert_ne!(Template::new(&earlier).selects(&current), Some(false), "{earlier}, {current}");
+    }
+    current
+}
+
+/// Checks the messages of a logger's texts. An empty one stands for the text itself.
+#[track_caller]
+fn check_logged(cases: &[(&str, &str)]) {
+    let actual = cases.iter().map(|(text, _)| compatible_message(&format!("{LOGGER}{text}")));
+    let expected = cases.iter().map(|(text, message)| *if message.is_empty() { text } else { message });
+
+    assert_eq!(Vec::from_iter(actual.zip(expected).filter(|(actual, expected)| actual != expected)), []);
+}
+
+#[test]
+fn an_error_code_stays_but_an_id_or_an_amount_does_not() {
+    check_logged(&[
+        ("the query failed: ORA-00942", ""),
+        ("java.sql.SQLException: ORA-01653: unable to extend", ""),
+        ("ORA-00942", ""),
+        ("read returned error -110", ""),
+        ("Logon Error: 18456, State: 14", "Logon Error: 18456, State: <_>"),
+        ("install ended with error code 0x80070005.", ""),
+        ("SQLSTATE[42P01] in job 7", "SQLSTATE[42P01] in job <_>"),
+        ("order ORD-10442 failed", "order <_> failed"),
+        ("cannot ship order: ORD-10442", "cannot ship order: <_>"),
+        ("OrderException: ORD-10442", "OrderException: <_>"),
+        ("KeyError: 4711", "KeyError: <_>"),
+        ("sync error: 17 files are left", "sync error: <_> files are left"),
+        ("wrong verification code 48213", "wrong verification code <_>"),
+    ]);
+    assert_eq!(compatible_message(r#"msg="no rows" err=ORA-00942"#), "no rows: ORA-00942");
+
+    let template = Template::new("job <*> failed: <_>");
+    assert!(template.ignores_codes_of("job sync failed: ORA-00942"));
+    assert!(!template.ignores_codes_of("job sync failed: <_>"));
+}
+
+#[test]
+fn a_quoted_value_is_a_placeholder_but_a_name_in_the_program_is_not() {
+    check_logged(&[
+        (
+            "Duplicate entry 'oat milk' for key 'products.slug'",
+            "Duplicate entry '<_>' for key 'products.slug'",
+        ),
+        (r#"no login for user name "o'neil" (unknown)"#, r#"no login for user name "<_>" (unknown)"#),
+        ("no grant for user 'ann'@'localhost'", "no grant for user '<_>'<_>'localhost'"),
+        (
+            r#"invalid input syntax for type integer: "abc""#,
+            r#"invalid input syntax for type integer: "<_>""#,
+        ),
+        (r#"For input string: """#, r#"For input string: "<_>""#),
+        ("Unknown column 'total' in 'field list'", ""),
+        ("NameError: name 'total' is not defined", ""),
+        ("KeyError: 'currency'", ""),
+        ("no handler for 'refund'", ""),
+        ("Login failed for 'ann'", "Login failed for '<_>'"),
+        (r#"cannot read input: "the disk is full""#, ""),
+    ]);
+}
+
+#[test]
+fn trailing_context_is_left_out_except_for_its_cause() {
+    let laravel = |context: &str| {
+        format!(
+            "no total {{{context}\"exception\":\"[object] (ErrorException(code: 0): no total at /srv/a.php:31)\n\
+             [stacktrace]\n#0 {{main}}\n\"}} "
+        )
+    };
+
+    check_logged(&[
+        (&laravel(""), "no total"),
+        (&laravel(r#""userId":7,"#), "no total"),
+        (r#"not paid {"cart":"a","error":"card 7 declined"} []"#, "not paid: card <_> declined"),
+        ("not paid [] []", "not paid"),
+        ("not paid state=open user=ann request_id=a", "not paid state=open"),
+        ("too many connections (SQL: select * from `carts`)", "too many connections"),
+        ("too many connections (Connection: mysql, SQL: select 1)", "too many connections"),
+        (r#"the bank answered: {"state":"closed"}"#, ""),
+        (r#"sending {"a":"b"} timed out"#, ""),
+        ("invalid SQL: no table", ""),
+        (r#"audit {"door":"open"}"#, ""),
+    ]);
+}
+
+#[test]
+fn a_message_without_a_word_continues_on_the_next_line() {
+    let tag = "[3f0c9a2e-11d4-4c5b-9a7e-0b1c2d3e4f51]";
+    let rails = format!(
+        "F, [2027-01-10T00:00:02.120003 #711] FATAL -- : {tag}   \n{tag} Shop::Gone (no cart):\n{tag} a.rb:3:in `load'"
+    );
+
+    assert_eq!(compatible_message(&rails), "Shop::Gone (no cart):");
+    assert_eq!(
+        compatible_message("/app/a.js:3\n  throw error;\n  ^\n\nError: no port\n    at load (/app/a.js:3:9)"),
+        "Error: no port"
+    );
+    check_logged(&[("=====\n\nthe disk is full\nretrying", "the disk is full"), ("17\n18", "<_>")]);
+}
+
+#[test]
+fn the_lines_of_a_stack_trace_have_one_message_behind_any_header() {
+    let frames = [
+        "Traceback (most recent call last):",
+        r#"  File "/srv/shop/wsgi.py", line 7, in <module>"#,
+        "    self.load_middleware()",
+        "    for path in settings.MIDDLEWARE:",
+        "    total = price / count",
+        r#"    raise ValueError("the cart is empty")"#,
+        "    ~~~~^^^",
+        "\tat app//java.lang.Thread.run(Thread.java:750)",
+        "\t... 12 more",
+        "    at async load (/app/a.js:7:9)",
+        "#0 /srv/index.php(55): handle()",
+        "\tfrom a.rb:6:in `<main>'",
+        "\t/opt/jobs/jobs.go:12 +0x1d",
+    ];
+    let errors = [
+        "ImportError: No module named carts",
+        "    the disk is full",
+        "    connect() failed (timeout)",
+        "    import failed",
+        "    port = 5432",
+        "    Reason: timeout(5)",
+        "  at least one backend is down",
+        "at 10:30:00",
+        "at db.example.org(5432): connection refused",
+        r#"File "/srv/a.csv", line 7: no header"#,
+        "java.lang.NullPointerException\tat a.B.c(B.java:7)",
+        "a.rb:3:in `load': no key 'a'",
+        "Traceback (most recent call last):\n  File \"a.py\", line 1\nOSError: full",
+    ];
+    let apache = format!("{APACHE}[remote 192.0.2.7:4100] ");
+    let mut wrong: Vec<String> = Vec::new();
+
+    for header in
+        ["", &apache, LOGGER, "Jan  4 10:00:00 web-1 shop[7]: ", &format!("{LOGGER}shop.api [req-7] ")]
+    {
+        let lines =
+            frames.iter().chain(&errors).map(|text| (format!("{header}{text}"), frames.contains(text)));
+        wrong.extend(
+            lines.filter(|(line, frame)| is_frame(&compatible_message(line)) != *frame).map(|case| case.0),
+        );
+    }
+    assert_eq!(wrong, [""; 0]);
+}
+
+#[test]
+fn a_message_of_apache_has_no_process_and_no_client() {
+    for (text, expected) in [
+        ("[client 192.0.2.7:4100] AH00126: Invalid URI", "AH00126: Invalid URI"),
+        ("AH00161: server reached its limit", "AH00161: server reached its limit"),
+        ("(32)Broken pipe: [client ::1:4100] AH01102: no status", "(<_>)Broken pipe: AH01102: no status"),
+        (
+            r"[client ::1:4100] PHP Fatal error:  Uncaught A: b in /a.php:1\nStack trace:\n#0 {main}",
+            "PHP Fatal error: Uncaught A: b in <_>",
+        ),
+    ] {
+        assert_eq!(compatible_message(&format!("{APACHE}{text}")), expected);
+    }
+}
+
+#[test]
+fn an_exception_has_one_cause_after_any_phrase() {
+    let exception = format!("java.lang.OutOfMemoryError: {}", "no thread ".repeat(30));
+    let [short, long] = [1, 40].map(|words| {
+        compatible_message(&format!("{LOGGER}{}\n{exception}\n\tat a.B.c(B.java:7)", "task ".repeat(words)))
+    });
+
+    assert_eq!(cause(&short), cause(&long));
+    assert!(cause(&short).is_some_and(|cause| exception.starts_with(cause)));
+    assert_eq!(cause("failed: Shop::Gone (no cart):"), Some("Shop::Gone (no cart):"));
+
+    for message in ["job failed: timeout", "Error: timeout", "job failed: java.lang.NullPointerException"] {
+        assert_eq!(cause(message), None, "{message}");
+    }
+}
+
+#[test]
+fn a_failed_start_restates_the_failure_of_its_unit() {
+    let [start, result] = ["Failed to start a.service - A.", "a.service: Failed with result 'exit-code'."]
+        .map(compatible_message);
+
+    assert!(restates(&start, &result));
+    assert!(!restates(&result, &start) && !restates(&start, "the disk is full"));
 }
 
 #[test]
@@ -215,6 +412,17 @@ fn only_the_wildcard_of_a_family_matches_other_words() {
 }
 
 proptest! {
+    #[test]
+    fn no_message_excludes_a_line_from_the_search_for_its_message_with_context(
+        text in r#"( failed| error| user| 'a b'|:| 7| 4711| ORA-00942| id=a| \[a\]| \{"error":"b"\}| \(SQL: a|\n| at a\.b\(\)){0,8}"#,
+    ) {
+        let mut earlier = String::new();
+        EntryScratch::default().read_earlier_message(Definition::WithContext, text.as_bytes(), &[], &mut earlier);
+        let current = message(text.as_bytes());
+
+        assert_ne!(Template::new(&earlier).selects(&current), Some(false), "{earlier}, {current}");
+    }
+
     #[test]
     fn no_message_excludes_a_line_from_the_search_for_its_message_without_causes(
         start in r#"(|msg="|LOG:  statement: |LOG:  execute a: )"#,

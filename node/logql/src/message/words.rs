@@ -1,7 +1,6 @@
 //! Replaces the numbers, IDs, paths, addresses and dates of a text with placeholders.
 
-use super::{Definition, MESSAGE_BYTES_MAX, PLACEHOLDER};
-use crate::digits;
+use super::{Definition, MESSAGE_BYTES_MAX, PLACEHOLDER, codes, quotes};
 
 /// The maximum number of bytes that are read from a text.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -9,8 +8,6 @@ const TEXT_BYTES_MAX: usize = 1024;
 const FULL_BYTES: usize = MESSAGE_BYTES_MAX - 2 * PLACEHOLDER.len();
 /// A word of this many hexadecimal digits is an ID, even if all are letters.
 const ID_DIGITS_MIN: usize = 7;
-/// A short number after one of these words is a reason, and stays in the message.
-const CODE_WORDS: [&str; 5] = ["status", "code", "signal", "errno", "HTTP"];
 
 const WORD: u8 = 1;
 const VARIABLE: u8 = 2;
@@ -46,23 +43,37 @@ pub(super) fn first_line(text: &[u8]) -> &[u8] {
     memchr::memchr(b'\n', &text[start..]).map_or(text, |end| &text[..start + end])
 }
 
+/// Whether a text has a letter outside of brackets, which hold the tags of a request or a thread.
+pub(crate) fn has_word(text: &[u8]) -> bool {
+    let mut is_tag: bool = false;
+
+    text.iter().any(|byte| {
+        is_tag = *byte == b'[' || is_tag && *byte != b']';
+        !is_tag && (byte.is_ascii_alphabetic() || !byte.is_ascii())
+    })
+}
+
 /// Whether a message can take so many more bytes.
 pub(super) fn has_room(out: &str, bytes: usize) -> bool {
     out.len() + bytes <= FULL_BYTES
 }
 
-/// Like [`push_text`], with one placeholder for each quoted path, and for each path with its query. Visitors choose the
-/// characters of those.
+/// Like [`push_text`], with one placeholder for each quoted path or value, and for each path with its query. Visitors
+/// choose the characters of those.
 pub(super) fn push_sentence(text: &[u8], definition: Definition, out: &mut String) {
-    let text: &[u8] = first_line(text);
+    push_line(first_line(text), definition, out);
+}
+
+/// Like [`push_sentence`], for the result of [`first_line`].
+pub(super) fn push_line(text: &[u8], definition: Definition, out: &mut String) {
     let mut start: usize = 0;
 
     if definition != Definition::WithoutCauses {
         for quote in memchr::memchr2_iter(b'"', b'\'', text) {
-            // The closing quote of the last path is at `start`.
+            // The closing quote of the last placeholder is at `start`.
             if (start == 0 || quote > start)
                 && has_room(out, 1)
-                && let Some(end) = quoted_path_end(text, quote)
+                && let Some(end) = quotes::variable_end(text, quote, definition)
             {
                 push_part(&text[start..=quote], definition, out);
                 push_placeholder(out);
@@ -71,36 +82,6 @@ pub(super) fn push_sentence(text: &[u8], definition: Definition, out: &mut Strin
         }
     }
     push_part(&text[start..], definition, out);
-}
-
-/// The position of the closing quote, if the quote at `at` opens a path or a URL.
-fn quoted_path_end(text: &[u8], at: usize) -> Option<usize> {
-    let before: u8 = at.checked_sub(1).map_or(b' ', |before| text[before]);
-    let rest: &[u8] = &text[at + 1..];
-    let letters: usize = rest.iter().take_while(|byte| byte.is_ascii_alphabetic()).count();
-    let is_path: bool = match &rest[letters..] {
-        [b':', b'/', b'/', ..] => letters > 0,
-        [b':', b'\\', ..] => letters == 1,
-        [b'/', ..] | [b'.' | b'~', b'/', ..] | [b'.', b'.', b'/', ..] => letters == 0,
-        _ => false,
-    };
-    if !is_path || before.is_ascii_alphanumeric() {
-        return None;
-    }
-
-    // nginx does not escape a quote inside a path.
-    let is_closing = |end: &usize| {
-        let mut after = rest[end + 1..].iter().skip_while(|byte| b",:;.)]}".contains(byte));
-        after.next().is_none_or(|next| next.is_ascii_whitespace() || *next == text[at])
-    };
-    let end: usize = memchr::memchr_iter(text[at], rest).find(is_closing)?;
-
-    // The text of an error can start with a path too, as in `err="/srv is full"`.
-    let path: &[u8] = &rest[..end];
-    let has_clause: bool =
-        memchr::memmem::find(path, b": ").is_some_and(|colon| path[colon + 2..].contains(&b' '));
-    let is_sentence: bool = has_clause || path.contains(&b' ') && matches!(before, b'=' | b':');
-    (!is_sentence).then_some(at + 1 + end)
 }
 
 /// Appends the first line of a text, as far as the message has room.
@@ -123,7 +104,7 @@ fn push_part(mut rest: &[u8], definition: Definition, out: &mut String) {
             }
             [0x80..=0xff, ..] => push_non_ascii(rest, out),
             _ if is_word_byte(rest[0]) => {
-                let (word, after) = rest.split_at(push_word(rest, out));
+                let (word, after) = rest.split_at(push_word(rest, definition, out));
                 let has_query: bool = matches!(after, [b'?' | b'#', next, ..] if is_word_byte(*next))
                     && definition != Definition::WithoutCauses
                     && word.contains(&b'/')
@@ -149,7 +130,7 @@ fn query_length(text: &[u8]) -> usize {
 }
 
 /// Appends the word at the start of a text, and returns its length.
-fn push_word(text: &[u8], out: &mut String) -> usize {
+fn push_word(text: &[u8], definition: Definition, out: &mut String) -> usize {
     let mut classes = 0;
     let mut length = 0;
     while length < text.len() && CLASSES[text[length] as usize] != 0 {
@@ -159,16 +140,17 @@ fn push_word(text: &[u8], out: &mut String) -> usize {
 
     let word = &text[..length];
     let is_variable = if classes & VARIABLE != 0 {
-        length > 3 || !(word.eq_ignore_ascii_case(b"i/o") || is_code(word, out))
+        !(word.eq_ignore_ascii_case(b"i/o") || codes::is_code(word, out, &text[length..], definition))
     } else {
         classes & NOT_HEXADECIMAL == 0 && (length >= ID_DIGITS_MIN || is_address_part(text, length, out))
             || classes & DOT != 0 && is_host_name(word)
             || length <= 4 && is_calendar_word(word)
     };
 
-    match str::from_utf8(word) {
-        Ok(word) if !is_variable => out.push_str(&word[..length.min(FULL_BYTES - out.len())]),
-        _ => push_placeholder(out),
+    if !is_variable && let Ok(word) = str::from_utf8(word) {
+        out.push_str(&word[..length.min(FULL_BYTES - out.len())]);
+    } else {
+        push_placeholder(out);
     }
     length
 }
@@ -184,17 +166,6 @@ fn push_non_ascii(text: &[u8], out: &mut String) -> usize {
         _ => push_placeholder(out),
     }
     length
-}
-
-fn is_code(word: &[u8], before: &str) -> bool {
-    let before = before.trim_end_matches([' ', ':', '=']);
-    let is_code: bool =
-        word.iter().all(u8::is_ascii_digit) && CODE_WORDS.iter().any(|name| before.ends_with(name));
-
-    if is_code {
-        digits::read(word);
-    }
-    is_code
 }
 
 /// Whether the hexadecimal letters at the start of a text belong to a MAC or IPv6 address.

@@ -21,6 +21,8 @@ const DECIDING: &[&str] = &[
     "started; E1228 04:00:00 no disk",
     "sent error=0000",
     "job exited with status 1",
+    "query failed: ORA-00942, error 1213",
+    r#"no disk 1 {"error":"no disk 1"}"#,
     r#"level=error msg="job exited with status 1" took=12ms"#,
     r#"msg="no disk 1" err="no disk 1""#,
     "eth0=1 eth1=2 a[1]=3",

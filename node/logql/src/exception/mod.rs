@@ -2,7 +2,11 @@
 //!
 //! The level and the message of a line both depend on this, so a change here needs a new version of the columns.
 
+mod lines;
+
 use memchr::memmem;
+
+pub(crate) use self::lines::{is_part_of_trace, is_uncaught};
 
 const TRACEBACK: &[u8] = b"Traceback (most recent call last):";
 
@@ -108,7 +112,7 @@ fn is_whole_type(line: &[u8]) -> bool {
     matches!(line.first(), Some(b'A'..=b'Z' | b'a'..=b'z' | b'_')) && matches!(line[name..], [] | [b':', ..])
 }
 
-fn is_exception_type(name: &[u8]) -> bool {
+pub(crate) fn is_exception_type(name: &[u8]) -> bool {
     (name.ends_with(b"Error") || name.ends_with(b"Exception")) && name_length(name) == name.len()
 }
 
