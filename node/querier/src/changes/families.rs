@@ -15,6 +15,11 @@ const VARIANTS_MIN: usize = 4;
 const FREE_TEXT_VARIANTS_MIN: usize = 64;
 /// The percentage of the words that all messages of a family share.
 const SHARED_PERCENT_MIN: usize = 55;
+/// The word after one of these names a part of a program or a schema, so another one is another error.
+const PART_WORDS: &str =
+    "column|table|relation|constraint|function|method|class|module|attribute|property|variable|directive";
+/// The same holds after these if the word is in quotes.
+const QUOTED_PART_WORDS: &str = "key|index|field|name|named|reading|result|KeyError";
 
 struct Member<'a> {
     text: &'a str,
@@ -40,6 +45,21 @@ impl<'a> Member<'a> {
     fn word(&self, position: usize) -> &'a str {
         let [start, end] = self.words[position].map(usize::from);
         &self.text[start..end]
+    }
+
+    /// Whether a word is an error code, the type of an exception, or the name of a column, a function or the like.
+    fn is_distinctive(&self, position: usize) -> bool {
+        let [start, end] = self.words[position].map(usize::from);
+        let word: &str = self.word(position);
+        let previous: &str = position.checked_sub(1).map_or("", |previous| self.word(previous));
+        let follows = |words: &str| words.split('|').any(|word| word.eq_ignore_ascii_case(previous));
+
+        word.contains(|c: char| c.is_ascii_digit())
+            || word.ends_with("Error")
+            || word.ends_with("Exception")
+            || self.text[end..].starts_with("()")
+            || follows(PART_WORDS)
+            || self.text[..start].ends_with(['"', '\'', '`']) && follows(QUOTED_PART_WORDS)
     }
 
     /// The number of words, apart from placeholders, before the last colon that precedes a position.
@@ -99,6 +119,8 @@ fn dividing_position(members: &[Member<'_>]) -> Option<usize> {
             shared += usize::from(first.word(position) != PLACEHOLDER);
         } else if !is_request && variants.iter().filter(|word| is_keyword(word)).count() * 3 >= variants.len()
             || variants.iter().filter(|word| is_meaningful(word)).count() * 3 >= variants.len()
+            || variants.len() < FREE_TEXT_VARIANTS_MIN
+                && members.iter().any(|member| member.is_distinctive(position))
         {
             return Some(position);
         } else {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grapevine_logql::ast::{Expr, LogExpr, MatchOp, Matcher, Stage};
-use grapevine_logql::message::{ANY_END, ANY_WORD, Template};
+use grapevine_logql::message::{ANY_END, Template};
 use grapevine_logql::parse::parse_log;
 use grapevine_logql::print::to_query;
 use grapevine_logql::quote::quote;
@@ -22,6 +22,8 @@ use crate::view::labels::SITE_LABEL;
 pub(super) const HOSTS_MAX: usize = 20;
 /// With longer names in all, a selector has all streams instead of naming some.
 const NAMES_BYTES_MAX: usize = 4 << 10;
+/// The maximum number of messages with a code that the query of a row excludes.
+const CODES_MAX: usize = 64;
 
 /// The streams of a service on some of its hosts.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +39,7 @@ pub(crate) struct Scope {
     pub(crate) hosts: BTreeSet<Host>,
     /// Whether other hosts are excluded.
     pub(crate) names_hosts: bool,
-    /// The messages of the service that may end with a cause. The term for the phrase before it selects their lines too.
+    /// The messages of the service that [are refined](is_refined). The term for a more general message selects their lines too.
     pub(crate) clauses: Arc<BTreeSet<String>>,
 }
 
@@ -81,10 +83,15 @@ impl Scope {
     fn message_terms(&self, template: &str) -> String {
         let with_cause =
             Template::new(&format!("{}: {ANY_END}", template.strip_suffix(':').unwrap_or(template)));
-        let start: &str = template.split(ANY_WORD).next().unwrap_or_default();
-        let mut similar = self.clauses.range(start.to_owned()..).take_while(|text| text.starts_with(start));
+        let start: &str = template.split('<').next().unwrap_or_default();
+        let similar = self.clauses.range(start.to_owned()..).take_while(|text| text.starts_with(start));
+        let mut terms: String = message_terms(template, similar.clone().any(|text| with_cause.matches(text)));
 
-        message_terms(template, similar.any(|text| with_cause.matches(text)))
+        let own = Template::new(template);
+        for text in similar.filter(|text| own.ignores_codes_of(text)).take(CODES_MAX) {
+            terms += &format!(" -log_pattern={}", phrase(text));
+        }
+        terms
     }
 
     fn host_matcher(&self) -> Option<Matcher> {
@@ -183,6 +190,11 @@ impl Subject {
 
         (if is_exact { log.to_string() } else { to_query(&Expr::Log(log)) }) + &filter
     }
+}
+
+/// Whether a message may have a cause or an error code.
+pub(crate) fn is_refined(message: &str) -> bool {
+    message.contains(": ") || message.contains(|c: char| c.is_ascii_digit())
 }
 
 /// The search terms for a message. If other lines add a cause to it, they must be excluded.

@@ -9,7 +9,7 @@ use grapevine_logql::host_labels::HOST_LABELS;
 use super::by_host::{ByHost, Host};
 use super::counts::{Counts, Series};
 use super::families;
-use super::selection::{Scope, equal};
+use super::selection::{Scope, equal, is_refined};
 use super::table::{FieldCounts, SERVICE_LABEL, Scale, ServiceId, Source, Table};
 use crate::view::labels::SITE_LABEL;
 
@@ -99,7 +99,7 @@ pub(super) fn join(tables: [Table; 3]) -> Vec<Service> {
             site: id.site,
             host_label: id.host_label,
             matchers,
-            clauses: Arc::new(service.messages.keys().filter(|text| text.contains(": ")).cloned().collect()),
+            clauses: Arc::new(service.messages.keys().filter(|text| is_refined(text)).cloned().collect()),
             ..Scope::default()
         };
         Service { scope, ..service }

@@ -9,7 +9,7 @@ use proptest::prelude::{prop, proptest};
 
 use super::counts::{BUCKETS, Counts, Period, Timeline};
 use super::findings::Found;
-use super::selection::Subject;
+use super::selection::{Scope, Subject};
 use super::table::{Scale, Source, Table};
 use super::{families, findings, services};
 
@@ -114,6 +114,37 @@ fn names_are_joined_and_verbs_are_not() {
     let causes = ["disk is full", "name is long", "pool is empty", "lock is held"];
     let messages = causes.map(|cause| format!("the call of the job has failed: {cause}"));
     assert_eq!(families::group(messages.iter().map(String::as_str)).len(), 4);
+}
+
+#[test]
+fn codes_and_the_names_of_columns_and_functions_are_not_joined() {
+    let count = |template: &str| {
+        let messages = ["total", "price", "owner", "stock", "color"].map(|name| template.replace('*', name));
+        families::group(messages.iter().map(String::as_str)).len()
+    };
+
+    for template in [
+        r#"column "*" does not exist"#,
+        "call of undefined *() in the cart",
+        "the job has failed: KeyError: '*'",
+        "the job has failed with *Error",
+        "the job has failed with *-1",
+    ] {
+        assert_eq!(count(template), 5, "{template}");
+    }
+    assert_eq!(count("the cache has no key * today"), 1);
+    assert_eq!(count(r#"the shelf "*" does not exist"#), 1);
+}
+
+#[test]
+fn the_terms_of_a_row_exclude_the_rows_that_have_a_code_for_its_placeholder() {
+    let messages = ["query failed: ORA-00942", "query stopped: ORA-00942"];
+    let scope = Scope { clauses: BTreeSet::from(messages.map(str::to_owned)).into(), ..Scope::default() };
+
+    assert_eq!(
+        Subject::Message("query failed: <_>".to_owned()).terms(&scope),
+        r#"log_pattern="query failed: <_>" -log_pattern="query failed: ORA-00942""#
+    );
 }
 
 proptest! {
