@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::formats::client_errors::LOCAL_NETWORKS;
-use grapevine_logql::message::REQUEST_PREFIX;
+use grapevine_logql::message::{REQUEST_PREFIX, is_frame, restates};
 
 use super::surge::{self, Surge};
 use super::table::{CLIENT_ERROR, HISTORY, LEARNING, Occurrences, Service, Sighting, Table, Totals};
-use crate::changes::selection::{Scope, Subject, all_services, equal};
+use crate::changes::selection::{Scope, Subject, all_services, equal, is_refined};
 use crate::changes::table::SERVICE_LABEL;
 use crate::changes::{Period, families};
 use crate::columns::error_summaries::ERROR_TERMS;
@@ -222,7 +222,16 @@ impl<'a> Evidence<'a> {
                 surge: None,
             })
         };
-        families::group(messages.into_iter()).into_iter().filter_map(family).collect()
+        let mut families =
+            Vec::from_iter(families::group(messages.into_iter()).into_iter().filter_map(family));
+
+        // The frames of a trace, and a second report of a failure, are no errors of their own.
+        let own = || selected.keys().filter(|text| !text.starts_with(CLIENT_ERROR));
+        families.retain(|Family { template, .. }| match is_frame(template) {
+            true => own().all(|other| is_frame(other)),
+            false => !(template.starts_with("Failed to ") && own().any(|other| restates(template, other))),
+        });
+        families
     }
 
     /// The families of a service, with what is new or surging. Those come first.
@@ -328,7 +337,7 @@ fn all_errors() -> LogExpr {
 
 /// The streams of a service on all hosts.
 fn scope(name: &str, service: &Service) -> Scope {
-    let clauses = service.messages.keys().filter(|text| text.contains(": "));
+    let clauses = service.messages.keys().filter(|text| is_refined(text));
     let clauses = clauses.map(|text| text.trim_start_matches(CLIENT_ERROR).to_owned());
 
     Scope {

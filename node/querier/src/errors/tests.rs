@@ -151,3 +151,18 @@ proptest! {
         prop_assert_eq!(new_at(&times, 0), expected);
     }
 }
+
+#[test]
+fn a_frame_and_a_second_report_of_a_failure_are_rows_only_if_they_are_alone() {
+    let [failed, restated, frame] =
+        ["a.service: Failed with result 'exit-code'.", "Failed to start a.service - A.", "(stack trace)"];
+    let rows = |messages: &[&str]| {
+        let errors = Vec::from_iter(messages.iter().map(|message| ("a", (*message).to_owned(), START)));
+        Vec::from_iter(report(&errors, 0).rows.into_iter().map(|row| row.message))
+    };
+
+    assert_eq!(
+        [rows(&[failed, restated, frame]), rows(&[restated]), rows(&[frame])],
+        [[failed], [restated], [frame]]
+    );
+}

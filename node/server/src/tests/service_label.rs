@@ -96,7 +96,11 @@ async fn a_retention_rule_applies_to_a_service_and_one_with_a_former_name_shorte
         bed.flush().await;
 
         let rules = format!("[{{selector = '{selector}', period = '{period}'}}]");
-        let flags = [("limits.retention_period", "30d"), ("limits.retention_stream", &rules)];
+        let flags = [
+            ("limits.retention_period", "30d"),
+            ("limits.retention_stream", &rules),
+            ("limits.max_query_length", "100d"),
+        ];
         let bed = Testbed::open(
             bed.stop().await.0,
             NOW,

@@ -262,9 +262,7 @@ async fn an_alert_fires_with_its_lines_is_notified_once_and_is_resolved() {
 async fn a_rule_with_a_former_service_name_still_fires_with_its_lines() {
     let site = Site::new().await;
     site.rules(
-        r#"name: g
-rules:
-- {alert: Journal, expr: 'sum(count_over_time({service_name="journal"} [5m])) > 0'}
+        r#"- {alert: Journal, expr: 'sum(count_over_time({service_name="journal"} [5m])) > 0'}
 - {alert: Others, expr: 'sum(count_over_time({service_name!="journal", host="h"} [5m])) > 0'}
 "#,
     )
