@@ -18,6 +18,8 @@ const DROPPED: &str = "dropped_notifications";
 const FAILURES_MIN: u32 = 2;
 /// A notification that has been queued for this long (ns) shows a failure, also on the nodes that do not send it.
 pub(super) const QUEUED_MAX: i64 = 30 * SECOND;
+/// After so long (ns), one failure is reported too, because its server has asked for a long pause.
+const PAUSED_MAX: i64 = 3 * 60 * SECOND;
 /// How long dropped notifications are reported.
 const DROPPED_SHOWN: Duration = Duration::from_secs(86_400);
 
@@ -34,8 +36,14 @@ impl Ruler {
         let (receivers, metrics) = (self.receivers(), &self.parts.metrics);
         let mut queued: BTreeMap<String, usize> =
             receivers.destinations().into_iter().map(|destination| (destination.name, 0)).collect();
+        let (now, mut paused) = (self.parts.env.clock.now(), BTreeSet::<String>::new());
         self.parts.alerts.look(|facts| {
             for (id, queue) in self.own_queues(facts) {
+                let oldest = queue
+                    .notifications
+                    .first()
+                    .filter(|oldest| now.saturating_sub(oldest.queued_at) >= PAUSED_MAX);
+                paused.extend(oldest.map(|_| id.destination.to_owned()));
                 queued
                     .get_mut(id.destination)
                     .into_iter()
@@ -56,7 +64,10 @@ impl Ruler {
             .retain(|name, _| others.contains(name) || queued.get(name).is_some_and(|count| *count > 0));
         sending.dropped.retain(|_, (_, last)| last.elapsed() < DROPPED_SHOWN);
         let problem = |description: String| Problem { description, fix: "grapevine alert test".to_owned() };
-        let failing = sending.outages.iter().filter(|(_, outage)| outage.failures >= FAILURES_MIN);
+        let failing = sending
+            .outages
+            .iter()
+            .filter(|(name, outage)| outage.failures >= FAILURES_MIN || paused.contains(*name));
         let failing = failing.map(|(name, outage)| {
             let description = match queued.get(name) {
                 Some(count) => {

@@ -11,11 +11,11 @@ use grapevine_base::tls::{advice, trust};
 use grapevine_ruler::cut;
 use lettre::Message;
 use lettre::address::Envelope;
-use lettre::message::header::ContentType;
+use lettre::message::header::{ContentType, MIME_VERSION_1_0};
 use lettre::message::{Mailbox, MessageBuilder};
 use lettre::transport::smtp::Error as SmtpError;
 use lettre::transport::smtp::authentication::Credentials;
-use reqwest::header::{AUTHORIZATION, DATE, RETRY_AFTER};
+use reqwest::header::{AUTHORIZATION, DATE, HeaderName, RETRY_AFTER};
 use tokio::time::timeout;
 use url::Url;
 
@@ -28,6 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long one SMTP transaction may take.
 const MAIL_TIMEOUT: Duration = Duration::from_secs(30);
 const USER_AGENT: &str = concat!("grapevine/", env!("CARGO_PKG_VERSION"));
+const RESET_AFTER: HeaderName = HeaderName::from_static("x-ratelimit-reset-after");
 /// The maximum size of a secret file, in bytes.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 /// How many bytes of an error response are included in the error.
@@ -266,7 +267,9 @@ async fn send(request: reqwest::RequestBuilder) -> Result<(), Failure> {
         return Ok(());
     }
     let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
-    let retry_after = header(RETRY_AFTER).and_then(|value| retry_after(value, header(DATE)));
+    // Discord's `Retry-After` is in milliseconds unless the URL names a version, but its own header is always in seconds.
+    let wait = header(RETRY_AFTER).map(|wait| header(RESET_AFTER).unwrap_or(wait));
+    let retry_after = wait.and_then(|value| retry_after(value, header(DATE)));
     let mut text = Vec::new();
     while text.len() < RESPONSE_BYTES_MAX
         && let Ok(Some(more)) = response.chunk().await
@@ -295,8 +298,9 @@ fn retry_after(value: &str, date: Option<&str>) -> Option<Duration> {
 fn message(mail: &Mail) -> Result<Message, lettre::error::Error> {
     let to = |message: MessageBuilder, mailbox: &Mailbox| message.to(mailbox.clone());
     let message = Message::builder().from(mail.server.from.clone()).subject(&mail.subject);
-    let message =
-        message.message_id(Some(format!("<{}@grapevine>", mail.id))).header(ContentType::TEXT_PLAIN);
+    let id = format!("<{}@{}>", mail.id, mail.server.from.email.domain());
+    let message = message.message_id(Some(id)).header(MIME_VERSION_1_0).header(ContentType::TEXT_PLAIN);
+
     mail.to.iter().fold(message, to).body(mail.text.clone())
 }
 
@@ -361,13 +365,17 @@ mod tests {
             ("\r\n", "354 go"),
             ("\r\n.\r\n", "250 queued"),
         ];
+        let mut sent = String::new();
         for (end, reply) in dialog {
             let mut request = Vec::new();
             while !request.ends_with(end.as_bytes()) {
                 request.push(socket.read_u8().await.unwrap());
             }
             socket.write_all(format!("{reply}\r\n").as_bytes()).await.unwrap();
+            sent += str::from_utf8(&request).unwrap();
         }
+        assert!(sent.lines().next().unwrap().contains('.'), "{sent}");
+        assert!(sent.contains("MIME-Version: 1.0") && sent.contains("Message-ID: <1@example.net>"), "{sent}");
         assert_eq!(socket.read_u8().await.unwrap(), b'Q');
         tokio::time::pause();
         tokio::time::advance(MAIL_TIMEOUT).await;
@@ -382,6 +390,24 @@ mod tests {
         tokio::time::advance(MAIL_TIMEOUT).await;
         let error = sending.await.unwrap().unwrap_err();
         assert!(!error.is_final && error.reason.contains("did not respond"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn the_pause_that_discord_asks_for_is_read_in_seconds() {
+        for (headers, millis) in
+            [("Retry-After: 1920\r\nX-RateLimit-Reset-After: 1.5", 1500), ("Retry-After: 120", 120_000)]
+        {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
+            let sending = tokio::spawn(async move { SystemOutbox::default().get(url).await });
+
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.read_u8().await.unwrap();
+            let response =
+                format!("HTTP/1.1 429 Too Many Requests\r\n{headers}\r\nContent-Length: 0\r\n\r\n");
+            socket.write_all(response.as_bytes()).await.unwrap();
+            assert_eq!(sending.await.unwrap().unwrap_err().retry_after.unwrap().as_millis(), millis);
+        }
     }
 
     #[test]

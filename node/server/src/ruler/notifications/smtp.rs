@@ -1,7 +1,7 @@
 //! One SMTP transaction. `lettre` accepts no certificate verifier, so TLS is started here.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -52,8 +52,9 @@ pub(crate) async fn send(
     message: &[u8],
     connect_timeout: Duration,
 ) -> Result<Accepted> {
-    let name = ClientId::default();
     let socket = connect(host, port, connect_timeout).await.context("failed to connect")?;
+    let name: ClientId = full_name(ClientId::default(), socket.local_addr()?.ip());
+
     let stream: Box<dyn AsyncTokioStream> = match tls {
         Tls::None => Box::new(socket),
         Tls::Starttls(config) => secure(request_tls(socket, &name).await?, host, config, GREETING).await?,
@@ -65,6 +66,17 @@ pub(crate) async fn send(
     }
     connection.send(envelope, message).await?;
     Ok(Accepted(connection))
+}
+
+/// The name for the greeting. A server may reject one without a domain, and RFC 5321 then asks for the address.
+fn full_name(name: ClientId, address: IpAddr) -> ClientId {
+    match (name, address) {
+        (ClientId::Domain(name), _) if name.contains('.') && !name.starts_with("localhost.") => {
+            ClientId::Domain(name)
+        }
+        (_, IpAddr::V4(address)) => ClientId::Ipv4(address),
+        (_, IpAddr::V6(address)) => ClientId::Ipv6(address),
+    }
 }
 
 /// Tries each address of the host, with a timeout for each.
