@@ -2,7 +2,8 @@
 //!
 //! Loki detects it at ingestion and stores it. Grapevine detects it at query time from the same sources in the same
 //! order: a stream label, structured metadata, the OpenTelemetry severity number, and then the line itself, as JSON, as
-//! logfmt, or by its first level keyword. The exception is a container runtime's priority, which comes last.
+//! logfmt, or by its first level keyword. The exception is a container runtime's priority: `info` comes last, and `error`
+//! is no level.
 
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
@@ -126,7 +127,10 @@ impl LevelSources {
         buffer: &mut Vec<u8>,
     ) -> &'a str {
         self.of_metadata(labels, metadata).unwrap_or_else(|| match self.of_line(line, buffer) {
-            UNKNOWN => self.of_labels(metadata.iter().copied()).unwrap_or(UNKNOWN),
+            // Many programs write all their lines to standard error.
+            UNKNOWN => {
+                self.of_labels(metadata.iter().copied()).filter(|level| *level != "error").unwrap_or(UNKNOWN)
+            }
             level => level,
         })
     }

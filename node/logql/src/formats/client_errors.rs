@@ -48,7 +48,7 @@ mod tests {
 
     use super::{LOCAL_NETWORKS, is_listed, is_local, lines_with};
     use crate::ip::IpMatcher;
-    use crate::search::level::{EntryLevel, LevelReader};
+    use crate::search::level::LevelReader;
     use crate::stage::entry::EntryScratch;
 
     #[test]
@@ -57,8 +57,7 @@ mod tests {
             let mut entry = EntryScratch::default();
             let mut message = String::new();
             entry.read_message(line.as_bytes(), &[], &mut message);
-            let (EntryLevel::Stated(level) | EntryLevel::Guessed(level) | EntryLevel::Crashed(level)) =
-                LevelReader::new(None).of_entry(&mut entry, line.as_bytes(), &[]);
+            let level = LevelReader::new(None).of_entry(&mut entry, line.as_bytes(), &[]).in_stream(None);
 
             (is_listed(level.name(), &message) != expected).then(|| format!("{} {message}", level.name()))
         };

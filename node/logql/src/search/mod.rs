@@ -24,7 +24,6 @@ mod strict;
 #[cfg(test)]
 mod tests;
 mod text;
-mod visitor_fields;
 
 use std::collections::BTreeSet;
 

@@ -7,6 +7,7 @@ mod conditions;
 mod display;
 mod fields;
 mod header;
+mod level;
 mod message;
 mod uncaptured;
 mod unwrap;
@@ -149,11 +150,13 @@ impl Formats {
         event.formats.clear();
         event.formats.extend(event.layers.iter().map(|layer| self.format(layer.id).clone()));
         event.formats.dedup_by(|inner, outer| Arc::ptr_eq(inner, outer));
-        event.time = event.first(self, |message| message.time.as_ref(), |_, place| Some(place));
+        event.time =
+            event.first(self, event.layers.len(), |message| message.time.as_ref(), |_, place| Some(place));
 
         let outer = event.time.clone();
         let unless_outer = |_: &[u8], place: Place| Some(place).filter(|place| outer.as_ref() != Some(place));
-        event.inner_time = event.first(self, |message| message.time.as_ref(), unless_outer);
+        event.inner_time =
+            event.first(self, event.layers.len(), |message| message.time.as_ref(), unless_outer);
         !event.layers.is_empty()
     }
 }
@@ -358,20 +361,16 @@ impl Event {
         (&self.names[value.name.clone()], &self.text[value.text.clone()], value.syntax)
     }
 
-    /// The level in the line's header.
-    pub(crate) fn read_level(&mut self, formats: &Formats) -> Option<Level> {
-        self.first(formats, |message| message.level.as_ref(), |text, place| Level::of_word(&text[place]))
-    }
-
-    /// The first valid value of the layers. Custom formats go first, and then the outer ones.
+    /// The first valid value of the layers. Custom formats go first, and then the outermost `built_in` layers.
     fn first<T>(
         &mut self,
         formats: &Formats,
+        built_in: usize,
         value_of: fn(&Message) -> Option<&HeaderValue>,
         parse: impl Fn(&[u8], Place) -> Option<T>,
     ) -> Option<T> {
         let count = self.layers.len();
-        let passes = if formats.custom().is_empty() { count..2 * count } else { 0..2 * count };
+        let passes = if formats.custom().is_empty() { count..count + built_in } else { 0..count + built_in };
 
         passes.map(|step| step.checked_sub(count).map_or((true, step), |layer| (false, layer))).find_map(
             |(is_custom, layer)| {

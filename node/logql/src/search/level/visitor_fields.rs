@@ -23,6 +23,8 @@ const ENDINGS: [&str; 14] = [
 pub(super) struct FieldCursor {
     at: usize,
     is_quoted: bool,
+    /// Whether the current word follows a `|` that separates columns. The next one then ends its value.
+    is_column: bool,
     /// Where the current value starts, with its quote.
     value: Option<usize>,
 }
@@ -38,7 +40,10 @@ impl FieldCursor {
                     self.value = self.is_quoted.then_some(self.at);
                 }
                 b'=' if !self.is_quoted => self.value = self.value.or(Some(self.at + 1)),
-                b' ' | b'\t' | b'\n' if !self.is_quoted => self.value = None,
+                b' ' | b'\t' | b'\n' if !self.is_quoted => (self.value, self.is_column) = (None, false),
+                b'|' if !self.is_quoted && (self.is_column || self.value.is_none()) => {
+                    (self.value, self.is_column) = (None, true)
+                }
                 _ => {}
             }
             self.at += 1;
@@ -48,10 +53,13 @@ impl FieldCursor {
             let head: &[u8] = &before[..start];
             head.strip_suffix(b"=").or_else(|| head.strip_suffix(b" ").unwrap_or(head).strip_suffix(b"\":"))
         });
-        name.is_some_and(|name| {
-            ENDINGS.iter().any(|ending| {
-                name[name.len().saturating_sub(ending.len())..].eq_ignore_ascii_case(ending.as_bytes())
-            })
-        })
+        name.is_some_and(is_visitor_field)
     }
+}
+
+/// Whether a text ends with the name of such a field.
+pub(super) fn is_visitor_field(name: &[u8]) -> bool {
+    ENDINGS
+        .iter()
+        .any(|ending| name[name.len().saturating_sub(ending.len())..].eq_ignore_ascii_case(ending.as_bytes()))
 }
