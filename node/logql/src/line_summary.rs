@@ -99,7 +99,7 @@ impl Summarizer {
             summary.values.insert("service", service.to_owned());
         }
 
-        entry.visit_fields(line, &mut |mut field| {
+        entry.visit_fields(line, metadata, &mut |mut field| {
             let name = field.name;
             let value = String::from_utf8_lossy(field.value());
 

@@ -233,7 +233,7 @@ fn each_sample_has_its_fields_after_the_tag_of_any_program() {
 #[test]
 fn a_tag_counts_only_before_a_format() {
     assert!(!matches("program:* OR log_format:*", "items[0]: not found", &[]));
-    assert!(!matches("user:*", &format!("comment: {FAILED}"), &[]));
+    assert!(!matches("log_format:* OR action:*", &format!("comment: {FAILED}"), &[]));
 
     let format = format!("program = 'lock'\n{}", with_pattern("door %{int:door}"));
     assert!(matches("door=7", "lock[9]: door 7", &[&format]));

@@ -91,7 +91,7 @@ fn values(entry: &mut EntryScratch, line: &str) -> BTreeSet<(String, String)> {
 
     let mut values =
         BTreeSet::from_iter((!word.ends_with("unknown")).then(|| ("the level".to_owned(), word)));
-    entry.visit_fields(line.as_bytes(), &mut |mut field| {
+    entry.visit_fields(line.as_bytes(), &[], &mut |mut field| {
         values.insert((field.name.to_owned(), String::from_utf8_lossy(field.value()).into_owned()));
         Flow::Continue
     });

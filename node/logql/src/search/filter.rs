@@ -12,7 +12,8 @@ use crate::formats::Formats;
 use crate::level::LevelSources;
 use crate::service::{SERVICE_LABEL, StreamServices, former, value_in};
 use crate::stage::entry::general::Reading;
-use crate::stage::entry::{self, EntryScratch};
+use crate::stage::entry::inferred::is_inferred;
+use crate::stage::entry::{EntryScratch, Field};
 use crate::stage::extract::Flow;
 
 /// The names of the terms that also test what [`StreamServices`] derives.
@@ -265,7 +266,7 @@ impl<'p> StreamSearch<'p> {
         let mut found = None;
 
         self.parser.set_reading(reading);
-        entry::scan(line, metadata, &mut self.parser, &mut |mut field| {
+        let mut visit = |mut field: Field<'_>| {
             if !field.syntax.is_tested_by(term.spelling(), field.name) {
                 return Flow::Continue;
             }
@@ -279,7 +280,14 @@ impl<'p> StreamSearch<'p> {
 
             rejected(&self.value, &mut self.folded);
             Flow::Continue
-        });
+        };
+
+        self.parser.recognize(line, metadata);
+        if is_inferred(term.name()) {
+            self.parser.visit_fields(line, metadata, &mut visit);
+        } else {
+            self.parser.visit_written_fields(line, &mut visit);
+        }
         self.parser.set_reading(Reading::default());
         found
     }

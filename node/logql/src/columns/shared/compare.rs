@@ -30,7 +30,7 @@ pub(super) struct Comparer {
     folded: FoldedLine,
     values: Vec<FirstValue>,
     text: String,
-    /// Whether only the common fields are wanted from the text format of a program.
+    /// Whether only the common fields are wanted from the text format of a program, and of the inferred ones.
     skips_other_fields: bool,
 }
 
@@ -48,18 +48,18 @@ impl Comparer {
     }
 
     /// Reads the line that [`Self::entry`] has just recognized.
-    pub(super) fn read(&mut self, line: &[u8], table: &mut Table<'_>) -> Syntax {
+    pub(super) fn read(&mut self, line: &[u8], metadata: &[(&str, &str)], table: &mut Table<'_>) -> Syntax {
         self.folded.reset();
         table.mentions.add_text(self.folded.of(line));
 
         let is_json = skip_space(line, 0).is_some_and(|at| line[at] == b'{');
         if self.skips_other_fields && !is_json && self.scratch.entry.has_program_format() {
             table.exceptions.logfmt = table.exceptions.logfmt || memchr::memchr(b'=', line).is_some();
-            self.add_common_fields(line, table);
+            self.add_common_fields(line, metadata, table);
             return Syntax::Text;
         }
 
-        self.add_search_fields(line, table);
+        self.add_search_fields(line, metadata, table);
         let parser = if is_json {
             FieldParser::Json
         } else {
@@ -86,11 +86,32 @@ impl Comparer {
         }
     }
 
+    /// Adds the inferred fields of a line that the scanner has read. Neither `json` nor `logfmt` has them.
+    pub(super) fn add_inferred_fields(&mut self, metadata: &[(&str, &str)], table: &mut Table<'_>) {
+        self.scratch.entry.visit_inferred_fields(metadata, &mut |mut found| {
+            if let Some(index) = table.field(found.name, false) {
+                let is_kept: bool = !self.skips_other_fields || table.fields[index].keep_if_common();
+                table.record_source(index, found.value(), false);
+
+                let start = table.decoded.len();
+                if is_kept {
+                    found.write(&mut table.decoded);
+                }
+
+                let field = &mut table.fields[index];
+                field.differs = true;
+                field.is_repeated |= !column::is_storable(found.value());
+                table.add(index, Value::Decoded(start..table.decoded.len()));
+            }
+            Flow::Continue
+        });
+    }
+
     /// Lists all fields, but neither compares them with `logfmt` nor keeps the values of most.
-    fn add_common_fields(&mut self, line: &[u8], table: &mut Table<'_>) {
+    fn add_common_fields(&mut self, line: &[u8], metadata: &[(&str, &str)], table: &mut Table<'_>) {
         let mut size = LineSize::default();
 
-        self.scratch.entry.visit_fields(line, &mut |mut found| {
+        self.scratch.entry.visit_fields(line, metadata, &mut |mut found| {
             if let Some(index) = table.field(found.name, false) {
                 let is_kept: bool = table.fields[index].keep_if_common();
                 let is_shadowed: bool = found.syntax == entry::Syntax::Shadowed;
@@ -111,10 +132,10 @@ impl Comparer {
         });
     }
 
-    fn add_search_fields(&mut self, line: &[u8], table: &mut Table<'_>) {
+    fn add_search_fields(&mut self, line: &[u8], metadata: &[(&str, &str)], table: &mut Table<'_>) {
         let mut size = LineSize::default();
 
-        self.scratch.entry.visit_fields(line, &mut |mut found| {
+        self.scratch.entry.visit_fields(line, metadata, &mut |mut found| {
             if let Some(field) = table.field(found.name, false) {
                 let is_shadowed: bool = found.syntax == entry::Syntax::Shadowed;
                 let position: Option<usize> = digits::is_recording()

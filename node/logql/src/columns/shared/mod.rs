@@ -53,7 +53,8 @@ pub fn is_structured<'l>(lines: impl Iterator<Item = &'l [u8]>) -> bool {
     let mut scratch = EntryScratch::default();
     let vote = |line: &[u8]| {
         let mut has_field = false;
-        let flow = entry::scan(line, &[], &mut scratch, &mut |field| {
+        scratch.recognize(line, &[]);
+        let flow = scratch.visit_written_fields(line, &mut |field| {
             let is_second = std::mem::replace(&mut has_field, true);
             if is_second || field.syntax == entry::Syntax::Json { Flow::Done } else { Flow::Continue }
         });
@@ -121,8 +122,12 @@ impl<'t> BlockFields<'t> {
             return table.end_row(Syntax::Text);
         }
 
-        let scanned = text.filter(|_| !has_format).and_then(|text| self.scanner.read(text, table));
-        let syntax = scanned.unwrap_or_else(|| self.comparer.read(bytes, table));
+        let inference = &mut self.comparer.entry().inference;
+        let scanned = text.filter(|_| !has_format).and_then(|text| self.scanner.read(text, table, inference));
+        if scanned.is_some() {
+            self.comparer.add_inferred_fields(metadata, table);
+        }
+        let syntax = scanned.unwrap_or_else(|| self.comparer.read(bytes, metadata, table));
 
         let exceptions = &mut table.exceptions;
         if syntax == Syntax::Text {

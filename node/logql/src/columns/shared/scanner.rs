@@ -12,6 +12,7 @@ use super::table::{Table, Value};
 use crate::columns::extractor::LABELS_MAX;
 use crate::digits;
 use crate::search::{FoldedLine, OPERATOR_BYTES, column};
+use crate::stage::entry::inferred::Inference;
 use crate::stage::entry::{colors, escapes, pairs};
 use crate::stage::json_scan::unescape;
 use crate::stage::named::KeyPath;
@@ -90,8 +91,14 @@ impl<'t> Scanner<'t> {
         Scanner { keys: vec![Key::default(), Key::default()], ..Scanner::default() }
     }
 
-    /// Adds the fields of a line. If it gives up, it has added no value, and at most exceptions that do not apply.
-    pub(super) fn read(&mut self, line: &'t str, table: &mut Table<'t>) -> Option<Syntax> {
+    /// Adds the fields of a line, also to `inference`. If it gives up, it has added no value, and at most exceptions that do not
+    /// apply.
+    pub(super) fn read(
+        &mut self,
+        line: &'t str,
+        table: &mut Table<'t>,
+        inference: &mut Inference,
+    ) -> Option<Syntax> {
         self.line = line.trim_end_matches([' ', '\r', '\n']);
         self.at = 0;
         self.is_unusual = false;
@@ -119,7 +126,12 @@ impl<'t> Scanner<'t> {
             table.mentions.add_text(self.folded.of(line.as_bytes()));
         }
 
+        inference.clear();
         for (field, value) in self.values.drain(..) {
+            if let Some(name) = table.fields[field].meaning {
+                inference.add(name, value.text(&table.decoded).as_bytes(), syntax == Syntax::Text);
+            }
+
             match value {
                 Value::Text(text) => drop(table.record_source(field, text.as_bytes(), false)),
                 Value::Decoded(_) => digits::give_up(),

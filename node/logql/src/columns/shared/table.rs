@@ -13,6 +13,7 @@ use crate::digits;
 use crate::labels::ERROR_LABEL;
 use crate::message::{Texts, cause_of, cause_rank, field_rank};
 use crate::search::{applies, column, fold};
+use crate::stage::entry::inferred::Name;
 
 /// The limits of the names that a layout lists. Each query on the block reads all of them.
 const FIELDS_MAX: usize = 1024;
@@ -27,7 +28,7 @@ pub(super) enum Value<'t> {
 
 impl Value<'_> {
     #[inline]
-    fn text<'a>(&'a self, decoded: &'a str) -> &'a str {
+    pub(super) fn text<'a>(&'a self, decoded: &'a str) -> &'a str {
         match self {
             Value::Text(text) => text,
             Value::Decoded(range) => &decoded[range.clone()],
@@ -92,6 +93,8 @@ pub(super) struct Field<'t> {
     pub(super) is_common: bool,
     /// The number of values that are shadowed pairs.
     pub(super) shadowed: u32,
+    /// What its name means for the inferred fields.
+    pub(super) meaning: Option<Name>,
     message_rank: Option<usize>,
     cause_rank: Option<usize>,
     last_row: Option<u32>,
@@ -170,6 +173,7 @@ impl<'t> Table<'t> {
             name: name.to_owned(),
             is_metadata,
             is_common: is_common(name),
+            meaning: Name::of(name),
             message_rank: field_rank(name).filter(|_| !is_metadata),
             cause_rank: cause_rank(name).filter(|_| !is_metadata),
             cells: is_wanted.then(Vec::new),

@@ -7,6 +7,7 @@ mod conditions;
 mod display;
 mod fields;
 mod header;
+mod inference;
 mod level;
 mod message;
 mod uncaptured;

@@ -28,10 +28,12 @@ const COMMON_FIELDS: [&str; 13] = [
 ];
 /// An empty capture with this name says that the program writes pairs, and quotes their values.
 const WRITES_PAIRS: &str = "_writes_pairs";
+/// An empty capture with this name says that the program escapes the quotes in a visitor's text.
+const ESCAPES_QUOTES: &str = "_escapes_quotes";
 
 impl Layer {
     /// Whether it is the built-in format of a program, and not an envelope.
-    fn is_of_program(&self, formats: &Formats) -> bool {
+    pub(super) fn is_of_program(&self, formats: &Formats) -> bool {
         !self.id.is_custom && (!self.is_generic || formats.message(self.id).is_embedded)
     }
 }
@@ -51,9 +53,20 @@ impl Event {
         })
     }
 
+    /// Whether an administrator has added a pair to the format of a program. A visitor cannot write the quotes of its value.
+    fn is_appended(&self, formats: &Formats, pair: &Value) -> bool {
+        let escapes_quotes = |layer: &Layer| {
+            layer.text.contains(&pair.origin)
+                && layer.matched != NEAR_MATCH
+                && formats.message(layer.id).pattern.has_capture(ESCAPES_QUOTES)
+        };
+
+        pair.syntax == Syntax::Quoted && self.layers.iter().any(escapes_quotes)
+    }
+
     /// Removes the pairs in free text that would be common fields. A name such as `USER` needs its exact spelling.
     pub(super) fn remove_forgeable_fields(&mut self, formats: &Formats, first: usize) {
-        if !self.layers.iter().any(|layer| layer.is_of_program(formats)) {
+        if !self.has_program_layer(formats) {
             return;
         }
 
@@ -62,7 +75,9 @@ impl Event {
             let name = &self.names[pair.name.clone()];
             let common = COMMON_FIELDS.iter().find(|common| common.eq_ignore_ascii_case(name));
 
-            match common.filter(|_| self.is_free_text(formats, pair.origin)) {
+            match common
+                .filter(|_| self.is_free_text(formats, pair.origin) && !self.is_appended(formats, pair))
+            {
                 // `read_fields` removes the empty values.
                 Some(common) if *common == name => {
                     self.fields[index] = Value { text: 0..0, syntax: Syntax::Bare, ..pair.clone() };

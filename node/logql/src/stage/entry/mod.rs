@@ -3,10 +3,15 @@
 pub(crate) mod colors;
 pub(crate) mod escapes;
 pub(crate) mod general;
+pub(crate) mod inferred;
 pub(crate) mod pairs;
+
+use std::cell::LazyCell;
+use std::ops::Range;
 
 pub(crate) use self::general::{Field, Syntax};
 use self::general::{GeneralScratch, Reading};
+use self::inferred::{Inference, Name};
 use super::extract::Flow;
 use crate::ast::{LabelFilter, MatchOp, Stage};
 use crate::formats::{Event, Formats};
@@ -32,6 +37,7 @@ pub(crate) struct EntryScratch {
     /// Whether a format changes its fields.
     has_format: bool,
     general: GeneralScratch,
+    pub(crate) inference: Inference,
     message_fields: MessageFields,
 }
 
@@ -115,7 +121,92 @@ impl EntryScratch {
     }
 
     /// Like [`scan`], for the current line.
-    pub(crate) fn visit_fields(&mut self, line: &[u8], visit: &mut dyn FnMut(Field<'_>) -> Flow) -> Flow {
+    pub(crate) fn visit_fields(
+        &mut self,
+        line: &[u8],
+        metadata: &[(&str, &str)],
+        visit: &mut dyn FnMut(Field<'_>) -> Flow,
+    ) -> Flow {
+        if self.event.has_program_layer(&self.formats) {
+            return self.visit_written_fields(line, visit);
+        }
+
+        self.inference.clear();
+        let flow: Flow =
+            if self.has_format { self.collect_event(visit) } else { self.collect_line(line, visit) };
+
+        if flow == Flow::Continue { self.visit_inferred_fields(metadata, visit) } else { flow }
+    }
+
+    /// Visits the fields of a line without a format, and adds them to the inference.
+    fn collect_line(&mut self, line: &[u8], visit: &mut dyn FnMut(Field<'_>) -> Flow) -> Flow {
+        let line: &[u8] = self.plain.of(line);
+        let target = LazyCell::new(|| request_target(&self.event));
+
+        general::scan(line, 0, &[], &mut self.general, &mut |mut field| {
+            if let Some(name) = Name::of(field.name) {
+                let origin: Option<usize> = field.raw.first().and_then(|first| line.element_offset(first));
+                let is_pair: bool = field.syntax != Syntax::Json;
+
+                if !origin.is_some_and(|origin| target.contains(&origin)) {
+                    self.inference.add(name, field.value(), is_pair);
+                } else if name.is_inferred() {
+                    return Flow::Continue;
+                }
+            }
+            visit(field)
+        })
+    }
+
+    /// Like [`Self::collect_line`], for a line with envelopes or custom formats.
+    fn collect_event(&mut self, visit: &mut dyn FnMut(Field<'_>) -> Flow) -> Flow {
+        self.event.read_fields(&self.formats);
+        let target = LazyCell::new(|| request_target(&self.event));
+        let is_in_target = |origin: Option<usize>| origin.is_some_and(|origin| target.contains(&origin));
+
+        for ((name, value, syntax), origin) in self.event.fields_with_origins() {
+            if let Some(name) = Name::of(name).filter(|name| name.is_inferred()) {
+                if is_in_target(origin) {
+                    continue;
+                }
+                self.inference.add_name(name);
+            }
+
+            let flow: Flow = visit(Field::without_escapes(name, value, syntax));
+            if flow != Flow::Continue {
+                return flow;
+            }
+        }
+
+        for ((name, value, syntax), origin) in self.event.pairs_with_origins() {
+            if let Some(name) = Name::of(name).filter(|_| !is_in_target(origin)) {
+                self.inference.add_value(name, value, syntax != Syntax::Json);
+            }
+        }
+        Flow::Continue
+    }
+
+    /// Visits the inferred fields of the current line, once its other fields have been added to the inference.
+    pub(crate) fn visit_inferred_fields(
+        &mut self,
+        metadata: &[(&str, &str)],
+        visit: &mut dyn FnMut(Field<'_>) -> Flow,
+    ) -> Flow {
+        if self.event.has_program_layer(&self.formats) {
+            return Flow::Continue;
+        }
+
+        let fields = self.inference.finish(self.event.own_text().1, metadata);
+        let mut flows = fields.map(|(name, value)| visit(Field::without_escapes(name, value, Syntax::Bare)));
+        flows.find(|flow| *flow != Flow::Continue).unwrap_or(Flow::Continue)
+    }
+
+    /// Like [`Self::visit_fields`], but faster, and right only for the names that are never [inferred].
+    pub(crate) fn visit_written_fields(
+        &mut self,
+        line: &[u8],
+        visit: &mut dyn FnMut(Field<'_>) -> Flow,
+    ) -> Flow {
         if !self.has_format {
             return general::scan(self.plain.of(line), 0, &[], &mut self.general, visit);
         }
@@ -145,7 +236,8 @@ impl EntryScratch {
         best.cause.0 = None;
         best.seen_causes = 0;
 
-        scan(line, metadata, self, &mut |field| {
+        self.recognize(line, metadata);
+        self.visit_written_fields(line, &mut |field| {
             if message::stored::reads_field(definition, field.name) {
                 best.add(field);
             }
@@ -168,6 +260,13 @@ impl EntryScratch {
     }
 }
 
+/// The place of a request's URL in the text of an event. It is empty if there is none.
+fn request_target(event: &Event) -> Range<usize> {
+    let (start, text) = event.own_text();
+
+    inferred::request_target(text).map_or(0..0, |place| start + place.start..start + place.end)
+}
+
 /// Visits the fields of a line while `visit` returns [`Flow::Continue`], and returns its last result.
 pub(crate) fn scan(
     line: &[u8],
@@ -176,5 +275,5 @@ pub(crate) fn scan(
     visit: &mut dyn FnMut(Field<'_>) -> Flow,
 ) -> Flow {
     scratch.recognize(line, metadata);
-    scratch.visit_fields(line, visit)
+    scratch.visit_fields(line, metadata, visit)
 }
