@@ -102,6 +102,28 @@ fn a_pair_does_not_replace_a_field_of_a_format() {
 }
 
 #[test]
+fn the_quoted_pairs_that_an_administrator_appends_are_common_fields() {
+    for request in [
+        r#"192.0.2.7 - - [22/Sep/2026:04:51:01 +0000] "GET / HTTP/1.1" 200 17 "-" "a\" user=\"root""#,
+        r#"192.0.2.7:50211 [22/Sep/2026:04:51:01.120] web shop/s1 0/0/1/12/13 200 734 - - ---- 3/3/0/0/0 0/0 "GET / HTTP/1.1""#,
+    ] {
+        let line = format!(r#"{request} pid="71" host="shop" status="500" via=a user=root"#);
+
+        assert!(matches("pid>70 host:shop status<300", &line, &[]), "{line}");
+        assert!(!matches("user:root OR status>=500", &line, &[]), "{line}");
+    }
+}
+
+#[test]
+fn the_json_of_an_application_in_the_error_log_of_apache_has_fields() {
+    let header = "[Tue Sep 22 04:51:01.120000 2026] [php:notice] [pid 71] [client 192.0.2.7:50211]";
+    let line = format!(r#"{header} {{"user":"ann","order":7}}, referer: /a pid=9 }}"#);
+
+    assert!(matches("client_ip:192.0.2.7 user:ann order>6 level:notice", &line, &[]));
+    assert!(!matches("pid>8 OR action:*", &line, &[]));
+}
+
+#[test]
 fn the_pairs_of_a_message_go_before_the_fields_of_its_envelope() {
     let mut event = Event::default();
     Formats::default().read(b"Sep 22 04:51:01 web-1 app: ready host=db-1", &mut event);
