@@ -129,7 +129,7 @@ impl StreamServices {
         if !self.has_units() {
             return;
         }
-        if let Some((_, unit)) = metadata.iter().find(|(name, _)| *name == DESCRIBED_UNIT) {
+        if let Some((_, unit)) = metadata.iter().find(|(name, unit)| *name == DESCRIBED_UNIT && names::is_unit(unit)) {
             return self.unit.push_str(unit);
         }
 

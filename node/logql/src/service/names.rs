@@ -65,7 +65,7 @@ pub(super) fn unit_in(message: &str) -> Option<&str> {
     })
 }
 
-fn is_unit(word: &str) -> bool {
+pub(super) fn is_unit(word: &str) -> bool {
     let is_type =
         |kind: &str| [&PROGRAM_TYPES[..], &DISK_TYPES, &PASSIVE_TYPES].iter().any(|all| all.contains(&kind));
 

@@ -21,6 +21,14 @@ impl LevelReader {
         let LevelReader { own_names, scratch } = self;
         let EntryScratch { formats, event, plain, is_recognized, .. } = entry;
         let is_stated_error: bool = matches!(usual, EntryLevel::Stated(level) if level >= Level::ERROR);
+
+        // PHP's own level is lost in the error log of a web server.
+        if usual.in_stream(None) == Level::ERROR
+            && exception::is_uncaught(if *is_recognized { event.message() } else { plain.of(line) })
+        {
+            return Some(EntryLevel::Crashed(Level::ERROR));
+        }
+
         // A known program may quote a visitor, and its format says whether it reports a failure.
         if priority.chosen.is_some()
             || is_stated_error
