@@ -3,7 +3,7 @@
 //!
 //! It knows the formats of [`DATES`] and needs no zone, so it works for jobs without stages.
 
-use grapevine_logql::timestamp::{DATES, UNIX, may_have_date, may_have_unix_time};
+use grapevine_logql::timestamp::{DATES, UNIX, date_format, may_have_date, may_have_unix_time};
 use grapevine_pipeline::clock::SECOND;
 use grapevine_pipeline::timestamp::units;
 use regex::bytes::Captures;
@@ -24,7 +24,8 @@ pub(super) fn time_of_day(line: &[u8], modified: i64) -> Option<u32> {
 
 fn of_date(line: &[u8]) -> Option<i64> {
     may_have_date(line).then_some(())?;
-    let matching = DATES.iter().filter_map(|layout| Some((layout.find(line)?.start(), layout)));
+    let layouts = DATES.matches(line).into_iter().map(date_format);
+    let matching = layouts.filter_map(|layout| Some((layout.find(line)?.start(), layout)));
     let parts = matching.min_by_key(|(start, _)| *start)?.1.captures(line)?;
 
     Some((number(&parts, "h")? * 60 + number(&parts, "m")?) * 60 + number(&parts, "s")?)
