@@ -45,6 +45,11 @@ const UNHEARD: Duration = Duration::from_secs(1);
 /// For this long after its fault, a node may still receive an outdated state of alerts.
 const UNTOLD: Duration = Duration::from_secs(90);
 
+/// Whether the alarm of a scenario with new errors is a unit that fails, and whose success must be notified too.
+pub(crate) fn has_failed_unit(alarm: u64) -> bool {
+    alarm.is_multiple_of(4)
+}
+
 /// The record of all alarms. It survives node crashes and is cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Alerts(Arc<Mutex<Known>>);
@@ -193,6 +198,10 @@ impl Alerts {
         }
 
         for (&alarm, &acknowledged) in &known.owed {
+            if expect.new_errors && has_failed_unit(alarm) {
+                wrong.extend([true, false].into_iter().filter_map(|fires| known.judge(alarm, fires, false)));
+                continue;
+            }
             if expect.new_errors {
                 wrong.extend(known.judge(alarm, true, false));
                 let resolution = known.told.get(&alarm).into_iter().flatten().find(|telling| !telling.fires);

@@ -48,8 +48,7 @@ fn a_new_error_on_50_hosts_is_one_notification_whose_command_mutes_it() {
     assert_eq!(body["title"], "web-00 +49 shop: the connection pool is exhausted");
     assert_eq!(alert["labels"]["service"], "shop");
     assert_eq!(alert["lines"][0]["line"], NEW);
-    for part in ["New error in shop", "Hosts: web-00, web-01", "and 40 more", "https://logs.example.net/#q="]
-    {
+    for part in ["Hosts: web-00, web-01", "and 40 more", "https://logs.example.net/#q="] {
         assert!(text.contains(part), "{part}: {text}");
     }
 

@@ -266,6 +266,7 @@ async function otherResponses(page, site) {
   step("the rows of an older release are ranked by time");
   const older = ({ surge, severe, clientError, summary, ...row }) => row;
   await rewrite(page, isErrors, (body) => ({ ...body, data: { ...body.data, errors: body.data.errors.map(older) } }));
+  await rewrite(page, "**/problems*", (body) => ({ ...body, data: { problems: [] } }));
   await page.goto(site.url);
   await says(page, "3 new errors, 1 earlier error");
   await becomes(() => page.locator(".problems b").allInnerTexts(), ["db-1 sshd:", "web-1 shop:", "db-1 smartd:"]);
@@ -273,11 +274,26 @@ async function otherResponses(page, site) {
   await page.unrouteAll({ behavior: "wait" });
 }
 
+async function failedUnit(page, site) {
+  step("a unit that failed days ago is listed until it succeeds");
+  const systemd = { host: "db-1", job: "journal", unit: "systemd" };
+  await push(site, [[systemd, [[Date.now() - 5 * DAY, "backup.service: Failed with result 'exit-code'."]]]]);
+  await page.reload();
+  await says(page, "1 open problem, 1 surging error, 2 new errors, 1 earlier error");
+  await problem(page, "failed unit since").getByRole("link").click();
+  await finds(page, "1 line");
+
+  await push(site, [[systemd, [[Date.now(), "backup.service: Deactivated successfully."]]]]);
+  await page.goto("about:blank");
+  await page.goto(site.url);
+  await says(page, "1 surging error, 2 new errors, 1 earlier error");
+}
+
 async function ranking(newPage) {
   const site = await openSite(await startNode(binary, join(dir, "ranking")));
   try {
     const page = await newPage(LAPTOP, site);
-    for (const part of [outage, otherResponses]) await part(page, site);
+    for (const part of [outage, otherResponses, failedUnit]) await part(page, site);
     await page.close();
   } finally {
     site.close();

@@ -42,6 +42,9 @@ def check(directory, server, failures_start):
     push = ["grapevine", "push", "--own-times", "--label=host=web1", "--label=service_name=earlier"]
     subprocess.run(push, input=f"{old} started\n", text=True, check=True)
 
+    # The recording is older than the join, so it would count as the host's backlog.
+    subprocess.run(["grapevine", "host", "retire", "web1"], check=True)
+
     settings = directory / "grapevine.toml"
     settings.write_text(settings.read_text().replace(DISABLED, ENABLED))
     server.send_signal(signal.SIGHUP)

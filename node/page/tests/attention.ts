@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { Alert, Group, Matcher, Overview, Silence } from "../src/alerts/model";
 import { isMuted, matchersOf } from "../src/alerts/muting";
 import { type ErrorList, findingsOf, type ServiceErrors, type Sources } from "../src/attention/model";
-import type { ErrorRow } from "../src/attention/problems";
+import type { ErrorRow, OpenProblem } from "../src/attention/problems";
 import type { Host } from "../src/hosts/model";
 
 const NOW: string = "2026-05-01T12:00:00Z";
@@ -29,7 +29,15 @@ const errors = (data: Partial<ErrorList["data"]>, warnings: string[] = []): Pick
 });
 const silence = (matchers: Matcher[], state: string = "active"): Silence => ({ status: { state }, matchers }) as Silence;
 
-const QUIET: Sources = { ...alerts([]), ...errors({ services: [] }), hosts: { data: { hosts: [] } }, silences: { data: [] } };
+const open = (...problems: OpenProblem[]): Pick<Sources, "problems"> => ({ problems: { data: { data: { problems } } } });
+
+const QUIET: Sources = {
+  ...open(),
+  ...alerts([]),
+  ...errors({ services: [] }),
+  hosts: { data: { hosts: [] } },
+  silences: { data: [] },
+};
 const stateOf = (changes: Partial<Sources>): string => findingsOf({ ...QUIET, ...changes }).state;
 const headlineOf = (changes: Partial<Sources>): string => findingsOf({ ...QUIET, ...changes }).headline;
 
@@ -145,4 +153,21 @@ test("the command in a notification mutes an error by its ID", () => {
     [ROW, { ...ROW, message: "other" }, { service: "shop" }].map((one) => isMuted(one, [byId])),
     [true, false, false],
   );
+});
+
+test("an open problem is listed once, however old its lines are", () => {
+  const unit: OpenProblem = { kind: "failed unit", summary: "", first: null, service: "shop", errors: [{ message: "failed" }] };
+  const severe: OpenProblem = { ...unit, kind: "severe error" };
+  const [recent, old] = [1, 50].map((minutes) => errors({ errors: [{ ...ROW, last: minutesAgo(minutes) }] }));
+
+  assert.equal(headlineOf(open(unit)), "1 open problem");
+  assert.equal(
+    headlineOf({ ...open(unit), ...recent, ...alerts([{ labels: { alertname: "NewError", service: "shop" } }]) }),
+    "1 open problem",
+  );
+  assert.equal(headlineOf({ ...open(severe), ...recent }), "1 new error");
+  assert.equal(headlineOf({ ...open(severe), ...old }), "1 open problem");
+  assert.equal(stateOf(open({ ...unit, muted: true })), "well");
+  assert.equal(stateOf(open({ kind: "UndeliveredNotifications", summary: "", first: null })), "problems");
+  assert.equal(stateOf({ problems: { error: "timed out" } }), "incomplete");
 });

@@ -15,7 +15,8 @@
 //! history    the records of alerts that have ended
 //! silence    silences and label matchers
 //! notify     which notifications are due: grouping, repeats, silences
-//! new_errors which new errors become alerts; `new_error_labels` has what their notifications need
+//! problems   which errors are problems, and the summary
+//! new_errors which problems become alerts; `new_error_labels` has what their notifications need
 //! urgent     alerts that do not wait for `group_interval`
 //! queue      notifications that wait to be delivered
 //! backlog    alerts that wait for an unreachable Alertmanager
@@ -41,6 +42,7 @@ pub mod monotone;
 mod new_error_labels;
 pub mod new_errors;
 pub mod notify;
+pub mod problems;
 pub mod promql;
 pub mod queue;
 pub mod recorded;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::evaluate::{Alert, Alerts, Phase, Proof};
 use crate::facts::{Facts, Key, Notification, Queue, Told, What};
+use crate::new_error_labels::RESOLUTION;
 use crate::new_errors::FIRES_FOR;
 use crate::notify::{CLOCK_TOLERANCE, GroupLabels, Wish, is_hidden, is_unreported, message};
 use crate::{Labels, SECOND, fingerprint};
@@ -180,7 +181,8 @@ impl Planner<'_> {
         Some(id.facts(next, Told { at: told.at.min(self.now), ..told.clone() }))
     }
 
-    /// Like [`Self::plan`], for alerts that are sent once, and are neither repeated nor resolved. They need a queue of their own.
+    /// Like [`Self::plan`], for alerts that are sent once, and are resolved only if a unit has succeeded. They need a queue
+    /// of their own.
     pub fn plan_once(
         &mut self,
         (id, queue): (QueueId<'_>, &Queue),
@@ -189,12 +191,18 @@ impl Planner<'_> {
     ) -> Option<[(Key, What); 2]> {
         // Unlike the time of firing, the time of the lines is the same if two nodes have fired the alert.
         let key = |alert: &Alert| fingerprint(&(&alert.labels, alert.proof.from));
-        let (sent, mut unsent): (Vec<&Alert>, Vec<&Alert>) =
-            live.iter().partition(|alert| before.firing.contains(&key(alert)));
-        unsent.retain(|alert| !is_hidden(alert, self.now, self.is_silenced));
+        let was_sent = |alert: &Alert| before.firing.contains(&key(alert));
+        let (sent, mut unsent): (Vec<&Alert>, Vec<&Alert>) = live.iter().partition(|alert| was_sent(alert));
+        let (told, mut ended): (Vec<&Alert>, Vec<&Alert>) = sent
+            .iter()
+            .filter(|alert| alert.annotations.contains_key(RESOLUTION) && !self.wish.firing_only)
+            .partition(|alert| before.resolved.contains(&key(alert)));
+        for alerts in [&mut unsent, &mut ended] {
+            alerts.retain(|alert| !is_hidden(alert, self.now, self.is_silenced));
+        }
 
         let has_passed = |since: i64, wait: i64| self.now.abs_diff(since) >= wait.unsigned_abs();
-        let first: i64 = unsent.iter().map(|alert| alert.fired_at).min()?;
+        let first: i64 = unsent.iter().chain(&ended).map(|alert| alert.fired_at).min()?;
         if !has_passed(first, self.wish.rhythm.group_wait.min(FIRES_FOR / 2))
             || !has_passed(before.at, self.wish.rhythm.group_interval.min(ONCE_INTERVAL_MAX))
         {
@@ -204,8 +212,11 @@ impl Planner<'_> {
         let mut next = queue.clone();
         self.enqueue(&mut next, &Vec::from_iter(unsent.iter().map(|alert| alert.while_firing())));
 
-        let firing = sent.into_iter().chain(unsent).map(key).collect();
-        Some(id.facts(next, Told { at: self.now, firing, ..Told::default() }))
+        self.enqueue(&mut next, &Vec::from_iter(ended.iter().copied().cloned()));
+
+        let [firing, resolved] =
+            [[sent, unsent], [told, ended]].map(|alerts| alerts.concat().into_iter().map(key).collect());
+        Some(id.facts(next, Told { at: self.now, firing, resolved }))
     }
 
     /// Adds the notifications for these alerts to a queue.

@@ -6,7 +6,7 @@ use grapevine_ruler::SECOND;
 use tokio::time::sleep;
 
 use super::{AGAIN, Clients, Phase, server, told};
-use crate::alerts::{Alerts, CONSTANT, MORE_RULES, RULES};
+use crate::alerts::{Alerts, CONSTANT, MORE_RULES, RULES, has_failed_unit};
 use crate::det;
 use crate::random::Random;
 use crate::wire::Client;
@@ -61,7 +61,7 @@ impl Clients {
 
     /// Gives services a history, then lets each log a new error on two hosts. Every third error arrives two hours late.
     /// Every fourth service is a unit in the journal, which has no history but that of its host. Some of the others
-    /// have a surge of their usual error instead.
+    /// have a surge of their usual error instead, or a unit that fails and later succeeds.
     async fn push_new_errors(&self, client: &Client, alerts: &Alerts, random: &mut Random) {
         let is_unit = |service: u64| service % 4 == 2 && service != CONSTANT;
         let stream = |service: u64, host: &str, seconds_ago: i64, line: &str| {
@@ -74,6 +74,11 @@ impl Clients {
             };
 
             serde_json::json!({"stream": labels, "values": [[at.to_string(), line]]})
+        };
+        let systemd = |service: u64, seconds_ago: i64, text: &str| {
+            let mut stream = stream(service, "a", seconds_ago, &format!("{service}.service: {text}"));
+            stream["stream"] = serde_json::json!({"job": "journal", "unit": "systemd", "host": "a"});
+            stream
         };
         let body =
             |streams: &[serde_json::Value]| serde_json::json!({"streams": streams}).to_string().into_bytes();
@@ -90,6 +95,7 @@ impl Clients {
         let history = history.chain([oldest]);
         self.must(client, random, "/loki/api/v1/push", &body(&Vec::from_iter(history)), 204).await;
 
+        let mut successes: Vec<serde_json::Value> = Vec::new();
         for service in 0..SERVICES {
             sleep(Duration::from_millis(random.within(PAUSE_MS..=2 * PAUSE_MS))).await;
             if self.phase() > Phase::Faults {
@@ -100,6 +106,10 @@ impl Clients {
             let delay: i64 = if service % 3 == 1 { 2 * 3600 } else { 0 };
             let mut streams = match service % 4 == 3 && delay == 0 {
                 true => Vec::from_iter((0..30).map(|nth| stream(service, "a", nth * 11, USUAL_ERROR))),
+                false if has_failed_unit(service) => {
+                    successes.push(systemd(service, -1, "Deactivated successfully."));
+                    vec![systemd(service, delay, "Failed with result 'exit-code'.")]
+                }
                 false => if is_unit(service) { ["c", "d"] } else { ["a", "b"] }
                     .map(|host| stream(service, host, delay, "ERROR the disk is read-only"))
                     .to_vec(),
@@ -107,6 +117,14 @@ impl Clients {
             streams.push(stream(CONSTANT, "b", 0, USUAL_ERROR));
             self.must(client, random, "/loki/api/v1/push", &body(&streams), 204).await;
             alerts.owe(service);
+
+            // One unit stays failed for a while.
+            if successes.len() > 1 {
+                self.must(client, random, "/loki/api/v1/push", &body(&[successes.remove(0)]), 204).await;
+            }
+        }
+        if !successes.is_empty() {
+            self.must(client, random, "/loki/api/v1/push", &body(&successes), 204).await;
         }
         alerts.set_receiver_down(false);
     }

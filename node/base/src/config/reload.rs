@@ -59,6 +59,7 @@ impl Config {
             external_labels: rules.external_labels,
             time_zone: rules.time_zone,
             new_errors: rules.new_errors,
+            summary_time: rules.summary_time,
             doctor_alerts: rules.doctor_alerts,
             ..config.rules
         };

@@ -129,7 +129,9 @@ impl StreamServices {
         if !self.has_units() {
             return;
         }
-        if let Some((_, unit)) = metadata.iter().find(|(name, unit)| *name == DESCRIBED_UNIT && names::is_unit(unit)) {
+        if let Some((_, unit)) =
+            metadata.iter().find(|(name, unit)| *name == DESCRIBED_UNIT && names::is_unit(unit))
+        {
             return self.unit.push_str(unit);
         }
 

@@ -7,7 +7,7 @@ import { type Host, type HostList, needsAttention } from "../hosts/model";
 import { many } from "../number";
 import { condensed } from "../sites/warnings";
 import { warningsOf } from "../warnings";
-import { type ErrorRow, type Problem, ranked } from "./problems";
+import { type ErrorRow, includes, isShownBy, type OpenProblem, type Problem, ranked } from "./problems";
 
 export interface ServiceErrors {
   readonly service: string;
@@ -28,6 +28,14 @@ export interface ErrorList extends WarningFields {
   };
 }
 
+/** The response of `GET /problems`. */
+export interface ProblemList extends WarningFields {
+  readonly data: { readonly problems: readonly OpenProblem[] };
+}
+
+/** The only problem without a service that is no alert. */
+const UNDELIVERED: string = "UndeliveredNotifications";
+
 /** A source is loading if it has neither field. With both, its last refresh has failed. */
 export interface Source<T> {
   readonly data?: T;
@@ -35,6 +43,7 @@ export interface Source<T> {
 }
 
 export interface Sources {
+  readonly problems: Source<ProblemList>;
   readonly alerts: Source<Overview>;
   readonly hosts: Source<HostList>;
   readonly errors: Source<ErrorList>;
@@ -57,7 +66,7 @@ export interface Findings {
   readonly headline: string;
 }
 
-function gapsOf({ alerts, hosts, errors, silences }: Sources): string[] {
+function gapsOf({ problems, alerts, hosts, errors, silences }: Sources): string[] {
   const failure = (noun: string, { error }: Source<unknown>): string[] => (error ? [`Failed to load ${noun}: ${error}`] : []);
   const partial = (noun: string, response: WarningFields = {}): string[] =>
     response.warnings?.length ? [`${noun} may be missing: ${condensed(warningsOf(response)).join("; ")}`] : [];
@@ -79,6 +88,8 @@ function gapsOf({ alerts, hosts, errors, silences }: Sources): string[] {
     ...failure("the hosts", hosts),
     ...partial("Hosts", hosts.data),
     ...failure("the errors", errors),
+    ...(errors.error ? [] : failure("the open problems", problems)),
+    ...(errors.data?.warnings?.length ? [] : partial("Open problems", problems.data)),
     ...partial("Errors", errors.data),
     ...(unlisted > 0 ? [`${many(unlisted, "more new error is", "more new errors are")} not listed`] : []),
     ...(errors.data?.data.history.complete === false && !errors.data.warnings?.length
@@ -87,9 +98,9 @@ function gapsOf({ alerts, hosts, errors, silences }: Sources): string[] {
   ];
 }
 
-/** Whether an alert only repeats a row about a host or an error. */
-function isRepeated({ labels, annotations }: Alert, hosts: readonly Host[], rows: readonly ErrorRow[]): boolean {
-  if (labels.alertname === NEW_ERROR) return rows.some(({ service, clientError }) => service === labels.service && !clientError);
+/** Whether an alert only repeats a row about a host or one of these services. */
+function isRepeated({ labels, annotations }: Alert, hosts: readonly Host[], services: readonly (string | undefined)[]): boolean {
+  if (labels.alertname === NEW_ERROR) return services.includes(labels.service);
 
   return "fix" in annotations && hosts.some(({ name }) => name === labels.host);
 }
@@ -102,10 +113,20 @@ export function findingsOf(sources: Sources): Findings {
   const unmuted: ErrorRow[] = unusual.filter((row) => !isMuted(row, silences ?? []));
   const hosts: Host[] = sources.hosts.data?.hosts.filter(needsAttention) ?? [];
   const firing: Alert[] = sources.alerts.data?.alerts.filter(({ state }) => state === "firing") ?? [];
-  const alerts: Alert[] = firing.filter((alert) => !alert.silenced && !isRepeated(alert, hosts, unmuted));
-
   const now: number = Date.parse(sources.alerts.data?.now ?? "") || Date.now();
-  const problems: Problem[] = ranked(alerts, hosts, unmuted, now);
+
+  const isListed = (one: OpenProblem): boolean =>
+    one.service === undefined
+      ? one.kind === UNDELIVERED
+      : !one.muted &&
+        !isMuted({ service: one.service, message: one.errors?.[0]?.message }, silences ?? []) &&
+        !unusual.some((row) => isShownBy(one, row, now));
+  const open: OpenProblem[] = sources.problems.data?.data.problems.filter(isListed) ?? [];
+  const others: ErrorRow[] = unmuted.filter((row) => !open.some((one) => includes(one, row)));
+  const listed: (string | undefined)[] = [...open, ...others.filter((row) => !row.clientError)].map(({ service }) => service);
+  const alerts: Alert[] = firing.filter((alert) => !alert.silenced && !isRepeated(alert, hosts, listed));
+
+  const problems: Problem[] = ranked({ open, alerts, hosts, rows: others }, now);
   const learning: string[] = services.filter((one) => one.learning).map(({ service }) => service);
   const gaps: string[] = gapsOf(sources);
   const lists = { problems, now, services, gaps, learning };
@@ -113,13 +134,14 @@ export function findingsOf(sources: Sources): Findings {
   const count = (kind: Problem["kind"]): number => problems.filter((problem) => problem.kind === kind).length;
   const ongoing: string = joined([
     [count("node"), "node problem", "node problems"],
+    [count("open"), "open problem", "open problems"],
     [count("alert"), "firing alert", "firing alerts"],
     [count("host"), "host with a problem", "hosts with problems"],
     [count("surge"), "surging error", "surging errors"],
     [count("new"), "new error", "new errors"],
   ]);
   const found: string = [ongoing, joined([[count("earlier"), "earlier error", "earlier errors"]])].filter(Boolean).join(", ");
-  const isLoading: boolean = [sources.alerts, sources.hosts, { ...sources.errors, data: errors }].some(
+  const isLoading: boolean = [sources.problems, sources.alerts, sources.hosts, { ...sources.errors, data: errors }].some(
     ({ data, error }) => !data && !error,
   );
 

@@ -1,4 +1,4 @@
-// Ranks alerts, hosts and errors in one list of problems.
+// Ranks open problems, alerts, hosts and errors in one list of problems.
 
 import type { Alert } from "../alerts/model";
 import { NEW_ERROR } from "../alerts/muting";
@@ -31,6 +31,21 @@ export interface ErrorRow {
   readonly terms: string;
 }
 
+/** An item of `GET /problems`. Only that of a service has the optional fields. */
+export interface OpenProblem {
+  readonly kind: string;
+  readonly summary: string;
+  readonly first: string | null;
+  readonly last?: string;
+  readonly service?: string;
+  readonly hosts?: readonly string[];
+  readonly severe?: boolean;
+  readonly muted?: boolean;
+  /** Its cause is the first. */
+  readonly errors?: readonly { readonly message: string }[];
+  readonly query?: string;
+}
+
 export interface ErrorProblem {
   /** An earlier error is a new or surging one that is not ongoing. */
   readonly kind: "new" | "surge" | "earlier" | "stranger";
@@ -40,6 +55,7 @@ export interface ErrorProblem {
 export type Problem = { readonly isSevere: boolean; readonly at: number } & (
   | { readonly kind: "node" | "alert"; readonly alert: Alert }
   | { readonly kind: "host"; readonly host: Host }
+  | { readonly kind: "open"; readonly open: OpenProblem }
   | ErrorProblem
 );
 
@@ -67,11 +83,33 @@ function errorProblem(row: ErrorRow, now: number): Problem {
   return { ...facts, kind: row.surge ? "surge" : "new" };
 }
 
-/** Within a tier, the severe problems come first, and then the most recent ones. */
-export function ranked(alerts: readonly Alert[], hosts: readonly Host[], rows: readonly ErrorRow[], now: number): Problem[] {
-  const tier = ({ kind }: Problem): number => TIERS[kind] ?? 0;
+const openProblem = (open: OpenProblem, now: number): Problem => ({
+  kind: "open",
+  open,
+  isSevere: open.severe ?? true,
+  at: open.last ? toMs(open.last) : now,
+});
 
-  return [...alerts.map(alertProblem), ...hosts.map(hostProblem), ...rows.map((row) => errorProblem(row, now))].sort(
+export const includes = (open: OpenProblem, row: ErrorRow): boolean =>
+  open.service === row.service && Boolean(open.errors?.some(({ message }) => message === row.message));
+
+/** Whether the row of an ongoing error says all that an open problem would. It also has the numbers of its lines. */
+export const isShownBy = (open: OpenProblem, row: ErrorRow, now: number): boolean =>
+  open.kind !== "failed unit" && includes(open, row) && errorProblem(row, now).kind !== "earlier";
+
+export interface Items {
+  readonly open: readonly OpenProblem[];
+  readonly alerts: readonly Alert[];
+  readonly hosts: readonly Host[];
+  readonly rows: readonly ErrorRow[];
+}
+
+/** Within a tier, the severe problems come first, and then the most recent ones. */
+export function ranked({ open, alerts, hosts, rows }: Items, now: number): Problem[] {
+  const tier = ({ kind }: Problem): number => TIERS[kind] ?? 0;
+  const ofServices: Problem[] = [...open.map((one) => openProblem(one, now)), ...rows.map((row) => errorProblem(row, now))];
+
+  return [...alerts.map(alertProblem), ...hosts.map(hostProblem), ...ofServices].sort(
     (one, other) => tier(one) - tier(other) || Number(other.isSevere) - Number(one.isSevere) || other.at - one.at,
   );
 }

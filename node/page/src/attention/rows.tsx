@@ -17,7 +17,7 @@ import { DETECTED_SERVICE, type Kept, ofService } from "../query";
 import { withCode } from "../warning";
 import { brief, last, lasted, MINUTE, type Range } from "../when";
 import type { ServiceErrors } from "./model";
-import { type ErrorProblem, type Problem, toMs } from "./problems";
+import { type ErrorProblem, type OpenProblem, type Problem, toMs } from "./problems";
 import { PERIOD } from "./sources";
 
 /** The links of a new error start this long before its first line, to include the cause. */
@@ -27,6 +27,7 @@ const ONSET: number = 8 * MINUTE;
 
 const KIND_NAMES: Readonly<Record<Problem["kind"], string>> = {
   node: "Node",
+  open: "Open",
   alert: "Alert",
   host: "Host",
   surge: "Surge",
@@ -37,6 +38,8 @@ const KIND_NAMES: Readonly<Record<Problem["kind"], string>> = {
 
 const short = (text: string): string => oneLine(shortened(text));
 const minuteOf = (at: number): string => brief(at - (at % MINUTE));
+const placeOf = (service: string, hosts: readonly string[]): string =>
+  short([hosts[0], hosts.length > 1 && `+${grouped(hosts.length - 1)}`, service].filter(Boolean).join(" "));
 
 interface RowProps extends Pick<Muting, "mute"> {
   /** The node's time. */
@@ -52,6 +55,7 @@ export function ProblemRow({ problem, ...props }: RowProps & { readonly problem:
       </span>
       {"alert" in problem && <AlertCells alert={problem.alert} isNamed={problem.kind === "alert"} />}
       {"host" in problem && <HostCells host={problem.host} />}
+      {"open" in problem && <OpenCells open={problem.open} mute={props.mute} />}
       {"row" in problem && <ErrorCells {...problem} {...props} />}
     </li>
   );
@@ -93,13 +97,33 @@ function HostCells({ host }: { readonly host: Host }): JSX.Element {
   );
 }
 
+function OpenCells({ open, mute }: Pick<Muting, "mute"> & { readonly open: OpenProblem }): JSX.Element {
+  const { kind, service, hosts = [], first, query = "" } = open;
+  const cause: string = short(open.summary);
+  if (!service || !first) return <a href={searchLink({ view: "alerts" })}>{withCode(cause)}</a>;
+
+  const range: Range = { words: "", from: toMs(first) - LEAD, to: Math.max(Date.now(), toMs(open.last ?? first) + 1) };
+  return (
+    <>
+      <a href={searchLink({ ...fromLogQL(query), range })} title={cause}>
+        <b>{placeOf(service, hosts)}:</b> {cause}
+      </a>
+      <small>
+        {kind} since {minuteOf(toMs(first))}
+      </small>
+      <span class="actions">
+        <MuteButton service={service} message={open.errors?.[0]?.message} mute={mute} />
+      </span>
+    </>
+  );
+}
+
 function ErrorCells({ kind, row, now, mute }: ErrorProblem & RowProps): JSX.Element {
   const { service, message, hosts, count, exact, surge } = row;
   const first: number = toMs(surge?.start ?? row.first);
   const latest: number = toMs(surge?.end ?? row.last);
   const all: Range = { words: "", from: first - LEAD, to: Math.max(Date.now(), toMs(row.last) + 1) };
   const onset: Range = { ...all, to: Math.min(all.to, first + ONSET) };
-  const place: string = [hosts[0], hosts.length > 1 && `+${grouped(hosts.length - 1)}`, service].filter(Boolean).join(" ");
   const line: string = short(row.summary ?? row.sample ?? message);
 
   // The term for a stored service would read all streams, because it also matches fields.
@@ -119,7 +143,7 @@ function ErrorCells({ kind, row, now, mute }: ErrorProblem & RowProps): JSX.Elem
   return (
     <>
       <a href={searchLink({ kept: [ofService(service, isDerived), ...terms], range: all })} title={line}>
-        <b>{short(place)}:</b> {line}
+        <b>{placeOf(service, hosts)}:</b> {line}
       </a>
       <small title={rates}>
         {amount + since}, {surge && kind === "earlier" ? "ended" : "last seen"} {age}

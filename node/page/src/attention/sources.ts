@@ -5,7 +5,7 @@ import { type Polling, usePolled } from "../alerts/requests";
 import { hub } from "../api";
 import type { HostList } from "../hosts/model";
 import { MINUTE, SECOND } from "../when";
-import type { ErrorList, Sources } from "./model";
+import type { ErrorList, ProblemList, Sources } from "./model";
 
 /** The period whose errors are listed. It ends at the node's time, because the browser's clock may be wrong. */
 export const PERIOD: string = "24h";
@@ -20,6 +20,7 @@ export function useSources(isPaused: boolean): Sources {
   const interval: number = hub.hasSites ? HUB_POLL_MS : POLL_MS;
 
   return {
+    problems: usePolled<ProblemList>("problems", interval, polling),
     alerts: usePolled<Overview>("alerts/rules", ALERTS_POLL_MS, polling),
     hosts: usePolled<HostList>("hosts", interval, polling),
     errors: usePolled<ErrorList>("errors", interval, { ...polling, params: { since: PERIOD } }),

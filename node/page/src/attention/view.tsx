@@ -18,7 +18,9 @@ const ROWS_SHOWN: number = 3;
 const SERVICES_SHOWN: number = 4;
 
 const problemKey = (problem: Problem): string =>
-  "alert" in problem ? JSON.stringify(problem.alert.labels) : "host" in problem ? keyOf(problem.host) : problem.row.query;
+  "host" in problem
+    ? keyOf(problem.host)
+    : JSON.stringify("alert" in problem ? problem.alert.labels : "open" in problem ? problem.open : problem.row.query);
 
 interface Props {
   /** Whether the lines are still loading. The summary waits for them. */

@@ -257,7 +257,7 @@ pub fn streams_of(services: &[String], has_derived: bool) -> Matcher {
 }
 
 /// Selects at least the streams in which a label has one of these values. Without values, it selects all.
-pub(crate) fn any_of(label: &str, values: &[String]) -> Matcher {
+pub fn any_of(label: &str, values: &[String]) -> Matcher {
     match values {
         [value] => equal(label, value),
         _ => pattern_of(label, values),

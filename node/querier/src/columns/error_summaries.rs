@@ -92,6 +92,16 @@ pub(crate) fn selects_all_lines(stages: &[Stage]) -> bool {
     })
 }
 
+/// The start of a search that makes a plan count the lines that it selects among those that are no errors.
+pub(crate) fn without_errors() -> String {
+    format!("-({ERROR_TERMS}) ")
+}
+
+/// Whether a plan for these stages counts other lines than errors. No summary has those.
+pub(crate) fn selects_other_lines(stages: &[Stage]) -> bool {
+    stages.iter().filter_map(search::text_of).any(|text| text.starts_with(&without_errors()))
+}
+
 /// The plan of one query.
 #[derive(Debug)]
 pub(crate) struct ErrorScan {
@@ -101,6 +111,7 @@ pub(crate) struct ErrorScan {
     plan: ColumnPlan,
     span: Span,
     selects_all_lines: bool,
+    selects_other_lines: bool,
     cache: Arc<ColumnCache>,
     options: OptionsOf,
 }
@@ -113,7 +124,9 @@ impl ErrorScan {
         options: OptionsOf,
     ) -> Result<Self, QueryError> {
         let errors = || [search_stage(ERROR_TERMS)].into_iter();
-        let selected = Vec::from_iter(errors().chain(stages.iter().cloned()));
+        let selects_other_lines: bool = selects_other_lines(stages);
+        let selected =
+            Vec::from_iter(errors().filter(|_| !selects_other_lines).chain(stages.iter().cloned()));
         let all =
             Vec::from_iter(errors().chain(stages.iter().filter(|stage| formats::is_stage(stage)).cloned()));
 
@@ -123,6 +136,7 @@ impl ErrorScan {
             plan: ColumnPlan::of_messages(&all),
             span,
             selects_all_lines: selects_all_lines(stages),
+            selects_other_lines,
             cache: cache.clone(),
             options,
         })
@@ -144,7 +158,7 @@ impl ErrorScan {
         worker: &mut ColumnWorker,
         visit: &mut Visit<'_>,
     ) -> bool {
-        let Some(records) = task.is_sealed_run().then(|| self.load(task, worker)).flatten() else {
+        let Some(records) = self.is_summarized(task).then(|| self.load(task, worker)).flatten() else {
             return false;
         };
         let blocks = self.usable(&records, self.fingerprint(task, worker));
@@ -167,7 +181,7 @@ impl ErrorScan {
         worker: &mut ColumnWorker,
         visit: &mut Visit<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        if task.is_sealed_run() {
+        if self.is_summarized(task) {
             return self.read_blocks((packs, task, fetched), scanner, worker, visit);
         }
         let Some(parts) = self.selects_all_lines.then(|| open_parts::of(task, self.span)).flatten() else {
@@ -182,6 +196,10 @@ impl ErrorScan {
             }
         }
         Ok(Ok(()))
+    }
+
+    fn is_summarized(&self, task: &ScanTask) -> bool {
+        task.is_sealed_run() && !self.selects_other_lines
     }
 
     fn read_rows(

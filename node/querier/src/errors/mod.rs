@@ -7,6 +7,7 @@
 //!
 //! Nothing is remembered between calls, so late lines, deletions, retention and access by label apply as in any query.
 
+mod purpose;
 mod report;
 mod run;
 pub(crate) mod samples;
@@ -21,6 +22,7 @@ use std::collections::BTreeSet;
 use grapevine_logql::ast::LogExpr;
 use grapevine_macros::compile_once;
 
+pub use self::purpose::Purpose;
 pub use self::report::{ErrorReport, ErrorRow, ServiceRow};
 use self::run::Run;
 use crate::changes::Period;
@@ -31,7 +33,7 @@ use crate::{Querier, QueryContext};
 
 pub use self::surge::Surge;
 pub use self::table::{HISTORY, LEARNING};
-pub use crate::changes::selection::streams_of;
+pub use crate::changes::selection::{any_of, streams_of};
 
 /// The arguments of [`find`].
 #[derive(Clone, Debug)]
@@ -41,8 +43,7 @@ pub struct ErrorQuery {
     pub period: Period,
     /// Older lines must not be read.
     pub earliest: i64,
-    /// Leaves out the errors that are neither new nor surging, those of strangers, and the services without another one.
-    pub only_unusual: bool,
+    pub purpose: Purpose,
     /// Whether rows get a sample, which needs one more subquery.
     pub has_samples: bool,
     /// The services that are counted, without the cost of the others' history.
@@ -74,7 +75,7 @@ impl ErrorQuery {
             log,
             period,
             earliest: 0,
-            only_unusual: false,
+            purpose: Purpose::List,
             has_samples: true,
             services: Services::Except(BTreeSet::new()),
         }
@@ -91,5 +92,5 @@ pub async fn find(
     context: &QueryContext,
     query: ErrorQuery,
 ) -> Result<ErrorReport, QueryError> {
-    Run::new(querier, context, query.log.clone(), query.period).complete(&query).await
+    Run::new(querier, context, &query).complete(&query).await
 }

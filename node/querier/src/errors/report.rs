@@ -8,7 +8,8 @@ use grapevine_logql::ast::LogExpr;
 use grapevine_logql::formats::client_errors::LOCAL_NETWORKS;
 use grapevine_logql::message::{REQUEST_PREFIX, is_frame, restates};
 
-use super::surge::{self, Surge};
+use super::Purpose;
+use super::surge::{self, HOUR, Surge};
 use super::table::{CLIENT_ERROR, HISTORY, LEARNING, Occurrences, Service, Sighting, Table, Totals};
 use crate::changes::selection::{Scope, Subject, all_services, equal, is_refined};
 use crate::changes::table::SERVICE_LABEL;
@@ -19,6 +20,8 @@ use crate::response::warnings::Warning;
 
 /// The maximum number of rows. Services take turns, so that a varied one does not displace the others.
 pub(super) const ROWS_MAX: usize = 500;
+/// The number of other messages of its family that a row names.
+const ALIASES_MAX: usize = 32;
 /// A message is a part of a surge if it is its most frequent one, or has at least one in this many of its lines.
 const SURGE_SHARE: u64 = 5;
 
@@ -44,14 +47,22 @@ pub struct ErrorReport {
 pub struct ErrorRow {
     pub service: String,
     pub message: String,
+    /// The messages of its family, also in the history, and their template. A list has none.
+    pub aliases: Vec<String>,
     pub hosts: Vec<String>,
+    /// The hosts of the first and the last line.
+    pub end_hosts: [String; 2],
     pub count: u64,
     /// The timestamps of the first and the last line in the period.
     pub first: i64,
     pub last: i64,
     /// The times in the period at which the error was new. A long period can have several.
     pub new_at: Vec<i64>,
-    /// The latest surge of its service, if this known error is a large part of it.
+    /// The time of one of its last lines before the period, if the history has any.
+    pub previous: Option<i64>,
+    /// Whether the history lacks it, although its service or host had been logging for an hour.
+    pub is_first: bool,
+    /// The latest surge of its service, if this error is a large part of it. In a list, a new error has none.
     pub surge: Option<Surge>,
     /// Whether a line is a crash, a failure, or of the level `critical` or above.
     pub is_severe: bool,
@@ -104,7 +115,10 @@ pub struct ServiceRow {
 /// The messages of a service in the period that differ only in names.
 struct Family {
     template: String,
+    aliases: Vec<String>,
     selected: Occurrences,
+    previous: Option<i64>,
+    is_first: bool,
     /// The times in the period before which the tables have no such error for [`HISTORY`].
     starts: Vec<i64>,
     /// Those at which its service was learned.
@@ -200,6 +214,14 @@ impl<'a> Evidence<'a> {
             let mut all = Occurrences::default();
             members.iter().filter_map(|text| history.get(*text)).for_each(|occurrences| all.add(occurrences));
 
+            let previous: Option<i64> =
+                all.episodes.last().map(|episode| episode.1).filter(|last| *last < self.period.start);
+            let whole = (members.len() > 1).then(|| families::template(members.iter().copied()));
+            members.sort_by_key(|text| !selected.contains_key(*text));
+            let aliases = whole.map(|whole| {
+                members.iter().take(ALIASES_MAX).map(|text| (*text).to_owned()).chain([whole]).collect()
+            });
+
             let mut own = Occurrences::default();
             members.retain(|text| selected.contains_key(*text));
             members.iter().for_each(|text| own.add(&selected[*text]));
@@ -216,7 +238,10 @@ impl<'a> Evidence<'a> {
                 has_twin: members.iter().any(has_twin),
                 surge_lines: members.iter().filter_map(|text| in_surge.get(*text)).map(|one| one.lines).sum(),
                 template: families::template(members.into_iter()),
+                aliases: aliases.unwrap_or_default(),
                 selected: own,
+                previous,
+                is_first: false,
                 starts,
                 new_at: Vec::new(),
                 surge: None,
@@ -235,20 +260,21 @@ impl<'a> Evidence<'a> {
     }
 
     /// The families of a service, with what is new or surging. Those come first.
-    fn judged_families(self, name: &str) -> Vec<Family> {
+    fn judged_families(self, name: &str, purpose: Purpose) -> Vec<Family> {
         let learned_from: i64 = self.learned_from(name);
         let mut families: Vec<Family> = self.families(name);
         for family in &mut families {
             family.new_at = family.starts.iter().copied().filter(|start| *start >= learned_from).collect();
+            family.is_first =
+                family.starts.iter().any(|start| *start >= learned_from.saturating_sub(LEARNING - HOUR));
             family.surge_lines *= u64::from(!family.template.starts_with(CLIENT_ERROR));
         }
 
-        // A new error is announced as such, however many lines it has.
         let lines = || families.iter().map(|family| family.surge_lines);
         let lines_min: u64 = lines().max().unwrap_or(0).min(lines().sum::<u64>() / SURGE_SHARE).max(1);
-        for family in
-            families.iter_mut().filter(|family| family.new_at.is_empty() && family.surge_lines >= lines_min)
-        {
+        for family in families.iter_mut().filter(|family| {
+            (family.new_at.is_empty() || purpose != Purpose::List) && family.surge_lines >= lines_min
+        }) {
             family.surge = self.surges.get(name).map(|(surge, _)| *surge);
         }
 
@@ -264,7 +290,7 @@ impl<'a> Evidence<'a> {
         self,
         log: &LogExpr,
         now: i64,
-        only_unusual: bool,
+        purpose: Purpose,
         is_complete: bool,
     ) -> (ErrorReport, Vec<Option<Sighting>>) {
         let mut names = Vec::from_iter(self.services());
@@ -274,9 +300,10 @@ impl<'a> Evidence<'a> {
         let mut scopes: Vec<Scope> = Vec::new();
         let mut listed: Vec<(usize, usize, Family)> = Vec::new();
         let mut wanted_rows: usize = 0;
+        let rows_max: usize = if purpose == Purpose::List { ROWS_MAX } else { usize::MAX };
         for (name, service) in names {
             let scope: Scope = scope(name, service);
-            let mut families: Vec<Family> = self.judged_families(name);
+            let families: Vec<Family> = self.judged_families(name, purpose);
 
             let new_messages: usize = families.iter().filter(|family| !family.new_at.is_empty()).count();
             let row = ServiceRow {
@@ -293,18 +320,17 @@ impl<'a> Evidence<'a> {
                     || new_messages > 0 && self.totals(name).is_truncated,
             };
 
-            families.retain(|family| !(only_unusual && family.is_usual()));
             wanted_rows += families.len();
             if !families.is_empty() {
                 listed
-                    .extend((0..ROWS_MAX).zip(families).map(|(rank, family)| (services.len(), rank, family)));
+                    .extend((0..rows_max).zip(families).map(|(rank, family)| (services.len(), rank, family)));
                 services.push(row);
                 scopes.push(scope);
             }
         }
 
         listed.sort_by_key(|(service, rank, family)| (family.is_usual(), *rank, *service));
-        listed.truncate(ROWS_MAX);
+        listed.truncate(rows_max);
         listed.sort_by_key(|(service, rank, family)| {
             (family.is_usual(), (!family.is_usual()).then(|| family.urgency()), *service, *rank)
         });
@@ -319,7 +345,7 @@ impl<'a> Evidence<'a> {
             rows: listed
                 .into_iter()
                 .map(|(service, _, family)| {
-                    row((&services[service], &scopes[service]), family, log, is_complete)
+                    row((&services[service], &scopes[service]), family, (log, purpose), is_complete)
                 })
                 .collect(),
             services,
@@ -352,10 +378,22 @@ fn scope(name: &str, service: &Service) -> Scope {
 fn row(
     (service, scope): (&ServiceRow, &Scope),
     family: Family,
-    log: &LogExpr,
+    (log, purpose): (&LogExpr, Purpose),
     is_complete: bool,
 ) -> ErrorRow {
-    let Family { template, selected, starts, new_at, is_severe, has_twin, surge, .. } = family;
+    let Family {
+        template,
+        aliases,
+        selected,
+        previous,
+        is_first,
+        starts,
+        new_at,
+        is_severe,
+        has_twin,
+        surge,
+        ..
+    } = family;
     let is_client_error: bool = template.starts_with(CLIENT_ERROR);
     let template: String = template.trim_start_matches(CLIENT_ERROR).to_owned();
 
@@ -364,7 +402,10 @@ fn row(
     let mut terms: String = subject.terms(scope);
     let mut log: LogExpr = log.clone();
     // The message of a request has its status.
-    if selected.has_lower_levels && !template.starts_with(&format!("{REQUEST_PREFIX}5")) {
+    if selected.has_lower_levels
+        && purpose.stage().is_none()
+        && !template.starts_with(&format!("{REQUEST_PREFIX}5"))
+    {
         terms += &format!(" ({ERROR_TERMS})");
         log.stages.insert(0, search_stage(ERROR_TERMS));
     }
@@ -385,6 +426,10 @@ fn row(
         summary: None,
         service: service.service.clone(),
         message: template,
+        aliases: if purpose == Purpose::List { Vec::new() } else { aliases },
+        end_hosts: selected.ends.clone().map(|ends| ends.map(|end| end.host)).unwrap_or_default(),
+        previous,
+        is_first,
         count: selected.lines,
         first: selected.episodes[0].0,
         last: selected.last(),

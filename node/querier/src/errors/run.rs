@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use super::report::{ErrorReport, ErrorRow, Evidence, Surges};
 use super::subquery::{Detail, ErrorSubquery, Pass, ReservedTable, TABLE_BYTES_MAX};
 use super::surge::{self, Surge};
-use super::table::{CLIENT_ERROR, DAY, HISTORY, LEARNING, Sighting, Table};
-use super::{ErrorQuery, samples};
+use super::table::{CLIENT_ERROR, DAY, HISTORY, LEARNING, Service, Sighting, Table};
+use super::{ErrorQuery, Purpose, Services, samples};
 use crate::changes::Period;
 use crate::changes::selection::{all_services, any_of, as_search, equal, parse_row_query, streams_of};
 use crate::changes::table::SERVICE_LABEL;
@@ -43,6 +43,7 @@ pub(super) struct Run<'a> {
     querier: &'a Querier,
     context: &'a QueryContext,
     log: LogExpr,
+    purpose: Purpose,
     period: Period,
     deadline: Instant,
     selected: ReservedTable,
@@ -53,12 +54,13 @@ pub(super) struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    pub(super) fn new(querier: &'a Querier, context: &'a QueryContext, log: LogExpr, period: Period) -> Self {
+    pub(super) fn new(querier: &'a Querier, context: &'a QueryContext, query: &ErrorQuery) -> Self {
         Run {
             querier,
             context,
-            log: as_search(log),
-            period,
+            log: as_search(query.log.clone()),
+            purpose: query.purpose,
+            period: query.period,
             deadline: Instant::now() + context.timeout,
             selected: ReservedTable::new(0),
             history: ReservedTable::new(table_bytes(querier)),
@@ -68,26 +70,28 @@ impl<'a> Run<'a> {
     }
 
     pub(super) async fn complete(mut self, query: &ErrorQuery) -> Result<ErrorReport, QueryError> {
-        let &ErrorQuery { earliest, only_unusual, .. } = query;
-        let mut warnings = Vec::new();
-        if self.period.length() > 0 {
-            (self.selected, warnings) =
-                self.read(self.context(), self.log.clone(), self.period, Detail::Hosts).await?;
-        }
-        self.selected.table.services.retain(|name, _| query.services.contains(name));
-        for service in self.selected.table.services.values_mut().filter(|_| only_unusual) {
-            service.messages.retain(|text, _| !text.starts_with(CLIENT_ERROR));
-        }
+        let &ErrorQuery { earliest, purpose, .. } = query;
+        let mut warnings: Vec<Warning> = self.read_period(&query.services, earliest).await?;
 
-        let starts: BTreeMap<String, i64> = self.read_history(earliest).await?;
+        let starts: BTreeMap<String, i64> = if purpose == Purpose::FailedOutcomes {
+            BTreeMap::new()
+        } else {
+            self.read_history(earliest).await?
+        };
         let busy: Vec<String> = self.services_above(&Table::default());
-        let names = self.evidence().services().map(|(name, _)| name.to_owned());
-        let names = names.filter(|name| !only_unusual || starts.contains_key(name) || busy.contains(name));
+        let needs_age = |(name, service): &(&str, &Service)| {
+            purpose == Purpose::List
+                || !service.severe.is_empty()
+                || starts.contains_key(*name)
+                || busy.iter().any(|busy| busy == name)
+        };
+        let names = self.evidence().services().filter(needs_age).map(|(name, _)| name.to_owned());
         self.read_ages(names.collect(), earliest).await?;
         self.read_surges(earliest).await?;
 
         let mut unusual = starts.values().chain(self.surges.values().map(|(surge, _)| &surge.start));
-        if unusual.any(|start| start.saturating_sub(HISTORY).max(0) < earliest) {
+        let is_history_wanted: bool = purpose == Purpose::List || earliest != self.period.start;
+        if is_history_wanted && unusual.any(|start| start.saturating_sub(HISTORY).max(0) < earliest) {
             let text =
                 "the query limits do not allow reading the preceding 30 days; known errors may seem new";
             self.history_warnings.push(Warning::incomplete(text));
@@ -102,7 +106,7 @@ impl<'a> Run<'a> {
         let log: LogExpr = self.log.clone();
         let now: i64 = self.period.end.min(self.querier.env.clock.now());
         let (mut report, sightings) =
-            self.decide(move |evidence| evidence.report(&log, now, only_unusual, is_exact)).await?;
+            self.decide(move |evidence| evidence.report(&log, now, purpose, is_exact)).await?;
 
         warnings.extend(report.services.iter().filter(|service| service.is_truncated).map(|service| {
             Warning::incomplete(format!(
@@ -115,6 +119,31 @@ impl<'a> Run<'a> {
             self.add_samples(&mut report.rows, &sightings).await;
         }
         Ok(ErrorReport { history_start: report.history_start.max(earliest), warnings, is_complete, ..report })
+    }
+
+    /// Counts the lines of the period.
+    async fn read_period(&mut self, services: &Services, earliest: i64) -> Result<Vec<Warning>, QueryError> {
+        let mut log: LogExpr = self.log.clone();
+        if let Services::Only(names) = services {
+            log.selector.push(streams_of(&Vec::from_iter(names.iter().cloned()), true));
+        }
+
+        let mut warnings: Vec<Warning> = Vec::new();
+        if self.period.length() > 0 {
+            (self.selected, warnings) = self.read(self.context(), log, self.period, Detail::Hosts).await?;
+        }
+
+        // The history of other lines than errors is expensive, and a few of them are never a problem.
+        let lines_min: u64 =
+            if self.purpose.stage().is_some() && earliest < self.period.start { surge::LINES_MIN } else { 0 };
+        self.selected
+            .table
+            .services
+            .retain(|name, service| services.contains(name) && service.totals.lines >= lines_min);
+        for service in self.selected.table.services.values_mut().filter(|_| self.purpose != Purpose::List) {
+            service.messages.retain(|text, _| !text.starts_with(CLIENT_ERROR));
+        }
+        Ok(warnings)
     }
 
     fn evidence(&self) -> Evidence<'_> {
@@ -165,10 +194,14 @@ impl<'a> Run<'a> {
     async fn read(
         &self,
         context: QueryContext,
-        log: LogExpr,
+        mut log: LogExpr,
         period: Period,
         detail: Detail,
     ) -> Result<(ReservedTable, Vec<Warning>), QueryError> {
+        if let Some(stage) = self.purpose.stage().filter(|_| detail != Detail::Age) {
+            log.stages = vec![stage];
+        }
+
         let pass = Pass { period, detail, table_bytes: table_bytes(self.querier) };
         let subquery = ErrorSubquery { log, pass };
         let (querier, context) = self.querier.route(&context, [&subquery.log.selector[..]])?;
@@ -322,6 +355,7 @@ impl<'a> Run<'a> {
     async fn read_surges(&mut self, earliest: i64) -> Result<(), QueryError> {
         let start: i64 = self.period.start.max(self.period.end.saturating_sub(surge::LOOKBACK));
         let mut names: Vec<String> = self.services_above(&Table::default());
+        names.retain(|_| self.purpose != Purpose::Failures);
         names.retain(|name| {
             let learned_from: i64 = self.evidence().learned_from(name);
             self.surge_of(name, &Table::default()).is_some_and(|surge| learned_from < surge.end)

@@ -12,7 +12,7 @@ pub(super) const HOUR: i64 = 60 * MINUTE;
 pub(super) const LOOKBACK: i64 = 25 * HOUR;
 
 /// An hour of a surge has at least this many errors, in this many different minutes, and this many times the usual number.
-const LINES_MIN: u64 = 20;
+pub(super) const LINES_MIN: u64 = 20;
 const MINUTES_MIN: usize = 5;
 const FACTOR: u64 = 5;
 /// The number of days that are left out of the baseline.

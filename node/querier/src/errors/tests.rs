@@ -3,6 +3,7 @@
 use grapevine_logql::parse::parse_log;
 use proptest::prelude::{prop, prop_assert_eq, proptest};
 
+use super::Purpose;
 use super::report::{ErrorReport, Evidence, ROWS_MAX, Surges};
 use super::table::{DAY, HISTORY, HOSTS_MAX, LEARNING, MESSAGES_MAX, Occurrences, Part, Table, Totals};
 use crate::changes::Period;
@@ -29,7 +30,7 @@ fn report(errors: &[(&str, String, i64)], oldest: i64) -> ErrorReport {
 
     let evidence =
         Evidence { period: PERIOD, selected: &selected, history: &history, surges: &Surges::new() };
-    evidence.report(&parse_log(r#"{app="shop"}"#).unwrap(), PERIOD.end, false, true).0
+    evidence.report(&parse_log(r#"{app="shop"}"#).unwrap(), PERIOD.end, Purpose::List, true).0
 }
 
 fn new_at(times: &[i64], oldest: i64) -> Vec<i64> {

@@ -2,23 +2,27 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::evaluate::Alert;
-use crate::new_error_labels::is_new_error;
+use crate::evaluate::{Alert, Phase};
+use crate::new_error_labels::{RESOLUTION, is_new_error, is_summary};
 use crate::rfc3339;
 
 /// The annotation that serves as the alert's headline.
 pub(super) fn headline(alert: &Alert) -> Option<&str> {
-    let names = ["summary", "title", "message", "description"];
-    names
-        .iter()
-        .find_map(|name| alert.annotations.get(*name))
+    let resolution: Option<&str> =
+        (alert.phase == Phase::Resolved && is_about_a_line(alert)).then_some(RESOLUTION);
+
+    resolution
+        .into_iter()
+        .chain(["summary", "title", "message", "description"])
+        .find_map(|name| alert.annotations.get(name))
         .map(String::as_str)
         .filter(|text| !text.is_empty())
 }
 
-/// Whether it is the built-in alert about a new error, whose headline needs neither its name nor its labels.
+/// Whether it is a built-in alert about errors, whose headline needs neither its name nor its labels.
 pub(super) fn is_about_a_line(alert: &Alert) -> bool {
     is_new_error(alert) && alert.annotations.contains_key("mute_service")
+        || is_summary(alert) && alert.proof.query.is_empty()
 }
 
 /// The URL of the alert's lines in the web UI, or of the start page if the alert has no query.

@@ -7,6 +7,8 @@ use url::Url;
 use super::budget::Budget;
 use super::markup::{DISCORD, PLAIN, SLACK, TELEGRAM, discord_title};
 use super::{Localized, Message};
+use crate::evaluate::Alert;
+use crate::new_error_labels::{PRIORITY, is_new_error};
 
 /// ntfy accepts a message below 4,096 bytes in a request below 8,192 bytes.
 const NTFY_TEXT: Budget = Budget { max: 3800, size: json_size };
@@ -84,7 +86,7 @@ pub struct Request {
     pub body: Json,
 }
 
-/// The priority of an alert, derived from its `severity` label.
+/// The priority of an alert, derived from its `severity` label, or from the `priority` of a severe error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     Resolved,
@@ -102,7 +104,11 @@ impl Message {
             Some("info" | "low" | "none" | "debug") => Urgency::Low,
             _ => Urgency::Normal,
         };
-        self.firing.iter().map(|alert| of(alert.labels.get("severity"))).max().unwrap_or(Urgency::Resolved)
+        let of_alert = |alert: &Alert| {
+            of(alert.labels.get(PRIORITY.0).filter(|_| is_new_error(alert)).or(alert.labels.get("severity")))
+        };
+
+        self.firing.iter().map(of_alert).max().unwrap_or(Urgency::Resolved)
     }
 }
 

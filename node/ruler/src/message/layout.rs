@@ -73,10 +73,12 @@ impl Localized<'_> {
     fn detailed(&self, markup: &Markup, alert: &Alert, (bytes_max, has_lines): (usize, bool)) -> String {
         let text = |text: &str| (markup.escape)(&one_line(text, bytes_max));
         let head = headline(alert).unwrap_or(name(alert));
-        let is_line: bool = is_about_a_line(alert);
-        let state: String =
-            if is_line { String::new() } else { format!("{}: ", (markup.escape)(state(alert))) };
-        let mut out = format!("{}{state}{}{}\n", markup.bold.0, text(head.trim()).trim_end(), markup.bold.1);
+        if is_about_a_line(alert) {
+            return self.block(markup, alert, head, (bytes_max, has_lines));
+        }
+        let state: String = (markup.escape)(state(alert));
+        let mut out =
+            format!("{}{state}: {}{}\n", markup.bold.0, text(head.trim()).trim_end(), markup.bold.1);
 
         // Templates copy label values into annotations. A line break is the rule author's only if no label has one.
         let has_breaks = alert.labels.values().chain(alert.series.values()).any(|value| value.contains('\n'));
@@ -90,28 +92,45 @@ impl Localized<'_> {
         }
 
         let lines: String = if has_lines { self.lines(markup, alert, bytes_max) } else { String::new() };
-        if is_line {
-            out.extend([lines, details]);
-        } else {
-            let labels = pairs(alert.labels.iter(), (bytes_max, bytes_max.max(1000)));
-            let since = if alert.phase == Phase::Resolved { alert.resolved_at } else { alert.fired_at };
-            let facts = format!("value {} · since {}", format_value(alert.value), self.time(since));
-            out.extend([
-                details,
-                format!("{} · {}\n", (markup.labels)(&labels), (markup.escape)(&facts)),
-                lines,
-            ]);
-        }
+        let labels = pairs(alert.labels.iter(), (bytes_max, bytes_max.max(1000)));
+        let since = if alert.phase == Phase::Resolved { alert.resolved_at } else { alert.fired_at };
+        let facts = format!("value {} · since {}", format_value(alert.value), self.time(since));
+        out.extend([details, format!("{} · {}\n", (markup.labels)(&labels), (markup.escape)(&facts)), lines]);
 
-        let external_url = &self.message.external_url;
-        if has_lines && !external_url.is_empty() {
-            // A link cannot be shortened, and a very long one must not displace the log lines.
-            let link = link(alert, external_url);
-            if link.len() <= bytes_max.max(1000) {
-                out += &format!("{}\n", (markup.link)(&link));
-            }
+        out + &self.link(markup, alert, (bytes_max, has_lines)) + "\n"
+    }
+
+    /// The errors of one service, or a summary: the cause, the lines, one link and one way to mute.
+    fn block(
+        &self,
+        markup: &Markup,
+        alert: &Alert,
+        head: &str,
+        (bytes_max, has_lines): (usize, bool),
+    ) -> String {
+        let text = |text: &str| (markup.escape)(&one_line(text, bytes_max));
+        let annotation = |name: &str| {
+            let lines = alert.annotations.get(name).into_iter().flat_map(|annotation| annotation.lines());
+            String::from_iter(lines.map(|line| text(line) + "\n"))
+        };
+
+        let mut out = format!("{}{}{}\n", markup.bold.0, text(head.trim()).trim_end(), markup.bold.1);
+        if alert.phase != Phase::Resolved {
+            out.extend([annotation("description"), annotation("hosts")]);
+            out.extend(has_lines.then(|| self.lines(markup, alert, bytes_max)));
+            out.extend([self.link(markup, alert, (bytes_max, has_lines)), annotation("mute_message")]);
         }
         out + "\n"
+    }
+
+    /// The line with the link. A link cannot be shortened, and a very long one must not displace the log lines.
+    fn link(&self, markup: &Markup, alert: &Alert, (bytes_max, has_lines): (usize, bool)) -> String {
+        let external_url = &self.message.external_url;
+        let link = (has_lines && !external_url.is_empty()).then(|| link(alert, external_url));
+
+        link.filter(|link| link.len() <= bytes_max.max(1000))
+            .map(|link| (markup.link)(&link) + "\n")
+            .unwrap_or_default()
     }
 
     /// The log lines of an alert as a block of code, if it has any.

@@ -1,18 +1,19 @@
-//! The labels and texts of the alert `NewError`.
+//! The labels and texts of the alerts `NewError` and `DailySummary`.
 //!
 //! Visitors can choose the text of an error, so the commands in an alert never contain it, and other names are escaped.
 
-use std::collections::BTreeSet;
+use jiff::tz::TimeZone;
 
-use super::{Candidate, MINUTE, NewError, SAME_EVENT, ServiceErrors};
 use crate::evaluate::{Alert, Phase, Proof};
 use crate::message::link;
-use crate::new_error_labels::{NAME, PRIORITY};
+use crate::new_error_labels::{NAME, PRIORITY, SUMMARY};
+use crate::problems::summary::{Summary, place};
+use crate::problems::{Error, MINUTE, Problem, Reason};
 use crate::{Labels, cut, cut_middle, evidence};
 
 /// The label with the name of the service.
 pub(super) const SERVICE: &str = "service";
-/// The number of messages that a summary lists.
+/// The number of further messages that an alert lists.
 const LISTED_MAX: usize = 20;
 /// Longer messages are shortened in the label.
 const LABEL_BYTES_MAX: usize = 2000;
@@ -22,6 +23,8 @@ const TEXT_BYTES_MAX: usize = 300;
 const HOSTS_MAX: usize = 10;
 /// Chat messages omit longer links.
 const LINK_BYTES_MAX: usize = 1000;
+/// How long after the last line the range of the link ends, ns.
+const LINK_AFTER: i64 = 15 * MINUTE;
 
 /// What the texts of a tenant's alerts depend on.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,18 +35,7 @@ pub struct Texts<'a> {
     pub external_url: &'a str,
 }
 
-/// An alert to fire, and the error whose first line is to be attached.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Announcement {
-    /// The alert, without lines.
-    pub alert: Alert,
-    /// The query for the error's lines.
-    pub query: String,
-    /// The time of its first line, ns.
-    pub first: i64,
-}
-
-/// Replaces the message in the headline of an alert about one error with what a real line says.
+/// Replaces the message in the headline of an alert with what a real line says.
 pub fn set_headline(alert: &mut Alert, sentence: &str) {
     let Some(service) = alert.labels.get(SERVICE).filter(|_| alert.labels.contains_key("message")) else {
         return;
@@ -55,100 +47,91 @@ pub fn set_headline(alert: &mut Alert, sentence: &str) {
     }
 }
 
-/// The start of a headline, which says where it has happened.
-fn place(service: &str, hosts: &[String]) -> String {
-    match hosts {
-        [] => service.to_owned(),
-        [host] => format!("{host} {service}"),
-        [host, others @ ..] => format!("{host} +{} {service}", others.len()),
-    }
+/// Whether a silence covers an error, by any text that its message has had. One that ended during a silence stays muted.
+pub fn is_muted(error: &Error, is_silenced: &dyn Fn(&Alert, i64) -> bool, now: i64) -> bool {
+    [&error.message].into_iter().chain(&error.aliases).any(|message| {
+        let alert: Alert = firing(labels(&error.service, message, &error.hosts, error.is_severe()), now);
+
+        is_silenced(&alert, now) || is_silenced(&alert, error.last)
+    })
+}
+
+/// The headline of the notification that a failed unit has succeeded.
+pub(super) fn resolution(service: &str, host: &str, unit: &str) -> String {
+    shown(format!("{host} {service}: {unit} works again").trim_start())
 }
 
 impl Texts<'_> {
-    pub(super) fn single(&self, candidate: &Candidate, error: &NewError, now: i64) -> Announcement {
-        let found: &ServiceErrors = &candidate.found;
-        let mut alert: Alert = labeled(candidate, error, now);
-        let headline = format!("{}: {}", place(&found.service, &error.hosts), error.message);
+    /// The alert about a problem, without its lines.
+    pub(super) fn problem(&self, problem: &Problem, now: i64) -> Alert {
+        let (cause, hosts, (first, last)) = (problem.cause(), problem.hosts(), problem.span());
+        let mut alert: Alert =
+            firing(labels(&cause.service, &cause.message, &hosts, problem.is_severe()), now);
 
-        let description: String = match (candidate.surges.get(&error.message), error.is_certain) {
-            (Some((peak, usual)), _) => {
-                format!("Errors surge in {}: {peak} in an hour, usually at most {usual}.", found.service)
-            }
-            (None, true) => format!("New error in {}.", found.service),
-            (None, false) => format!("Possibly new error in {}.", found.service),
-        };
-        alert.annotations.insert("description".into(), shown(&description));
-
-        let mute: String = self.mute(&found.service, &format!(" id={}", id(&found.service, &error.message)));
-        alert.annotations.insert("mute_message".into(), format!("Mute this error: {mute}"));
-        alert.proof.query.clone_from(&error.query);
-
-        let announcement: Announcement = self.finish(alert, found, &headline, &[error], &error.hosts);
-        // A surge starts with a minute, and not with a line.
-        Announcement {
-            first: if candidate.is_surging(error) { error.last } else { error.first },
-            ..announcement
-        }
-    }
-
-    /// `errors` are in the order in which they are listed.
-    pub(super) fn summary(&self, candidate: &Candidate, errors: &[&NewError], now: i64) -> Announcement {
-        let found: &ServiceErrors = &candidate.found;
-        let hosts: BTreeSet<&String> = errors.iter().flat_map(|error| &error.hosts).collect();
-        let hosts: Vec<String> = hosts.into_iter().cloned().collect();
-        let kind: &str = if errors.iter().all(|error| error.is_certain) { "new" } else { "possibly new" };
-        let headline =
-            format!("{}: {} {kind} errors", place(&found.service, &hosts), errors.len() + found.omitted);
-
-        let mut alert: Alert = with_labels(&found.service, &hosts, now);
-        // The next summary of the service must not replace this one before it is sent.
-        alert.labels.insert("id".into(), id(&found.service, &now.to_string()));
-        let messages = Vec::from_iter(errors.iter().take(LISTED_MAX).map(|error| shown(&error.message)));
-        alert.annotations.insert("description".into(), messages.join("\n"));
-
-        alert.proof.query.clone_from(&found.query);
-        self.finish(alert, found, &headline, errors, &hosts)
-    }
-
-    fn finish(
-        &self,
-        mut alert: Alert,
-        found: &ServiceErrors,
-        headline: &str,
-        errors: &[&NewError],
-        hosts: &[String],
-    ) -> Announcement {
-        let oldest: &NewError =
-            errors.iter().min_by_key(|error| error.first).expect("an announcement has an error");
-        let last: i64 = errors.iter().map(|error| error.last).fold(oldest.first, i64::max);
-
-        let mut annotate = |name: &str, text: String| alert.annotations.insert(name.to_owned(), text);
-        annotate("summary", shown(headline));
-        annotate("mute_service", format!("Mute the service: {}", self.mute(&found.service, "")));
-        annotate(
-            "more",
-            format!("List the errors that follow: grapevine errors --since 1d{}", self.tenant_flag()),
+        let mut others = Vec::from_iter(
+            problem
+                .errors()
+                .iter()
+                .filter(|error| error.message != cause.message)
+                .map(|error| shown(&error.message)),
         );
-        if !hosts.is_empty() {
-            let named: String = shown(&hosts[..hosts.len().min(HOSTS_MAX)].join(", "));
-            let more: String = if hosts.len() > HOSTS_MAX {
-                format!(" and {} more", hosts.len() - HOSTS_MAX)
-            } else {
-                String::new()
-            };
-            annotate("hosts", format!("Hosts: {named}{more}"));
-        }
-        if !errors.iter().all(|error| error.is_certain) {
-            annotate("caveat", "The service's history could not be read completely.".to_owned());
-        }
+        others.dedup();
+        others.truncate(LISTED_MAX);
+        let more_hosts = hosts
+            .len()
+            .checked_sub(HOSTS_MAX)
+            .filter(|more| *more > 0)
+            .map(|more| format!(" and {more} more"));
+        let named_hosts = format!(
+            "Hosts: {}{}",
+            shown(&hosts[..hosts.len().min(HOSTS_MAX)].join(", ")),
+            more_hosts.unwrap_or_default()
+        );
 
-        alert.value = errors.iter().map(|error| error.count as f64).sum();
-        (alert.proof.from, alert.proof.to) =
-            (oldest.first.saturating_sub(MINUTE), last.saturating_add(SAME_EVENT));
+        let annotations = [
+            ("summary", shown(&format!("{}: {}", place(&cause.service, &hosts), cause.message))),
+            ("description", description(cause)),
+            ("errors", others.join("\n")),
+            ("hosts", if hosts.len() > 1 { named_hosts } else { String::new() }),
+            (
+                "mute_message",
+                format!(
+                    "Mute: {}",
+                    self.mute(&cause.service, &format!(" id={}", id(&cause.service, &cause.message)))
+                ),
+            ),
+            ("mute_service", format!("Mute the service: {}", self.mute(&cause.service, ""))),
+        ];
+        alert.annotations.extend(
+            annotations
+                .into_iter()
+                .filter(|(_, text)| !text.is_empty())
+                .map(|(name, text)| (name.to_owned(), text)),
+        );
+
+        alert.value = problem.errors().iter().map(|error| error.count as f64).sum();
+        alert.proof = Proof {
+            query: problem.query().to_owned(),
+            from: first.saturating_sub(MINUTE),
+            to: last.saturating_add(LINK_AFTER),
+            lines: Vec::new(),
+        };
         if link(&alert, self.external_url).len() > LINK_BYTES_MAX {
-            alert.proof.query.clone_from(&found.query);
+            alert.proof.query.clone_from(&cause.service_query);
         }
-        Announcement { alert, query: oldest.query.clone(), first: oldest.first }
+        alert
+    }
+
+    /// The alert with a summary.
+    pub fn summary(summary: &Summary, zone: &TimeZone, now: i64) -> Alert {
+        let pairs =
+            |pairs: [(&str, String); 2]| Labels::from(pairs.map(|(name, value)| (name.to_owned(), value)));
+
+        Alert {
+            annotations: pairs([("summary", summary.title()), ("description", summary.text(zone))]),
+            proof: Proof { from: summary.range.0, to: summary.range.1, ..Proof::default() },
+            ..firing(pairs([("alertname", SUMMARY.to_owned()), ("severity", "info".to_owned())]), now)
+        }
     }
 
     fn mute(&self, service: &str, more: &str) -> String {
@@ -168,26 +151,38 @@ impl Texts<'_> {
     }
 }
 
-/// A firing alert about one error, with only its labels.
-pub(super) fn labeled(candidate: &Candidate, error: &NewError, now: i64) -> Alert {
-    let service: &str = &candidate.found.service;
-    let mut alert: Alert = with_labels(service, &error.hosts, now);
-
-    alert.labels.insert("message".into(), cut(&error.message, LABEL_BYTES_MAX));
-    alert.labels.insert("id".into(), id(service, &error.message));
-    alert.labels.extend(candidate.is_severe(error).then(|| (PRIORITY.0.to_owned(), PRIORITY.1.to_owned())));
-    alert
+/// Why an error is announced, unless its line says that.
+fn description(cause: &Error) -> String {
+    match cause.reason {
+        Some(Reason::Surge { peak, usual }) => {
+            format!("Errors surge: {peak} in an hour, usually at most {usual}.")
+        }
+        Some(Reason::Unit(_)) => String::new(),
+        _ if !cause.is_certain => {
+            "It may not be new, because the history could not be read completely.".to_owned()
+        }
+        Some(Reason::Lasting) => {
+            format!("{} lines in {} minutes.", cause.count, cause.last.saturating_sub(cause.first) / MINUTE)
+        }
+        _ => String::new(),
+    }
 }
 
-fn with_labels(service: &str, hosts: &[String], now: i64) -> Alert {
-    let mut labels: Labels = [("alertname", NAME), ("severity", "warning"), (SERVICE, service)]
+fn labels(service: &str, message: &str, hosts: &[String], is_severe: bool) -> Labels {
+    let [text, id] = [cut(message, LABEL_BYTES_MAX), id(service, message)];
+    let always =
+        [("alertname", NAME), ("severity", "warning"), (SERVICE, service), ("message", &text), ("id", &id)];
+    let host = if let [host] = hosts { Some(("host", host.as_str())) } else { None };
+
+    always
+        .into_iter()
+        .chain(host)
+        .chain(is_severe.then_some(PRIORITY))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .into();
+        .collect()
+}
 
-    if let [host] = hosts {
-        labels.insert("host".into(), host.clone());
-    }
-
+fn firing(labels: Labels, now: i64) -> Alert {
     Alert {
         labels,
         annotations: Labels::new(),

@@ -1,198 +1,252 @@
-//! What has been announced for one service, and what waits.
-//!
-//! Release 0.6.0 reads this state too, and ignores the fields that it does not know.
+//! What has been announced for one service.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use grapevine_logql::message::ANY_WORD;
+use grapevine_logql::message::cause;
 use serde::{Deserialize, Serialize};
 
-use super::{Candidate, DAY, MINUTE, NewError, SAME_EVENT};
 use crate::fingerprint;
+use crate::problems::{DAY, ENDS_AFTER, Error, HOUR, MINUTE, Outage, Problem, RETURNS_AFTER, Reason};
 
-/// The numbers of batches in a day for a service, with lesser errors alone and with severe ones.
-const LESSER_MAX: usize = 4;
-const SEVERE_MAX: usize = 6;
-/// A service whose new errors first occurred in this many different minutes is noisy, and has one lesser batch a day.
-const NOISY_MINUTES: usize = 10;
-/// The number of messages that are remembered for an announcement. With more, they are recognized by their time.
-const REMEMBERED_MAX: usize = 50;
-/// How long an announcement is remembered, ns. It is longer than any check looks back.
+/// The numbers of messages and of units that are remembered.
+const MESSAGES_MAX: usize = 100;
+const UNITS_MAX: usize = 300;
+/// How long a message is remembered, ns. It is longer than any check looks back.
 const REMEMBERED_FOR: i64 = 9 * DAY;
-/// A surge that starts within this time after another one continues it, ns.
-const SURGE_GAP: i64 = 3 * 60 * MINUTE;
+/// A surge that starts within this time after an announced line continues its incident, ns.
+const SURGE_GAP: i64 = 3 * HOUR;
+/// A severe error joins the previous incident on its hosts within this time, ns. It is four times as long for each further
+/// announcement of the day.
+const JOINS_FOR: i64 = 2 * MINUTE;
+/// A unit that has been announced so often in a day stays failed until it has not failed for so long, ns.
+const FLAPS_MAX: usize = 3;
+const FLAPPING_PAUSE: i64 = 6 * HOUR;
+/// Each change of the state is replicated, so times move in steps, ns.
+const STEP: i64 = 15 * MINUTE;
 
-/// The limit that a batch counts against.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Class {
-    #[default]
-    Lesser,
-    Severe,
+/// Its fields are stored, so new ones need defaults.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ServiceState {
+    /// The announcements of the last day, oldest first.
+    incidents: Vec<Incident>,
+    /// The time of the last line of each announced message or exception, by its hash, ns.
+    messages: BTreeMap<String, i64>,
+    /// The errors that began until this time count as announced, ns.
+    pub(crate) floor: Option<i64>,
+    units: Vec<Unit>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct ServiceState {
-    /// The recent announcements, oldest first.
-    events: Vec<Event>,
-    /// When the service was last found to be noisy, ns.
-    noisy_at: Option<i64>,
-    /// The time of the oldest error that waits for the next announcement, ns.
-    held_from: Option<i64>,
-    /// Whether it waits because the service has reached its limit.
-    is_limited: bool,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-struct Event {
-    /// When it was announced, ns.
+struct Incident {
+    /// When it was announced, and when its last error began, ns.
     at: i64,
-    class: Class,
-    /// The time of each message's first line, ns. An inclusive range stands for more messages than are remembered.
-    spans: Vec<(i64, i64)>,
-    /// The hashes of its messages. A host with a backlog can move the first line of a message.
-    messages: BTreeSet<u64>,
-    /// Whether one of them has been seen on several hosts.
-    is_widespread: bool,
-    /// The start and the end of its surge, if it has one, ns.
-    surge: Option<(i64, i64)>,
+    began: i64,
+    is_severe: bool,
+    has_lasted: bool,
+    /// The fingerprints of its alert and of its hosts.
+    alert: u64,
+    hosts: BTreeSet<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Unit {
+    place: [String; 3],
+    /// The time of its last known failure, ns.
+    last: i64,
+    /// The fingerprint of the alert that fires until it succeeds.
+    alert: Option<u64>,
+    /// When its outages of the last day were announced, ns.
+    announced: Vec<i64>,
 }
 
 impl ServiceState {
     /// Forgets old announcements, and returns whether anything remains.
     pub(super) fn expire(&mut self, now: i64) -> bool {
-        // The clock may have been set back, which must not hold a service for longer than a day.
-        let times = self.events.iter_mut().map(|event| &mut event.at).chain(&mut self.noisy_at);
-        times.for_each(|at| *at = now.min(*at));
+        let is_within = |at: i64, age: i64| (-DAY..age).contains(&now.saturating_sub(at));
 
-        self.events.retain(|event| now.saturating_sub(event.at) < REMEMBERED_FOR);
-        !self.events.is_empty()
-            || self.held_from.is_some_and(|from| now.abs_diff(from) < REMEMBERED_FOR.unsigned_abs())
+        self.incidents.retain(|incident| is_within(incident.at, DAY));
+        self.messages.retain(|_, last| is_within(*last, REMEMBERED_FOR));
+        self.floor.take_if(|floor| !is_within(*floor, REMEMBERED_FOR));
+        self.units.retain(|unit| unit.alert.is_some() || is_within(unit.last, REMEMBERED_FOR));
+        self.units.iter_mut().for_each(|unit| unit.announced.retain(|at| is_within(*at, DAY)));
+        self.last_change().is_some()
     }
 
     pub(super) fn last_change(&self) -> Option<i64> {
-        self.events.last().map(|event| event.at).max(self.held_from)
+        self.messages.values().copied().chain(self.units.iter().map(|unit| unit.last)).chain(self.floor).max()
     }
 
-    /// The times of its batches of a class in the last 24 hours.
-    pub(super) fn batches_today(&self, class: Class, now: i64) -> impl Iterator<Item = i64> {
-        let times = self.events.iter().filter(move |event| event.class == class).map(|event| event.at);
-
-        times.filter(move |at| now.saturating_sub(*at) < DAY)
+    pub(super) fn has_incidents(&self) -> bool {
+        !self.incidents.is_empty()
     }
 
-    pub(super) fn has_room(&self, class: Class, now: i64) -> bool {
-        let limit: usize = match class {
-            Class::Severe => SEVERE_MAX,
-            Class::Lesser if self.noisy_at.is_some_and(|at| now.saturating_sub(at) < DAY) => 1,
-            Class::Lesser => LESSER_MAX,
-        };
+    pub(super) fn failed_hosts(&self) -> BTreeMap<String, i64> {
+        let mut hosts: BTreeMap<String, i64> = BTreeMap::new();
 
-        self.batches_today(class, now).count() < limit
-    }
-
-    /// Whether it is time for the summary of what has waited.
-    pub(super) fn is_due(&self, now: i64) -> bool {
-        self.batches_today(Class::Lesser, now).next().is_none()
-            && !self.held_from.is_some_and(|first| self.follows_deployment(first, now))
-    }
-
-    pub(super) fn is_held(&self) -> bool {
-        self.is_limited && self.held_from.is_some()
-    }
-
-    pub(super) fn waiting_from(&self) -> Option<i64> {
-        self.held_from
-    }
-
-    /// Notes that an error waits for the next batch, or for the summary.
-    pub(super) fn defer(&mut self, first: i64) {
-        self.held_from = Some(self.held_from.map_or(first, |from| from.min(first)));
-    }
-
-    /// Notes that an error waits for the summary.
-    pub(super) fn hold(&mut self, first: i64) {
-        self.defer(first);
-        self.is_limited = true;
-    }
-
-    pub(super) fn release(&mut self) {
-        (self.held_from, self.is_limited) = (None, false);
-    }
-
-    pub(super) fn note_noise(&mut self, errors: &[&NewError], now: i64) {
-        let minutes: BTreeSet<i64> = errors.iter().map(|error| error.first / MINUTE).collect();
-        let newest: i64 = errors.iter().map(|error| error.first.min(now)).max().unwrap_or(now);
-
-        if minutes.len() >= NOISY_MINUTES {
-            self.noisy_at = self.noisy_at.max(Some(newest));
+        for Unit { place: [_, host, _], last, .. } in self.units.iter().filter(|unit| unit.alert.is_some()) {
+            hosts.entry(host.clone()).and_modify(|earliest| *earliest = *last.min(earliest)).or_insert(*last);
         }
+        hosts
     }
 
-    /// Whether an error has been announced. If so, its event notes how it has spread.
-    pub(super) fn absorb(&mut self, error: &NewError, is_surging: bool) -> bool {
-        self.events
-            .iter_mut()
-            .any(|event| if is_surging { event.absorb_surge(error) } else { event.absorb(error) })
+    pub(super) fn has_failed_unit(&self, alert: u64) -> bool {
+        self.units.iter().any(|unit| unit.alert == Some(alert))
     }
 
-    /// Whether an error with this first line is most likely a part of an event on several hosts that was announced within a day.
-    pub(super) fn follows_deployment(&self, first: i64, now: i64) -> bool {
-        let deployments =
-            self.events.iter().filter(|event| event.is_widespread && now.saturating_sub(event.at) < DAY);
+    /// The problem of those errors that are neither announced nor a part of an announced incident.
+    pub(super) fn unannounced(&mut self, mut errors: Vec<Error>, now: i64) -> Option<Problem> {
+        errors.retain(|error| (error.reason.is_some() || error.is_new) && !self.absorb(error, now));
 
-        deployments
-            .flat_map(|event| &event.spans)
-            .any(|(from, _)| from.abs_diff(first) <= SAME_EVENT.unsigned_abs())
+        // The others wait for the summary, unless they began with the problem.
+        let reasons = errors.iter().filter(|error| error.reason.is_some()).map(|error| error.first);
+        let start: i64 = reasons.min()?.saturating_sub(STEP);
+        errors.retain(|error| error.first >= start);
+        Problem::new(errors)
     }
 
-    /// Remembers an announcement of errors, which are in the order of their first lines.
-    pub(super) fn record(&mut self, candidate: &Candidate, errors: &[&NewError], class: Class, now: i64) {
-        let (surging, new): (Vec<&NewError>, Vec<&NewError>) =
-            errors.iter().partition(|error| candidate.is_surging(error));
-        let spans: Vec<(i64, i64)> = match new[..] {
-            [oldest, .., newest] if new.len() > REMEMBERED_MAX => vec![(oldest.first, newest.first)],
-            _ => new.iter().map(|error| (error.first, error.first)).collect(),
-        };
+    /// Whether an error needs no announcement of its own. If so, it is remembered.
+    fn absorb(&mut self, error: &Error, now: i64) -> bool {
+        if let Some(outage) = error.outage() {
+            return self.absorb_outage(error, outage, now);
+        }
 
-        self.events.push(Event {
+        let gap: i64 =
+            if matches!(error.reason, Some(Reason::Surge { .. })) { SURGE_GAP } else { RETURNS_AFTER };
+        let aliases = error.aliases.iter().map(|alias| key(alias));
+        let announced: Option<i64> =
+            keys(error).chain(aliases).filter_map(|key| self.messages.get(&key).copied()).max();
+        let is_absorbed: bool = announced.is_some_and(|last| error.first <= last.saturating_add(gap))
+            || self.floor.is_some_and(|floor| error.first <= floor)
+            || error.reason.is_some() && self.incident_of(error).is_some()
+            || error.reason == Some(Reason::Lasting)
+                && self.incidents.iter().any(|incident| incident.has_lasted);
+
+        if is_absorbed && announced.is_none_or(|last| error.last > last.saturating_add(STEP)) {
+            self.remember(error);
+        }
+        is_absorbed
+    }
+
+    fn absorb_outage(&mut self, error: &Error, outage: &Outage, now: i64) -> bool {
+        let known: Option<&Unit> = self.units.iter().find(|unit| unit.place == outage.place);
+        if known.is_some_and(|unit| unit.alert.is_some() || outage.first <= unit.last)
+            || self.floor.is_some_and(|floor| outage.last <= floor)
+        {
+            return true;
+        }
+
+        // The crash that has caused the failure may have been announced a moment earlier.
+        let is_close =
+            |incident: &&Incident| incident.began.abs_diff(outage.first) <= JOINS_FOR.unsigned_abs();
+        let incident: Option<&Incident> = self.incident_of(error).filter(is_close);
+        let is_again: bool =
+            known.zip(incident).is_some_and(|(unit, incident)| unit.announced.contains(&incident.at));
+
+        let alert: Option<u64> = incident.filter(|_| !is_again).map(|incident| incident.alert);
+        alert.inspect(|alert| self.remember_outage(outage, *alert, now)).is_some()
+    }
+
+    /// The announced incident that an error belongs to.
+    fn incident_of(&self, error: &Error) -> Option<&Incident> {
+        let earlier: u32 = self.incidents.len().saturating_sub(1).min(4) as u32;
+        let window: i64 = if error.is_severe() { JOINS_FOR * 4_i64.pow(earlier) } else { ENDS_AFTER };
+        let has_hosts =
+            |incident: &Incident| error.hosts.iter().all(|host| incident.hosts.contains(&fingerprint(host)));
+
+        self.incidents.iter().rfind(|incident| {
+            incident.began.abs_diff(error.first) <= window.unsigned_abs()
+                && (!error.is_severe() || incident.is_severe && has_hosts(incident))
+        })
+    }
+
+    /// Remembers that a problem is announced by the alert with this fingerprint.
+    pub(super) fn record(&mut self, problem: &Problem, alert: u64, now: i64) {
+        for error in problem.errors() {
+            match error.outage() {
+                Some(outage) => self.remember_outage(outage, alert, now),
+                None => self.remember(error),
+            }
+        }
+
+        self.incidents.push(Incident {
             at: now,
-            class,
-            spans,
-            messages: new.iter().take(REMEMBERED_MAX).map(|error| fingerprint(&error.message)).collect(),
-            is_widespread: new.iter().any(|error| error.hosts.len() > 1),
-            surge: surging.iter().map(|error| (error.first, error.last)).max(),
+            began: problem.errors().iter().map(|error| error.first).fold(i64::MIN, i64::max),
+            is_severe: problem.is_severe(),
+            has_lasted: problem.cause().reason == Some(Reason::Lasting),
+            alert,
+            hosts: problem.hosts().iter().map(fingerprint).collect(),
         });
+    }
 
-        // A check that has not looked back far enough leaves the older errors waiting.
-        if errors.first().is_some_and(|oldest| self.held_from.is_some_and(|from| oldest.first <= from)) {
-            self.release();
+    fn remember(&mut self, error: &Error) {
+        for key in keys(error) {
+            self.messages.entry(key).and_modify(|last| *last = error.last.max(*last)).or_insert(error.last);
         }
+
+        while self.messages.len() > MESSAGES_MAX
+            && let Some((key, last)) =
+                self.messages.iter().map(|(key, last)| (key.clone(), *last)).min_by_key(|(_, last)| *last)
+        {
+            self.messages.remove(&key);
+            self.floor = self.floor.max(Some(last));
+        }
+    }
+
+    fn remember_outage(&mut self, outage: &Outage, alert: u64, now: i64) {
+        let position: Option<usize> = self.units.iter().position(|unit| unit.place == outage.place);
+        let mut unit: Unit = position.map(|position| self.units.remove(position)).unwrap_or_default();
+
+        unit.announced.extend((unit.announced.last() != Some(&now)).then_some(now));
+        self.units.push(Unit {
+            place: outage.place.clone(),
+            last: unit.last.max(outage.last),
+            alert: Some(alert),
+            ..unit
+        });
+        if self.units.len() > UNITS_MAX {
+            self.floor = self.floor.max(Some(self.units.remove(0).last));
+        }
+    }
+
+    /// Returns the alerts whose last failed unit has succeeded, each with that unit. A unit whose failures are gone from the
+    /// logs is forgotten.
+    pub(super) fn follow_units(&mut self, outages: &[Outage], now: i64) -> Vec<(u64, [String; 3])> {
+        let mut recovered: Vec<(u64, [String; 3])> = Vec::new();
+
+        for unit in self.units.iter_mut().filter(|unit| unit.alert.is_some()) {
+            let Some(latest) =
+                outages.iter().filter(|outage| outage.place == unit.place).max_by_key(|outage| outage.last)
+            else {
+                unit.alert = None;
+                continue;
+            };
+
+            // The next search then starts later.
+            if latest.last > unit.last.saturating_add(DAY) {
+                unit.last = latest.last;
+            }
+
+            let is_flapping: bool =
+                unit.announced.len() >= FLAPS_MAX && now.saturating_sub(latest.last) < FLAPPING_PAUSE;
+            if latest.recovered.is_some() && !is_flapping {
+                unit.last = unit.last.max(latest.last);
+                recovered.extend(unit.alert.take().map(|alert| (alert, unit.place.clone())));
+            }
+        }
+
+        recovered.retain(|(alert, _)| !self.has_failed_unit(*alert));
+        recovered
     }
 }
 
-impl Event {
-    fn absorb(&mut self, error: &NewError) -> bool {
-        // Messages can join into a family later, which keeps the first line. Other errors may merely have the same timestamp.
-        let has_time = |(from, to): &(i64, i64)| {
-            (*from..=*to).contains(&error.first) && (from < to || error.message.contains(ANY_WORD))
-        };
-        let is_own: bool =
-            self.messages.contains(&fingerprint(&error.message)) || self.spans.iter().any(has_time);
+/// The hashes by which an error is recognized. One exception can have several first lines.
+fn keys(error: &Error) -> impl Iterator<Item = String> {
+    [Some(error.message.as_str()), cause(&error.message)].into_iter().flatten().map(key)
+}
 
-        self.is_widespread |= is_own && error.hosts.len() > 1;
-        is_own
-    }
-
-    fn absorb_surge(&mut self, error: &NewError) -> bool {
-        let Some((start, end)) = &mut self.surge else { return false };
-        let is_own: bool = error.first <= end.saturating_add(SURGE_GAP) && error.last >= *start;
-
-        // Each change of the state is replicated, so the end moves in steps.
-        if is_own && error.last > end.saturating_add(SAME_EVENT) {
-            *end = error.last;
-        }
-        is_own
-    }
+fn key(text: &str) -> String {
+    format!("{:x}", fingerprint(&text))
 }

@@ -1,12 +1,14 @@
-//! Runs the checks, the decisions and the notification queue together, on scripted errors.
+//! Runs the decisions and the notification queue together, on scripted errors.
 
-use std::collections::BTreeMap;
+use jiff::civil::Time;
+use jiff::tz::TimeZone;
 
-use super::{Announced, Candidate, DAY, MINUTE, NewError, ServiceErrors, Texts, end_alerts, set_headline};
-use crate::evaluate::{Alert, Phase};
+use super::{Announced, Texts, is_muted, set_headline};
+use crate::evaluate::Alert;
 use crate::facts::Facts;
-use crate::message::Message;
+use crate::message::{Form, Message};
 use crate::notify::{Wish, is_silenced};
+use crate::problems::{DAY, Error, HOUR, MINUTE, Outage, Reason};
 use crate::queue::{Planner, QueueId};
 use crate::silence::{Matcher, Silence};
 use crate::state::RuleState;
@@ -15,200 +17,195 @@ use crate::{Labels, SECOND};
 const START: i64 = 20_000 * DAY;
 const ID: QueueId<'static> = QueueId { tenant: "t", destination: "r", group: &[] };
 
-/// One error line, with the minutes at which it was logged and at which it arrived. It is severe if its message has a `!`.
-struct Line {
-    service: &'static str,
-    message: String,
-    host: usize,
-    logged: i64,
-    arrived: i64,
-}
-
-fn line(service: &'static str, message: impl ToString, logged: i64) -> Line {
-    Line { service, message: message.to_string(), host: 0, logged, arrived: logged }
-}
-
 fn time(minute: i64) -> i64 {
     START + minute * MINUTE
 }
 
-/// The errors whose first line is not before `from`, as a check finds them in a minute.
-fn check(lines: &[Line], from: i64, minute: i64) -> Vec<Candidate> {
-    let mut errors: BTreeMap<(&str, &str), NewError> = BTreeMap::new();
-    for line in lines.iter().filter(|line| line.arrived <= minute) {
-        let blank = || NewError {
-            message: line.message.clone(),
-            first: i64::MAX,
-            is_certain: true,
-            ..NewError::default()
-        };
-        let error: &mut NewError = errors.entry((line.service, &line.message)).or_insert_with(blank);
-
-        (error.first, error.last) = (error.first.min(time(line.logged)), error.last.max(time(line.logged)));
-        error.hosts.push(format!("h{}", line.host));
+fn error(service: &str, message: impl ToString, minute: i64, reason: Option<Reason>) -> Error {
+    Error {
+        service: service.into(),
+        message: message.to_string(),
+        hosts: vec!["h".into()],
+        first: time(minute),
+        last: time(minute),
+        is_new: true,
+        is_certain: true,
+        reason,
+        ..Error::default()
     }
-
-    let mut services: BTreeMap<&str, ServiceErrors> = BTreeMap::new();
-    for ((service, _), error) in errors.into_iter().filter(|(_, error)| error.first >= from) {
-        let blank = || ServiceErrors { service: service.to_owned(), ..ServiceErrors::default() };
-        services.entry(service).or_insert_with(blank).errors.push(error);
-    }
-    services.into_values().map(candidate).collect()
 }
 
-fn candidate(found: ServiceErrors) -> Candidate {
-    let severe =
-        found.errors.iter().map(|error| error.message.clone()).filter(|text| text.contains('!')).collect();
-
-    Candidate { severe, ..found.into() }
+fn severe(service: &str, message: impl ToString, minute: i64) -> Error {
+    error(service, message, minute, Some(Reason::Severe))
 }
 
-/// The minute and the headlines of each notification. The memory is stored and read again in every minute.
-fn notifications(lines: &[Line], silences: &[&Silence], minutes: i64) -> Vec<(i64, String)> {
-    let mut state = RuleState::default();
-    let mut facts = Facts::default();
-    let mut sent: Vec<(i64, String)> = Vec::new();
-    let is_silenced = &|alert: &Alert, at: i64| is_silenced(silences, alert, &Labels::new(), at);
+fn failure(minute: i64, recovered: Option<i64>) -> Error {
+    let place = ["", "h", "a.service"].map(String::from);
+
+    error(
+        "a",
+        "failed",
+        minute,
+        Some(Reason::Unit(Outage {
+            place,
+            first: time(minute),
+            last: time(minute),
+            recovered: recovered.map(time),
+        })),
+    )
+}
+
+/// The minute and the title of each notification. A check sees the last day, and the memory is stored and read again each time.
+fn notifications(errors: &[Error], minutes: i64) -> Vec<(i64, String)> {
+    let (mut state, mut facts, mut sent) = (RuleState::default(), Facts::default(), Vec::new());
 
     for minute in 0..minutes {
         let now: i64 = time(minute) + 20 * SECOND;
+        let mut seen = Vec::from_iter(errors.iter().filter(|error| error.first <= now).cloned());
+        for error in &mut seen {
+            error.last = error.last.min(now);
+            if let Some(Reason::Unit(outage)) = &mut error.reason {
+                outage.recovered.take_if(|at| *at > now);
+            }
+        }
+
         let mut announced = Announced::of(&state);
         announced.expire(now);
-        end_alerts(&mut state, now);
-
-        let is_sweep: bool = minute % 10 == 0;
-        let from: i64 =
-            if is_sweep { announced.due_from(now).unwrap_or(now).min(now - DAY) } else { now - 10 * MINUTE };
-        let held: Vec<String> = announced.held(is_sweep.then_some(now)).map(str::to_owned).collect();
-        let mut found: Vec<Candidate> = check(lines, from, minute);
-        found.retain(|one| !held.contains(&one.found.service) || !is_sweep && !one.severe.is_empty());
-
-        let alerts = announced.announce_batch(&found, &Texts::default(), is_silenced, now).into_iter();
-        state.alerts.extend(alerts.map(|one| (one.alert.labels.clone(), one.alert)));
-        if is_sweep {
-            announced.release(now);
-        }
+        announced.follow_units(
+            "a",
+            &Vec::from_iter(seen.iter().filter_map(Error::outage).cloned()),
+            &mut state,
+            now,
+        );
+        seen.retain(|error| error.last > now - DAY);
+        state.alerts.extend(
+            announced
+                .announce(seen, &Texts::default(), now)
+                .into_iter()
+                .map(|(alert, _)| (alert.labels.clone(), alert)),
+        );
+        announced.end_alerts(&mut state, now);
         announced.store(&mut state);
 
         let wish = &Wish::default();
-        let mut planner =
-            Planner { wish, alerts_max: 100, now, last_number: 0, is_silenced, phase_of: &|_| None };
+        let mut planner = Planner {
+            wish,
+            alerts_max: 100,
+            now,
+            last_number: 0,
+            is_silenced: &|_, _| false,
+            phase_of: &|_| None,
+        };
         let before = ID.told(&facts).cloned().unwrap_or_default();
         let planned =
             planner.plan_once((ID, ID.queue(&facts)), &Vec::from_iter(state.alerts.values()), &before);
         planned.into_iter().flatten().for_each(|(key, what)| facts.put(key, what, now, 1));
 
         for notification in &ID.queue(&facts).notifications {
-            assert!(notification.alerts.values().all(|alert| alert.phase == Phase::Firing));
-            let without_hosts = |alert: &Alert| {
-                let headline: &str = &alert.annotations["summary"];
-                headline[headline.find(&format!("{}: ", alert.labels["service"])).unwrap()..].to_owned()
-            };
-            let mut headlines = Vec::from_iter(notification.alerts.values().map(without_hosts));
-            headlines.sort_unstable();
-            sent.push((minute, headlines.join("; ")));
+            let (firing, resolved) =
+                notification.alerts.values().cloned().partition(|alert| alert.resolved_at == 0);
+            sent.push((minute, Message { firing, resolved, ..Message::trial("ops", "", now) }.title()));
         }
         ID.remove(&facts, 0..=u64::MAX).into_iter().for_each(|(key, what)| facts.put(key, what, now, 1));
     }
     sent
 }
 
-fn assert_sent(lines: &[Line], silences: &[&Silence], minutes: i64, expected: &[(i64, &str)]) {
-    let sent: Vec<(i64, String)> = notifications(lines, silences, minutes);
+fn assert_sent(errors: &[Error], minutes: i64, expected: &[(i64, &str)]) {
+    let sent: Vec<(i64, String)> = notifications(errors, minutes);
 
     assert_eq!(Vec::from_iter(sent.iter().map(|(minute, text)| (*minute, text.as_str()))), expected);
 }
 
 #[test]
-fn a_deployment_on_50_hosts_is_one_notification_and_its_later_errors_follow_in_the_next() {
-    let of_host = |host: usize| {
-        let messages = [("a", 0), ("b", 0), ("c", 3), ("d", 12)];
-        messages.map(|(message, delay)| Line { host, ..line("shop", message, 5 + delay + 2 * host as i64) })
-    };
-    let mut lines: Vec<Line> = (0..50).flat_map(of_host).collect();
-    assert_sent(&lines, &[], 3000, &[(5, "shop: a; shop: b"), (1450, "shop: c; shop: d")]);
-
-    lines.push(line("db", "e", 100));
-    assert_sent(&lines, &[], 3000, &[(5, "shop: a; shop: b"), (100, "db: e; shop: c; shop: d")]);
-}
-
-#[test]
-fn four_incidents_are_sent_at_once_and_a_fifth_a_day_later_unless_it_is_severe() {
-    let lines = [("a", 1), ("b", 3), ("c", 21), ("d", 30), ("e", 300), ("crash!", 401)];
-    let lines = lines.map(|(message, minute)| line("shop", message, minute));
-
-    let expected = [
-        (1, "shop: a"),
-        (3, "shop: b"),
-        (21, "shop: c"),
-        (30, "shop: d"),
-        (401, "shop: crash!"),
-        (1470, "shop: e"),
+fn a_crash_and_its_failed_unit_are_one_notification_and_the_success_is_another() {
+    let errors = [
+        severe("a", "crash", 5),
+        failure(6, Some(500)),
+        error("a", "later", 30, Some(Reason::Rare)),
+        failure(502, None),
     ];
-    assert_sent(&lines, &[], 3000, &expected);
+
+    assert_sent(
+        &errors,
+        3000,
+        &[(5, "h a: crash"), (500, "h a: a.service works again"), (502, "h a: failed")],
+    );
 }
 
 #[test]
-fn a_service_whose_errors_never_repeat_gets_one_summary_a_day_and_hides_no_other() {
-    let mut lines: Vec<Line> = (0..3000).step_by(3).map(|minute| line("form", minute, minute)).collect();
-    lines.push(line("db", "d", 700));
+fn a_unit_that_flaps_is_announced_three_times_and_resolved_once_it_has_settled() {
+    let sent = notifications(&Vec::from_iter((0..30).map(|nth| failure(10 * nth, Some(10 * nth + 5)))), 1000);
 
-    let sent: Vec<(i64, String)> = notifications(&lines, &[], 3000);
-    let expected = [(700, "db: d"), (1450, "form: 480 new errors"), (2890, "form: 480 new errors")];
-    assert_eq!(sent[4..], expected.map(|(minute, text)| (minute, text.to_owned())));
+    assert_eq!(Vec::from_iter(sent.iter().map(|(minute, _)| *minute)), [0, 5, 10, 15, 20, 650]);
 }
 
 #[test]
-fn a_service_that_has_calmed_down_is_announced_at_once_again() {
-    let mut lines: Vec<Line> = (0..30).map(|minute| line("form", minute, minute)).collect();
-    lines.push(line("form", "real", 1600));
+fn another_severe_error_is_sent_unless_it_follows_at_once_on_the_same_host_or_has_the_same_exception() {
+    let exception = "java.lang.OutOfMemoryError: unable to create new native thread";
+    let errors = [
+        severe("b", format!("Timer task failed: {exception}"), 0),
+        severe("b", "at once", 1),
+        Error { hosts: vec!["other".into()], ..severe("b", "elsewhere", 2) },
+        severe("b", format!("Clean-up has stopped: {exception}"), 100),
+        severe("b", "later", 200),
+    ];
 
-    let sent: Vec<(i64, String)> = notifications(&lines, &[], 1700);
-    assert_eq!(sent[4..], [(1450, "form: 26 new errors".to_owned()), (1600, "form: real".to_owned())]);
+    assert_eq!(
+        Vec::from_iter(notifications(&errors, 300).into_iter().map(|(minute, _)| minute)),
+        [0, 2, 200]
+    );
 }
 
 #[test]
-fn the_site_has_a_limit_that_drops_nothing_and_delays_no_crash() {
-    let service = |number: i64| -> &'static str { format!("s{number}").leak() };
-    let mut lines: Vec<Line> = (0..100).map(|number| line(service(number), "lesser", 2 * number)).collect();
-    lines.push(line("db", "crash!", 301));
+fn a_service_whose_crashes_never_repeat_sends_a_few_notifications_a_day_and_hides_no_other() {
+    let mut errors = Vec::from_iter((0..1400).step_by(5).map(|minute| severe("form", minute, minute)));
+    errors.push(severe("db", "full", 701));
 
-    let sent: Vec<(i64, String)> = notifications(&lines, &[], 1600);
-    let headlines = Vec::from_iter(sent.iter().flat_map(|(_, text)| text.split("; ")));
-    assert_eq!((sent.len(), headlines.len()), (26, 101), "{sent:?}");
-    assert_eq!(sent[24], (301, "db: crash!".to_owned()));
-}
-
-fn found(service: &str, message: &str, first: i64) -> Candidate {
-    let hosts = vec!["db-1".to_owned()];
-    let error = NewError {
-        message: message.into(),
-        first,
-        last: first,
-        hosts,
-        is_certain: true,
-        ..NewError::default()
-    };
-
-    candidate(ServiceErrors { service: service.into(), errors: vec![error], ..ServiceErrors::default() })
-}
-
-fn batch(announced: &mut Announced, candidates: &[Candidate], now: i64) -> Vec<Alert> {
-    let announcements = announced.announce_batch(candidates, &Texts::default(), &|_, _| false, now);
-
-    announcements.into_iter().map(|one| one.alert).collect()
+    let minutes = Vec::from_iter(notifications(&errors, 1400).into_iter().map(|(minute, _)| minute));
+    assert_eq!(minutes, [0, 5, 15, 50, 180, 695, 701, 1210]);
 }
 
 #[test]
-fn a_boot_is_one_batch_and_errors_that_never_pause_wait_for_a_minute() {
+fn a_lesser_error_without_a_reason_is_not_sent_and_a_repeating_one_is_not_sent_again_as_a_surge() {
+    let surge = Some(Reason::Surge { peak: 90, usual: 0 });
+    let errors = [
+        error("b", "single", 0, None),
+        Error { last: time(200), ..error("b", "busy", 100, Some(Reason::Lasting)) },
+        Error { last: time(400), ..error("b", "busy", 210, surge.clone()) },
+        error("b", "busy", 1000, surge),
+    ];
+
+    assert_sent(&errors, 1100, &[(100, "h b: busy"), (1000, "h b: busy")]);
+}
+
+#[test]
+fn the_site_has_a_limit_that_lesser_errors_cannot_use_up() {
+    let mut errors =
+        Vec::from_iter((0..100).map(|nth| error(&format!("s{nth}"), "lesser", 2 * nth, Some(Reason::Rare))));
+    errors.extend((0..100).map(|nth| severe(&format!("t{nth}"), "crash", 301 + 2 * nth)));
+
+    let sent: Vec<(i64, String)> = notifications(&errors, 600);
+    assert_eq!((sent.len(), sent[23].0, &sent[24]), (48, 46, &(301, "h t0: crash (+76 more)".to_owned())));
+}
+
+fn batch(announced: &mut Announced, errors: &[Error], now: i64) -> Vec<Alert> {
+    announced.announce(errors.to_vec(), &Texts::default(), now).into_iter().map(|(alert, _)| alert).collect()
+}
+
+#[test]
+fn errors_that_begin_together_are_one_batch_and_those_that_never_pause_wait_for_a_minute() {
     for (seconds, expected) in [(45, vec![(60, 9)]), (100, vec![(60, 13), (110, 7)])] {
-        let all = Vec::from_iter(
-            (0..seconds).step_by(5).map(|at| found(&format!("s{at}"), "a", START + at * SECOND)),
-        );
+        let at = |second: i64| Error {
+            first: START + second * SECOND,
+            last: START + second * SECOND,
+            ..severe(&format!("s{second}"), "a", 0)
+        };
+        let all = Vec::from_iter((0..seconds).step_by(5).map(at));
         let mut announced = Announced::default();
 
         let check = |second: i64| {
-            let arrived: &[Candidate] = &all[..all.len().min(second as usize / 5 + 1)];
+            let arrived: &[Error] = &all[..all.len().min(second as usize / 5 + 1)];
             Some((second, batch(&mut announced, arrived, START + second * SECOND).len()))
                 .filter(|sent| sent.1 > 0)
         };
@@ -217,108 +214,119 @@ fn a_boot_is_one_batch_and_errors_that_never_pause_wait_for_a_minute() {
 }
 
 #[test]
-fn two_errors_with_the_same_timestamp_are_both_announced_and_their_family_is_not() {
-    let mut announced = Announced::default();
-    let mut count =
-        |message: &str| batch(&mut announced, &[found("shop", message, START)], START + MINUTE).len();
-
-    assert_eq!(["no ann", "no bob", "no ann", "no <*>"].map(&mut count), [1, 1, 0, 0]);
-}
-
-#[test]
-fn a_surge_is_announced_once_while_it_lasts_and_again_after_a_pause() {
-    let mut announced = Announced::default();
-    let mut count = |(first, last): (i64, i64)| {
-        let mut surge: Candidate = found("web", "HTTP 502 GET", time(first));
-        surge.found.errors[0].last = time(last);
-        surge.surges.insert("HTTP 502 GET".into(), (750, 1));
-
-        batch(&mut announced, &[surge], time(last) + 20 * SECOND).len()
-    };
-
-    assert_eq!(
-        [(0, 5), (0, 25), (170, 180), (340, 350), (0, 350), (700, 705)].map(&mut count),
-        [1, 0, 0, 0, 0, 1]
-    );
-}
-
-#[test]
-fn a_notification_starts_with_the_host_the_service_and_the_line_of_its_most_urgent_error() {
-    let candidates =
-        [found("cups", "no printer", START), found("kernel", "disk <_> has failed!", START + SECOND)];
-    let mut firing: Vec<Alert> = batch(&mut Announced::default(), &candidates, START + MINUTE);
-    set_headline(&mut firing[0], "disk sdb1 has failed");
+fn a_notification_has_one_block_for_each_service_and_starts_with_the_most_urgent_cause() {
+    let errors = [
+        error("cups", "no printer", 0, Some(Reason::Rare)),
+        error("kernel", "retrying", 0, None),
+        severe("kernel", "disk <_> failed", 1),
+    ];
+    let mut firing: Vec<Alert> = batch(&mut Announced::default(), &errors, time(2));
+    set_headline(&mut firing[0], "disk sdb1 failed");
+    assert_eq!((firing.len(), &*firing[0].annotations["errors"]), (2, "retrying"));
     firing.reverse();
 
-    let message = Message { firing, ..Message::trial("ops", "", START) };
-    assert_eq!(message.title(), "db-1 kernel: disk sdb1 has failed (+1 more)");
-    assert!(
-        message.in_utc().text().starts_with("db-1 kernel: disk sdb1 has failed\nNew error in kernel.\n"),
-        "{}",
-        message.in_utc().text()
-    );
-}
+    let message = Message { firing, ..Message::trial("ops", "http://here", START) };
+    let text: String = message.in_utc().text();
+    assert_eq!(message.title(), "h kernel: disk sdb1 failed (+1 more)");
+    let start =
+        "h kernel: disk sdb1 failed\nhttp://here/\nMute: grapevine silence add NewError service=kernel id=";
+    assert!(text.starts_with(start), "{text}");
+    assert_eq!([text.matches("http://").count(), text.matches("silence add").count()], [2, 2]);
 
-#[test]
-fn a_backlog_is_announced_once_even_if_it_moves_the_first_line_of_a_known_message() {
-    let late =
-        |message: &str, logged: i64, arrived: i64| Line { host: 1, arrived, ..line("shop", message, logged) };
-    let lines = [line("shop", "a", 200), late("a", 20, 305), late("b", 100, 405)];
-
-    assert_sent(&lines, &[], 2000, &[(200, "shop: a"), (410, "shop: b")]);
-}
-
-#[test]
-fn a_muted_error_hides_no_other_and_is_sent_only_if_it_outlasts_the_silence() {
-    let silence = |matchers: &str| Silence {
-        matchers: Matcher::read_all(matchers).unwrap(),
-        ends_at: time(55),
-        ..Silence::default()
+    let priority = |message: &Message| {
+        message.in_utc().request(Form::Ntfy, &"http://here/a".parse().unwrap()).body["priority"].clone()
     };
-    let lines = [("shop", "a", 1), ("shop", "b", 2), ("db", "c", 3), ("db", "d", 4), ("db", "d", 58)];
-
-    let lines = lines.map(|(service, message, minute)| line(service, message, minute));
-    assert_sent(
-        &lines,
-        &[&silence("message=a"), &silence("service=db")],
-        200,
-        &[(2, "shop: b"), (60, "db: d")],
+    assert_eq!(
+        [priority(&message), priority(&Message { firing: message.firing[..1].into(), ..message.clone() })],
+        [4, 3]
     );
+}
+
+#[test]
+fn a_mute_outlasts_a_change_of_the_pattern_and_hides_no_other_error() {
+    let alert: Alert =
+        batch(&mut Announced::default(), &[severe("shop", "no user ann", 0)], time(1)).remove(0);
+
+    for matcher in [format!("id={}", alert.labels["id"]), r#"message="no user ann""#.to_owned()] {
+        let silence = Silence {
+            matchers: Matcher::read_all(&matcher).unwrap(),
+            ends_at: time(55),
+            ..Silence::default()
+        };
+        let muted = |error: &Error, minute: i64| {
+            is_muted(error, &|alert, at| is_silenced(&[&silence], alert, &Labels::new(), at), time(minute))
+        };
+        let family = Error { aliases: vec!["no user ann".into()], ..severe("shop", "no user <*>", 5) };
+
+        assert_eq!(
+            [muted(&family, 6), muted(&family, 60), muted(&severe("shop", "no disk", 5), 6)],
+            [true, true, false]
+        );
+        assert!(!muted(&Error { last: time(58), ..family }, 60));
+    }
 }
 
 #[test]
 fn an_uncertain_error_is_not_called_new_and_its_text_is_in_no_command() {
-    let hosts: Vec<String> = (0..12).map(|host| format!("h{host}")).collect();
-    let error = NewError { message: "$(reboot)\n\u{1b}[2J".into(), hosts, ..NewError::default() };
-    let found = ServiceErrors { service: "shop".into(), errors: vec![error], ..ServiceErrors::default() };
-    let texts = Texts { tenant: Some("it's"), ..Texts::default() };
+    let hosts: Vec<String> = (0..12).map(|host| format!("h{host:02}")).collect();
+    let error = Error { hosts, is_certain: false, ..severe("shop", "$(reboot)\n\u{1b}[2J", 0) };
 
-    let alert: Alert = Announced::default().announce(&found, &texts, &|_, _| false, START).remove(0).alert;
+    let (alert, _) = Announced::default()
+        .announce(vec![error], &Texts { tenant: Some("it's"), ..Texts::default() }, time(1))
+        .remove(0);
     let id: &str = &alert.labels["id"];
-    assert_eq!(alert.annotations["summary"], "h0 +11 shop: $(reboot)");
-    assert_eq!(alert.annotations["description"], "Possibly new error in shop.");
-    assert!(alert.annotations["hosts"].ends_with("h9 and 2 more"));
+    assert_eq!(alert.annotations["summary"], "h00 +11 shop: $(reboot)");
+    assert!(alert.annotations["description"].starts_with("It may not be new"));
+    assert!(alert.annotations["hosts"].ends_with("h09 and 2 more"));
     assert_eq!(
         alert.annotations["mute_message"],
         format!(
-            r"Mute this error: grapevine silence add NewError service=shop id={id} --duration 365d --org-id='it'\''s'"
+            r"Mute: grapevine silence add NewError service=shop id={id} --duration 365d --org-id='it'\''s'"
         )
     );
 }
 
 #[test]
-fn a_clock_that_is_set_back_holds_a_service_for_at_most_a_day() {
+fn a_clock_that_is_set_back_holds_nothing_back() {
     let mut announced = Announced::default();
-    let year: i64 = 365 * DAY;
-    for now in (0..4).map(|hour| START + year + hour * 60 * MINUTE).chain([START]) {
-        let error = NewError { message: now.to_string(), first: now, ..NewError::default() };
-        let found = ServiceErrors { service: "shop".into(), errors: vec![error], ..ServiceErrors::default() };
+    assert_eq!(batch(&mut announced, &[severe("shop", "a", 500_000)], time(500_001)).len(), 1);
 
-        announced.expire(now);
-        announced.announce(&found, &Texts::default(), &|_, _| false, now);
+    announced.expire(time(1));
+    assert_eq!(announced, Announced::default());
+}
+
+#[test]
+fn what_release_0_7_0_has_announced_is_not_sent_again() {
+    let missing = format!(
+        r#"{{"shop":{{"events":[{{"at":{},"class":"Severe","spans":[],"messages":[7]}}],"held_from":null}}}}"#,
+        time(5)
+    );
+    let mut announced = Announced::of(&RuleState { missing, ..RuleState::default() });
+
+    assert_eq!(
+        [4, 6].map(|minute| batch(&mut announced, &[severe("shop", minute, minute)], time(10)).len()),
+        [0, 1]
+    );
+}
+
+#[test]
+fn a_summary_is_due_once_a_day_at_the_local_time_and_is_sent_weekly_without_news() {
+    // Summer time ends in Berlin on day 23.
+    let schedule = (Time::new(7, 0, 0, 0).unwrap(), &TimeZone::get("Europe/Berlin").unwrap());
+    let mut announced = Announced::default();
+    let mut due: Vec<(i64, i64, i64, bool)> = Vec::new();
+
+    for hour in 20 * 24..29 * 24 {
+        let now: i64 = START + hour * HOUR;
+        announced.enable_summaries(true, now);
+        if let Some(((start, end), is_overdue)) = announced.due_summary(schedule, now) {
+            announced.note_summary(end, is_overdue);
+            due.push((hour / 24, hour % 24, (end - start) / HOUR, is_overdue));
+        }
     }
 
-    assert_eq!([announced.due_from(START), announced.due_from(START + DAY)], [None, Some(START)]);
-    announced.expire(START + 10 * DAY);
-    assert_eq!(announced, Announced::default());
+    assert_eq!(
+        (due.len(), &due[2..4], &due[7..]),
+        (9, &[(22, 5, 24, false), (23, 6, 25, false)][..], &[(27, 6, 168, true), (28, 6, 24, false)][..])
+    );
 }

@@ -123,6 +123,13 @@ impl Hosts {
         }
     }
 
+    /// When a host has joined, ns.
+    pub(crate) fn joined_at(&self, tenant: &str, name: &str) -> Option<i64> {
+        let stamp = lock(&self.table).get(tenant, name)?.seen.stamp(Event::Joined)?;
+
+        Some(stamp.time.saturating_mul(1_000_000_000))
+    }
+
     pub(super) fn with_table<T>(&self, change: impl FnOnce(&mut Table, Records<'_>, Now) -> T) -> T {
         let mut table = lock(&self.table);
         let entries = self.registry.store.known();

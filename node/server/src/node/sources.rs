@@ -28,7 +28,8 @@ impl Node {
             sleep(self.ruler.error_check_interval()).await;
 
             let is_enabled: bool = self.in_effect().rules.new_errors;
-            Box::pin(self.ruler.check_new_errors(&mut checks, &self.ingester, is_enabled)).await;
+            let joined = |tenant: &str, host: &str| self.hosts.joined_at(tenant, host);
+            Box::pin(self.ruler.check_new_errors(&mut checks, &self.ingester, &joined, is_enabled)).await;
         }
     }
 

@@ -7,7 +7,8 @@
 //! query         runs a rule's query, and finds the lines of its alerts
 //! late          repeats evaluations for lines that arrived late
 //! built_in      fires the alerts about hosts and sites
-//! new_errors    checks for new errors, and fires their alerts
+//! problems      reads problems and summaries from the logs
+//! new_errors    checks for problems, and fires their alerts
 //! doctor_alerts fires the alerts for the findings of `doctor`
 //! certificates  reports the certificates that are due for renewal
 //! ended         stores and finds the history of alerts
@@ -39,13 +40,13 @@ pub(crate) mod deleted_text;
 pub mod directory;
 pub(crate) mod doctor_alerts;
 pub(crate) mod ended;
-mod error_lines;
 mod evaluation;
 mod health;
 pub mod identity;
 mod late;
 pub(crate) mod new_errors;
 pub mod notifications;
+pub(crate) mod problems;
 mod query;
 mod recorded_gaps;
 mod recording;

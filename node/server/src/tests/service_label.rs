@@ -108,6 +108,9 @@ async fn a_retention_rule_applies_to_a_service_and_one_with_a_former_name_shorte
         )
         .await;
 
+        bed.node.compactor.compact().await.unwrap();
+        bed.node.compactor.expire().await.unwrap();
+
         let mut lines = bed.lines(r#"{job="journal"}"#, NOW - 90 * DAY, NOW - DAY).await;
         lines.sort();
         assert_eq!(lines, kept, "{rules}");

@@ -11,7 +11,7 @@ use crate::cli::generate;
 use crate::cli::help::topics;
 use crate::cli::ingest::{agent, import, pipeline, push};
 use crate::cli::membership::{cluster, host, leave, replace, ring, site, upgrade};
-use crate::cli::querying::{changes, delete, errors, formats, labels, patterns, query, tail};
+use crate::cli::querying::{changes, delete, errors, formats, labels, patterns, problems, query, tail};
 use crate::cli::server::{config, data_dir, demo, serve, setup};
 use crate::cli::status::{capacity, clock, doctor, workers};
 use crate::cli::storage::{backup, damage, fsck, index, pack, restore, store};
@@ -108,12 +108,16 @@ pub(super) enum Command {
     Host(host::HostArgs),
     /// Group similar log lines into patterns, and count them.
     Patterns(patterns::PatternsArgs),
+    /// List what is broken now: the open problems of services, hosts, nodes and receivers.
+    Problems(problems::ProblemsArgs),
     /// Set up this host as a server: create a certificate and a login, and accept connections from other hosts.
     Setup(setup::SetupArgs),
     /// Add, list or expire the silences that mute alert notifications.
     Silence(silence::SilenceArgs),
     /// Take over the chunk store and the cold store after a restore or a reinstallation.
     Store(store::StoreArgs),
+    /// Print the problems, new errors and reboots of a time range, as the daily summary does.
+    Summary(problems::SummaryArgs),
 }
 
 impl Command {
@@ -202,6 +206,8 @@ impl Command {
             Self::DataDir(args) => data_dir::command::run(&args),
             Self::Delete(args) => Box::pin(delete::run(args)).await,
             Self::Errors(args) => errors::run(args).await,
+            Self::Problems(args) => problems::list(args).await,
+            Self::Summary(args) => problems::summarize(args).await,
             Self::Formats(args) => formats::run(args).await,
             Self::Host(args) => Box::pin(host::run(args)).await,
             Self::Patterns(args) => patterns::run(args).await,

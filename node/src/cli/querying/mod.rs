@@ -9,6 +9,7 @@ pub(crate) mod labels;
 mod long_range;
 pub(crate) mod pages;
 pub(super) mod patterns;
+pub(super) mod problems;
 pub(crate) mod query;
 pub(super) mod search;
 pub(super) mod service_label;

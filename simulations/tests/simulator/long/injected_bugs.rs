@@ -105,6 +105,8 @@ injected_bugs! {
         in "new-errors --minutes 1 --events 0";
     no_new_errors_from_quiet_units: "ignores-ages-of-hosts" violates AlertDelivery
         in "new-errors --minutes 1 --events 0";
+    no_alerts_about_recoveries: "forgets-failed-units" violates AlertDelivery
+        in "new-errors --minutes 1 --events 0";
     no_alerts_about_surges: "ignores-surges" violates AlertDelivery
         in "new-errors --minutes 1 --events 0";
     alerts_for_restarts: "announces-restarts" violates NoFalseAlarm

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use grapevine_ruler::late::BACK_MAX;
+use jiff::civil::Time;
 use jiff::tz::TimeZone;
 
 use crate::config::keys::table;
@@ -47,8 +48,10 @@ table! {
         /// PEM file with CA or server certificates for receivers, Alertmanager and remote write. They are trusted in addition
         /// to the CAs of the system.
         ca_cert: PathBuf = PathBuf::new(),
-        /// Whether receivers are [notified of new errors](errors.md#get-notified). `grapevine setup` sets it on a new server.
+        /// Whether receivers are [notified of problems](errors.md#get-notified). `grapevine setup` sets it on a new server.
         new_errors: bool = false,
+        /// When the [daily summary](errors.md#the-daily-summary) is sent if `new_errors` is set: a time in `time_zone`, or `off`.
+        summary_time: String = "07:00".to_owned(),
         /// Whether receivers are [notified of the findings of `doctor`](alerts.md#built-in-alerts) that put lines at risk.
         doctor_alerts: bool = true,
     }
@@ -78,6 +81,11 @@ impl Rules {
         TimeZone::get(&self.time_zone).unwrap_or(TimeZone::UTC)
     }
 
+    /// The local time of the daily summary, unless it is off.
+    pub fn summary_time(&self) -> Option<Time> {
+        Time::strptime("%H:%M", self.summary_time.trim()).ok()
+    }
+
     /// Checks what types cannot say.
     ///
     /// # Errors
@@ -89,6 +97,12 @@ impl Rules {
             return Err(format!(
                 "`rules.time_zone`: unknown time zone `{}`; use a name such as `Europe/Berlin`",
                 self.time_zone
+            ));
+        }
+        if self.summary_time().is_none() && self.summary_time != "off" {
+            return Err(format!(
+                "`rules.summary_time`: invalid time `{}`; use a value such as `07:00`, or `off`",
+                self.summary_time
             ));
         }
         let is_name = |name: &str| {

@@ -10,6 +10,7 @@ pub mod guard;
 pub mod legacy;
 pub mod partial;
 pub mod patterns;
+pub(super) mod problems;
 pub mod published;
 pub mod query;
 pub(super) mod search_notes;

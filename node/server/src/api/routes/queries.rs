@@ -6,7 +6,7 @@ use super::class::Class;
 use super::route::{Route, Section};
 use crate::api::admin::{delete, ops};
 use crate::api::read::{
-    changes, detected, errors, legacy, patterns, published, query, search_notes, tail, volume,
+    changes, detected, errors, legacy, patterns, problems, published, query, search_notes, tail, volume,
 };
 use crate::api::write::ingest;
 
@@ -130,6 +130,21 @@ pub(crate) static QUERIES: Section = Section {
             class: Class::QUERY,
             description: "Returns the [error messages](#fields-of-errors) of each service, and which of them are new. \
                 Parameters: the time range, and optionally a log query as `query`.",
+        },
+        Route {
+            methods: "GET",
+            paths: "/problems",
+            handler: |methods| on(methods, problems::problems),
+            class: Class::QUERY,
+            description: "Returns the [open problems](responses.md#fields-of-problems) of services, hosts, nodes and receivers.",
+        },
+        Route {
+            methods: "GET POST",
+            paths: "/summary",
+            handler: |methods| on(methods, problems::summary),
+            class: Class::QUERY,
+            description: "Returns the [summary](errors.md#the-daily-summary) of a time range as `title` and `text`. \
+                Parameters: the time range, and `timezone` (default `rules.time_zone`).",
         },
         Route {
             methods: "GET POST",

@@ -12,11 +12,13 @@ use grapevine_logql::ast::{Expr, LabelFilter, LogExpr, MatchOp, Matcher, RangeOp
 use grapevine_logql::parse::{parse, parse_any_log};
 use grapevine_logql::search::SEARCH_LABEL;
 use grapevine_logql::selector::Selector;
+use grapevine_querier::changes::Period;
+use grapevine_querier::errors::HISTORY;
 use grapevine_querier::response::result::{LogLine, Value};
 use grapevine_querier::{LogQuery, QueryContext};
 use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::history::Record;
-use grapevine_ruler::new_errors::{is_new_error, set_headline};
+use grapevine_ruler::new_errors::{is_new_error, is_summary, set_headline};
 use grapevine_ruler::state::{COMPLAINT, Health};
 use grapevine_ruler::{Labels, evidence, fingerprint, late};
 use grapevine_storage::stream::Labels as StreamLabels;
@@ -25,6 +27,7 @@ use tokio::time::Instant;
 use super::{INCOMPLETE_WAIT, Progress};
 use crate::metadata::rules::erasure::{DeletedText, PLACEHOLDER};
 use crate::ruler::Ruler;
+use crate::ruler::problems::Survey;
 use crate::ruler::stream_checks::parts;
 
 /// The number of queries in one round after which further alerts wait for the next. It limits how long other maintenance waits.
@@ -140,6 +143,18 @@ impl<'a> Sources<'a> {
             Some(log) if is_new_error(alert) && alert.annotations.contains_key("mute_service") => {
                 self.examine_error(alert, log, &mut text).await?;
             }
+            // A summary quotes lines that no query can find again. Those of failed units can be a month old.
+            None if is_summary(alert) && alert.proof.to != 0 => {
+                let is_covered: bool = self.request.start < alert.proof.to
+                    && self.request.end >= alert.proof.from.saturating_sub(HISTORY)
+                    && alert.active_at <= self.request.created_at;
+                let is_kept: bool =
+                    alert.annotations.get("description").is_some_and(|text| text != PLACEHOLDER);
+
+                text.annotations.extend(
+                    (is_covered && is_kept).then(|| ("description".to_owned(), PLACEHOLDER.to_owned())),
+                );
+            }
             _ => text.labels = self.deleted_labels(alert, self.origin(alert, log.clone(), record)).await?,
         }
         if let Some(log) = log.filter(|_| record.is_none() && text.labels.is_empty()) {
@@ -183,7 +198,7 @@ impl<'a> Sources<'a> {
         Ok(deleted)
     }
 
-    /// `NewError` has one message in a label or several in its description, and quotes a line in its headline.
+    /// `NewError` has one message in a label and others in a list, and quotes a line in its headline.
     async fn examine_error(
         &mut self,
         alert: &Alert,
@@ -193,21 +208,22 @@ impl<'a> Sources<'a> {
         let range: (i64, i64) = (alert.proof.from, alert.proof.to);
         let may_be_covered: bool = self.may_cover(log, range);
 
-        let Some(message) = alert.labels.get("message") else {
-            let Some(description) = alert.annotations.get("description").filter(|_| may_be_covered) else {
-                return Ok(());
-            };
+        let message: Option<&String> = alert.labels.get("message");
+
+        // Releases up to 0.7.0 have also stored alerts with a list and without a cause.
+        let name: &str = if message.is_some() { "errors" } else { "description" };
+        if let Some(list) = alert.annotations.get(name).filter(|_| may_be_covered) {
             let mut kept: Vec<&str> = Vec::new();
-            for message in description.lines() {
+            for message in list.lines() {
                 let remains: bool =
                     message != PLACEHOLDER && self.has_any(vec![with_message(log, message)], range).await?;
                 kept.push(if remains { message } else { PLACEHOLDER });
             }
 
             let kept: String = kept.join("\n");
-            text.annotations.extend((kept != *description).then(|| ("description".to_owned(), kept)));
-            return Ok(());
-        };
+            text.annotations.extend((kept != *list).then(|| (name.to_owned(), kept)));
+        }
+        let Some(message) = message else { return Ok(()) };
 
         // A query that is too long for a link is replaced with that of the service.
         let own: LogExpr =
@@ -225,8 +241,10 @@ impl<'a> Sources<'a> {
         {
             self.count_query()?;
             let mut again: Alert = alert.clone();
-            set_headline(&mut again, message);
-            self.ruler.attach_lines(&self.request.tenant, &mut again, &own.to_string(), at).await;
+            let period = Period { start: alert.proof.from, end: at.saturating_add(1) };
+            let described =
+                Box::pin(Survey::new(self.ruler, &self.request.tenant, 0).describe(own, period)).await;
+            set_headline(&mut again, described.as_ref().map_or(message, |(headline, _)| headline));
 
             let headline = again.annotations.remove_entry("summary");
             text.annotations.extend(headline.filter(|(name, new)| alert.annotations.get(name) != Some(new)));

@@ -2,6 +2,7 @@
 
 use grapevine_ruler::Labels;
 use grapevine_ruler::evaluate::{Alert, Phase};
+use grapevine_ruler::new_errors::is_summary;
 use grapevine_ruler::notify::matches;
 
 use super::notifier::reportable;
@@ -53,7 +54,11 @@ impl Ruler {
         self.parts.alerts.look(|facts| {
             let own = reportable(&groups, facts, now).filter(|(name, _)| name.tenant == tenant);
             let firing = own.flat_map(|(name, alerts)| {
-                alerts.into_iter().filter(|alert| alert.phase == Phase::Firing && is_listed(name, alert))
+                alerts.into_iter().filter(|alert| {
+                    alert.phase == Phase::Firing
+                        && !(name.namespace.is_empty() && is_summary(alert))
+                        && is_listed(name, alert)
+                })
             });
             firing.map(|alert| with_receivers(&alert)).collect()
         })

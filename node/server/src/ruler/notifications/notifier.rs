@@ -10,7 +10,7 @@ use grapevine_base::runtime::exec::lock;
 use grapevine_ruler::Labels;
 use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::facts::{Facts, Key, Queue, What};
-use grapevine_ruler::new_errors::{NAME, is_new_error};
+use grapevine_ruler::new_errors::{NAME, SUMMARY, is_sent_once, is_summary};
 use grapevine_ruler::notify::{groups, is_silenced};
 use grapevine_ruler::queue::{Planner, QueueId, add_open_groups};
 use grapevine_ruler::state::GroupState;
@@ -110,7 +110,7 @@ impl Ruler {
         let mut new_errors: BTreeMap<&str, Vec<Cow<'_, Alert>>> = BTreeMap::new();
         for (name, mut alerts) in reportable(&rules, facts, now) {
             if name.namespace.is_empty() && name.group == NEW_ERRORS {
-                new_errors.insert(&name.tenant, alerts.extract_if(.., |alert| is_new_error(alert)).collect());
+                new_errors.insert(&name.tenant, alerts.extract_if(.., |alert| is_sent_once(alert)).collect());
             }
             tenants.entry(&name.tenant).or_default().extend(alerts);
         }
@@ -139,7 +139,13 @@ impl Ruler {
     ) -> Vec<(Key, What)> {
         let (wish, external) = (&destination.receiver.wish, self.external_labels(tenant));
         let silences: Vec<_> = facts.silences(tenant).map(|(_, silence)| silence).collect();
-        let error_groups = groups(wish, new_errors.iter().map(|alert| &**alert), &external);
+        let error_groups = [NAME, SUMMARY].into_iter().flat_map(|name| {
+            let own = new_errors
+                .iter()
+                .map(|alert| &**alert)
+                .filter(move |alert| is_summary(alert) == (name == SUMMARY));
+            groups(wish, own, &external).into_iter().map(move |(group, alerts)| (name, group, alerts))
+        });
         let mut groups = groups(wish, alerts.iter().map(|alert| &**alert), &external);
         let is_silenced = &|alert: &Alert, time: i64| is_silenced(&silences, alert, &external, time);
         let phases = LazyCell::new(|| {
@@ -177,9 +183,9 @@ impl Ruler {
             changes.extend(planned.into_iter().flatten());
         }
 
-        for (mut group, alerts) in error_groups {
+        for (name, mut group, alerts) in error_groups {
             // The extra label gives them a queue that no other alerts share, even those of a rule with the same name.
-            group.insert(0, ("alertname".to_owned(), NAME.to_owned()));
+            group.insert(0, ("alertname".to_owned(), name.to_owned()));
             let id = QueueId { tenant, destination: &destination.name, group: &group };
             let told = id.told(facts).cloned().unwrap_or_default();
             changes.extend(planner.plan_once((id, id.queue(facts)), &alerts, &told).into_iter().flatten());

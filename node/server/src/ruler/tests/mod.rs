@@ -3,6 +3,7 @@
 mod deleted_text;
 mod masking;
 mod new_errors;
+mod problems;
 
 use std::fmt;
 use std::sync::{Arc, Mutex};

@@ -11,9 +11,13 @@ const CHECK_DELAY: i64 = 20 * SECOND;
 
 impl Site {
     /// A site with services that have logged one error for more than a week.
-    async fn with_history(services: &[&str]) -> Self {
-        let site =
-            Site::over(tempfile::tempdir().unwrap(), &[("limits.reject_old_samples", "false")], None).await;
+    pub(super) async fn with_history(services: &[&str]) -> Self {
+        let site = Site::over(
+            tempfile::tempdir().unwrap(),
+            &[("limits.reject_old_samples", "false"), ("rules.summary_time", "off")],
+            None,
+        )
+        .await;
         for service in services {
             site.error(service, -9 * 24 * 60, "the usual one").await;
         }
@@ -34,7 +38,11 @@ impl Site {
         let mut checks = ErrorChecks::default();
         for minute in minutes {
             self.bed.set_clock(NOW + minute * MINUTE + CHECK_DELAY);
-            self.bed.node.ruler.check_new_errors(&mut checks, &self.bed.node.ingester, is_enabled).await;
+            self.bed
+                .node
+                .ruler
+                .check_new_errors(&mut checks, &self.bed.node.ingester, &|_, _| None, is_enabled)
+                .await;
             self.send_notifications().await;
         }
 
@@ -85,7 +93,7 @@ async fn a_check_finds_a_new_error_beside_known_ones_and_one_that_is_minutes_lat
             _ => {}
         }
 
-        site.bed.node.ruler.check_new_errors(&mut checks, &site.bed.node.ingester, true).await;
+        site.bed.node.ruler.check_new_errors(&mut checks, &site.bed.node.ingester, &|_, _| None, true).await;
         site.send_notifications().await;
         assert_eq!(
             site.posts.notified().len(),
@@ -96,7 +104,7 @@ async fn a_check_finds_a_new_error_beside_known_ones_and_one_that_is_minutes_lat
 }
 
 #[tokio::test]
-async fn a_noisy_service_gets_a_daily_summary_and_a_muted_one_nothing() {
+async fn a_noisy_service_interrupts_once_and_a_muted_one_never() {
     let site = Site::with_history(&["form", "muted", "db"]).await;
     let matchers = [("alertname", "NewError"), ("service", "muted")]
         .map(|(name, value)| json!({"name": name, "value": value, "isRegex": false}));
@@ -118,7 +126,7 @@ async fn a_noisy_service_gets_a_daily_summary_and_a_muted_one_nothing() {
         titles.extend(site.check_errors([minute], true).await);
     }
 
-    assert_eq!(titles[4..], ["h db: the disk is full", "h form: 8 new errors"]);
+    assert_eq!(titles, ["h form: ant", "h db: the disk is full"]);
 }
 
 #[tokio::test]
@@ -140,17 +148,17 @@ async fn a_crash_does_not_wait_behind_lesser_errors_and_a_failed_unit_comes_with
             journal("backup.service", 60 * minute, &format!("ERROR {text}")).await;
         }
 
-        site.bed.node.ruler.check_new_errors(&mut checks, &site.bed.node.ingester, true).await;
+        site.bed.node.ruler.check_new_errors(&mut checks, &site.bed.node.ingester, &|_, _| None, true).await;
         site.send_notifications().await;
     }
 
     let bodies = site.posts.bodies.lock().unwrap();
-    let [title, text] = ["title", "text"].map(|name| bodies[4][name].as_str().unwrap());
+    let [title, text] = ["title", "text"].map(|name| bodies[1][name].as_str().unwrap());
     assert_eq!(
         (bodies.len(), title),
         (
-            5,
-            "h backup: backup.service: Failed with result 'exit-code'. Its last line: cp: cannot stat '/srv/7' (+1 more)"
+            2,
+            "h backup: backup.service: Failed with result 'exit-code'. Its last line: cp: cannot stat '/srv/7'"
         )
     );
     assert!(text.contains("ERROR d d d d") && !text.contains("unrelated"), "{text}");
@@ -173,7 +181,7 @@ async fn a_known_error_that_surges_is_announced_once_and_the_errors_of_strangers
             site.bed.push(&[0, 1, 2, 3, 4].map(line)).await;
         }
 
-        site.bed.node.ruler.check_new_errors(&mut checks, &site.bed.node.ingester, true).await;
+        site.bed.node.ruler.check_new_errors(&mut checks, &site.bed.node.ingester, &|_, _| None, true).await;
         site.send_notifications().await;
         assert_eq!(site.posts.notified().len(), usize::from(minute >= 4), "{minute}");
     }
@@ -181,7 +189,7 @@ async fn a_known_error_that_surges_is_announced_once_and_the_errors_of_strangers
     let bodies = site.posts.bodies.lock().unwrap();
     assert_eq!(
         bodies[0]["alerts"][0]["annotations"]["description"],
-        "Errors surge in shop: 25 in an hour, usually at most 0."
+        "Errors surge: 25 in an hour, usually at most 0."
     );
 }
 
@@ -197,7 +205,7 @@ async fn an_error_with_an_incomplete_history_waits_and_is_then_called_possibly_n
     let titles = site.check_errors(5..30, true).await;
     assert_eq!(titles, ["h shop: the disk is full"]);
     let history = site.bed.get("/alerts/history", &[("since", "48h")]).await;
-    assert!(history.to_string().contains("Possibly new error in shop"), "{history}");
+    assert!(history.to_string().contains("It may not be new"), "{history}");
 }
 
 #[tokio::test]
@@ -218,7 +226,7 @@ async fn too_many_attempts_to_log_in_are_announced_only_from_the_own_network() {
     for (address, expected) in [("203.0.113.7", 0), ("10.0.0.7", 1)] {
         let site = Site::with_history(&["ssh"]).await;
         let line = format!(
-            "sshd[7]: error: maximum authentication attempts exceeded for root from {address} port 41 ssh2 [preauth]"
+            "sshd[7]: error: maximum authentication attempts exceeded for root from {address} port 41 ssh2"
         );
         site.bed.push(&[(&[("service_name", "ssh"), ("host", "h")], NOW, line, Vec::new())]).await;
 

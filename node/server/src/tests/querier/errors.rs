@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_querier::changes::Period;
 use grapevine_querier::columns::cache::is_summary;
-use grapevine_querier::errors::{self, ErrorQuery};
+use grapevine_querier::errors::{self, ErrorQuery, Purpose};
 use grapevine_storage::columns::StoredColumn;
 use grapevine_storage::index::Day;
 use proptest::prelude::{ProptestConfig, prop, proptest};
@@ -78,10 +78,14 @@ async fn an_error_is_new_unless_its_own_service_has_logged_it_on_some_host() {
         ["new a.b|(c", "learning young"].map(|start| format!("{start}: card <_> was declined"));
     assert_eq!(rows(&bed, "").await, [&rare, SHOP[0], SHOP[1], &young]);
 
-    let query = ErrorQuery { only_unusual: true, ..ErrorQuery::all(Period { start: NOW - HOUR, end: NOW }) };
+    let query =
+        ErrorQuery { purpose: Purpose::Errors, ..ErrorQuery::all(Period { start: NOW - HOUR, end: NOW }) };
     let report = errors::find(&bed.node.querier, &query_context(), query).await.unwrap();
-    assert_eq!(Vec::from_iter(report.rows.iter().map(|row| &row.service)), ["a.b|(c", "shop"]);
-    assert!(report.is_complete && report.services.len() == 2, "{report:?}");
+    let rows = report.rows.iter().map(|row| (&*row.service, row.is_first, row.previous.is_some()));
+    assert_eq!(
+        Vec::from_iter(rows),
+        [("a.b|(c", true, false), ("shop", true, false), ("shop", false, true), ("young", true, false)]
+    );
 }
 
 #[tokio::test]

@@ -154,6 +154,7 @@ fn requests(route: &str) -> Option<Vec<String>> {
             ];
             ("query", searches, &[])
         }
+        "/problems" | "/summary" => ("query", vec![""], &[]),
         "/changes" => ("query", logs, &[("baseline", "week")]),
         "/api/prom/query"
         | "/patterns"

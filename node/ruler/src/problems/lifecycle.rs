@@ -1,0 +1,187 @@
+//! Reads the lines of systemd: when a unit was failed, and when a stop, a restart or a reboot was going on.
+
+use std::collections::BTreeMap;
+
+use super::{HOUR, MINUTE, Outage};
+use crate::SECOND;
+
+/// The longest stop, ns. systemd waits 90 seconds by default, and databases ask for more.
+pub const STOP_MAX: i64 = 10 * MINUTE;
+/// How long the errors of a restart go on after the start, and those of a boot after its end, ns.
+const SETTLING: i64 = 30 * SECOND;
+/// How long a shutdown or a boot is taken to last, ns.
+const BOOT: i64 = 2 * MINUTE;
+/// A unit that has started has succeeded once it runs for so long, and twice as long as before its last failure, ns.
+const STABLE_MIN: i64 = MINUTE;
+/// A longer run was that of a daemon, and says nothing about the next one, ns.
+pub const RUN_MAX: i64 = 6 * HOUR;
+
+/// What a line of systemd says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Failed,
+    Succeeded,
+    Stopping,
+    Stopped,
+    Started,
+    ShuttingDown,
+    Booting,
+    Booted,
+}
+
+/// The texts of each step. The first that a line contains applies.
+const TEXTS: [(&str, Step); 17] = [
+    (": Failed with result '", Step::Failed),
+    (" entered failed state.", Step::Failed),
+    (": Deactivated successfully.", Step::Succeeded),
+    (": Succeeded.", Step::Succeeded),
+    ("Stopped target multi-user.target", Step::ShuttingDown),
+    ("Stopped target Multi-User System", Step::ShuttingDown),
+    (" running in system mode", Step::Booting),
+    ("s (userspace) = ", Step::Booted),
+    ("Finished ", Step::Succeeded),
+    ("Mounted ", Step::Succeeded),
+    ("Listening on ", Step::Succeeded),
+    ("Stopping ", Step::Stopping),
+    ("Unmounting ", Step::Stopping),
+    ("Stopped ", Step::Stopped),
+    ("Unmounted ", Step::Stopped),
+    ("Started ", Step::Started),
+    ("Activated swap ", Step::Succeeded),
+];
+
+impl Step {
+    /// The step that a line or a message reports.
+    pub fn of(line: &str) -> Option<Step> {
+        TEXTS.into_iter().find(|(text, _)| line.contains(text)).map(|(_, step)| step)
+    }
+
+    /// The texts of which a line with a step that passes a test has one.
+    pub fn texts(test: impl Fn(Step) -> bool) -> impl Iterator<Item = &'static str> {
+        TEXTS.into_iter().filter(move |(_, step)| test(*step)).map(|(text, _)| text)
+    }
+}
+
+/// One line of systemd.
+#[derive(Clone, Debug)]
+pub struct Event {
+    /// Its time, ns.
+    pub at: i64,
+    pub step: Step,
+    pub site: String,
+    pub host: String,
+    /// The unit that it describes, which may be empty, and the service of the line.
+    pub unit: String,
+    pub service: String,
+}
+
+impl Event {
+    /// A generated name never runs again, so any unit of its service stands for it.
+    fn place(&self) -> [String; 3] {
+        let is_generated: bool =
+            self.unit.starts_with("run-") || self.unit.bytes().filter(u8::is_ascii_digit).count() >= 6;
+
+        [&self.site, &self.host, if is_generated { &self.service } else { &self.unit }].map(String::clone)
+    }
+}
+
+/// What is known about one unit so far.
+#[derive(Default)]
+struct Unit {
+    open: Option<Outage>,
+    stopping: Option<i64>,
+    started: Option<i64>,
+    /// How long it must run to have succeeded, ns.
+    stable_after: i64,
+}
+
+impl Unit {
+    fn close(&mut self, at: i64) -> Option<Outage> {
+        self.open.take().map(|outage| Outage { recovered: Some(at), ..outage })
+    }
+
+    /// Ends the outage if the unit has run for long enough by now.
+    fn close_if_stable(&mut self, now: i64) -> Option<Outage> {
+        self.close(self.started.filter(|started| now.saturating_sub(*started) >= self.stable_after)?)
+    }
+
+    fn fail(&mut self, event: &Event) {
+        let run: i64 = self.started.take().map_or(0, |started| event.at.saturating_sub(started));
+
+        self.stable_after = if run > RUN_MAX { STABLE_MIN } else { STABLE_MIN.max(2 * run) };
+        self.open
+            .get_or_insert_with(|| Outage { place: event.place(), first: event.at, ..Outage::default() })
+            .last = event.at;
+    }
+}
+
+/// The outages that some events show at `now`. The events are in order. A failure during a requested stop is none.
+pub fn outages(events: &[Event], now: i64) -> Vec<Outage> {
+    let mut units: BTreeMap<[String; 3], Unit> = BTreeMap::new();
+    let mut all: Vec<Outage> = Vec::new();
+
+    for event in events.iter().filter(|event| !event.unit.is_empty()) {
+        let unit: &mut Unit = units.entry(event.place()).or_default();
+        all.extend(unit.close_if_stable(event.at));
+
+        match event.step {
+            Step::Failed
+                if unit.stopping.take().is_some_and(|at| event.at.saturating_sub(at) <= STOP_MAX) =>
+            {
+                unit.started = None
+            }
+            Step::Failed => unit.fail(event),
+            Step::Succeeded => {
+                all.extend(unit.close(event.at));
+                (unit.started, unit.stopping) = (None, None);
+            }
+            Step::Stopping => unit.stopping = Some(event.at),
+            Step::Stopped => (unit.started, unit.stopping) = (None, None),
+            Step::Started => (unit.started, unit.stopping) = (Some(event.at), None),
+            Step::ShuttingDown | Step::Booting | Step::Booted => {}
+        }
+    }
+
+    all.extend(units.into_values().filter_map(|mut unit| unit.close_if_stable(now).or(unit.open)));
+    all
+}
+
+/// Whether the events of some hosts explain a line of a service at a time (ns). They are in order.
+///
+/// A restart explains the lesser errors of other services too, such as those of a proxy. Nothing explains a severe one of the
+/// kernel.
+pub fn explain(events: &[Event], (service, is_severe): (&str, bool), at: i64) -> bool {
+    let within = |start: i64, end: i64| (start..=end).contains(&at);
+    let may_explain: bool = !(is_severe && service == "kernel");
+
+    may_explain
+        && events.iter().enumerate().any(|(position, event)| match event.step {
+            Step::ShuttingDown | Step::Booting => {
+                within(event.at.saturating_sub(SETTLING), event.at.saturating_add(BOOT))
+            }
+            Step::Booted => within(event.at.saturating_sub(BOOT), event.at.saturating_add(SETTLING)),
+            Step::Stopping if event.service == service || !is_severe && event.unit.ends_with(".service") => {
+                // The time of a line in a file may lack its fraction.
+                within(
+                    event.at.saturating_sub(SECOND),
+                    end_of_stop(event, &events[position + 1..], is_severe),
+                )
+            }
+            _ => false,
+        })
+}
+
+/// When the effects of a requested stop end. A severe error after the stop is one of the next start.
+fn end_of_stop(stopping: &Event, later: &[Event], is_severe: bool) -> i64 {
+    let limit: i64 = stopping.at.saturating_add(STOP_MAX);
+    let next = |step: Step| {
+        let mut own = later.iter().take_while(|event| event.at <= limit);
+        own.find(|event| event.step == step && event.unit == stopping.unit && event.host == stopping.host)
+            .map(|event| event.at)
+    };
+
+    let Some(stopped) = next(Step::Stopped) else { return stopping.at.saturating_add(BOOT) };
+    let started: Option<i64> =
+        next(Step::Started).filter(|started| !is_severe && started.saturating_sub(stopped) <= BOOT);
+    started.map_or(stopped, |started| started.saturating_add(SETTLING))
+}

@@ -1,0 +1,162 @@
+//! The list of open problems, and the summary of a time range.
+
+use std::collections::BTreeSet;
+
+use grapevine_base::policy;
+use grapevine_querier::changes::Period;
+use grapevine_querier::errors::{ErrorReport, HISTORY, Purpose, Services};
+use grapevine_querier::response::error::QueryError;
+use grapevine_querier::response::warnings::texts_of;
+use grapevine_ruler::evaluate::Alert;
+use grapevine_ruler::new_errors::Announced;
+use grapevine_ruler::problems::summary::Summary;
+use grapevine_ruler::problems::{DAY, Error, MINUTE, Problem, RETURNS_AFTER, group};
+
+use super::Survey;
+use crate::metadata::rules::kept::Name;
+use crate::ruler::built_in::NEW_ERRORS;
+
+/// The number of problems whose headline is a real line. The others have their message.
+const HEADLINES_MAX: usize = 30;
+/// How far the list looks ahead for hosts whose clocks are fast, ns.
+const AHEAD: i64 = 10 * MINUTE;
+/// The name of a problem with a receiver. No alert can report it.
+const UNDELIVERED: &str = "UndeliveredNotifications";
+
+/// An open problem of a service.
+#[derive(Debug)]
+pub(crate) struct OpenProblem {
+    pub(crate) problem: Problem,
+    pub(crate) headline: String,
+    pub(crate) is_muted: bool,
+}
+
+/// An open problem of a host, a node, a site or a receiver.
+#[derive(Debug)]
+pub(crate) struct OtherProblem {
+    /// The name of its alert.
+    pub(crate) name: String,
+    pub(crate) summary: String,
+    pub(crate) fix: String,
+    /// When it began, if that is known, ns.
+    pub(crate) since: Option<i64>,
+}
+
+impl Survey<'_> {
+    /// The open problems of services, the severe and recent ones first.
+    pub(crate) async fn open_problems(&mut self, now: i64) -> Result<Vec<OpenProblem>, QueryError> {
+        let period = Period { start: now.saturating_sub(RETURNS_AFTER), end: now.saturating_add(AHEAD) };
+        let (mut problems, _) = group(self.errors(period).await?);
+        problems.retain(|problem| problem.end(now).is_none());
+
+        let is_muted = self.ruler.muting(self.tenant, now);
+        let open = self.with_headlines(problems).await.into_iter();
+        Ok(open
+            .map(|(problem, headline)| OpenProblem { is_muted: is_muted(problem.cause()), problem, headline })
+            .collect())
+    }
+
+    /// The other open problems. They name hosts and nodes, so a user who is limited to some streams gets none.
+    pub(crate) fn other_problems(&self) -> Vec<OtherProblem> {
+        if policy::current().is_some_and(|policy| !policy.filter(self.tenant).is_open()) {
+            return Vec::new();
+        }
+
+        let is_built_in = |name: &Name, _: &Alert| name.namespace.is_empty() && name.group != NEW_ERRORS;
+        let of_alert = |(mut alert, _): (Alert, Vec<String>)| {
+            let [summary, fix] =
+                ["summary", "fix"].map(|name| alert.annotations.remove(name).unwrap_or_default());
+            OtherProblem {
+                name: alert.labels.remove("alertname").unwrap_or_default(),
+                summary,
+                fix,
+                since: Some(alert.active_at),
+            }
+        };
+        let of_receiver = |summary: String| OtherProblem {
+            name: UNDELIVERED.to_owned(),
+            summary,
+            fix: "grapevine doctor".to_owned(),
+            since: None,
+        };
+
+        let receivers = self.ruler.delivery_warnings(self.tenant).into_iter().map(of_receiver);
+        receivers
+            .chain(self.ruler.active_alerts(self.tenant, is_built_in).into_iter().map(of_alert))
+            .collect()
+    }
+
+    /// The summary of a period. It leaves out what is muted.
+    pub(crate) async fn summary(&mut self, period: Period) -> Result<Summary, QueryError> {
+        let now: i64 = self.ruler.parts.env.clock.now();
+        let mut all: Vec<Error> = self.errors(period).await?;
+        let is_muted = self.ruler.muting(self.tenant, now);
+        all.retain(|error| !is_muted(error));
+
+        let standing = Vec::from_iter(all.extract_if(.., |error| error.reason.is_none() && !error.is_new));
+        let (problems, new) = group(all);
+        let is_current: bool = period.end >= now.saturating_sub(MINUTE);
+
+        Ok(Summary {
+            range: (period.start, period.end),
+            problems: self.with_headlines(problems).await,
+            others: self
+                .other_problems()
+                .into_iter()
+                .filter(|_| is_current)
+                .map(|other| other.summary)
+                .collect(),
+            errors: [new, standing].concat(),
+            reboots: self.boots(period).await?,
+            warnings: texts_of(&self.warnings),
+        })
+    }
+
+    /// The errors of a period, and the units that were still failed at its start.
+    async fn errors(&mut self, period: Period) -> Result<Vec<Error>, QueryError> {
+        let all = || Services::Except(BTreeSet::new());
+        let is_unit = |error: &Error| error.outage().is_some();
+        let judged = self.judge(Purpose::Errors, period, all()).await?;
+        let mut errors =
+            Vec::from_iter(judged.into_iter().map(|judged| judged.error).filter(|error| !is_unit(error)));
+
+        let month = Period { start: period.start.min(period.end.saturating_sub(HISTORY)), ..period };
+        let mut failures: ErrorReport = self.count(Purpose::Errors, month, all()).await?;
+        let outages = self.take_outages(&mut failures, month).await?.into_iter().map(|judged| judged.error);
+        errors.extend(outages.filter(|error| {
+            error.outage().is_some_and(|outage| outage.recovered.is_none_or(|at| at >= period.start))
+        }));
+
+        // No summary has the other lines, so they are read only where a check may have found them.
+        let announced: BTreeSet<String> =
+            Announced::of(&self.ruler.error_state(self.tenant)).recent_services().cloned().collect();
+        let day = Period { start: period.start.max(period.end.saturating_sub(DAY)), ..period };
+        for purpose in [Purpose::Failures, Purpose::FailedOutcomes] {
+            for error in self
+                .judge(purpose, day, Services::Only(announced.clone()))
+                .await?
+                .into_iter()
+                .map(|judged| judged.error)
+            {
+                let is_listed =
+                    |other: &Error| (&other.service, &other.message) == (&error.service, &error.message);
+                errors.extend((error.reason.is_some() && !errors.iter().any(is_listed)).then_some(error));
+            }
+        }
+        Ok(errors)
+    }
+
+    async fn with_headlines(&mut self, problems: Vec<Problem>) -> Vec<(Problem, String)> {
+        let mut all: Vec<(Problem, String)> = Vec::new();
+
+        for problem in problems {
+            let headline: String = if all.len() < HEADLINES_MAX {
+                self.headline(&problem).await
+            } else {
+                problem.cause().message.clone()
+            };
+            all.push((problem, headline));
+        }
+        all
+    }
+}
