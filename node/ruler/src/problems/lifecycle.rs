@@ -16,6 +16,20 @@ const STABLE_MIN: i64 = MINUTE;
 /// A longer run was that of a daemon, and says nothing about the next one, ns.
 pub const RUN_MAX: i64 = 6 * HOUR;
 
+/// A message with one of these is about another program that cannot be reached.
+const PEER_WORDS: [&str; 10] = [
+    "connect",
+    "upstream",
+    "backend",
+    "refused",
+    "reach",
+    "available",
+    "network",
+    "resol",
+    "socket",
+    "http 5",
+];
+
 /// What a line of systemd says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -146,42 +160,51 @@ pub fn outages(events: &[Event], now: i64) -> Vec<Outage> {
     all
 }
 
-/// Whether the events of some hosts explain a line of a service at a time (ns). They are in order.
+/// Whether the events of some hosts explain the line of an error at a time (ns). They are in order.
 ///
-/// A restart explains the lesser errors of other services too, such as those of a proxy. Nothing explains a severe one of the
-/// kernel.
-pub fn explain(events: &[Event], (service, is_severe): (&str, bool), at: i64) -> bool {
-    let within = |start: i64, end: i64| (start..=end).contains(&at);
-    let may_explain: bool = !(is_severe && service == "kernel");
+/// A restart explains the errors of other services only if they are about a connection, as those of a proxy are. A start explains
+/// no other severe error, and nothing explains a severe one of the kernel.
+pub fn explain(events: &[Event], (service, message, is_severe): (&str, &str, bool), at: i64) -> bool {
+    let message: String = message.to_ascii_lowercase();
+    let is_about_peer: bool = PEER_WORDS.iter().any(|word| message.contains(word));
+    let fits_start: bool = is_about_peer || !is_severe;
 
-    may_explain
-        && events.iter().enumerate().any(|(position, event)| match event.step {
-            Step::ShuttingDown | Step::Booting => {
-                within(event.at.saturating_sub(SETTLING), event.at.saturating_add(BOOT))
-            }
-            Step::Booted => within(event.at.saturating_sub(BOOT), event.at.saturating_add(SETTLING)),
-            Step::Stopping if event.service == service || !is_severe && event.unit.ends_with(".service") => {
-                // The time of a line in a file may lack its fraction.
-                within(
-                    event.at.saturating_sub(SECOND),
-                    end_of_stop(event, &events[position + 1..], is_severe),
-                )
-            }
-            _ => false,
-        })
-}
-
-/// When the effects of a requested stop end. A severe error after the stop is one of the next start.
-fn end_of_stop(stopping: &Event, later: &[Event], is_severe: bool) -> i64 {
-    let limit: i64 = stopping.at.saturating_add(STOP_MAX);
-    let next = |step: Step| {
-        let mut own = later.iter().take_while(|event| event.at <= limit);
-        own.find(|event| event.step == step && event.unit == stopping.unit && event.host == stopping.host)
-            .map(|event| event.at)
+    // The time of a line in a file may lack its fraction.
+    let within = |start: i64, end: i64| (start.saturating_sub(SECOND)..=end).contains(&at);
+    let explains = |(position, event): (usize, &Event)| match event.step {
+        Step::ShuttingDown => {
+            let boot =
+                next(event, &events[position..], |later| matches!(later.step, Step::Started | Step::Booting));
+            within(event.at, boot.unwrap_or(i64::MAX).min(event.at.saturating_add(BOOT)))
+        }
+        Step::Booting => {
+            fits_start && within(event.at.saturating_sub(SETTLING), event.at.saturating_add(BOOT))
+        }
+        Step::Booted => {
+            fits_start && within(event.at.saturating_sub(BOOT), event.at.saturating_add(SETTLING))
+        }
+        Step::Stopping if event.service == service || is_about_peer && event.unit.ends_with(".service") => {
+            within(event.at, end_of_stop(event, &events[position..], fits_start))
+        }
+        _ => false,
     };
 
-    let Some(stopped) = next(Step::Stopped) else { return stopping.at.saturating_add(BOOT) };
+    !(is_severe && service == "kernel") && events.iter().enumerate().any(explains)
+}
+
+/// When the effects of a requested stop end, with or without those of the next start.
+fn end_of_stop(stopping: &Event, later: &[Event], includes_start: bool) -> i64 {
+    let own = |step: Step| next(stopping, later, |event| event.step == step && event.unit == stopping.unit);
+    let Some(stopped) = own(Step::Stopped) else { return stopping.at.saturating_add(BOOT) };
+
     let started: Option<i64> =
-        next(Step::Started).filter(|started| !is_severe && started.saturating_sub(stopped) <= BOOT);
+        own(Step::Started).filter(|started| includes_start && started.saturating_sub(stopped) <= BOOT);
     started.map_or(stopped, |started| started.saturating_add(SETTLING))
+}
+
+/// The time of the next event on the same host that passes a test, if that comes soon.
+fn next(first: &Event, later: &[Event], test: impl Fn(&Event) -> bool) -> Option<i64> {
+    let mut soon = later.iter().take_while(|event| event.at <= first.at.saturating_add(STOP_MAX));
+
+    soon.find(|event| event.host == first.host && test(event)).map(|event| event.at)
 }

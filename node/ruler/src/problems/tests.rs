@@ -66,20 +66,28 @@ fn a_failure_during_a_requested_stop_is_none_but_that_of_the_next_start_is() {
 #[test]
 fn a_restart_and_a_boot_explain_only_the_errors_that_they_can_cause() {
     let boot = "Startup finished in 2.1s (kernel) + 9.3s (userspace) = 11.4s.";
-    let all = events(&[(100, STOPPING), (103, STOPPED), (110, STARTED), (1000, boot)]);
+    let shutdown = "Stopped target multi-user.target - Multi-User System.";
+    let all = events(&[
+        (100, STOPPING),
+        (103, STOPPED),
+        (110, STARTED),
+        (950, shutdown),
+        (980, STARTED),
+        (1000, boot),
+    ]);
 
-    for (service, is_severe, expected) in [
-        ("a", true, &[102, 990][..]),
-        ("a", false, &[102, 105, 130, 990]),
-        ("proxy", true, &[990]),
-        ("proxy", false, &[102, 105, 130, 990]),
-        ("kernel", true, &[]),
+    for (error, expected) in [
+        (("a", "killed", true), &[102, 960][..]),
+        (("a", "killed", false), &[102, 105, 130, 960, 990]),
+        (("proxy", "No server available", true), &[102, 105, 130, 960, 990]),
+        (("proxy", "the disk is full", false), &[960, 990]),
+        (("kernel", "the network is down", true), &[]),
     ] {
-        let seconds = [90, 102, 105, 130, 200, 990, 1100].into_iter();
+        let seconds = [90, 102, 105, 130, 200, 960, 990, 1100].into_iter();
         assert_eq!(
-            Vec::from_iter(seconds.filter(|at| explain(&all, (service, is_severe), at * SECOND))),
+            Vec::from_iter(seconds.filter(|at| explain(&all, error, at * SECOND))),
             expected,
-            "{service}"
+            "{error:?}"
         );
     }
 }

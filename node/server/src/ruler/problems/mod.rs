@@ -143,7 +143,7 @@ impl<'a> Survey<'a> {
                 lookups += 1;
                 events = self.events_around(&row).await?;
             }
-            let is_expected = |at: i64| explain(&events, (&row.service, history.is_severe), at);
+            let is_expected = |at: i64| explain(&events, (&row.service, &row.message, history.is_severe), at);
             error.judge(history, is_expected);
 
             let [_, host] = row.end_hosts;
