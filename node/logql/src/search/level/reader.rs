@@ -49,11 +49,11 @@ impl LevelReader {
         let level: EntryLevel = self.of_line(entry, line, priority);
         let mut level: EntryLevel = self.of_crash(entry, line, priority, level).unwrap_or(level);
 
-        if !level.in_stream(None).is_known() {
-            level = priority.default.or(priority.of_container).map_or(level, EntryLevel::Stated);
-        }
         if let Some(priority) = priority::of_syslog_header(line) {
             level = EntryLevel::Stated(priority.max(level.in_stream(None)));
+        }
+        if !level.in_stream(None).is_known() {
+            level = priority.default.or(priority.of_container).map_or(level, EntryLevel::Stated);
         }
 
         let is_logged_error: bool = entry.is_recognized && matches!(level, EntryLevel::Stated(Level::ERROR));

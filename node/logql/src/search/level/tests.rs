@@ -56,6 +56,7 @@ fn a_header_gives_the_same_level_in_a_file_and_with_a_default_priority() {
         ("nginx: [emerg] still could not bind()", "emerg"),
         ("Error opening the spool", "error"),
         ("level=debug msg=polled", "debug"),
+        ("<7>Hosting.Internal.Host[2] Hosting started", "debug"),
     ] {
         for metadata in [&[][..], &OF_UNIT, &[("level", "notice")], &of_container] {
             let found = level_of(line, metadata);
