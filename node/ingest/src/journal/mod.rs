@@ -237,6 +237,7 @@ fn convert(entry: &Entry, message: Vec<u8>) -> Converted {
         ("identifier", text(entry, "SYSLOG_IDENTIFIER")),
         ("program", names.program),
         ("pid", text(entry, "_PID")),
+        ("container", text(entry, "CONTAINER_NAME")),
         ("container_id_full", text(entry, CONTAINER_ID)),
         ("unit_instance", names.unit_instance),
         (DESCRIBED_UNIT, names.described_unit),
