@@ -45,6 +45,9 @@ fn a_month_is_exported_whole_with_local_times_and_sources() {
     let csv = query(&["-ocsv", "--instant", count]);
     assert!(csv.contains("\"value\"\r\n\"db1\",\"2025-") && csv.ends_with("+01:00\",40\r\n"), "{csv}");
 
+    let since = printed(&node, &["query", "--to=2025-11-02", "--since=30d", "-ocsv", "--instant", count], "");
+    assert!(since.contains("\"db1\""), "{since}");
+
     let streams = printed(&node, &["series", "--range=Oct 2025", "-ocsv"], "");
     assert_eq!(streams, "\u{feff}\"instance\",\"service_name\"\r\n\"db1\",\"shop\"\r\n");
 

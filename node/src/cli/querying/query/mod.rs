@@ -146,7 +146,7 @@ struct StreamResult {
 pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
     let now = SystemClock.now();
     let (start, end) = args.time.resolve(now)?;
-    let is_whole_range = args.instant && args.time.range.is_some() && args.query.contains(WHOLE_RANGE);
+    let is_whole_range = args.instant && args.query.contains(WHOLE_RANGE);
     if is_whole_range {
         args.query = args.query.replace(WHOLE_RANGE, &format!("[{}ms]", (end - start) / 1_000_000));
     }
