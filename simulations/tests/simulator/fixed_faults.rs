@@ -9,8 +9,6 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulator/fixed
 
 /// How many seeds are tried until an injected bug shows, beginning with the one in the site file.
 const ATTEMPTS: u64 = 32;
-/// The same with `UPDATE_SEEDS`, which writes the seed that it finds to the file.
-const UPDATE_ATTEMPTS: u64 = 256;
 
 /// Defines the tests of each site file. CI runs those that have lost lines, and leaves the injected bugs to the long tests.
 macro_rules! sites {
@@ -249,12 +247,11 @@ impl Claim {
     fn find_seed(&self) -> u64 {
         let (bug, invariant) = self.bug.as_ref().unwrap();
         let is_updating = std::env::var_os("UPDATE_SEEDS").is_some();
-        let seeds = self.seed..self.seed + if is_updating { UPDATE_ATTEMPTS } else { ATTEMPTS };
+        let seeds = self.seed..self.seed + ATTEMPTS;
         let update = "run `UPDATE_SEEDS=1 cargo xtask check --long fixed_faults`";
 
-        let seed = first_detection(&search(&self.path, ""), seeds, bug, invariant).unwrap_or_else(|| {
-            panic!("`{bug}` did not violate {invariant} in any seed; {update}, or change the site")
-        });
+        let seed = first_detection(&search(&self.path, ""), seeds, bug, invariant)
+            .unwrap_or_else(|| panic!("`{bug}` did not violate {invariant} in any seed; change the site"));
 
         if seed != self.seed && is_updating {
             let text = std::fs::read_to_string(&self.path).unwrap();
