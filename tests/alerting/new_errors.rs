@@ -23,6 +23,7 @@ fn a_new_error_on_50_hosts_is_one_notification_whose_command_mutes_it() {
     let node = Serve::on(&dir.path().join("data"))
         .set("rules.receivers", &receivers.display().to_string())
         .set("rules.new_errors", "true")
+        .set("rules.summary_time", "off")
         .set("rules.evaluation_interval", "1s")
         .set("rules.external_url", "https://logs.example.net")
         .set("limits.reject_old_samples", "false")

@@ -3,6 +3,7 @@
 use grapevine_logql::ast::Stage;
 use grapevine_logql::formats::client_errors::LOCAL_NETWORKS;
 
+use super::surge;
 use crate::columns::error_summaries::without_errors;
 use crate::formats::rewrite::search_stage;
 
@@ -29,6 +30,12 @@ pub enum Purpose {
 }
 
 impl Purpose {
+    /// The number of lines from which the history of a message is read. That of other lines than errors is expensive, and a few
+    /// of them are never a problem.
+    pub(super) fn lines_min(self) -> u64 {
+        if matches!(self, Purpose::List | Purpose::Errors) { 0 } else { surge::LINES_MIN }
+    }
+
     /// The stage that selects its lines, unless those are errors.
     pub(super) fn stage(self) -> Option<Stage> {
         let terms: &str = match self {

@@ -52,6 +52,8 @@ pub struct ErrorRow {
     pub hosts: Vec<String>,
     /// The hosts of the first and the last line.
     pub end_hosts: [String; 2],
+    /// The label that names the host of the last line.
+    pub host_label: String,
     pub count: u64,
     /// The timestamps of the first and the last line in the period.
     pub first: i64,
@@ -193,9 +195,13 @@ impl<'a> Evidence<'a> {
             .map_or(i64::MAX, |oldest| oldest.saturating_add(LEARNING))
     }
 
-    /// The time of the service's first error in the period that has no predecessor.
-    pub(super) fn first_start(self, name: &str) -> Option<i64> {
-        self.families(name).into_iter().flat_map(|family| family.starts).min()
+    /// The time of the service's first error in the period that has so many lines, and no predecessor.
+    pub(super) fn first_start(self, name: &str, lines_min: u64) -> Option<i64> {
+        self.families(name)
+            .into_iter()
+            .filter(|family| family.selected.lines >= lines_min)
+            .flat_map(|family| family.starts)
+            .min()
     }
 
     fn families(self, name: &str) -> Vec<Family> {
@@ -428,6 +434,7 @@ fn row(
         message: template,
         aliases: if purpose == Purpose::List { Vec::new() } else { aliases },
         end_hosts: selected.ends.clone().map(|ends| ends.map(|end| end.host)).unwrap_or_default(),
+        host_label: selected.ends.as_ref().map(|[_, last]| last.host_label.clone()).unwrap_or_default(),
         previous,
         is_first,
         count: selected.lines,

@@ -133,9 +133,7 @@ impl<'a> Run<'a> {
             (self.selected, warnings) = self.read(self.context(), log, self.period, Detail::Hosts).await?;
         }
 
-        // The history of other lines than errors is expensive, and a few of them are never a problem.
-        let lines_min: u64 =
-            if self.purpose.stage().is_some() && earliest < self.period.start { surge::LINES_MIN } else { 0 };
+        let lines_min: u64 = if earliest < self.period.start { self.purpose.lines_min() } else { 0 };
         self.selected
             .table
             .services
@@ -290,8 +288,10 @@ impl<'a> Run<'a> {
                 end = end.min(start);
             }
 
-            let with_start =
-                |evidence: Evidence<'_>, name: String| evidence.first_start(&name).map(|start| (name, start));
+            let lines_min: u64 = self.purpose.lines_min();
+            let with_start = move |evidence: Evidence<'_>, name: String| {
+                evidence.first_start(&name, lines_min).map(|start| (name, start))
+            };
             starts = self
                 .decide(move |evidence| {
                     names.into_iter().filter_map(|name| with_start(evidence, name)).collect()

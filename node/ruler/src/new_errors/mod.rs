@@ -72,9 +72,9 @@ impl Announced {
         hosts.filter(|(_, hosts)| !hosts.is_empty()).collect()
     }
 
-    /// The services that have had an announcement in the last day.
-    pub fn recent_services(&self) -> impl Iterator<Item = &String> {
-        self.services.iter().filter(|(_, state)| state.has_incidents()).map(|(service, _)| service)
+    /// The services for which an [inferred error](Error::is_inferred) was announced in the last day.
+    pub fn with_inferred_errors(&self) -> impl Iterator<Item = &String> {
+        self.services.iter().filter(|(_, state)| state.has_inferred_errors()).map(|(service, _)| service)
     }
 
     /// Returns the alerts to fire for the errors of a check, the most urgent first, each with its problem. If it returns none

@@ -45,6 +45,7 @@ struct Incident {
     began: i64,
     is_severe: bool,
     has_lasted: bool,
+    is_inferred: bool,
     /// The fingerprints of its alert and of its hosts.
     alert: u64,
     hosts: BTreeSet<u64>,
@@ -79,8 +80,8 @@ impl ServiceState {
         self.messages.values().copied().chain(self.units.iter().map(|unit| unit.last)).chain(self.floor).max()
     }
 
-    pub(super) fn has_incidents(&self) -> bool {
-        !self.incidents.is_empty()
+    pub(super) fn has_inferred_errors(&self) -> bool {
+        self.incidents.iter().any(|incident| incident.is_inferred)
     }
 
     pub(super) fn failed_hosts(&self) -> BTreeMap<String, i64> {
@@ -176,6 +177,7 @@ impl ServiceState {
             began: problem.errors().iter().map(|error| error.first).fold(i64::MIN, i64::max),
             is_severe: problem.is_severe(),
             has_lasted: problem.cause().reason == Some(Reason::Lasting),
+            is_inferred: problem.errors().iter().any(|error| error.is_inferred),
             alert,
             hosts: problem.hosts().iter().map(fingerprint).collect(),
         });

@@ -82,6 +82,8 @@ pub struct Error {
     pub is_new: bool,
     /// False if the history that could be read is incomplete.
     pub is_certain: bool,
+    /// Whether its lines only say that something has failed, and are no errors by their level or format.
+    pub is_inferred: bool,
     /// The query for its lines, and that for all errors of its service.
     pub query: String,
     pub service_query: String,
@@ -110,9 +112,9 @@ impl History {
 }
 
 impl Error {
-    /// Whether it could be a problem, so that [`Self::judge`] needs to know what is expected.
-    pub fn may_be_problem(&self, history: &History) -> bool {
-        history.is_severe || self.reason_of(history).is_some()
+    /// Whether it is a problem unless its lines are expected.
+    pub fn has_reason(&self, history: &History) -> bool {
+        self.reason_of(history).is_some()
     }
 
     /// Sets the reason. `is_expected` says whether a requested stop, a restart or a reboot explains a line at a time (ns).

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use grapevine_logql::host_labels::HOST_LABELS;
 use grapevine_querier::changes::Period;
 use grapevine_querier::errors::{ErrorReport, ErrorRow, HISTORY, Purpose, Services};
 use grapevine_querier::response::error::QueryError;
@@ -113,6 +114,7 @@ impl<'a> Check<'a> {
         } else {
             findings.failure = text(Box::pin(self.check_errors(is_long)).await);
         }
+        let is_complete: bool = self.survey.is_complete();
         if is_long {
             let results = [
                 Box::pin(self.check_failures()).await,
@@ -123,7 +125,7 @@ impl<'a> Check<'a> {
 
         findings.failure = findings.failure.or_else(|| self.progress.sweep_failure.clone());
         findings.summary = Box::pin(self.summary()).await;
-        findings.errors = self.into_errors(joined, is_sweep);
+        findings.errors = self.into_errors(joined, is_sweep, is_complete);
         findings
     }
 
@@ -239,7 +241,8 @@ impl<'a> Check<'a> {
             |error: &Error| error.reason.is_some() && error.first > self.now.saturating_sub(SETTLED_AFTER);
         let mut settled: BTreeMap<(&str, &str), bool> = BTreeMap::new();
         for Judged { error, is_undecided, .. } in &judged {
-            let is_settled: bool = !is_undecided && !is_young(error) && self.survey.is_complete();
+            let is_settled: bool =
+                !is_undecided && !is_young(error) && (self.survey.is_complete() || error.is_inferred);
 
             for message in error.aliases.iter().map(String::as_str).chain([&*error.message, ""]) {
                 *settled.entry((&error.service, message)).or_insert(true) &= is_settled;
@@ -270,7 +273,7 @@ impl<'a> Check<'a> {
                 self.last(self.now.saturating_sub(first).saturating_add(RUN_MAX).min(HISTORY));
             let mut survey = Survey::new(self.ruler, self.tenant, 0);
             let found: Vec<Outage> = outages(
-                &survey.events(Some(&service), &hosts.into_keys().collect(), period).await?,
+                &survey.events(Some(&service), (&HOST_LABELS, &hosts.into_keys().collect()), period).await?,
                 self.now,
             );
 
@@ -295,9 +298,9 @@ impl<'a> Check<'a> {
     }
 
     /// The errors that may be announced now.
-    fn into_errors(self, joined: JoinTimes<'_>, is_sweep: bool) -> Vec<Error> {
+    fn into_errors(self, joined: JoinTimes<'_>, is_sweep: bool, is_complete: bool) -> Vec<Error> {
         let Check { progress, now, .. } = self;
-        if !self.survey.is_complete() {
+        if !is_complete {
             progress.partial_since.get_or_insert(now);
         } else if (is_sweep || !self.judged.is_empty())
             && progress.partial_since.take().is_some()

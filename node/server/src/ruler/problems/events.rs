@@ -25,11 +25,11 @@ const HOSTS_AT_ONCE: usize = 16;
 const LINES_MAX: usize = 5000;
 
 impl Survey<'_> {
-    /// The events of some hosts in order, about all units or those of one service.
+    /// The events of some hosts in order, about all units or those of one service. One of the labels names each host.
     pub(in crate::ruler) async fn events(
         &mut self,
         service: Option<&str>,
-        hosts: &BTreeSet<String>,
+        (labels, hosts): (&[&str], &BTreeSet<String>),
         period: Period,
     ) -> Result<Vec<Event>, QueryError> {
         let of_service: Option<Matcher> = service.map(|name| streams_of(&[name.to_owned()], true));
@@ -38,8 +38,8 @@ impl Survey<'_> {
         for hosts in Vec::from_iter(hosts.iter().cloned()).chunks(HOSTS_AT_ONCE) {
             let mut missing: Vec<String> = hosts.to_vec();
 
-            // It is not known which label names a host. A label that no stream has costs only a look at the index.
-            for label in HOST_LABELS {
+            // A label that no stream has costs only a look at the index.
+            for label in labels {
                 let matchers =
                     Vec::from_iter(of_service.clone().into_iter().chain([any_of(label, &missing)]));
                 let mut found: Vec<Event> = self.read_events(matchers, |_| true, period).await?;

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grapevine_logql::ast::{MatchOp, Matcher};
+use grapevine_logql::host_labels::HOST_LABELS;
 use grapevine_logql::service::{STORED_LABEL, is_collection};
 use grapevine_querier::changes::Period;
 use grapevine_querier::errors::{self, ErrorQuery, ErrorReport, ErrorRow, Purpose, Services};
@@ -136,12 +137,13 @@ impl<'a> Survey<'a> {
             // Only a problem of other lines is an error, and its service's errors do not include them.
             let mut error: Error =
                 error_of(&row, if purpose == Purpose::Errors { &queries[&row.service] } else { &row.query });
-            error.is_new &= purpose == Purpose::Errors;
+            error.is_inferred = purpose != Purpose::Errors;
+            error.is_new &= !error.is_inferred;
 
             let mut events: Vec<Event> = Vec::new();
-            if error.may_be_problem(&history) && lookups < EXPLAINED_MAX {
+            if (history.is_severe || error.has_reason(&history)) && lookups < EXPLAINED_MAX {
                 lookups += 1;
-                events = self.events_around(&row).await?;
+                events = self.events_around(&row, error.has_reason(&history)).await?;
             }
             let is_expected = |at: i64| explain(&events, (&row.service, &row.message, history.is_severe), at);
             error.judge(history, is_expected);
@@ -177,9 +179,13 @@ impl<'a> Survey<'a> {
         Ok(times)
     }
 
-    /// What systemd has reported around the lines that decide about an error.
-    async fn events_around(&mut self, row: &ErrorRow) -> Result<Vec<Event>, QueryError> {
+    /// What systemd has reported around the lines that decide about an error. One without a reason gets one only if
+    /// its previous line was expected.
+    async fn events_around(&mut self, row: &ErrorRow, has_reason: bool) -> Result<Vec<Event>, QueryError> {
         let hosts = BTreeSet::from(row.end_hosts.clone());
+        let labels = Vec::from_iter(
+            HOST_LABELS.into_iter().filter(|label| [HOST_LABELS[0], &row.host_label].contains(label)),
+        );
         let times = row.previous.filter(|_| row.is_severe).into_iter().chain([row.first, row.last]);
         let mut events: Vec<Event> = Vec::new();
         let mut end: i64 = i64::MIN;
@@ -187,8 +193,14 @@ impl<'a> Survey<'a> {
         for time in times {
             let period =
                 Period { start: time.saturating_sub(STOP_MAX).max(end), end: time.saturating_add(STOP_MAX) };
-            events.extend(self.events(None, &hosts, period).await?);
+            events.extend(self.events(None, (&labels, &hosts), period).await?);
             end = period.end;
+
+            if !has_reason
+                && !row.previous.is_some_and(|at| explain(&events, (&row.service, &row.message, true), at))
+            {
+                break;
+            }
         }
         Ok(events)
     }
@@ -209,7 +221,8 @@ impl<'a> Survey<'a> {
             let hosts: BTreeSet<String> =
                 rows.iter().flat_map(|row| row.hosts.iter().chain(&row.end_hosts)).cloned().collect();
             let since = Period { start: first.saturating_sub(RUN_MAX), ..period };
-            let events: Vec<Event> = self.events(Some(&service.service), &hosts, since).await?;
+            let events: Vec<Event> =
+                self.events(Some(&service.service), (&HOST_LABELS, &hosts), since).await?;
 
             for outage in outages(&events, period.end.min(self.ruler.parts.env.clock.now()))
                 .into_iter()
@@ -260,6 +273,7 @@ fn error_of(row: &ErrorRow, service_query: &str) -> Error {
         last: row.last,
         is_new: row.is_new(),
         is_certain: row.is_exact,
+        is_inferred: false,
         query: row.query.clone(),
         service_query: service_query.to_owned(),
         reason: None,

@@ -127,9 +127,9 @@ impl Survey<'_> {
             error.outage().is_some_and(|outage| outage.recovered.is_none_or(|at| at >= period.start))
         }));
 
-        // No summary has the other lines, so they are read only where a check may have found them.
+        // No summary has the other lines, so they are read only where a check has found a problem.
         let announced: BTreeSet<String> =
-            Announced::of(&self.ruler.error_state(self.tenant)).recent_services().cloned().collect();
+            Announced::of(&self.ruler.error_state(self.tenant)).with_inferred_errors().cloned().collect();
         let day = Period { start: period.start.max(period.end.saturating_sub(DAY)), ..period };
         for purpose in [Purpose::Failures, Purpose::FailedOutcomes] {
             for error in self
