@@ -10,7 +10,7 @@ use crate::formats::rewrite::search_stage;
 /// The lines that say that something has failed, unless they count no failures.
 const FAILURES: &str = r#"(outcome=failure OR word:failed OR word:fails OR word:failure OR word:cannot OR "can't" OR "could not"
     OR "couldn't" OR "unable to" OR word:refused OR "timed out" OR word:unreachable OR word:unavailable OR word:deferred
-    OR word:exhausted OR "permission denied" OR "no free" OR "no space" OR "no address")
+    OR word:exhausted OR "permission denied" OR "no free" OR "no space" OR "no address" OR "core dumped" OR sigsegv)
     -" 0 fail" -"failed=0" -"failed: 0" -"failure=0" -"failure: 0""#;
 /// Any visitor can cause failed logins and requests, and debug lines report what their program expects.
 const OWN_FAILURES: &str =

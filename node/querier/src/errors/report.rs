@@ -269,17 +269,24 @@ impl<'a> Evidence<'a> {
     fn judged_families(self, name: &str, purpose: Purpose) -> Vec<Family> {
         let learned_from: i64 = self.learned_from(name);
         let mut families: Vec<Family> = self.families(name);
+        let is_learned: bool = self.surges.get(name).is_some_and(|(surge, _)| learned_from < surge.end);
+
         for family in &mut families {
             family.new_at = family.starts.iter().copied().filter(|start| *start >= learned_from).collect();
             family.is_first =
                 family.starts.iter().any(|start| *start >= learned_from.saturating_sub(LEARNING - HOUR));
-            family.surge_lines *= u64::from(!family.template.starts_with(CLIENT_ERROR));
+            family.surge_lines *=
+                u64::from(!family.template.starts_with(CLIENT_ERROR) && (is_learned || family.is_first));
         }
 
+        // Without a baseline, only the errors that have just begun can be a surge.
         let lines = || families.iter().map(|family| family.surge_lines);
+        let may_surge: bool = is_learned || lines().sum::<u64>() >= surge::LINES_MIN;
         let lines_min: u64 = lines().max().unwrap_or(0).min(lines().sum::<u64>() / SURGE_SHARE).max(1);
         for family in families.iter_mut().filter(|family| {
-            (family.new_at.is_empty() || purpose != Purpose::List) && family.surge_lines >= lines_min
+            (family.new_at.is_empty() || purpose != Purpose::List)
+                && may_surge
+                && family.surge_lines >= lines_min
         }) {
             family.surge = self.surges.get(name).map(|(surge, _)| *surge);
         }

@@ -351,14 +351,15 @@ impl<'a> Run<'a> {
         names.filter(|name| self.surge_of(name, baseline).is_some()).cloned().collect()
     }
 
-    /// Finds the learned services whose errors surge, and which messages they have then.
+    /// Finds the services whose errors surge, and which messages they have then.
     async fn read_surges(&mut self, earliest: i64) -> Result<(), QueryError> {
         let start: i64 = self.period.start.max(self.period.end.saturating_sub(surge::LOOKBACK));
         let mut names: Vec<String> = self.services_above(&Table::default());
         names.retain(|_| self.purpose != Purpose::Failures);
         names.retain(|name| {
             let learned_from: i64 = self.evidence().learned_from(name);
-            self.surge_of(name, &Table::default()).is_some_and(|surge| learned_from < surge.end)
+            self.purpose == Purpose::Errors
+                || self.surge_of(name, &Table::default()).is_some_and(|surge| learned_from < surge.end)
         });
 
         // The passes of the history overlap, so the baseline needs a table of its own.

@@ -44,13 +44,15 @@ pub enum Step {
 }
 
 /// The texts of each step. The first that a line contains applies.
-const TEXTS: [(&str, Step); 17] = [
-    (": Failed with result '", Step::Failed),
+const TEXTS: [(&str, Step); 19] = [
+    (" Failed with result '", Step::Failed),
     (" entered failed state.", Step::Failed),
     (": Deactivated successfully.", Step::Succeeded),
     (": Succeeded.", Step::Succeeded),
     ("Stopped target multi-user.target", Step::ShuttingDown),
     ("Stopped target Multi-User System", Step::ShuttingDown),
+    ("System is rebooting", Step::ShuttingDown),
+    ("System is powering down", Step::ShuttingDown),
     (" running in system mode", Step::Booting),
     ("s (userspace) = ", Step::Booted),
     ("Finished ", Step::Succeeded),
@@ -163,10 +165,10 @@ pub fn outages(events: &[Event], now: i64) -> Vec<Outage> {
 /// Whether the events of some hosts explain the line of an error at a time (ns). They are in order.
 ///
 /// A restart explains the errors of other services only if they are about a connection, as those of a proxy are. A start explains
-/// no other severe error, and nothing explains a severe one of the kernel.
+/// no other severe error.
 pub fn explain(events: &[Event], (service, message, is_severe): (&str, &str, bool), at: i64) -> bool {
     let message: String = message.to_ascii_lowercase();
-    let is_about_peer: bool = PEER_WORDS.iter().any(|word| message.contains(word));
+    let is_about_peer: bool = service != "kernel" && PEER_WORDS.iter().any(|word| message.contains(word));
     let fits_start: bool = is_about_peer || !is_severe;
 
     // The time of a line in a file may lack its fraction.
@@ -189,7 +191,7 @@ pub fn explain(events: &[Event], (service, message, is_severe): (&str, &str, boo
         _ => false,
     };
 
-    !(is_severe && service == "kernel") && events.iter().enumerate().any(explains)
+    events.iter().enumerate().any(explains)
 }
 
 /// When the effects of a requested stop end, with or without those of the next start.

@@ -81,7 +81,7 @@ fn a_restart_and_a_boot_explain_only_the_errors_that_they_can_cause() {
         (("a", "killed", false), &[102, 105, 130, 960, 990]),
         (("proxy", "No server available", true), &[102, 105, 130, 960, 990]),
         (("proxy", "the disk is full", false), &[960, 990]),
-        (("kernel", "the network is down", true), &[]),
+        (("kernel", "the network is down", true), &[960]),
     ] {
         let seconds = [90, 102, 105, 130, 200, 960, 990, 1100].into_iter();
         assert_eq!(

@@ -14,9 +14,9 @@ use grapevine_base::runtime::scan_queue::Client;
 use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::tenant::{SINGLE_TENANT, check_name};
 use grapevine_ruler::Labels;
-use grapevine_ruler::evaluate::Alert;
+use grapevine_ruler::evaluate::{Alert, Phase};
 use grapevine_ruler::facts::{Key, What};
-use grapevine_ruler::new_errors::{Announced, NAME, Texts, is_muted};
+use grapevine_ruler::new_errors::{Announced, NAME, Texts, is_muted, service_of};
 use grapevine_ruler::notify::is_silenced;
 use grapevine_ruler::problems::{DAY, Error, Problem};
 use grapevine_ruler::silence::Silence;
@@ -153,7 +153,14 @@ impl Ruler {
         };
         let Findings { errors, outages, summary, failure } = findings.unwrap_or(&off);
         for (service, outages) in outages {
-            announced.follow_units(service, outages, &mut new, now);
+            // A success during a silence is sent when that ends.
+            let is_own =
+                |alert: &&Alert| alert.phase == Phase::Firing && service_of(&alert.labels) == Some(service);
+            if outages.is_empty()
+                || !old.alerts.values().filter(is_own).any(|alert| self.silencing(tenant)(alert, now))
+            {
+                announced.follow_units(service, outages, &mut new, now);
+            }
         }
 
         let is_muted = self.muting(tenant, now);
@@ -187,18 +194,17 @@ impl Ruler {
 
     /// Tells whether a silence of a tenant covers an error.
     pub(super) fn muting(&self, tenant: &str, now: i64) -> impl Fn(&Error) -> bool + use<> {
+        let is_silenced = self.silencing(tenant);
+
+        move |error: &Error| is_muted(error, &is_silenced, now)
+    }
+
+    /// Tells whether a silence of a tenant covers an alert at a time (ns).
+    fn silencing(&self, tenant: &str) -> impl Fn(&Alert, i64) -> bool + use<> {
         let (silences, external): (Vec<Silence>, Labels) =
             (self.silences(tenant), self.external_labels(tenant));
 
-        move |error: &Error| {
-            let silences: Vec<&Silence> = silences.iter().collect();
-            !silences.is_empty()
-                && is_muted(
-                    error,
-                    &|alert: &Alert, at: i64| is_silenced(&silences, alert, &external, at),
-                    now,
-                )
-        }
+        move |alert: &Alert, at: i64| is_silenced(&Vec::from_iter(&silences), alert, &external, at)
     }
 
     pub(super) fn error_state(&self, tenant: &str) -> RuleState {

@@ -18,8 +18,8 @@ use super::Survey;
 
 /// The streams that can have such lines: those of the journal, of syslog senders and of syslog files. A service's own logs are
 /// far larger.
-const STREAMS: &str = r#"{service_name!="", container="", unit=~"|systemd|init.scope|user@.*", app=~"|systemd",
-    filename=~"|(?:.*/)?(?:syslog|messages|daemon)[^/]*"}"#;
+const STREAMS: &str = r#"{service_name!="", container="", unit=~"|systemd(?:-logind.*)?|init.scope|user@.*",
+    app=~"|systemd(?:-logind)?", filename=~"|(?:.*/)?(?:syslog|messages|daemon)[^/]*"}"#;
 /// The number of hosts in one query, and that of the latest lines that it returns.
 const HOSTS_AT_ONCE: usize = 16;
 const LINES_MAX: usize = 5000;
@@ -111,7 +111,7 @@ pub(super) fn event_of(line: &LogLine) -> Option<Event> {
     let host: String = HOST_LABELS.into_iter().find_map(value_of).unwrap_or_default();
 
     // Another program must not be able to pass its errors off as those of a boot.
-    (!unit.is_empty() || service == "systemd" || service == "init").then(|| Event {
+    (!unit.is_empty() || ["systemd", "systemd-logind", "init"].contains(&&*service)).then(|| Event {
         at: line.timestamp,
         step,
         site: value_of("site").unwrap_or_default(),

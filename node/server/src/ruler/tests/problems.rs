@@ -1,6 +1,6 @@
 //! Failed units, expected errors, the list of problems and the summary, on a whole node.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{MINUTE, NOW, Site};
 use crate::ruler::new_errors::ErrorChecks;
@@ -70,6 +70,59 @@ async fn a_requested_restart_is_quiet_and_a_start_that_fails_is_not() {
     site.journal("h", 3, &[stopping, SUCCEEDED, stopped, ("backup.service", "FATAL no such option"), FAILED])
         .await;
     assert_eq!(site.check_errors(3..6, true).await, ["h backup: no such option"]);
+}
+
+#[tokio::test]
+async fn a_success_during_a_silence_is_sent_when_that_ends() {
+    let site = Site::with_history(&[]).await;
+    site.journal("h", 0, &[FAILED]).await;
+    assert_eq!(site.check_errors([0], true).await.len(), 1);
+
+    let [start, end] = [NOW, NOW + 120 * MINUTE].map(grapevine_ruler::rfc3339);
+    let silence = json!({"matchers": [{"name": "host", "value": "h", "isRegex": false}], "startsAt": start, "endsAt": end});
+    site.bed.call("POST", "/alertmanager/api/v2/silences", Some(silence)).await;
+    site.journal("h", 1, &[SUCCEEDED]).await;
+
+    assert_eq!(site.check_errors([2], true).await, [""; 0]);
+    assert_eq!(site.check_errors([121], true).await, ["h backup: backup.service works again"]);
+}
+
+#[tokio::test]
+async fn a_reboot_is_quiet_and_a_transient_unit_is_failed_until_another_one_succeeds() {
+    let site = Site::with_history(&[]).await;
+    let rebooting = ("systemd-logind.service", "System is rebooting.");
+    site.journal("h", 0, &[rebooting, ("kernel", "CRITICAL watchdog0: watchdog did not stop!")]).await;
+    assert_eq!(site.check_errors([1], true).await, [""; 0]);
+
+    site.journal(
+        "h",
+        5,
+        &[("systemd", "run-r0b8a16d6cda843a490480bf722d1dbce.service: Failed with result 'exit-code'.")],
+    )
+    .await;
+    assert_eq!(site.problems(&[]).await, ["failed unit run [h]"]);
+    site.journal(
+        "h",
+        6,
+        &[("systemd", "run-r1c9b27e7deb954b501591c0833e2ecdf.service: Deactivated successfully.")],
+    )
+    .await;
+    site.bed.set_clock(NOW + 7 * MINUTE);
+    assert_eq!(site.problems(&[]).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn several_errors_that_begin_together_are_a_surge_in_the_first_week_and_standing_ones_are_not() {
+    let site = Site::with_history(&[]).await;
+    let errors = |unit: &'static str| {
+        ["ERROR no cluster leader", "ERROR the sync has stopped"].map(|line| [(unit, line); 2]).concat()
+    };
+    site.journal("h", -DAY - 60, &errors("usual.service")).await;
+    for minute in -6..0 {
+        site.journal("h", minute, &[errors("usual.service"), errors("consul.service")].concat()).await;
+    }
+
+    assert_eq!(site.check_errors(0..2, true).await, ["h consul: no cluster leader"]);
 }
 
 #[tokio::test]
