@@ -7,7 +7,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ("Run a server", &["demo", "setup", "serve", "config"]),
     ("Search logs", &["query", "tail", "errors", "patterns", "changes", "labels", "formats"]),
     ("Send logs", &["agent", "host", "push", "import", "pipeline"]),
-    ("Manage alerts", &["alert", "rules", "silence"]),
+    ("Manage alerts", &["problems", "summary", "alert", "rules", "silence"]),
     ("Manage users", &["user"]),
     ("Check the nodes", &["doctor", "capacity", "workers"]),
     ("Manage clusters and sites", &["cluster", "ring", "upgrade", "leave", "replace", "site"]),
