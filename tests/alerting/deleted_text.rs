@@ -60,6 +60,7 @@ fn no_file_has_a_deleted_secret_although_a_receiver_and_a_node_were_down() {
             .set("rules.receivers", &receivers.display().to_string())
             .set("rules.alertmanager_url", &down)
             .set("rules.new_errors", "true")
+            .set("rules.summary_time", "off")
             .set("rules.evaluation_interval", "1s")
             .set("limits.reject_old_samples", "false")
             .set("limits.delete_request_cancel_period", "1s")
@@ -76,10 +77,13 @@ fn no_file_has_a_deleted_secret_although_a_receiver_and_a_node_were_down() {
     let push = |service: &str, source: &str, at: i64, line: &str| {
         Push::new([("service_name", service), ("source", source)], vec![(at, line.to_owned())])
     };
-    nodes[0].push(Form::Json, &[push("shop", "app", now - 9 * DAY, "ERROR an old problem")]);
+    nodes[0].push(
+        Form::Json,
+        &["shop", "till"].map(|service| push(service, "app", now - 9 * DAY, "ERROR an old problem")),
+    );
     let pushes = [
         push("shop", "leak", now, &format!("ERROR the database rejected the password {SECRET}")),
-        push("shop", "app", now + 1, "ERROR the connection pool is exhausted"),
+        push("till", "app", now + 1, "ERROR the connection pool is exhausted"),
         push("login", &format!("leak {SECRET}"), now + 2, &format!("user={SECRET}")),
         push("login", "app", now + 3, "user=ada"),
     ];
