@@ -16,19 +16,10 @@ const STABLE_MIN: i64 = MINUTE;
 /// A longer run was that of a daemon, and says nothing about the next one, ns.
 pub const RUN_MAX: i64 = 6 * HOUR;
 
-/// A message with one of these is about another program that cannot be reached.
-const PEER_WORDS: [&str; 10] = [
-    "connect",
-    "upstream",
-    "backend",
-    "refused",
-    "reach",
-    "available",
-    "network",
-    "resol",
-    "socket",
-    "http 5",
-];
+/// A message with one of these is about another program that cannot be reached. A proxy says so until that has finished its
+/// start.
+const PEER_WORDS: [&str; 7] = ["connect", "refused", "reach", "available", "network", "resol", "socket"];
+const PROXY_WORDS: [&str; 3] = ["upstream", "backend", "http 5"];
 
 /// What a line of systemd says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,15 +155,18 @@ pub fn outages(events: &[Event], now: i64) -> Vec<Outage> {
 
 /// Whether the events of some hosts explain the line of an error at a time (ns). They are in order.
 ///
-/// A restart explains the errors of other services only if they are about a connection, as those of a proxy are. A start explains
-/// no other severe error.
+/// A stop explains all errors of its own service. Those of others, and those after the next start, must be about a connection.
 pub fn explain(events: &[Event], (service, message, is_severe): (&str, &str, bool), at: i64) -> bool {
     let message: String = message.to_ascii_lowercase();
-    let is_about_peer: bool = service != "kernel" && PEER_WORDS.iter().any(|word| message.contains(word));
-    let fits_start: bool = is_about_peer || !is_severe;
+    let has = |words: &[&str]| service != "kernel" && words.iter().any(|word| message.contains(word));
+    let is_of_proxy: bool = has(&PROXY_WORDS);
+    let is_about_peer: bool = is_of_proxy || has(&PEER_WORDS);
+    let fits_boot: bool = is_about_peer || !is_severe;
 
     // The time of a line in a file may lack its fraction.
-    let within = |start: i64, end: i64| (start.saturating_sub(SECOND)..=end).contains(&at);
+    let latest: i64 = if at % SECOND == 0 { at.saturating_add(SECOND - 1) } else { at };
+    let within = |start: i64, end: i64| start <= latest && at <= end;
+
     let explains = |(position, event): (usize, &Event)| match event.step {
         Step::ShuttingDown => {
             let boot =
@@ -180,28 +174,26 @@ pub fn explain(events: &[Event], (service, message, is_severe): (&str, &str, boo
             within(event.at, boot.unwrap_or(i64::MAX).min(event.at.saturating_add(BOOT)))
         }
         Step::Booting => {
-            fits_start && within(event.at.saturating_sub(SETTLING), event.at.saturating_add(BOOT))
+            fits_boot && within(event.at.saturating_sub(SETTLING), event.at.saturating_add(BOOT))
         }
-        Step::Booted => {
-            fits_start && within(event.at.saturating_sub(BOOT), event.at.saturating_add(SETTLING))
-        }
+        Step::Booted => fits_boot && within(event.at.saturating_sub(BOOT), event.at.saturating_add(SETTLING)),
         Step::Stopping if event.service == service || is_about_peer && event.unit.ends_with(".service") => {
-            within(event.at, end_of_stop(event, &events[position..], fits_start))
+            let after_start: i64 =
+                if is_of_proxy || event.service == service { SETTLING } else { 2 * SECOND };
+            within(event.at, end_of_stop(event, &events[position..], is_about_peer.then_some(after_start)))
         }
         _ => false,
     };
-
     events.iter().enumerate().any(explains)
 }
 
-/// When the effects of a requested stop end, with or without those of the next start.
-fn end_of_stop(stopping: &Event, later: &[Event], includes_start: bool) -> i64 {
+/// When the effects of a requested stop end: with it, or some time (ns) after the next start.
+fn end_of_stop(stopping: &Event, later: &[Event], after_start: Option<i64>) -> i64 {
     let own = |step: Step| next(stopping, later, |event| event.step == step && event.unit == stopping.unit);
     let Some(stopped) = own(Step::Stopped) else { return stopping.at.saturating_add(BOOT) };
 
-    let started: Option<i64> =
-        own(Step::Started).filter(|started| includes_start && started.saturating_sub(stopped) <= BOOT);
-    started.map_or(stopped, |started| started.saturating_add(SETTLING))
+    let started: Option<i64> = own(Step::Started).filter(|started| started.saturating_sub(stopped) <= BOOT);
+    started.zip(after_start).map_or(stopped, |(started, wait)| started.saturating_add(wait))
 }
 
 /// The time of the next event on the same host that passes a test, if that comes soon.

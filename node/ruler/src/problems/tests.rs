@@ -78,8 +78,9 @@ fn a_restart_and_a_boot_explain_only_the_errors_that_they_can_cause() {
 
     for (error, expected) in [
         (("a", "killed", true), &[102, 960][..]),
-        (("a", "killed", false), &[102, 105, 130, 960, 990]),
-        (("proxy", "No server available", true), &[102, 105, 130, 960, 990]),
+        (("a", "killed", false), &[102, 960, 990]),
+        (("proxy", "Backend a has no server", true), &[102, 105, 130, 960, 990]),
+        (("shop", "Connection refused", false), &[102, 105, 960, 990]),
         (("proxy", "the disk is full", false), &[960, 990]),
         (("kernel", "the network is down", true), &[960]),
     ] {
