@@ -136,7 +136,7 @@ pub(crate) static QUERIES: Section = Section {
             paths: "/problems",
             handler: |methods| on(methods, problems::problems),
             class: Class::QUERY,
-            description: "Returns the [open problems](responses.md#fields-of-problems) of services, hosts, nodes and receivers.",
+            description: "Returns the [open problems](#fields-of-problems) of services, hosts, nodes and receivers.",
         },
         Route {
             methods: "GET POST",
