@@ -55,6 +55,10 @@ async function fill(site) {
     [{ service_name, host: "web-1" }, Array.from({ length }, (_, at) => [Date.now() - (20 + at) * MINUTE, `${line} ${at}`])];
   await push(site, [stream("shop", 5, "paid"), stream("nginx", 3, "served")]);
 
+  // A host gets labels for 500 services a day. Its further lines are like those of earlier releases.
+  const letters = (number) => String(number).replace(/\d/g, (digit) => "klmnopqrtu"[digit]);
+  await upload(site, Array.from({ length: 500 }, (_, number) => ofUnit(`z${letters(number)}.service`, "ready", 20 * DAY)));
+
   await upload(site, [
     ...Array.from({ length: 10 }, (_, day) => ofUnit("cron.service", "ready", (10 - day) * DAY)),
     ...[9, 8, 7].map((minutes) => ofUnit("ssh.service", `reloaded ${minutes} keys`, minutes * MINUTE)),
@@ -175,7 +179,7 @@ async function failures(page, site) {
   step("a failed unit is an error on the first page, and its links show its line");
   await open(page, site, "");
   const newError = page.getByRole("list", { name: "Problems" }).getByRole("listitem").filter({ hasText: "backup" });
-  await shows(newError, "1 failure, last seen");
+  await shows(newError, "failed unit since");
   await becomes(() => page.locator(".times rect.error").count(), 2);
   for (const target of [newError.getByRole("link").first(), link(page, "backup 1")]) {
     await button(page, "Show all").click();
