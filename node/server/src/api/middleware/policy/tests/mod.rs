@@ -113,11 +113,11 @@ fn random_streams(random: &mut StdRng, at: i64) -> Vec<(Json, bool)> {
         let app = pick(&["shop", "cart", "bank"]);
         let (env, team) = (pick(&["prod", "test", "dev", ""]), pick(&["pay", "web", ""]));
         let is_visible = app == "shop" || ["test", "dev"].contains(&env) && team != "pay";
-        let word = if is_visible { "open" } else { "hidden" };
+        let (word, level) = if is_visible { ("open", "error") } else { ("hidden", "critical") };
         let mut labels = json!({"app": app, "env": env, "team": team, (format!("{word}_label")): word});
         labels.as_object_mut().unwrap().retain(|_, value| value != "");
         let line = |k: i64| {
-            let text = format!(r#"{{"level":"error","{word}_field":"{word}","bytes":{}}}"#, n * 10 + k);
+            let text = format!(r#"{{"level":"{level}","{word}_field":"{word}","bytes":{}}}"#, n * 10 + k);
             json!([(at - (100 * k + n) * SECOND).to_string(), text, {(format!("{word}_id")): format!("{word}{n}")}])
         };
         (json!({"stream": labels, "values": (1..5).map(line).collect::<Vec<_>>()}), is_visible)
