@@ -36,7 +36,7 @@ pub enum Step {
 
 /// The texts of each step. The first that a line contains applies.
 const TEXTS: [(&str, Step); 19] = [
-    (" Failed with result '", Step::Failed),
+    ("Failed with result '", Step::Failed),
     (" entered failed state.", Step::Failed),
     (": Deactivated successfully.", Step::Succeeded),
     (": Succeeded.", Step::Succeeded),
@@ -177,7 +177,7 @@ pub fn explain(events: &[Event], (service, message, is_severe): (&str, &str, boo
             fits_boot && within(event.at.saturating_sub(SETTLING), event.at.saturating_add(BOOT))
         }
         Step::Booted => fits_boot && within(event.at.saturating_sub(BOOT), event.at.saturating_add(SETTLING)),
-        Step::Stopping if event.service == service || is_about_peer && event.unit.ends_with(".service") => {
+        Step::Stopping if event.service == service || is_about_peer && is_server(&event.unit) => {
             let after_start: i64 =
                 if is_of_proxy || event.service == service { SETTLING } else { 2 * SECOND };
             within(event.at, end_of_stop(event, &events[position..], is_about_peer.then_some(after_start)))
@@ -185,6 +185,11 @@ pub fn explain(events: &[Event], (service, message, is_severe): (&str, &str, boo
         _ => false,
     };
     events.iter().enumerate().any(explains)
+}
+
+/// Whether others may connect to a unit. Those of a user stop with each logout.
+fn is_server(unit: &str) -> bool {
+    unit.ends_with(".service") && !unit.starts_with("user@") && !unit.starts_with("user-")
 }
 
 /// When the effects of a requested stop end: with it, or some time (ns) after the next start.

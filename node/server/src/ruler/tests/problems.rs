@@ -122,7 +122,7 @@ async fn several_errors_that_begin_together_are_a_surge_in_the_first_week_and_st
         site.journal("h", minute, &[errors("usual.service"), errors("consul.service")].concat()).await;
     }
 
-    assert_eq!(site.check_errors(0..2, true).await, ["h consul: no cluster leader"]);
+    assert_eq!(site.check_errors(0..2, true).await, ["h consul: the sync has stopped"]);
 }
 
 #[tokio::test]
