@@ -50,7 +50,7 @@ impl Survey<'_> {
         problems.retain(|problem| problem.end(now).is_none());
 
         let is_muted = self.ruler.muting(self.tenant, now);
-        let open = self.with_headlines(problems).await.into_iter();
+        let open = self.with_headlines(problems, HEADLINES_MAX).await.into_iter();
         Ok(open
             .map(|(problem, headline)| OpenProblem { is_muted: is_muted(problem.cause()), problem, headline })
             .collect())
@@ -86,7 +86,7 @@ impl Survey<'_> {
             .collect()
     }
 
-    /// The summary of a period. It leaves out what is muted.
+    /// The summary of a period. It leaves out what is muted, and quotes no line if notifications must have none.
     pub(crate) async fn summary(&mut self, period: Period) -> Result<Summary, QueryError> {
         let now: i64 = self.ruler.parts.env.clock.now();
         let mut all: Vec<Error> = self.errors(period).await?;
@@ -95,11 +95,12 @@ impl Survey<'_> {
 
         let standing = Vec::from_iter(all.extract_if(.., |error| error.reason.is_none() && !error.is_new));
         let (problems, new) = group(all);
+        let quoted_max: usize = if self.ruler.parts.config.lines == 0 { 0 } else { HEADLINES_MAX };
         let is_current: bool = period.end >= now.saturating_sub(MINUTE);
 
         Ok(Summary {
             range: (period.start, period.end),
-            problems: self.with_headlines(problems).await,
+            problems: self.with_headlines(problems, quoted_max).await,
             others: self
                 .other_problems()
                 .into_iter()
@@ -146,11 +147,11 @@ impl Survey<'_> {
         Ok(errors)
     }
 
-    async fn with_headlines(&mut self, problems: Vec<Problem>) -> Vec<(Problem, String)> {
+    async fn with_headlines(&mut self, problems: Vec<Problem>, quoted_max: usize) -> Vec<(Problem, String)> {
         let mut all: Vec<(Problem, String)> = Vec::new();
 
         for problem in problems {
-            let headline: String = if all.len() < HEADLINES_MAX {
+            let headline: String = if all.len() < quoted_max {
                 self.headline(&problem).await
             } else {
                 problem.cause().message.clone()

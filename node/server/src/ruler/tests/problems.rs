@@ -243,3 +243,14 @@ async fn the_summary_comes_in_the_morning_if_there_is_news_and_after_a_week_in_a
     assert_eq!(site.check_errors((1..7).map(|day| 527 + day * DAY), true).await, [""; 0]);
     assert_eq!(site.check_errors([527 + 7 * DAY], true).await, ["Summary: no problems"]);
 }
+
+#[tokio::test]
+async fn the_summary_quotes_no_line_if_notifications_have_none() {
+    for (lines, cause) in [("3", "db: disk 17 is full"), ("0", "db: disk <_> is full")] {
+        let site = Site::over(tempfile::tempdir().unwrap(), &[("rules.lines", lines)], None).await;
+        site.journal("h", -1, &[("db.service", "FATAL disk 17 is full")]).await;
+
+        let summary: String = site.bed.get("/summary", &[("since", "1h")]).await.to_string();
+        assert!(summary.contains(cause), "{summary}");
+    }
+}
