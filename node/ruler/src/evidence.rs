@@ -16,6 +16,8 @@ use crate::{Labels, SECOND, cut, cut_middle};
 const ABSENCE_LOOKBACK: i64 = 86_400 * SECOND;
 /// The maximum size of an attached line, in bytes.
 pub const LINE_BYTES_MAX: usize = 1000;
+/// A longer stack trace loses the frames after its root cause.
+const TRACE_BYTES_MAX: usize = 300;
 /// How much of each end of a line is read. Color codes may make up most of it.
 const READ_BYTES_MAX: usize = 8 * LINE_BYTES_MAX;
 
@@ -76,24 +78,29 @@ fn leaf<'e>(sample: &'e SampleExpr, made: &mut BTreeSet<&'e str>) -> Option<&'e 
     }
 }
 
-/// Prepares a line for display: removes control characters, and shortens it in the middle. Its exception remains.
+/// Prepares a line for display: removes control characters, and shortens it in the middle.
 pub fn line(at: i64, text: &[u8]) -> Line {
     let (start, rest) = text.split_at(text.len().min(READ_BYTES_MAX));
     let end: &[u8] = &rest[rest.len().saturating_sub(READ_BYTES_MAX)..];
     let whole: String = displayed(&[start, end].concat());
 
-    // Java prints frames after the exception too.
-    let exception = exception_start(text).filter(|_| whole.len() > LINE_BYTES_MAX);
-    let text: String = match exception.map(|at| text.split_at(at)) {
-        Some((before, from)) if !before.is_empty() => {
-            let [before, from] =
-                [before, from].map(|part| displayed(&part[..part.len().min(READ_BYTES_MAX)]));
-            let before: String = cut(&before, LINE_BYTES_MAX / 2);
-            cut(&format!("{before} {from}"), LINE_BYTES_MAX)
-        }
-        _ => cut_middle(&whole, LINE_BYTES_MAX),
+    let text: String = match exception_start(text).filter(|_| whole.len() > TRACE_BYTES_MAX) {
+        Some(start) => until_exception(text, start),
+        None => cut_middle(&whole, LINE_BYTES_MAX),
     };
     Line { at, text }
+}
+
+/// A stack trace that ends with its root cause, which therefore remains if a notification shortens it further.
+fn until_exception(text: &[u8], start: usize) -> String {
+    let (before, rest) = text.split_at(start);
+    let exception: &[u8] = rest.split(|byte| *byte == b'\n').next().unwrap_or(rest);
+    let [before, exception] =
+        [before, exception].map(|part| displayed(&part[..part.len().min(READ_BYTES_MAX)]));
+
+    let exception: String = cut(&exception, LINE_BYTES_MAX / 2);
+    let before: String = cut(&before, LINE_BYTES_MAX - exception.len() - 1);
+    format!("{before} {exception}").trim_start().to_owned()
 }
 
 /// Terminal color sequences are removed entirely. Other control characters become spaces.

@@ -226,6 +226,24 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn the_shortened_lines_of_many_alerts_keep_the_root_cause_of_their_stack_traces() {
+        let frames: String = "\tat shop.Cart.total(Cart.java:41)\n".repeat(12);
+        let trace =
+            format!("checkout failed\na.Wrapper: no\n{frames}Caused by: a.SQLException: disk full\n{frames}");
+
+        let mut message = hosts(6);
+        for alert in &mut message.firing {
+            alert.proof.lines = vec![crate::evidence::line(NOW, trace.as_bytes())];
+        }
+        let text: String = message
+            .in_utc()
+            .render(&super::markup::PLAIN, super::budget::Budget { max: 4000, size: str::len });
+
+        assert_eq!(text.matches("checkout failed").count(), 6, "{text}");
+        assert_eq!(text.matches("a.SQLException: disk full").count(), 6, "{text}");
+    }
+
+    #[test]
     fn alertmanager_gets_the_lines_as_an_annotation() {
         let mut alert = message().firing.remove(0);
         let json = for_alertmanager([&alert].into_iter(), "http://here", NOW + 60 * SECOND);
