@@ -19,7 +19,7 @@ use grapevine_ruler::problems::{Error, HOUR, MINUTE, Outage};
 
 use super::JoinTimes;
 use crate::ruler::Ruler;
-use crate::ruler::problems::{Judged, Survey, is_unit_failure};
+use crate::ruler::problems::{Judged, Survey, add_inferred, is_unit_failure};
 
 /// How far most checks look back, ns. Their CPU time is proportional to it.
 const SHORT_WINDOW: i64 = 2 * MINUTE;
@@ -203,16 +203,9 @@ impl<'a> Check<'a> {
         self.judged.retain(|judged| judged.error.reason.is_some() || judged.error.is_new);
 
         let busy: BTreeSet<String> = recent.services.iter().map(|row| row.service.clone()).collect();
-        for judged in
-            self.survey.judge(Purpose::FailedOutcomes, self.last(HOUR), Services::Only(busy)).await?
-        {
-            let is_same = |other: &Judged| {
-                (&other.error.service, &other.error.message) == (&judged.error.service, &judged.error.message)
-            };
-            self.judged.extend(
-                (judged.error.reason.is_some() && !self.judged.iter().any(is_same)).then_some(judged),
-            );
-        }
+        let surges =
+            self.survey.judge(Purpose::FailedOutcomes, self.last(HOUR), Services::Only(busy)).await?;
+        add_inferred(&mut self.judged, surges);
 
         // A surge needs several minutes, so a service is checked again soon after its rate has risen.
         let wait: i64 = self.ruler.error_check_interval().as_nanos() as i64 * i64::from(2 * LONG_EVERY);

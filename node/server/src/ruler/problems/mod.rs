@@ -115,9 +115,25 @@ impl<'a> Survey<'a> {
         if matches!(&services, Services::Only(names) if names.is_empty()) {
             return Ok(Vec::new());
         }
-        let mut report: ErrorReport = self.report(purpose, period, services).await?;
+        let report: ErrorReport = self.report(purpose, period, services).await?;
 
-        let mut judged: Vec<Judged> = self.take_outages(&mut report, period).await?;
+        let (mut judged, followed) = self.outages(&report, period).await?;
+
+        judged.extend(self.judge_rows(purpose, period, report, &followed).await?);
+        Ok(judged)
+    }
+
+    /// Judges the rows of a report, except those about the failed units of the services that have outages instead.
+    async fn judge_rows(
+        &mut self,
+        purpose: Purpose,
+        period: Period,
+        mut report: ErrorReport,
+        followed: &BTreeSet<String>,
+    ) -> Result<Vec<Judged>, QueryError> {
+        report.rows.retain(|row| !(is_unit_failure(row) && followed.contains(&row.service)));
+
+        let mut judged: Vec<Judged> = Vec::new();
         let new_times: BTreeMap<String, Vec<i64>> = self.new_times(purpose, &report, period).await?;
         let queries: BTreeMap<String, String> =
             report.services.into_iter().map(|row| (row.service, row.query)).collect();
@@ -205,13 +221,13 @@ impl<'a> Survey<'a> {
         Ok(events)
     }
 
-    /// Replaces the rows about failed units with their outages. A row stays if its lines name no unit.
-    async fn take_outages(
+    /// The outages that the rows about failed units stand for, and the services whose lines name such a unit.
+    async fn outages(
         &mut self,
-        report: &mut ErrorReport,
+        report: &ErrorReport,
         period: Period,
-    ) -> Result<Vec<Judged>, QueryError> {
-        let mut judged: Vec<Judged> = Vec::new();
+    ) -> Result<(Vec<Judged>, BTreeSet<String>), QueryError> {
+        let (mut judged, mut followed) = (Vec::new(), BTreeSet::new());
 
         for service in &report.services {
             let is_own = |row: &ErrorRow| row.service == service.service && is_unit_failure(row);
@@ -251,10 +267,20 @@ impl<'a> Survey<'a> {
             }
 
             if events.iter().any(|event| event.step == Step::Failed && !event.unit.is_empty()) {
-                report.rows.retain(|row| !is_own(row));
+                followed.insert(service.service.clone());
             }
         }
-        Ok(judged)
+        Ok((judged, followed))
+    }
+}
+
+/// Adds the inferred errors that are problems, unless their message is listed already.
+pub(super) fn add_inferred(all: &mut Vec<Judged>, inferred: Vec<Judged>) {
+    for judged in inferred.into_iter().filter(|judged| judged.error.reason.is_some()) {
+        let Error { service, message, .. } = &judged.error;
+        if all.iter().all(|other| (&other.error.service, &other.error.message) != (service, message)) {
+            all.push(judged);
+        }
     }
 }
 

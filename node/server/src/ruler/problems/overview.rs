@@ -12,7 +12,7 @@ use grapevine_ruler::new_errors::Announced;
 use grapevine_ruler::problems::summary::Summary;
 use grapevine_ruler::problems::{DAY, Error, MINUTE, Problem, RETURNS_AFTER, group};
 
-use super::Survey;
+use super::{Judged, Survey, add_inferred};
 use crate::metadata::rules::kept::Name;
 use crate::ruler::built_in::NEW_ERRORS;
 
@@ -116,35 +116,26 @@ impl Survey<'_> {
     /// The errors of a period, and the units that were still failed at its start.
     async fn errors(&mut self, period: Period) -> Result<Vec<Error>, QueryError> {
         let all = || Services::Except(BTreeSet::new());
-        let is_unit = |error: &Error| error.outage().is_some();
-        let judged = self.judge(Purpose::Errors, period, all()).await?;
-        let mut errors =
-            Vec::from_iter(judged.into_iter().map(|judged| judged.error).filter(|error| !is_unit(error)));
-
         let month = Period { start: period.start.min(period.end.saturating_sub(HISTORY)), ..period };
-        let mut failures: ErrorReport = self.count(Purpose::Errors, month, all()).await?;
-        let outages = self.take_outages(&mut failures, month).await?.into_iter().map(|judged| judged.error);
-        errors.extend(outages.filter(|error| {
-            error.outage().is_some_and(|outage| outage.recovered.is_none_or(|at| at >= period.start))
-        }));
+        let failures: ErrorReport = self.count(Purpose::Errors, month, all()).await?;
+        let (mut judged, followed) = self.outages(&failures, month).await?;
+        judged.retain(|judged| {
+            judged.error.outage().is_some_and(|outage| outage.recovered.is_none_or(|at| at >= period.start))
+        });
+
+        let report: ErrorReport = self.report(Purpose::Errors, period, all()).await?;
+        judged.extend(self.judge_rows(Purpose::Errors, period, report, &followed).await?);
 
         // No summary has the other lines, so they are read only where a check has found a problem.
         let announced: BTreeSet<String> =
             Announced::of(&self.ruler.error_state(self.tenant)).with_inferred_errors().cloned().collect();
         let day = Period { start: period.start.max(period.end.saturating_sub(DAY)), ..period };
         for purpose in [Purpose::Failures, Purpose::FailedOutcomes] {
-            for error in self
-                .judge(purpose, day, Services::Only(announced.clone()))
-                .await?
-                .into_iter()
-                .map(|judged| judged.error)
-            {
-                let is_listed =
-                    |other: &Error| (&other.service, &other.message) == (&error.service, &error.message);
-                errors.extend((error.reason.is_some() && !errors.iter().any(is_listed)).then_some(error));
-            }
+            let inferred: Vec<Judged> = self.judge(purpose, day, Services::Only(announced.clone())).await?;
+            add_inferred(&mut judged, inferred);
         }
-        Ok(errors)
+
+        Ok(judged.into_iter().map(|judged| judged.error).collect())
     }
 
     async fn with_headlines(&mut self, problems: Vec<Problem>, quoted_max: usize) -> Vec<(Problem, String)> {
