@@ -17,6 +17,7 @@ use async_trait::async_trait;
 use grapevine_ruler::evaluate::Phase;
 use grapevine_ruler::facts::{Key, What};
 use grapevine_ruler::late::LABEL;
+use grapevine_ruler::new_errors;
 use grapevine_server::ruler::notifications::outbox::{Mail, Outbox, Post, SendError};
 use serde::Deserialize;
 
@@ -37,6 +38,8 @@ pub(crate) const MORE_RULES: &str = "name: more\ninterval: 5s\nrules:\n- alert: 
                                      - alert: Constant\n  expr: vector(1)\n  labels: {alarm: '999999'}\n";
 /// The number of the constant alarm. Short alarms have higher numbers.
 pub(crate) const CONSTANT: u64 = 999_999;
+/// The number that stands for the daily summary.
+pub(crate) const SUMMARY: u64 = CONSTANT - 1;
 /// The receivers file: each alarm is its own group, and changes are sent at once.
 pub const RECEIVERS: &str =
     "group_by = ['alarm']\ngroup_interval = '1s'\n\n[receivers.people]\nwebhook = 'http://people.invalid/'\n";
@@ -272,9 +275,9 @@ impl Outbox for Remembers {
                     fires: status == "firing",
                 });
             }
-            if let Some(alarm) =
-                labels.get("alarm").or(labels.get("service")).and_then(|alarm| alarm.parse().ok())
-            {
+            let is_summary: bool = labels.get("alertname").is_some_and(|name| name == new_errors::SUMMARY);
+            let number = labels.get("alarm").or(labels.get("service")).and_then(|alarm| alarm.parse().ok());
+            if let Some(alarm) = number.or(is_summary.then_some(SUMMARY)) {
                 let (fires, is_late) = (status == "firing", labels.contains_key(LABEL));
                 let telling = Telling { node: self.node, at: det::elapsed(), fires, is_late };
                 known.told.entry(alarm).or_default().push(telling);

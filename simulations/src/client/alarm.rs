@@ -6,7 +6,7 @@ use grapevine_ruler::SECOND;
 use tokio::time::sleep;
 
 use super::{AGAIN, Clients, Phase, server, told};
-use crate::alerts::{Alerts, CONSTANT, MORE_RULES, RULES, has_failed_unit};
+use crate::alerts::{Alerts, CONSTANT, MORE_RULES, RULES, SUMMARY, has_failed_unit};
 use crate::det;
 use crate::random::Random;
 use crate::wire::Client;
@@ -94,6 +94,8 @@ impl Clients {
 
         let history = history.chain([oldest]);
         self.must(client, random, "/loki/api/v1/push", &body(&Vec::from_iter(history)), 204).await;
+
+        alerts.owe(SUMMARY);
 
         let mut successes: Vec<serde_json::Value> = Vec::new();
         for service in 0..SERVICES {

@@ -107,6 +107,8 @@ injected_bugs! {
         in "new-errors --minutes 1 --events 0";
     no_alerts_about_recoveries: "forgets-failed-units" violates AlertDelivery
         in "new-errors --minutes 1 --events 0";
+    several_summaries_in_a_day: "repeats-summaries" violates AlertNoDuplicates
+        in "new-errors --minutes 1 --events 0";
     no_alerts_about_surges: "ignores-surges" violates AlertDelivery
         in "new-errors --minutes 1 --events 0";
     alerts_for_restarts: "announces-restarts" violates NoFalseAlarm

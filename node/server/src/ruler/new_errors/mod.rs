@@ -175,7 +175,9 @@ impl Ruler {
             let alert: Option<Alert> =
                 (is_overdue || summary.has_news()).then(|| Texts::summary(summary, &config.zone(), now));
 
-            announced.note_summary(summary.range.1, alert.is_some());
+            if !injected::is("repeats-summaries") {
+                announced.note_summary(summary.range.1, alert.is_some());
+            }
             new.alerts.extend(alert.map(|alert| (alert.labels.clone(), alert)));
         }
 
