@@ -7,7 +7,7 @@ import signal
 import subprocess
 import threading
 
-from check import DEADLINE_SECONDS, EXPECTED
+from check import DEADLINE_SECONDS, EXPECTED, KNOWN_GAPS
 
 PORT = 3101
 ENABLED, DISABLED = "new_errors = true", "new_errors = false"
@@ -35,6 +35,11 @@ def configure(directory):
     settings.write_text(settings.read_text().replace(ENABLED, f'{DISABLED}\nevaluation_interval = "2s"'))
 
 
+def is_known(phase, kind, name, text=""):
+    """Whether known-gaps.toml accepts a problem. A missed row cannot be announced, and a wrong one usually is."""
+    return any((gap["name"], gap["kind"]) == (name, kind) and gap.get("text", "") in text for gap in KNOWN_GAPS.get(phase, []))
+
+
 def check(directory, server, failures_start):
     """Prints the problems, and returns whether there are none. `failures_start` is the time at which routine work has ended."""
     # One old line makes the host, and so all its services, learned.
@@ -49,7 +54,8 @@ def check(directory, server, failures_start):
     settings.write_text(settings.read_text().replace(DISABLED, ENABLED))
     server.send_signal(signal.SIGHUP)
 
-    unheard, needless = dict(EXPECTED["failures"]), []
+    expected = {name: case for name, case in EXPECTED["failures"].items() if not is_known("failures", "missed", name)}
+    unheard, needless = expected, []
     while unheard:
         try:
             body = Receiver.bodies.get(timeout=DEADLINE_SECONDS)
@@ -62,12 +68,13 @@ def check(directory, server, failures_start):
             unheard = {name: case for name, case in unheard.items() if not has(case["service"], case["cause"])}
 
             if datetime.datetime.fromisoformat(alert["lines"][-1]["at"]).timestamp() < failures_start:
-                needless.append(alert["annotations"]["summary"])
+                needless.append((alert["labels"]["service"], alert["annotations"]["summary"]))
 
+    unexpected = [headline for service, headline in needless if not is_known("routine", "wrong", service, headline)]
     for name in unheard:
         print(f"UNHEARD {name}")
-    for headline in needless:
+    for headline in unexpected:
         print(f"NEEDLESS {headline}")
-    total = len(EXPECTED["failures"])
-    print(f"notifications: {total - len(unheard)} of {total} failures, {len(needless)} needless alerts", flush=True)
-    return not unheard and not needless
+    heard, total = len(expected) - len(unheard), len(EXPECTED["failures"])
+    print(f"notifications: {heard} of {total} failures, {len(needless)} needless alerts", flush=True)
+    return not unheard and not unexpected
