@@ -35,6 +35,13 @@ def configure(directory):
     settings.write_text(settings.read_text().replace(ENABLED, f'{DISABLED}\nevaluation_interval = "2s"'))
 
 
+def headline_time(alert):
+    """Returns the time of the last line that an alert's summary quotes, or else of its last line."""
+    message = alert["annotations"]["summary"].partition(": ")[2]
+    lines = [line for line in alert["lines"] if message in line["line"]] or alert["lines"]
+    return datetime.datetime.fromisoformat(lines[-1]["at"]).timestamp()
+
+
 def is_known(phase, kind, name, text=""):
     """Whether known-gaps.toml accepts a problem. A missed row cannot be announced, and a wrong one usually is."""
     return any((gap["name"], gap["kind"]) == (name, kind) and gap.get("text", "") in text for gap in KNOWN_GAPS.get(phase, []))
@@ -67,7 +74,7 @@ def check(directory, server, failures_start):
             has = lambda service, part: alert["labels"]["service"] == service and any(part in text for text in texts)
             unheard = {name: case for name, case in unheard.items() if not has(case["service"], case["cause"])}
 
-            if datetime.datetime.fromisoformat(alert["lines"][-1]["at"]).timestamp() < failures_start:
+            if headline_time(alert) < failures_start:
                 needless.append((alert["labels"]["service"], alert["annotations"]["summary"]))
 
     unexpected = [headline for service, headline in needless if not is_known("routine", "wrong", service, headline)]
