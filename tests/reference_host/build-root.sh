@@ -15,6 +15,8 @@ packages=(
   nginx postgresql redis-server postfix openssh-server php-fpm gunicorn
   python3-django python3-flask python3-sqlalchemy python3-pydantic python3-psycopg2 python3-requests
   default-jdk-headless nodejs ruby perl golang-go gcc libc6-dev
+  bind9 bind9-dnsutils haproxy mosquitto mosquitto-clients dovecot-imapd samba smbclient mariadb-server restic
+  prometheus-node-exporter
 )
 
 rm -rf --one-file-system "$1"/reference-host-*
@@ -34,10 +36,13 @@ unshare --mount --uts --pid --fork --mount-proc="$root/proc" \
     echo "postfix postfix/mailname string web1.example.com" | debconf-set-selections
     apt-get install --yes --quiet --no-install-recommends --option Dpkg::Options::=--force-unsafe-io "$@"
 
+    # These start once they are configured for a host without a network.
+    systemctl disable named haproxy mosquitto dovecot smbd nmbd samba-ad-dc mariadb prometheus-node-exporter
+
     # The routine work installs these packages again.
     mkdir /var/cache/upgrades
     cd /var/cache/apt/archives
-    mv nginx_*.deb redis-server_*.deb openssh-server_*.deb cron_*.deb /var/cache/upgrades
+    mv nginx_*.deb redis-server_*.deb openssh-server_*.deb cron_*.deb bind9_*.deb haproxy_*.deb mosquitto_*.deb /var/cache/upgrades
     apt-get clean
   ' sh "${packages[@]}"
 

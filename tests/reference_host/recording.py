@@ -52,9 +52,15 @@ def journal(phase):
     return parse_journal((phase / "journal.export").read_bytes())
 
 
+def log_files(directory):
+    """Returns the log files below a directory, without the rotated ones. Samba names its files `log.NAME`."""
+    samba = [path for path in directory.glob("samba/log.*") if not re.fullmatch(r"log\.\w+\.\d+(\.gz)?", path.name)]
+    return sorted([*directory.rglob("*.log"), *samba])
+
+
 def files(phase):
     """Returns the contents of a phase's files by their paths below /var/log."""
-    return {path.relative_to(phase / "log"): path.read_bytes() for path in sorted(phase.glob("log/**/*.log"))}
+    return {path.relative_to(phase / "log"): path.read_bytes() for path in log_files(phase / "log")}
 
 
 def phases_until(directory, name):
@@ -87,7 +93,7 @@ def capture(directory, name):
     entries = parse_journal(subprocess.check_output(["journalctl", "--output=export"]))
     entries = [entry for entry in entries if identity(entry) not in saved]
 
-    contents = {path.relative_to("/var/log"): with_rotated(path) for path in Path("/var/log").rglob("*.log")}
+    contents = {path.relative_to("/var/log"): with_rotated(path) for path in log_files(Path("/var/log"))}
     for previous in earlier:
         for path, content in files(previous).items():
             assert contents[path].startswith(content), f"the beginning of {path} has changed"
@@ -103,7 +109,8 @@ def private_texts():
     hosts = {urllib.parse.urlsplit(url).hostname for url in urls} - {None, "localhost", "127.0.0.1"}
 
     texts = {host: "mirror.example.com" for host in hosts}
-    texts |= {str(HERE.parents[1]): "/src", str(Path.home() / ".cache"): "/cache", os.uname().release: "6.1.0"}
+    texts |= {str(HERE.parents[1]): "/src", str(Path.home() / ".cache"): "/cache"}
+    texts |= {os.uname().release: "6.1.0", os.uname().version: "#1 SMP"}
     return {text.encode(): replacement.encode() for text, replacement in texts.items()}
 
 

@@ -3,6 +3,7 @@
 # Usage: failures.sh NAME
 set -euo pipefail
 . "$(dirname "$0")/functions.sh"
+. "$(dirname "$0")/infrastructure/failures.sh"
 cd /
 
 # Mounts a file system that has no free space. Usage: full_disk DIRECTORY OWNER

@@ -10,6 +10,8 @@ php="/usr/bin/php $programs/jobs.php"
 # An address of the host's loopback interface, from which the scanners' requests come.
 stranger=203.0.113.7
 
+. "$(dirname "${BASH_SOURCE[0]}")/infrastructure/functions.sh"
+
 # Repeats a command until it succeeds.
 await() {
   local deadline=$((SECONDS + 120))

@@ -52,6 +52,8 @@ cat > /etc/cron.d/shop <<END
 * * * * * app true
 END
 
+infrastructure/install.sh
+
 apt-get install --yes --quiet ../grapevine.deb
 grapevine setup
 grapevine host invite --reusable | grapevine agent join -

@@ -13,7 +13,8 @@ fi
 
 # Prints how many lines of the journal and the files contain a text.
 count() {
-  { journalctl --all --output=cat; find /var/log -name '*.log' -exec cat {} +; } | grep --count --fixed-strings -- "$1" || true
+  { journalctl --all --output=cat; find /var/log \( -name '*.log' -o -name 'log.*' \) -exec cat {} +; } |
+    grep --count --fixed-strings -- "$1" || true
 }
 
 is_more_often() { (($(count "$1") > $2)); }

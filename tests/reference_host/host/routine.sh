@@ -3,6 +3,7 @@
 # Usage: routine.sh before-reboot|after-reboot
 set -euo pipefail
 . "$(dirname "$0")/functions.sh"
+. "$(dirname "$0")/infrastructure/routine.sh"
 cd /
 
 traffic() {
@@ -110,8 +111,13 @@ END
 }
 
 case $1 in
-  before-reboot) steps=(traffic jobs timers logins rotation traffic restarts upgrades traffic) ;;
-  after-reboot) steps=(kernel_boot traffic scanners) ;;
+  before-reboot)
+    steps=(
+      traffic office_traffic jobs timers logins office_backups zone_change rolling_deployment rotation
+      traffic office_traffic restarts office_restarts upgrades traffic office_traffic
+    )
+    ;;
+  after-reboot) steps=(kernel_boot traffic office_traffic scanners client_mistakes vanishing_clients office_backups) ;;
 esac
 
 for step in "${steps[@]}"; do
