@@ -20,6 +20,8 @@ pub const RUN_MAX: i64 = 6 * HOUR;
 /// start.
 const PEER_WORDS: [&str; 7] = ["connect", "refused", "reach", "available", "network", "resol", "socket"];
 const PROXY_WORDS: [&str; 3] = ["upstream", "backend", "http 5"];
+/// A message with one of these says itself that an operator has asked for it. One that goes on with a cause does not.
+const REQUEST_WORDS: [&str; 2] = ["for maintenance.", "due to administrator command"];
 
 /// What a line of systemd says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,6 +161,10 @@ pub fn outages(events: &[Event], now: i64) -> Vec<Outage> {
 pub fn explain(events: &[Event], (service, message, is_severe): (&str, &str, bool), at: i64) -> bool {
     let message: String = message.to_ascii_lowercase();
     let has = |words: &[&str]| service != "kernel" && words.iter().any(|word| message.contains(word));
+    if has(&REQUEST_WORDS) {
+        return true;
+    }
+
     let is_of_proxy: bool = has(&PROXY_WORDS);
     let is_about_peer: bool = is_of_proxy || has(&PEER_WORDS);
     let fits_boot: bool = is_about_peer || !is_severe;

@@ -93,6 +93,18 @@ fn a_restart_and_a_boot_explain_only_the_errors_that_they_can_cause() {
     }
 }
 
+#[test]
+fn a_line_that_reports_an_operators_request_is_expected() {
+    for (message, is_expected) in [
+        ("Server <_> is going DOWN for maintenance. <_> active and <_> backup servers left.", true),
+        ("terminating connection due to administrator command", true),
+        ("Server <_> is going DOWN for maintenance (DNS timeout status). <_> active", false),
+        ("backend portal has no server available!", false),
+    ] {
+        assert_eq!(explain(&[], ("a", message, true), SECOND), is_expected, "{message}");
+    }
+}
+
 fn error(service: &str, first: i64, reason: Option<Reason>) -> Error {
     let hosts = vec!["h".to_owned()];
 

@@ -472,6 +472,23 @@ async fn an_alert_that_ends_during_an_outage_is_delivered_in_order_after_a_resta
 }
 
 #[tokio::test]
+async fn one_failed_delivery_is_a_finding_only_if_its_notification_waits_for_minutes() {
+    let site = Site::new().await;
+    site.rules(&at_once()).await;
+    site.line(NOW - SECOND, "failed").await;
+    *site.posts.is_closed.lock().unwrap() = true;
+    site.go_to(NOW).await;
+
+    for (minutes, is_reported) in [(1, false), (4, true)] {
+        site.bed.set_clock(NOW + minutes * MINUTE);
+        site.bed.node.ruler.report_delivery_problems();
+
+        let finding = site.bed.node.metrics.problems.find("undelivered_notifications", "hook");
+        assert_eq!(finding.is_some(), is_reported, "after {minutes} minutes");
+    }
+}
+
+#[tokio::test]
 async fn a_notified_alert_that_disappears_from_its_rule_is_resolved_after_a_restart() {
     let site = Site::new().await;
     site.rules(&at_once()).await;
