@@ -46,6 +46,11 @@ fn a_user_pins_searches_and_edits_dashboards_in_a_browser() {
 }
 
 #[test]
+fn charts_work_for_any_field_and_have_local_intervals() {
+    run_script("charts.cjs");
+}
+
+#[test]
 fn a_hub_shows_lines_as_sites_respond_and_lists_its_sites_in_a_browser() {
     run_script("hub.cjs");
 }

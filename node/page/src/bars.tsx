@@ -68,13 +68,21 @@ export class Bars extends Component<Props, State> {
     this.place();
   }
 
+  /** The position of a time on the axis, in bars. */
+  private positionOf(moment: number): number {
+    const { bars } = this.props.counts;
+    const index = bars.findIndex(({ end }) => moment < end);
+    const bar = bars[index];
+    return bar ? index + Math.max(0, (moment - bar.at) / (bar.end - bar.at)) : bars.length;
+  }
+
   /** Moves the mark without rendering the bars again, which would happen in every frame while scrolling. */
   private place(): void {
-    const { bars, step } = this.props.counts;
+    const { bars } = this.props.counts;
     const { newest, oldest } = this.shown;
     const from = bars[0]?.at ?? 0;
-    const at = (moment: number): number => Math.min(bars.length, Math.max(0, (moment - from) / step));
-    const hasSeen = this.props.hasList && newest > 0 && newest >= from && oldest < from + bars.length * step;
+    const at = (moment: number): number => this.positionOf(moment);
+    const hasSeen = this.props.hasList && newest > 0 && newest >= from && oldest < (bars.at(-1)?.end ?? 0);
     this.mark?.setAttribute("x", String(Math.min(at(oldest), bars.length - 0.5)));
     this.mark?.setAttribute("width", String(hasSeen ? Math.max(0.5, at(newest) - at(oldest)) : 0));
   }
@@ -104,8 +112,8 @@ export class Bars extends Component<Props, State> {
     this.setState({ drag: undefined });
     if (!drag) return;
     const [first, last] = [Math.min(...drag), Math.max(...drag)];
-    const [from, to] = [counts.bars[first]?.at, counts.bars[last]?.at];
-    if (from !== undefined && to !== undefined) this.props.zoom(Math.max(from, counts.from), Math.min(to + counts.step, counts.to));
+    const [from, to] = [counts.bars[first]?.at, counts.bars[last]?.end];
+    if (from !== undefined && to !== undefined) this.props.zoom(Math.max(from, counts.from), Math.min(to, counts.to));
   };
 
   override render(): JSX.Element {
@@ -114,9 +122,8 @@ export class Bars extends Component<Props, State> {
     const { drag, over, width } = this.state;
     this.drawn = this.stateOf(this.props);
     const most = Math.max(1, ...bars.map((bar) => bar.error + bar.warn + bar.other));
-    const [from, to] = [bars[0]?.at ?? 0, (bars.at(-1)?.at ?? 0) + step];
-    const place = (at: number): number => Math.min(bars.length, Math.max(0, (at - from) / step));
-    const unread = counts.isDone || isLive ? 0 : place(counts.back);
+    const [from, to] = [bars[0]?.at ?? 0, bars.at(-1)?.end ?? step];
+    const unread = counts.isDone || isLive ? 0 : this.positionOf(counts.back);
     const pointed = bars[over];
     const count = pointed ? pointed.error + pointed.warn + pointed.other : 0;
     const bad = pointed ? problemsOf(pointed) : "";
@@ -127,7 +134,7 @@ export class Bars extends Component<Props, State> {
     const stack = bars.map((bar, at) => {
       const [error, warn, other] = [height(bar.error), height(bar.warn), height(bar.other)];
       const rect = (kind: string, high: number, below: number) => high > 0 && <rect class={kind} x={at + 0.1} y={HEIGHT - below - high} width={0.8} height={high} />;
-      return <g key={bar.at} class={!isLive && (bar.at < counts.from || bar.at + step > counts.to) ? "cut" : ""}>{rect("other", other, error + warn)}{rect("warn", warn, error)}{rect("error", error, 0)}</g>;
+      return <g key={bar.at} class={!isLive && (bar.at < counts.from || bar.end > counts.to) ? "cut" : ""}>{rect("other", other, error + warn)}{rect("warn", warn, error)}{rect("error", error, 0)}</g>;
     });
     return (
       <div class="times">
@@ -154,7 +161,7 @@ export class Bars extends Component<Props, State> {
         </svg>
         {isPartial && <small class="warn">incomplete</small>}
         <div class="ticks" aria-hidden="true">
-          {ticks(from, to, width).map(({ at, text }) => <span key={at} style={{ left: `${((at - from) / (to - from)) * 100}%` }}>{text}</span>)}
+          {ticks(from, to, width).map(({ at, text }) => <span key={at} style={{ left: `${(this.positionOf(at) / bars.length) * 100}%` }}>{text}</span>)}
         </div>
       </div>
     );

@@ -8,11 +8,13 @@ import { HOSTS, levelOf, tone, type Line } from "./line";
 import { fetcherOf, messageOf, type Fetcher } from "./loader";
 import { DETECTED_SERVICE, LEVEL, searchStage, SERVICE, SITE, type Source } from "./query";
 import { findServiceLabel, serviceLabel } from "./services";
+import { timeGrid, type TimeGrid } from "./time-grid";
 import { warningsOf, type Warning } from "./warnings";
-import { DAY, HOUR, MINUTE, SECOND } from "./when";
+import { DAY, HOUR } from "./when";
 
 export interface Bar {
   readonly at: number;
+  readonly end: number;
   error: number;
   warn: number;
   other: number;
@@ -20,7 +22,7 @@ export interface Bar {
   failed: number;
 }
 
-const emptyBar = (at: number): Bar => ({ at, error: 0, warn: 0, other: 0, failed: 0 });
+const emptyBar = (at: number, end: number): Bar => ({ at, end, error: 0, warn: 0, other: 0, failed: 0 });
 
 /** A value, and how many lines have it. */
 export type Valued = readonly [string, number];
@@ -38,9 +40,6 @@ export interface Facet {
   readonly warning?: string;
 }
 
-const STEPS = [10, 20, 50, 100, 200, 500, 1, 2, 5, 10, 15, 30].map((step, place) => (place < 6 ? step : step * SECOND))
-  .concat([1, 2, 5, 10, 15, 30].map((step) => step * MINUTE), [1, 2, 3, 6, 12].map((step) => step * HOUR), [1, 2, 7, 14, 30, 60, 120].map((step) => step * DAY));
-const BARS_MAX = 61;
 /** Longer ranges are counted in several requests, to show progress. */
 const AT_ONCE = 3 * HOUR;
 /** The default `limits.max_query_length`. */
@@ -55,12 +54,6 @@ const CARDINALITY_MAX = 500;
 /** Counting failures reads the fields of every line, so beyond these limits it waits for the user. */
 const FAILED_LINES_MAX = 200_000;
 const FAILED_RANGE_MAX = DAY;
-
-/** The width of the histogram's bars for a range, and the multiples of it that enclose the range. */
-export function inBars(from: number, to: number): { from: number; to: number; step: number } {
-  const step = STEPS.find((step) => (to - from) / step <= BARS_MAX - 1) ?? 365 * DAY;
-  return { from: Math.floor(from / step) * step, to: Math.ceil(to / step) * step, step };
-}
 
 export class Counts {
   bars: Bar[] = [];
@@ -79,12 +72,19 @@ export class Counts {
   leftMs = 0;
   /** Incremented on each change. */
   changes = 0;
+  private readonly grid: TimeGrid;
   private readonly stopping = new AbortController();
   private readonly fetcher = fetcherOf(this.stopping.signal, (warning) => this.warnings.set(warning.text, warning));
 
   constructor(readonly query: string, readonly from: number, readonly to: number, readonly step: number, private readonly draw: () => void) {
     this.back = to;
-    for (let at = Math.floor(from / step) * step; at < to; at += step) this.bars.push(emptyBar(at));
+    this.grid = timeGrid(from, to, step);
+    this.bars = this.grid.edges.slice(1).map((end, index) => emptyBar(this.grid.edges[index] ?? end, end));
+  }
+
+  /** Whether the bars still start at round times. Another time zone can need other bars. */
+  get isAligned(): boolean {
+    return timeGrid(this.from, this.to, this.step).edges.join() === this.grid.edges.join();
   }
 
   private changed(): void {
@@ -105,7 +105,8 @@ export class Counts {
       while (this.back > this.from) {
         // On a hub, each request is a round trip to every site.
         if (hub.hasSites) width = this.bars.length;
-        const from = Math.max(this.from, Math.ceil(this.back / this.step) * this.step - Math.min(width, Math.max(1, Math.floor(AT_ONCE_MAX / this.step))) * this.step);
+        const count = Math.min(width, Math.max(1, Math.floor(AT_ONCE_MAX / this.step)));
+        const from = Math.max(this.from, this.grid.edges.filter((at) => at < this.back).at(-count) ?? this.from);
         const started = performance.now();
         await this.part(from, this.back);
         this.back = from;
@@ -129,9 +130,9 @@ export class Counts {
   /** Counts the lines of a log query by bar and level. */
   private async byLevel(lines: string, range: Span): Promise<{ bar: Bar; kind: "error" | "warn" | "other"; count: number }[]> {
     const query = (window: string): string => `sum by (${LEVEL}) (count_over_time(${lines} ${window}))`;
-    return (await perInterval(this.fetcher, query, range, this.step)).flatMap(({ metric, values = [] }) => values.flatMap(([at, count]) => {
-      const bar = this.bars[Math.round((at * SECOND) / this.step) - Math.floor(this.from / this.step) - 1];
-      return bar ? [{ bar, kind: tone(metric[LEVEL] ?? "") || "other", count: Number(count) } as const] : [];
+    return (await perInterval(this.fetcher, query, range, this.grid)).flatMap(({ metric, values }) => [...values].flatMap(([index, count]) => {
+      const bar = this.bars[index];
+      return bar ? [{ bar, kind: tone(metric[LEVEL] ?? "") || "other", count } as const] : [];
     }));
   }
 
@@ -176,10 +177,10 @@ export class Counts {
     this.changes++;
     const first = this.bars[0];
     if (!first) return;
-    while (ms >= (this.bars.at(-1)?.at ?? ms) + this.step) {
+    for (let { end } = this.bars.at(-1) ?? first; ms >= end; end += this.step) {
       const gone = this.bars.shift();
       if (gone) this.total -= gone.error + gone.warn + gone.other;
-      this.bars.push(emptyBar((this.bars.at(-1)?.at ?? ms) + this.step));
+      this.bars.push(emptyBar(end, end + this.step));
     }
     const bar = this.bars[Math.floor((ms - (this.bars[0]?.at ?? 0)) / this.step)];
     if (!bar) return;

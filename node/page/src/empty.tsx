@@ -13,7 +13,7 @@ import { page } from "./page";
 import type { Search } from "./address";
 import { isLogQL, logql, selectorOf, termsOf } from "./query";
 import { session } from "./session";
-import { DAY, last, minutes, shown } from "./when";
+import { DAY, last, minutes, rfc3339, shown } from "./when";
 
 interface Way {
   readonly says: string;
@@ -119,7 +119,7 @@ export class Nothing extends Component<{ readonly search: Search }, State> {
               <tr key={says}>
                 <td><button type="button" class="do" onClick={() => page.go({ range: search.range, ...changes })}>{says}</button></td>
                 <td class="n">{grouped(count)}</td>
-                <td class="fill"><code>{newest && [newest.ms < Date.now() - DAY ? new Date(newest.ms).toISOString().slice(0, 10) : minutes(newest.ms), hostOf(newest), serviceOf(newest), clean(newest.text).slice(0, 160)].filter(Boolean).join(" ")}</code></td>
+                <td class="fill"><code>{newest && [newest.ms < Date.now() - DAY ? rfc3339(newest.ms).slice(0, 10) : minutes(newest.ms), hostOf(newest), serviceOf(newest), clean(newest.text).slice(0, 160)].filter(Boolean).join(" ")}</code></td>
               </tr>
             ))}
           </tbody>

@@ -2,7 +2,7 @@
 
 import { COLUMN_WIDTH, contextOf, hasState, isBlank, isSearchView, read, write, type Around, type Search, type View } from "./address";
 import { ask, hub, Refused, SUMMARIES, timestamp, type StreamsAnswer } from "./api";
-import { countOf, Counts, inBars } from "./counts";
+import { countOf, Counts } from "./counts";
 import { Feed, fitting } from "./feed";
 import { fromTerms, PATTERN, withAlternative, withFilter } from "./filters";
 import { hostLabel, hostOf, identity, linesOf, OTLP_HOST, type Line } from "./line";
@@ -15,6 +15,7 @@ import { RecentResults, resultsKey, type Results } from "./recent-results";
 import { bySite, condensed, summarize } from "./sites/warnings";
 import { SORTED_LINES, type Sort } from "./sorting";
 import { distinct, warningsOf, type SiteWarning, type Warning } from "./warnings";
+import { stepFor, timeGrid } from "./time-grid";
 import { brief, clock, DAY, HOUR, last, MINUTE, QUERY_LENGTH_MAX, SECOND, type Range } from "./when";
 
 /** Limits on the lines of a live tail. They apply separately to the list and to the lines that are buffered during a pause. */
@@ -359,7 +360,7 @@ class Page {
       this.came = came;
       // The tail fetches the lines that have arrived in the meantime.
       this.follow(feed, [...waiting, ...feed.lines], Date.now());
-    } else if (!isCounted) {
+    } else if (!isCounted || !counts.isAligned) {
       this.counts = new Counts(counts.query, counts.from, counts.to, counts.step, this.draw);
       void this.counts.count(feed.sampleEnd, this.unfilteredQueries);
     }
@@ -410,7 +411,7 @@ class Page {
     const oldest = range.words === "all" && !early?.problem ? await findOldest() : undefined;
     if (turn !== this.turn) return;
     const [from, to] = [Math.floor(oldest ? Math.min(oldest.from ?? range.to, range.to - MINUTE) : range.from), Math.ceil(range.to)];
-    const { step } = inBars(from, to);
+    const step = stepFor(from, to);
     this.span = { from, to };
     if (this.isMetric) return this.draw();
     early?.startAt(from);
@@ -464,7 +465,8 @@ class Page {
 
   private startLive(): void {
     const now = Date.now();
-    const { from, to, step } = inBars(now - LIVE_RANGE, now);
+    const { step, edges } = timeGrid(now - LIVE_RANGE, now);
+    const [from = now, to = now] = [edges[0], edges.at(-1)];
     const { feed, counts } = this.find(from, to, step);
     const turn = this.turn;
     void feed.loadMore(!hub.hasSites).then(() => {

@@ -35,6 +35,7 @@ export class TimePicker extends Component<Props, { isOpen: boolean; text: string
   private setZone(name: string): void {
     zone.name = name;
     page.go({}, true);
+    if (page.counts?.isAligned === false) page.start(true);
 
     const initial = typedRange(this.props.range);
     if (this.state.text === this.state.initial) this.setState({ text: initial, initial });

@@ -22,6 +22,8 @@ import "./manual";
 import "./groups";
 import "./calendar";
 import "./ticks";
+import "./time-grid";
+import "./group-filters";
 import "./formats";
 import "./hosts";
 import "./notes";

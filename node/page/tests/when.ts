@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { brief, inBarsOf, last, readMoment, readRange, zone } from "./of";
+import { brief, readMoment, readRange, zone } from "./of";
 import { texts } from "./seeded";
 
 /** Friday 18 December 2026, 15:10:44 in Berlin. */
@@ -55,16 +55,6 @@ test("no text breaks the time box, and what it offers is a range in the past", (
   const parts = ["1", "9", "20", "2026", "-", ":", " ", "pm", "yesterday", "today", "dec", "mon", " to ", "h", "now", "T", "Z", "+", ".", "ü"];
   for (const text of texts(parts, 20_000, 7)) {
     for (const { range } of readRange(text, NOW)) assert.ok(range.from < range.to, text);
-  }
-});
-
-test("bars cover a range, and are neither too many nor too few", () => {
-  for (const words of ["15m", "1h", "6h", "24h", "7d", "30d", "all"]) {
-    const { from, to } = last(words, NOW);
-    const bars = inBarsOf(from, to);
-    assert.ok(bars.from <= from && bars.to >= to && (bars.to - bars.from) % bars.step === 0, words);
-    const count = (bars.to - bars.from) / bars.step;
-    assert.ok(count <= 62 && count >= 20, `${words}: ${count}`);
   }
 });
 

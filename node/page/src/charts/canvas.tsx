@@ -12,8 +12,8 @@ export interface CanvasProps {
   readonly library: typeof uPlot;
   /** The ends of the intervals, or the times at which a metric query was evaluated. */
   readonly times: readonly number[];
-  /** The length of an interval. It is 0 for a metric query, which has its own window. */
-  readonly step: number;
+  /** The starts of the intervals. A metric query has its own windows, so they equal `times`. */
+  readonly starts: readonly number[];
   readonly isStacked: boolean;
   readonly curves: readonly (Curve & { readonly color: string })[];
   /** The indexes of the intervals that are unfinished, or only partly inside the time range. */
@@ -73,7 +73,7 @@ function lines(box: HTMLElement, { curves, partial }: CanvasProps): Layers {
 const WHOLE_STEPS = Array.from({ length: 16 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat();
 
 function draw(box: HTMLElement, props: CanvasProps): uPlot {
-  const { library, times, step, isStacked, partial, unit, zoom, hover } = props;
+  const { library, starts, times, isStacked, partial, unit, zoom, hover } = props;
   const { series, data } = isStacked ? bars(box, props) : lines(box, props);
   const isWhole = isStacked && data.every((values) => values.every(Number.isInteger));
   const grid = { stroke: computedColor(box, "var(--rule)"), width: 1 };
@@ -89,7 +89,7 @@ function draw(box: HTMLElement, props: CanvasProps): uPlot {
     ctx.save();
     [ctx.fillStyle, ctx.globalAlpha] = [shade, isStacked ? 0.5 : 0.65];
     for (const index of partial) {
-      const [left = 0, right = 0] = [step, 0].map((before) => plot.valToPos((times[index] ?? 0) - before, "x", true));
+      const [left = 0, right = 0] = [starts, times].map((edges) => plot.valToPos(edges[index] ?? 0, "x", true));
       ctx.fillRect(left, bbox.top, right - left, bbox.height);
     }
     ctx.restore();
@@ -99,7 +99,7 @@ function draw(box: HTMLElement, props: CanvasProps): uPlot {
     tzDate: (at) => (zone.name ? library.tzDate(new Date(at), zone.name) : new Date(at)),
     cursor: { y: false, drag: { x: true, y: false, setScale: false }, points: isStacked ? { show: false } : { size: 6 } },
     scales: {
-      x: { range: (_, min, max) => [min - step / 2, max + step / 2] },
+      x: { range: (_, min, max) => [starts[0] ?? min, times.at(-1) ?? max] },
       y: { range: (_, min, max) => library.rangeNum(Math.min(0, min), Math.max(0, max), 0.1, true) },
     },
     axes: [
@@ -109,7 +109,7 @@ function draw(box: HTMLElement, props: CanvasProps): uPlot {
     series: [{}, ...series],
     // The shade makes a partial bar paler, as in the histogram.
     hooks: { [isStacked ? "draw" : "drawClear"]: [shadePartial], setSelect: [select], setCursor: [(plot) => hover(plot.cursor.idx ?? undefined)] },
-  }, [times.map((end) => end - step / 2), ...data], box);
+  }, [times.map((end, index) => ((starts[index] ?? end) + end) / 2), ...data], box);
 }
 
 export function Canvas(props: CanvasProps): JSX.Element {

@@ -20,7 +20,7 @@ interface Props extends Omit<CanvasProps, "hover" | "curves"> {
 }
 
 function Chart({ heading, ...props }: Props): JSX.Element {
-  const { times, step, isStacked, unit, partial } = props;
+  const { starts, times, isStacked, unit, partial } = props;
   const [palette] = useState(useContext(SharedPalette) ?? new Palette());
   const curves = useMemo(() => props.curves.map((curve) => ({ ...curve, color: palette.colorOf(curve.name) })), [props.curves]);
   const [hovered, hover] = useState<number | undefined>(undefined);
@@ -35,7 +35,7 @@ function Chart({ heading, ...props }: Props): JSX.Element {
       <Canvas {...props} curves={drawn} hover={hover} />
       <div class="legend"><table>
         <thead><tr>
-          <th scope="col">{heading}</th><th scope="col" class="n">{hovered === undefined ? (isStacked ? "total" : "last") : `${brief((times[hovered] ?? 0) - step)}${partial.includes(hovered) ? " (partial)" : ""}`}</th>
+          <th scope="col">{heading}</th><th scope="col" class="n">{hovered === undefined ? (isStacked ? "total" : "last") : `${brief(starts[hovered] ?? 0)}${partial.includes(hovered) ? " (partial)" : ""}`}</th>
           <th scope="col" class="n">max</th>
         </tr></thead>
         <tbody>{curves.map(({ name, title, color, values }) => {
@@ -56,29 +56,29 @@ function Chart({ heading, ...props }: Props): JSX.Element {
 
 /** With `edit`, the chart offers to edit its metric query. */
 export async function loadChart(fetcher: Fetcher, request: DataRequest, zoom: (range: Range) => void, edit?: (logql: string) => void): Promise<JSX.Element> {
-  const [{ times, step, curves, total, logql }, { default: library }] = await Promise.all([fetchCurves(fetcher, request), import("../plot")]);
+  const [{ starts, times, step, curves, total, logql }, { default: library }] = await Promise.all([fetchCurves(fetcher, request), import("../plot")]);
   if (!curves.length) return <NoData measure={request.measure} />;
   const isMetric = isMetricQuery(request.query);
   const { from, to } = request.range;
-  const partial = isMetric ? [] : times.flatMap((end, index) => (end - step < from || end > Math.min(to, Date.now()) ? [index] : []));
+  const partial = isMetric ? [] : times.flatMap((end, index) => ((starts[index] ?? end) < from || end > Math.min(to, Date.now()) ? [index] : []));
   const isStacked = !isMetric && isAdditive(request.measure) && curves.every(({ values }) => values.every((value) => (value ?? 0) >= 0));
   const heading = isMetric ? "series" : `series, per ${lasted(step).replace(/^an? /, "")}`;
 
   const csvRows = (_: Fetcher, warn: (warning: Warning) => void): CsvRow[] => {
     if (curves.length < total) warn({ text: `it has only the ${curves.length} largest of ${grouped(total)} series` });
 
-    const interval = (end: number): number[] => (isMetric ? [end] : [Math.max(from, end - step), Math.min(to, end)]);
+    const interval = (end: number, index: number): number[] => (isMetric ? [end] : [Math.max(from, starts[index] ?? end), Math.min(to, end)]);
     return [
       [...(isMetric ? ["time"] : ["from", "to"]), ...curves.map(({ name }) => withBaseUnit(name, request.measure))],
-      ...times.map((end, index) => [...interval(end).map((at) => rfc3339(at)), ...curves.map(({ values }) => values[index])]),
+      ...times.map((end, index) => [...interval(end, index).map((at) => rfc3339(at)), ...curves.map(({ values }) => values[index])]),
     ];
   };
 
   return (
     <>
-      {edit && !isMetric && <p><button type="button" class="do" onClick={() => edit(logql)}>Edit as LogQL</button></p>}
+      {edit && logql && !isMetric && <p><button type="button" class="do" onClick={() => edit(logql)}>Edit as LogQL</button></p>}
       {curves.length < total && <p>Showing the {curves.length} largest of {grouped(total)} series.</p>}
-      <Chart library={library} times={times} step={isMetric ? 0 : step} isStacked={isStacked} curves={curves} partial={partial} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
+      <Chart library={library} starts={starts} times={times} isStacked={isStacked} curves={curves} partial={partial} unit={unitOf(request.measure)} heading={heading} zoom={zoom} />
       <TableDownload name="chart" time={from} rows={csvRows} />
     </>
   );

@@ -1,15 +1,16 @@
 // Runs the metric queries for numbers, tables and charts.
 
-import { Refused, type Labels, type Series } from "../api";
-import { inBars } from "../counts";
+import { Refused, type Labels } from "../api";
 import { dropEmpty, findExtraction, type Extraction } from "../extraction";
 import { shownName, shownValue, spoken } from "../field-names";
-import { overRange, perInterval, windowOf, type Windowed } from "../intervals";
+import { atIntervalEnds, overRange, perInterval, windowOf, type IntervalSeries, type Windowed } from "../intervals";
 import type { Fetcher } from "../loader";
 import { DETECTED_SERVICE, escaped, parserFor, quoted } from "../query";
 import { findServiceLabel } from "../services";
 import { findSpellings, respell } from "../spelling";
-import { SECOND, type Range } from "../when";
+import { timeGrid, type TimeGrid } from "../time-grid";
+import type { Range } from "../when";
+import { groupFilters, groupKey } from "./group-filters";
 import { groupNames, isAdditive, isMetricQuery, metricQuery, type Measure } from "./measure";
 
 export interface DataRequest {
@@ -39,14 +40,16 @@ export interface Curve {
 export const seriesName = (labels: Labels, nameOf = spoken): string => Object.entries(labels).map(([name, value]) => `${nameOf(name)} ${value}`).join(", ");
 
 export interface Curves {
-  /** The ends of the intervals, in milliseconds. */
+  /** The starts and the ends of the intervals, in milliseconds. For a metric query, both are the times of its results. */
+  readonly starts: number[];
   readonly times: number[];
   readonly step: number;
   /** The largest first. */
   readonly curves: Curve[];
   /** The number of series, including those that were left out. */
   readonly total: number;
-  readonly logql: string;
+  /** The query, unless the chart needs several. */
+  readonly logql: string | undefined;
 }
 
 /** More series would make drawing and hovering slow. */
@@ -85,10 +88,21 @@ function windowed({ query, measure, containing }: DataRequest, stages: string): 
   return (window) => metricQuery(query + stages + (tests && ` | ${tests}`) + dropEmpty(names), measure, window);
 }
 
-/** The stage that keeps the lines of these groups. */
-function onlyGroups(by: string, groups: readonly Group[]): string {
-  const tests = groups.map(({ labels }) => groupNames(by).map((name) => `${name}=${quoted(labels[name] ?? "")}`).join(" and "));
-  return ` | (${tests.join(") or (")})`;
+/** The series of only these groups, and the queries for them. */
+async function fetchGroupSeries(
+  fetcher: Fetcher, request: DataRequest, extraction: Extraction, groups: readonly Group[], grid: TimeGrid,
+): Promise<{ series: IntervalSeries[]; queries: Windowed[] }> {
+  const names = groupNames(request.measure.by);
+  const [series, queries]: [IntervalSeries[], Windowed[]] = [[], []];
+
+  for (const filter of groupFilters(names, groups.map(({ labels }) => labels))) {
+    const query = windowed(request, parserFor(extraction) + filter.stage);
+    const keys = new Set(filter.groups.map((labels) => groupKey(names, labels)));
+    series.push(...(await perInterval(fetcher, query, request.range, grid)).filter(({ metric }) => keys.has(groupKey(names, metric))));
+    queries.push(query);
+  }
+
+  return { series, queries };
 }
 
 /** The number of groups, without the one that has no value. */
@@ -104,14 +118,14 @@ export async function fetchTrends(
   fetcher: Fetcher, request: DataRequest, extraction: Extraction, groups: readonly Group[],
 ): Promise<number[][]> {
   const { range, measure: { by } } = request;
-  const { from, to, step } = inBars(range.from, range.to);
-  const series = await perInterval(fetcher, windowed(request, parserFor(extraction) + onlyGroups(by, groups)), range, step);
+  const grid = timeGrid(range.from, range.to);
+  const { series } = await fetchGroupSeries(fetcher, request, extraction, groups, grid);
   const names = groupNames(by);
+  const byKey = new Map(series.map(({ metric, values }) => [groupKey(names, metric), values]));
 
   return groups.map(({ labels }) => {
-    const samples = series.find(({ metric }) => names.every((name) => metric[name] === labels[name]))?.values ?? [];
-    const byIndex = new Map(samples.map(([end, value]) => [Math.round((end * SECOND - from) / step) - 1, Number(value)]));
-    return Array.from({ length: (to - from) / step }, (_, index) => byIndex.get(index) ?? 0);
+    const values = byKey.get(groupKey(names, labels));
+    return grid.edges.slice(1).map((_, index) => values?.get(index) ?? 0);
   });
 }
 
@@ -127,34 +141,32 @@ export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit:
 }
 
 /** All series, or the largest ones if there are more than `limits.max_query_series`. */
-async function fetchSeries(fetcher: Fetcher, request: DataRequest, step: number): Promise<{ series: Series[]; total: number; query: Windowed }> {
+async function fetchSeries(fetcher: Fetcher, request: DataRequest, grid: TimeGrid): Promise<{ series: IntervalSeries[]; total: number; queries: Windowed[] }> {
   const { range, measure: { by } } = request;
   const extraction = await extractionOf(fetcher, request);
   const all = windowed(request, parserFor(extraction));
   try {
-    const series = await perInterval(fetcher, all, range, step);
-    return { series, total: series.length, query: all };
+    const series = await (isMetricQuery(request.query) ? atIntervalEnds(fetcher, request.query, range, grid) : perInterval(fetcher, all, range, grid));
+    return { series, total: series.length, queries: [all] };
   } catch (error) {
     const limit = seriesLimit(error);
     if (!limit || !by) throw error;
     const [{ groups }, [count]] = await Promise.all([
       fetchGroups(fetcher, request, Math.min(SERIES_MAX, limit), extraction), overRange(fetcher, (window) => `count(${all(window)})`, range),
     ]);
-    const query = windowed(request, parserFor(extraction) + onlyGroups(by, groups));
-    return { series: await perInterval(fetcher, query, range, step), total: Number(count?.value?.[1]), query };
+    return { ...(await fetchGroupSeries(fetcher, request, extraction, groups, grid)), total: Number(count?.value?.[1]) };
   }
 }
 
 export async function fetchCurves(fetcher: Fetcher, request: DataRequest): Promise<Curves> {
   const { measure, range } = request;
   const isMetric = isMetricQuery(request.query);
-  const { from, to, step } = inBars(range.from, range.to);
-  const start = from + step;
-  const times = Array.from({ length: (to - from) / step }, (_, index) => Math.min(start + index * step, isMetric ? range.to : to));
-  const { series, total, query } = await fetchSeries(fetcher, request, step);
+  const grid = timeGrid(range.from, range.to);
+  const { step, edges } = grid;
+  const times = edges.slice(1).map((end) => (isMetric ? Math.min(end, range.to) : end));
+  const { series, total, queries } = await fetchSeries(fetcher, request, grid);
   const missing = !isMetric && isAdditive(measure) ? 0 : null;
-  const curves = series.map(({ metric, values: samples = [] }): Curve => {
-    const byIndex = new Map(samples.map(([at, value]) => [Math.round((at * SECOND - start) / step), Number(value)]));
+  const curves = series.map(({ metric, values: byIndex }): Curve => {
     const values = times.map((_, index) => byIndex.get(index) ?? missing).map((value) => (Number.isFinite(value) ? value : null));
     const shown = Object.fromEntries(Object.entries(metric).map(([name, value]) => [name, shownValue(name, value)]));
     const describe = (labels: typeof metric, nameOf: typeof spoken): string =>
@@ -162,5 +174,12 @@ export async function fetchCurves(fetcher: Fetcher, request: DataRequest): Promi
     return { name: describe(metric, spoken), title: describe(shown, shownName), values };
   });
   const size = ({ values }: Curve): number => values.reduce<number>((sum, value) => sum + Math.abs(value ?? 0), 0);
-  return { times, step, curves: curves.sort((one, other) => size(other) - size(one)).slice(0, SERIES_MAX), total, logql: query(windowOf(step)) };
+  return {
+    starts: isMetric ? times : edges.slice(0, -1),
+    times,
+    step,
+    curves: curves.sort((one, other) => size(other) - size(one)).slice(0, SERIES_MAX),
+    total,
+    logql: queries.length === 1 ? queries[0]?.(windowOf(step)) : undefined,
+  };
 }
