@@ -1,7 +1,8 @@
 // Tests that charts, trends and the histogram work for fields with many or long values, and that their intervals are local.
 const assert = require("node:assert/strict");
-const { push } = require("./site.cjs");
-const { run, step, shows, becomes, downloadedLines, DESKTOP } = require("./steps.cjs");
+const { join } = require("node:path");
+const { openSite, push, startCluster } = require("./site.cjs");
+const { binary, dir, run, step, shows, becomes, downloadedLines, DESKTOP } = require("./steps.cjs");
 
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 const YEAR_START = Date.parse("2025-02-01T00:00Z");
@@ -105,7 +106,7 @@ async function manyValues(page, site) {
   });
   // The first 100 of 700 values have three lines, and the others one.
   const lines = Array.from({ length: 900 }, (_, at) => [now - 30 * MINUTE + at * 100, line(at >= 700 ? at % 100 : at)]);
-  await push(site, [[{ app: "web" }, lines]]);
+  await push(site, Array.from({ length: 20 }, (_, pod) => [{ app: "web", pod: `p${pod}` }, lines.filter((_, at) => at % 20 === pod)]));
 
   for (const by of ["client_ip", "client_ip,user", "url", "offset"]) {
     step(`a chart and the trends work for 700 values of ${by}`);
@@ -123,6 +124,15 @@ async function manyValues(page, site) {
 }
 
 void run({ settings: ["limits.reject_old_samples=false"] }, async ({ page, site, newPage }) => {
-  await manyValues(page, site);
   await localIntervals(page, site, newPage);
+
+  // A node rewrites a query for the others, which can exceed limits that the original does not.
+  const nodes = await startCluster(binary, join(dir, "cluster"), 2, () => ["cluster.replication_factor=1", "cluster.write_acks=1"]);
+  const cluster = await openSite(nodes[0]);
+  try {
+    await manyValues(await newPage(DESKTOP, cluster), cluster);
+  } finally {
+    cluster.close();
+    await Promise.all(nodes.map((node) => node.stop("SIGKILL")));
+  }
 });
