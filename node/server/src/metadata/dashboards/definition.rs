@@ -35,6 +35,19 @@ struct Panel {
     unit: Unit,
     by: String,
     wide: bool,
+    // Release 0.7.0 rejects these two fields, so they are written only if a panel uses them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order: Option<Order>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    containing: String,
+}
+
+/// The order of top values, unless the highest come first.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Order {
+    Lowest,
+    Name,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -98,7 +111,7 @@ fn default_range() -> String {
     "1h".into()
 }
 
-/// Validates a definition, and returns it as compact JSON in which all defaults are filled in.
+/// Validates a definition, and returns it as compact JSON in which the defaults are filled in.
 pub(crate) fn normalize(json: &[u8]) -> Result<String> {
     let definition: Definition = serde_json::from_str(&grapevine_base::tls::text::decode(json)?)?;
     let Definition { refresh_seconds, filters, panels, .. } = &definition;
@@ -156,6 +169,7 @@ mod tests {
             (json!({"panels": [], "filters": [{"name": "", "value": "x"}]}), "invalid name \"\""),
             (json!({"panels": vec![json!({}); 51]}), "too many panels: 51"),
             (with_panel(json!({"type": "pie"})), "unknown variant `pie`"),
+            (with_panel(json!({"order": "random"})), "unknown variant `random`"),
             (with_panel(json!({"function": "p95"})), "panel 2: every `function`"),
             (with_panel(json!({"by": "a) or (b"})), "panel 2: invalid name"),
             (with_panel(json!({"by": "a,b,"})), "panel 2: invalid name \"\""),
@@ -165,6 +179,17 @@ mod tests {
             let error = format!("{:#}", normalize(definition.to_string().as_bytes()).unwrap_err());
             assert!(error.contains(reason), "{error}");
         }
+    }
+
+    #[test]
+    fn the_order_and_the_text_of_top_values_are_stored_only_if_they_are_set() {
+        let definition = json!({"panels": [{"order": "lowest", "containing": "x"}, {"containing": ""}]});
+        let text = normalize(definition.to_string().as_bytes()).unwrap();
+        let stored: Value = serde_json::from_str(&text).unwrap();
+
+        assert_eq!(stored["panels"][0]["order"], "lowest");
+        assert_eq!(stored["panels"][0]["containing"], "x");
+        assert_eq!((stored["panels"][1].get("order"), stored["panels"][1].get("containing")), (None, None));
     }
 
     proptest! {
