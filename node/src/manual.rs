@@ -58,11 +58,14 @@ pub const PAGES: &[(&str, &str)] = &[
     ("benchmarks", include_str!("../manual/benchmarks.md")),
 ];
 
+/// The changelog is no part of the table of contents, but the page on upgrades links to its steps.
+const CHANGELOG: (&str, &str) = ("changelog", include_str!("../../CHANGELOG.md"));
+
 /// Returns a page without the HTML comments that mark its code blocks for the tests, and without its pictures, which
 /// are not embedded. `ui` is an alias of `page`.
 pub fn text(topic: &str) -> Option<String> {
     let topic = if topic == "ui" { "page" } else { topic };
-    let (_, page) = PAGES.iter().find(|(name, _)| *name == topic)?;
+    let (_, page) = PAGES.iter().chain([&CHANGELOG]).find(|(name, _)| *name == topic)?;
     let paragraphs = page.split_inclusive("\n\n").filter(|paragraph| !paragraph.starts_with("!["));
     let lines = paragraphs.flat_map(str::lines).filter(|line| !line.starts_with("<!--"));
     Some(lines.flat_map(|line| [line, "\n"]).collect())
@@ -79,5 +82,10 @@ mod tests {
             assert!(text.starts_with("# ") && !text.contains("<!--"), "{name}");
         }
         assert_eq!(text("nothing"), None);
+    }
+
+    #[test]
+    fn the_upgrade_steps_of_earlier_releases_are_embedded() {
+        assert!(text("changelog").unwrap().contains("### Upgrading from 0.6.0\n"));
     }
 }
