@@ -157,10 +157,33 @@ async function naming(page, site, app) {
 
   step(`${app}: a named placeholder has top values`);
   await enter("Format name", app);
-  await shows(page, "The fields are in 6 of the 6 newest lines");
+  await shows(page, "The fields are in 6 of the 6 lines");
   await accessible(page, `saved ${app}`);
   await button(page, "Show top values").click();
   await becomes(() => trimmed(page, ".top-values :is(.group, .count)"), ["a1", "3", "b2", "2", "c3", "1"]);
+}
+
+async function olderValues(page, site) {
+  const start = Date.now() - 10 * 60_000;
+  // The newest 120 of 900 lines have one user, and only the oldest three have another level.
+  const userOf = (at) => (at >= 780 ? "ada" : ["bob", "eve.king", "joe@example.com", "zoë"][at % 4]);
+  const message = (at) => `book ${at} was borrowed by user ${userOf(at)} from the shelf`;
+  const layouts = {
+    plain: (at) => `2026-12-09 14:00:00 ${at < 3 ? "WARN" : "INFO"} ${message(at)}`,
+    colored: (at) => `\x1b[32mok\x1b[0m ${message(at).replace("borrowed", "returned")}`,
+    structured: (at) => JSON.stringify({ n: at, msg: message(at).replace("borrowed", "renewed") }),
+  };
+
+  for (const [app, write] of Object.entries(layouts)) {
+    step(`${app}: a value that is constant in the newest lines is a placeholder, and the format covers all lines`);
+    await push(site, [[{ app }, Array.from({ length: 900 }, (_, at) => [start + at * 100, write(at)])]]);
+    await open(page, site, `is=app:${app}&view=patterns`);
+    await page.locator("tr.pattern", { hasText: "900" }).getByRole("button", { name: "Name fields" }).click();
+    await page.getByLabel(/: ada$/).fill("reader");
+    await page.getByLabel("Format name").fill(app);
+    await page.keyboard.press("Enter");
+    await shows(page, "The fields are in 900 of the 900 lines");
+  }
 }
 
 async function customFormats(page, site) {
@@ -195,4 +218,5 @@ run({}, async ({ page, site, newPage }) => {
   await naming(await newPage(PHONE), site, "json");
   await customFormats(await newPage(), site);
   await builtIn(page, site);
+  await olderValues(page, site);
 });

@@ -2,8 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nameProblem, patternOf } from "../src/formats/definition";
+import { generalized, withPlaceholdersOf } from "../src/formats/generalize";
 import { messageField } from "../src/formats/mined";
-import { isPlaceholder, templateOf } from "../src/formats/template";
+import { hasPattern, isPlaceholder, templateOf } from "../src/formats/template";
 import { texts } from "./seeded";
 
 /** Names all placeholders, and returns the values that the format finds in `other`. */
@@ -29,6 +30,28 @@ test("a placeholder takes several words only if an example has them", () => {
   assert.deepEqual(values("in <_> now", ["in Hall East now", "in Lobby now"], "in a b c now"), ["a b c"]);
   assert.deepEqual(values("got <_> <_>", ["got a b c", "got d e f"], "got x y z"), ["x", "y", "z"]);
   assert.deepEqual(values("to <_>.example.com", ["to a.example.com"], "to b.test"), ["b.test"]);
+});
+
+test("a value that differs in another line becomes a placeholder, and the rest stays", () => {
+  const pattern = "<_>:<_> [main] user ada king opened /srv/tea for <_>";
+  assert.equal(generalized(pattern, "10:30 [main] user bob opened /srv/tea for 5"), "<_>:<_> [main] user <_> opened /srv/tea for <_>");
+  assert.equal(generalized(pattern, "10:30 [pool] user ada king opened /tmp/jam for 5"), "<_>:<_> [<_>] user ada king opened /<_>/<_> for <_>");
+  assert.equal(generalized(pattern, "something else entirely"), undefined);
+});
+
+test("a widened pattern matches the new line", () => {
+  const lines = [...texts(["ada", "bob", " ", " ", ":", "/", "7", "é"], 2000, 7)].map((text) => `the user ${text} has left`);
+
+  for (const [at, line] of lines.entries()) {
+    const wider = generalized(lines[at - 1]?.replaceAll("7", "<_>") ?? "", line);
+    assert.ok(wider === undefined || hasPattern(wider, line), `${wider} for ${line}`);
+  }
+});
+
+test("a placeholder of the message stays one, although all lines have the same value", () => {
+  const pattern = "<_> gate app[<_>]: user ada logged in from <_>:<_> as root";
+  assert.equal(withPlaceholdersOf("user <_> logged in from <_> as <_>", pattern), "<_> gate app[<_>]: user <_> logged in from <_>:<_> as <_>");
+  for (const message of ["<_>", "<_> <_>", "disk <_> is full"]) assert.equal(withPlaceholdersOf(message, pattern), pattern);
 });
 
 test("an IPv6 address is not taken for a port", () => {

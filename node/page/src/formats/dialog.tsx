@@ -7,17 +7,19 @@ import type { Row } from "../changes/model";
 import { newestLines } from "../charts/long-ranges";
 import { COMMON_NAMES } from "../field-names";
 import { FormDialog } from "../form-dialog";
-import { hostOf, oneLine, SHOWN_MAX, type Line } from "../line";
+import { countLines } from "../intervals";
+import { oneLine, type Line } from "../line";
 import { fetcherOf, Loader, messageOf, type Fetcher } from "../loader";
+import { grouped } from "../number";
 import { page } from "../page";
 import { FIELDS_STAGE } from "../query";
 import type { Range } from "../when";
 import { createFormat, customFormats } from "./client";
 import { definitionOf, nameProblem, patternOf } from "./definition";
-import { messageField, minePattern } from "./mined";
-import { isPlaceholder, templateOf, type Part } from "./template";
+import { findTemplate, messageField } from "./mined";
+import { isPlaceholder, type Part } from "./template";
 
-/** The number of lines from which a format is derived, and on which it is checked. */
+/** The number of lines from which the first draft of a format is derived. */
 const EXAMPLES = 100;
 const VALUE_SHOWN_MAX = 60;
 const SUGGESTIONS = COMMON_NAMES.filter((name) => name !== "log_format");
@@ -51,10 +53,8 @@ async function loadDraft(subject: Subject): Promise<Draft> {
   const fetcher = fetcherOf(undefined, () => undefined);
   const [lines, formats] = await Promise.all([examplesOf(fetcher, subject), customFormats()]);
   const field = messageField(lines[0]?.text ?? "");
-  const pattern = await minePattern(fetcher, subject.row.query, lines, field);
 
-  const examples = lines.map((line) => ({ text: field ? (line.parsed?.[field] ?? "") : line.text, host: hostOf(line) }));
-  const parts = templateOf(pattern, examples.filter(({ text }) => text.length <= SHOWN_MAX));
+  const parts = await findTemplate(fetcher, subject.row, subject.range, lines, field);
   if (!parts.length) throw new Error("No line of this pattern can serve as an example.");
   if (!parts.some(isPlaceholder)) throw new Error("The lines of this pattern differ only in their timestamps.");
 
@@ -91,9 +91,9 @@ function Saved({ fields, ...props }: Props & { readonly fields: readonly string[
   const [by, setBy] = useState(fields[0] ?? "");
 
   const check = async (fetcher: Fetcher): Promise<JSX.Element> => {
-    const lines = await examplesOf(fetcher, props);
-    const count = lines.filter((line) => hasFields(line, fields)).length;
-    return <p role="status" class={count < lines.length ? "warn" : ""}>The fields are in {count} of the {lines.length} newest lines of this pattern.</p>;
+    const withFields = row.query + FIELDS_STAGE + fields.map((name) => ` | ${name}!=""`).join("");
+    const [count, total] = await Promise.all([countLines(fetcher, withFields, range), countLines(fetcher, row.query, range)]);
+    return <p role="status" class={count < total ? "warn" : ""}>The fields are in {grouped(count)} of the {grouped(total)} lines of this pattern.</p>;
   };
 
   return (

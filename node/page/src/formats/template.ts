@@ -22,7 +22,7 @@ const TIMESTAMP = /\b(?:\d{4}[-/.]\d\d?[-/.]\d\d?[T ] ?|\d\d?[-/ ][A-Z][a-z]{2}[
 /** The host in a syslog header. A level can be in the same place. */
 const SYSLOG_HOST = /(?<=^(?:<\d+>(?:1 )?)?(?:[A-Z][a-z]{2} [ \d]?\d |\d{4}-\d\d-\d\dT)\d\d:\d\d:\S{2,20} )(?!(?:TRACE|DEBUG|INFO|WARN|WARNING|ERROR|FATAL) )[\w.:-]*\w(?= )/g;
 /** Formats do not see color codes. */
-const COLOR_CODE = /\x1b\[[\d;:]*[a-zA-Z]/g;
+export const COLOR_CODE = /\x1b\[[\d;:]*[a-zA-Z]/g;
 
 export const isPlaceholder = ({ kind }: Part): boolean => kind === "word" || kind === "text";
 
@@ -44,6 +44,8 @@ function align(pattern: string, text: string): Kinds | undefined {
   }
   return kinds;
 }
+
+export const hasPattern = (pattern: string, text: string): boolean => align(pattern, text) !== undefined;
 
 function markVariables(kinds: Kinds, { text, host }: Example): void {
   const mark = (matches: Iterable<RegExpExecArray>, kind: Kinds[number]): void => {
