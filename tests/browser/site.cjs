@@ -86,7 +86,7 @@ async function openSite(node) {
     const name = /^\/logs\/(?:page\/(\w+\.\w+)(\?v=.*)?)?$/.exec(question.url);
     if (PAGE && name) return own(answer, name[1] ?? "index.html", name[2]);
     const topic = /^\/logs\/page\/manual\/([\w-]+)$/.exec(question.url)?.[1];
-    const markdown = PAGE && topic && join(__dirname, `../../node/manual/${topic}.md`);
+    const markdown = PAGE && topic && join(__dirname, "../..", topic === "changelog" ? "CHANGELOG.md" : `node/manual/${topic}.md`);
     if (markdown && existsSync(markdown)) return answer.end(readFileSync(markdown));
     const passed = http.request(options(question), (found) => {
       // The browser has cancelled the request.

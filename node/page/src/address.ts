@@ -16,7 +16,7 @@ export type View = (typeof VIEWS)[number];
 
 /** Whether a view shows the results of the search. */
 export const isSearchView = (view: View): boolean => SEARCH_VIEWS.some((one) => one === view);
-const hasParams = (view: string): boolean => ["dashboards", "alerts", "hosts", "sites", "changes", "chart", "values"].includes(view);
+const hasParams = (view: string): boolean => ["dashboards", "alerts", "hosts", "sites", "changes", "chart", "values", "manual"].includes(view);
 
 /** A field that is shown as a column. The width is in characters. */
 export interface Column {

@@ -9,9 +9,15 @@ export function anchor(heading: string, used: Set<string>): string {
   return name;
 }
 
-/** The address in the web UI for a link on the manual page `current`. */
-export function linkAddress(href: string, current: string): string {
-  if (/^https?:/.test(href)) return href;
-  const [isManual, page = current, heading] = /^(?:(?:\.\/)?([\w-]+)\.md)?(?:#(.*))?$/.exec(href) ?? [];
-  return `#${new URLSearchParams({ view: "manual", ...(isManual && { page }), ...(heading && { heading }) })}`;
+/** The pages by their paths in the repository. */
+const PAGE_PATH = /^(?:node\/manual\/([\w-]+)|(CHANGELOG))\.md$/;
+
+/** A link on the manual page `current` leads to a page, to another site, or to a file of the repository that the node does not have. */
+export function resolveLink(href: string, current: string): { page: string; heading: string } | { url: string } | { file: string } {
+  if (/^https?:/.test(href)) return { url: href };
+
+  const { pathname, hash } = new URL(href, current === "changelog" ? "file:///CHANGELOG.md" : `file:///node/manual/${current || "contents"}.md`);
+  const [, name, changelog] = PAGE_PATH.exec(pathname.slice(1)) ?? [];
+  const page = name ?? changelog?.toLowerCase();
+  return page ? { page, heading: decodeURIComponent(hash.slice(1)) } : { file: pathname.slice(1) };
 }

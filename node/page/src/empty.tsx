@@ -1,8 +1,9 @@
 // Empty states: suggestions for a search without results, and setup commands for a node without logs.
 
 import { Component, type JSX } from "preact";
-import { ask, base, type StreamsAnswer } from "./api";
+import { ask, base, tenant, type StreamsAnswer } from "./api";
 import { CopyButton } from "./clipboard";
+import { commandLine } from "./command";
 import { labelNames, near } from "./complete";
 import { countOf } from "./counts";
 import { searchLink } from "./dashboards/links";
@@ -143,6 +144,8 @@ function Command({ title, text }: { readonly title: string; readonly text: strin
 export function Fresh(): JSX.Element {
   const isOpen = session.method === "none";
   const link = (page: string, text: string): JSX.Element => <a class="do" href={searchLink({ view: "manual", page })}>{text}</a>;
+  // With logins, only the server's own command line needs no credentials.
+  const push = commandLine("push", isOpen ? base.href : "", tenant.name, ["--label", "service_name=app", "app.log"]);
 
   return (
     <div class="page">
@@ -152,6 +155,7 @@ export function Fresh(): JSX.Element {
       <Command title="2. On each host and on the server, join with that token" text="sudo grapevine agent join" />
       {isOpen && <Command title="Or send a test line"
         text={`echo 'my first line' | curl --data-binary @- '${new URL("ingest/jsonl?label=job=hello", base).href}'`} />}
+      <Command title={isOpen ? "Or send a file" : "Or send a file from the server"} text={isOpen ? push : `sudo ${push}`} />
       <p class="after">{link("server", "Read the tutorial")} · {link("collecting", "Use syslog, OpenTelemetry or another sender")}</p>
     </div>
   );

@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { read, write } from "../src/address";
-import { anchor, linkAddress } from "../src/anchors";
+import { anchor, resolveLink } from "../src/anchors";
 
 test("headings get the anchors that GitHub gives them", () => {
   const used = new Set<string>();
@@ -9,10 +8,20 @@ test("headings get the anchors that GitHub gives them", () => {
   assert.deepEqual(headings.map((heading) => anchor(heading, used)), ["addresses-zones-and-weights", "clusterwrite_acks", "http", "roll-back", "http-1", "http-2"]);
 });
 
-test("a link keeps its page and its heading in the address", () => {
-  for (const [href, page, heading] of [["backup.md#restore", "backup", "restore"], ["./backup.md", "backup", ""], ["#stages", "agent", "stages"], ["../README.md#build", "", ""]] as const) {
-    const search = read(write(read(linkAddress(href, "agent"), false)), false);
-    assert.deepEqual([search.view, search.page, search.heading], ["manual", page, heading], href);
+test("a link leads to a page and its heading, also from and to the changelog", () => {
+  for (const [current, href, page, heading] of [
+    ["agent", "backup.md#restore", "backup", "restore"],
+    ["agent", "./backup.md", "backup", ""],
+    ["agent", "#stages", "agent", "stages"],
+    ["upgrade", "../../CHANGELOG.md#upgrading-from-060", "changelog", "upgrading-from-060"],
+    ["changelog", "node/manual/hosts.md#get-alerts", "hosts", "get-alerts"],
+    ["changelog", "#070", "changelog", "070"],
+  ] as const) {
+    assert.deepEqual(resolveLink(href, current), { page, heading }, href);
   }
-  assert.equal(linkAddress("https://example.org/a.md#b", "agent"), "https://example.org/a.md#b");
+});
+
+test("other links lead to their site, or name a file of the repository", () => {
+  assert.deepEqual(resolveLink("https://example.org/a.md#b", "agent"), { url: "https://example.org/a.md#b" });
+  assert.deepEqual(resolveLink("../server/README.md#state-files", "install"), { file: "node/server/README.md" });
 });

@@ -1,4 +1,4 @@
-// Reads the manual's table of contents, and searches the sections of its pages.
+// Reads the manual's table of contents, and divides its pages into sections.
 
 import { anchor } from "../anchors";
 
@@ -40,11 +40,4 @@ export function sectionsOf(page: Entry, markdown: string): Section[] {
     else if (current) current.text += `${isCode ? line : withoutMarkup(line)} `;
   }
   return sections;
-}
-
-/** The sections that have all words. Those with the words in their heading come first, and otherwise the manual's order is kept. */
-export function findSections(sections: readonly Section[], words: readonly string[]): Section[] {
-  const count = (text: string): number => words.filter((word) => text.toLowerCase().includes(word.toLowerCase())).length;
-  const score = ({ page, heading }: Section): number => 2 * count(heading || page.title) + count(page.title);
-  return sections.filter(({ page, heading, text }) => count(`${page.title} ${heading} ${text}`) === words.length).sort((one, other) => score(other) - score(one));
 }

@@ -5,8 +5,8 @@ import { text } from "../api";
 import { pieces } from "../line";
 import { piece } from "../line-text";
 import { Loader } from "../loader";
-import { escaped } from "../query";
-import { findSections, sectionsOf, type Part, type Section } from "./contents";
+import { sectionsOf, type Part, type Section } from "./contents";
+import { findSections, soughtBy } from "./search";
 
 const RESULTS_MAX = 40;
 const EXCERPT_LENGTH = 220;
@@ -30,8 +30,7 @@ export function Results({ parts, query, link }: Props): JSX.Element {
   const load = async (): Promise<JSX.Element> => {
     index ??= Promise.all(parts.flatMap(({ entries }) => entries).map(async (entry) => sectionsOf(entry, await text(`page/manual/${entry.name}`))));
     index.catch(() => (index = undefined));
-    const words = query.trim().split(/\s+/);
-    const [found, sought] = [findSections((await index).flat(), words), new RegExp(words.map(escaped).join("|"), "gi")];
+    const [found, sought] = [findSections((await index).flat(), query), soughtBy(query)];
     return (
       <>
         <h1><span role="status">{found.length === 1 ? "1 section matches" : `${found.length || "No"} sections match`}</span></h1>
@@ -41,7 +40,7 @@ export function Results({ parts, query, link }: Props): JSX.Element {
             <p>{pieces(excerpt(text, sought), sought).map(piece)}</p>
           </section>
         ))}
-        {found.length > RESULTS_MAX && <p>Showing the first {RESULTS_MAX}. Add a word to narrow the search.</p>}
+        {found.length > RESULTS_MAX && <p>Showing the best {RESULTS_MAX}.</p>}
       </>
     );
   };

@@ -3,8 +3,9 @@
 import { Component, createRef, type JSX } from "preact";
 import type { Token, Tokens } from "marked";
 import { write, type Search } from "../address";
-import { anchor, linkAddress } from "../anchors";
+import { anchor, resolveLink } from "../anchors";
 import { Refused, text } from "../api";
+import { page as app } from "../page";
 import { readContents, type Part } from "./contents";
 import { Results } from "./results";
 
@@ -17,7 +18,6 @@ interface Props {
 
 interface State {
   parts: Part[];
-  query: string;
   /** The requested page that `tokens` belong to. */
   loaded: string | undefined;
   tokens: Token[] | undefined;
@@ -25,7 +25,7 @@ interface State {
 }
 
 export class Manual extends Component<Props, State> {
-  override state: State = { parts: [], query: "", loaded: undefined, tokens: undefined, error: "" };
+  override state: State = { parts: [], loaded: undefined, tokens: undefined, error: "" };
   private readonly root = createRef<HTMLDivElement>();
   /** The anchors of the headings that have been rendered so far. */
   private readonly anchors = new Set<string>();
@@ -38,14 +38,31 @@ export class Manual extends Component<Props, State> {
   override componentDidUpdate(before: Readonly<Props>): void {
     const { search } = this.props;
     if (before.search.page !== search.page) void this.load();
-    if (before.search !== search && this.state.query) this.setState({ query: "" });
-    else if (this.state.loaded === search.page && this.scrolledFor !== search) this.scroll();
+    if (this.state.loaded === search.page && this.scrolledFor !== search) this.scroll();
   }
 
   /** A link to the current address causes no navigation. */
   private readonly handleClick = (event: MouseEvent): void => {
-    if ((event.currentTarget as HTMLAnchorElement).href === location.href) this.setState({ query: "" }, () => this.scroll());
+    if ((event.currentTarget as HTMLAnchorElement).href === location.href) this.scroll();
   };
+
+  /** The search is part of the URL, so that Back returns to its results. It has one entry in the history, however it is typed. */
+  private find(words: string): void {
+    app.go({ params: { find: words }, heading: "" }, Boolean(app.search.params.find));
+  }
+
+  private link({ href, tokens }: Tokens.Link, at: number): JSX.Element {
+    const target = resolveLink(href, this.state.loaded ?? "");
+    if ("file" in target) return <span key={at}>{this.inline(tokens)} (<code>{target.file}</code> in the source code)</span>;
+
+    const address = "url" in target ? target.url : this.addressOf(target.page, target.heading);
+    return <a key={at} class="do" href={address} onClick={this.handleClick}>{this.inline(tokens)}</a>;
+  }
+
+  /** The address keeps the search, the tenant and the time zone. */
+  private addressOf(page: string, heading: string): string {
+    return `#${write({ ...this.props.search, page, heading, params: {} })}`;
+  }
 
   private scroll(): void {
     const { search } = this.props;
@@ -75,7 +92,7 @@ export class Manual extends Component<Props, State> {
         case "strong": return <b key={at}>{inner()}</b>;
         case "em": return <em key={at}>{inner()}</em>;
         case "codespan": return <code key={at}>{(token as Tokens.Codespan).text}</code>;
-        case "link": return <a key={at} class="do" href={linkAddress((token as Tokens.Link).href, this.state.loaded ?? "")} onClick={this.handleClick}>{inner()}</a>;
+        case "link": return this.link(token as Tokens.Link, at);
         case "br": return <br key={at} />;
         case "html": return "";
         default: return (token as Tokens.Generic).tokens ? <span key={at}>{inner()}</span> : unescaped(String((token as Tokens.Text).text ?? token.raw));
@@ -112,17 +129,18 @@ export class Manual extends Component<Props, State> {
   }
 
   override render(): JSX.Element {
-    const { parts, query, tokens, error } = this.state;
+    const { parts, tokens, error } = this.state;
     const { search } = this.props;
+    const query = app.search.params.find ?? "";
     const link = (page: string, heading: string, title: string): JSX.Element => (
-      <a href={`#${write({ ...search, page, heading })}`} aria-current={!heading && page === (search.page || CONTENTS) ? "page" : undefined} onClick={this.handleClick}>{title}</a>
+      <a href={this.addressOf(page, heading)} aria-current={!heading && page === (search.page || CONTENTS) ? "page" : undefined} onClick={this.handleClick}>{title}</a>
     );
     this.anchors.clear();
     return (
       <div class="page manual" ref={this.root}>
         <nav aria-label="Manual">
           <input class="input" type="search" aria-label="Search the manual" placeholder="Search the manual" value={query}
-            onInput={(event) => this.setState({ query: event.currentTarget.value }, () => this.root.current?.scrollTo(0, 0))} />
+            onInput={(event) => this.find(event.currentTarget.value)} />
           {link(CONTENTS, "", "Contents")}
           {parts.map(({ title, entries }) => <div role="group" aria-label={title}><b>{title}</b>{entries.map((entry) => link(entry.name, "", entry.title))}</div>)}
         </nav>
