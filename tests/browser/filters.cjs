@@ -107,14 +107,14 @@ async function topValues(page, site) {
   await button(page, "Exclude Rare.one").click();
   await shows(page, "No value contains “rare.”");
 
-  step("a table by two names is pinned with its filters");
+  step("a table by two names is pinned with its filters and its order");
   await page.goto(`${site.url}#view=values&by=host,service_name&order=name&term=failed&is=host:web-1&or=web-3`);
   await hasTexts(page, ".top-values .count", ["2", "6"]);
   await button(page, "Pin to dashboard").click();
   await page.getByLabel("Name of the new dashboard").fill("Failures");
   await button(page, "Pin").click();
   await page.getByRole("link", { name: "Failures" }).click();
-  await hasTexts(page, ".dashboard-grid :is(.group, .count)", ["web-3", "web", "6", "web-1", "web", "2"]);
+  await hasTexts(page, ".dashboard-grid :is(.group, .count)", ["web-1", "web", "2", "web-3", "web", "6"]);
 }
 
 async function phone(page, site) {

@@ -51,6 +51,16 @@ fn charts_work_for_any_field_and_have_local_intervals() {
 }
 
 #[test]
+fn pins_exports_and_saved_searches_keep_what_was_shown() {
+    run_script("saving.cjs");
+}
+
+#[test]
+fn the_manual_has_working_links_and_answers_questions_in_a_browser() {
+    run_script("manual.cjs");
+}
+
+#[test]
 fn a_hub_shows_lines_as_sites_respond_and_lists_its_sites_in_a_browser() {
     run_script("hub.cjs");
 }

@@ -2,8 +2,10 @@
 
 import { Component, type JSX } from "preact";
 import { write, type Search } from "./address";
-import { ask, change, Refused } from "./api";
+import { ask, change } from "./api";
+import { messageOf } from "./loader";
 import { may } from "./session";
+import { last, shown } from "./when";
 
 interface Saved {
   name: string;
@@ -16,6 +18,8 @@ interface State {
   isExpanded: boolean;
   /** The search whose deletion awaits confirmation. Deleting it affects all users. */
   leaving: string;
+  /** The existing search that the typed name would replace. It awaits confirmation too. */
+  replacing: string;
   error: string;
 }
 
@@ -23,8 +27,10 @@ const PATH = "searches";
 /** A longer list would push the filters out of view. */
 const COLLAPSED_MAX = 4;
 
+const focus = (input: HTMLInputElement | null): void => input?.focus();
+
 export class SavedSearches extends Component<{ readonly search: Search; open(hash: string): void }, State> {
-  override state: State = { known: undefined, isNaming: false, isExpanded: false, leaving: "", error: "" };
+  override state: State = { known: undefined, isNaming: false, isExpanded: false, leaving: "", replacing: "", error: "" };
 
   override componentDidMount(): void {
     void this.load();
@@ -39,21 +45,34 @@ export class SavedSearches extends Component<{ readonly search: Search; open(has
   private async tell(method: string, name: string, search?: string): Promise<void> {
     try {
       await change(method, `${PATH}/${encodeURIComponent(name)}`, search === undefined ? undefined : { search });
-      this.setState({ isNaming: false, isExpanded: true, error: "" });
+      this.setState({ isNaming: false, isExpanded: true, replacing: "", error: "" });
     } catch (error) {
-      this.setState({ error: error instanceof Refused ? error.message : String(error) });
+      this.setState({ error: messageOf(error) });
     }
     await this.load();
+  }
+
+  private async saveAs(name: string): Promise<void> {
+    const search = write(this.props.search, true);
+    try {
+      // Someone else may have used the name since the list was loaded.
+      const { searches } = await ask<{ searches: Saved[] }>(PATH);
+      if (searches.some((one) => one.name === name && one.search !== search)) this.setState({ known: searches, replacing: name, error: "" });
+      else await this.tell("PUT", name, search);
+    } catch (error) {
+      this.setState({ error: messageOf(error) });
+    }
   }
 
   private readonly save = (event: Event): void => {
     event.preventDefault();
     const name = new FormData(event.currentTarget as HTMLFormElement).get("name");
-    if (typeof name === "string" && name.trim()) void this.tell("PUT", name.trim(), write(this.props.search, true));
+    if (typeof name === "string" && name.trim()) void this.saveAs(name.trim());
   };
 
   override render(): JSX.Element | null {
-    const { known, isNaming, isExpanded, leaving, error } = this.state;
+    const { known, isNaming, isExpanded, leaving, replacing, error } = this.state;
+    const { range } = this.props.search;
     if (!known || (!known.length && !may("write"))) return null;
     return (
       <section>
@@ -68,13 +87,17 @@ export class SavedSearches extends Component<{ readonly search: Search; open(has
           ))}
         </ul>
         {!isNaming && may("write")
-          && <button type="button" class="do" onClick={() => this.setState({ isNaming: true })}>Save this search</button>}
+          && <button type="button" class="do" onClick={() => this.setState({ isNaming: true, replacing: "" })}>Save this search</button>}
         {known.length > COLLAPSED_MAX && <button type="button" class="do"
           onClick={() => this.setState({ isExpanded: !isExpanded })}>
           {isExpanded ? "Show fewer" : "Show all"}
         </button>}
         {isNaming && <form class="name-it" onSubmit={this.save} onKeyDown={(event) => event.key === "Escape" && this.setState({ isNaming: false })}>
-          <input name="name" aria-label="Search name" placeholder="Name, then Enter" maxLength={100} ref={(input) => input?.focus()} />
+          <input name="name" aria-label="Search name" placeholder="Name, then Enter" maxLength={100} ref={focus} onInput={() => this.setState({ replacing: "" })} />
+          {replacing
+            ? <p class="warn" role="alert">A search named “{replacing}” exists.{" "}
+              <button type="button" class="do" onClick={() => void this.tell("PUT", replacing, write(this.props.search, true))}>Replace it for all users</button></p>
+            : <small>Time range: {shown(range.words ? last(range.words) : range)}</small>}
         </form>}
         {error && <p class="error" role="alert">{error.slice(0, 200)}</p>}
       </section>

@@ -3,8 +3,8 @@ import { test } from "node:test";
 import { fetchCurves } from "../src/charts/data";
 import { rangeSeries } from "../src/charts/long-ranges";
 import { formatValue, LINE_COUNT, type Measure } from "../src/charts/measure";
-import { Conflict, EMPTY, movePanel, NEW_PANEL, removePanel, replacePanel, setDefaults, type Definition, type Edit } from "../src/dashboards/model";
-import { formatRange, parseRange, readSettings } from "../src/dashboards/settings";
+import { Conflict, EMPTY, movePanel, NEW_PANEL, normalized, removePanel, replacePanel, setDefaults, type Definition, type Edit } from "../src/dashboards/model";
+import { formatRange, parseRange, readSettings, savedForms } from "../src/dashboards/settings";
 import type { Fetcher } from "../src/loader";
 import { DAY, HOUR, last } from "../src/when";
 
@@ -35,6 +35,19 @@ test("settings in the URL are read back, and invalid ones do not apply", () => {
   for (const text of ["", "soon", "0m"]) assert.equal(parseRange(text, now), undefined, text);
   for (const filters of ["{", "7", "[null]", "[{}]"]) assert.deepEqual(readSettings({ filters, refresh: "-1" }, EMPTY), readSettings({}, EMPTY));
   assert.deepEqual(["0", "1", "99999999999"].map((refresh) => readSettings({ refresh }, EMPTY).refresh_seconds), [0, 5, 86_400]);
+});
+
+test("a relative range is saved with its times once it no longer ends now", () => {
+  const range = last("1h", 2 * HOUR);
+  const fixed = "1970-01-01T01:00:00.000Z/1970-01-01T02:00:00.000Z";
+  assert.deepEqual([savedForms(range, 2 * HOUR + 5), savedForms(range, DAY), savedForms({ ...range, words: "" }, 2 * HOUR)], [["1h"], [fixed, "1h"], [fixed]]);
+});
+
+test("only a table of top values is saved with an order and a text, and only if it has them", () => {
+  const top = { ...NEW_PANEL, type: "top", by: "user", order: "lowest", containing: "a" } as const;
+  assert.deepEqual(normalized(top), top);
+  assert.deepEqual(normalized({ ...top, type: "chart" }), { ...NEW_PANEL, by: "user" });
+  assert.deepEqual(normalized({ ...top, order: "", containing: "" }), { ...NEW_PANEL, type: "top", by: "user" });
 });
 
 test("an interval without lines is zero in a count and a gap in an average", async () => {

@@ -8,7 +8,7 @@ import { commonFirst, repeatsLabel, shownName } from "../field-names";
 import { DETECTED_SERVICE, LEVEL, SERVICE } from "../query";
 import { recentBounds } from "./long-ranges";
 import type { DataRequest } from "./data";
-import { fieldName, FUNCTIONS, groupNames, UNITS, type Measure, type Unit } from "./measure";
+import { fieldName, FUNCTIONS, groupNames, ORDERS, UNITS, type Measure, type Ranking, type Unit } from "./measure";
 
 /** The numeric types of `detected_fields`. */
 const UNIT_OF_TYPE: Readonly<Record<string, Unit>> = { int: "number", float: "number", duration: "duration", bytes: "bytes" };
@@ -41,6 +41,15 @@ export function TextInput({ label, value, change, suggestions = [], ...rest }: I
         onInput={(event) => setDraft(event.currentTarget.value)} onChange={(event) => commit(event.currentTarget.value)} />
       <datalist id={id}>{suggestions.map((text) => <option key={text} value={text} />)}</datalist>
     </label>
+  );
+}
+
+export function RankingControls({ order = "", containing = "", change }: Ranking & { change(changes: Ranking): void }): JSX.Element {
+  return (
+    <>
+      <Select label="Order" value={order} options={ORDERS} change={(order) => change({ order })} />
+      <TextInput label="Value contains" value={containing} change={(containing) => change({ containing })} />
+    </>
   );
 }
 

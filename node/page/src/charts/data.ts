@@ -11,17 +11,13 @@ import { findSpellings, respell } from "../spelling";
 import { timeGrid, type TimeGrid } from "../time-grid";
 import type { Range } from "../when";
 import { groupFilters, groupKey } from "./group-filters";
-import { groupNames, isAdditive, isMetricQuery, metricQuery, type Measure } from "./measure";
+import { groupNames, isAdditive, isMetricQuery, metricQuery, type Measure, type Ranking } from "./measure";
 
-export interface DataRequest {
+export interface DataRequest extends Ranking {
   /** A log query, or a metric query, which replaces the measure. */
   readonly query: string;
   readonly measure: Measure;
   readonly range: Range;
-  /** Whether the groups with the lowest results come first. */
-  readonly isAscending?: boolean;
-  /** Keeps the groups that have this text in a value, in any case. */
-  readonly containing?: string;
 }
 
 export interface Group {
@@ -133,7 +129,7 @@ export async function fetchTrends(
 export async function fetchGroups(fetcher: Fetcher, request: DataRequest, limit: number, known?: Extraction): Promise<{ groups: Group[]; extraction: Extraction }> {
   const extraction = known ?? await extractionOf(fetcher, request);
   const query = windowed(request, parserFor(extraction));
-  const [select, sign] = request.isAscending ? ["bottomk", -1] : ["topk", 1];
+  const [select, sign] = request.order === "lowest" ? ["bottomk", -1] : ["topk", 1];
   // The user's own query is not wrapped, so that the positions in its errors are correct.
   const series = await overRange(fetcher, isMetricQuery(request.query) ? query : (window) => `${select}(${limit}, ${query(window)})`, request.range);
   const groups = series.map(({ metric, value }) => ({ labels: metric, value: Number(value?.[1]) }));

@@ -20,6 +20,16 @@ export interface Measure {
   readonly by: string;
 }
 
+export const ORDERS = { "": "Highest first", lowest: "Lowest first", name: "By name" } as const;
+
+/** Which values a table of top values lists. */
+export interface Ranking {
+  /** "name" sorts the values with the highest results by their names. */
+  readonly order?: keyof typeof ORDERS;
+  /** Keeps the groups that have this text in a value, in any case. */
+  readonly containing?: string;
+}
+
 export const LINE_COUNT: Measure = { function: "count", field: "", unit: "number", by: "" };
 
 export const isMetricQuery = (text: string): boolean => isMetric(text) && isLogQL(text);
@@ -46,6 +56,9 @@ const keyOf = <K extends string>(options: Readonly<Record<K, string>>, text = ""
 export function readMeasure(given: Readonly<Record<string, string | undefined>>, by: string): Measure {
   return { function: keyOf(FUNCTIONS, given.function) ?? "count", field: fieldName(given.field ?? ""), unit: keyOf(UNITS, given.unit) ?? "number", by };
 }
+
+export const readRanking = (given: Readonly<Record<string, string | undefined>>): Required<Ranking> =>
+  ({ order: keyOf(ORDERS, given.order) ?? "", containing: given.containing ?? "" });
 
 /** For example `Average of took by service`. */
 export function describe(measure: Measure): string {

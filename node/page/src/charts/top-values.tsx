@@ -46,8 +46,6 @@ interface Options {
   readonly limit: number;
   /** Adds the number of distinct values and the trends, which take further queries. */
   readonly isDetailed?: boolean;
-  /** Sorts the listed rows by their names. */
-  readonly isAlphabetical?: boolean;
   /** Called for a click on a value. */
   filter(kept: Kept): void;
   /** Called for a click on a result. */
@@ -55,8 +53,8 @@ interface Options {
 }
 
 export async function loadTopValues(fetcher: Fetcher, request: DataRequest, options: Options): Promise<JSX.Element> {
-  const { limit, isDetailed, isAlphabetical, filter, showLines } = options;
-  const { measure, containing, isAscending } = request;
+  const { limit, isDetailed, filter, showLines } = options;
+  const { measure, containing, order } = request;
   const { groups, extraction } = await fetchGroups(fetcher, request, limit + 1);
   if (!groups.length) {
     return containing ? <p role="status">No value contains “{containing}”.</p> : <NoData measure={measure} />;
@@ -78,14 +76,14 @@ export async function loadTopValues(fetcher: Fetcher, request: DataRequest, opti
 
   const rows = groups.slice(0, limit);
   const nameOf = ({ labels }: Group): string => names.map((name) => labels[name] ?? "").join(" ").trim();
-  if (isAlphabetical) rows.sort((one, other) => nameOf(one).localeCompare(nameOf(other), "en", { numeric: true }));
+  if (order === "name") rows.sort((one, other) => nameOf(one).localeCompare(nameOf(other), "en", { numeric: true }));
 
   const noun = names.length > 1 ? "distinct combination" : "distinct value";
   const listed = many(groups.filter(({ labels }) => names.some((name) => labels[name])).length, noun);
   const distinct = isDetailed && isCut
     ? await countGroups(fetcher, request, extraction).then((count) => many(count, noun), () => `At least ${listed}`)
     : listed;
-  const cutNotice = isCut && `Showing the ${isAscending ? "bottom" : "top"} ${limit}.`;
+  const cutNotice = isCut && `Showing the ${order === "lowest" ? "bottom" : "top"} ${limit}.`;
 
   // The trends arrive after the warnings have been shown, so partial ones are not drawn.
   const strict: Fetcher = async <R,>(path: string, params: Params): Promise<R> => {

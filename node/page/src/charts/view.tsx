@@ -11,13 +11,12 @@ import type { Warning } from "../warnings";
 import { zone, type Range } from "../when";
 import { resolveRange } from "./long-ranges";
 import { loadChart } from "./chart";
-import { MeasureControls, Select, TextInput } from "./controls";
+import { MeasureControls, RankingControls } from "./controls";
 import { resolveMeasure, withServiceLabel } from "./data";
-import { isMetricQuery, LINE_COUNT, readMeasure, type Measure } from "./measure";
+import { isMetricQuery, LINE_COUNT, readMeasure, readRanking, type Measure } from "./measure";
 import { loadTopValues } from "./top-values";
 
 const ROWS_MAX = 100;
-const ORDERS = { "": "Highest first", lowest: "Lowest first", name: "By name" };
 
 export function measureOf({ text, params, by, view }: Search): Measure {
   if (isMetricQuery(text)) return LINE_COUNT;
@@ -34,7 +33,7 @@ export function MeasureView({ range }: { readonly range: Range }): JSX.Element {
   const measure = measureOf(search);
   const request = { query, measure, range };
   const type = isMetric || search.view === "chart" ? "chart" : "top";
-  const { order = "", containing = "" } = search.params;
+  const { order, containing } = readRanking(search.params);
 
   const setParams = (params: Search["params"]): void => page.go({ params: { ...page.search.params, ...params } }, true);
   const setMeasure = (next: Measure): void => {
@@ -52,10 +51,9 @@ export function MeasureView({ range }: { readonly range: Range }): JSX.Element {
 
     const grouped = await withServiceLabel(fetcher, request);
     return type === "top"
-      ? loadTopValues(fetcher, { ...grouped, containing, isAscending: order === "lowest" }, {
+      ? loadTopValues(fetcher, { ...grouped, order, containing }, {
         limit: ROWS_MAX,
         isDetailed: true,
-        isAlphabetical: order === "name",
         filter: (kept) => page.keep(kept),
         showLines: (kept) => page.keep(kept, "lines"),
       })
@@ -65,10 +63,7 @@ export function MeasureView({ range }: { readonly range: Range }): JSX.Element {
   return (
     <div class="page measure-view">
       {!isMetric && <MeasureControls {...request} type={type} change={setMeasure}>
-        {type === "top" && <>
-          <Select<string> label="Order" value={order} options={ORDERS} change={(order) => setParams({ order })} />
-          <TextInput label="Value contains" value={containing} change={(containing) => setParams({ containing })} />
-        </>}
+        {type === "top" && <RankingControls order={order} containing={containing} change={(changes) => setParams({ ...changes })} />}
       </MeasureControls>}
       {measure.function === "count" || measure.field
         ? <OfferTable.Provider value={offerTable}><Loader key={JSON.stringify([type, measure])} inputs={[turn, zone.name, order, containing]} load={load} /></OfferTable.Provider>

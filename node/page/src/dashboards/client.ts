@@ -6,6 +6,9 @@ import { Conflict, type Dashboard, type Edit } from "./model";
 /** How often an edit is tried while other writes keep coming between its read and its write. */
 const ATTEMPTS_MAX = 5;
 
+/** The dashboard no longer exists under its name. */
+export class Gone extends Error {}
+
 const isConflict = (error: unknown): boolean => error instanceof Refused && error.status === 409;
 
 function pathOf(name: string): string {
@@ -31,7 +34,7 @@ export async function deleteDashboard({ name, version }: Dashboard): Promise<voi
 
 async function latest(name: string): Promise<Dashboard> {
   const found = (await listDashboards()).find((dashboard) => dashboard.name === name);
-  if (!found) throw new Error("Someone else has deleted or renamed this dashboard.");
+  if (!found) throw new Gone("Someone else has deleted or renamed this dashboard.");
   return found;
 }
 

@@ -7,9 +7,8 @@ import { FormDialog } from "../form-dialog";
 import { OfferTable } from "../table-download";
 import type { PanelTables } from "./downloads";
 import { searchLink } from "./links";
-import { addPanel, Conflict, movePanel, removePanel, replacePanel, titleOf, type Definition, type Edit, type Panel } from "./model";
+import { movePanel, removePanel, titleOf, type Definition, type Edit, type Panel } from "./model";
 import { PanelContent, searchOf, type Scope } from "./panel";
-import { PanelEditor } from "./panel-editor";
 
 interface Props {
   readonly definition: Definition;
@@ -17,21 +16,11 @@ interface Props {
   readonly isEditing: boolean;
   readonly tables: PanelTables;
   apply(edit: Edit): Promise<void>;
+  edit(index: number): void;
   report(error: unknown): void;
 }
 
-/** After a conflict, the user can keep the draft as an additional panel. */
-function EditDialog({ definition, scope, apply, panel, index, close }: Props & { readonly panel: Panel; readonly index: number; close(): void }): JSX.Element {
-  const [hasConflict, setConflict] = useState(false);
-  const save = (edited: Panel): Promise<void> => apply(hasConflict ? addPanel(edited) : replacePanel(definition, index, edited)).catch((error: unknown) => {
-    if (error instanceof Conflict) setConflict(true);
-    throw error;
-  });
-  return <PanelEditor title="Edit panel" action={hasConflict ? "Save as a new panel" : "Save"} initial={panel} scope={scope} save={save} close={close} />;
-}
-
-export function Grid(props: Props): JSX.Element {
-  const { definition, scope, isEditing, tables, apply, report } = props;
+export function Grid({ definition, scope, isEditing, tables, apply, edit, report }: Props): JSX.Element {
   const [palette] = useState(() => new Palette());
   // The element keeps the version that the user saw, even if a refresh loads another one.
   const [dialog, setDialog] = useState<JSX.Element>();
@@ -44,7 +33,7 @@ export function Grid(props: Props): JSX.Element {
       <div class="panel-tools">
         <button type="button" class="do" aria-label="Move earlier" title="Move earlier" aria-disabled={index === 0} onClick={(event) => move(-1, event.currentTarget)}>←</button>
         <button type="button" class="do" aria-label="Move later" title="Move later" aria-disabled={index === definition.panels.length - 1} onClick={(event) => move(1, event.currentTarget)}>→</button>
-        <button type="button" class="do" onClick={() => setDialog(<EditDialog {...props} panel={panel} index={index} close={close} />)}>Edit</button>
+        <button type="button" class="do" onClick={() => edit(index)}>Edit</button>
         <button type="button" class="do" onClick={() => setDialog(removal)}>Remove</button>
       </div>
     );

@@ -1,12 +1,12 @@
 // The definition of a dashboard, and the edits that the UI makes to it.
 
-import { describe, isMetricQuery, LINE_COUNT, type Measure } from "../charts/measure";
+import { describe, isMetricQuery, LINE_COUNT, ORDERS, type Measure, type Ranking } from "../charts/measure";
 import { ERRORS } from "../error-terms";
 import { DETECTED_SERVICE, SERVICE, type Kept } from "../query";
 
 export const PANEL_TYPES = { lines: "Log lines", number: "Number", top: "Top values", chart: "Chart", silent: "Silent hosts" } as const;
 
-export interface Panel extends Measure {
+export interface Panel extends Measure, Ranking {
   readonly title: string;
   readonly type: keyof typeof PANEL_TYPES;
   /** Search terms or LogQL. */
@@ -53,11 +53,18 @@ export function panelMeasure({ type, query, function: name, field, unit, by }: P
   return { function: name, field, unit, by: type === "number" ? "" : type === "top" ? by || SERVICE : by };
 }
 
+/** The panel without the settings that do not apply to it. An older node rejects `order` and `containing`, so they are omitted if empty. */
+export function normalized({ order, containing, ...panel }: Panel): Panel {
+  const isTop = panel.type === "top";
+  return { ...panel, ...panelMeasure(panel), ...(isTop && order && { order }), ...(isTop && containing && !isMetricQuery(panel.query) && { containing }) };
+}
+
 export function titleOf(panel: Panel): string {
-  const { title, type, query, filters } = panel;
+  const { title, type, query, filters, order, containing } = normalized(panel);
   if (title.trim() || isMetricQuery(query)) return title.trim() || query;
   const what = type === "lines" || type === "silent" ? PANEL_TYPES[type] : describe(panelMeasure(panel));
-  const terms = [query, ...filters.map(({ value, not }) => (not ? `not ${value}` : value))].filter(Boolean);
+  const ranking = [containing && `with “${containing}”`, order && ORDERS[order].toLowerCase()];
+  const terms = [query, ...filters.map(({ value, not }) => (not ? `not ${value}` : value)), ...ranking].filter(Boolean);
   return terms.length ? `${what}: ${terms.join(", ")}` : what;
 }
 

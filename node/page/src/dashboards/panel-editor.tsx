@@ -2,12 +2,12 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
-import { MeasureControls, Select, TextInput } from "../charts/controls";
+import { MeasureControls, RankingControls, Select, TextInput } from "../charts/controls";
 import { isMetricQuery } from "../charts/measure";
 import { FilterChips } from "../chips";
 import { FormDialog } from "../form-dialog";
 import { logql } from "../query";
-import { PANEL_TYPES, panelMeasure, titleOf, type Panel } from "./model";
+import { normalized, PANEL_TYPES, panelMeasure, titleOf, type Panel } from "./model";
 import { OfferTable } from "../table-download";
 import { PanelContent, problemOf, type Scope } from "./panel";
 
@@ -28,7 +28,7 @@ export function PanelEditor({ initial, scope: { range, filters, now }, children,
   const measure = panelMeasure(panel);
   const submit = async (): Promise<void> => {
     if (problemOf(panel)) throw new Error(problemOf(panel));
-    await save({ ...panel, ...measure });
+    await save(normalized(panel));
   };
   return (
     <FormDialog {...dialog} submit={submit}>
@@ -41,7 +41,9 @@ export function PanelEditor({ initial, scope: { range, filters, now }, children,
       <div class="controls"><TextInput label="Search terms or LogQL" value={panel.query} placeholder="All lines" change={(query) => set({ query })} /></div>
       {panel.filters.length > 0 && <div class="controls"><FilterChips filters={panel.filters} change={(own) => set({ filters: own })} /></div>}
       {panel.type !== "lines" && panel.type !== "silent" && !isMetricQuery(panel.query)
-        && <MeasureControls type={panel.type} query={logql(panel.query, [...panel.filters, ...filters])} range={range} measure={measure} change={set} />}
+        && <MeasureControls type={panel.type} query={logql(panel.query, [...panel.filters, ...filters])} range={range} measure={measure} change={set}>
+          {panel.type === "top" && <RankingControls {...panel} change={set} />}
+        </MeasureControls>}
       <section class="dashboard-panel panel-preview" aria-label="Preview" tabIndex={0}>
         <OfferTable.Provider value={() => undefined}><PanelContent panel={panel} scope={{ range, filters, now }} /></OfferTable.Provider>
       </section>

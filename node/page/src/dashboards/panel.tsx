@@ -5,7 +5,7 @@ import { blank, contextOf, type Search } from "../address";
 import { newestLines, resolveRange } from "../charts/long-ranges";
 import { loadChart } from "../charts/chart";
 import { fetchGroups, resolveMeasure, withServiceLabel, type DataRequest } from "../charts/data";
-import { formatValue, isMetricQuery, unitOf } from "../charts/measure";
+import { formatValue, isMetricQuery, readRanking, unitOf } from "../charts/measure";
 import { NoData } from "../charts/no-data";
 import { loadTopValues } from "../charts/top-values";
 import { searchWith } from "../charts/view";
@@ -16,7 +16,7 @@ import { Loader, type Fetcher } from "../loader";
 import { logql, type Kept } from "../query";
 import { brief, zone, type Range } from "../when";
 import { searchLink } from "./links";
-import { panelMeasure, type Panel } from "./model";
+import { normalized, panelMeasure, type Panel } from "./model";
 
 const LINES_MAX = 50;
 const TOP_VALUES_MAX = 10;
@@ -38,7 +38,8 @@ export function searchOf(panel: Panel, { range, filters }: Scope): Search {
   if (panel.type === "silent" && !isNarrowed(search)) return { ...search, ...SILENT_HOSTS };
 
   const view = panel.type === "top" ? "values" : panel.type === "chart" || measure.function !== "count" ? "chart" : "lines";
-  return { ...search, ...(view !== "lines" && searchWith(measure)), by: measure.by, view };
+  const { order = "", containing = "" } = normalized(panel);
+  return { ...search, params: view === "lines" ? {} : { ...searchWith(measure).params, order, containing }, view };
 }
 
 async function loadLines(fetcher: Fetcher, { query, range }: DataRequest, search: Search): Promise<JSX.Element> {
@@ -79,7 +80,7 @@ async function loadPanel(fetcher: Fetcher, panel: Panel, scope: Scope): Promise<
   switch (panel.type) {
     case "lines": return loadLines(fetcher, request, search);
     case "number": return loadNumber(fetcher, request, search);
-    case "top": return loadTopValues(fetcher, request, { limit: TOP_VALUES_MAX, filter, showLines });
+    case "top": return loadTopValues(fetcher, { ...request, ...readRanking(search.params) }, { limit: TOP_VALUES_MAX, filter, showLines });
     case "chart": return loadChart(fetcher, request, (range) => scope.zoom?.(range));
     case "silent": return loadSilentHosts(fetcher, search);
     default: throw new Error("This type of panel needs a newer release of Grapevine.");

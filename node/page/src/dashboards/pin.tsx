@@ -2,15 +2,19 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { Select, TextInput } from "../charts/controls";
+import { Select } from "../charts/controls";
+import { readRanking } from "../charts/measure";
 import { measureOf } from "../charts/view";
 import { asText } from "../filters";
 import { page } from "../page";
 import { may } from "../session";
-import { createDashboard, editDashboard, listDashboards } from "./client";
+import { shown } from "../when";
+import { listDashboards } from "./client";
 import { dashboardLink } from "./links";
-import { addPanel, EMPTY, NEW_PANEL, type Panel } from "./model";
+import { addPanel, EMPTY, NEW_PANEL, type Dashboard, type Panel } from "./model";
 import { PanelEditor } from "./panel-editor";
+import { savedForms } from "./settings";
+import { nameOf, saveTo, scopeOf, TargetControls, type Target } from "./target";
 
 /** The dashboard that was last pinned to, which is offered first. */
 let lastTarget = "";
@@ -22,41 +26,46 @@ function currentPanel(): Panel {
   // A saved filter has one name and one value, so the other filters become part of the query.
   const filters = search.kept.filter(({ source, others }) => source !== "term" && !others);
   const query = asText(search.text, search.kept.filter((filter) => !filters.includes(filter)));
-  return { ...NEW_PANEL, ...measureOf(search), type, query, filters };
+  return { ...NEW_PANEL, ...measureOf(search), ...readRanking(search.params), type, query, filters };
 }
 
-function PinDialog({ names, done, close }: { readonly names: readonly string[]; done(): void; close(): void }): JSX.Element {
-  const [target, setTarget] = useState(names.includes(lastTarget) ? lastTarget : names[0] ?? "");
-  const [newName, setNewName] = useState("");
-  const { range } = page.search;
+function PinDialog({ dashboards, done, close }: { readonly dashboards: readonly Dashboard[]; done(): void; close(): void }): JSX.Element {
+  const [target, setTarget] = useState<Target>({ existing: dashboards.find(({ name }) => name === lastTarget) ?? dashboards[0], newName: "" });
+  const [now] = useState(Date.now);
+  const { range: searched, live } = page.search;
+  const ranges = live ? [searched.words || EMPTY.range] : savedForms(searched, now);
+  const [range, setRange] = useState(ranges[0] ?? EMPTY.range);
+
+  const settings = target.existing?.definition ?? { ...EMPTY, range };
+  const scope = scopeOf(settings, now);
+  const rangeNames = Object.fromEntries(ranges.map((one) => [one, shown(scopeOf({ ...EMPTY, range: one }, now).range, now)]));
+
   const save = async (panel: Panel): Promise<void> => {
-    if (target) await editDashboard(target, addPanel(panel));
-    else await createDashboard(newName, { ...EMPTY, range: range.words || EMPTY.range, panels: [panel] });
-    lastTarget = target || newName;
+    await saveTo(target, settings, addPanel(panel));
+    lastTarget = nameOf(target);
     done();
   };
-  const options = { ...Object.fromEntries(names.map((name) => [name, name])), "": "New dashboard…" };
+
   return (
-    <PanelEditor title="Pin to dashboard" action="Pin" initial={currentPanel()} scope={{ range, filters: [], now: range.to }} save={save} close={close}>
-      <div class="controls">
-        {names.length > 0 && <Select<string> label="Dashboard" value={target} options={options} change={setTarget} />}
-        {!target && <TextInput label="Name of the new dashboard" value={newName} required change={(name) => setNewName(name.trim())} />}
-      </div>
+    <PanelEditor title="Pin to dashboard" action="Pin" initial={currentPanel()} scope={scope} save={save} close={close}>
+      <TargetControls dashboards={dashboards} target={target} scope={scope} change={setTarget}>
+        {ranges.length > 1 && <Select<string> label="Time range" value={range} options={rangeNames} change={setRange} />}
+      </TargetControls>
     </PanelEditor>
   );
 }
 
 export function PinButton(): JSX.Element | null {
-  const [names, setNames] = useState<string[]>();
+  const [dashboards, setDashboards] = useState<Dashboard[]>();
   const [pinned, setPinned] = useState<typeof page.search>();
   if (!may("write")) return null;
   // If the list cannot be loaded, saving reports the error.
-  const open = async (): Promise<void> => setNames((await listDashboards().catch(() => [])).map(({ name }) => name));
+  const open = async (): Promise<void> => setDashboards(await listDashboards().catch(() => []));
   return (
     <>
       {pinned === page.search && <span class="pinned" role="status">Pinned to <a class="do" href={dashboardLink(lastTarget)}>{lastTarget}</a></span>}
       <button type="button" aria-haspopup="dialog" onClick={() => void open()}>Pin to dashboard</button>
-      {names && <PinDialog names={names} done={() => setPinned(page.search)} close={() => setNames(undefined)} />}
+      {dashboards && <PinDialog dashboards={dashboards} done={() => setPinned(page.search)} close={() => setDashboards(undefined)} />}
     </>
   );
 }

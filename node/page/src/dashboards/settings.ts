@@ -3,7 +3,7 @@
 import type { Search } from "../address";
 import { fieldName } from "../charts/measure";
 import type { Kept } from "../query";
-import { readRange, type Range } from "../when";
+import { readRange, typedRange, type Range } from "../when";
 import type { Settings } from "./model";
 
 const REFRESH_SECONDS_MIN = 5;
@@ -11,6 +11,11 @@ const REFRESH_SECONDS_MAX = 86_400;
 
 /** A duration such as `6h`, or an ISO 8601 interval. */
 export const formatRange = ({ words, from, to }: Range): string => words || [from, to].map((at) => new Date(at).toISOString()).join("/");
+
+/** The forms in which a range can be saved. The first one has the same lines, which a relative range has only while it is recent. */
+export function savedForms(range: Range, now: number): string[] {
+  return range.words && typedRange(range, now) === range.words ? [range.words] : [formatRange({ ...range, words: "" }), range.words].filter(Boolean);
+}
 
 export function parseRange(text: string, now: number): Range | undefined {
   if (!text.trim()) return undefined;

@@ -12,6 +12,7 @@ import { DashboardPage } from "./dashboard";
 import { dashboardLink } from "./links";
 import { EMPTY, OVERVIEW, type Dashboard } from "./model";
 import { ImportDialog, NameDialog } from "./name-dialogs";
+import { PanelDialog } from "./panel-dialog";
 
 interface Listing {
   /** After an error, these are the last ones that were loaded. */
@@ -57,7 +58,10 @@ export function DashboardsView(): JSX.Element {
       </nav>
       <div class="dashboard">
         {error !== undefined && <p class="error" role="alert">Failed to load the dashboards: {messageOf(error)} <button type="button" class="do" onClick={() => page.start()}>Retry</button></p>}
-        {current && <DashboardPage key={wanted} dashboard={current} now={now} reload={reload} />}
+        {current && <DashboardPage key={wanted} dashboard={current} now={now} reload={reload} editPanel={(index, settings, scope) => setDialog(
+          // The dialog is outside the dashboard, so that its draft outlasts a rename or a deletion.
+          <PanelDialog dashboard={current} index={index} settings={settings} scope={scope} known={all.map(({ name }) => name)} reload={reload} close={close} />,
+        )} />}
         {!current && !error && <p role="status">{turn === page.turn ? `There is no dashboard named “${wanted}”. It may have been renamed or deleted.` : "Loading…"}</p>}
       </div>
       {dialog}
