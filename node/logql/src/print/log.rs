@@ -174,9 +174,52 @@ impl Printer {
 
     fn joined(&mut self, left: &LabelFilter, joint: &str, right: &LabelFilter) {
         self.push("( ");
+        match self.style {
+            Style::Exact => self.chain(left, joint, right),
+            Style::Canonical => self.pair(left, joint, right),
+        }
+        self.push(" )");
+    }
+
+    fn pair(&mut self, left: &LabelFilter, joint: &str, right: &LabelFilter) {
         self.label_filter(left);
         self.push(joint);
         self.label_filter(right);
-        self.push(" )");
+    }
+
+    /// Omits the parentheses within a chain, which may be longer than the parser's limit for nesting. `or` and `and` bind to the
+    /// left, and a comma to the right.
+    fn chain(&mut self, left: &LabelFilter, joint: &str, right: &LabelFilter) {
+        match (left, joint, right) {
+            (LabelFilter::Or(first, second), " or ", _)
+            | (LabelFilter::And(first, second), " and " | " , ", _) => {
+                let joint: &str = if joint == " , " { " and " } else { joint };
+                self.chain(first, joint, second);
+                self.push(joint);
+                self.label_filter(right);
+            }
+            (_, " , ", LabelFilter::And(first, second)) => {
+                self.label_filter(left);
+                self.push(joint);
+                self.chain(first, joint, second);
+            }
+            _ => self.pair(left, joint, right),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::parse::parse;
+    use crate::print::to_query;
+
+    #[test]
+    fn a_chain_of_conditions_that_is_longer_than_the_limit_for_nesting_can_be_sent_to_another_node() {
+        for joint in [" or ", " and ", ", "] {
+            let conditions = Vec::from_iter((0..150).map(|number| format!(r#"a="{number}""#)));
+            let query = parse(&format!(r#"{{b="c"}} | {}"#, conditions.join(joint))).unwrap();
+
+            assert_eq!(parse(&to_query(&query)).unwrap(), query, "{joint}");
+        }
     }
 }
