@@ -1,5 +1,6 @@
 // Moves and widens a time range. Each function returns undefined if the range cannot change in that way.
 
+import { lengthOf, wordsOf } from "./lengths";
 import { last, type Range } from "./when";
 
 /** Whether less than a bar of the histogram has passed since the end of a range. */
@@ -21,8 +22,8 @@ export function wider(range: Range, now = Date.now()): Range | undefined {
   const { words, from, to } = range;
   if (from <= 0) return undefined;
 
-  const [, count, unit] = /^(\d+)([smhdwy])$/.exec(words) ?? [];
-  if (unit && endsNow(range, now)) return last(`${2 * Number(count)}${unit}`, now);
+  const length = lengthOf(words);
+  if (length && endsNow(range, now)) return last(wordsOf({ ...length, count: 2 * length.count }), now);
 
   return endingAt(Math.max(to, Math.min(now, to + Math.ceil((to - from) / 2))), 2 * (to - from));
 }

@@ -79,7 +79,7 @@ export class TimePicker extends Component<Props, { isOpen: boolean; text: string
       <div class="fits time" role="dialog" aria-label="Time range">
         <input ref={(input) => void (this.input = input)} value={text} aria-label="Enter a time range" placeholder="monday 3pm, November, 9:00 to 9:30" onKeyDown={onEnter}
           onInput={(event) => this.setState({ text: event.currentTarget.value })} />
-        {time && !found.length && <p class="error" role="status">Invalid time range. Enter a duration, or a past time or month.</p>}
+        {time && !found.length && <p class="error" role="status">Invalid time range. Enter a duration, a past time or month, or two times such as 22:00 to 6:00.</p>}
         <ul>
           {found.map(({ says, range }, at) => <li key={says}><button type="button" onClick={() => this.choose(range)}>{says}</button>{at === 0 && <small>Enter</small>}</li>)}
           {!time && PRESETS.map((words) => <li key={words}><button type="button" onClick={() => this.choose(last(words))}>{shown(last(words))}</button><small>or type {words}</small></li>)}

@@ -1,6 +1,8 @@
 // Parses and formats times and time ranges in the selected time zone.
 
 import { MONTH_NAMES, parsePeriod, type CalendarDate } from "./calendar";
+import { lengthOf, nameOf, parseLength, UNITS, wordsOf, type Length } from "./lengths";
+import { clocksOf, isClock, normalized, possibleSidesOf, sidesOf, withMinutes } from "./range-text";
 
 export const SECOND = 1000;
 export const MINUTE = 60 * SECOND;
@@ -152,21 +154,29 @@ export function typedRange({ words, from, to }: Range, now = Date.now()): string
   return [from, to].map((at) => local(at).replace("T", " ").replace(/(:00)?\.000$/, "")).join(" to ");
 }
 
-const UNITS: Readonly<Record<string, [number, string]>> = {
-  s: [SECOND, "second"], m: [MINUTE, "minute"], h: [HOUR, "hour"], d: [DAY, "day"], w: [7 * DAY, "week"], y: [365 * DAY, "year"],
-};
-
 function spoken(words: string): string {
-  const [, count = "", unit = ""] = /^(\d+)([smhdwy])$/.exec(words) ?? [];
-  const name = UNITS[unit]?.[1];
-  if (!name) return words;
-  return count === "1" ? name : `${count} ${name}s`;
+  const length = lengthOf(words);
+  return length ? nameOf(length) : words;
 }
+
+/** The time that is a length before `now`. Months follow the calendar, so one month before 31 March is the end of February. */
+function before({ count, unit }: Length, now: number): number {
+  if (unit !== "mo") return Math.max(0, now - count * UNITS[unit].seconds * SECOND);
+
+  const [year, month, day] = dateOf(now);
+  if (count > 12 * (year - 1970) + month) return 0;
+
+  const date = Math.min(Date.UTC(year, month - count, day), Date.UTC(year, month - count + 1, 0));
+  return Math.max(0, fromLocal(date + ((now + offset(now)) % DAY)));
+}
+
+/** Parses the length of a range that ends now, such as `last 2 hours`, `-2h` or `now-2h`. */
+const recentLength = (text: string): Length | undefined => parseLength(text.replace(/^(last |past |previous (?=\d)|(now ?)?- ?)/, ""));
 
 /** A length of time in words: `a minute`, `20 seconds`. */
 export function lasted(ms: number): string {
-  const [length, name] = ["d", "h", "m"].map((unit) => UNITS[unit]).find((unit) => unit && ms >= unit[0] * 0.95) ?? [SECOND, "second"];
-  const count = ms < SECOND ? Math.round(ms / 10) / 100 : Math.round(ms / length);
+  const { seconds, name } = [UNITS.d, UNITS.h, UNITS.m].find((unit) => ms >= unit.seconds * SECOND * 0.95) ?? UNITS.s;
+  const count = ms < SECOND ? Math.round(ms / 10) / 100 : Math.round(ms / (seconds * SECOND));
   return count === 1 ? `${name === "hour" ? "an" : "a"} ${name}` : `${count} ${name}s`;
 }
 
@@ -182,17 +192,19 @@ interface Moment {
 export function readMoment(written: string, now = Date.now()): Moment | undefined {
   let text = written.trim().toLowerCase();
   if (text === "now") return { at: now, length: 0 };
-  const ago = /^(?:last |past )?(\d+(?:\.\d+)?) ?(s|sec|second|m|min|minute|h|hr|hour|d|day|w|week|y|year)s?(?: ago)?$/.exec(text);
-  if (ago) return { at: Math.max(0, now - Number(ago[1]) * (UNITS[(ago[2] ?? "s")[0] ?? "s"]?.[0] ?? SECOND)), length: 0 };
+  const ago = recentLength(text.replace(/ ago$/, ""));
+  if (ago) return { at: before(ago, now), length: 0 };
   if (/^\d{9,10}(\.\d+)?$/.test(text)) return { at: Number(text) * SECOND, length: SECOND };
   if (/^\d{12,19}$/.test(text)) return { at: Number(text.slice(0, text.length - digitsBelowMs(text.length))), length: 1 };
-  if (/\dt\d.*(z|[+-]\d\d:?\d\d)$/.test(text)) {
-    const at = Date.parse(written.trim());
+  // In `2026-12-18 10:00-11:00`, the hyphen separates two times.
+  text = text.replace(/^(\d{4}-\d\d-\d\d)[ t]([\d:.]+) ?(?:z|utc|gmt)$/, "$1t$2z").replace(/^(\d{4}-\d\d-\d\d) ([\d:.]+) ?(\+\d\d:?\d\d|-\d{4})$/, "$1t$2$3");
+  if (/^[\d-]+t[\d:.]+(z|[+-]\d\d:?\d\d)$/.test(text)) {
+    const at = Date.parse(text.toUpperCase());
     return Number.isNaN(at) ? undefined : { at, length: SECOND };
   }
   // After the time of day is removed, the rest of the text is the date.
   let [hour, minute, second, ms, length] = [0, 0, 0, 0, DAY];
-  const time = /(?:^|[ t,]|\bat )(?:(\d{1,2}):(\d\d)(?::(\d\d)(?:[.,](\d{1,3}))?)? ?(am|pm)?|(\d{1,2}) ?(am|pm)|(noon)|(midnight))$/.exec(text);
+  const time = /(?:^|[ t,]|\bat )(?:(\d{1,2}):(\d\d)(?::(\d\d)(?:[.,](\d{1,3})\d{0,6})?)? ?(am|pm)?|(\d{1,2}) ?(am|pm)|(noon)|(midnight))$/.exec(text);
   if (time) {
     text = text.slice(0, time.index).replace(/[ ,]+(at)?$/, "");
     [hour, minute, second] = [Number(time[1] ?? time[6] ?? 0), Number(time[2] ?? 0), Number(time[3] ?? 0)];
@@ -223,7 +235,7 @@ function readDay(text: string, now: number): [number, number, number] | undefine
     const weekday = new Date(Date.UTC(year, month - 1, today)).getUTCDay();
     return [year, month - 1, today - ((weekday - named + 7) % 7 || 7)];
   }
-  const iso = /^(\d{4})-(\d{1,2})-(\d{1,2})$/.exec(text);
+  const iso = /^(\d{4})[-/](\d{1,2})[-/](\d{1,2})$/.exec(text.replace(/^(\d{1,2})\.(\d{1,2})\.(\d{4})$/, "$3-$2-$1"));
   const spelled = /^(\d{1,2})\.? ?([a-z]{3})[a-z]*\.?(?: (\d{4}))?$/.exec(text) ?? undefined;
   const turned = /^([a-z]{3})[a-z]*\.? (\d{1,2})(?:,? (\d{4}))?$/.exec(text) ?? undefined;
   if (iso) return valid(Number(iso[1]), Number(iso[2]) - 1, Number(iso[3]));
@@ -250,45 +262,63 @@ export function last(words: string, now = Date.now()): Range {
   const period = calendarRange(words, now);
   if (period) return period;
 
-  const [, count = "1", unit = "h"] = /^(\d+)([smhdwy])$/.exec(words) ?? [];
-  const length = words === "all" ? now : Number(count) * (UNITS[unit]?.[0] ?? HOUR);
-  return { words, from: Math.max(0, now - length), to: now };
+  return { words, from: words === "all" ? 0 : before(lengthOf(words) ?? { count: 1, unit: "h" }, now), to: now };
 }
 
-/** Parses the two sides of "A to B". An end that names a day or a longer period includes all of it. */
-function readBounds(start: string, end: string, now: number): Range | undefined {
-  const from = calendarRange(start, now)?.from ?? readMoment(start, now)?.at;
-  if (from === undefined || from < 0) return undefined;
+/** The first time after `from` at which the clock shows `end`. */
+function nextClock(end: string, from: number): number | undefined {
+  const times = [from, endOfDay(from)].flatMap((day) => clocksOf(end).map((time) => readMoment(`${local(day).slice(0, 10)} ${time}`)?.at ?? Number.NaN));
+  const [sameDay = Number.NaN] = times;
 
-  // The end can omit the date, as in "yesterday 15:10 to 15:20".
-  const day = /^([\d:.,apm ]+|noon)$/.test(end) ? `${local(from).slice(0, 10)} ` : "";
-  const time = readMoment(day + end, now) ?? readMoment(end, now);
-  const to = calendarRange(end, now)?.to ?? (time?.length === DAY ? endOfDay(time.at) : time?.at);
-  return to !== undefined && from < to ? { words: "", from, to } : undefined;
+  // `15:20 to 15:10` is more likely a mistake than almost a day.
+  return end.includes(":") && sameDay < from && from - sameDay < HOUR ? undefined : times.find((at) => at > from);
+}
+
+/** Parses the end of a range. One that names a day or a longer period includes all of it. */
+function readEnd(end: string, from: number, now: number): number | undefined {
+  const endAt = (today: number): number | undefined => {
+    const time = readMoment(end, today);
+    return time?.length === DAY ? endOfDay(time.at) : time?.at;
+  };
+  const to = calendarRange(end, now)?.to ?? endAt(now);
+
+  // On a Wednesday, the latest Friday is before the start of `monday to friday`.
+  return to !== undefined && to <= from && DAYS.includes(end.slice(0, 3)) ? endAt(from + 7 * DAY) : to;
+}
+
+/** Parses the two sides of "A to B". The end can omit the date, as in "yesterday 22:00 to 6:00". */
+function readBounds([start, end]: readonly [string, string], now: number): Offer[] {
+  const period = calendarRange(start, now);
+  const first = period ? { at: period.from, length: DAY } : (readMoment(start, now) ?? readMoment(withMinutes(start, end), now));
+  // After a date, a bare number is no hour: `2026-02-30` is not a range.
+  if (!first || first.at < 0 || (first.length === DAY && /^\d{1,2}$/.test(end))) return [];
+
+  const from = first.at;
+  const to = isClock(end) ? nextClock(end, from) : readEnd(end, from, now);
+  return to !== undefined && from < to ? [{ says: `${brief(from, now)} until ${brief(to, now)}`, range: { words: "", from, to } }] : [];
 }
 
 /** The possible meanings of a typed time range, most likely first. */
 export function readRange(written: string, now = Date.now()): Offer[] {
-  const text = written.trim().toLowerCase();
-  if (/^(all|everything|ever)$/.test(text)) return [{ says: "All time", range: last("all", now) }];
+  const text = normalized(written, (day) => readDay(day, now) !== undefined);
+  if (/^(all( time)?|everything|ever)$/.test(text)) return [{ says: "All time", range: last("all", now) }];
 
   const period = calendarRange(text, now);
+  if (period && /^\s*since /i.test(written)) return readBounds([text, "now"], now);
+
   const periods: Offer[] = period ? [{ says: shown(period, now), range: period }] : [];
-  const length = /^(?:last |past )?(\d+)? ?(s|sec|second|m|min|minute|h|hr|hour|d|day|w|week|y|year)s?$/.exec(text);
-  if (length) {
-    const words = `${length[1] ?? 1}${(length[2] ?? "h")[0]}`;
-    return [{ says: `Last ${spoken(words)}`, range: last(words, now) }, ...periods];
-  }
-  if (period) return periods;
+  const length = recentLength(text.replace(/^(now-.+) to now$/, "$1"));
+  const lengths: Offer[] = length ? [{ says: `Last ${nameOf(length)}`, range: last(wordsOf(length), now) }] : [];
+  // "Last week" is seven days, but "last month" is the previous month.
+  if (period || length) return length?.unit === "mo" ? [...periods, ...lengths] : [...lengths, ...periods];
 
-  const cut = /^(.+?) *(?: to | until | till | - |–|\.\.) *(.+)$/.exec(text);
-  if (cut) {
-    const range = readBounds(cut[1] ?? "", cut[2] ?? "", now);
-    return range ? [{ says: `${brief(range.from, now)} until ${brief(range.to, now)}`, range }] : [];
-  }
+  const sides = sidesOf(text);
+  if (sides) return readBounds(sides, now);
 
-  const found = readMoment(written, now);
-  if (!found || found.at < 0 || found.at >= now) return [];
+  const found = readMoment(text, now);
+  if (!found) return possibleSidesOf(text).flatMap((possible) => readBounds(possible, now)).slice(0, 1);
+  if (found.at < 0 || found.at >= now) return [];
+
   const only = Math.max(found.length, MINUTE);
   const since = { says: `${dayName(found.at)}, ${minutes(found.at)}, until now`, range: { words: "", from: found.at, to: now } };
   if (found.length === 0) return [since];
