@@ -4,7 +4,7 @@ import { Component, type JSX } from "preact";
 import { FilterChips } from "./chips";
 import { mistake, offers, type Offer, type Offers } from "./complete";
 import type { Facet } from "./counts";
-import { isLogQL, isMetric, type Kept } from "./query";
+import { isMetric, type Kept } from "./query";
 import { TimePicker } from "./time-picker";
 import type { Range } from "./when";
 
@@ -162,7 +162,7 @@ export class Box extends Component<Props, State> {
       <form role="search" ref={(form) => void (this.form = form)} onSubmit={(event) => event.preventDefault()} onFocusOut={this.left}>
         {(around || kept.length > 0) && <span class="chips">
           {around && <span class="chip"><span>{around}</span><button type="button" aria-label="Close context" onClick={this.props.leave}>×</button></span>}
-          <FilterChips filters={kept} isMetric={isMetric(asked) && isLogQL(asked)} change={this.props.setFilters} />
+          <FilterChips filters={kept} isMetric={isMetric(asked)} change={this.props.setFilters} />
         </span>}
         <span class="typed">
           <input ref={(input) => void (this.input = input)} value={text} placeholder="Search text, field:value or LogQL" autocomplete="off" autocapitalize="off" spellcheck={false}

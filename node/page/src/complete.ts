@@ -6,6 +6,7 @@ import { recentBounds } from "./charts/long-ranges";
 import { detectFields } from "./extraction";
 import { COMMON_NAMES, labelName, spoken } from "./field-names";
 import { many } from "./number";
+import { isUnfinishedMetric } from "./is-logql";
 import { DETECTED_SERVICE, isLogQL, LEVEL, logql, ofSite, phrase, SITE, type Kept } from "./query";
 import type { Range } from "./when";
 
@@ -40,32 +41,22 @@ export const FUNCTIONS: readonly (readonly [string, string])[] = [
 const OFFERS_MAX = 9;
 const NONE: Offers = { from: 0, items: [] };
 
-async function names(path: string): Promise<string[]> {
-  const found = await ask<{ data?: string[] }>(path).catch(() => ({ data: [] as string[] }));
-  return found.data ?? [];
-}
+const lists = new Map<string, Promise<string[]>>();
 
-let labels: Promise<string[]> | undefined;
-
-/** The names of all labels; asked for once in a while. */
-export function labelNames(): Promise<string[]> {
-  if (!labels) {
-    labels = names("loki/api/v1/labels");
-    setTimeout(() => (labels = undefined), 60_000);
-  }
-  return labels;
-}
-
-const values = new Map<string, Promise<string[]>>();
-
-function valuesOf(name: string): Promise<string[]> {
-  let known = values.get(name);
+/** Requests a list of names or values at most once a minute for each tenant. */
+function listAt(path: string): Promise<string[]> {
+  const key = `${tenant.name} ${path}`;
+  let known = lists.get(key);
   if (!known) {
-    values.set(name, (known = names(`loki/api/v1/label/${encodeURIComponent(name)}/values`)));
-    setTimeout(() => values.delete(name), 60_000);
+    lists.set(key, (known = ask<{ data?: string[] }>(path).then(({ data }) => data ?? [], () => [])));
+    setTimeout(() => lists.delete(key), 60_000);
   }
   return known;
 }
+
+export const labelNames = (): Promise<string[]> => listAt("loki/api/v1/labels");
+
+const valuesOf = (name: string): Promise<string[]> => listAt(`loki/api/v1/label/${encodeURIComponent(name)}/values`);
 
 /** What a search applies to besides its text. */
 export interface Scope {
@@ -111,7 +102,7 @@ function fitting(all: readonly (readonly [string, string])[], begun: string): (r
 
 /** What fits behind `text`, which ends at the caret. */
 export async function offers(text: string, scope: Scope): Promise<Offers> {
-  if (!isLogQL(text)) return (await ofField(text, scope.facets)) ?? ofTerm(text, scope);
+  if (!isLogQL(text) && !isUnfinishedMetric(text)) return (await ofField(text, scope.facets)) ?? ofTerm(text, scope);
   const bare = text.replace(/"(?:[^"\\]|\\.)*"|`[^`]*`/g, (quoted) => "_".repeat(quoted.length));
   const value = /([a-zA-Z_]\w*)\s*(?:=~|!~|!=|=)\s*"([^"]*)$/.exec(text);
   if (value && bare.lastIndexOf("{") > bare.lastIndexOf("}")) {

@@ -5,6 +5,7 @@ import { ask, hub, Refused, SUMMARIES, timestamp, type StreamsAnswer } from "./a
 import { countOf, Counts } from "./counts";
 import { Feed, fitting } from "./feed";
 import { fromTerms, PATTERN, withAlternative, withFilter } from "./filters";
+import { isUnfinishedMetric } from "./is-logql";
 import { hostLabel, hostOf, identity, linesOf, OTLP_HOST, type Line } from "./line";
 import { ColumnLoader, fetchLineFields, type Fetched } from "./line-fields";
 import { categorized, Live, type State } from "./live";
@@ -144,7 +145,7 @@ class Page {
   }
 
   get isMetric(): boolean {
-    return isMetric(this.search.text) && isLogQL(this.search.text);
+    return isMetric(this.search.text);
   }
 
   get isOldestFirst(): boolean {
@@ -208,7 +209,7 @@ class Page {
 
   /** Searches while the user types. LogQL runs only once it parses, and a metric query or a search on a hub only after Enter. */
   async type(text: string): Promise<void> {
-    if (hub.hasSites || this.search.around || text === this.search.text || isMetric(text)) return;
+    if (hub.hasSites || this.search.around || text === this.search.text || isMetric(text) || isUnfinishedMetric(text)) return;
     const typing = ++this.typing;
     if (isLogQL(text)) {
       const isWhole = await ask("loki/api/v1/format_query", { query: text }).then(() => true, () => false);

@@ -1,5 +1,9 @@
 // Builds a LogQL query from the search text and the filters that were added by clicking.
 
+import { isLogQL, isMetric } from "./is-logql";
+
+export { isLogQL, isMetric };
+
 /** Where a value comes from: a stream label, the line's structured metadata, or any of these and the fields in its text.
  * In a filter, "json" and "logfmt" mean the same as "any". With "term", the value is a search term and the name is empty. */
 export type Source = "label" | "line" | "json" | "logfmt" | "any" | "term";
@@ -23,10 +27,6 @@ export const DETECTED_SERVICE = "detected_service";
 export const LEVEL = "detected_level";
 /** The label that a hub gives to the streams of its sites. */
 export const SITE = "site";
-const FUNCTIONS = "sum|avg|min|max|count|topk|bottomk|stddev|stdvar|sort|sort_desc|approx_topk|rate|rate_counter|bytes_rate|bytes_over_time|"
-  + "count_over_time|sum_over_time|avg_over_time|min_over_time|max_over_time|first_over_time|last_over_time|quantile_over_time|"
-  + "stddev_over_time|stdvar_over_time|absent_over_time|label_replace|vector";
-const IS_METRIC = new RegExp(`^\\s*\\(*\\s*(${FUNCTIONS})\\b\\s*(by|without|\\().*\\{?`, "s");
 
 /** The filter with which a hub queries only one site, or only itself if the name is empty. */
 export const ofSite = (value: string): Kept => ({ name: SITE, value, not: false, source: "label" });
@@ -39,13 +39,6 @@ export const ofService = (value: string, isDerived: boolean): Kept =>
 export function quoted(text: string): string {
   // The node rejects unpaired surrogates.
   return JSON.stringify(text.replace(/[\ud800-\udbff](?![\udc00-\udfff])|(?<![\ud800-\udbff])[\udc00-\udfff]/g, "\ufffd"));
-}
-
-export const isMetric = (text: string): boolean => IS_METRIC.test(text) && text.includes("(");
-
-/** Whether a text is LogQL, or the beginning of it, rather than words. */
-export function isLogQL(text: string): boolean {
-  return /^\s*\{\s*([a-zA-Z_]\w*\s*(=|!|$)|\}|$)/.test(text) || (isMetric(text) && /[{(]\s*[\w{(]/.test(text));
 }
 
 /** Quotes any text as one literal search term. Backslashes are escapes only directly before a quote. */

@@ -2,7 +2,9 @@
 import "./before";
 import "./when";
 import "./range-steps";
+import "./range-text";
 import "./query";
+import "./is-logql";
 import "./filters";
 import "./rows";
 import "./folding";

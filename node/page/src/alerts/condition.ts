@@ -2,7 +2,7 @@
 
 import { groupNames, LINE_COUNT, metricQuery, readMeasure, type Measure } from "../charts/measure";
 import { dropEmpty, type Extraction } from "../extraction";
-import { FIELDS_STAGE, isLogQL, isMetric, LEVEL, logql, parserFor, searchStage } from "../query";
+import { FIELDS_STAGE, isMetric, LEVEL, logql, parserFor, searchStage } from "../query";
 import { DAY, HOUR, MINUTE, SECOND } from "../when";
 
 /** A condition on the lines that a search finds. */
@@ -112,7 +112,7 @@ export function fromExpression(expr: string): Condition {
 
 /** The condition for a search and the measure of its view. It keeps the other fields of `previous`. */
 export function fromSearch(search: string, previous?: Condition, measure = LINE_COUNT): Condition {
-  if (isMetric(search) && isLogQL(search)) return fromExpression(withThreshold(search));
+  if (isMetric(search)) return fromExpression(withThreshold(search));
   if (typeof previous === "object") return { ...previous, search };
   // The alert keeps the labels that the selector fixes, so that receivers and silences can match them.
   const by = groupNames([...fixedLabels(search), measure.by].join()).join(", ");
