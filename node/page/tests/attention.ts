@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Alert, Group, Matcher, Overview, Silence } from "../src/alerts/model";
-import { isMuted, matchersOf } from "../src/alerts/muting";
+import { isMuted, type Mutable, matchersOf } from "../src/alerts/muting";
 import { type ErrorList, findingsOf, type ServiceErrors, type Sources } from "../src/attention/model";
 import type { ErrorRow, OpenProblem } from "../src/attention/problems";
 import type { Host } from "../src/hosts/model";
@@ -141,6 +141,42 @@ test("only an active silence for the message or the service mutes an error", () 
     silences.map((one) => isMuted(ROW, [one])),
     [true, true, false, false, false, false],
   );
+});
+
+test("a silence mutes an error by the labels that its alert has", () => {
+  const matcher = (text: string): Matcher => {
+    const [, name = "", operator = "", value = ""] = /^(\w+)(=~|!~|!=|=)(.*)$/.exec(text) ?? [];
+    return { name, value, isRegex: operator.endsWith("~"), isEqual: operator.startsWith("=") };
+  };
+  const row: ErrorRow = { ...ROW, hosts: ["web-1"], severe: false };
+  const mutes = (texts: string, target: Mutable = row): boolean => isMuted(target, [silence(texts.split(" ").map(matcher))]);
+
+  for (const texts of ["host=web-1", "host=~db-.*|web-[0-9]+", "host!~db.*", "severity=warning priority!=high", "team="]) {
+    assert.ok(mutes(texts), texts);
+  }
+  for (const texts of ["host=web-2", "host=~web", "host=web-1 alertname=HostSilent", "priority=high", "host!=web-1"]) {
+    assert.ok(!mutes(texts), texts);
+  }
+
+  // Other hosts have the error too.
+  assert.ok(!mutes("host=web-1", { ...row, hosts: ["web-1", "web-2"] }));
+  // The browser cannot decide these.
+  for (const texts of ["host!~(?i)WEB-1", "host!~(a*)*b", "host!~[[:alpha:]]+-1", "host!~("]) assert.ok(!mutes(texts), texts);
+  assert.ok(!mutes("host!=db-1", { service: "shop" }));
+
+  const silences = { data: [silence([matcher("host=web-1")])] };
+  const unit: OpenProblem = { kind: "failed unit", summary: "", first: null, service: "backup", hosts: ["web-1"] };
+  assert.equal(
+    headlineOf({ ...errors({ errors: [row] }), ...open(unit), silences }),
+    "No alerts, host problems or new errors, apart from 1 muted error",
+  );
+});
+
+test("a source whose refresh fails says how old it is", () => {
+  const { state, gaps } = findingsOf({ ...QUIET, hosts: { data: { hosts: [] }, error: "down", at: Date.parse(NOW) } });
+
+  assert.equal(state, "incomplete");
+  assert.ok(/^Outdated since .*\d\d:\d\d\. Failed to refresh the hosts: down$/.test(gaps.join()), gaps.join());
 });
 
 test("the command in a notification mutes an error by its ID", () => {

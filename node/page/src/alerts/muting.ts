@@ -29,10 +29,52 @@ function idOf({ service, message }: MuteTarget): string {
   return (hash >>> 0).toString(16).padStart(8, "0");
 }
 
-/** Only exact matchers count. The browser's regular expressions differ from the node's, and a guess must not hide an error. */
-export function isMuted(target: MuteTarget, silences: readonly Silence[]): boolean {
-  const labels: Labels = { ...labelsOf(target), ...(target.message !== undefined && { id: idOf(target) }) };
-  const matches = ({ name, value, isRegex, isEqual }: Matcher): boolean => isEqual && !isRegex && labels[name] === value;
+/** An error, an open problem, or with only a service, all its errors. */
+export interface Mutable extends MuteTarget {
+  readonly hosts?: readonly string[] | undefined;
+  readonly severe?: boolean | undefined;
+}
+
+/** The labels that the node gives to its alert. A label is undefined if its value is not known here. */
+function alertLabelsOf(target: Mutable): Map<string, string | undefined> {
+  const { service, message, hosts, severe } = target;
+
+  return new Map([
+    ["alertname", NEW_ERROR],
+    ["severity", "warning"],
+    ["service", service],
+    ["message", message],
+    ["id", message === undefined ? undefined : idOf(target)],
+    ["host", hosts && (hosts.length === 1 ? hosts[0] : "")],
+    ["priority", severe === undefined ? undefined : severe ? "high" : ""],
+  ]);
+}
+
+/** The syntax that means the same in the browser and on the node, for ASCII. Groups cannot be repeated. */
+const COMMON_SYNTAX: RegExp = /^(?:(?:[\w .:/@=,-]|\\[.dw]|\[(?:\w-\w|\w)+\])[*+?]?|[|()])*$/;
+/** A higher limit decides more expressions, and lets one of them block the page for longer. */
+const BACKTRACKING_STEPS_MAX: number = 1e7;
+
+/** Whether an expression matches a whole value, or undefined if the browser cannot tell. */
+function matchesRegex(expression: string, value: string): boolean | undefined {
+  const steps: number = (value.length + 2) ** (expression.match(/[*+?(]/g)?.length ?? 0);
+  if (!COMMON_SYNTAX.test(expression) || /[^ -~]/.test(value) || steps > BACKTRACKING_STEPS_MAX) return undefined;
+
+  try {
+    return new RegExp(`^(?:${expression})$`).test(value);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Whether a silence stops the notifications for the target. A guess must not hide an error, so in doubt it does not. */
+export function isMuted(target: Mutable, silences: readonly Silence[]): boolean {
+  const labels: Map<string, string | undefined> = alertLabelsOf(target);
+  const matches = ({ name, value, isRegex, isEqual }: Matcher): boolean => {
+    const actual: string | undefined = labels.has(name) ? labels.get(name) : "";
+
+    return actual !== undefined && (isRegex ? matchesRegex(value, actual) : actual === value) === isEqual;
+  };
 
   return silences.some(({ status, matchers }) => status.state === "active" && matchers.length > 0 && matchers.every(matches));
 }

@@ -7,6 +7,7 @@ import { type Host, type HostList, needsAttention } from "../hosts/model";
 import { many } from "../number";
 import { condensed } from "../sites/warnings";
 import { warningsOf } from "../warnings";
+import { brief } from "../when";
 import { type ErrorRow, includes, isShownBy, type OpenProblem, type Problem, ranked } from "./problems";
 
 export interface ServiceErrors {
@@ -40,6 +41,8 @@ const UNDELIVERED: string = "UndeliveredNotifications";
 export interface Source<T> {
   readonly data?: T;
   readonly error?: string;
+  /** When `data` arrived. */
+  readonly at?: number;
 }
 
 export interface Sources {
@@ -67,7 +70,8 @@ export interface Findings {
 }
 
 function gapsOf({ problems, alerts, hosts, errors, silences }: Sources): string[] {
-  const failure = (noun: string, { error }: Source<unknown>): string[] => (error ? [`Failed to load ${noun}: ${error}`] : []);
+  const failure = (noun: string, { error, at }: Source<unknown>): string[] =>
+    error ? [`${at ? `Outdated since ${brief(at)}. Failed to refresh` : "Failed to load"} ${noun}: ${error}`] : [];
   const partial = (noun: string, response: WarningFields = {}): string[] =>
     response.warnings?.length ? [`${noun} may be missing: ${condensed(warningsOf(response)).join("; ")}`] : [];
 
@@ -119,7 +123,7 @@ export function findingsOf(sources: Sources): Findings {
     one.service === undefined
       ? one.kind === UNDELIVERED
       : !one.muted &&
-        !isMuted({ service: one.service, message: one.errors?.[0]?.message }, silences ?? []) &&
+        !isMuted({ ...one, service: one.service, message: one.errors?.[0]?.message }, silences ?? []) &&
         !unusual.some((row) => isShownBy(one, row, now));
   const open: OpenProblem[] = sources.problems.data?.data.problems.filter(isListed) ?? [];
   const others: ErrorRow[] = unmuted.filter((row) => !open.some((one) => includes(one, row)));
