@@ -103,7 +103,7 @@ async function silence(page) {
   await field(page, "Comment").fill("Provider outage");
   await usable(page, "new silence");
   await page.keyboard.press("Enter");
-  await page.locator(".badge.silenced").waitFor();
+  await page.locator(".navbar .badge").waitFor({ state: "detached" });
   await shows(item(page, "Declined"), "silenced");
   await page.clock.setSystemTime(Date.now());
   await openTab(page, "Silences");
@@ -111,7 +111,7 @@ async function silence(page) {
   await usable(page, "silences");
   await button(page, "End").click();
   await shows(item(page, "Provider outage"), "expired");
-  await page.locator(".navbar .badge:not(.silenced)").waitFor();
+  await page.locator(".navbar .badge").waitFor();
 }
 
 async function editRule(page, site) {

@@ -95,7 +95,7 @@ async function silentHost(page, site) {
   await shows(page, "no receiver is configured");
   await button(page.getByRole("group", { name: "Actions for HostSilent" }), "Silence").click();
   await button(page, "Create silence").click();
-  await shows(page.locator(".navbar .badge"), "1 silenced");
+  await shows(page.locator(".alert-item", { hasText: "HostSilent" }), "silenced");
   await link(page.getByRole("group", { name: "Actions for HostSilent" }), "Show host").click();
   await becomes(() => names(page), ["batch-1"]);
 

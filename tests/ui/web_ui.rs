@@ -111,6 +111,16 @@ fn the_journal_is_read_by_its_derived_services_in_a_browser() {
 }
 
 #[test]
+fn failures_are_visible_and_old_data_is_marked_in_a_browser() {
+    run_script("failures.cjs");
+}
+
+#[test]
+fn ordinary_input_is_accepted_in_a_browser() {
+    run_script("input.cjs");
+}
+
+#[test]
 fn a_person_finds_reads_narrows_and_follows_lines_in_firefox() {
     run_in("FIREFOX", FIREFOX, "page.cjs");
 }

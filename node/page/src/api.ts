@@ -13,7 +13,10 @@ export const tenant = { name: "" };
 export const hub = { hasSites: false };
 
 /** The `Authorization` header for this tab, if the browser does not cache the credentials. */
-const login = { header: "" };
+const login: { header: string; cache?: (() => Promise<void>) | undefined } = { header: "" };
+
+/** Called when the node rejects the credentials of any request. */
+export const listeners = { loginRequired: (): void => undefined };
 
 /** Whether a WebSocket can be used. Scripts cannot add headers to its handshake. */
 export const fitsSocket = (): boolean => !tenant.name && !login.header;
@@ -74,7 +77,9 @@ async function send(url: URL, request: RequestInit): Promise<Response> {
   }
   if (response.ok) return response;
   const text = (await response.text()).trim();
-  throw new Refused(response.status, text || `The node responded with status ${response.status}.`);
+  const refusal = new Refused(response.status, text || `The node responded with status ${response.status}.`);
+  if (needsLogin(refusal)) listeners.loginRequired();
+  throw refusal;
 }
 
 /** Sends a query, and returns the response as soon as it begins. */
@@ -121,15 +126,24 @@ export async function logIn(name: string, password: string): Promise<boolean> {
   if (refused && (needsLogin(refused) || !refused.status || refused.status === 429)) throw refused;
   await cacheCredentials(name, password);
   const isRemembered = !needsLogin(await refusal({}));
-  if (!isRemembered) login.header = header;
+  if (!isRemembered) Object.assign(login, { header, cache: () => cacheCredentials(name, password) });
   return isRemembered;
+}
+
+/** Tries again to store the credentials. Without a tenant, the node responds with 401, so the browser has discarded them. */
+export async function rememberLogin(): Promise<void> {
+  await login.cache?.();
 }
 
 /** Responds to the node's challenge with these credentials, which replace those in the browser's authentication cache. */
 async function cacheCredentials(name: string, password: string): Promise<void> {
+  // The browser puts them into the URL, and later decodes them.
+  const escaped = (text: string): string => text.replaceAll("%", "%25");
+
   await new Promise((done) => {
     const request = new XMLHttpRequest();
-    request.open("GET", address(AT_THE_ROOT), true, name, password);
+    request.open("GET", address(AT_THE_ROOT), true, escaped(name), escaped(password));
+    if (tenant.name) request.setRequestHeader("X-Scope-OrgID", encodeURIComponent(tenant.name));
     request.onloadend = done;
     request.send();
   });
@@ -137,7 +151,7 @@ async function cacheCredentials(name: string, password: string): Promise<void> {
 
 /** Browsers have no API to clear their authentication cache, but they evict an entry that the server rejects. */
 export async function forgetPassword(): Promise<void> {
-  login.header = "";
+  Object.assign(login, { header: "", cache: undefined });
   await cacheCredentials("logged-out", "logged-out");
 }
 

@@ -1,11 +1,13 @@
 // The cluster view: a health summary, followed by the status of each node.
 
-import { Component, type JSX } from "preact";
-import { ask, hub, needsLogin, Refused, text } from "./api";
+import type { JSX } from "preact";
+import { usePolled, type Polled } from "./alerts/requests";
+import { ask, bounds, hub, text } from "./api";
 import type { CsvRow } from "./csv";
-import { Login } from "./login";
 import { many, size } from "./number";
+import { page } from "./page";
 import { SERVICE, SITE } from "./query";
+import { isOutdated, Refreshed, UnknownBadge } from "./refreshed";
 import { TableDownload } from "./table-download";
 import { may, mayRead, session } from "./session";
 import { DAY } from "./when";
@@ -45,38 +47,19 @@ interface Worker {
   state: string;
 }
 
-interface State {
-  ring?: Ring | undefined;
-  alone?: boolean;
-  error?: Refused | undefined;
-  linesADay?: number;
-  workers?: Worker[];
-  /** How full the disk of this node is, 0 to 1. */
-  disk?: number;
-}
-
-const AGAIN_MS = 5000;
 const BADGE_POLL_MS = 30_000;
-
-const fetchRing = (): Promise<Ring> => ask<Ring>("ring", { format: "json" });
+/** The interval for the figures that change slowly. */
+const SLOW_POLL_MS = 60_000;
+const AS_JSON = { format: "json" };
 
 /** Shows in the navigation bar how many nodes are down. */
-export class NodesDown extends Component<object, { count: number }> {
-  private timer = 0;
+export function NodesDown(): JSX.Element | null {
+  const source = usePolled<Ring>("ring", page.search.view === "cluster" ? undefined : BADGE_POLL_MS, { params: AS_JSON });
+  if (isOutdated(source)) return <UnknownBadge />;
 
-  override componentDidMount(): void {
-    const poll = (): void => void fetchRing().then(({ members, missing_nodes }) => this.setState({ count: members.filter(({ live }) => !live).length + missing_nodes.length }), () => undefined);
-    poll();
-    this.timer = window.setInterval(() => document.hidden || poll(), BADGE_POLL_MS);
-  }
-
-  override componentWillUnmount(): void {
-    clearInterval(this.timer);
-  }
-
-  override render(): JSX.Element | null {
-    return this.state.count ? <span class="badge">{this.state.count} down</span> : null;
-  }
+  const { members = [], missing_nodes = [] } = source.data ?? {};
+  const count = members.filter(({ live }) => !live).length + missing_nodes.length;
+  return count ? <span class="badge">{count} down</span> : null;
 }
 
 /** Days until the disk is full if lines keep coming as in the last day. */
@@ -96,106 +79,82 @@ function state(member: Member): [string, string] {
   return [member.state === "active" ? "healthy" : member.state, ""];
 }
 
-export class Cluster extends Component<object, State> {
-  override state: State = {};
-  private timer = 0;
-  private isGone = false;
+async function countLinesADay(): Promise<number> {
+  const now = Date.now();
+  // The sites of a hub do not fill its disk, and the query would cross all their links.
+  const query = `{${SERVICE}=~".+"${hub.hasSites ? `, ${SITE}=""` : ""}}`;
 
-  override componentDidMount(): void {
-    if (session.clustered === false) this.setState({ alone: true });
-    else if (may("admin")) void this.look();
-    void this.once();
-  }
+  return (await ask<{ entries: number }>("loki/api/v1/index/stats", { query, ...bounds(now - DAY, now) })).entries;
+}
 
-  override componentWillUnmount(): void {
-    this.isGone = true;
-    clearTimeout(this.timer);
-  }
+/** How full the disk of this node is, 0 to 1, or NaN if it does not say. */
+const readDiskUsage = async (): Promise<number> => Number(/^grapevine_disk_used_ratio (\S+)/m.exec(await text("metrics"))?.[1]);
 
-  private async look(): Promise<void> {
-    try {
-      const found = await fetchRing();
-      if (!this.isGone) this.setState({ ring: found, error: undefined });
-    } catch (error) {
-      if (this.isGone) return;
-      if (error instanceof Refused && error.status === 404) return this.setState({ alone: true });
-      this.setState({ error: error instanceof Refused ? error : new Refused(0, String(error)) });
-    }
-    this.timer = window.setTimeout(() => void this.look(), AGAIN_MS);
-  }
+/** The figures beside the main status are left out while they cannot be refreshed. */
+const current = <T,>({ data, error }: Polled<T>): T | undefined => (error ? undefined : data);
 
-  private async once(): Promise<void> {
-    const now = Date.now();
-    // The sites of a hub do not fill its disk, and the query would cross all their links.
-    const query = `{${SERVICE}=~".+"${hub.hasSites ? `, ${SITE}=""` : ""}}`;
-    const params = { query, start: `${now - DAY}000000`, end: `${now}000000` };
-    if (mayRead()) void ask<{ entries: number }>("loki/api/v1/index/stats", params).then(({ entries }) => this.setState({ linesADay: entries })).catch(() => undefined);
-    if (!may("admin")) return;
-    void ask<Worker[]>("workers").then((workers) => this.setState({ workers })).catch(() => undefined);
-    void text("metrics").then((all) => {
-      const used = /^grapevine_disk_used_ratio (\S+)/m.exec(all)?.[1];
-      if (used) this.setState({ disk: Number(used) });
-    }).catch(() => undefined);
-  }
+export function Cluster(): JSX.Element {
+  const [isAdmin, isAlone] = [may("admin"), session.clustered === false];
+  const ring = usePolled<Ring>("ring", undefined, { params: AS_JSON, isPaused: !isAdmin || isAlone });
+  const workers = usePolled<Worker[]>("workers", undefined, { isPaused: !isAdmin });
+  const linesADay = current(usePolled("loki/api/v1/index/stats", SLOW_POLL_MS, { request: countLinesADay, isPaused: !mayRead() })) ?? 0;
+  const disk = current(usePolled("metrics", SLOW_POLL_MS, { request: readDiskUsage, isPaused: !isAdmin || !isAlone })) ?? Number.NaN;
+  const busy = current(workers)?.filter(({ state }) => state !== "waiting");
 
-  override render(): JSX.Element {
-    const { ring, alone, error, linesADay = 0, workers, disk } = this.state;
-    if (needsLogin(error)) return <Login />;
-    const busy = workers?.filter(({ state }) => state !== "waiting") ?? [];
-    return (
-      <div class="page">
-        {error && <p class="error" role="alert">{error.message}</p>}
-        {!ring && !alone && !error && (may("admin") ? <p role="status">Loading cluster status…</p>
+  return (
+    <div class="page">
+      <Refreshed source={isAlone ? workers : ring}>
+        {!isAlone && !ring.data && !ring.error && (isAdmin ? <p role="status">Loading cluster status…</p>
           : <><h1>Cluster</h1><p>The status of the nodes is visible to users with the <code>admin</code> permission.</p></>)}
-        {alone && <><h1>Single node</h1>
-          <p>This node stores the only copy of each line. A cluster of three nodes stores three copies and keeps working when one node fails. See <code>grapevine cluster --help</code>.{disk !== undefined && ` The disk is ${Math.round(100 * disk)}% full.`}</p></>}
-        {ring && this.members(ring, linesADay)}
+        {isAlone && <><h1>Single node</h1>
+          <p>This node stores the only copy of each line. A cluster of three nodes stores three copies and keeps working when one node fails. See <code>grapevine cluster --help</code>.{disk >= 0 && ` The disk is ${Math.round(100 * disk)}% full.`}</p></>}
+        {ring.data && <Members ring={ring.data} linesADay={linesADay} isOld={isOutdated(ring)} />}
         {linesADay > 0 && <><h2>Ingestion</h2><p>About {many(linesADay, "line")} in the last 24 hours, {(linesADay / 86_400).toLocaleString("en", { maximumSignificantDigits: 2 })} per second.</p></>}
-        {workers && <><h2>Background workers</h2><p>{busy.length ? busy.map(({ name, about, state }) => `${name} is ${state} (${about})`).join("; ") : "All workers are idle."}</p></>}
-      </div>
-    );
-  }
+        {busy && <><h2>Background workers</h2><p>{busy.length ? busy.map(({ name, about, state }) => `${name} is ${state} (${about})`).join("; ") : "All workers are idle."}</p></>}
+      </Refreshed>
+    </div>
+  );
+}
 
-  private members(ring: Ring, linesADay: number): JSX.Element {
-    const silent = ring.members.filter((member) => !member.live);
-    const moving = ring.members.filter((member) => member.live && state(member)[1]);
-    const versions = new Set(ring.members.map((member) => member.build));
-    const count = ring.members.length + ring.missing_nodes.length;
-    const up = ring.members.length - silent.length;
-    const differing = Object.entries(ring.differing_settings ?? {});
-    return (
-      <>
-        <h1>{up < count ? `${up} of ${count} nodes are up` : `${count === 1 ? "The only node is" : `All ${count} nodes are`} up${moving.length || differing.length || ring.storage?.under_replicated ? "" : " and healthy"}`}</h1>
-        <p>The replication factor is {ring.replication_factor}.{silent.length > 0 && ` ${silent.map((one) => one.name).join(", ")} cannot be reached. Queries miss any lines that have no other replica.`}
-          {ring.disagreements.length > 0 && ` The ring differs on ${ring.disagreements.map((one) => one.name).join(", ")}. If this persists, check for a network partition.`}
-          {versions.size > 1 && " Nodes run different versions. New features become available once all nodes are upgraded."}</p>
-        {ring.missing_nodes.map((name) => <p key={name} class="warn">{name} is missing. Start it, or run <code>grapevine cluster forget {name}</code> if it is permanently lost.</p>)}
-        {differing.map(([setting, nodes]) => <p key={setting} class="warn">The setting <code>{setting}</code> differs on {nodes.join(", ")}. Set the same value on all nodes.</p>)}
-        {ring.storage?.notices.map((notice) => <p key={notice}>{notice}</p>)}
-        <table class="stacked">
-          <thead><tr><th scope="col">node</th><th scope="col">state</th><th scope="col">disk used</th><th scope="col" class="n">full in</th><th scope="col" class="n">stored</th><th scope="col" class="n">ring ownership</th><th scope="col">zone</th><th scope="col">version</th></tr></thead>
-          <tbody>{ring.members.map((member) => {
-            const [says, kind] = state(member);
-            const used = member.load ? Math.round((100 * member.load.disk_used) / Math.max(1, member.load.disk_total)) : undefined;
-            const days = daysLeft(member, linesADay);
-            return (
-              <tr key={member.name}>
-                <td><b>{member.name}</b>{member.name === ring.node && <small> this node</small>}</td>
-                <td class={kind}>{says}</td>
-                <td data-label="disk used">{used !== undefined && <>{used}%<svg class="used" viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true"><rect width={used} height="1" /></svg></>}</td>
-                <td data-label="full in" class={`n ${days !== undefined && days < 30 ? "warn" : ""}`}>{days === undefined ? null : days > 3650 ? "over 10 years" : `about ${many(Math.floor(days), "day")}`}</td>
-                <td class="n" data-label="stored">{member.load && size(member.load.pack_bytes + member.load.head_bytes)}</td>
-                <td class="n" data-label="ring ownership">{Math.round(100 * member.owned)}%</td>
-                <td data-label="zone">{member.zone || null}</td>
-                <td data-label="version">{member.build}</td>
-              </tr>
-            );
-          })}</tbody>
-        </table>
-        <TableDownload name="nodes" rows={() => csvRows(ring, linesADay)} />
-      </>
-    );
-  }
+function Members({ ring, linesADay, isOld }: { readonly ring: Ring; readonly linesADay: number; readonly isOld: boolean }): JSX.Element {
+  const silent = ring.members.filter((member) => !member.live);
+  const moving = ring.members.filter((member) => member.live && state(member)[1]);
+  const versions = new Set(ring.members.map((member) => member.build));
+  const count = ring.members.length + ring.missing_nodes.length;
+  const up = ring.members.length - silent.length;
+  const differing = Object.entries(ring.differing_settings ?? {});
+  return (
+    <>
+      <h1>{isOld ? "The state of the cluster is unknown" : up < count ? `${up} of ${count} nodes are up` : `${count === 1 ? "The only node is" : `All ${count} nodes are`} up${moving.length || differing.length || ring.storage?.under_replicated ? "" : " and healthy"}`}</h1>
+      <p>The replication factor is {ring.replication_factor}.{silent.length > 0 && ` ${silent.map((one) => one.name).join(", ")} cannot be reached. Queries miss any lines that have no other replica.`}
+        {ring.disagreements.length > 0 && ` The ring differs on ${ring.disagreements.map((one) => one.name).join(", ")}. If this persists, check for a network partition.`}
+        {versions.size > 1 && " Nodes run different versions. New features become available once all nodes are upgraded."}</p>
+      {ring.missing_nodes.map((name) => <p key={name} class="warn">{name} is missing. Start it, or run <code>grapevine cluster forget {name}</code> if it is permanently lost.</p>)}
+      {differing.map(([setting, nodes]) => <p key={setting} class="warn">The setting <code>{setting}</code> differs on {nodes.join(", ")}. Set the same value on all nodes.</p>)}
+      {ring.storage?.notices.map((notice) => <p key={notice}>{notice}</p>)}
+      <table class="stacked">
+        <thead><tr><th scope="col">node</th><th scope="col">state</th><th scope="col">disk used</th><th scope="col" class="n">full in</th><th scope="col" class="n">stored</th><th scope="col" class="n">ring ownership</th><th scope="col">zone</th><th scope="col">version</th></tr></thead>
+        <tbody>{ring.members.map((member) => {
+          const [says, kind] = state(member);
+          const used = member.load ? Math.round((100 * member.load.disk_used) / Math.max(1, member.load.disk_total)) : undefined;
+          const days = daysLeft(member, linesADay);
+          return (
+            <tr key={member.name}>
+              <td><b>{member.name}</b>{member.name === ring.node && <small> this node</small>}</td>
+              <td class={kind}>{isOld && "was "}{says}</td>
+              <td data-label="disk used">{used !== undefined && <>{used}%<svg class="used" viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true"><rect width={used} height="1" /></svg></>}</td>
+              <td data-label="full in" class={`n ${days !== undefined && days < 30 ? "warn" : ""}`}>{days === undefined ? null : days > 3650 ? "over 10 years" : `about ${many(Math.floor(days), "day")}`}</td>
+              <td class="n" data-label="stored">{member.load && size(member.load.pack_bytes + member.load.head_bytes)}</td>
+              <td class="n" data-label="ring ownership">{Math.round(100 * member.owned)}%</td>
+              <td data-label="zone">{member.zone || null}</td>
+              <td data-label="version">{member.build}</td>
+            </tr>
+          );
+        })}</tbody>
+      </table>
+      <TableDownload name="nodes" rows={() => csvRows(ring, linesADay)} />
+    </>
+  );
 }
 
 function csvRows({ members }: Ring, linesADay: number): CsvRow[] {

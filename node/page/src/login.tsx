@@ -3,7 +3,7 @@
 import { Component, type JSX } from "preact";
 import { logIn, Refused } from "./api";
 import { page } from "./page";
-import { loadSession, logInWithProvider, session } from "./session";
+import { hasLoginEnded, loadSession, logInWithProvider, session } from "./session";
 
 interface State {
   error: string;
@@ -38,6 +38,7 @@ export class Login extends Component<object, State> {
     return (
       <form class="page login" onSubmit={(event) => void this.send(event)}>
         <h1>Log in to Grapevine</h1>
+        {hasLoginEnded() && <p role="status">Your login has ended. Log in again to continue.</p>}
         {session.oidc && <button type="button" class="provider" onClick={logInWithProvider}>Log in with single sign-on</button>}
         <label>Username <input name="name" autocomplete="username" autocapitalize="off" spellcheck={false} required ref={(input) => void (this.input = input)} /></label>
         <label>Password <input name="password" type="password" autocomplete="current-password" /></label>

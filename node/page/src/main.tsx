@@ -29,13 +29,14 @@ import { Login } from "./login";
 import { Manual } from "./manual/view";
 import { NavBar } from "./nav";
 import { SearchNotes } from "./notes/view";
+import { Notice } from "./notice";
 import { page } from "./page";
 import { Patterns } from "./patterns/view";
 import { marker, type Kept } from "./query";
 import { RangeButtons } from "./range-buttons";
 import { currentRows, type Row } from "./rows";
 import { SavedSearches } from "./saved";
-import { hasSession, isLoggedOut, loadSession, may, mayRead, syncSession } from "./session";
+import { hasLoginEnded, hasSession, isLoggedOut, loadSession, may, mayRead, syncSession } from "./session";
 import { Facets, Fields, ThisLine } from "./side";
 import { SimilarButtons } from "./similar";
 import { SitesNotice } from "./sites/notice";
@@ -83,7 +84,7 @@ const keep = (kept: Kept): void => {
 
 const ask = (kept: readonly Kept[], range: Range): void => page.go({ text: "", range, kept, around: undefined, live: false, view: "lines" });
 
-const showsLogin = (): boolean => needsLogin(page.error) || (isLoggedOut() && !page.error && !page.feed?.lines.length);
+const showsLogin = (): boolean => hasLoginEnded() || needsLogin(page.error) || (isLoggedOut() && !page.error && !page.feed?.lines.length);
 /** Whether the search box and the sidebar are shown. */
 const hasSearch = (): boolean => isSearchView(page.search.view) && !showsLogin() && (mayRead() || !page.error);
 
@@ -109,6 +110,7 @@ function Top(): JSX.Element {
     <header class="banner">
       <button type="button" class="skip" onClick={skipToContent}>Skip to {hasSearch() ? "results" : "content"}</button>
       <NavBar />
+      <Notice />
       {hasSearch() && <div class="top" onFocusOut={draw}>
         <Box own={(one) => void (box = one)} text={search.around ? search.around.text : search.text} kept={search.around ? [] : search.kept} range={search.range}
           when={search.around ? "Any time" : search.live ? "Now" : ""} error={error?.status === 400 ? error.message : ""} asked={search.text} facets={counts?.facets ?? []}
@@ -237,14 +239,14 @@ function Main(): JSX.Element {
   if (search.view === "cluster") return <Cluster />;
   if (search.view === "manual") return <Manual search={search} />;
   if (search.view === "alerts") return <AlertsView />;
-  if (search.view === "hosts") return <HostsView key={tenant.name} />;
+  if (search.view === "hosts") return <HostsView />;
   if (search.view === "sites") return <SitesView />;
   if (isEmpty) return <Fresh />;
   const range = span ? { words: "", ...span } : search.range;
   const isNothing = feed && !feed.lines.length && !feed.isReading && !error && !search.around && !search.live;
   return (
     <>
-      {page.isFirstPage && !error && (!hasSession() || may("read")) && <Attention key={tenant.name}
+      {page.isFirstPage && !error && (!hasSession() || may("read")) && <Attention
         isPaused={!hasSession() || !(page.counts?.isDone || page.counts?.isSettled)} grown={(height) => list?.keepRowsInPlace(height)} />}
       <Head search={search} find={find} narrow={() => { isNarrowing = true; draw(); }} />
       <SitesNotice />
@@ -284,8 +286,8 @@ function App(): JSX.Element {
   return (
     <>
       <Top />
-      {hasSearch() && <Side />}
-      <main tabIndex={-1} class={hasSearch() ? "" : "wide"}><Main /></main>
+      {hasSearch() && <Side key={tenant.name} />}
+      <main tabIndex={-1} class={hasSearch() ? "" : "wide"}><Main key={tenant.name} /></main>
       <footer>
         {shownKeys(search, search.view === "lines" && Boolean(feed?.lines.length)).map(([key, says]) => <span key={key}><kbd>{key}</kbd>{says}</span>)}
         <button type="button" onClick={showHelp}><kbd aria-hidden="true">?</kbd>help</button>
@@ -345,13 +347,19 @@ function listShortcut({ key, shiftKey, altKey }: KeyboardEvent, target: HTMLElem
   return key === "a" && !target.matches("input, textarea") ? () => list?.textSelection.selectAll() : undefined;
 }
 
+/** Moves the selection. A control that kept the focus would take the next Enter or Space. */
+function move(lines: number): void {
+  if (document.activeElement?.matches("button, a, summary")) list?.focus();
+  list?.move(lines);
+}
+
 const searchKeys: Record<string, () => void> = {
-  j: () => list?.move(1),
-  k: () => list?.move(-1),
-  ArrowDown: () => list?.move(1),
-  ArrowUp: () => list?.move(-1),
-  PageDown: () => list?.move(20),
-  PageUp: () => list?.move(-20),
+  j: () => move(1),
+  k: () => move(-1),
+  ArrowDown: () => move(1),
+  ArrowUp: () => move(-1),
+  PageDown: () => move(20),
+  PageUp: () => move(-20),
   Enter: () => page.selected && page.open(page.selected),
   Escape: () => {
     if (isNarrowing) isNarrowing = false;
@@ -369,7 +377,7 @@ const searchKeys: Record<string, () => void> = {
   x: () => page.go({ view: "changes" }, true),
   p: () => page.go({ view: "patterns" }, true),
   d: () => {
-    if (!page.selected) list?.move(1);
+    if (!page.selected) move(1);
     if (page.details) closeDetails();
     else page.select(page.selected, true);
   },

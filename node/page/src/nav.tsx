@@ -4,10 +4,11 @@ import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { isSearchView, write, type View } from "./address";
 import { AlertsBadge } from "./alerts/badge";
-import { hub } from "./api";
+import { hub, tenant } from "./api";
 import { NodesDown } from "./cluster";
 import { page } from "./page";
 import { Account, hasSession, isLoggedOut, may, mayRead, session } from "./session";
+import { TenantSwitch } from "./tenant-form";
 
 function isOffered(view: View): boolean {
   if (view === "sites") return hub.hasSites && (may("read") || may("admin"));
@@ -40,7 +41,7 @@ export function NavBar(): JSX.Element {
 
   return (
     <div class="navbar">
-      <a class="name" href="./">Grapevine</a>
+      <a class="name" href={tenant.name ? `./#${new URLSearchParams({ tenant: tenant.name })}` : "./"}>Grapevine</a>
       <nav aria-label="Main">
         <Tab view="lines">Search</Tab>
         <Tab view="dashboards">Dashboards</Tab>
@@ -52,6 +53,7 @@ export function NavBar(): JSX.Element {
       </nav>
       <button type="button" class="more-controls" aria-label="More controls" aria-expanded={isExpanded}
         onClick={() => setExpanded(!isExpanded)}>⋯</button>
+      <TenantSwitch />
       <Account />
     </div>
   );

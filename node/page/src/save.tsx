@@ -1,20 +1,18 @@
 // The download menu, which saves the table of the view, or all lines of the search, to a file.
 
 import { Component, type JSX } from "preact";
-import { hub, isAborted } from "./api";
+import { hub } from "./api";
 import { download, FORMATS, type Format } from "./download";
-import { messageOf } from "./loader";
 import { many } from "./number";
 import { page } from "./page";
 import { SITE } from "./query";
-import { incompleteNotice, saveTable, type Table } from "./table-download";
+import { reportDownload, saveTable, type Table } from "./table-download";
 import type { Warning } from "./warnings";
 
 interface State {
   isOpen: boolean;
   /** Empty unless a download is running. */
   progress: string;
-  notice: string;
 }
 
 let viewTable: Table | undefined;
@@ -27,7 +25,7 @@ export function offerTable(table: Table | undefined): void {
 }
 
 export class Download extends Component<object, State> {
-  override state: State = { isOpen: false, progress: "", notice: "" };
+  override state: State = { isOpen: false, progress: "" };
   private stopping = new AbortController();
 
   override componentDidMount(): void {
@@ -40,16 +38,10 @@ export class Download extends Component<object, State> {
 
   private async run(save: (signal: AbortSignal) => Promise<Warning[]>): Promise<void> {
     this.stopping = new AbortController();
-    this.setState({ progress: "Loading…", notice: "" });
+    this.setState({ progress: "Loading…" });
 
-    try {
-      const warnings = await save(this.stopping.signal);
-      this.setState({ isOpen: warnings.length > 0, notice: incompleteNotice(warnings) });
-    } catch (error) {
-      this.setState({ notice: isAborted(error) ? "" : messageOf(error) });
-    }
-
-    this.setState({ progress: "" });
+    await reportDownload(save(this.stopping.signal));
+    this.setState({ isOpen: false, progress: "" });
   }
 
   private saveLines(format: Format): void {
@@ -76,13 +68,12 @@ export class Download extends Component<object, State> {
   }
 
   override render(): JSX.Element {
-    const { isOpen, progress, notice } = this.state;
+    const { isOpen, progress } = this.state;
 
     return (
       <span class="menu download" onKeyDown={(event) => event.key === "Escape" && this.setState({ isOpen: false })}>
-        <button type="button" aria-expanded={isOpen} onClick={() => this.setState({ isOpen: !isOpen, notice: "" })}>Download</button>
+        <button type="button" aria-expanded={isOpen} onClick={() => this.setState({ isOpen: !isOpen })}>Download</button>
         {isOpen && <div class="fits">
-          {notice && <p class="warn" role="alert">{notice}</p>}
           {progress ? <p role="status">{progress} <button type="button" class="do" onClick={() => this.stopping.abort()}>Stop</button></p> : this.choices()}
         </div>}
       </span>

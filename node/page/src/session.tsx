@@ -1,7 +1,7 @@
 // The signed-in user, the permissions, and logout.
 
 import type { JSX } from "preact";
-import { address, ask, change, forgetPassword, hub, tenant } from "./api";
+import { address, ask, change, forgetPassword, hub, listeners, tenant } from "./api";
 import { page } from "./page";
 
 interface Session {
@@ -37,6 +37,21 @@ export const mayRead = (): boolean => !isLoaded || may("read") || may("audit");
 
 export const isLoggedOut = (): boolean => session.method === null;
 
+let hasEnded = false;
+
+/** Whether the node has stopped accepting the credentials with which this page was loaded. */
+export const hasLoginEnded = (): boolean => hasEnded;
+
+listeners.loginRequired = () => {
+  if (!isLoaded || isLoggedOut()) return;
+
+  hasEnded = true;
+  Object.assign(session, { user: null, method: null, permissions: [] });
+  // A live tail would keep trying, and each attempt counts as a failed login.
+  if (page.search.live) page.start();
+  page.draw();
+};
+
 /** Loads the session, unless it was already requested for the current tenant. Permissions depend on the tenant. */
 export function syncSession(): void {
   if (requestedTenant !== tenant.name) void loadSession();
@@ -47,6 +62,7 @@ export async function loadSession(): Promise<void> {
   try {
     const loaded = await ask<Session>("auth/session");
     if (name === tenant.name) Object.assign(session, loaded);
+    hasEnded &&= isLoggedOut();
     hub.hasSites ||= loaded.sites === true;
   } catch (error) {
     // A node of an older release has no such route, and responds with a 4xx status.

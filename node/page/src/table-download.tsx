@@ -1,10 +1,12 @@
 // Downloads a table as CSV, with a button of its own or from the search's Download menu.
 
 import { createContext, type JSX } from "preact";
-import { useContext, useLayoutEffect, useState } from "preact/hooks";
+import { useContext, useLayoutEffect } from "preact/hooks";
+import { isAborted } from "./api";
 import { BYTE_ORDER_MARK, csv, type CsvRow } from "./csv";
 import { fileName, saveFile } from "./download";
 import { fetcherOf, messageOf, type Fetcher } from "./loader";
+import { notify } from "./notice";
 import { condensed } from "./sites/warnings";
 import { distinct, type Warning } from "./warnings";
 
@@ -32,9 +34,16 @@ export async function saveTable({ name, time = Date.now(), rows }: Table, signal
 
 export const incompleteNotice = (warnings: readonly Warning[]): string => (warnings.length ? `The file is incomplete: ${condensed(warnings).join("; ")}` : "");
 
+/** Waits for a download, and says so if the file is missing or incomplete. The user may have left the view by then. */
+export async function reportDownload(saving: Promise<Warning[]>): Promise<void> {
+  notify("");
+
+  const notice = await saving.then(incompleteNotice, (error: unknown) => (isAborted(error) ? "" : `The download failed: ${messageOf(error)}`));
+  if (notice) notify(notice);
+}
+
 export function TableDownload(table: Table): JSX.Element | null {
   const offer = useContext(OfferTable);
-  const [notice, setNotice] = useState("");
 
   useLayoutEffect(() => {
     offer?.(table);
@@ -42,11 +51,9 @@ export function TableDownload(table: Table): JSX.Element | null {
   });
   if (offer) return null;
 
-  const save = (): void => void saveTable(table).then(incompleteNotice, messageOf).then(setNotice);
   return (
     <div class="table-download">
-      {notice && <span class="warn" role="alert">{notice} </span>}
-      <button type="button" class="do" onClick={save}>Download CSV</button>
+      <button type="button" class="do" onClick={() => void reportDownload(saveTable(table))}>Download CSV</button>
     </div>
   );
 }

@@ -1,7 +1,8 @@
-// The number of firing alerts, in the navigation bar.
+// The number of firing alerts that are not silenced, in the navigation bar.
 
 import type { JSX } from "preact";
 import { page } from "../page";
+import { isOutdated, UnknownBadge } from "../refreshed";
 import { may } from "../session";
 import { usePolled } from "./requests";
 
@@ -9,11 +10,15 @@ import { usePolled } from "./requests";
 const BACKGROUND_POLL_MS = 15_000;
 
 function Count(): JSX.Element | null {
-  const { data } = usePolled<{ firing: number; silenced: number }>("alerts/summary", page.search.view === "alerts" ? undefined : BACKGROUND_POLL_MS);
-  if (!data?.firing) return null;
-  const { firing, silenced } = data;
-  const detail = ` firing${silenced ? `, ${silenced} silenced` : ""}`;
-  return <span class={silenced === firing ? "badge silenced" : "badge"} title={`${firing}${detail}`}>{firing > 99 ? "99+" : firing}<span class="unseen">{detail}</span></span>;
+  const summary = usePolled<{ firing: number; silenced: number }>("alerts/summary", page.search.view === "alerts" ? undefined : BACKGROUND_POLL_MS);
+  if (isOutdated(summary)) return <UnknownBadge />;
+
+  const { firing = 0, silenced = 0 } = summary.data ?? {};
+  const count = firing - silenced;
+  if (!count) return null;
+
+  const detail = ` firing${silenced ? `, and ${silenced} silenced` : ""}`;
+  return <span class="badge" title={`${count}${detail}`}>{count > 99 ? "99+" : count}<span class="unseen">{detail}</span></span>;
 }
 
 export const AlertsBadge = (): JSX.Element | null => (may("read") ? <Count /> : null);

@@ -6,6 +6,8 @@ import { messageOf } from "../loader";
 import { session } from "../session";
 
 const POLL_MS = 5000;
+/** Data is marked as outdated if its refresh takes longer than this and than its interval. */
+const OVERDUE_MS = 10_000;
 /** A preview is requested after this pause in typing. */
 const TYPING_PAUSE_MS = 500;
 
@@ -13,6 +15,11 @@ interface Loaded<T> {
   /** The last successful response. */
   readonly data?: T;
   readonly error?: string;
+}
+
+export interface Polled<T> extends Loaded<T> {
+  /** When `data` arrived. */
+  readonly at?: number;
 }
 
 /** The function that reloads each resource that is being polled, with its path. */
@@ -27,13 +34,15 @@ export async function reloadPolled(prefix = ""): Promise<void> {
   await Promise.all([...reloaders].filter(([, path]) => path.startsWith(prefix)).map(([reload]) => reload()));
 }
 
-export interface Polling {
+export interface Polling<T = never> {
   /** They must not change. */
   readonly params?: Params;
   /** Whether to send no requests for now. */
   readonly isPaused?: boolean;
   /** Whether a response is reused for one interval if the user leaves the view and returns. */
   readonly isCached?: boolean;
+  /** Replaces the plain request for the path. */
+  request?(): Promise<T>;
 }
 
 /** Waits for a change, and then reloads the polled data. A rejected change often means that the data was outdated. */
@@ -42,16 +51,16 @@ export async function withReload(request: Promise<unknown>): Promise<void> {
 }
 
 /** Loads a route periodically while the browser tab is visible, and after each change. */
-export function usePolled<T>(path: string, intervalMs = POLL_MS, { params, isPaused, isCached }: Polling = {}): Loaded<T> {
+export function usePolled<T>(path: string, intervalMs = POLL_MS, { params, isPaused, isCached, request }: Polling<T> = {}): Polled<T> {
   const owner = JSON.stringify([tenant.name, isCached && session.user]);
   /** The cached response, and the time until it is outdated. */
-  function cached(): [Loaded<T>, number] {
+  function cached(): [Polled<T>, number] {
     const entry = isCached ? cache.get(path) : undefined;
     const leftMs = entry?.owner === owner ? Math.min(intervalMs, entry.at + intervalMs - Date.now()) : 0;
-    return leftMs > 0 ? [{ data: entry?.data as T }, leftMs] : [{}, 0];
+    return entry && leftMs > 0 ? [{ data: entry.data as T, at: entry.at }, leftMs] : [{}, 0];
   }
 
-  const [loaded, setLoaded] = useState<Loaded<T>>(() => cached()[0]);
+  const [loaded, setLoaded] = useState<Polled<T>>(() => cached()[0]);
   useEffect(() => {
     const [initial, leftMs] = cached();
     setLoaded(initial);
@@ -62,13 +71,19 @@ export function usePolled<T>(path: string, intervalMs = POLL_MS, { params, isPau
     async function load(): Promise<void> {
       clearTimeout(timer);
       const turn = ++latest;
+      // A request to a host that has lost power or its network can wait for minutes.
+      const markOverdue = (): void => setLoaded((previous) => (previous.at ? { ...previous, error: "The node is not responding." } : previous));
+      timer = window.setTimeout(markOverdue, Math.max(OVERDUE_MS, intervalMs));
+
       try {
-        const data = await ask<T>(path, params);
+        const data = await (request?.() ?? ask<T>(path, params));
         if (turn !== latest) return;
+        clearTimeout(timer);
         if (isCached) cache.set(path, { owner, at: Date.now(), data });
-        setLoaded({ data });
+        setLoaded({ data, at: Date.now() });
       } catch (error) {
         if (turn !== latest) return;
+        clearTimeout(timer);
         if (isCached) cache.delete(path);
         setLoaded((previous) => ({ ...previous, error: messageOf(error) }));
         // Each retry would count as a failed login.

@@ -4,8 +4,9 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { ask, change, type Labels } from "../api";
 import { FormDialog } from "../form-dialog";
+import { Refreshed } from "../refreshed";
 import { may, session } from "../session";
-import { DAY, foreignZone, fromLocal, MINUTE } from "../when";
+import { DAY, fromLocal, MINUTE, ownZone, zone } from "../when";
 import { durationMs } from "./condition";
 import { DURATION, Field, Pairs, toPairs, type Pair } from "./fields";
 import { matcherText, type Matcher, type Silence } from "./model";
@@ -51,7 +52,7 @@ export function SilenceDialog({ labels, now, close }: { labels: Labels; now: str
       {matchers.length > 0 && <Matches matchers={matchers} />}
       <div class="alert-row silence-times">
         <label class="alert-field">
-          <span>Start{foreignZone() && ` in ${foreignZone()}`} (empty for now)</span>
+          <span>Start in {zone.name || ownZone()} (empty for now)</span>
           <input class="input" type="datetime-local" max="9999-12-31T23:59" value={start} onInput={(event) => setStart(event.currentTarget.value)} />
         </label>
         <Field label="Duration" required autofocus={Boolean(labels.alertname)} {...DURATION} value={duration} set={setDuration} />
@@ -76,16 +77,16 @@ function SilenceItem({ silence: { id, status: { state }, matchers, startsAt, end
 }
 
 export function Silences({ now }: { now: string }): JSX.Element {
-  const { data, error } = usePolled<Silence[]>(`${API}/silences`);
+  const source = usePolled<Silence[]>(`${API}/silences`);
+  const { data } = source;
   const [isCreating, setCreating] = useState(false);
   return (
-    <>
-      <ErrorText text={error} />
+    <Refreshed source={source}>
       {data && <FilteredList items={data} noun="silences" render={(silence) => <SilenceItem key={silence.id} silence={silence} />}
         texts={({ status, comment, createdBy, matchers }) => [status.state, comment, createdBy, ...matchers.map(matcherText)]}
         empty={<><h2>No silences</h2><p>A silence stops the notifications for matching alerts for a time.</p></>}
         action={may("write") && <button type="button" class="button primary" onClick={() => setCreating(true)}>New silence</button>} />}
       {isCreating && <SilenceDialog labels={{ alertname: "" }} now={now} close={() => setCreating(false)} />}
-    </>
+    </Refreshed>
   );
 }

@@ -2,13 +2,12 @@
 
 import type { JSX } from "preact";
 import { page } from "../page";
+import { Refreshed } from "../refreshed";
 import { may } from "../session";
-import { TenantForm } from "../tenant-form";
 import { ActiveAlerts } from "./active";
 import { RuleEditor } from "./editor";
 import { EndedAlerts } from "./ended";
 import type { Overview, Receiver } from "./model";
-import { ErrorText } from "./parts";
 import { Receivers } from "./receivers";
 import { usePolled } from "./requests";
 import { Rules } from "./rules";
@@ -22,7 +21,7 @@ export function AlertsView(): JSX.Element {
   const rules = usePolled<Overview>("alerts/rules");
   const delivery = usePolled<{ receivers: Receiver[]; missing_nodes: string[] }>("alerts/receivers");
   const failing = delivery.data?.receivers.filter(({ health }) => health === "failing" || health === "delayed").length ?? 0;
-  const { data, error } = tab === "Receivers" ? delivery : rules;
+  const source = tab === "Receivers" ? delivery : rules;
 
   function content(): JSX.Element | undefined {
     if (tab === "Receivers") return delivery.data && <Receivers receivers={delivery.data.receivers} missingNodes={delivery.data.missing_nodes} />;
@@ -46,8 +45,8 @@ export function AlertsView(): JSX.Element {
           ))}
         </nav>
       </div>
-      {error?.includes("org id") ? <TenantForm /> : <ErrorText text={error && (data ? `Failed to refresh this page: ${error}` : error)} />}
-      {content() ?? (!error && <p role="status">Loading…</p>)}
+      {/* The list of silences has its own request, and reports its failure. */}
+      <Refreshed source={tab === "Silences" && rules.data ? {} : source}>{content() ?? (!source.error && <p role="status">Loading…</p>)}</Refreshed>
     </div>
   );
 }

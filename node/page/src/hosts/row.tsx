@@ -40,10 +40,12 @@ interface Props {
   readonly activity: Activity | undefined;
   /** Whether the activity has been requested. */
   readonly isRequested: boolean;
+  /** Whether the host may have been seen since the list was loaded. */
+  readonly isOutdated: boolean;
   retire(host: Host): void;
 }
 
-export function HostRow({ host, period, activity, isRequested, retire }: Props): JSX.Element {
+export function HostRow({ host, period, activity, isRequested, isOutdated, retire }: Props): JSX.Element {
   const name = oneLine(host.name);
   const seen = lastSeen(host);
   const kept = filtersOf(host);
@@ -73,8 +75,8 @@ export function HostRow({ host, period, activity, isRequested, retire }: Props):
           {host.site && <small> at {oneLine(host.site)}</small>}
           {notesOf(host).length > 0 && <small> {oneLine(notesOf(host).join(", "))}</small>}
         </th>
-        <td class={`status ${TONES[host.state] ?? ""}`}>{host.state}</td>
-        <td data-label="seen" title={seen ? brief(seen) : undefined}>{ago(seen)}</td>
+        <td class={`status ${TONES[host.state] ?? ""}`}>{isOutdated && "was "}{host.state}</td>
+        <td data-label="seen" title={seen ? brief(seen) : undefined}>{isOutdated && seen ? brief(seen) : ago(seen)}</td>
         {host.kind === "sender" ? <td><small>no agent</small></td>
           : <td data-label="version">{oneLine(host.version) || null}</td>}
         <td data-label="volume" class="n">{amount(activity?.bytes, size, false)}</td>

@@ -10,6 +10,7 @@ import { TableDownload } from "../table-download";
 import { TenantForm } from "../tenant-form";
 import { withCode } from "../warning";
 import { warningsOf } from "../warnings";
+import { brief } from "../when";
 import { ActivityLoader, PERIODS, type Period } from "./activity";
 import { csvRows } from "./download";
 import { keyOf, STATES, type Host, type HostList } from "./model";
@@ -78,7 +79,13 @@ function useLoader(period: Period): [ActivityLoader, () => void] {
   return [loader, refresh];
 }
 
-export function HostTable({ list, retire }: { readonly list: HostList; retire(host: Host): void }): JSX.Element {
+interface Props {
+  readonly list: HostList;
+  readonly isOutdated: boolean;
+  retire(host: Host): void;
+}
+
+export function HostTable({ list, isOutdated, retire }: Props): JSX.Element {
   const { params } = page.search;
   const { sort = DEFAULT_SORT } = params;
   const period = (Object.keys(PERIODS) as Period[]).find((one) => one === params.period) ?? "1h";
@@ -89,8 +96,11 @@ export function HostTable({ list, retire }: { readonly list: HostList; retire(ho
   const found = sorted(filtered(list.hosts, params), sort, (host) => loader.get(host));
   const visible = found.slice(0, limit);
   const mayQuery = (host: Host): boolean => queriesSites || !host.site;
-  const pending = (isCounted(sort) ? found : visible).filter((host) => mayQuery(host) && !loader.get(host));
-  useEffect(() => void loader.load(pending));
+  const wanted = (isCounted(sort) ? found : visible).filter(mayQuery);
+  const pending = wanted.filter((host) => !loader.get(host));
+  useEffect(() => loader.expire(), [list]);
+  useEffect(() => void loader.load(wanted));
+  const countedAt = Math.min(...visible.map((host) => loader.get(host)?.range.to ?? Infinity));
 
   const [failure] = loader.failures;
   // An administrator gets the list without naming a tenant, but queries and changes need one.
@@ -119,13 +129,14 @@ export function HostTable({ list, retire }: { readonly list: HostList; retire(ho
         </thead>
         {visible.map((host) => (
           <HostRow key={`${host.tenant}/${keyOf(host)}`} host={host} period={period}
-            activity={loader.get(host)} isRequested={mayQuery(host)} retire={retire} />
+            activity={loader.get(host)} isRequested={mayQuery(host)} isOutdated={isOutdated} retire={retire} />
         ))}
       </table>
       <div class="hosts-end">
         <p role="status">
           {found.length ? `Showing ${grouped(visible.length)} of ${many(found.length, "host")}.` : "No hosts match."}
         </p>
+        {countedAt < Infinity && <p>Counted at {brief(countedAt)}.</p>}
         {found.length > limit && <button type="button" class="do" onClick={() => setLimit(limit + PAGE_SIZE)}>Show more</button>}
         <TableDownload name="hosts" rows={(_, warn) => {
           warningsOf(list).forEach((warning) => warn(warning));

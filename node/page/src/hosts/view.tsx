@@ -2,15 +2,15 @@
 
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { ErrorText, Warnings } from "../alerts/parts";
+import { Warnings } from "../alerts/parts";
 import { usePolled, withReload } from "../alerts/requests";
 import { change, hub, type WarningFields } from "../api";
 import { searchLink } from "../dashboards/links";
 import { FormDialog } from "../form-dialog";
 import { oneLine } from "../line";
 import { grouped, many } from "../number";
+import { isOutdated, Refreshed } from "../refreshed";
 import { session } from "../session";
-import { TenantForm } from "../tenant-form";
 import { needsAttention, type Host, type HostList } from "./model";
 import { HostTable } from "./table";
 
@@ -83,7 +83,8 @@ function RetireDialog({ host, warn, close }: RetireProps): JSX.Element {
 }
 
 export function HostsView(): JSX.Element {
-  const { data: list, error } = usePolled<HostList>("hosts", hub.hasSites ? HUB_POLL_MS : POLL_MS);
+  const source = usePolled<HostList>("hosts", hub.hasSites ? HUB_POLL_MS : POLL_MS);
+  const { data: list, error } = source;
   const [retiring, setRetiring] = useState<Host>();
   const [retireWarnings, setRetireWarnings] = useState<readonly string[]>([]);
   const heading = useRef<HTMLHeadingElement>(null);
@@ -95,18 +96,16 @@ export function HostsView(): JSX.Element {
 
   return (
     <div class="page status-list hosts">
-      {error?.includes("org id") ? <TenantForm />
-        : <ErrorText text={error && (list ? `Failed to refresh this page: ${error}` : error)} />}
       {!list && !error && <p role="status">Loading hosts…</p>}
-      {list && <>
-        <h1 ref={heading} tabIndex={-1}>{headline(list)}</h1>
+      <Refreshed source={source}>{list && <>
+        <h1 ref={heading} tabIndex={-1}>{isOutdated(source) ? "The state of the hosts is unknown" : headline(list)}</h1>
         {list.hosts.length > 0
           && <p class="hint">To add a host, run <code>{INVITE}</code>, and then <code>{JOIN}</code> on the host.</p>}
         <Warnings texts={retireWarnings} />
         <ListWarnings texts={list.warnings ?? []} />
-        {list.hosts.length ? <HostTable list={list} retire={setRetiring} /> : <FirstHost />}
+        {list.hosts.length ? <HostTable list={list} isOutdated={isOutdated(source)} retire={setRetiring} /> : <FirstHost />}
         {session.clustered === false && <p class="after"><a class="do" href={searchLink({ view: "cluster" })}>Status of this node</a></p>}
-      </>}
+      </>}</Refreshed>
       {retiring && <RetireDialog host={retiring} warn={setRetireWarnings} close={() => setRetiring(undefined)} />}
     </div>
   );

@@ -8,9 +8,9 @@ import { oneLine } from "../line";
 import { many, size } from "../number";
 import { page } from "../page";
 import { ofSite } from "../query";
+import { Refreshed } from "../refreshed";
 import { mayRead } from "../session";
 import { TableDownload } from "../table-download";
-import { TenantForm } from "../tenant-form";
 import { brief, lasted, rfc3339 } from "../when";
 import type { Site } from "./model";
 
@@ -26,13 +26,13 @@ export type Shared = typeof shared;
 export function SitesView(): JSX.Element {
   const [code, setCode] = useState<typeof import("./fleet") | null>();
   useEffect(() => void import("./fleet").then(setCode, () => setCode(null)), []);
-  const { data, error } = usePolled<{ sites: Site[] }>("sites");
-  const problem = code === null ? "Failed to load this view. Reload the page." : error;
+  const source = usePolled<{ sites: Site[] }>("sites");
+  const { data, error } = source;
   return (
     <div class="page status-list sites">
-      {problem && <p class="error" role="alert">{problem}</p>}
-      {error?.includes("org id") && <TenantForm />}
-      {code && data ? <code.Fleet shared={shared} sites={data.sites} params={page.search.params} /> : !problem && <p role="status">Loading sites…</p>}
+      {code === null ? <p class="error" role="alert">Failed to load this view. Reload the page.</p> : <Refreshed source={source}>
+        {code && data ? <code.Fleet shared={shared} sites={data.sites} params={page.search.params} /> : !error && <p role="status">Loading sites…</p>}
+      </Refreshed>}
     </div>
   );
 }
