@@ -176,7 +176,7 @@ async function pendingWithoutReceivers(page, site) {
   await openTab(page, "Active");
   await polled(item(page, "Quiet").filter({ hasText: "pending" }).getByRole("link", { name: "Show lines" }));
   await shows(page, "no receiver is configured");
-  await polled(page.locator(".badge"), "hidden");
+  await polled(page.getByRole("link", { name: /^Alerts/ }).locator(".badge"), "hidden");
 }
 
 async function usersAndTenants(newPage, settings) {
