@@ -56,7 +56,7 @@ export function DashboardPage({ dashboard, now, reload, editPanel }: Props): JSX
         {isEditing && opener("Delete", <FormDialog title="Delete dashboard" action="Delete" submit={remove} close={close}><p>This deletes “{name}” for all users.</p></FormDialog>)}
         {isWritable && <button type="button" class="do" onClick={() => editPanel(undefined, settings, scope)}>Add panel</button>}
         {may("write") && opener("Duplicate", <NameDialog action="Duplicate" initial={`${title} copy`} save={(to) => createDashboard(to, copy)} close={close} />)}
-        <PanelDownloads panels={definition.panels} tables={tables} report={setError} />
+        <PanelDownloads panels={definition.panels} tables={tables} />
         <button type="button" class="do" onClick={download}>Export</button>
         {isWritable && <button type="button" class={isEditing ? "button primary" : "button"} onClick={() => setEditing(!isEditing)}>{isEditing ? "Done" : "Edit"}</button>}
       </div>

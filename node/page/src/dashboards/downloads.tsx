@@ -1,9 +1,8 @@
 // The menu that saves the table or the chart of any panel as CSV.
 
 import type { JSX } from "preact";
-import { messageOf } from "../loader";
 import { Menu } from "../menu";
-import { incompleteNotice, saveTable, type Table } from "../table-download";
+import { reportDownload, saveTable, type Table } from "../table-download";
 import { titleOf, type Panel } from "./model";
 
 /** The tables of the panels that have loaded one, by the JSON of the panel. */
@@ -12,17 +11,15 @@ export type PanelTables = Map<string, Table>;
 interface Props {
   readonly panels: readonly Panel[];
   readonly tables: PanelTables;
-  /** Receives the reason why a file is missing or incomplete, or an empty string. */
-  report(notice: string): void;
 }
 
 /** This renders when the menu opens, so it sees the panels that have loaded by then. */
-function Choices({ panels, tables, report }: Props): JSX.Element {
+function Choices({ panels, tables }: Props): JSX.Element {
   const choices = panels.flatMap((panel, index) => {
     const table = tables.get(JSON.stringify(panel));
     if (!table) return [];
 
-    const save = (): void => void saveTable(table).then(incompleteNotice, messageOf).then(report);
+    const save = (): void => void reportDownload(saveTable(table));
     return (
       <li key={index}>
         <button type="button" onClick={save}>

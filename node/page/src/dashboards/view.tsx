@@ -45,7 +45,7 @@ export function DashboardsView(): JSX.Element {
   const current = all.find(({ name }) => name === wanted);
   // Without the panels and their auto-refresh, no further request counts as a failed login.
   if (error instanceof Refused && error.status === 401) {
-    return <div class="page"><p class="error" role="alert">{error.message}</p>{needsLogin(error) ? <p>Reload the page to log in again.</p> : <TenantForm />}</div>;
+    return <div class="page"><p class="error" role="alert">{error.message}</p>{!needsLogin(error) && <TenantForm />}</div>;
   }
   return (
     <div class="dashboards">
