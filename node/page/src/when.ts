@@ -196,8 +196,8 @@ export function readMoment(written: string, now = Date.now()): Moment | undefine
   if (ago) return { at: before(ago, now), length: 0 };
   if (/^\d{9,10}(\.\d+)?$/.test(text)) return { at: Number(text) * SECOND, length: SECOND };
   if (/^\d{12,19}$/.test(text)) return { at: Number(text.slice(0, text.length - digitsBelowMs(text.length))), length: 1 };
-  // In `2026-12-18 10:00-11:00`, the hyphen separates two times.
-  text = text.replace(/^(\d{4}-\d\d-\d\d)[ t]([\d:.]+) ?(?:z|utc|gmt)$/, "$1t$2z").replace(/^(\d{4}-\d\d-\d\d) ([\d:.]+) ?(\+\d\d:?\d\d|-\d{4})$/, "$1t$2$3");
+  // In `2026-12-18 10:00-11:00`, the hyphen separates two times. After seconds, it starts an offset.
+  text = text.replace(/^(\d{4}-\d\d-\d\d)[ t]([\d:.]+) ?(?:z|utc|gmt)$/, "$1t$2z").replace(/^(\d{4}-\d\d-\d\d) ([\d:.]+) ?(\+\d\d:?\d\d|-\d{4}|(?<=:\d\d:[\d.]+ ?)-\d\d:\d\d)$/, "$1t$2$3");
   if (/^[\d-]+t[\d:.]+(z|[+-]\d\d:?\d\d)$/.test(text)) {
     const at = Date.parse(text.toUpperCase());
     return Number.isNaN(at) ? undefined : { at, length: SECOND };

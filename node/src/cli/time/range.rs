@@ -16,6 +16,11 @@ static LENGTH: LazyLock<Regex> = LazyLock::new(|| {
     regex(&format!(r"(?i)^(?:last |past )?([0-9]+(?:\.[0-9]+)?)? ?({units})s?(?: ago)?$"))
 });
 static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| regex(r"(?i) (to|until|till|-) |–|\.\."));
+/// Two times with only a hyphen between them. After a date and a time with seconds, the hyphen starts a UTC offset.
+static TWO_TIMES: LazyLock<Regex> = LazyLock::new(|| {
+    regex(r"^((?:.* )?[0-9]{1,2}:[0-9]{2}|[0-9:.]+|(?:.* )?[0-9:]+ ?[ap]m) ?[-—] ?([0-9]{1,2}:[0-9:.]+|[0-9:]+ ?[ap]m)$")
+});
+static MONTHS: LazyLock<Regex> = LazyLock::new(|| regex(r"(?i)^(?:last |past )?([0-9]{1,4}) ?(?:mo|months?)$"));
 static DAY_AND_TIME: LazyLock<Regex> =
     LazyLock::new(|| regex(r"^(?:(.*?)(?:[ ,]+|t))??(?:at )?([0-9]{1,2})(:[0-9:.,]+)? ?(am|pm)?$"));
 static DAY_AND_MONTH: LazyLock<Regex> = LazyLock::new(|| regex(r"^([0-9]{1,2})\.?([a-z]{3})"));
@@ -38,6 +43,8 @@ impl RangeParser<'_> {
             until_now(start)
         } else if let Some(separator) = SEPARATOR.find(&text) {
             self.bounds(text[..separator.start()].trim(), text[separator.end()..].trim())?
+        } else if let Some(times) = TWO_TIMES.captures(&text) {
+            self.bounds(&times[1], &times[2])?
         } else if let Some((start, end)) = self.whole_days(&text) {
             (start, end.min(self.now))
         } else {
@@ -62,13 +69,25 @@ impl RangeParser<'_> {
     /// The two sides of "A to B". An end that names a day or a longer period includes all of it.
     fn bounds(&self, start: &str, end: &str) -> Option<(i64, i64)> {
         let start = self.whole_days(start).map(|days| days.0).or_else(|| self.moment(start, None))?;
-        let end =
-            self.whole_days(end).map(|days| days.1).or_else(|| self.moment(end, self.date_of(start)))?;
-        Some((start, end))
+        if let Some((_, end)) = self.whole_days(end) {
+            return Some((start, end));
+        }
+
+        // `22:00 to 6:00` ends on the next day, but `15:20 to 15:10` is more likely a mistake than almost a day.
+        let date: Date = self.date_of(start)?;
+        let on_same_day: i64 = self.moment(end, Some(date))?;
+        let is_overnight: bool = start.saturating_sub(on_same_day) >= 3_600_000_000_000;
+        Some((start, if is_overnight { self.moment(end, date.tomorrow().ok())? } else { on_same_day }))
     }
 
     /// The start of a range such as `15m` or `last 2 weeks`, in which a day has 24 hours.
     fn ago(&self, text: &str) -> Option<i64> {
+        if let Some(found) = MONTHS.captures(text) {
+            let now = self.zone.to_datetime(Timestamp::from_nanosecond(self.now.into()).ok()?);
+            let date: Date = now.date().checked_sub(found[1].parse::<i32>().ok()?.months()).ok()?;
+            return Some(self.at(date, now.time()).unwrap_or(0).max(0));
+        }
+
         let found = LENGTH.captures(text)?;
         let count: f64 = found.get(1).map_or("1", |count| count.as_str()).parse().ok()?;
         let seconds = match found[2].chars().next()?.to_ascii_lowercase() {
