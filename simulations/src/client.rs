@@ -225,7 +225,8 @@ impl Clients {
         let nodes = tails.begun_by(since);
         for stream in state.ledger.streams() {
             for &node in &nodes {
-                let may_lack = tails.warning_since(node, since).is_some()
+                let may_lack = !self.scenario.expect.resumed_tails
+                    && tails.warning_since(node, since).is_some()
                     && state.trouble[node].is_some_and(|at| at > since);
                 let owed = if may_lack { BTreeSet::new() } else { state.ledger.owed(stream) };
                 tails.verify(node, stream, &owed).iter().for_each(|wrong| state.tell(wrong));

@@ -219,7 +219,7 @@ impl Run {
         let tiers = moves::tiers(&scenario, &stores, seed)?;
         let alerts = Alerts::default();
         let clients = Clients::new(Arc::clone(&scenario), alerts.clone(), seed);
-        let (nodes, tails) = (Nodes::new(count), Tails::default());
+        let (nodes, tails) = (Nodes::new(count), Tails::new(scenario.expect.resumed_tails));
         let fleet = Rc::new(Fleet::new(Arc::clone(&scenario), clients.clone(), seed)?);
         let mut programs = Vec::new();
         let backups = Backups::new(seed, clients.clone());

@@ -7,9 +7,9 @@ use std::time::Duration;
 use grapevine_logql::ast::Expr;
 use grapevine_logql::pipeline::Options;
 use grapevine_querier::Querier;
-use grapevine_querier::tail::cluster::TailEvent;
+use grapevine_querier::tail::position::Start;
 use grapevine_server::node::Node;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::det;
 use crate::invariant::Invariant::{TailCompleteness, TailNoDuplicates};
@@ -21,6 +21,8 @@ const QUERY: &str = r#"{job="simulation"}"#;
 const TENANT: &str = "fake";
 /// How often the warnings of an idle tail are taken, as the HTTP API does.
 const WARNING_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long after the start of its node a client with a position reconnects.
+const RECONNECT_DELAY: Duration = Duration::from_secs(6);
 
 /// The output of one tail.
 #[derive(Debug, Default)]
@@ -30,41 +32,62 @@ struct Told {
     lines: BTreeMap<(u64, u64), u32>,
     /// The last warning, and its time.
     warning: Option<(Duration, String)>,
+    /// Where its next connection starts, if it resumes.
+    start: Option<Start>,
 }
 
 /// The output of each node's tail. It survives node crashes.
 #[derive(Clone, Debug, Default)]
-pub struct Tails(Arc<Mutex<BTreeMap<usize, Told>>>);
+pub struct Tails {
+    told: Arc<Mutex<BTreeMap<usize, Told>>>,
+    /// Whether the tails resume after a restart of their node, as those of the web UI and the command line do.
+    resumes: bool,
+}
 
 impl Tails {
-    fn state(&self) -> MutexGuard<'_, BTreeMap<usize, Told>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn new(resumes: bool) -> Self {
+        Tails { told: Arc::default(), resumes }
     }
 
-    /// Tails all lines on a node until the tail ends. Lines from the node's previous run are forgotten.
+    fn state(&self) -> MutexGuard<'_, BTreeMap<usize, Told>> {
+        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tails all lines on a node until the tail ends. Unless it resumes, lines from the node's previous run are forgotten.
     pub async fn follow(self, node: Arc<Node>, number: usize) {
-        self.state().insert(number, Told { began: det::elapsed(), ..Told::default() });
+        let earlier = self.state().get(&number).and_then(|told| told.start.clone());
+        match earlier {
+            Some(_) => sleep(RECONNECT_DELAY).await,
+            None => drop(self.state().insert(number, Told { began: det::elapsed(), ..Told::default() })),
+        }
+        // A client drops the lines that a new connection repeats.
+        let mut repeatable =
+            BTreeSet::from_iter(self.state().entry(number).or_default().lines.keys().copied());
+
         let Ok(Expr::Log(log)) = Querier::parse(QUERY) else { return };
-        let options = Options { levels: None, now: node.env.clock.now() };
-        let following = node.querier.follow(&TENANT.into(), &log, options, usize::MAX).await;
+        let (now, start) = (node.env.clock.now(), earlier.or(self.resumes.then_some(Start::Now)));
+        let options = Options { levels: None, now };
+        let following = node.querier.follow(&TENANT.into(), &log, options, usize::MAX, start.as_ref()).await;
         drop(node);
         let Ok(Ok(mut following)) = following else { return };
+
         loop {
             let lines = match timeout(WARNING_POLL_INTERVAL, following.next()).await {
-                Ok(Some(TailEvent::Lines(lines, _))) => lines,
-                Ok(_) => return,
+                Ok(Some(event)) => event.lines,
+                Ok(None) => return,
                 Err(_) => Vec::new(),
             };
 
             let mut state = self.state();
             let told = state.entry(number).or_default();
+            told.start = following.position(now).map(Start::At);
             if let Some(warning) = following.take_warnings().pop() {
                 told.warning = Some((det::elapsed(), warning.to_string()));
             }
-            for line in lines {
-                if let Some(place) = Workload::place_of(&String::from_utf8_lossy(&line.line)) {
-                    *told.lines.entry(place).or_default() += 1;
-                }
+            let places =
+                lines.iter().filter_map(|line| Workload::place_of(&String::from_utf8_lossy(&line.line)));
+            for place in places.filter(|place| !repeatable.remove(place)) {
+                *told.lines.entry(place).or_default() += 1;
             }
         }
     }

@@ -105,3 +105,74 @@ async fn a_tail_that_cannot_be_is_ended_in_lokis_words() {
     let refused = tail(&node, "query=%7B").await.unwrap_err();
     assert!(matches!(refused, tungstenite::Error::Http(answer) if answer.status().as_u16() == 400));
 }
+
+/// The next position, and the lines and warnings before it.
+async fn until_position(socket: &mut Socket) -> (String, Vec<Value>) {
+    let mut frames = Vec::new();
+    loop {
+        let frame = next(socket).await.expect("the tail goes on");
+        match frame["position"].as_str() {
+            Some(position) => return (position.to_owned(), frames),
+            None => frames.push(frame),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_tail_resumes_from_its_position_and_warns_about_that_of_another_node() {
+    grapevine_base::tls::install_crypto();
+    let (node, other) = (Node::start(&[]), Node::start(&[]));
+    push(&node, "a", &numbered(0..1)).await;
+    let mut first = tail(&node, &format!("{APP}&position=start")).await.unwrap();
+    let (position, history) = until_position(&mut first).await;
+    assert_eq!(history.len(), 1);
+    drop(first);
+
+    push(&node, "b", &numbered(1..2)).await;
+    push(&node, "a", &numbered(2..4)).await;
+    let resumed = format!("{APP}&position={position}");
+    assert_eq!(texts(&mut tail(&node, &resumed).await.unwrap(), 2).await, numbered(2..4));
+
+    let (_, frames) = until_position(&mut tail(&other, &resumed).await.unwrap()).await;
+    assert_eq!(frames[0]["warningDetails"][0]["kind"], "tail_gap");
+    let refused = tail(&node, &format!("{APP}&position=x")).await.unwrap_err();
+    assert!(matches!(refused, tungstenite::Error::Http(answer) if answer.status().as_u16() == 400));
+}
+
+#[tokio::test]
+async fn tails_beyond_the_memory_of_a_small_node_account_for_every_line() {
+    const LINES: usize = 4000;
+    grapevine_base::tls::install_crypto();
+    let node = Node::start(&["memory.budget=256MB"]);
+    let mut sockets = Vec::new();
+    for _ in 0..8 {
+        let mut socket = tail(&node, &format!("{APP}%7Cjson&delay_for=5&position=start")).await.unwrap();
+        until_position(&mut socket).await;
+        sockets.push(socket);
+    }
+
+    let line = |n: usize| json!({"a": n, "b": 2, "c": 3, "d": 4, "e": 5, "f": 6, "g": 7, "h": 8}).to_string();
+    push(&node, "a", &Vec::from_iter((0..LINES).map(line))).await;
+
+    let read = async |mut socket: Socket| {
+        let (mut sent, mut dropped) = (0, 0);
+        while sent + dropped < LINES {
+            let frame = next(&mut socket).await.expect("the tail goes on");
+            let length = |list: &Value| list.as_array().map_or(0, Vec::len);
+            let unlisted =
+                frame["warnings"][0].as_str().map(|text| text.split(' ').nth(2).unwrap().parse().unwrap());
+
+            sent += frame["streams"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|stream| length(&stream["values"]))
+                .sum::<usize>();
+            dropped += length(&frame["dropped_entries"]) + unlisted.unwrap_or(0);
+        }
+        assert_eq!(sent + dropped, LINES);
+        dropped
+    };
+    let dropped: Vec<usize> = futures_util::future::join_all(sockets.into_iter().map(read)).await;
+    assert!(dropped.iter().sum::<usize>() > 0);
+}

@@ -489,6 +489,8 @@ pub struct Expect {
     /// Whether each node has a live tail. Tails on healthy nodes must send each line exactly once. Other tails that
     /// stayed open may miss lines if they sent a warning.
     pub tails: bool,
+    /// Whether those tails resume from their positions when their nodes return. No warning then excuses a missing line.
+    pub(crate) resumed_tails: bool,
     /// Whether clients push alarms. Each must cause one firing and one resolved notification. Alarms last two minutes,
     /// so `quiet` must be longer.
     pub alerts: bool,
@@ -571,6 +573,7 @@ impl Default for Expect {
             repair_within: None,
             expiry_within: None,
             tails: false,
+            resumed_tails: false,
             alerts: false,
             new_errors: false,
             findings: Vec::new(),

@@ -72,6 +72,8 @@ regressions! {
         planned_restarts { warns_during_transitions violates JustifiedWarnings }
         restart_after_streams_moved { expects_moved_packs violates LogMessages }
         tail_cut_off_from_returning_node { trusts_ended_stop_promise violates TailCompleteness }
+        tail_resumes_in_a_cluster { forgets_tail_window violates TailCompleteness }
+        tail_resumes_on_one_node { forgets_tail_window violates TailCompleteness }
         tail_during_restarts { warns_of_clean_stops violates JustifiedWarnings }
     }
 }

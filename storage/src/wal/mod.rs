@@ -37,7 +37,7 @@ use crate::error_text::NO_DISK_SPACE;
 pub use self::contents::Contents;
 pub use self::loss::Loss;
 pub use self::record::MAX_RECORD_BYTES;
-pub use self::replay::{Damage, MAX_DAMAGES, Record, Replayed, find_losses, replay, scan};
+pub use self::replay::{Damage, MAX_DAMAGES, Record, Replayed, find_losses, replay, scan, scan_segment};
 pub use self::segment::{SegmentNumber, SegmentRef};
 pub use self::writer::{Appended, Options, Reclaimed, Writer};
 

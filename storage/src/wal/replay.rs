@@ -151,7 +151,10 @@ pub fn scan(dir: &Path, mut on_record: impl FnMut(Record<'_>) -> bool) -> Result
 
 /// Scans the records that start within a byte range of one segment, passing each with its end offset. Returns false if
 /// `on_record` stopped the scan.
-pub(super) fn scan_segment(
+///
+/// # Errors
+/// The file cannot be read, or was written by a newer release.
+pub fn scan_segment(
     dir: &Path,
     number: SegmentNumber,
     bytes: Range<u64>,
@@ -175,6 +178,11 @@ pub(super) fn scan_segment(
 }
 
 impl Replayed {
+    /// The segments with their sizes, oldest first.
+    pub fn segments(&self) -> &[(SegmentRef, u64)] {
+        &self.segments
+    }
+
     fn note(&mut self, damage: Damage) {
         let Damage { segment, offset, bytes, torn } = damage;
         let segment = segment.0;

@@ -35,6 +35,8 @@ pub const READ_LEAF: Method = first(11);
 pub const CATALOGUE: Method = first(12);
 /// Subscribes to new entries for a live tail.
 pub const TAIL: Method = first(13);
+/// Like [`TAIL`], but with cursors, and from a cursor on.
+pub const TAIL_FROM: Method = first(125);
 /// Runs a subquery or a live tail that may read only some streams.
 pub const RESTRICTED: Method = first(14);
 /// Runs a subquery or a live tail that presents streams differently, as part of a query across sites.
@@ -182,6 +184,7 @@ const ALL: &[Method] = &[
     READ_LEAF,
     CATALOGUE,
     TAIL,
+    TAIL_FROM,
     RESTRICTED,
     STATUS,
     FLUSH,

@@ -14,11 +14,13 @@ use grapevine_storage::head::Head;
 use grapevine_storage::push_id::PushId;
 use grapevine_storage::wal::{self, Loss, Mark, Record, Replayed, WalError, WalId, Writer};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::deferred::{DeferredPush, Unpacking};
 use super::duty::Duty;
 use super::heads::{Covered, HeadKey, Heads, LogPlace};
 use super::subscribers::Subscribers;
+use super::tail::window::TailWindow;
 use crate::push::batch::PushBatch;
 use crate::push::labeling::stream_cache::StreamCache;
 use crate::push::wal::WalPayload;
@@ -79,6 +81,7 @@ pub struct Log {
     writer: Writer,
     heads: Arc<Heads>,
     followers: Arc<Subscribers>,
+    pub(super) window: TailWindow,
     metrics: Arc<Metrics>,
     duty: Arc<dyn Duty>,
     unpacking: Arc<Unpacking>,
@@ -99,18 +102,18 @@ impl Log {
     ///
     /// # Errors
     /// See [`Writer::open`].
-    pub fn open(
+    pub(super) fn open(
         dir: &Path,
         id: WalId,
         options: wal::Options,
         replayed: Replayed,
         heads: Arc<Heads>,
-        followers: Arc<Subscribers>,
+        (followers, window): (Arc<Subscribers>, TailWindow),
         (metrics, duty): (Arc<Metrics>, Arc<dyn Duty>),
     ) -> Result<Self, WalError> {
         let losses = replayed.losses.clone();
         let writer = Writer::open(dir, id, options, replayed)?;
-        Ok(Log { writer, heads, followers, metrics, duty, unpacking: Arc::default(), losses })
+        Ok(Log { writer, heads, followers, window, metrics, duty, unpacking: Arc::default(), losses })
     }
 
     /// Limits the memory of deferred pushes that are kept decoded.
@@ -168,6 +171,7 @@ impl Log {
 
         let mut full = Vec::new();
         for (pending, payload, appended) in written {
+            self.window.on_record(&appended, payload.len(), pending.is_news);
             let wal = self.writer.wal_id();
             let (sequence, segment, push) = (appended.sequence, &appended.segment, pending.push);
             let place = LogPlace { wal, sequence, segment, now, push };
@@ -177,9 +181,11 @@ impl Log {
             });
             respond(pending.done, Ok(()));
             if pending.is_news {
-                self.followers.publish(&pending.tenant, pending.batch);
+                self.followers.publish_at(&pending.tenant, pending.batch, Some(self.window.latest()));
             }
         }
+        self.followers.on_published(self.window.latest());
+        self.window.expire(Instant::now());
         full
     }
 
@@ -214,14 +220,25 @@ impl Log {
 
     /// Deletes the segments that no head refers to, and returns the resulting size of the WAL.
     pub fn reclaim(&mut self) -> LogSize {
+        self.window.expire(Instant::now());
         if let Err(error) = self.writer.reclaim() {
             tracing::warn!(%error, "failed to delete old segments of the write-ahead log; keeping them");
         }
         self.size()
     }
 
+    /// Stops keeping the segments up to this number for live tails.
+    pub(super) fn release_window(&mut self, number: u64) {
+        if self.window.release_up_to(number) {
+            self.reclaim();
+        }
+    }
+
     /// See [`Writer::segments_within`].
-    pub(super) fn segments_within(&self, first: i64, last: i64) -> Vec<u64> {
+    pub(super) fn segments_within(&mut self, first: i64, last: i64) -> Vec<u64> {
+        if let Some(newest) = self.writer.segments_within(first, last).last() {
+            self.release_window(newest.0);
+        }
         self.writer.segments_within(first, last).into_iter().map(|number| number.0).collect()
     }
 

@@ -19,6 +19,7 @@ pub mod packs;
 pub mod policy;
 pub mod seal;
 pub mod subscribers;
+pub mod tail;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -51,6 +52,8 @@ use self::packs::upload::{MountGuard, Uploader};
 use self::policy::{Extent, FlushLimits, HeadStats, decide, heads_allowed};
 use self::seal::SealQueue;
 use self::subscribers::Subscribers;
+use self::tail::cursor::Cursor;
+use self::tail::window::{TailStart, TailWindow};
 use crate::push::batch::PushBatch;
 use crate::push::labeling::stream_cache::StreamCache;
 
@@ -148,7 +151,7 @@ impl Ingester {
     ) -> anyhow::Result<(Arc<Self>, Loops)> {
         let started = Instant::now();
         let heads = Arc::new(Heads::new());
-        let followers = Arc::new(Subscribers::default());
+        let followers = Arc::new(Subscribers::new(env.exec.budget().total()));
         let seals = SealQueue::new(env.exec.clone(), options.level, metrics.clone());
         let wal_dir = env.data_dir.join(WAL_DIR);
         let contents = wal::Contents::new(wal_dir.clone(), |record| Some(Kept::decode(record).ok()?.push));
@@ -275,6 +278,7 @@ impl Ingester {
     }
 
     /// The numbers of the WAL segments that may have entries of an inclusive time range, flushed or not, oldest first.
+    /// They are no longer kept for live tails.
     pub async fn wal_segments_within(&self, first: i64, last: i64) -> Vec<u64> {
         let log = self.log.clone();
         self.env.exec.run(Lane::Log, move || lock(&log).segments_within(first, last)).await
@@ -293,6 +297,18 @@ impl Ingester {
     /// The live tail subscribers.
     pub fn followers(&self) -> &Arc<Subscribers> {
         &self.followers
+    }
+
+    /// Keeps the following pushes in the WAL for a live tail, and returns those that it has missed since a cursor.
+    pub async fn start_tail(&self, from: Option<Cursor>) -> TailStart {
+        let log = self.log.clone();
+        self.env.exec.run(Lane::Log, move || lock(&log).window.start_tail(from)).await
+    }
+
+    /// Deletes the flushed segments of the WAL that are kept for live tails.
+    pub async fn release_tail_window(&self) {
+        let log = self.log.clone();
+        self.env.exec.run(Lane::Log, move || lock(&log).release_window(u64::MAX)).await;
     }
 
     /// Flushes and uploads all streams of which this node is the primary, and returns once the chunk store has them.
@@ -572,7 +588,8 @@ fn open_log(
             tracing::info!(records, bytes, skipped, "replayed the write-ahead log");
         }
         let wal = wal::Options { segment_bytes: options.segment_bytes };
-        Ok(Log::open(&dir, id, wal, replayed, heads, followers, told)?)
+        let window = TailWindow::load(&dir, id, &replayed, options.flush.wal_bytes_max / 8);
+        Ok(Log::open(&dir, id, wal, replayed, heads, (followers, window), told)?)
     }
 }
 

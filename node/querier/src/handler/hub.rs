@@ -142,7 +142,7 @@ impl Responder<'_> {
             return Ok(());
         };
         let subscribed =
-            self.querier.follow(tenant, &log, options, limits.max_concurrent_tail_requests).await;
+            self.querier.follow(tenant, &log, options, limits.max_concurrent_tail_requests, None).await;
         let too_many = |_| Refusal::new(RefusalCode::Busy, "it has reached `max_concurrent_tail_requests`");
         let mut tail = subscribed.map_err(|error| invalid(&error))?.map_err(too_many)?;
         self.send(SiteTailMessage::Subscribed).await?;
@@ -151,14 +151,13 @@ impl Responder<'_> {
                 self.send(SiteTailMessage::Warning(warning.text)).await?;
             }
             let Ok(event) = timeout(WARNING_INTERVAL, tail.next()).await else { continue };
-            // A querier with a view never returns whole pushes.
-            let Some(TailEvent::Lines(lines, missed)) = event else {
+            let Some(TailEvent { lines, dropped }) = event else {
                 return Err(Refusal::new(RefusalCode::Unavailable, "the node is shutting down"));
             };
             let batch = Batch {
                 lines: lines.into_iter().map(|line| (0, line)).collect(),
-                missed,
-                is_deduplicated: true,
+                dropped,
+                ..Batch::default()
             };
             for response in batch.into_responses() {
                 self.send(SiteTailMessage::Entries(response)).await?;

@@ -63,6 +63,7 @@ impl SubqueryHandler {
         methods::READ_LEAF,
         methods::CATALOGUE,
         methods::TAIL,
+        methods::TAIL_FROM,
         methods::WITH_CLIENT,
         methods::RESTRICTED,
         methods::VIEWED,
@@ -91,8 +92,8 @@ impl SubqueryHandler {
 
     async fn execute(&self, request: Request, reply: &mut Reply) -> Result<(), Refusal> {
         let (querier, mut request) = self.querier()?.unwrap_request(request)?;
-        if request.method == methods::TAIL {
-            return querier.stream_to_peer(decode(&request.body)?, reply).await;
+        if [methods::TAIL, methods::TAIL_FROM].contains(&request.method) {
+            return querier.stream_to_peer(&request, reply).await;
         }
         let mut responder =
             Responder { querier, reply, deadline: request.deadline, round_trip: request.round_trip };

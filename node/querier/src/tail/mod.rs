@@ -2,8 +2,12 @@
 
 pub mod cluster;
 mod dedup;
+pub mod filter;
 mod gaps;
-pub mod local;
+pub mod outbox;
+mod peers;
+pub mod position;
 mod sites;
+mod source;
 mod stopped_nodes;
 pub(super) mod wire;

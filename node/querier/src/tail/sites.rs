@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
 use grapevine_cluster::rpc::message::{decode, plain_length};
 use grapevine_cluster::rpc::methods;
+use grapevine_ingest::ingester::tail::memory::Pool;
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::pipeline::Options;
 use grapevine_storage::backoff;
@@ -34,6 +35,7 @@ pub(super) struct SiteTail {
     pub(super) options: Options,
     pub(super) label: SiteLabel,
     pub(super) exec: Exec,
+    pub(super) memory: Arc<Pool>,
     /// It is weak, so that the tail ends when the node shuts down.
     pub(super) sender: mpsc::WeakSender<Batch>,
     pub(super) gaps: Arc<Mutex<Gaps>>,
@@ -95,7 +97,11 @@ impl SiteTail {
     fn validate(&self, response: TailResponse) -> Result<Batch, SiteError> {
         let (batch, site) = (response.into_batch().map_err(SiteError::invalid)?, &self.target.site);
         let is_genuine = batch.lines.iter().all(|(_, line)| self.label.allows_line(site, line))
-            && batch.missed.iter().all(|missed| SiteLabel::Kept.allows(site, missed.labels.iter()));
-        if is_genuine { Ok(Batch { is_deduplicated: true, ..batch }) } else { Err(SiteError::forged()) }
+            && batch.dropped.listed.iter().all(|missed| SiteLabel::Kept.allows(site, missed.labels.iter()));
+        if is_genuine {
+            Ok(Batch { is_deduplicated: true, ..batch }.charged(&self.memory))
+        } else {
+            Err(SiteError::forged())
+        }
     }
 }

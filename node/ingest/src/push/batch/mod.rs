@@ -246,6 +246,12 @@ impl PushBatch {
         self.for_each_in(stream.entries.clone(), each);
     }
 
+    /// Calls `visit` for the entry of a stream with this index, which must be below its length.
+    pub fn with_entry(&self, stream: &PushStream, index: usize, visit: impl FnMut(EntryRef<'_>)) {
+        let at: usize = stream.entries.start + index;
+        self.for_each_in(at..at + 1, visit);
+    }
+
     /// Calls `each` for every entry of a run.
     pub(crate) fn for_each_in_run(&self, run: &DayRun, each: impl FnMut(EntryRef<'_>)) {
         self.for_each_in(run.entries.clone(), each);

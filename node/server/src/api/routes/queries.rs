@@ -41,7 +41,8 @@ pub(crate) static QUERIES: Section = Section {
             handler: |methods| on(methods, tail::tail),
             class: Class::UNBUDGETED_QUERY,
             description: "Streams new entries over a WebSocket (live tail). Parameters: `query`, `start`, \
-                `limit`, `summaries` and `delay_for` (at most 5 seconds).",
+                `limit`, `summaries`, `delay_for` (at most 5 seconds), and the extensions `categorize` and \
+                [`position`](durability.md#live-tails).",
         },
         Route {
             methods: "GET POST",

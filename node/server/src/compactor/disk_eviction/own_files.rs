@@ -52,10 +52,12 @@ impl DiskSpace {
 
     /// A replica keeps the lines in its WAL until their primary has flushed them.
     async fn flush(&self, ingester: &Ingester) -> Result<()> {
-        match &self.cluster {
+        let flushed = match &self.cluster {
             Some(cluster) if cluster.flush().await.is_ok() => Ok(()),
             _ => ingester.flush_all().await,
-        }
+        };
+        ingester.release_tail_window().await;
+        flushed
     }
 
     async fn awaits_wal_below(&self, bytes: u64) -> bool {

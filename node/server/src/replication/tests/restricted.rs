@@ -25,7 +25,7 @@ async fn a_restriction_applies_to_streams_that_only_other_nodes_have() {
             (trio.bed(n).node.querier.restricted(policy.clone()), parse_log(r#"{app=~".+"}"#).unwrap());
         tails.push(
             querier
-                .follow(&"fake".into(), &log, Options { levels: None, now: NOW }, 9)
+                .follow(&"fake".into(), &log, Options { levels: None, now: NOW }, 9, None)
                 .await
                 .unwrap()
                 .unwrap(),
@@ -40,7 +40,7 @@ async fn a_restriction_applies_to_streams_that_only_other_nodes_have() {
             rounds += 1;
             trio.push(0, rounds).await;
             while let Ok(event) = tokio::time::timeout(SOON / 300, tail.next()).await {
-                let Some(TailEvent::Lines(lines, _)) = event else { panic!("the tail ended") };
+                let Some(TailEvent { lines, .. }) = event else { panic!("the tail ended") };
                 assert!(lines.iter().all(|line| line.line.ends_with(b" of 3")), "{lines:?}");
                 heard += lines.len();
             }

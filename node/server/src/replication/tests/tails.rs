@@ -10,15 +10,15 @@ use super::{NOW, STREAMS, Trio, in_heads, in_packs};
 async fn follow(trio: &Trio, n: usize) -> TailSubscription {
     let Expr::Log(log) = Querier::parse(r#"{app=~".+"}"#).unwrap() else { panic!("it asks for lines") };
     let options = Options { levels: None, now: NOW };
-    trio.bed(n).node.querier.follow(&"fake".into(), &log, options, 9).await.unwrap().unwrap()
+    trio.bed(n).node.querier.follow(&"fake".into(), &log, options, 9, None).await.unwrap().unwrap()
 }
 
 /// Receives the next `count` lines.
 async fn receive(tail: &mut TailSubscription, count: usize) -> Vec<String> {
     let mut heard = Vec::new();
     while heard.len() < count {
-        let Some(TailEvent::Lines(lines, missed)) = tail.next().await else { panic!("a member hears lines") };
-        assert_eq!(missed, []);
+        let TailEvent { lines, dropped } = tail.next().await.unwrap();
+        assert!(dropped.is_empty());
         heard.extend(lines.into_iter().map(|line| String::from_utf8(line.line).unwrap()));
     }
     heard.sort();

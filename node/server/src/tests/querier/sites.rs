@@ -368,7 +368,7 @@ async fn a_tail_follows_a_site_once_it_connects_and_skips_its_copies() {
     links.set("north", Behavior::Fails(SiteError::Offline));
     let log = parse_log(r#"{site="north"} | line_format "{{.site}} {{.app}}""#).unwrap();
     let mut tail =
-        hub.node.querier.follow(&"fake".into(), &log, Default::default(), 1).await.unwrap().unwrap();
+        hub.node.querier.follow(&"fake".into(), &log, Default::default(), 1, None).await.unwrap().unwrap();
     assert!(tail.take_warnings()[0].to_string().starts_with("site `north` is offline"));
     links.connect("north", &site);
     while !tail.take_warnings().iter().any(|warning| warning.to_string().contains("connected again")) {
@@ -376,7 +376,7 @@ async fn a_tail_follows_a_site_once_it_connects_and_skips_its_copies() {
     }
     push(&hub, &lines(1)[..1], |labels| of_copy(labels, "north")).await;
     push(&site, &lines(1)[1..2], Labels::clone).await;
-    let Some(TailEvent::Lines(found, _)) = tail.next().await else { panic!("the tail has ended") };
+    let Some(TailEvent { lines: found, .. }) = tail.next().await else { panic!("the tail has ended") };
     assert_eq!(found.iter().map(|line| &line.line[..]).collect::<Vec<_>>(), [b"north web"]);
 }
 

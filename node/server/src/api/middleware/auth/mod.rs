@@ -62,7 +62,9 @@ pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -
             if !user.has(Privilege::Read) {
                 request.extensions_mut().insert(MayNotRead);
             }
-            if request.headers().contains_key(header::UPGRADE) || request.method() == Method::CONNECT {
+            let is_upgrade =
+                request.headers().contains_key(header::UPGRADE) || request.method() == Method::CONNECT;
+            if is_upgrade || request.uri().path().ends_with("/tail") {
                 let (Door { access, exec, .. }, headers) = (door, request.headers().clone());
                 request.extensions_mut().insert(OpenLogin {
                     access,

@@ -12,20 +12,16 @@ use crate::tests::querier::reference::{NOW, START, Stored, stored};
 pub(super) async fn follow(cluster: &TestCluster, n: usize, query: &str) -> TailSubscription {
     let Expr::Log(log) = Querier::parse(query).unwrap() else { panic!("{query} asks for lines") };
     let options = Options { levels: None, now: NOW };
-    cluster.querier(n).follow(&"fake".into(), &log, options, 9).await.unwrap().unwrap()
+    cluster.querier(n).follow(&"fake".into(), &log, options, 9, None).await.unwrap().unwrap()
 }
 
 /// Receives the next `count` lines of a tail.
 pub(super) async fn receive(following: &mut TailSubscription, count: usize) -> Vec<Vec<u8>> {
     let mut heard = Vec::new();
     while heard.len() < count {
-        match following.next().await.unwrap() {
-            TailEvent::Push(_) => panic!("a member hears lines"),
-            TailEvent::Lines(lines, missed) => {
-                assert_eq!(missed, []);
-                heard.extend(lines.into_iter().map(|line| line.line));
-            }
-        }
+        let TailEvent { lines, dropped } = following.next().await.unwrap();
+        assert!(dropped.is_empty());
+        heard.extend(lines.into_iter().map(|line| line.line));
     }
     heard.sort();
     heard
