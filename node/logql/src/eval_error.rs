@@ -105,9 +105,9 @@ impl EvalError {
             EvalError::ManyToMany { .. }
             | EvalError::ImplicitManyToOne
             | EvalError::AmbiguousGroup
-            | EvalError::ApproxTopKOverRange
-            | EvalError::NumberForSeries { .. } => false,
+            | EvalError::ApproxTopKOverRange => false,
             EvalError::Pipeline { .. }
+            | EvalError::NumberForSeries { .. }
             | EvalError::TooManySeries { .. }
             | EvalError::TooManyGroups { .. }
             | EvalError::TooMuchState { .. }

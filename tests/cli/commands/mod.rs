@@ -3,10 +3,12 @@
 mod capacity;
 mod delete;
 mod exports;
+mod groups;
 mod on_call;
 mod reading;
 mod services;
 mod slow_link;
+mod tail;
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};

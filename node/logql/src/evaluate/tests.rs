@@ -142,7 +142,7 @@ fn lines_that_a_parser_failed_on_are_grouped_by_vector_aggregations_alone() {
 fn a_number_is_no_series() {
     for query in ["sum(1)", "topk(1, 1 + 1)", "1 + max(2)", "label_replace(1, \"a\", \"b\", \"\", \"\")"] {
         let error = answer(query, &Steps::instant(60 * SECOND), &EvalLimits::DEFAULT).unwrap_err();
-        assert!(matches!(error, EvalError::NumberForSeries { .. }) && !error.is_client_error(), "{query}");
+        assert!(matches!(error, EvalError::NumberForSeries { .. }) && error.is_client_error(), "{query}");
     }
     check("sum(vector(1))", &["{} 1"]);
 }

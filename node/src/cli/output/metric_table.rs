@@ -47,6 +47,22 @@ fn label_names(all: &[Series]) -> BTreeSet<&str> {
     all.iter().flat_map(|series| series.metric.keys()).map(String::as_str).collect()
 }
 
+fn cell(text: &str) -> String {
+    Destination::Terminal.row(text).replace('\t', "\\t")
+}
+
+/// Returns a table of an instant query's result, with its values under `heading` and then these labels.
+pub(crate) fn group_table(result: &Value, heading: &str, names: &[String]) -> Result<String> {
+    let mut rows: Vec<Vec<String>> =
+        vec![[heading].into_iter().chain(names.iter().map(String::as_str)).map(cell).collect()];
+
+    for Series { metric, value, .. } in parse_series("vector", result)? {
+        let labels = names.iter().map(|name| metric.get(name).map_or("-", String::as_str));
+        rows.push(value.iter().map(|(_, value)| value.as_str()).chain(labels).map(cell).collect());
+    }
+    Ok(aligned(&rows))
+}
+
 /// Returns a table with a column for each label and a row for each sample.
 pub(crate) fn metric_table(result_type: &str, result: &Value, zone: &TimeZone) -> Result<String> {
     let all = parse_series(result_type, result)?;
@@ -55,7 +71,6 @@ pub(crate) fn metric_table(result_type: &str, result: &Value, zone: &TimeZone) -
     }
 
     let names = label_names(&all);
-    let cell = |text: &str| Destination::Terminal.row(text).replace('\t', "\\t");
     let mut rows: Vec<Vec<String>> = vec![names.iter().copied().chain(["TIME", "VALUE"]).map(cell).collect()];
 
     for series in &all {

@@ -41,10 +41,16 @@ pub(super) fn without_phrases(query: &str) -> Cow<'_, str> {
     PHRASE.replace_all(query, "\"\"")
 }
 
-/// Whether a query is meant as LogQL. `502` and `2026-12-18` are valid arithmetic, but are meant as text.
+/// Whether a query is meant as LogQL: it has a stream selector, or is a complete expression without one. `502`, `2026-12-18` and
+/// `count (5)` parse too, but are meant as text.
 fn is_logql(query: &str, is_metric: bool) -> bool {
-    let is_sum = query.contains(['+', '*']) || is_metric;
-    LOGQL.is_match(&without_phrases(query)) || parse(query).is_ok() && (is_sum || query.contains(['{', '(']))
+    let is_complete = || {
+        let is_arithmetic: bool =
+            !query.contains(char::is_alphabetic) && (is_metric || query.contains(['+', '*']));
+        is_arithmetic || query.contains('{') || query.to_ascii_lowercase().contains("vector")
+    };
+
+    LOGQL.is_match(&without_phrases(query)) || parse(query).is_ok() && is_complete()
 }
 
 /// The LogQL for the positional arguments. `is_metric` says that the flags ask for a metric query.
@@ -96,9 +102,20 @@ mod tests {
         for query in valid.into_iter().chain(invalid) {
             assert!(is_logql(query, false), "{query}");
         }
-        for search in
-            ["502", "-404", "2026-12-18", "rate limit", r#"{"a":1}"#, "count(*)", "(a OR b)", "/a/{id}"]
-        {
+        for search in [
+            "502",
+            "-404",
+            "2026-12-18",
+            "rate limit",
+            r#"{"a":1}"#,
+            "count(*)",
+            "(a OR b)",
+            "/a/{id}",
+            "max(retries)",
+            "count (5)",
+            "sum(1 + 2)",
+            "(404)",
+        ] {
             assert!(!is_logql(search, false), "{search}");
         }
         assert!(!is_logql(r#"log_pattern="call({id=<_>})""#, false));

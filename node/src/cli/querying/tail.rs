@@ -1,7 +1,7 @@
 //! `grapevine tail`: a live tail over Loki's WebSocket API.
 //!
-//! A node closes each tail after an hour and when it restarts. The command then reconnects and resumes with
-//! some overlap for late lines, without printing a line twice.
+//! A node closes each tail after an hour and when it restarts. The command then reconnects and resumes from
+//! the last position that the node has sent, without printing a line twice.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use tokio_tungstenite::{Connector, connect_async_tls_with_config};
 use super::entry::Entry;
 use super::search::{ALL_STREAMS, to_logql};
 use super::service_label;
-use super::tail_position::Resume;
+use super::tail_position::{Resume, Start};
 use crate::cli::arguments::{ClientArgs, OutputFormat};
 use crate::cli::client::{self, Client};
 use crate::cli::exit::{Exit, ExitError};
@@ -34,11 +34,15 @@ const RETRY_FIRST: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(3);
 /// How far back the first lines are taken from, in nanoseconds.
 const HOUR: i64 = 3_600_000_000_000;
-/// The maximum number of missed lines that are requested after reconnecting.
+/// The maximum number of missed lines that are requested by their timestamps, if the tail cannot resume.
 const LINES_AGAIN_MAX: u32 = 5000;
 /// Close reasons after which the tail reconnects: the node is stopping, the maximum duration is reached, or
 /// the node still counts the previous connection.
 const PASSING: [&str; 4] = ["shutting down", "max duration", "closed the connection", "concurrent tail"];
+/// A node pings every second, and a position waits for at most five seconds of `--delay-for`.
+const PINGS_WITHOUT_POSITION_MAX: u32 = 8;
+const RESUMED_BY_TIME: &str = "warning: the tail resumed by timestamps, because the server sent no position; \
+    lines that arrived late in the meantime may be missing";
 
 /// Arguments of `grapevine tail`.
 #[derive(Debug, Args)]
@@ -76,6 +80,8 @@ struct Frame {
     dropped_entries: Option<Vec<serde_json::Value>>,
     #[serde(default)]
     warnings: Vec<String>,
+    #[serde(default)]
+    position: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -94,27 +100,23 @@ pub(crate) async fn run(mut args: TailArgs) -> Result<Exit> {
     let now: i64 = SystemClock.now();
     service_label::check_selectors(&client, &args.query, (now - HOUR, now)).await;
 
-    let mut tail =
-        Tail { printer: Printer::for_stdout(args.format()), resume: Resume::new(SystemClock.now()) };
-    let mut start = None;
-    let mut failures = 0;
+    let (printer, resume) = (Printer::for_stdout(args.format()), Resume::new(SystemClock.now()));
+    let mut tail = Tail { printer, resume, failures: 0, is_confirmed: false };
+    let mut start = Start::First;
     loop {
-        match tail.follow(&client, &args, start).await {
+        match tail.follow(&client, &args, &start).await {
             Ok(()) => {}
             Err(Ended::Fatal(error)) => return Err(error),
-            Err(Ended::Broken(error)) if start.is_none() && !tail.resume.has_begun() => return Err(error),
+            Err(Ended::Broken(error)) if !tail.resume.has_begun() => return Err(error),
             Err(Ended::Broken(error)) => {
-                if failures == 0 {
+                if tail.failures == 0 {
                     eprint_row(&format!("{error:#}; reconnecting"));
                 }
-                tokio::time::sleep(backoff::delay(RETRY_FIRST, RETRY_MAX, failures)).await;
-                failures += 1;
+                tokio::time::sleep(backoff::delay(RETRY_FIRST, RETRY_MAX, tail.failures)).await;
+                tail.failures += 1;
             }
         }
-        if tail.resume.take_progress() {
-            failures = 0;
-        }
-        start = Some(tail.resume.begin_again());
+        start = tail.resume.begin_again();
     }
 }
 
@@ -135,23 +137,45 @@ impl From<anyhow::Error> for Ended {
 struct Tail {
     printer: Printer,
     resume: Resume,
+    /// The number of attempts since the last working connection.
+    failures: u32,
+    /// Whether the current connection has sent a position, or has shown that it sends none.
+    is_confirmed: bool,
 }
 
 impl Tail {
-    /// Prints the lines of one connection, from `start` if it is a reconnection.
-    async fn follow(&mut self, client: &Client, args: &TailArgs, start: Option<i64>) -> Result<(), Ended> {
+    /// Prints the lines of one connection.
+    async fn follow(&mut self, client: &Client, args: &TailArgs, start: &Start) -> Result<(), Ended> {
         let request = request(client, args, start)?;
         let connector = connector(client)?;
         let connected = connect_async_tls_with_config(request, None, false, Some(connector)).await;
         let (mut socket, _) = connected.map_err(|error| refused(client.base(), error, &args.query))?;
-        self.resume.note_connection();
+        self.resume.note_connection(SystemClock.now());
+        self.is_confirmed = false;
+        if matches!(start, Start::Time(_)) {
+            eprint_row(RESUMED_BY_TIME);
+        }
+
+        let mut pings: u32 = 0;
         while let Some(message) = socket.next().await {
-            match message.context("lost the connection to the node").map_err(Ended::Broken)? {
+            let message = message.context("lost the connection to the node").map_err(Ended::Broken)?;
+            self.resume.note_connection(SystemClock.now());
+
+            match message {
                 Message::Text(text) => self.print(text.as_str())?,
+                Message::Ping(_) if !self.is_confirmed => {
+                    pings += 1;
+                    if pings > PINGS_WITHOUT_POSITION_MAX {
+                        self.confirm(None);
+                        if matches!(start, Start::Position(..)) {
+                            eprint_row(RESUMED_BY_TIME);
+                        }
+                    }
+                }
                 Message::Close(Some(close)) if !close.reason.is_empty() => {
                     let message = format!("the node ended the tail: {}", close.reason);
                     let may_go_on = PASSING.iter().any(|reason| close.reason.contains(reason));
-                    let is_first = close.reason.contains("concurrent tail") && start.is_none();
+                    let is_first = close.reason.contains("concurrent tail") && *start == Start::First;
                     let error = ExitError { exit: Exit::Refused, message }.into();
                     return Err(if may_go_on && !is_first {
                         Ended::Broken(error)
@@ -164,6 +188,12 @@ impl Tail {
             }
         }
         Err(Ended::Broken(anyhow::anyhow!("the node closed the connection")))
+    }
+
+    /// Records that the connection works.
+    fn confirm(&mut self, position: Option<String>) {
+        self.resume.set_position(position);
+        (self.is_confirmed, self.failures) = (true, 0);
     }
 
     fn print(&mut self, text: &str) -> Result<()> {
@@ -183,7 +213,13 @@ impl Tail {
         frame.warnings.iter().for_each(|warning| eprint_row(&format!("warning: {warning}")));
         let dropped = frame.dropped_entries.map_or(0, |entries| entries.len());
         if dropped > 0 {
-            eprintln!("warning: the node dropped {dropped} lines because this client reads too slowly");
+            eprintln!(
+                "warning: the node dropped {dropped} lines because they came faster than the tail could send them"
+            );
+        }
+
+        if frame.position.is_some() {
+            self.confirm(frame.position);
         }
         Ok(())
     }
@@ -192,18 +228,23 @@ impl Tail {
 fn request(
     client: &Client,
     args: &TailArgs,
-    start: Option<i64>,
+    start: &Start,
 ) -> Result<tungstenite::handshake::client::Request> {
     let base = client.base().replacen("http", "ws", 1);
     let mut url = reqwest::Url::parse(&format!("{base}/loki/api/v1/tail")).context("invalid --addr")?;
-    let limit = if start.is_some() { LINES_AGAIN_MAX } else { args.limit };
+    let limit = if *start == Start::First { args.limit } else { LINES_AGAIN_MAX };
     url.query_pairs_mut()
         .append_pair("query", &args.query)
         .append_pair("limit", &limit.to_string())
         .append_pair("delay_for", &args.delay_for.to_string());
-    if let Some(start) = start {
-        url.query_pairs_mut().append_pair("start", &start.to_string());
-    }
+    let (position, time) = match start {
+        Start::First => ("start", None),
+        Start::Position(position, time) => (position.as_str(), Some(time)),
+        Start::Time(time) => ("start", Some(time)),
+    };
+    url.query_pairs_mut()
+        .append_pair("position", position)
+        .extend_pairs(time.map(|time| ("start", time.to_string())));
     if args.format() == OutputFormat::Summary {
         url.query_pairs_mut().append_pair("summaries", "true");
     }

@@ -1,134 +1,133 @@
 //! Tracks where a live tail resumes after a lost connection, and which lines it has already printed. It does
 //! no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::cli::output::{Line, show};
 
-/// How far before the newest line a tail resumes, to cover lines that arrived late.
-const OVERLAP: i64 = 10_000_000_000;
-/// The maximum number of lines that are remembered.
+/// How long before a lost connection a tail resumes by timestamps, in nanoseconds.
+const OVERLAP: i64 = 60_000_000_000;
+/// The maximum number of lines that are remembered. A node repeats only the last ones before a position.
 const SEEN_MAX: usize = 100_000;
 
-/// The lines that a tail has printed recently.
+/// Where a connection starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// With the latest lines.
+    First,
+    /// At a position that the node has sent. A server without positions uses the timestamp.
+    Position(String, i64),
+    /// At a timestamp, because Loki and release 0.7.0 send no positions.
+    Time(i64),
+}
+
+/// The position of a tail, and the lines that it has printed recently.
 #[derive(Debug)]
 pub(crate) struct Resume {
-    /// The earliest time from which the tail may resume.
-    floor: i64,
-    newest: i64,
-    /// How often each line has been printed, by its time and a hash of the rest.
-    seen: BTreeMap<(i64, u128), u32>,
-    /// The same for the lines that the current connection may repeat.
-    again: BTreeMap<(i64, u128), u32>,
-    has_begun: bool,
-    has_lines: bool,
+    /// When the tail began, and when it last had a connection.
+    began: i64,
+    connected: Option<i64>,
+    position: Option<String>,
+    /// The hashes of the printed lines, oldest first.
+    seen: VecDeque<u128>,
+    /// How often the current connection may repeat each line.
+    again: BTreeMap<u128, u32>,
 }
 
 impl Resume {
     /// A tail that begins now.
     pub(crate) fn new(now: i64) -> Self {
-        let (seen, again) = Default::default();
-        Resume { floor: now, newest: now, seen, again, has_begun: false, has_lines: false }
+        Resume { began: now, connected: None, position: None, seen: VecDeque::new(), again: BTreeMap::new() }
     }
 
-    /// Records a successful connection.
-    pub(crate) fn note_connection(&mut self) {
-        self.has_begun = true;
+    /// Records that there is a connection now.
+    pub(crate) fn note_connection(&mut self, now: i64) {
+        self.connected = Some(now);
     }
 
     /// Whether a connection has ever succeeded.
     pub(crate) fn has_begun(&self) -> bool {
-        self.has_begun
+        self.connected.is_some()
     }
 
-    /// Whether lines have arrived since the last call.
-    pub(crate) fn take_progress(&mut self) -> bool {
-        std::mem::take(&mut self.has_lines)
+    /// Records the position of a frame, or that the server has none.
+    pub(crate) fn set_position(&mut self, position: Option<String>) {
+        self.position = position;
     }
 
     /// Records a line, and returns whether it should be printed.
     pub(crate) fn is_new(&mut self, line: &Line) -> bool {
-        self.has_lines = true;
-        let text = format!("{}{}", show(&line.labels), line.text);
-        let key = (line.timestamp, xxh3_128(text.as_bytes()));
+        let key: u128 =
+            xxh3_128(format!("{} {}{}", line.timestamp, show(&line.labels), line.text).as_bytes());
         if let Some(left) = self.again.get_mut(&key).filter(|left| **left > 0) {
             *left -= 1;
             return false;
         }
-        if self.seen.is_empty() {
-            // The user did not request lines older than the first one received.
-            self.floor = self.floor.min(line.timestamp);
+
+        if self.seen.len() == SEEN_MAX {
+            self.seen.pop_front();
         }
-        self.newest = self.newest.max(line.timestamp);
-        *self.seen.entry(key).or_default() += 1;
-        while self.seen.len() > SEEN_MAX
-            || self.seen.keys().next().is_some_and(|(time, _)| *time < self.newest - OVERLAP)
-        {
-            let Some(((time, _), _)) = self.seen.pop_first() else { break };
-            self.floor = self.floor.max(time.saturating_add(1));
-        }
+        self.seen.push_back(key);
         true
     }
 
-    /// The start time for the next connection.
-    pub(crate) fn begin_again(&mut self) -> i64 {
-        self.again = self.seen.clone();
-        self.floor.max(self.newest - OVERLAP)
+    /// Prepares the next connection.
+    pub(crate) fn begin_again(&mut self) -> Start {
+        self.again.clear();
+        self.seen.iter().for_each(|key| *self.again.entry(*key).or_default() += 1);
+
+        let time: i64 = self.connected.map_or(self.began, |last| self.began.max(last - OVERLAP));
+        self.position.clone().map_or(Start::Time(time), |position| Start::Position(position, time))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use proptest::prelude::{prop, prop_assert_eq, proptest};
 
-    use super::{OVERLAP, Resume};
+    use super::{OVERLAP, Resume, Start};
     use crate::cli::output::{LabelMap, Line};
 
-    fn line(timestamp: i64, text: &str) -> Line {
-        Line { timestamp, labels: LabelMap::new(), text: text.to_owned() }
+    fn line(timestamp: i64, file: &str) -> Line {
+        Line { timestamp, labels: LabelMap::from([("file".into(), file.into())]), text: "same".to_owned() }
     }
 
     #[test]
-    fn nothing_older_than_the_first_line_is_asked_for_again() {
+    fn without_a_position_the_timestamps_of_lines_do_not_move_the_start() {
         let mut resume = Resume::new(1000);
-        assert_eq!(resume.begin_again(), 1000);
-        assert!(resume.is_new(&line(500, "a")) && resume.is_new(&line(501, "b")));
-        assert_eq!(resume.begin_again(), 500);
-        assert!(!resume.is_new(&line(500, "a")) && resume.is_new(&line(500, "c")));
-        let late = 3 * OVERLAP;
-        assert!(resume.is_new(&line(late, "d")));
-        assert_eq!(resume.begin_again(), late - OVERLAP);
+        resume.note_connection(1001);
+        assert!(resume.is_new(&line(9 * OVERLAP, "a")));
+        assert_eq!(resume.begin_again(), Start::Time(1000));
+
+        resume.note_connection(3 * OVERLAP);
+        assert_eq!(resume.begin_again(), Start::Time(2 * OVERLAP));
     }
 
     proptest! {
-        /// Connections that break anywhere, and each brings all there is from the time that was asked for.
+        /// Each connection breaks some lines after the last position that it has sent.
         #[test]
         fn every_line_is_printed_once(
-            times in prop::collection::vec(0..50i64, 1..60),
-            cuts in prop::collection::vec(1..60usize, 1..5)
+            arrivals in prop::collection::vec((0..200i64, "[a-c]"), 1..60),
+            connections in prop::collection::vec((0..20usize, 0..10usize), 0..6)
         ) {
-            const SECOND: i64 = OVERLAP / 10;
-            // Lines arrive in order, apart from a few seconds of jitter.
-            let all: Vec<Line> = times.iter().enumerate()
-                .map(|(n, jitter)| line((n as i64 * 2 + jitter % 5) * SECOND, &n.to_string())).collect();
-            let mut resume = Resume::new(0);
-            let mut printed: Vec<String> = Vec::new();
-            let (mut start, mut known) = (0, 0);
-            for cut in cuts.iter().copied().chain([all.len()]) {
-                let (past, live) = (known, cut.min(all.len()).max(known));
-                let told = all[..past].iter().filter(|line| line.timestamp >= start).chain(&all[past..live]);
-                for line in told {
-                    if resume.is_new(line) {
-                        printed.push(line.text.clone());
-                    }
-                }
-                known = live;
-                start = resume.begin_again();
+            let mut all: Vec<(i64, String)> = Vec::new();
+            for arrival in arrivals {
+                all.extend((!all.contains(&arrival)).then_some(arrival));
             }
-            let expected: Vec<String> = all.iter().map(|line| line.text.clone()).collect();
-            prop_assert_eq!(printed, expected);
+            let (mut resume, mut printed) = (Resume::new(0), Vec::new());
+            resume.set_position(Some("0".to_owned()));
+
+            for (confirmed, further) in connections.into_iter().chain([(all.len(), 0)]) {
+                let Start::Position(position, _) = resume.begin_again() else { panic!("it has a position") };
+                let start: usize = position.parse().unwrap();
+
+                let sent = all.iter().skip(start).take(confirmed + further);
+                printed.extend(sent.filter(|(timestamp, file)| resume.is_new(&line(*timestamp, file))).cloned());
+                resume.set_position(Some((start + confirmed).to_string()));
+            }
+            prop_assert_eq!(printed, all);
         }
     }
 }

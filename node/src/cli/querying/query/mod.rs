@@ -4,6 +4,7 @@ pub(super) mod all_lines;
 mod context;
 mod csv_column;
 mod csv_lines;
+mod grouping;
 mod metric_parts;
 mod notes;
 
@@ -22,6 +23,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use self::csv_lines::CsvLines;
+use self::grouping::GroupArgs;
 use super::entry::Entry;
 use super::long_range::length_limit;
 use super::pages::{Page, Pages};
@@ -31,7 +33,7 @@ use crate::cli::arguments::{ClientArgs, OutputFormat};
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::csv::CsvArgs;
-use crate::cli::output::metric_table::{metric_csv, metric_table, sort_by_value};
+use crate::cli::output::metric_table::{group_table, metric_csv, metric_table, sort_by_value};
 use crate::cli::output::terminal::{Destination, eprint_row};
 use crate::cli::output::{LabelMap, Printer, StreamLine, common, counted, out, print, show, stdout_zone};
 use crate::cli::time::TimeArgs;
@@ -58,7 +60,9 @@ pub(crate) struct QueryArgs {
     client: ClientArgs,
     #[command(flatten)]
     time: TimeArgs,
-    /// Maximum number of lines to return. 0 means no limit [default: 30, but 0 for CSV and for a --range that
+    #[command(flatten)]
+    group: GroupArgs,
+    /// Maximum number of lines or groups to return. 0 means no limit [default: 30, but 0 for CSV and for a --range that
     /// is written to a file or a pipe].
     #[arg(long)]
     limit: Option<usize>,
@@ -146,9 +150,14 @@ struct StreamResult {
 pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
     let now = SystemClock.now();
     let (start, end) = args.time.resolve(now)?;
+    let window = format!("[{}ms]", (end - start) / 1_000_000);
+    if args.group.is_given() {
+        return Box::pin(print_groups(args, &window, (start, end), now)).await;
+    }
+
     let is_whole_range = args.instant && args.query.contains(WHOLE_RANGE);
     if is_whole_range {
-        args.query = args.query.replace(WHOLE_RANGE, &format!("[{}ms]", (end - start) / 1_000_000));
+        args.query = args.query.replace(WHOLE_RANGE, &window);
     }
 
     let logql = to_logql(&args.query, &args.terms, args.instant || args.step.is_some())?;
@@ -191,6 +200,57 @@ pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
         return Ok(exit);
     }
     Box::pin(report_limit(&client, &args, pages, forward, exit)).await
+}
+
+/// Prints the groups of `--by` and `--stat`, highest first.
+async fn print_groups(mut args: QueryArgs, window: &str, (start, end): (i64, i64), now: i64) -> Result<Exit> {
+    let search: String = to_logql(&args.query, &args.terms, false)?;
+    let usage = |error| ExitError {
+        exit: Exit::Usage,
+        message: format!("--by and --stat need a search or a log query: {error}"),
+    };
+    let (log, limit) = (parse_log(&search).map_err(usage)?, args.limit());
+
+    // One more group shows whether the limit has cut the result.
+    args.query = args.group.query(&log, window, limit.saturating_add(usize::from(limit > 0)));
+    if args.explain {
+        eprint_row(&format!("LogQL: {}", args.query));
+    }
+    let client = Client::new(&args.client)?;
+    if let Some(note) = args.time.note(now).filter(|_| !args.quiet) {
+        eprint_row(&note);
+    }
+
+    let Answer { mut data, warnings, .. } = query_instant(&client, &args, end - 1).await?;
+    let Value::Array(groups) = &mut data.result else { anyhow::bail!("unexpected result of a metric query") };
+    sort_by_value(groups);
+    let count: usize = groups.len();
+    let has_values: bool =
+        groups.iter().any(|group| group["metric"].as_object().is_some_and(|values| !values.is_empty()));
+    groups.truncate(if limit == 0 { count } else { limit });
+
+    match args.format() {
+        OutputFormat::Csv | OutputFormat::Jsonl => print_numbers(data, &args)?,
+        _ => print(group_table(&data.result, args.group.heading(), &args.group.by)?)?,
+    }
+    let mut exit = warn(&warnings, Exit::Done);
+    if !args.quiet {
+        Box::pin(notes::report(&client, &search, (start, end))).await;
+    }
+
+    if let Some(advice) = args.group.advice(count, has_values).filter(|_| !args.quiet) {
+        eprint_row(advice);
+    }
+    if limit > 0 && count > limit {
+        let message =
+            format!("stopped at the limit of {limit}, and there are more groups; use --limit 0 for all");
+        if args.is_export() {
+            exit = warn(&[message], exit);
+        } else if !args.quiet {
+            eprint_row(&format!("note: {message}"));
+        }
+    }
+    Ok(exit)
 }
 
 /// Prints the result of a range query. Returns the exit status and, for a log query, the number of lines.
@@ -435,13 +495,19 @@ async fn waiting<T>(answer: impl Future<Output = T>, every: Duration, tell: &mut
 }
 
 async fn instant(client: &Client, args: &QueryArgs, time: i64) -> Result<Exit> {
+    let answer: Answer = query_instant(client, args, time).await?;
+
+    print_numbers(answer.data, args)?;
+    Ok(warn(&answer.warnings, Exit::Done))
+}
+
+async fn query_instant(client: &Client, args: &QueryArgs, time: i64) -> Result<Answer> {
     let mut parameters = vec![("query", args.query.clone()), ("time", time.to_string())];
     parameters.extend(args.explain.then(|| ("explain", "true".to_owned())));
     let answer = client.get("/loki/api/v1/query", &parameters);
     let answer: Answer = waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
     answer.data.explain.iter().for_each(|line| eprint_row(line));
-    print_numbers(answer.data, args)?;
-    Ok(warn(&answer.warnings, Exit::Done))
+    Ok(answer)
 }
 
 /// Prints the warnings of a partial result, and returns the exit status that they call for.
