@@ -64,7 +64,7 @@ pub struct ErrorRow {
     pub previous: Option<i64>,
     /// Whether the history lacks it, although its service or host had been logging for an hour.
     pub is_first: bool,
-    /// The latest surge of its service, if this error is a large part of it. In a list, a new error has none.
+    /// The latest surge of its service that this error is a large part of. In a list, a new error has none.
     pub surge: Option<Surge>,
     /// Whether a line is a crash, a failure, or of the level `critical` or above.
     pub is_severe: bool,
@@ -128,8 +128,8 @@ struct Family {
     is_severe: bool,
     /// Whether the same messages also have lines of the other kind: those of strangers, or the site's own.
     has_twin: bool,
-    /// Its lines during the surge of its service.
-    surge_lines: u64,
+    /// Its occurrences during each surge of its service.
+    in_surges: Vec<Occurrences>,
     surge: Option<Surge>,
 }
 
@@ -146,8 +146,35 @@ impl Family {
     }
 }
 
-/// The services that surge, each with its errors during the surge.
-pub(super) type Surges = BTreeMap<String, (Surge, Service)>;
+/// Gives a service's `nth` surge to the families that are a large part of it.
+fn mark_surge(families: &mut [Family], (nth, surge): (usize, Surge), is_learned: bool, purpose: Purpose) {
+    // Without a baseline, only the errors that have just begun can be a surge.
+    let lines_of = |family: &Family| {
+        let counts: bool = !family.template.starts_with(CLIENT_ERROR) && (is_learned || family.is_first);
+        family.in_surges[nth].lines * u64::from(counts)
+    };
+    let total: u64 = families.iter().map(lines_of).sum();
+    let lines_min: u64 = families.iter().map(lines_of).max().unwrap_or(0).min(total / SURGE_SHARE).max(1);
+    if !is_learned && total < surge::LINES_MIN {
+        return;
+    }
+
+    let is_list: bool = purpose == Purpose::List;
+    for family in families.iter_mut().filter(|family| family.new_at.is_empty() || !is_list) {
+        // A larger burst in the same hour must not hide an error that has surged by itself.
+        let episodes = &family.in_surges[nth].episodes;
+        let span = episodes.first().zip(episodes.last()).map(|(first, last)| (first.0, last.1));
+        let stands_alone: bool =
+            is_list && span.is_some_and(|span| surge.is_caused_by(lines_of(family), span));
+
+        if stands_alone || lines_of(family) >= lines_min {
+            family.surge = Some(surge);
+        }
+    }
+}
+
+/// The services that surge, each with its surges and their errors, oldest first.
+pub(super) type Surges = BTreeMap<String, Vec<(Surge, Service)>>;
 
 /// What has been read so far.
 #[derive(Clone, Copy)]
@@ -209,7 +236,6 @@ impl<'a> Evidence<'a> {
         let [service, earlier] =
             [self.selected, self.history].map(|table| table.services.get(name).unwrap_or(&none));
         let [selected, history] = [&service.messages, &earlier.messages];
-        let in_surge = &self.surges.get(name).map_or(&none, |(_, service)| service).messages;
         let has_twin = |text: &&str| match text.strip_prefix(CLIENT_ERROR) {
             Some(own) => selected.contains_key(own),
             None => selected.contains_key(&format!("{CLIENT_ERROR}{text}")),
@@ -239,10 +265,17 @@ impl<'a> Evidence<'a> {
             let starts = all.episodes.iter().filter(is_selected).map(|episode| episode.0);
             let starts: Vec<i64> = starts.filter(|start| *start >= self.period.start).collect();
 
+            let during = |(_, service): &(Surge, Service)| {
+                let mut sum = Occurrences::default();
+                members.iter().filter_map(|text| service.messages.get(*text)).for_each(|one| sum.add(one));
+                sum
+            };
+            let in_surges = self.surges.get(name).into_iter().flatten().map(during).collect();
+
             (!members.is_empty()).then(|| Family {
                 is_severe: members.iter().any(|text| service.severe.contains(*text)),
                 has_twin: members.iter().any(has_twin),
-                surge_lines: members.iter().filter_map(|text| in_surge.get(*text)).map(|one| one.lines).sum(),
+                in_surges,
                 template: families::template(members.into_iter()),
                 aliases: aliases.unwrap_or_default(),
                 selected: own,
@@ -269,26 +302,14 @@ impl<'a> Evidence<'a> {
     fn judged_families(self, name: &str, purpose: Purpose) -> Vec<Family> {
         let learned_from: i64 = self.learned_from(name);
         let mut families: Vec<Family> = self.families(name);
-        let is_learned: bool = self.surges.get(name).is_some_and(|(surge, _)| learned_from < surge.end);
 
         for family in &mut families {
             family.new_at = family.starts.iter().copied().filter(|start| *start >= learned_from).collect();
             family.is_first =
                 family.starts.iter().any(|start| *start >= learned_from.saturating_sub(LEARNING - HOUR));
-            family.surge_lines *=
-                u64::from(!family.template.starts_with(CLIENT_ERROR) && (is_learned || family.is_first));
         }
-
-        // Without a baseline, only the errors that have just begun can be a surge.
-        let lines = || families.iter().map(|family| family.surge_lines);
-        let may_surge: bool = is_learned || lines().sum::<u64>() >= surge::LINES_MIN;
-        let lines_min: u64 = lines().max().unwrap_or(0).min(lines().sum::<u64>() / SURGE_SHARE).max(1);
-        for family in families.iter_mut().filter(|family| {
-            (family.new_at.is_empty() || purpose != Purpose::List)
-                && may_surge
-                && family.surge_lines >= lines_min
-        }) {
-            family.surge = self.surges.get(name).map(|(surge, _)| *surge);
+        for (nth, (surge, _)) in self.surges.get(name).into_iter().flatten().enumerate() {
+            mark_surge(&mut families, (nth, *surge), learned_from < surge.end, purpose);
         }
 
         families.sort_by_key(|family| {

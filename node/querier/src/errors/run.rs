@@ -89,7 +89,8 @@ impl<'a> Run<'a> {
         self.read_ages(names.collect(), earliest).await?;
         self.read_surges(earliest).await?;
 
-        let mut unusual = starts.values().chain(self.surges.values().map(|(surge, _)| &surge.start));
+        let mut unusual =
+            starts.values().chain(self.surges.values().flatten().map(|(surge, _)| &surge.start));
         let is_history_wanted: bool = purpose == Purpose::List || earliest != self.period.start;
         if is_history_wanted && unusual.any(|start| start.saturating_sub(HISTORY).max(0) < earliest) {
             let text =
@@ -338,17 +339,21 @@ impl<'a> Run<'a> {
         labels.into_iter().map(|label| any_of(label, &hosts)).collect()
     }
 
-    /// The latest surge of a service, given what is known of its baseline.
-    fn surge_of(&self, name: &str, baseline: &Table) -> Option<Surge> {
+    /// The surges of a service, given what is known of its baseline. Only a list needs more than the latest one.
+    fn surges_of(&self, name: &str, baseline: &Table) -> Vec<Surge> {
         let usual: u64 = baseline.services.get(name).map_or(0, |service| surge::usual(&service.activity));
+        let activity = &self.selected.table.services[name].activity;
 
-        surge::find(&self.selected.table.services[name].activity, usual)
+        match self.purpose {
+            Purpose::List => surge::find_all(activity, usual),
+            _ => Vec::from_iter(surge::find(activity, usual)),
+        }
     }
 
     fn services_above(&self, baseline: &Table) -> Vec<String> {
         let names = self.selected.table.services.keys();
 
-        names.filter(|name| self.surge_of(name, baseline).is_some()).cloned().collect()
+        names.filter(|name| !self.surges_of(name, baseline).is_empty()).cloned().collect()
     }
 
     /// Finds the services whose errors surge, and which messages they have then.
@@ -359,7 +364,10 @@ impl<'a> Run<'a> {
         names.retain(|name| {
             let learned_from: i64 = self.evidence().learned_from(name);
             self.purpose == Purpose::Errors
-                || self.surge_of(name, &Table::default()).is_some_and(|surge| learned_from < surge.end)
+                || self
+                    .surges_of(name, &Table::default())
+                    .last()
+                    .is_some_and(|surge| learned_from < surge.end)
         });
 
         // The passes of the history overlap, so the baseline needs a table of its own.
@@ -370,13 +378,19 @@ impl<'a> Run<'a> {
             self.read_services(&names, period, Detail::Messages).await?;
 
             end = end.min(period.start);
-            names.retain(|name| self.surge_of(name, &self.history.table).is_some());
+            names.retain(|name| !self.surges_of(name, &self.history.table).is_empty());
         }
         let baseline = std::mem::replace(&mut self.history, history);
 
         let mut surges = Surges::new();
-        for name in names.into_iter().filter(|_| !injected::is("ignores-surges")) {
-            let Some(surge) = self.surge_of(&name, &baseline.table) else { continue };
+        let of_service = |name: &String| {
+            Vec::from_iter(
+                self.surges_of(name, &baseline.table).into_iter().map(|surge| (name.clone(), surge)),
+            )
+        };
+        let found =
+            Vec::from_iter(names.iter().flat_map(of_service).filter(|_| !injected::is("ignores-surges")));
+        for (name, surge) in found {
             let period =
                 Period { start: surge.start.max(self.period.start), end: surge.end.min(self.period.end) };
             let mut log: LogExpr = self.log.clone();
@@ -387,9 +401,8 @@ impl<'a> Run<'a> {
 
             let (mut during, warnings) = self.read(self.context(), log, period, Detail::Messages).await?;
             self.history_warnings.extend(warnings);
-            surges.extend(
-                during.table.services.remove_entry(&name).map(|(name, service)| (name, (surge, service))),
-            );
+            let service = during.table.services.remove(&name);
+            surges.entry(name).or_default().extend(service.map(|service| (surge, service)));
         }
         self.surges = Arc::new(surges);
         Ok(())

@@ -33,6 +33,16 @@ pub struct Surge {
     pub usual: u64,
 }
 
+impl Surge {
+    /// Whether so many of its errors between two times would be a surge without the others.
+    pub(super) fn is_caused_by(self, lines: u64, (first, last): (i64, i64)) -> bool {
+        let minutes: u64 = first.abs_diff(last) / MINUTE.unsigned_abs() + 1;
+        let hourly_min: u64 = LINES_MIN.max(self.usual.saturating_mul(FACTOR));
+
+        minutes >= MINUTES_MIN as u64 && lines >= hourly_min.saturating_mul(minutes.div_ceil(60))
+    }
+}
+
 /// The errors in the busiest hour of the fourth-worst day. More days can only raise it.
 pub(super) fn usual(hours: &Activity) -> u64 {
     let mut days: BTreeMap<i64, u64> = BTreeMap::new();
@@ -48,11 +58,16 @@ pub(super) fn usual(hours: &Activity) -> u64 {
 
 /// The latest surge in some minutes.
 pub(super) fn find(minutes: &Activity, usual: u64) -> Option<Surge> {
+    find_all(minutes, usual).pop()
+}
+
+/// The surges in some minutes, oldest first.
+pub(super) fn find_all(minutes: &Activity, usual: u64) -> Vec<Surge> {
     let minutes = Vec::from_iter(minutes.iter().map(|(start, lines)| (*start, *lines)));
     let threshold: u64 = usual.saturating_mul(FACTOR);
 
     // The positions of the first and the last minute of overlapping hours that surge, and their peak.
-    let mut latest: Option<(usize, usize, u64)> = None;
+    let mut found: Vec<(usize, usize, u64)> = Vec::new();
     let mut first: usize = 0;
     let mut lines: u64 = 0;
     for (last, (start, count)) in minutes.iter().enumerate() {
@@ -63,22 +78,24 @@ pub(super) fn find(minutes: &Activity, usual: u64) -> Option<Surge> {
         }
 
         if lines >= LINES_MIN.max(threshold) && last - first + 1 >= MINUTES_MIN {
-            let earlier = latest.filter(|(_, end, _)| *end >= first);
-            latest =
-                Some(earlier.map_or((first, last, lines), |(from, _, peak)| (from, last, peak.max(lines))));
+            let earlier = found.pop_if(|(_, end, _)| *end >= first);
+            found.push(earlier.map_or((first, last, lines), |(from, _, peak)| (from, last, peak.max(lines))));
         }
     }
 
     // Those hours also have the usual errors before and after the surge.
-    let (first, last, peak) = latest?;
-    let mut busy = minutes[first..=last].iter().filter(|(_, lines)| lines.saturating_mul(60) >= threshold);
-    let start: i64 = busy.clone().next()?.0;
-    Some(Surge { start, end: busy.next_back()?.0.saturating_add(MINUTE), peak, usual })
+    let trimmed = |(first, last, peak): (usize, usize, u64)| {
+        let mut busy =
+            minutes[first..=last].iter().filter(|(_, lines)| lines.saturating_mul(60) >= threshold);
+        let start: i64 = busy.clone().next()?.0;
+        Some(Surge { start, end: busy.next_back()?.0.saturating_add(MINUTE), peak, usual })
+    };
+    found.into_iter().filter_map(trimmed).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Activity, DAY, HOUR, MINUTE, Surge, find, usual};
+    use super::{Activity, DAY, HOUR, MINUTE, Surge, find, find_all, usual};
 
     fn minutes(ranges: &[(std::ops::Range<i64>, u64)]) -> Activity {
         ranges
@@ -116,6 +133,7 @@ mod tests {
             find(&day, 60),
             Some(Surge { start: 500 * MINUTE, end: 590 * MINUTE, peak: 1200, usual: 60 })
         );
+        assert_eq!(Vec::from_iter(find_all(&day, 60).iter().map(|surge| surge.start / MINUTE)), [100, 500]);
     }
 
     #[test]

@@ -153,6 +153,25 @@ async fn a_known_error_surges_unless_four_earlier_days_had_a_fifth_as_many() {
 }
 
 #[tokio::test]
+async fn a_surge_stays_listed_after_a_later_and_larger_burst_of_its_service() {
+    for (range, age) in [(6 * HOUR, 4 * HOUR), (HOUR, HOUR / 2)] {
+        let bed: Testbed = shop(&[]).await;
+        log(&bed, ("shop", "a"), 2 * DAY, "ERROR queue 1 has stalled").await;
+        for nth in 0..30 {
+            log(&bed, ("shop", "a"), age + nth * 20 * SECOND, "ERROR card 3 was declined").await;
+        }
+        for nth in 0..200 {
+            log(&bed, ("shop", "a"), (60 + nth * 2) * SECOND, "ERROR queue 2 has stalled").await;
+        }
+
+        let report = request(&bed, "", (NOW - range, NOW)).await;
+        let surging =
+            report["data"]["errors"].as_array().unwrap().iter().filter(|row| !row["surge"].is_null());
+        assert_eq!(surging.count(), 2, "{report}");
+    }
+}
+
+#[tokio::test]
 async fn a_search_does_not_make_a_known_error_look_new() {
     let bed: Testbed = shop(&[]).await;
     for query in [
