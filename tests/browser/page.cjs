@@ -240,7 +240,7 @@ async function follow(page, site) {
   site.node = await startNode(binary, dir, SETTINGS);
   await say("while nobody looked", "and another");
   await shows(page, "while nobody looked");
-  await shows(page, "Missed lines loaded");
+  await shows(page, "Reconnected at");
   await page.keyboard.press("Space");
   await shows(page, "Paused");
   await say("behind one click");

@@ -36,6 +36,11 @@ fn rows_show_summaries_and_keep_their_matches_and_originals() {
 }
 
 #[test]
+fn a_live_tail_shows_every_line_once_or_says_that_it_could_not() {
+    run_script("live.cjs");
+}
+
+#[test]
 fn navigation_history_themes_and_logout_work_in_a_browser() {
     run_script("navigation.cjs");
 }

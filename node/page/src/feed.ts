@@ -6,6 +6,7 @@ import { hub, isAborted, Refused, SUMMARIES, timestamp, toNs, type StreamsAnswer
 import { countOf } from "./counts";
 import { identity, linesOf, sorted, type Line } from "./line";
 import { findOldest, type Oldest } from "./oldest";
+import { lineKey } from "./shown-lines";
 import { askLines, type Snapshot } from "./sites/progress";
 import { condensed, withoutSites } from "./sites/warnings";
 import { warningsOf, type Warning } from "./warnings";
@@ -84,6 +85,7 @@ export class Feed {
   private isReadingPrevious = false;
   private isHalted = false;
   private hasCursors = true;
+  private hasLateLines = false;
   private characters = 0;
   private stopping = new AbortController();
 
@@ -336,7 +338,8 @@ export class Feed {
   }
 
   /** Appends lines, and evicts the first ones if there are too many. */
-  private add(found: Line[]): void {
+  private add(page: Line[]): void {
+    const found = this.withLateLines(page);
     // Copying the array for each page would cause garbage collection pauses.
     this.lines.push(...found);
     this.characters += found.reduce((sum, one) => sum + sizeOf(one), 0);
@@ -348,12 +351,26 @@ export class Feed {
     if (this.lines[0]) [this.head, this.previous] = [this.position(this.lines[0]) + 1n, undefined];
   }
 
+  /** A live tail can put late lines below the fetched ones. Moves those into the page that reaches them, which may have them too. */
+  private withLateLines(page: Line[]): Line[] {
+    const [first, last] = [page[0], this.lines.at(-1)];
+    if (!first || !last || !this.hasLateLines || this.position(last) > this.position(first)) return page;
+
+    const kept = this.lines.findLastIndex((one) => this.position(one) > this.position(first)) + 1;
+    const late = this.lines.slice(kept);
+    const known = new Set(late.map(lineKey));
+    this.lines = this.lines.slice(0, kept);
+    this.forget(late);
+    return sorted([...late, ...page.filter((one) => !known.has(lineKey(one)))], this.isForward);
+  }
+
   /** Inserts lines near the top, and evicts the last ones if there are too many. */
   put(found: readonly Line[], most = LINES_MAX, characters = CHARACTERS_MAX): void {
     const lowest = found.at(-1);
     if (!lowest) return;
     let at = 0;
     while (at < this.lines.length && this.position(this.lines[at] as Line) >= this.position(lowest)) at++;
+    this.hasLateLines ||= at === this.lines.length;
     const mixed = at === 0 ? [...found] : sorted([...found, ...this.lines.slice(0, at)], this.isForward);
     this.lines = mixed.concat(at === 0 ? this.lines : this.lines.slice(at));
     this.characters += found.reduce((sum, one) => sum + sizeOf(one), 0);

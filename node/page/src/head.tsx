@@ -63,6 +63,7 @@ function LiveHead(): JSX.Element {
     <>
       <h1><span role="status">{liveState === "lost" ? "Connection lost" : isPaused ? `Paused${first ? ` at ${clock(first.ms).slice(0, 8)}` : ""}` : "Tailing logs"}</span></h1>
       {liveState === "lost" && <b class="warn">{liveWhy ? `Reason: ${liveWhy}. ` : ""}Reconnecting. Missed lines will be loaded.</b>}
+      {liveState === "following" && liveWhy && <b class="warn">{liveWhy}</b>}
       {liveState !== "lost" && !isPaused && <small>new lines appear as they arrive; scroll, click or press Space to pause</small>}
       {isPaused && <button type="button" class="do" onClick={() => page.resume()}>Resume{came > 0 && ` (${many(came, "new line")}${errors ? `, ${many(errors, "error")}` : ""})`}</button>}
     </>

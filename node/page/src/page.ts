@@ -8,7 +8,7 @@ import { fromTerms, PATTERN, withAlternative, withFilter } from "./filters";
 import { isUnfinishedMetric } from "./is-logql";
 import { hostLabel, hostOf, identity, linesOf, OTLP_HOST, type Line } from "./line";
 import { ColumnLoader, fetchLineFields, type Fetched } from "./line-fields";
-import { categorized, Live, type State } from "./live";
+import { Live, type State } from "./live";
 import { fetchNotes, hasSearchTerms, type SearchNote } from "./notes/model";
 import { findOldest, hasLinesInMonth } from "./oldest";
 import { FIELDS_STAGE, isLogQL, isMetric, logql, ofSite, SITE, withTerms, type Kept } from "./query";
@@ -297,11 +297,9 @@ class Page {
   private async completeDetails(line: Line): Promise<void> {
     const { signal } = (this.detailsRequest = new AbortController());
     const query = this.detailsQuery;
-    const complete = await categorized(line, query);
-    const fields = await fetchLineFields(query, complete, signal);
+    const fields = await fetchLineFields(query, line, signal);
     if (signal.aborted || this.details !== line) return;
 
-    this.details = complete;
     this.detailsFields = fields;
     this.draw();
   }
@@ -486,10 +484,14 @@ class Page {
   private follow(feed: Feed, known: readonly Line[], since: number): void {
     const heard = {
       lines: (found: Line[]) => this.hear(found),
-      filled: (count: number, since: number) => {
+      resumed: (since: number) => {
         const seconds = Math.max(1, Math.round((Date.now() - since) / SECOND));
         const t = `${since}000000`.padStart(19, "0");
-        feed.note(t, `Reconnected at ${brief(Date.now())} after ${seconds} s. Missed lines loaded: ${count}.`);
+        feed.note(t, `Reconnected at ${brief(Date.now())} after ${seconds} s.`);
+        this.draw();
+      },
+      warning: (text: string) => {
+        feed.note(`${Date.now()}000000`, text, "warn");
         this.draw();
       },
       gaps: (sites: readonly SiteWarning[]) => {
@@ -501,7 +503,7 @@ class Page {
         this.draw();
       },
     };
-    this.live = new Live(feed.query, known[0]?.ms ?? since, known, heard);
+    this.live = new Live(feed.query, known[0]?.ms ?? since, known, feed.isExhausted, heard);
   }
 
   private hear(found: Line[]): void {

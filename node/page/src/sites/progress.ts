@@ -26,7 +26,7 @@ export async function askLines(params: Params, signal: AbortSignal, onSnapshot?:
 }
 
 /** The lines of a body up to its end or a network error. */
-async function* completeLines(body: NonNullable<Response["body"]>): AsyncGenerator<string> {
+export async function* completeLines(body: NonNullable<Response["body"]>): AsyncGenerator<string> {
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
   let begun = "";
   try {
