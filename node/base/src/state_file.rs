@@ -95,22 +95,21 @@ impl<T: Send + 'static> StateFile<T> {
 
     /// See [`write()`]. A write continues when its caller is cancelled, so it holds a lock of its own on the file.
     pub async fn write(self, env: &Env, value: impl Borrow<T> + Send + 'static) -> io::Result<()> {
-        self.write_then(env, value, || ()).await
+        self.exclusively(env, move |data_dir| self.write_blocking(data_dir, value.borrow())).await
     }
 
-    /// Like [`Self::write`], and calls `on_success` after the write, even if the caller was cancelled meanwhile.
-    pub(crate) async fn write_then<R: Send + 'static>(
+    /// Runs a write in the data directory after all earlier writes of this file. It ends even if the caller is cancelled.
+    pub(crate) async fn exclusively<R: Send + 'static>(
         self,
         env: &Env,
-        value: impl Borrow<T> + Send + 'static,
-        on_success: impl FnOnce() -> R + Send + 'static,
-    ) -> io::Result<R> {
+        write: impl FnOnce(&Path) -> R + Send + 'static,
+    ) -> R {
         let data_dir = env.data_dir.clone();
         let guard = lock_file(data_dir.join(self.name)).await;
 
         let write = move || {
             let _guard = guard;
-            self.write_blocking(&data_dir, value.borrow()).map(|()| on_success())
+            write(&data_dir)
         };
         env.exec.run(Lane::Disk, write).await
     }

@@ -3,6 +3,8 @@
 //! Rule groups, saved items, alert state, login sessions and delete requests each have their own merge and limits. This
 //! store serializes their changes, writes them and publishes them.
 
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -122,27 +124,40 @@ impl<S: Clone + Default + PartialEq + Send + Sync + 'static> Transaction<'_, S> 
     /// The file cannot be written. The store's [`Durability`] says whether the change applies.
     pub async fn commit(self, next: S) -> anyhow::Result<()> {
         let store = self.store;
-        let next = Arc::new(next);
-        let has_changed = *next != *store.get();
+        let has_changed = next != *store.get();
 
         if has_changed && store.durability == Durability::Required {
-            let value = store.value.clone();
-            let writing = self.writing;
-            let written = store.file.write_then(&store.env, next.clone(), move || {
-                value.send_replace(next);
-                writing
-            });
-            return written.await.map(drop).with_context(|| store.write_error());
+            let file: StateFile<S> = store.file;
+            return self.commit_with(next, move |data_dir, next| file.write_blocking(data_dir, next)).await;
         }
 
         if has_changed {
             store.changes.fetch_add(1, Ordering::AcqRel);
         }
         store.value.send_if_modified(|value| {
-            *value = next;
+            *value = Arc::new(next);
             has_changed
         });
         self.save().await
+    }
+
+    /// Replaces the value once `write` has made it durable in the data directory, even if the caller is cancelled.
+    ///
+    /// # Errors
+    /// The error of `write`. The value is then unchanged.
+    pub async fn commit_with(
+        self,
+        next: S,
+        write: impl FnOnce(&Path, &S) -> io::Result<()> + Send + 'static,
+    ) -> anyhow::Result<()> {
+        let Transaction { store, writing } = self;
+        let value = store.value.clone();
+
+        let write = move |data_dir: &Path| {
+            let _writing = writing;
+            write(data_dir, &next).map(|()| drop(value.send_replace(Arc::new(next))))
+        };
+        store.file.exclusively(&store.env, write).await.with_context(|| store.write_error())
     }
 
     /// Writes the value if the file is behind it.

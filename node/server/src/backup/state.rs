@@ -18,8 +18,8 @@ use crate::metadata::formats::SavedFormat;
 use crate::metadata::hosts::profile::ProfileRecord;
 use crate::metadata::hosts::record::HostRecord;
 use crate::metadata::hosts::sighting;
-use crate::metadata::saved::Entry;
 use crate::metadata::saved::sites::Registration;
+use crate::metadata::saved::{Entry, Store};
 use crate::metadata::{rules, searches};
 use crate::stored::backup_list::file_key;
 
@@ -51,9 +51,15 @@ pub(super) const FILE_NAMES: [&str; 11] = [
 
 /// Reads a state file of the node without writing anything. Returns `None` if there is none.
 pub(super) async fn read_from_node(env: &Env, name: &'static str) -> Result<Option<Bytes>> {
-    let path = env.data_dir.join(name);
-    let parse = move |content: &[u8]| check_syntax(name, content).map(|()| Bytes::copy_from_slice(content));
-    Ok(env.exec.run(Lane::Disk, move || state_file::read(&path, SMALL_BYTES_MAX, parse)).await?)
+    let data_dir = env.data_dir.clone();
+    let parse = move |content: &[u8]| check_syntax(name, content).map(|()| content.to_vec());
+    let read = move || match name {
+        HOSTS => Store::<HostRecord>::export_blocking(&data_dir),
+        PROFILES => Store::<ProfileRecord>::export_blocking(&data_dir),
+        _ => Ok(state_file::read(&data_dir.join(name), SMALL_BYTES_MAX, parse)?),
+    };
+
+    Ok(env.exec.run(Lane::Disk, read).await?.map(Bytes::from))
 }
 
 /// Reads a state file of a snapshot. If its object is damaged, the repair copy may still be identical.

@@ -347,6 +347,12 @@ impl Hosts {
         if is_saved() { Ok(()) } else { self.write().await }
     }
 
+    /// Empties the journals of the registry.
+    pub(crate) async fn compact(&self) {
+        self.registry.store.compact().await;
+        self.profiles.store.compact().await;
+    }
+
     /// Writes the sightings to the disk, unless there never were any.
     pub(crate) async fn save(&self) {
         if let Err(error) = self.try_save().await {

@@ -3,17 +3,23 @@
 //! Each kind is a [last-writer-wins map](lww) in a state file of its own. All users of a tenant share the entries, and
 //! every node stores those of all tenants.
 
+mod journal;
 pub(crate) mod quota;
 pub(crate) mod sites;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, ensure};
 use bincode::{Decode, Encode};
 use grapevine_base::runtime::env::Env;
+use grapevine_base::runtime::exec::Lane;
 use grapevine_base::state_file::StateFile;
 use grapevine_base::state_store::{StateStore, Transaction};
 use grapevine_gossip::rpc::Method;
@@ -26,6 +32,8 @@ use tokio::sync::watch;
 pub const NAME_BYTES_MAX: usize = 400;
 /// Maximum size of a file. It is more than the quotas allow for all entries.
 const FILE_BYTES_MAX: u64 = 1 << 27;
+/// A store with fewer entries is always written whole.
+const JOURNAL_FROM: injected::Limit<usize> = injected::Limit { real: 32, simulated: 4 };
 const VERSION: u32 = 1;
 
 /// The key of a saved search or a dashboard.
@@ -70,6 +78,8 @@ pub trait Entry:
     const FULL: Self::Error;
     /// Whether the file is only a cache of what nodes publish. The store then keeps working on a full or damaged disk.
     const IS_CACHE: bool = false;
+    /// Whether new entries are appended to a [`journal`] first, because thousands arrive one by one.
+    const HAS_JOURNAL: bool = false;
 
     /// When the entry was written, in nanoseconds.
     fn time(&self) -> i64;
@@ -99,6 +109,8 @@ pub(crate) type Entries<E> = BTreeMap<Name, E>;
 pub struct Store<E> {
     env: Env,
     entries: StateStore<Entries<E>>,
+    /// The number of entries that only the journal has.
+    appended: AtomicUsize,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -114,8 +126,24 @@ impl<E: Entry> Store<E> {
         StateFile { name: E::FILE_NAME, bytes_max: FILE_BYTES_MAX, decode: parse, encode };
 
     /// Reads the entries without changing any file.
-    pub(crate) fn read_blocking(data_dir: &std::path::Path) -> anyhow::Result<Entries<E>> {
-        Ok(Self::FILE.read_blocking(data_dir)?.unwrap_or_default())
+    pub(crate) fn read_blocking(data_dir: &Path) -> anyhow::Result<Entries<E>> {
+        Ok(Self::read_with_journal(data_dir)?.unwrap_or_default())
+    }
+
+    /// The content of a file with all entries, unless there is no file.
+    pub(crate) fn export_blocking(data_dir: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+        Ok(Self::read_with_journal(data_dir)?.as_ref().map(encode).transpose()?)
+    }
+
+    fn read_with_journal(data_dir: &Path) -> anyhow::Result<Option<Entries<E>>> {
+        // In this order, because a running node may move entries from the journal to the file.
+        let appended: Vec<(Name, E)> = journal::read(data_dir)?;
+        let mut entries: Option<Entries<E>> = Self::FILE.read_blocking(data_dir)?;
+
+        if let Some(entries) = &mut entries {
+            E::merge(entries, appended);
+        }
+        Ok(entries)
     }
 
     /// Loads the entries from the data directory.
@@ -130,7 +158,83 @@ impl<E: Entry> Store<E> {
                 .await
                 .with_context(|| format!("failed to load the {}", E::PLURAL))?,
         };
-        Ok(Store { env, entries })
+        let store = Store { env, entries, appended: AtomicUsize::new(0) };
+        if E::HAS_JOURNAL && !injected::is("ignores-journal-of-hosts") {
+            store
+                .replay_journal()
+                .await
+                .with_context(|| format!("failed to read the journal of the {}", E::PLURAL))?;
+        }
+        Ok(store)
+    }
+
+    /// An operator discards a store by deleting its file, so a journal alone counts for nothing.
+    async fn replay_journal(&self) -> io::Result<()> {
+        let data_dir = self.env.data_dir.clone();
+        let read = move || {
+            if !data_dir.join(E::FILE_NAME).try_exists()? {
+                journal::remove::<E>(&data_dir);
+            }
+            journal::read::<E>(&data_dir)
+        };
+        let appended: Vec<(Name, E)> = self.env.exec.run(Lane::Disk, read).await?;
+
+        if !appended.is_empty() {
+            self.appended.store(appended.len(), Ordering::Relaxed);
+            self.entries.modify_unsaved(|entries| E::merge(entries, appended));
+            self.compact().await;
+        }
+        Ok(())
+    }
+
+    /// Moves the entries of the journal to the file, which is all that the previous release reads.
+    pub(crate) async fn compact(&self) {
+        let transaction = self.entries.begin().await;
+
+        if self.appended.load(Ordering::Relaxed) > 0
+            && let Err(error) = self.write_whole(transaction, (*self.known()).clone()).await
+        {
+            tracing::warn!(error = format!("{error:#}"), "keeping new {} in their journal", E::PLURAL);
+        }
+    }
+
+    async fn write_whole(
+        &self,
+        transaction: Transaction<'_, Entries<E>>,
+        entries: Entries<E>,
+    ) -> anyhow::Result<()> {
+        let appended: usize = self.appended.swap(0, Ordering::Relaxed);
+        let write = |data_dir: &Path, entries: &Entries<E>| {
+            Self::FILE.write_blocking(data_dir, entries).map(|()| journal::remove::<E>(data_dir))
+        };
+
+        let written = transaction.commit_with(entries, write).await;
+        written.inspect_err(|_| _ = self.appended.fetch_add(appended, Ordering::Relaxed))
+    }
+
+    /// Appends what is only added, until that is half of the store. A change, such as a revocation, goes to the file at once.
+    async fn write_with_journal(
+        &self,
+        transaction: Transaction<'_, Entries<E>>,
+        entries: Entries<E>,
+        names: Vec<Name>,
+    ) -> anyhow::Result<()> {
+        let before = self.known();
+        let changed = names.into_iter().filter_map(|name| {
+            let entry: &E = entries.get(&name).filter(|entry| before.get(&name) != Some(entry))?;
+            Some((name, entry.clone()))
+        });
+        let changed: Vec<(Name, E)> = changed.collect();
+
+        let is_addition: bool = changed.iter().all(|(name, _)| !before.contains_key(name))
+            && entries.len() == before.len() + changed.len();
+        let appended: usize = self.appended.load(Ordering::Relaxed) + changed.len();
+        if !is_addition || before.len() < JOURNAL_FROM.get() || 2 * appended > entries.len() {
+            return self.write_whole(transaction, entries).await;
+        }
+
+        self.appended.store(appended, Ordering::Relaxed);
+        transaction.commit_with(entries, move |data_dir, _| journal::append(data_dir, &changed)).await
     }
 
     /// All entries, including tombstones. This is the state that nodes exchange.
@@ -230,7 +334,11 @@ impl<E: Entry> Store<E> {
         transaction: Transaction<'_, Entries<E>>,
         delta: Vec<(Name, E)>,
     ) -> Result<(), E::Error> {
+        let names: Vec<Name> = delta.iter().map(|(name, _)| name.clone()).collect();
         let Some(entries) = self.merged(delta)? else { return Ok(()) };
+        if E::HAS_JOURNAL {
+            return Ok(self.write_with_journal(transaction, entries, names).await?);
+        }
 
         match transaction.commit(entries).await {
             Err(error) if E::IS_CACHE => {

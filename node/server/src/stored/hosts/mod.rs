@@ -149,6 +149,7 @@ impl Entry for HostRecord {
     const PLURAL: &'static str = "host records";
     const OVERHEAD_BYTES: usize = 600;
     const FULL: HostError = HostError::Full;
+    const HAS_JOURNAL: bool = true;
 
     fn time(&self) -> i64 {
         self.at
@@ -185,6 +186,7 @@ impl Entry for ProfileRecord {
     const PLURAL: &'static str = "host profiles";
     const OVERHEAD_BYTES: usize = 2_500;
     const FULL: HostError = HostError::Full;
+    const HAS_JOURNAL: bool = true;
 
     fn time(&self) -> i64 {
         self.at
