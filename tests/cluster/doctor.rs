@@ -190,3 +190,25 @@ fn a_new_cluster_does_not_take_the_day_of_old_lines_for_the_time() {
         until("a confirmed time", || nodes[0].get("/clock").json()["confirmed"].as_str().map(str::to_owned));
     assert!(confirmed.as_str() > "2025-03", "{confirmed}");
 }
+
+#[test]
+fn three_crashes_are_a_finding_until_a_clean_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let serve = Serve::on(dir.path()).listing("");
+    let is_reported =
+        |node: &Client| doctor(node).contains("it has crashed, was killed or has lost power 3 times");
+
+    for _ in 0..4 {
+        assert!(serve.start().stop().success());
+    }
+    for _ in 0..3 {
+        let node = serve.start();
+        assert!(!doctor(&node).contains("crashed"));
+        node.kill();
+    }
+
+    let node = serve.start();
+    assert!(is_reported(&node));
+    assert!(node.stop().success());
+    assert!(!is_reported(&serve.start()));
+}

@@ -108,9 +108,24 @@ impl SmallDisk {
         std::fs::remove_file(self.ballast()).unwrap();
     }
 
+    /// Makes all writes wait without an error until the result is dropped. A tmpfs cannot be frozen.
+    pub fn freeze(&self) -> Frozen<'_> {
+        assert!(self.run("fsfreeze", &["--freeze"]));
+        Frozen(self)
+    }
+
     /// Remounts the disk read-only or writable. No file may be open for writing.
     pub fn set_read_only(&self, read_only: bool) {
         assert!(self.run("mount", &["-o", if read_only { "remount,ro" } else { "remount,rw" }]));
+    }
+}
+
+/// A disk that hangs.
+pub struct Frozen<'a>(&'a SmallDisk);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        self.0.run("fsfreeze", &["--unfreeze"]);
     }
 }
 

@@ -20,6 +20,8 @@ mod disk_ledger;
 mod disk_limit;
 /// Years of eviction on small file systems.
 mod disk_years;
+/// Disks that hang without an error.
+mod hung_disk;
 /// Rebuilding a missing or damaged index from packs.
 mod index_damage;
 /// Sources of S3 credentials.

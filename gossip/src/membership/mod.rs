@@ -208,6 +208,11 @@ impl Membership {
         self.update(|profile| profile.state = state).await;
     }
 
+    /// Publishes whether this node is stuck. Unlike one that stops gossiping, it keeps its place in the ring.
+    pub async fn set_stuck(&self, is_stuck: bool) {
+        self.gossip.with_chitchat(|chitchat| chitchat.self_node_state().set(state::STUCK, is_stuck)).await;
+    }
+
     /// Claims these tokens.
     pub async fn set_tokens(&self, tokens: &[Token]) {
         self.update(|profile| profile.tokens = tokens.to_vec()).await;

@@ -16,6 +16,8 @@ const ZONE: &str = "zone";
 const WEIGHT: &str = "weight";
 const TOKENS: &str = "tokens";
 const BUILD: &str = "build";
+/// It is set only once a node has been stuck.
+pub(super) const STUCK: &str = "stuck";
 
 /// The number of hexadecimal digits in one token.
 const TOKEN_DIGITS: usize = 16;
@@ -78,6 +80,8 @@ pub struct Profile {
     pub tokens: Vec<Token>,
     /// The software version. At most [`BUILD_BYTES_MAX`] bytes.
     pub build: String,
+    /// Whether it runs, but cannot do its work. See [`Membership::set_stuck`](super::Membership::set_stuck).
+    pub is_stuck: bool,
 }
 
 impl Profile {
@@ -102,6 +106,7 @@ impl Profile {
             weight: read(get(WEIGHT)?),
             tokens: decode_tokens(get(TOKENS)?),
             build: cut(get(BUILD)?).to_owned(),
+            is_stuck: get(STUCK).is_some_and(read),
         })
     }
 }
@@ -170,6 +175,7 @@ mod tests {
                     weight: weight.to_string().parse().unwrap(),
                     tokens: tokens.iter().copied().map(Token).collect(),
                     build: build.clone(),
+                    is_stuck: false,
                 };
                 prop_assert_eq!(&decode(&profile.encode().into_iter().collect()), &profile);
             }

@@ -53,6 +53,7 @@ use self::failures::forgotten::Forgotten;
 use self::failures::liveness::Liveness;
 use self::failures::reconnect::{self, MemberHandler};
 use self::failures::stopped::Stopped;
+use self::failures::stuck;
 use self::failures::unheard::Unheard;
 use self::failures::uptime::Uptime;
 pub use self::listen::advertised;
@@ -142,7 +143,7 @@ impl Cluster {
         let Some(home) = open_node_state(env, config, &meant).await? else { return Ok(None) };
         let time = CertificateTime(env.clock.clone());
         let identity = identity(home.keys(), home.name(), &time)?;
-        let methods = Arc::new(Dispatch::default());
+        let methods = Arc::new(Dispatch::new(env.exec.health().clone()));
 
         let mut seeds = listen::resolve(&*env.net, home.seeds()).await;
         let mut known = [&seeds[..], home.addresses()].concat();
@@ -202,6 +203,7 @@ impl Cluster {
                 weight: meant.weight,
                 tokens,
                 build: env.version.to_owned(),
+                is_stuck: false,
             },
             replicas: meant.replication_factor,
             tuning: Tuning { grace: meant.forget_after, ..Tuning::default() },
@@ -278,6 +280,7 @@ impl Cluster {
         self.run_beside(membership_task::renew(Arc::downgrade(self)));
         self.run_beside(membership_task::look(Arc::downgrade(self)));
         self.run_beside(absent::keep_in_ring(Arc::downgrade(self)));
+        self.run_beside(stuck::publish(Arc::downgrade(self), self.exec.health().clone()));
         self.run_beside(broken_links::watch(Arc::downgrade(self)));
         self.run_beside(reconnect::keep_trying(Arc::downgrade(self)));
         self.resolve_seeds_in_background();
@@ -473,9 +476,14 @@ impl Cluster {
         self.unheard.names()
     }
 
-    /// How long this node has run since it started or was last paused.
+    /// How long this node has run since it started, or was last paused or stuck.
     pub fn awake_for(&self) -> Duration {
-        lock(&self.awake).look(Instant::now())
+        let mut uptime = lock(&self.awake);
+        if self.exec.health().check().is_err() {
+            *uptime = Uptime::new(Instant::now());
+        }
+
+        uptime.look(Instant::now())
     }
 
     /// The number of members, including this node: those in the view, dead or alive, and those known from before the

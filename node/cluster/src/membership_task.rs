@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::discovery::{Discovery, is_displaced};
 use super::failures::absent::AbsentNodes;
+use super::failures::stuck;
 use super::failures::uptime::CHECK_INTERVAL;
 use super::seeds::{Contact, Seeds, note_own_address};
 use super::{Cluster, lock};
@@ -125,7 +126,7 @@ pub(super) async fn run(
 impl Cluster {
     /// Publishes a view, and saves the state that follows from it. If that fails, it returns false and must be called again.
     pub(super) async fn on_view(&self, view: Arc<View>) -> bool {
-        let view = self.exclude_old_nodes(view);
+        let view = stuck::exclude(self.exclude_old_nodes(view), self.me());
         let me = self.own_peer(&view).map(|me| me.profile.clone()).unwrap_or_default();
         let others = view.peers().values().filter(|peer| peer.id != *self.me());
         let (left, there): (Vec<_>, Vec<_>) = others.partition(|peer| peer.profile.state == State::Left);
@@ -150,8 +151,9 @@ impl Cluster {
             State::Left if !injected::is("keeps-tokens-after-leaving") => Some(Vec::new()),
             _ => Some(me.tokens).filter(|tokens| !tokens.is_empty()),
         };
-        let saved = self.save_state(tokens, others, there, left).await;
-        let saved = saved.and(self.save_ring().await);
+        // The view must stay current while the disk hangs.
+        let save = async { self.save_state(tokens, others, there, left).await.and(self.save_ring().await) };
+        let saved = self.exec.health().unless_stuck(save).await.unwrap_or_else(|stuck| Err(stuck.into()));
 
         let had_failed = std::mem::replace(&mut lock(&self.running).has_unsaved_state, saved.is_err());
         if !had_failed && let Err(error) = &saved {

@@ -13,6 +13,7 @@ use grapevine_macros::compile_once;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::health::{Health, Work};
 use super::scan_queue::{Request, ScanQueue};
 use crate::runtime::budget::{self, Budget, Gauges, detect};
 
@@ -35,9 +36,23 @@ pub enum Lane {
     Scan,
     /// Index reads and writes, files.
     Disk,
+    /// The probe that tests the disk while the other pools wait.
+    Probe,
 }
 
-const LANES: [Lane; 5] = [Lane::Log, Lane::Decode, Lane::Seal, Lane::Scan, Lane::Disk];
+impl Lane {
+    /// What its work counts as while it runs. Decoding needs no disk, and the watchdog notes its own probe.
+    fn work(self) -> Option<Work> {
+        match self {
+            Lane::Log => Some(Work::Log),
+            Lane::Scan => Some(Work::Scan),
+            Lane::Seal | Lane::Disk => Some(Work::Other),
+            Lane::Decode | Lane::Probe => None,
+        }
+    }
+}
+
+const LANES: [Lane; 6] = [Lane::Log, Lane::Decode, Lane::Seal, Lane::Scan, Lane::Disk, Lane::Probe];
 
 /// The concurrency of the disk pool. More would only queue in the device.
 const DISK_CONCURRENCY: usize = 4;
@@ -50,6 +65,7 @@ pub struct Exec {
     cores: usize,
     scans: Arc<ScanQueue>,
     budget: Arc<Budget>,
+    health: Arc<Health>,
     disk_bytes: Option<u64>,
     /// The used and the total bytes of a simulated disk that fills up.
     disk_usage: Option<Arc<Mutex<(u64, u64)>>>,
@@ -62,7 +78,7 @@ impl Exec {
     pub fn threads() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from).min(detect::cores_max());
         let slots = |lane| match lane {
-            Lane::Log => 1,
+            Lane::Log | Lane::Probe => 1,
             Lane::Disk => DISK_CONCURRENCY,
             Lane::Decode | Lane::Seal | Lane::Scan => cores,
         };
@@ -72,6 +88,7 @@ impl Exec {
             scans: ScanQueue::new(cores),
             cores,
             budget: default_budget(detect::limit()),
+            health: Arc::default(),
             disk_bytes: None,
             disk_usage: None,
             slow_disk: None,
@@ -85,6 +102,7 @@ impl Exec {
             cores: 1,
             scans: ScanQueue::new(1),
             budget: default_budget(budget::SIMULATED_BYTES),
+            health: Arc::default(),
             disk_bytes: None,
             disk_usage: None,
             slow_disk: None,
@@ -127,6 +145,11 @@ impl Exec {
         &self.budget
     }
 
+    /// Whether the node's work makes progress.
+    pub fn health(&self) -> &Arc<Health> {
+        &self.health
+    }
+
     /// Whether work runs inline, as in a simulation.
     pub fn is_inline(&self) -> bool {
         self.slots.is_none()
@@ -161,20 +184,35 @@ impl Exec {
     #[compile_once]
     async fn run_scan_task(&self, tenant: &str, work: Task) -> TaskOutput {
         let Some(slots) = &self.slots else { return self.run_task(Lane::Scan, work).await };
-        in_turn(&self.scans, slots[Lane::Scan as usize].clone(), tenant, Box::new(budget::inherit(work)))
-            .await
+        let work: Task = self.watched(Lane::Scan, work);
+        in_turn(&self.scans, slots[Lane::Scan as usize].clone(), tenant, work).await
     }
 
     #[compile_once]
     async fn run_task(&self, lane: Lane, work: Task) -> TaskOutput {
-        let (slots, latency) = match (&self.slots, &self.slow_disk) {
-            (Some(slots), _) => (&slots[lane as usize], None),
+        match (&self.slots, &self.slow_disk) {
+            (Some(slots), _) => on_thread(&slots[lane as usize], None, self.watched(lane, work)).await,
             (None, Some(disk)) if disk.delays(lane) => {
-                (&disk.slots[lane as usize], Some(disk.latency.next()))
+                let delay = Delay {
+                    length: disk.latency.next(),
+                    disk: disk.latency.clone(),
+                    health: self.health.clone(),
+                    lane,
+                };
+                on_thread(&disk.slots[lane as usize], Some(delay), Box::new(budget::inherit(work))).await
             }
-            (None, _) => return work(),
-        };
-        on_thread(slots, latency, Box::new(budget::inherit(work))).await
+            (None, _) => work(),
+        }
+    }
+
+    /// Prepares work for a thread. It is pending while it runs, and not while it waits for its turn.
+    fn watched(&self, lane: Lane, work: Task) -> Task {
+        let health: Arc<Health> = self.health.clone();
+
+        Box::new(budget::inherit(move || {
+            let _pending = lane.work().map(|work| health.begin(work));
+            work()
+        }))
     }
 }
 
@@ -185,6 +223,36 @@ pub trait DiskLatency: Send + Sync + fmt::Debug {
 
     /// How long the next operation takes.
     fn next(&self) -> Duration;
+    /// Whether no operation completes at the moment.
+    fn is_hung(&self) -> bool;
+}
+
+/// How a simulated disk delays one piece of work.
+struct Delay {
+    length: Duration,
+    disk: Arc<dyn DiskLatency>,
+    health: Arc<Health>,
+    lane: Lane,
+}
+
+impl Delay {
+    const HUNG_POLL: Duration = Duration::from_millis(250);
+
+    async fn around(self, work: Task) -> TaskOutput {
+        let _pending = self.lane.work().map(|work| self.health.begin(work));
+
+        self.half().await;
+        let result: TaskOutput = work();
+        self.half().await;
+        result
+    }
+
+    async fn half(&self) {
+        tokio::time::sleep(self.length / 2).await;
+        while self.disk.is_hung() {
+            tokio::time::sleep(Self::HUNG_POLL).await;
+        }
+    }
 }
 
 /// The queues of a simulated disk, one for each pool.
@@ -215,18 +283,16 @@ type TaskOutput = Box<dyn Any + Send>;
 /// Blocking work of any type. Hundreds of callers then share one copy of the code that schedules it.
 type Task = Box<dyn FnOnce() -> TaskOutput + Send>;
 
-/// With a simulated `latency`, a task that sleeps before and after the work takes the place of the thread.
-async fn on_thread(slots: &Arc<Semaphore>, latency: Option<Duration>, work: Task) -> TaskOutput {
-    let start = move |place| match latency {
+/// With a simulated `delay`, a task that sleeps before and after the work takes the place of the thread.
+async fn on_thread(slots: &Arc<Semaphore>, delay: Option<Delay>, work: Task) -> TaskOutput {
+    let start = move |place| match delay {
         None => tokio::task::spawn_blocking(move || {
             let result = work();
             drop(place);
             result
         }),
-        Some(latency) => tokio::spawn(async move {
-            tokio::time::sleep(latency / 2).await;
-            let result = work();
-            tokio::time::sleep(latency / 2).await;
+        Some(delay) => tokio::spawn(async move {
+            let result = delay.around(work).await;
             drop(place);
             result
         }),

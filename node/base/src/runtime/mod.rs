@@ -4,6 +4,7 @@ pub mod allocator;
 pub mod budget;
 pub mod env;
 pub mod exec;
+pub mod health;
 pub mod scan_queue;
 mod thread_safe;
 

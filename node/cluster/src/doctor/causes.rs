@@ -118,7 +118,9 @@ pub(super) static RULES: &[Rule] = {
 
     &[
         (&["invalid_config"], &["no_response"], &[]),
-        (&["data_dir_lost"], ERRORS, &[SameNode]),
+        (&["data_dir_lost", "node_stuck"], ERRORS, &[SameNode]),
+        (&["node_stuck"], &["unreachable", "missing_copies"], &[SameNode]),
+        (&["node_stuck"], ERRORS, &[NamesNode]),
         (&["data_dir_lost"], &["wal_failing", "missing_packs", "damaged_pack"], &[SameNode]),
         (&["cluster_key_rejected", "loopback_address"], &["isolated_node", "node_down", "not_in_ring"], &[SameNode]),
         (&["address_changed"], &["isolated_node"], &[SameNode]),

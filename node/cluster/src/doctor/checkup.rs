@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grapevine_base::disk::Watermark;
+use grapevine_base::runtime::health::{NODE_STUCK, STUCK_ADVICE};
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::Problem;
 use grapevine_base::workers::Workers;
@@ -230,6 +231,12 @@ pub(super) fn of_cluster(cluster: &Cluster) -> Vec<Observation> {
         let problem = format!("this node is missing: it has not been seen since `{me}` started");
         observe("node_down", name, problem, &restart_advice(name, &cluster.address().to_string()));
     }
+    for peer in view.peers().values().filter(|peer| peer.profile.is_stuck) {
+        let problem =
+            "it is stuck, probably because its disk hangs; the other nodes have taken over".to_owned();
+        observe(NODE_STUCK, peer.id.as_str(), problem, STUCK_ADVICE);
+    }
+
     for clone in view.clones() {
         let problem =
             format!("it runs twice, also at {}: its data directory was copied or cloned", clone.address);

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_gossip::membership::{Peer, State};
 use grapevine_gossip::rpc::{CallError, Handler, Reply, Request, Served};
 use serde::{Deserialize, Serialize};
@@ -59,14 +58,13 @@ impl Survey {
 #[derive(Clone, Debug)]
 pub struct Surveyor {
     checkup: Checkup,
-    exec: Exec,
     started: Instant,
 }
 
 impl Surveyor {
     /// It must be created when the node starts.
-    pub fn new(checkup: Checkup, exec: Exec) -> Self {
-        Surveyor { checkup, exec, started: Instant::now() }
+    pub fn new(checkup: Checkup) -> Self {
+        Surveyor { checkup, started: Instant::now() }
     }
 
     /// Asks all live nodes at once.
@@ -86,14 +84,14 @@ impl Surveyor {
 
         let absent = |peer: &Peer, error: &str| node_down(peer.id.as_str(), &peer.address.to_string(), error);
         survey.unanswered.extend(cluster.roster().iter().chain(&cluster.unheard()).map(ToString::to_string));
-        for peer in down {
+        let mut is_alone: bool = down.iter().all(|peer| !peer.profile.is_stuck);
+        for peer in down.into_iter().filter(|peer| !peer.profile.is_stuck) {
             survey
                 .observations
                 .push(absent(peer, exclusion(peer).as_deref().unwrap_or("it is down or cut off")));
         }
         survey.add(cluster.me().as_str(), self.own_problems());
 
-        let mut is_alone = true;
         for (peer, response) in live.into_iter().zip(responses) {
             match response {
                 Ok(response) => survey.add(peer.id.as_str(), response),
@@ -130,10 +128,6 @@ async fn ask(cluster: &Cluster, peer: &Peer) -> Result<ProblemsResponse, CallErr
 
 impl Handler for Surveyor {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        OPEN_PROBLEMS.serve(request, reply, move |_| async move {
-            // A node whose disk hangs still gossips. As for `doctor`, it must count as one that does not respond.
-            self.exec.run(Lane::Disk, || ()).await;
-            Ok(self.own_problems())
-        })
+        OPEN_PROBLEMS.serve(request, reply, move |_| async move { Ok(self.own_problems()) })
     }
 }

@@ -10,6 +10,7 @@ pub mod minority;
 pub(crate) mod old_nodes;
 pub(crate) mod reconnect;
 pub mod stopped;
+pub(crate) mod stuck;
 pub mod transitions;
 pub mod unheard;
 pub(crate) mod uptime;

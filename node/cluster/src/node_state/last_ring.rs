@@ -40,6 +40,7 @@ impl StoredMember {
             weight: Weight::new(self.weight).ok()?,
             tokens: self.tokens.iter().copied().map(Token).collect(),
             build: self.build.clone(),
+            is_stuck: false,
         };
 
         Some(Peer {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use grapevine_base::runtime::health::Health;
 use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
 
 const fn first(id: u16) -> Method {
@@ -255,10 +256,14 @@ const ALL: &[Method] = &[
     IS_MEMBER,
 ];
 
+/// The methods that tell a second instance of a node that the first one still runs.
+const SERVED_WHILE_STUCK: [Method; 2] = [IDENTIFY, IS_MEMBER];
+
 /// Routes calls to their handlers.
 #[derive(Default)]
 pub struct Dispatch {
     handlers: RwLock<BTreeMap<u16, Arc<dyn Handler>>>,
+    health: Arc<Health>,
 }
 
 impl fmt::Debug for Dispatch {
@@ -269,6 +274,10 @@ impl fmt::Debug for Dispatch {
 }
 
 impl Dispatch {
+    pub(crate) fn new(health: Arc<Health>) -> Self {
+        Dispatch { health, ..Dispatch::default() }
+    }
+
     /// Registers the handler of these methods. Each must be listed in this module and have no handler yet.
     pub fn register(&self, methods: &[Method], handler: Arc<dyn Handler>) {
         let mut handlers = self.handlers.write().unwrap_or_else(PoisonError::into_inner);
@@ -308,7 +317,16 @@ impl Dispatch {
 
 impl Handler for Dispatch {
     fn serve<'a>(&'a self, request: Request, reply: &'a mut Reply) -> Served<'a> {
-        Box::pin(async move { self.handler(request.method)?.serve(request, reply).await })
+        Box::pin(async move {
+            // A node that is stuck rejects liveness probes too, so callers abandon the calls that it has begun.
+            let handler: Arc<dyn Handler> = self.handler(request.method)?;
+            match self.health.check() {
+                Err(stuck) if !SERVED_WHILE_STUCK.contains(&request.method) => {
+                    Err(Refusal::new(RefusalCode::Unavailable, stuck.to_string()))
+                }
+                _ => handler.serve(request, reply).await,
+            }
+        })
     }
 }
 

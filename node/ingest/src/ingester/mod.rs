@@ -536,6 +536,7 @@ async fn append_all(ingester: &Ingester, mut queue: mpsc::Receiver<Pending>) {
         let append =
             move || log.lock().expect("a panic while the log is written ends the process").append(group, now);
         let full = ingester.env.exec.run(Lane::Log, append).await;
+        ingester.env.exec.health().on_progress();
         if !full.is_empty() {
             ingester.check_policy.notify_one();
         }

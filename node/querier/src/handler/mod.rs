@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use grapevine_base::runtime::budget::{Account, Admission};
 use grapevine_base::runtime::exec::{Exec, Lane};
+use grapevine_base::runtime::health::Work;
 use grapevine_cluster::rpc::message::{compressed, decode, encode};
 use grapevine_cluster::rpc::methods;
 use grapevine_gossip::rpc::{Handler, Method, Refusal, RefusalCode, Reply, Request, Served};
@@ -135,6 +136,7 @@ impl Responder<'_> {
     /// Executes a subquery, and sends the diagnostics followed by the result items.
     async fn put<Q: Subquery>(&mut self, subquery: Q, context: SubqueryContext) -> Result<(), Refusal> {
         let Responder { querier, reply, deadline, round_trip } = self;
+        let _pending = querier.env.exec.health().begin(Work::Other);
         // The account covers the result until it is sent.
         let (found, diagnostics, _account) =
             match read_within_budget(querier, &subquery, &context, *deadline).await {

@@ -20,6 +20,7 @@ use super::middleware::rebinding::{self, Names};
 use super::middleware::shared::Shared;
 use super::middleware::{
     audit, auth, cross_site, host_credential, memory, misdirected, node_time, policy, prefix, progressive,
+    stuck,
 };
 use super::routes::class::Class;
 use super::routes::route::mount;
@@ -73,6 +74,7 @@ pub fn router(node: Arc<Node>) -> Router {
         from_fn_with_state(node.clone(), progressive::offer),
         from_fn_with_state(node.metrics.clone(), measure),
         from_fn(senders::translate::responses),
+        from_fn_with_state(node.env.exec.health().clone(), stuck::give_up),
     )));
     let prefix = node.config.http.path_prefix.clone();
     prefix::below(&prefix, routes.with_state(ApiState(node)))

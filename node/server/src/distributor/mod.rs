@@ -424,6 +424,9 @@ impl Distributor {
     }
 
     fn check_writable(&self) -> Result<(), PushError> {
+        let health = self.env.exec.health().check();
+        health.map_err(|stuck| PushError::new(ErrorCode::Unavailable, stuck.to_string()))?;
+
         if let Some((why, _)) = self.disk.closed() {
             return Err(PushError::new(ErrorCode::RateLimited, why));
         }

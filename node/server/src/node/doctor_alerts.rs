@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Node;
 use super::absent_copies::absent_copies;
-use crate::ruler::doctor_alerts::tracker::{NODE_DOWN, Tracker, wait_for};
+use crate::ruler::doctor_alerts::tracker::{NODE_DOWN, REPEATED_CRASHES, Tracker, wait_for};
 
 /// The pause between two surveys. A higher value delays all alerts.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
@@ -68,6 +68,8 @@ impl Node {
     /// Runs until the future is dropped. Without receivers, it only waits for a reload.
     pub(super) async fn watch_findings(self: Arc<Self>) {
         let surveyor = self.surveyor();
+        // A node that keeps crashing may not live to see its first survey.
+        let mut is_urgent: bool = self.metrics.problems.find(REPEATED_CRASHES, "").is_some();
 
         loop {
             let reloaded = self.ruler.reloaded();
@@ -76,13 +78,15 @@ impl Node {
                 continue;
             }
 
-            sleep(SURVEY_INTERVAL).await;
+            if !std::mem::take(&mut is_urgent) {
+                sleep(SURVEY_INTERVAL).await;
+            }
             Box::pin(self.survey_while_notifier(&surveyor)).await;
         }
     }
 
-    pub(super) fn surveyor(&self) -> Surveyor {
-        Surveyor::new(self.checkup(), self.env.exec.clone())
+    pub(crate) fn surveyor(&self) -> Surveyor {
+        Surveyor::new(self.checkup())
     }
 
     fn has_doctor_alerts(&self) -> bool {

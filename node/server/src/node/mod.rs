@@ -2,6 +2,7 @@
 
 pub(crate) mod absent_copies;
 mod backup;
+mod crashes;
 mod disk_forecast;
 mod doctor_alerts;
 mod load;

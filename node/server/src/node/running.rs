@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grapevine_base::runtime::allocator;
+use grapevine_base::runtime::health::{NODE_STUCK, STUCK_ADVICE, watchdog};
 use grapevine_ingest::ingester::Loops;
 use grapevine_ingest::ingester::damage::wal_marker;
 use grapevine_macros::compile_once;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::Node;
+use super::{Node, crashes};
 
 /// The timeout of the flush at shutdown. Unflushed entries remain in the WAL.
 const FLUSH_ON_STOP: Duration = Duration::from_secs(60);
@@ -52,6 +53,11 @@ pub async fn begin(node: &Arc<Node>, loops: Loops, rounds: Rounds) -> JoinSet<()
         working.spawn(trail.clone().run());
     }
     if rounds == Rounds::InTime {
+        let metrics = node.metrics.clone();
+        let report = move |description| _ = metrics.problems.set(NODE_STUCK, description, STUCK_ADVICE);
+        working.spawn(watchdog::run(node.env.clone(), report));
+        working.spawn(crashes::on_start(&node.env, node.metrics.clone()).await);
+
         Box::pin(node.mover.prepare(&node.config)).await;
         node.compactor.prepare().await;
         working.spawn({
@@ -93,8 +99,10 @@ pub async fn run<T>(node: &Arc<Node>, loops: Loops, serve: impl Future<Output = 
 /// Flushes the heads, and notifies the other nodes.
 #[compile_once]
 async fn shut_down(node: &Node) {
+    crashes::on_stop(&node.env).await;
     node.hub.finish().await;
     node.hosts.save().await;
+    node.hosts.compact().await;
     if let Some(trail) = &node.audit {
         Box::pin(trail.finish()).await;
     }

@@ -375,8 +375,17 @@ impl Ruler {
             let record = members.records.get(node);
             record.map_or((false, true), |node| (!node.settings.evaluates_rules, !is_configured(node)))
         };
+        // The others take a node that is stuck for one that is down. It goes on only if none of them can.
+        let is_stuck = |node: &NodeId| {
+            node == placement.me() && self.is_stuck() && !injected::is("keeps-rules-while-stuck")
+        };
         let candidates = preferred.into_iter().chain(live);
-        candidates.min_by_key(|node| (flaws(node), !placement.is_active(node))) == Some(placement.me())
+        candidates.min_by_key(|node| (flaws(node), is_stuck(node), !placement.is_active(node)))
+            == Some(placement.me())
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.parts.env.exec.health().check().is_err()
     }
 
     /// For how long fewer than half of the nodes have been live. A minority leaves the work to the others at first. It cannot

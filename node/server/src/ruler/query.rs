@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use grapevine_base::policy::stream_filter::StreamFilter;
 use grapevine_base::policy::{self, Policy};
+use grapevine_base::runtime::health::{Pending, Work};
 use grapevine_base::runtime::scan_queue::Client;
 use grapevine_logql::ast::Expr;
 use grapevine_logql::range::Steps;
@@ -29,6 +31,9 @@ use super::sites::Missing;
 use super::stream_checks::log_queries;
 use crate::metadata::rules::kept::Name;
 
+/// A rule hangs if one of its queries takes so many times `query_timeout`, and at least so long.
+const STUCK_AFTER_TIMEOUTS: u32 = 5;
+const STUCK_AFTER_MIN: Duration = Duration::from_secs(5 * 60);
 /// The maximum number of alerts whose lines are looked up in one evaluation. The others get theirs in later
 /// evaluations.
 const EVIDENCE_LOOKUPS_MAX: usize = 20;
@@ -196,6 +201,7 @@ impl Ruler {
         let (querier, mut expr) = (self.querier(context), expr.clone());
         former::include_in_query(&mut expr);
 
+        let _pending: Pending = self.watch_query(context);
         let answer = Client::Ruler.scope(querier.numbers(context, &expr, &Steps::instant(at))).await;
         let answer = answer.map_err(|error| EvaluationError::Bad(error.to_string()))?;
 
@@ -220,6 +226,13 @@ impl Ruler {
         Ok((samples, warnings, missing))
     }
 
+    /// A query that outlasts its timeout by far waits for something that hangs, and so does its rule.
+    fn watch_query(&self, context: &QueryContext) -> Pending {
+        let limit: Duration = context.timeout.saturating_mul(STUCK_AFTER_TIMEOUTS).max(STUCK_AFTER_MIN);
+
+        self.parts.env.exec.health().begin(Work::Rule(limit))
+    }
+
     /// The most recent lines of an alert. Returns `None` if they are unavailable; the alert is then sent without them.
     pub(super) async fn proof(
         &self,
@@ -234,6 +247,7 @@ impl Ruler {
         former::include_in_selector(&mut evidence.log.selector);
 
         let asked = LogQuery { log: evidence.log, start: from, end: to, limit, forward: false, interval: 0 };
+        let _pending: Pending = self.watch_query(context);
         let lines = match self.querier(context).lines(context, asked).await.map(|answer| answer.value) {
             Ok(Value::Lines(lines)) => {
                 lines.iter().rev().map(|found| line(found.timestamp, &found.line)).collect()

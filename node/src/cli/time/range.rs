@@ -18,9 +18,12 @@ static LENGTH: LazyLock<Regex> = LazyLock::new(|| {
 static SEPARATOR: LazyLock<Regex> = LazyLock::new(|| regex(r"(?i) (to|until|till|-) |–|\.\."));
 /// Two times with only a hyphen between them. After a date and a time with seconds, the hyphen starts a UTC offset.
 static TWO_TIMES: LazyLock<Regex> = LazyLock::new(|| {
-    regex(r"^((?:.* )?[0-9]{1,2}:[0-9]{2}|[0-9:.]+|(?:.* )?[0-9:]+ ?[ap]m) ?[-—] ?([0-9]{1,2}:[0-9:.]+|[0-9:]+ ?[ap]m)$")
+    regex(
+        r"^((?:.* )?[0-9]{1,2}:[0-9]{2}|[0-9:.]+|(?:.* )?[0-9:]+ ?[ap]m) ?[-—] ?([0-9]{1,2}:[0-9:.]+|[0-9:]+ ?[ap]m)$",
+    )
 });
-static MONTHS: LazyLock<Regex> = LazyLock::new(|| regex(r"(?i)^(?:last |past )?([0-9]{1,4}) ?(?:mo|months?)$"));
+static MONTHS: LazyLock<Regex> =
+    LazyLock::new(|| regex(r"(?i)^(?:last |past )?([0-9]{1,4}) ?(?:mo|months?)$"));
 static DAY_AND_TIME: LazyLock<Regex> =
     LazyLock::new(|| regex(r"^(?:(.*?)(?:[ ,]+|t))??(?:at )?([0-9]{1,2})(:[0-9:.,]+)? ?(am|pm)?$"));
 static DAY_AND_MONTH: LazyLock<Regex> = LazyLock::new(|| regex(r"^([0-9]{1,2})\.?([a-z]{3})"));

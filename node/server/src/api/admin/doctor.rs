@@ -24,21 +24,30 @@ pub(crate) async fn diagnose(
     headers: HeaderMap,
     UrlParams(params): UrlParams,
 ) -> Response {
+    let mut found: Vec<Observation> =
+        match node.env.exec.health().unless_stuck(Box::pin(examine(&node))).await {
+            Ok(found) => found,
+            Err(_) => Box::pin(node.surveyor().survey()).await.observations,
+        };
+
+    // A script may take every element for a problem.
+    found.retain(|one| params.get("information") == Some("true") || !is_information(&one.kind));
+    respond::json(&node.env.exec, &headers, &group(found)).await
+}
+
+/// Runs the checks, most of which need the disk.
+async fn examine(node: &Arc<Node>) -> Vec<Observation> {
     let (doctor, checkup, cluster) = (node.doctor(), node.checkup(), node.cluster.as_deref());
     let imbalances = async {
         let cluster = cluster
             .filter(|cluster| cluster.has_own_store() && cluster.size() > cluster.replication_factor())?;
-        let balance = Box::pin(RingReport::collect(&node, cluster, true)).await.storage?;
+        let balance = Box::pin(RingReport::collect(node, cluster, true)).await.storage?;
         let streams = balance.large_streams.into_iter().map(|one| Observation::new("large_stream", "", one));
         let zones = balance.unequal_zones.into_iter().map(|one| Observation::new("unequal_zones", "", one));
         Some(Vec::from_iter(streams.chain(zones)))
     };
-    let (mut of_hosts, of_nodes, of_disks, of_selectors) = tokio::join!(
-        doctor.observations(cluster),
-        checkup.findings(),
-        imbalances,
-        Box::pin(selectors(&node))
-    );
+    let (mut of_hosts, of_nodes, of_disks, of_selectors) =
+        tokio::join!(doctor.observations(cluster), checkup.findings(), imbalances, Box::pin(selectors(node)));
 
     // A node reports the certificate that it serves, and its facts have the one in the file.
     let served =
@@ -48,11 +57,9 @@ pub(crate) async fn diagnose(
     });
 
     let mut found = [of_hosts, of_nodes, of_disks.unwrap_or_default(), of_selectors].concat();
-    found.extend(absent_copies(&node));
+    found.extend(absent_copies(node));
     found.extend(cluster.and_then(|cluster| outage(cluster, &found)));
-    // A script may take every element for a problem.
-    found.retain(|one| params.get("information") == Some("true") || !is_information(&one.kind));
-    respond::json(&node.env.exec, &headers, &group(found)).await
+    found
 }
 
 async fn selectors(node: &Node) -> Vec<Observation> {

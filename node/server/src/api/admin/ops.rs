@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use grapevine_base::config::Config;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
+use grapevine_base::runtime::health::NODE_STUCK;
 use grapevine_base::telemetry::logging;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_base::telemetry::problems::DATA_DIR_LOST;
@@ -42,15 +43,16 @@ pub async fn ready(State(cluster): State<Option<Arc<Cluster>>>) -> Result<&'stat
     }
 }
 
-/// [`ready`], which also fails while the data directory is missing.
+/// [`ready`], which also fails while the data directory is missing or the node is stuck.
 pub(crate) async fn ready_with_disk(
     State(metrics): State<Arc<Metrics>>,
     cluster: State<Option<Arc<Cluster>>>,
 ) -> Result<&'static str, ApiError> {
-    match metrics.problems.find(DATA_DIR_LOST, "") {
-        Some(lost) => {
-            Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {}\n", lost.description)))
-        }
+    match [DATA_DIR_LOST, NODE_STUCK].into_iter().find_map(|kind| metrics.problems.find(kind, "")) {
+        Some(problem) => Err(ApiError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("not ready: {}\n", problem.description),
+        )),
         None => ready(cluster).await,
     }
 }

@@ -14,3 +14,4 @@ pub(crate) mod progressive;
 pub mod rebinding;
 pub(crate) mod shared;
 pub mod starting;
+pub(crate) mod stuck;

@@ -56,8 +56,8 @@ pub(crate) static NODE: Section = Section {
             handler: |methods| on(methods, ops::ready_with_disk),
             class: Class::PUBLIC.with_head(),
             description: "Returns 200 if the node is ready. Otherwise it returns 503 with the reason: the \
-                node is replaying its WAL, has not joined the ring or has left it, or has lost its data \
-                directory.",
+                node is replaying its WAL, has not joined the ring or has left it, is stuck, or has lost its \
+                data directory.",
         },
         Route {
             methods: "GET",

@@ -14,13 +14,15 @@ use grapevine_ruler::{Labels, cut};
 
 pub(super) const ALERT_NAME: &str = "NodeProblem";
 pub(crate) const NODE_DOWN: &str = "node_down";
+/// It fires at once, because the next crash would reset its timer.
+pub(crate) const REPEATED_CRASHES: &str = "repeated_crashes";
 
 /// The kinds that describe how a site was built. They would fire for ever.
 const PERMANENT: [&str; 3] = ["too_few_nodes", "few_open_files", "unsuitable_disk"];
 /// The prefixes of the kinds that have their own alerts.
 const ANNOUNCED_ELSEWHERE: [&str; 3] = ["host_", "site_", "certificate_"];
 /// The kinds that need not outlast a restart, because no restart causes them.
-const URGENT: [&str; 4] = ["disk_full", "wal_failing", "data_dir_lost", "failed_backup"];
+const URGENT: [&str; 5] = ["disk_full", "wal_failing", "node_stuck", "data_dir_lost", "failed_backup"];
 
 /// How long a finding lasts before it fires. A node that restarts in less time causes no alert.
 const WAIT: Duration = Duration::from_secs(3 * 60);
@@ -169,7 +171,7 @@ pub(crate) fn wait_for(finding: &Observation) -> Option<Duration> {
 
     match finding.risk {
         Risk::Intended | Risk::None => None,
-        _ if injected::is("announces-restarts") => Some(Duration::ZERO),
+        _ if kind == REPEATED_CRASHES || injected::is("announces-restarts") => Some(Duration::ZERO),
         Risk::Unknown => Some(WAIT_IF_UNKNOWN),
         _ if URGENT.contains(&kind) => Some(WAIT_IF_URGENT),
         _ => Some(WAIT),

@@ -145,6 +145,9 @@ impl Ruler {
         let mut new: RuleState = old.clone();
         let mut announced = Announced::of(&old);
         announced.expire(now);
+        if injected::is("forgets-last-summary") {
+            announced.enable_summaries(false, now);
+        }
         announced.enable_summaries(findings.is_some() && config.summary_time().is_some(), now);
 
         let off = Findings {
@@ -175,9 +178,7 @@ impl Ruler {
             let alert: Option<Alert> =
                 (is_overdue || summary.has_news()).then(|| Texts::summary(summary, &config.zone(), now));
 
-            if !injected::is("repeats-summaries") {
-                announced.note_summary(summary.range.1, alert.is_some());
-            }
+            announced.note_summary(summary.range.1, alert.is_some());
             new.alerts.extend(alert.map(|alert| (alert.labels.clone(), alert)));
         }
 

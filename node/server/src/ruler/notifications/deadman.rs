@@ -1,4 +1,4 @@
-//! Calls the dead man's switch while rules are being evaluated.
+//! Calls the dead man's switch while rules are being evaluated and the node is not stuck.
 
 use std::sync::Arc;
 
@@ -28,6 +28,7 @@ impl Ruler {
         let is_due = state.called_at.is_none_or(|at| now - at >= deadman.every.0);
         if !self.is_evaluating(&mut state, now)
             || !is_due
+            || self.is_stuck()
             || !self.is_chosen_for(&"deadman", |node| node.has_receivers)
         {
             return;

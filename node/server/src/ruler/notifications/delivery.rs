@@ -141,7 +141,9 @@ impl Ruler {
                 replication.tell_alerts(news).await;
             }
         };
-        if let ((), Err(error)) = tokio::join!(biased; replicate, self.parts.alerts.save()) {
+        // The next notification may be about a disk that hangs.
+        let save = self.parts.env.exec.health().unless_stuck(self.parts.alerts.save());
+        if let ((), Ok(Err(error))) = tokio::join!(biased; replicate, save) {
             tracing::warn!(error = format!("{error:#}"), "failed to save the notification queues; retrying");
         }
     }

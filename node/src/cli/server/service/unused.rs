@@ -13,13 +13,14 @@ use crate::cli::server::config_sources::Sources;
 /// Where systemd keeps the data. The link to it exists only after a start.
 const PRIVATE_DATA_DIR: &str = "/var/lib/private/grapevine";
 /// The files in which a node keeps no user data, without the ending of their copies. Any other file counts as data.
-const BOOKKEEPING: [&str; 11] = [
+const BOOKKEEPING: [&str; 12] = [
     "clock.json",
     "data-dir.id",
     "deletes.progress",
     "eviction.json",
     "eviction.last",
     "nodes.json",
+    "running.json",
     "scrub.json",
     "storage.settings",
     "stores.claims",
