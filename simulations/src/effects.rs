@@ -37,6 +37,8 @@ pub enum Effect {
     ReadErrors(Vec<usize>, u64),
     /// These disks have this latency.
     SlowDisk(Vec<usize>, Duration),
+    /// These disks complete nothing.
+    HungDisk(Vec<usize>),
 }
 
 /// The active faults.
@@ -146,6 +148,7 @@ impl Effects {
             Effect::Outage(nodes, outage) => {
                 (Stretch::Partition, nodes.clone(), format!("the link to the hub has failed: {outage:?}"))
             }
+            Effect::HungDisk(nodes) => (Stretch::BadDisk, nodes.clone(), "the disk hangs".into()),
             Effect::DiskFull(nodes) => (Stretch::DiskFull, nodes.clone(), "the disk is full".into()),
             Effect::ReadErrors(nodes, permille) => {
                 (Stretch::BadDisk, nodes.clone(), format!("{permille} ‰ of reads fail"))
@@ -162,6 +165,7 @@ impl Effects {
         let mut worse = vec![Weather::default(); self.stores.len() + 1];
         let mut stores = vec![self.good; self.stores.len()];
         let mut full = vec![false; self.stores.len()];
+        let mut hung = vec![false; self.stores.len()];
         let mut unreadable = vec![0; self.stores.len()];
         let mut slow = vec![Duration::ZERO; self.stores.len()];
         for (_, effect) in &self.on {
@@ -184,6 +188,7 @@ impl Effects {
                 Effect::Outage(nodes, outage) => {
                     nodes.iter().for_each(|node| network.set_outage(*node, *outage))
                 }
+                Effect::HungDisk(nodes) => nodes.iter().for_each(|node| hung[*node] = true),
                 Effect::DiskFull(nodes) => nodes.iter().for_each(|node| full[*node] = true),
                 Effect::ReadErrors(nodes, permille) => {
                     nodes.iter().for_each(|node| unreadable[*node] += permille)
@@ -194,6 +199,7 @@ impl Effects {
         for (node, store) in stores.iter_mut().enumerate() {
             cluster.disk(node).set(|faults| faults.failing_reads_permille = unreadable[node]);
             cluster.disk(node).latency().set(slow[node]);
+            cluster.disk(node).latency().set_hung(hung[node]);
             if self.kind == StoreKind::Private {
                 store.fail_reads_permille = unreadable[node];
                 store.latency += slow[node];

@@ -181,7 +181,7 @@ pub(crate) fn indexed_packs(node: &Node) -> BTreeSet<String> {
 fn target_of(file: &Path) -> Option<Target> {
     let parts: Vec<&str> = file.iter().filter_map(|part| part.to_str()).collect();
     match parts[..] {
-        [.., "lock.mdb" | "lock" | "wal.active"] => None,
+        [.., "lock.mdb" | "lock" | "wal.active" | "running.json"] => None,
         ["wal", name] if name.starts_with("directory-") => None,
         ["wal", ..] => Some(Target::Wal),
         ["packs", ..] => Some(Target::Pack),

@@ -107,6 +107,7 @@ pub const SCENARIOS: &[Shipped] = &shipped![
     "agent-follows-nodes",
     "agent-at-sea",
     "new-errors",
+    "hung-disks",
     "node-problems"
 ];
 

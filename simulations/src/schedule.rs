@@ -61,6 +61,8 @@ pub enum Fault {
     ReadErrors { nodes: Vec<usize>, permille: u64, length: Duration },
     /// Disk work takes about this long.
     SlowDisk { nodes: Vec<usize>, latency: Duration, length: Duration },
+    /// Disk work waits without an error.
+    HungDisk { nodes: Vec<usize>, length: Duration },
     /// Copies of these nodes run beside them.
     Clone { nodes: Vec<usize>, length: Duration },
     /// Running nodes are backed up.

@@ -61,6 +61,7 @@ fn cases(action: Action, value: &str) -> Vec<(&'static str, &'static str, String
         Action::SwitchedOff => vec![("retention_paused", EXPIRING, step("", "10d", "30s"))],
         Action::WrongClock => vec![("clock_skew", EXPIRING, lasting("2"))],
         Action::DiskFull => vec![("wal_failing", TRIO, lasting("2")), ("wal_failing", SINGLE, lasting(""))],
+        Action::HungDisk => vec![("node_stuck", TRIO, lasting("2")), ("node_stuck", SINGLE, lasting(""))],
         Action::LargeFile => vec![
             ("eviction_stopped", EVICTING, step("", "100s", "70s")),
             ("disk_full", REFUSING, step("", "50s", "30s")),

@@ -71,6 +71,7 @@ pub(super) fn draw(seed: u64, given: &Given) -> Plan {
     plan.steps = steps(random, &plan);
     add_temptation(&mut Random::of_part(seed, "temptation"), &mut plan, given.config.is_none());
     add_network_faults(&mut Random::of_part(seed, "untidy network"), &mut plan);
+    add_hung_disk(&mut Random::of_part(seed, "hung disk"), &mut plan);
     if reaches_eviction_limit(&plan) && Random::of_part(seed, "steady state").permille(300) {
         plan.steps.insert(0, Step::new(SteadyState));
     }
@@ -91,6 +92,22 @@ fn add_network_faults(random: &mut Random, plan: &mut Plan) {
         length: Period::seconds(random.pick(&[45, 120, 120])),
         wait: Period::seconds(random.pick(&[0, 20, 100])),
         ..Step::new(BlockedPair)
+    };
+    plan.steps.insert(random.within(0..=plan.steps.len() as u64) as usize, step);
+}
+
+/// Lets the disk of one node hang on some sites.
+fn add_hung_disk(random: &mut Random, plan: &mut Plan) {
+    if !random.permille(150) {
+        return;
+    }
+
+    let length = Period::seconds(random.pick(&[45, 150, 150]));
+    let step = Step {
+        nodes: vec![random.below(plan.layout.nodes as u64) as usize],
+        length,
+        wait: random.pick(&[Period::seconds(20), length, length]),
+        ..Step::new(Action::HungDisk)
     };
     plan.steps.insert(random.within(0..=plan.steps.len() as u64) as usize, step);
 }
@@ -208,12 +225,9 @@ fn adopt(layout: &mut Layout, own: &OwnConfig) {
 fn steps(random: &mut Random, plan: &Plan) -> Vec<Step> {
     let theme = random.pick(&THEMES);
     let count = random.within(2..=6) as usize;
-    let others = Vec::from_iter(
-        Action::value_variants()
-            .iter()
-            .copied()
-            .filter(|action| !TEMPTATIONS.contains(action) && !matches!(action, SteadyState | BlockedPair)),
-    );
+    let others = Vec::from_iter(Action::value_variants().iter().copied().filter(|action| {
+        !TEMPTATIONS.contains(action) && !matches!(action, SteadyState | BlockedPair | Action::HungDisk)
+    }));
     let mut unused: Vec<Action> = Vec::new();
     let mut steps: Vec<Step> = Vec::new();
 

@@ -172,6 +172,7 @@ pub(super) enum Action {
     TestCopy,
     SteadyState,
     BlockedPair,
+    HungDisk,
 }
 
 impl fmt::Display for Action {

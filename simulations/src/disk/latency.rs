@@ -1,31 +1,41 @@
-//! A slow disk. System calls cannot wait in simulated time, so the node's
+//! A disk that is slow or hangs. System calls cannot wait in simulated time, so the node's
 //! [`grapevine_base::runtime::exec::Exec`] delays each piece of blocking work instead.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use grapevine_base::runtime::exec::{DiskLatency, lock};
 
 use crate::random::Random;
 
-/// The mean latency of one disk, and the generator that varies it.
+/// The mean latency of one disk with the generator that varies it, and whether the disk hangs.
 #[derive(Debug)]
-pub struct Latency(Mutex<(Duration, Random)>);
+pub struct Latency(Mutex<(Duration, Random)>, AtomicBool);
 
 impl Latency {
     pub(super) fn new(random: Random) -> Self {
-        Latency(Mutex::new((Duration::ZERO, random)))
+        Latency(Mutex::new((Duration::ZERO, random)), AtomicBool::new(false))
     }
 
     /// Sets the mean latency. Zero is a healthy disk.
     pub fn set(&self, mean: Duration) {
         lock(&self.0).0 = mean;
     }
+
+    /// Makes all work wait without an error, or lets it continue.
+    pub(crate) fn set_hung(&self, is_hung: bool) {
+        self.1.store(is_hung, Ordering::Relaxed);
+    }
 }
 
 impl DiskLatency for Latency {
     fn is_slow(&self) -> bool {
-        !lock(&self.0).0.is_zero()
+        !lock(&self.0).0.is_zero() || self.is_hung()
+    }
+
+    fn is_hung(&self) -> bool {
+        self.1.load(Ordering::Relaxed)
     }
 
     fn next(&self) -> Duration {

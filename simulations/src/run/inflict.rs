@@ -62,6 +62,9 @@ impl Run {
                 self.expected_errors.extend(["Input/output error", "cannot read", "failed to read `"]);
                 self.effects.begin(now + length, Effect::ReadErrors(nodes, permille), &self.cluster);
             }
+            Fault::HungDisk { nodes, length } => {
+                self.effects.begin(now + length, Effect::HungDisk(nodes), &self.cluster);
+            }
             Fault::SlowDisk { nodes, latency, length } => {
                 self.effects.begin(now + length, Effect::SlowDisk(nodes, latency), &self.cluster);
             }

@@ -391,6 +391,8 @@ pub enum Fault {
     ReadError { at: Period, nodes: Nodes, failures: f64, length: Period },
     /// Each piece of disk work takes between half and one and a half times `latency`.
     SlowDisk { at: Period, nodes: Nodes, latency: Period, length: Period },
+    /// No disk work completes, and none fails.
+    HungDisk { at: Period, nodes: Nodes, length: Period },
     /// Starts a copy of each node's disk on another host, named as in `n1-clone`, and destroys it after `length`.
     Clone { at: Period, nodes: Nodes, length: Period },
     /// Backs up running nodes. If no node holds every stream, all nodes are backed up.

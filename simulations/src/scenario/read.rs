@@ -313,6 +313,9 @@ impl Names<'_> {
                 let (nodes, permille) = (self.nodes(nodes)?, permille("fault.failures", *failures)?);
                 (at.0, Fault::ReadErrors { nodes, permille, length: length.0 })
             }
+            Written::HungDisk { at, nodes, length } => {
+                (at.0, Fault::HungDisk { nodes: self.nodes(nodes)?, length: length.0 })
+            }
             Written::SlowDisk { at, nodes, latency, length } => {
                 (at.0, Fault::SlowDisk { nodes: self.nodes(nodes)?, latency: latency.0, length: length.0 })
             }

@@ -148,6 +148,8 @@ sites! {
         a_shared_store_is_scanned_while_the_cold_store_is_unavailable,
         blocked_leave,
         blocked_pair,
+        a_hung_disk_stops_no_other_node,
+        joined_hosts_survive_a_power_cut,
         cold_copies,
         cold_days_downloaded,
         cold_days_mount_point,

@@ -55,6 +55,7 @@ scenarios! {
     five_are_cut_in_two: 10..11,
     alerts_as_members_die: 10..12,
     new_errors: 10..14,
+    hung_disks: 10..12,
     node_problems: 10..13,
     alerts_without_a_node: 10..11,
     alerts_as_clocks_jump: 10..11,

@@ -18,6 +18,7 @@ use grapevine_server::sites::token::Token;
 use super::Site;
 use super::hosts::{Call, Host, name};
 use crate::any_site::plan::{Action, Step};
+use crate::any_site::process::Command;
 use crate::any_site::receiver::{Notified, Receiver};
 use crate::invariant::Invariant::{
     AlertDelivery, AlertNoDuplicates, HostMonitoring, Maintenance, NoFalseAlarm,
@@ -101,6 +102,13 @@ impl Site {
         }
 
         let mut agents = self.join_agents()?;
+        // The latest joins are only in a journal until the next change, and a single node has no other copy.
+        if let [host] = self.members()[..] {
+            self.cut_power(host, None)?;
+            self.start(host, Command::Serve)?;
+            self.await_ready(host)?;
+        }
+
         for (role, route, body) in [
             ("revoked", "revoke", ""),
             ("temporary", "profile", r#"{"retire_after_seconds": 100}"#),

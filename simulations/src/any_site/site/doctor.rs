@@ -118,12 +118,17 @@ impl Site {
             }
             "grapevine cluster invite" => self.join()?,
             // These only show something, and the comment says what to do then.
-            "grapevine ring" | "grapevine capacity" | "grapevine config check" | "df -h" => {}
+            "grapevine ring"
+            | "grapevine capacity"
+            | "grapevine config check"
+            | "df -h"
+            | "sudo dmesg | tail" => {}
             _ => return Err(self.abandon(Maintenance, &format!("`{command}` is not known to be safe"))),
         }
 
         for (advice, faults) in [
             ("check the network", &[Action::Partition, Action::BlockedPair][..]),
+            ("repair the disk", &[Action::HungDisk]),
             ("enlarge the disk", &[Action::DiskFull, Action::LargeFile]),
             ("make the store reachable", &[Action::StoreOut, Action::StoreHangs, Action::StoreUnmounted]),
         ] {

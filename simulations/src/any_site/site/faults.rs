@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use grapevine_base::runtime::exec::lock;
+use grapevine_base::runtime::health::NODE_STUCK;
 
 use super::hosts::{HOSTS, RESTART, SPARE};
 use super::{Site, note};
@@ -12,9 +13,10 @@ use crate::any_site::census::{LineId, Place};
 use crate::any_site::model::{DAY, Loss, Situation};
 use crate::any_site::plan::{Action, Step};
 use crate::any_site::process::{Command, share_of};
+use crate::any_site::receiver::Notified;
 use crate::det;
 use crate::effects::Effect;
-use crate::invariant::Invariant::ForeignFiles;
+use crate::invariant::Invariant::{AlertDelivery, ForeignFiles};
 use crate::net::Weather;
 use crate::scenario::format::Target;
 use crate::store::{Mount, StoreFaults};
@@ -132,6 +134,7 @@ impl Site {
                 | Action::Partition
                 | Action::BlockedPair
                 | Action::DiskFull
+                | Action::HungDisk
                 | Action::LargeFile
                 | Action::StoreOut
                 | Action::StoreHangs
@@ -203,6 +206,7 @@ impl Site {
                 Action::WrongClock => self.correct_clocks(),
                 Action::Clone => self.kill(SPARE, None),
                 Action::StoreUnmounted => self.check_mount_points(&fault),
+                Action::HungDisk => self.check_hang_was_announced(&fault),
                 Action::DiskError => fault.hosts.iter().for_each(|host| self.set_disk_errors(*host, 0)),
                 _ => {}
             }
@@ -228,6 +232,22 @@ impl Site {
                     self.cluster.pause(host, fault.until - self.cluster.now());
                 }
             }
+        }
+    }
+
+    /// A site with a receiver must hear of a disk that has hung for long, if nothing else has happened meanwhile.
+    fn check_hang_was_announced(&mut self, fault: &Fault) {
+        let is_alone: bool =
+            fault.began_calm && fault.since == self.changed_at && self.running() == self.members();
+        let is_owed: bool = is_alone && self.layout.agents > 0 && fault.until - fault.since >= 2 * ADAPTATION;
+
+        let is_about_it =
+            |alert: &Notified| alert.labels.get("finding").is_some_and(|kind| kind == NODE_STUCK);
+        if is_owed && !lock(&self.agents.receiver.0).iter().any(is_about_it) {
+            self.violate(
+                AlertDelivery,
+                &format!("no notification says that the disks of the hosts {:?} hang", fault.hosts),
+            );
         }
     }
 
@@ -432,7 +452,9 @@ impl Site {
             let mut partitions = self.faults.iter().filter(|fault| fault.action == Action::Partition);
             let is_connected =
                 partitions.all(|fault| fault.hosts.contains(&host) == fault.hosts.contains(other));
-            is_connected && !self.has_fault(*other, Action::Pause)
+            is_connected
+                && !self.has_fault(*other, Action::Pause)
+                && !self.has_fault(*other, Action::HungDisk)
         };
         let nodes: Vec<usize> = self.running().into_iter().filter(is_reachable).collect();
         let unreachable_nodes = self.members().len() - nodes.len();
@@ -484,6 +506,7 @@ fn effect(step: &Step, hosts: Vec<usize>) -> Option<Effect> {
             )
         }
         Action::DiskFull => Effect::DiskFull(hosts),
+        Action::HungDisk => Effect::HungDisk(hosts),
         Action::ReadError => Effect::ReadErrors(hosts, 100),
         Action::SlowDisk => Effect::SlowDisk(hosts, Duration::from_millis(200)),
         _ => return None,

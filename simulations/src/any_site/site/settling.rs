@@ -183,10 +183,14 @@ impl Site {
     }
 
     fn doctor_problem(&mut self, host: usize, warnings: &[Warning]) -> Result<Option<Problem>> {
-        let findings: Vec<Finding> = match self.request(host, "POST /doctor")? {
+        let mut findings: Vec<Finding> = match self.request(host, "POST /doctor")? {
             Ok(text) => serde_json::from_str(&text)?,
             Err(error) => return Ok(Some((Recovery, format!("`doctor` fails: {error:#}")))),
         };
+        // Three crashes take four starts.
+        let may_have_crashed: bool =
+            self.members().into_iter().any(|member| self.cluster.incarnation(member) > 3);
+        findings.retain(|finding| !(may_have_crashed && finding.problem.contains("times in 24 hours")));
         let reports = |text: &str| findings.iter().any(|finding| finding.problem.contains(text));
         // The finding about a failed backup repeats its error, also after the cause has ended.
         let needs_claim =

@@ -107,7 +107,11 @@ injected_bugs! {
         in "new-errors --minutes 1 --events 0";
     no_alerts_about_recoveries: "forgets-failed-units" violates AlertDelivery
         in "new-errors --minutes 1 --events 0";
-    several_summaries_in_a_day: "repeats-summaries" violates AlertNoDuplicates
+    no_failover_from_a_hung_disk: "ignores-hung-disks" violates AlertLatency
+        in "hung-disks";
+    rules_stay_on_a_stuck_node: "keeps-rules-while-stuck" violates AlertLatency
+        in "hung-disks";
+    no_daily_summary: "forgets-last-summary" violates AlertDelivery
         in "new-errors --minutes 1 --events 0";
     no_alerts_about_surges: "ignores-surges" violates AlertDelivery
         in "new-errors --minutes 1 --events 0";
