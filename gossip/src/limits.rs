@@ -24,9 +24,15 @@ const _: () = assert!(RING_MEMBERS_MAX <= u16::MAX as usize, "members are number
 /// responses are streamed.
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-/// The maximum total size of buffered request bodies from all peers. Further bodies wait at their senders, through
-/// QUIC's flow control. It must fit at least one message of the maximum size.
+/// The maximum total size of the large request bodies from all peers. Further ones are rejected as busy. An endpoint with
+/// less memory has a lower limit, and smaller windows in proportion.
 pub(crate) const BODIES_BYTES_MAX: usize = 128 << 20;
+
+/// The lowest value of that limit. It keeps the window of a stream at 256 KiB.
+pub(crate) const BODIES_BYTES_MIN: usize = 8 << 20;
+
+/// The maximum size of a request body that counts as small. Most requests other than replicated pushes are below it.
+pub(crate) const SMALL_BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum number of concurrent requests from all peers. Further ones are rejected as busy, and callers may retry
 /// them on another node.
@@ -81,7 +87,6 @@ pub const GOSSIP_BYTES_MAX: usize = 64 << 10;
 /// The timeout for sending a gossip message, including connecting. By then, a later round has newer data.
 pub(crate) const GOSSIP_SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
-const _: () = assert!(BODIES_BYTES_MAX >= MESSAGE_BYTES_MAX);
 const _: () = assert!(MESSAGE_BYTES_MAX <= u32::MAX as usize, "lengths on the wire have 32 bits");
 const _: () = assert!(CALL_TIMEOUT_MAX.as_millis() <= u32::MAX as u128, "timeouts on the wire have 32 bits");
 const _: () = assert!(3 * KEEP_ALIVE.as_millis() < IDLE_TIMEOUT.as_millis());

@@ -46,7 +46,10 @@ use self::{
 };
 use crate::{
     identity::Identity,
-    limits::{DUPLICATE_LINGER, GOSSIP_BYTES_MAX, GOSSIP_QUEUE_MAX, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX},
+    limits::{
+        BODIES_BYTES_MAX, BODIES_BYTES_MIN, DUPLICATE_LINGER, GOSSIP_BYTES_MAX, GOSSIP_QUEUE_MAX,
+        HANDSHAKE_TIMEOUT, HANDSHAKES_MAX,
+    },
     ring::NodeId,
     rpc::{self, Call, CallError, Handler, Method, Serving},
 };
@@ -89,6 +92,8 @@ enum Route {
 struct Shared {
     endpoint: quinn::Endpoint,
     time: Arc<dyn TimeProvider>,
+    /// The limit on request bodies, from which the windows follow.
+    bodies_bytes: usize,
     outward: Mutex<Outward>,
     links: Mutex<Links>,
     /// The relay for each peer that cannot be called directly.
@@ -128,10 +133,25 @@ impl Peers {
         time: Arc<dyn TimeProvider>,
         handler: Arc<dyn Handler>,
     ) -> io::Result<Self> {
+        Self::open_within(BODIES_BYTES_MAX, socket, identity, time, handler)
+    }
+
+    /// Like [`Self::open`], with about `bytes` of memory for the bodies of incoming calls.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_within(
+        bytes: usize,
+        socket: Arc<dyn AsyncUdpSocket>,
+        identity: &Identity,
+        time: Arc<dyn TimeProvider>,
+        handler: Arc<dyn Handler>,
+    ) -> io::Result<Self> {
+        let bodies_bytes = bytes.clamp(BODIES_BYTES_MIN, BODIES_BYTES_MAX);
         let counters = Arc::new(Counters::default());
         let socket = Arc::new(Watched::new(socket, Arc::clone(&counters)));
-        let server = config::server(identity, &time).map_err(io::Error::other)?;
-        let outward = Outward::new(identity, &time).map_err(io::Error::other)?;
+        let server = config::server(identity, &time, bodies_bytes).map_err(io::Error::other)?;
+        let outward = Outward::new(identity, &time, bodies_bytes).map_err(io::Error::other)?;
         let runtime = Arc::new(quinn::TokioRuntime);
         let endpoint =
             quinn::Endpoint::new_with_abstract_socket(config::endpoint(), Some(server), socket, runtime)?;
@@ -140,12 +160,17 @@ impl Peers {
         let shared = Arc::new_cyclic(|shared| Shared {
             endpoint,
             time,
+            bodies_bytes,
             outward: Mutex::new(outward),
             links: Mutex::new(links),
             relays: Mutex::default(),
             served: Mutex::default(),
             retired: Mutex::default(),
-            serving: Serving::new(Arc::new(Relay { shared: shared.clone(), handler }), Arc::clone(&counters)),
+            serving: Serving::new(
+                Arc::new(Relay { shared: shared.clone(), handler }),
+                Arc::clone(&counters),
+                bodies_bytes,
+            ),
             counters,
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             gossip_in,
@@ -161,8 +186,8 @@ impl Peers {
     /// # Errors
     /// The identity is not valid for TLS.
     pub fn renew(&self, identity: &Identity) -> Result<(), rustls::Error> {
-        let server = config::server(identity, &self.shared.time)?;
-        *lock(&self.shared.outward) = Outward::new(identity, &self.shared.time)?;
+        let server = config::server(identity, &self.shared.time, self.shared.bodies_bytes)?;
+        *lock(&self.shared.outward) = Outward::new(identity, &self.shared.time, self.shared.bodies_bytes)?;
         self.shared.endpoint.set_server_config(Some(server));
         Ok(())
     }

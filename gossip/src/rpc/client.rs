@@ -152,8 +152,10 @@ pub(super) async fn read_body(stream: &mut RecvStream, length: usize) -> Result<
         if chunk.bytes.len() == length {
             return Ok(chunk.bytes);
         }
-        if whole.capacity() == 0 {
-            whole.reserve_exact(length.min(BODY_ROOM));
+        // A replica keeps the body of a push, so the buffer must not end up larger than that.
+        if whole.len() + chunk.bytes.len() > whole.capacity() {
+            let room = (2 * (whole.len() + chunk.bytes.len())).max(BODY_ROOM).min(length);
+            whole.reserve_exact(room - whole.len());
         }
         whole.extend_from_slice(&chunk.bytes);
     }

@@ -6,6 +6,7 @@
 
 pub mod frame;
 
+mod bodies;
 mod client;
 mod server;
 

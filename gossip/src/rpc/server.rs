@@ -11,28 +11,26 @@ use tokio::{
 
 use super::{
     Handler, Refusal, RefusalCode, Request,
+    bodies::Bodies,
     client::{BodyError, CANCELLED, read_body},
     frame::{Kind, REQUEST_HEADER_BYTES, RequestHeader, encode_frame_header, encode_refusal},
 };
 use crate::{
     endpoint::{Counters, Event},
-    limits::{BODIES_BYTES_MAX, MESSAGE_BYTES_MAX, REQUEST_HEADER_TIMEOUT, REQUESTS_MAX},
+    limits::{MESSAGE_BYTES_MAX, REQUEST_HEADER_TIMEOUT, REQUESTS_MAX},
 };
-
-/// Unit in which bodies are counted against [`BODIES_BYTES_MAX`], so that the number of units fits a semaphore.
-const BODY_UNIT: usize = 1024;
 
 /// The server state that all connections share.
 pub(crate) struct Serving {
     handler: Arc<dyn Handler>,
     counters: Arc<Counters>,
     requests: Semaphore,
-    bodies: Semaphore,
+    bodies: Bodies,
 }
 
 impl Serving {
-    pub(crate) fn new(handler: Arc<dyn Handler>, counters: Arc<Counters>) -> Self {
-        let (requests, bodies) = (Semaphore::new(REQUESTS_MAX), Semaphore::new(BODIES_BYTES_MAX / BODY_UNIT));
+    pub(crate) fn new(handler: Arc<dyn Handler>, counters: Arc<Counters>, bodies_bytes: usize) -> Self {
+        let (requests, bodies) = (Semaphore::new(REQUESTS_MAX), Bodies::new(bodies_bytes));
         Self { handler, counters, requests, bodies }
     }
 }
@@ -125,9 +123,11 @@ async fn work(serving: &Serving, caller: Caller, requests: &mut RecvStream, repl
         let text = format!("the limit of {REQUESTS_MAX} concurrent requests is reached; try another node");
         return Outcome::Done(Err(Refusal::new(RefusalCode::Busy, text)));
     };
+    let Some(_room) = serving.bodies.admit(header.body) else {
+        let text = "the node has no memory for more requests; retry later, or on another node";
+        return Outcome::Done(Err(Refusal::new(RefusalCode::Busy, text)));
+    };
     let served = timeout_at(deadline, async {
-        let units = header.body.div_ceil(BODY_UNIT) as u32;
-        let Ok(_room) = serving.bodies.acquire_many(units).await else { return Outcome::Gone };
         let body = match read_body(requests, header.body).await {
             Ok(body) => body,
             Err(BodyError::Frame(_)) => return Outcome::Malformed,

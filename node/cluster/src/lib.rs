@@ -158,7 +158,8 @@ impl Cluster {
             .net
             .udp(listen)
             .with_context(|| format!("failed to listen for other nodes on `{listen}` (UDP)"))?;
-        let peers = Peers::open(socket, &identity, Arc::new(time.clone()), methods.clone())?;
+        let bytes = env.exec.budget().buffer_bytes();
+        let peers = Peers::open_within(bytes, socket, &identity, Arc::new(time.clone()), methods.clone())?;
         let local = peers.local_addr()?;
         let names = config.cluster.peers.with_port(local.port()).map_err(anyhow::Error::msg)?;
         let discovery = Discovery::new(env.net.clone(), names, local, config.cluster.expected_nodes);
