@@ -23,6 +23,8 @@ use crate::loss::{Effect, Loss};
 const CONNECTIONS_MAX: usize = 2000;
 /// How many connections can have a large batch at once. It limits the memory while lines cannot be stored.
 const LARGE_BATCHES_MAX: usize = 4;
+/// How many others can have a batch of medium size. The rest read a few lines at a time.
+const MEDIUM_BATCHES_MAX: usize = 32;
 /// The pause after a socket error.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// During shutdown, a socket counts as drained after this much silence.
@@ -79,6 +81,7 @@ pub struct Listener {
     connections_max: usize,
     /// A permit lets a connection combine several reads into one batch.
     large_batches: Arc<Semaphore>,
+    medium_batches: Arc<Semaphore>,
     stop: Option<watch::Receiver<bool>>,
 }
 
@@ -94,6 +97,7 @@ impl Listener {
             http: None,
             connections_max: CONNECTIONS_MAX,
             large_batches,
+            medium_batches: Arc::new(Semaphore::new(MEDIUM_BATCHES_MAX)),
             stop: None,
         }
     }

@@ -6,9 +6,11 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::SemaphorePermit;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -18,7 +20,7 @@ use crate::loss::{Effect, Loss};
 use crate::syslog::foreign::{begins_like_http, respond};
 use crate::syslog::frame::Frame;
 
-/// Buffer space for one read from a connection that sends little, and from one that filled the last buffer.
+/// Buffer space for the first read of a batch, and for each further one.
 const READ_BYTES_MIN: usize = 2 << 10;
 const READ_BYTES_MAX: usize = 32 << 10;
 /// A batch of a busy connection grows to either size. A connection waits for one sync of the disk for each batch.
@@ -103,11 +105,11 @@ impl Listener {
         let (mut frames, mut shutdown) = (self.framing.splitter(self.bounds.message_bytes), self.shutdown());
         let source = sender.to_string();
         let mut in_flight = InFlight { taker: &*self.taker, source: &source, count: 0 };
-        let (mut room, mut has_frames, mut ends) = (READ_BYTES_MIN, false, false);
+        let (mut has_frames, mut ends) = (false, false);
         while !ends {
             let is_partial = !frames.buffer().is_empty();
             in_flight.count = usize::from(is_partial);
-            frames.buffer().reserve(room);
+            frames.buffer().reserve(READ_BYTES_MIN);
             let read = async {
                 if is_partial {
                     match timeout(STALL_WARNING, stream.read_buf(frames.buffer())).await {
@@ -127,7 +129,6 @@ impl Listener {
                 }
             };
             ends = length == 0;
-            room = if length >= READ_BYTES_MIN { READ_BYTES_MAX } else { READ_BYTES_MIN };
             if !has_frames && let Some(foreign) = self.framing.foreign(frames.buffer()) {
                 in_flight.count = 0;
                 self.report_foreign(foreign, sender);
@@ -135,9 +136,14 @@ impl Listener {
             }
             let mut batch: Vec<_> =
                 std::iter::from_fn(|| frames.next_frame(ends)).map(|frame| (sender, frame)).collect();
-            let permit = self.large_batches.try_acquire().ok().filter(|_| length >= READ_BYTES_MIN);
-            if permit.is_some() {
-                ends = self.read_backlog(&mut stream, &mut *frames, sender, &mut batch);
+            let permit = if length >= READ_BYTES_MIN { self.try_grow_batch() } else { None };
+            if let Some((_, bytes_max)) = permit {
+                ends = self.read_backlog(&mut stream, &mut *frames, sender, &mut batch, bytes_max);
+                // The connection must not keep the large buffer. A long message is not copied again and again.
+                if frames.buffer().len() < READ_BYTES_MAX {
+                    let rest = BytesMut::from(&frames.buffer()[..]);
+                    *frames.buffer() = rest;
+                }
             }
             if !batch.is_empty() {
                 (has_frames, in_flight.count) = (true, batch.len());
@@ -147,6 +153,13 @@ impl Listener {
         in_flight.count = 0;
     }
 
+    /// A permit for a larger batch, and the size at which that is full.
+    fn try_grow_batch(&self) -> Option<(SemaphorePermit<'_>, usize)> {
+        let large = self.large_batches.try_acquire().map(|permit| (permit, BATCH_BYTES));
+
+        large.or_else(|_| self.medium_batches.try_acquire().map(|permit| (permit, READ_BYTES_MAX))).ok()
+    }
+
     /// Adds the frames that have already arrived to a batch. Returns whether the connection has ended.
     fn read_backlog(
         &self,
@@ -154,9 +167,10 @@ impl Listener {
         frames: &mut dyn Splitter,
         sender: IpAddr,
         batch: &mut Vec<(IpAddr, Frame)>,
+        bytes_max: usize,
     ) -> bool {
         let (mut bytes, mut ends) = (0, false);
-        while !ends && bytes < BATCH_BYTES && batch.len() < BATCH_FRAMES {
+        while !ends && bytes < bytes_max && batch.len() < BATCH_FRAMES {
             frames.buffer().reserve(READ_BYTES_MAX);
             let polled = pin!(stream.read_buf(frames.buffer())).poll(&mut Context::from_waker(Waker::noop()));
             let Poll::Ready(read) = polled else { break };
