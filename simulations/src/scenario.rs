@@ -69,6 +69,7 @@ pub const SCENARIOS: &[Shipped] = &shipped![
     "restart-behind-a-broken-switch",
     "leaves-as-a-switch-breaks",
     "little-memory",
+    "flush-during-replay",
     "needles-in-many-streams",
     "field-queries",
     "young-cluster",

@@ -4,12 +4,82 @@ use std::thread;
 
 use tempfile::TempDir;
 
-use crate::harness::client::target;
+use crate::harness::Random;
+use crate::harness::client::{Client, target};
 use crate::harness::node::Serve;
 use crate::harness::push::{Form, Push};
 use crate::harness::workload::START;
 
-const LIMIT: u64 = 256 << 20;
+pub(super) const LIMIT: u64 = 256 << 20;
+
+/// A stream of JSON lines with about 110 bytes each.
+pub(super) fn backlog(stream: u64, lines: u64) -> Push {
+    let mut random = Random(stream);
+    let line = |n: u64| {
+        let trace = format!("{:016x}{:016x}", random.below(u64::MAX), random.below(u64::MAX));
+        let text = format!(
+            r#"{{"level":"info","msg":"request done","user":"u{n}","trace":"{trace}","ms":{}}}"#,
+            n % 900
+        );
+        (START + n as i64, text)
+    };
+
+    Push::new([("job", "backlog"), ("host", &format!("h{stream}"))], (0..lines).map(line).collect())
+}
+
+/// The request that counts the lines of all such streams.
+pub(super) fn count_query() -> String {
+    let time = (START + 1_000_000_000).to_string();
+
+    target(
+        "/loki/api/v1/query",
+        &[("query", r#"sum(count_over_time({job="backlog"} [1h]))"#), ("time", &time)],
+    )
+}
+
+/// Its result, if the query succeeds.
+pub(super) fn counted_lines(node: &Client) -> Option<u64> {
+    let response = Some(node.get(&count_query())).filter(|response| response.status == 200)?;
+
+    response.json()["data"]["result"][0]["value"][1].as_str()?.parse().ok()
+}
+
+/// Kills a large node after these pushes, and starts it twice with `budget`, each time with all lines.
+fn check_start_with_less_memory(budget: &str, pushes: impl Iterator<Item = Vec<Push>>) {
+    let dir = TempDir::new().unwrap();
+    let serve = || Serve::on(dir.path()).set("limits.query_timeout", "10m");
+    let (large, mut lines) = (serve().set("memory.budget", "8GB").start(), 0);
+    for push in pushes {
+        large.push(Form::Protobuf, &push);
+        lines += push.iter().map(|stream| stream.lines.len() as u64).sum::<u64>();
+    }
+    large.kill();
+
+    for is_first in [true, false] {
+        let small = serve().set("memory.budget", budget).with_data_limit(LIMIT).start();
+        assert!(
+            !is_first || small.metric("grapevine_packs_written_total") > 1.0,
+            "it flushes during the replay"
+        );
+        assert_eq!(counted_lines(&small), Some(lines));
+        small.kill();
+    }
+}
+
+#[test]
+fn a_node_starts_with_more_unflushed_text_than_its_budget_allows() {
+    check_start_with_less_memory("64MB", (0..300).map(|stream| vec![backlog(stream, 1000)]));
+}
+
+#[test]
+fn a_node_starts_with_records_that_have_more_text_or_streams_than_its_budget_allows() {
+    let many = (3..20_000).map(|stream| backlog(stream, 1)).collect();
+
+    check_start_with_less_memory(
+        "128MB",
+        [vec![backlog(0, 10), backlog(1, 400_000)], many, vec![backlog(2, 10)]].into_iter(),
+    );
+}
 
 #[test]
 fn concurrent_queries_that_together_exceed_the_rlimit_all_get_a_response() {

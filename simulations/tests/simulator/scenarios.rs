@@ -46,6 +46,7 @@ scenarios! {
     restart_behind_a_broken_switch: 10..12,
     leaves_as_a_switch_breaks: 10..12,
     little_memory: 10..11,
+    flush_during_replay: 10..12,
     needles_in_many_streams: 10..11,
     field_queries: 10..11,
     young_cluster: 10..14,

@@ -9,6 +9,7 @@ use grapevine_storage::entry::EntryRef;
 use grapevine_storage::head::{EncodedPush, PushFragment};
 use grapevine_storage::wal::Mark;
 
+use super::policy::FlushLimits;
 use crate::push::batch::{DayRun, PushBatch};
 use crate::push::labeling::stream_cache::StreamCache;
 use crate::push::wal::WalPayload;
@@ -24,12 +25,17 @@ pub struct Unpacking {
     /// The bytes of the pushes that are kept decoded. `bytes_max` is their limit.
     decoded_bytes: AtomicU64,
     bytes_max: u64,
+    /// A fragment counts for at least this many thousandths of its text, because a query can decode all fragments at once.
+    text_weight: u64,
 }
 
 impl Unpacking {
-    /// Limits the decoded pushes to `bytes`, if that is less than the usual limit.
-    pub(super) fn within(bytes: u64) -> Self {
-        Unpacking { bytes_max: bytes.min(UNPACKED_BYTES_MAX), ..Unpacking::default() }
+    /// Limits the decoded pushes to `bytes`, if that is less than the usual limit, and the text of all to `limits`.
+    pub(super) fn within(bytes: u64, limits: &FlushLimits) -> Self {
+        let text_weight =
+            (limits.kept_bytes_max.saturating_mul(1000) / limits.kept_text_bytes_max.max(1)).min(1000);
+
+        Unpacking { bytes_max: bytes.min(UNPACKED_BYTES_MAX), text_weight, ..Unpacking::default() }
     }
 }
 
@@ -39,6 +45,7 @@ impl Default for Unpacking {
             cache: StreamCache::default(),
             decoded_bytes: AtomicU64::new(0),
             bytes_max: UNPACKED_BYTES_MAX,
+            text_weight: 0,
         }
     }
 }
@@ -76,6 +83,7 @@ impl DeferredPush {
         let (packed, text) = self.size;
         // Both are far below 2^32.
         let bytes = (extent.text_bytes * packed / text.max(1)).min(packed);
+        let bytes = bytes.max(extent.text_bytes * self.shared.text_weight / 1000);
         PushFragment { push: self.clone(), part, extent, bytes, before }
     }
 

@@ -10,10 +10,11 @@
 //! 4. The heads release the entries.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use grapevine_base::runtime::budget::Background;
 use grapevine_base::runtime::env::{Env, WallClock};
 use grapevine_base::runtime::exec::{Exec, Lane, lock};
@@ -42,7 +43,7 @@ const STREAM_BYTES: usize = 1 << 10;
 const BATCH_MEMORY_MAX: usize = 4 << 20;
 
 /// Writes heads to packs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Flusher {
     exec: Exec,
     seals: SealQueue,
@@ -54,7 +55,7 @@ pub struct Flusher {
     covered: Arc<Covered>,
     duty: Arc<dyn Duty>,
     /// See [`super::Ingester::take_flushed_lines`].
-    pub(super) flushed_lines: Mutex<BTreeMap<Day, u64>>,
+    pub(super) flushed_lines: Arc<Mutex<BTreeMap<Day, u64>>>,
 }
 
 /// The minimum number of heads to seal in one turn on the pool. Large numbers of heads, which hold little each, are
@@ -108,7 +109,31 @@ impl Flusher {
             clock,
             covered,
             duty,
-            flushed_lines: Mutex::default(),
+            flushed_lines: Arc::default(),
+        }
+    }
+
+    /// The same flusher for [`Self::flush_blocking`]. It does all work on the caller's thread.
+    pub(super) fn on_this_thread(&self) -> Self {
+        let exec = Exec::inline();
+
+        Flusher {
+            seals: SealQueue::new(exec.clone(), self.level, self.metrics.clone()),
+            exec,
+            ..self.clone()
+        }
+    }
+
+    /// Like [`Self::flush`], from blocking work.
+    pub(super) fn flush_blocking(&self, heads: Vec<(HeadKey, Arc<Head>, Extent)>) -> anyhow::Result<()> {
+        assert!(self.exec.is_inline());
+
+        // Inline work waits for nothing, but a stream yields from time to time.
+        let mut flush = pin!(self.flush(heads));
+        loop {
+            if let Some(outcome) = flush.as_mut().now_or_never() {
+                return outcome;
+            }
         }
     }
 

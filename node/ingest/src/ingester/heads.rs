@@ -17,6 +17,9 @@ use crate::push::batch::{DayRun, PushBatch, PushStream};
 use crate::push::checks::rejection::stream_limit;
 use crate::push::error::PushError;
 
+/// The approximate memory of a head without its entries.
+pub(super) const HEAD_BYTES: u64 = 1536;
+
 /// Identifies a head.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HeadKey {
@@ -71,8 +74,20 @@ impl Heads {
         place: LogPlace<'_>,
         covered: Option<&Covered<'_>>,
     ) -> Vec<Arc<Head>> {
+        self.append_after(0, tenant, batch, place, covered)
+    }
+
+    /// The same for a batch that follows `before` entries of its record.
+    pub(super) fn append_after(
+        &self,
+        before: u32,
+        tenant: &Arc<str>,
+        batch: &PushBatch,
+        place: LogPlace<'_>,
+        covered: Option<&Covered<'_>>,
+    ) -> Vec<Arc<Head>> {
         let mut full = Vec::new();
-        let mut ordinal = 0;
+        let mut ordinal = before;
         for (stream, run) in batch.runs() {
             let key = HeadKey { tenant: tenant.clone(), day: run.day, id: stream.id() };
             let packed = covered.map_or(Mark::default(), |covered| covered(&key, place.wal));

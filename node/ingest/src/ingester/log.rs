@@ -12,13 +12,13 @@ use bytes::Bytes;
 use grapevine_base::telemetry::metrics::Metrics;
 use grapevine_storage::head::Head;
 use grapevine_storage::push_id::PushId;
-use grapevine_storage::wal::{self, Loss, Mark, Record, Replayed, WalError, WalId, Writer};
-use tokio::sync::oneshot;
+use grapevine_storage::wal::{self, Loss, Record, Replayed, WalError, WalId, Writer};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use super::deferred::{DeferredPush, Unpacking};
 use super::duty::Duty;
-use super::heads::{Covered, HeadKey, Heads, LogPlace};
+use super::heads::{Heads, LogPlace};
 use super::subscribers::Subscribers;
 use super::tail::window::TailWindow;
 use crate::push::batch::PushBatch;
@@ -71,6 +71,8 @@ pub struct Pending {
     pub batch: PushBatch,
     /// Whether to send the push to live tails. A repaired push was already sent by other replicas.
     pub is_news: bool,
+    /// Its memory in the queue, where it stays even if its client disconnects.
+    pub room: OwnedSemaphorePermit,
     /// Receives the result once the push is durable and visible, or has failed.
     pub done: oneshot::Sender<Result<(), AppendError>>,
 }
@@ -116,9 +118,9 @@ impl Log {
         Ok(Log { writer, heads, followers, window, metrics, duty, unpacking: Arc::default(), losses })
     }
 
-    /// Limits the memory of deferred pushes that are kept decoded.
-    pub(super) fn with_decoded_bytes_max(self, bytes: u64) -> Self {
-        Log { unpacking: Arc::new(Unpacking::within(bytes)), ..self }
+    /// Limits the memory of deferred pushes.
+    pub(super) fn with_unpacking(self, unpacking: Unpacking) -> Self {
+        Log { unpacking: Arc::new(unpacking), ..self }
     }
 
     /// The acknowledged records that the replay could not read.
@@ -253,40 +255,6 @@ impl Log {
 fn respond(done: oneshot::Sender<Result<(), AppendError>>, result: Result<(), AppendError>) {
     // The client may have disconnected.
     let _ = done.send(result);
-}
-
-/// Replays the WAL into the heads, skipping entries that are already in packs. All entries get `now` as their arrival
-/// time. Push IDs are tracked if `named` is set.
-///
-/// # Errors
-/// A file cannot be read. Damaged records are logged and skipped.
-pub fn replay(
-    dir: &Path,
-    heads: &Heads,
-    cache: &StreamCache,
-    (now, named): (Duration, bool),
-    covered: &dyn Fn(&HeadKey, WalId) -> Mark,
-    mut on_full: impl FnMut(Arc<Head>),
-) -> Result<Replayed, WalError> {
-    wal::replay(dir, |record: Record<'_>| {
-        match Kept::decode(&record).and_then(|kept| Ok((kept.push, kept.batch(cache)?, kept.tenant))) {
-            Ok((push, batch, tenant)) => {
-                let (wal, sequence, segment) = (record.wal_id, record.sequence, record.segment);
-                let place = LogPlace { wal, sequence, segment, now, push: named.then_some(push) };
-                let covered: &Covered<'_> = covered;
-                heads.append(&tenant.into(), &batch, place, Some(covered)).into_iter().for_each(&mut on_full);
-            }
-            Err(error) => {
-                let sequence = record.sequence.0;
-                tracing::error!(
-                    sequence,
-                    error,
-                    "skipped an unreadable record of the write-ahead log; keeping its segment"
-                );
-            }
-        }
-        Ok(())
-    })
 }
 
 /// A WAL record with a decoded header and an encoded payload.

@@ -7,6 +7,7 @@
 //! One loop appends to the WAL, and another applies the flush policy. The data structures are in the
 //! `storage` crate.
 
+mod allowance;
 mod backpressure;
 pub mod covered;
 pub mod damage;
@@ -17,6 +18,7 @@ pub mod heads;
 pub mod log;
 pub mod packs;
 pub mod policy;
+mod replay;
 pub mod seal;
 pub mod subscribers;
 pub mod tail;
@@ -37,25 +39,28 @@ use grapevine_storage::head::Head;
 use grapevine_storage::index::{Day, Index};
 use grapevine_storage::pack::Level;
 use grapevine_storage::push_id::{PushId, PushSet};
-use grapevine_storage::wal::{self, Mark, WalId};
+use grapevine_storage::wal::{self, WalId};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
+use self::allowance::{Allowance, Woken};
 use self::backpressure::{Backpressure, Bound};
 use self::covered::Covered;
+use self::deferred::Unpacking;
 use self::duty::Duty;
 use self::flush::Flusher;
-use self::heads::{HeadKey, Heads};
+use self::heads::{HEAD_BYTES, HeadKey, Heads};
 use self::log::{AppendError, GROUP_MAX, Kept, Log, LogSize, Pending};
 use self::packs::spool::Spool;
 use self::packs::upload::{MountGuard, Uploader};
 use self::policy::{Extent, FlushLimits, HeadStats, decide, heads_allowed};
+use self::replay::Replay;
 use self::seal::SealQueue;
 use self::subscribers::Subscribers;
 use self::tail::cursor::Cursor;
 use self::tail::window::{TailStart, TailWindow};
 use crate::push::batch::PushBatch;
-use crate::push::labeling::stream_cache::StreamCache;
+use crate::push::body::pool::Pool;
 
 const WAL_DIR: &str = "wal";
 /// The maximum number of pushes in the WAL queue. Further pushes wait for room.
@@ -92,6 +97,8 @@ pub struct Ingester {
     env: Env,
     options: IngesterOptions,
     queue: mpsc::Sender<Pending>,
+    /// The memory of the pushes in the queue.
+    queued: Pool,
     heads: Arc<Heads>,
     followers: Arc<Subscribers>,
     log: Arc<Mutex<Log>>,
@@ -106,12 +113,13 @@ pub struct Ingester {
     /// Held for as long as a flush runs.
     flushing: tokio::sync::Mutex<()>,
     backpressure: Backpressure,
+    allowance: Allowance,
     started: Instant,
 }
 
 grapevine_base::thread_safe! {
-    Ingester: env options queue heads followers log contents seals flusher shipper metrics covered duty
-    check_policy flushing backpressure started
+    Ingester: env options queue queued heads followers log contents seals flusher shipper metrics covered duty
+    check_policy flushing backpressure allowance started
 }
 
 /// A snapshot of the heads and the WAL size.
@@ -156,11 +164,6 @@ impl Ingester {
         let wal_dir = env.data_dir.join(WAL_DIR);
         let contents = wal::Contents::new(wal_dir.clone(), |record| Some(Kept::decode(record).ok()?.push));
         let id = WalId(rand::random());
-        let fed = (heads.clone(), followers.clone());
-        let told = (metrics.clone(), duty.clone());
-        let work = open_log(wal_dir, id, options, fed, index.clone(), told);
-        let log = env.exec.run(Lane::Log, work).await.context("failed to replay the write-ahead log")?;
-        let log = log.with_decoded_bytes_max(env.exec.budget().buffer_bytes() as u64);
         let (remembered, bytes) = (index.clone(), env.exec.budget().cache_bytes());
         let covered = env.exec.run(Lane::Disk, move || Covered::load_within(&remembered, bytes)).await;
         let covered = covered.unwrap_or_else(|error| {
@@ -173,11 +176,25 @@ impl Ingester {
             &env,
             seals.clone(),
             spool,
-            index,
+            index.clone(),
             options.level,
             metrics.clone(),
             (covered.clone(), duty.clone()),
         );
+
+        let budget = env.exec.budget();
+        let replay = Replay::new(heads.clone(), index, &flusher, options, budget, duty.names_pushes());
+        let (fed, told) = ((heads.clone(), followers.clone()), (metrics.clone(), duty.clone()));
+        let open_log = move || {
+            let (replayed, wal) =
+                (replay.run(&wal_dir)?, wal::Options { segment_bytes: options.segment_bytes });
+            let window = TailWindow::load(&wal_dir, id, &replayed, options.flush.wal_bytes_max / 8);
+            anyhow::Ok(Log::open(&wal_dir, id, wal, replayed, fed.0, (fed.1, window), told)?)
+        };
+        let log = env.exec.run(Lane::Log, open_log).await.context("failed to replay the write-ahead log")?;
+        let log = log.with_unpacking(Unpacking::within(budget.cache_bytes() as u64, &options.flush));
+        let queued = Pool::new(budget.buffer_bytes() as u64);
+
         let shipper = Arc::new(shipper);
         let (queue, receiver) = mpsc::channel(QUEUE_MAX);
         let log = Arc::new(Mutex::new(log));
@@ -186,6 +203,7 @@ impl Ingester {
             env,
             options,
             queue,
+            queued,
             heads,
             followers,
             log,
@@ -199,6 +217,7 @@ impl Ingester {
             check_policy,
             flushing,
             backpressure: Backpressure::new(),
+            allowance: Allowance::new(),
             started,
         });
         // Update the metrics now, so that an immediate scrape includes the replayed data.
@@ -236,7 +255,11 @@ impl Ingester {
         is_news: bool,
     ) -> Result<(), AppendError> {
         let (done, answer) = oneshot::channel();
-        let pending = Pending { tenant, push, batch, is_news, done };
+        let room = match self.queued.try_enter(batch.memory()) {
+            Some(room) => room,
+            None => Box::pin(self.queued.enter(batch.memory())).await,
+        };
+        let pending = Pending { tenant, push, batch, is_news, room, done };
         self.queue.send(pending).await.map_err(|_| AppendError::Closed)?;
         answer.await.map_err(|_| AppendError::Closed)?
     }
@@ -406,6 +429,7 @@ impl Ingester {
         let stats_of = |head: &Head| stats_of(head, now, size, self.duty.packs(head.id));
         let stats: Vec<HeadStats> = heads.iter().map(|(_, head)| stats_of(head)).collect();
         self.report(&stats);
+        self.allowance.renew(policy::allowance(&self.options.flush, &stats));
         Survey { heads, stats, log: size }
     }
 
@@ -474,7 +498,12 @@ impl Ingester {
 
         let limit = async {
             let mut pause = POLICY_INTERVAL;
-            while tokio::time::timeout(pause, has_ended.notified()).await.is_err() {
+            loop {
+                let woken = self.allowance.until_used_up_or(&has_ended);
+                if tokio::time::timeout(pause, woken).await == Ok(Woken::Notified) {
+                    return;
+                }
+
                 let began = Instant::now();
                 let Survey { heads, stats, .. } = self.survey().await;
                 pause = POLICY_INTERVAL.max(began.elapsed() * POLICY_PAUSE_FACTOR);
@@ -512,7 +541,7 @@ impl Loops {
             loop {
                 tokio::select! {
                     _ = interval.tick() => {}
-                    () = ingester.check_policy.notified() => {}
+                    _ = ingester.allowance.until_used_up_or(&ingester.check_policy) => {}
                 }
                 let took = ingester.check_policy().await;
                 if took >= SLOW_POLICY_CHECK {
@@ -533,6 +562,8 @@ async fn append_all(ingester: &Ingester, mut queue: mpsc::Receiver<Pending>) {
     while queue.recv_many(&mut group, GROUP_MAX).await > 0 {
         let (log, group) = (ingester.log.clone(), std::mem::take(&mut group));
         let now = ingester.started.elapsed();
+        let text_bytes: usize = group.iter().map(|pending: &Pending| pending.batch.text_len()).sum();
+        let heads_before = ingester.heads.created();
         let append =
             move || log.lock().expect("a panic while the log is written ends the process").append(group, now);
         let full = ingester.env.exec.run(Lane::Log, append).await;
@@ -542,6 +573,13 @@ async fn append_all(ingester: &Ingester, mut queue: mpsc::Receiver<Pending>) {
         }
         for head in full.into_iter().filter(|head| ingester.duty.packs(head.id)) {
             ingester.seals.push(head).await;
+        }
+
+        if !ingester
+            .allowance
+            .spend(text_bytes as u64 + (ingester.heads.created() - heads_before) * HEAD_BYTES)
+        {
+            ingester.allowance.until_renewed().await;
         }
         ingester.backpressure.wait(|| ingester.heads.len()).await;
     }
@@ -559,55 +597,4 @@ fn stats_of(head: &Head, now: Duration, log: LogSize, is_ours: bool) -> HeadStat
         oldest_segment: size.oldest_segment.map_or(log.newest_segment, |number| number.0),
         is_ours,
     }
-}
-
-/// Returns the blocking task that opens the WAL and replays the entries that the index does not mark as flushed.
-fn open_log(
-    dir: PathBuf,
-    id: WalId,
-    options: IngesterOptions,
-    (heads, followers): (Arc<Heads>, Arc<Subscribers>),
-    index: Arc<Index>,
-    told: (Arc<Metrics>, Arc<dyn Duty>),
-) -> impl FnOnce() -> anyhow::Result<Log> + Send + 'static {
-    move || {
-        let cache = StreamCache::default();
-        let named = told.1.names_pushes();
-        let covered = |key: &HeadKey, wal: WalId| covered(&index, key, wal);
-        // Compress immediately, so that a long WAL is not held in memory as text.
-        let seal = |head: Arc<Head>| {
-            seal::with_sealer(options.level, |sealer| head.seal_waiting(sealer));
-        };
-        let replayed = log::replay(&dir, &heads, &cache, (Duration::ZERO, named), &covered, seal)?;
-        if named {
-            // Other nodes may have flushed the replayed entries. New entries must not keep them from being released.
-            heads.all().iter().for_each(|(_, head)| head.close_open());
-        }
-        if replayed.records > 0 || replayed.skipped_bytes > 0 {
-            let (records, bytes, skipped) =
-                (replayed.records, replayed.payload_bytes, replayed.skipped_bytes);
-            tracing::info!(records, bytes, skipped, "replayed the write-ahead log");
-        }
-        let wal = wal::Options { segment_bytes: options.segment_bytes };
-        let window = TailWindow::load(&dir, id, &replayed, options.flush.wal_bytes_max / 8);
-        Ok(Log::open(&dir, id, wal, replayed, heads, (followers, window), told)?)
-    }
-}
-
-/// Returns a stream's flush mark, or the default if the index cannot be read. At worst, entries are then stored twice
-/// and deduplicated on read.
-fn covered(index: &Index, key: &HeadKey, wal: WalId) -> Mark {
-    let mark = match index.day(key.day) {
-        Ok(Some(day)) => day.read(|snapshot| snapshot.flushed(wal, &key.tenant, key.id)),
-        Ok(None) => Ok(Mark::default()),
-        Err(error) => Err(error),
-    };
-    mark.unwrap_or_else(|error| {
-        tracing::warn!(
-            %error,
-            day = %key.day,
-            "failed to read the flush marks from the index; replaying all entries of that day"
-        );
-        Mark::default()
-    })
 }

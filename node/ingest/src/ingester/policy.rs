@@ -21,6 +21,16 @@ pub struct FlushLimits {
     /// The maximum bytes of text for streams whose primary is another node. Above it, the largest blocks are
     /// compressed on this node too.
     pub kept_bytes_max: u64,
+    /// The maximum bytes that this text takes once its deferred pushes are decoded.
+    pub kept_text_bytes_max: u64,
+    /// The maximum bytes of compressed blocks of those streams. Above it, this node flushes them too.
+    pub kept_sealed_bytes_max: u64,
+    /// The maximum number of their heads. Above it, this node flushes them too.
+    pub kept_heads_max: usize,
+    /// The number of heads that fit into the memory budget, for streams of which this node is the primary.
+    pub heads_max: usize,
+    /// The maximum bytes that pushes add between two runs of the policy, and by which text exceeds its limits.
+    pub slack_bytes: u64,
 }
 
 /// The statistics of one head that the policy uses.
@@ -107,12 +117,14 @@ pub fn decide(limits: &FlushLimits, heads: &[HeadStats], wal_bytes: u64, newest_
         segment_cut(limits.wal_bytes_max),
         segment_cut(limits.wal_bytes_max * u64::from(NON_PRIMARY_FACTOR)),
     );
+    let keeps_too_much = sealed_bytes(heads, false) >= limits.kept_sealed_bytes_max
+        || heads.len() - ours.len() > limits.kept_heads_max;
     for (n, head) in heads.iter().enumerate().filter(|(_, head)| !head.is_empty()) {
         let cut = if head.is_ours { own_cut } else { any_cut };
         let pins_log = cut.is_some_and(|cut| head.oldest_segment <= cut);
         let is_due = match head.is_ours {
             true => age_due.is_some_and(|due| head.age >= due),
-            false => head.age >= limits.age_max * NON_PRIMARY_FACTOR,
+            false => keeps_too_much || head.age >= limits.age_max * NON_PRIMARY_FACTOR,
         };
         if pins_log || is_due {
             want(n, Extent::Everything);
@@ -130,8 +142,25 @@ pub(super) fn decide_while_flushing(limits: &FlushLimits, heads: &[HeadStats]) -
     let mut seal = open_to_seal(limits.open_bytes_max, heads, &extents, true);
     seal.extend(open_to_seal(limits.kept_bytes_max, heads, &extents, false));
 
-    let sealed: u64 = heads.iter().filter(|head| head.is_ours).map(|head| head.sealed_bytes).sum();
-    (seal, sealed / 2 >= limits.sealed_bytes_max)
+    let is_full = sealed_bytes(heads, true) / 2 >= limits.sealed_bytes_max
+        || sealed_bytes(heads, false) >= limits.kept_sealed_bytes_max;
+    (seal, is_full)
+}
+
+/// The bytes that pushes may add before the policy runs again. It is 0 while the compression lags behind.
+pub(super) fn allowance(limits: &FlushLimits, heads: &[HeadStats]) -> u64 {
+    let excess = |ours: bool, most: u64| {
+        let open: u64 = heads.iter().filter(|head| head.is_ours == ours).map(|head| head.open_bytes).sum();
+        open.saturating_sub(most)
+    };
+
+    limits
+        .slack_bytes
+        .saturating_sub(excess(true, limits.open_bytes_max) + excess(false, limits.kept_bytes_max))
+}
+
+fn sealed_bytes(heads: &[HeadStats], ours: bool) -> u64 {
+    heads.iter().filter(|head| head.is_ours == ours).map(|head| head.sealed_bytes).sum()
 }
 
 /// The maximum number of heads of streams for which this node is the primary.
@@ -139,6 +168,7 @@ pub(super) fn heads_allowed(limits: &FlushLimits) -> usize {
     usize::try_from(limits.open_bytes_max / OPEN_BYTES_PER_HEAD.get())
         .unwrap_or(usize::MAX)
         .max(HEADS_ALLOWED_MIN.get())
+        .min(limits.heads_max)
 }
 
 /// If there are too many heads, returns their median age, so that the older half is flushed.
@@ -193,7 +223,7 @@ fn open_to_seal(most: u64, heads: &[HeadStats], extents: &[Option<Extent>], ours
 mod tests {
     use std::time::Duration;
 
-    use super::{Decision, Extent, FlushLimits, HeadStats, decide, decide_while_flushing};
+    use super::{Decision, Extent, FlushLimits, HeadStats, allowance, decide, decide_while_flushing};
 
     const LIMITS: FlushLimits = FlushLimits {
         sealed_bytes_max: 1000,
@@ -201,6 +231,11 @@ mod tests {
         wal_bytes_max: 5000,
         age_max: Duration::from_secs(60),
         kept_bytes_max: 800,
+        kept_text_bytes_max: 8000,
+        kept_sealed_bytes_max: 3000,
+        kept_heads_max: 3,
+        heads_max: usize::MAX,
+        slack_bytes: 100,
     };
     const EMPTY: HeadStats = HeadStats {
         chunks: 0,
@@ -299,6 +334,30 @@ mod tests {
         let ours = HeadStats { open_bytes: 400, ..EMPTY };
         check(&[open(500), open(300), ours], 0, &[], &[]);
         check(&[open(500), open(301), ours], 0, &[0], &[]);
+    }
+
+    #[test]
+    fn non_primary_heads_are_flushed_when_they_are_too_large_or_too_many() {
+        let sealed = |sealed_bytes| HeadStats { sealed_bytes, ..NON_PRIMARY };
+        let ours = HeadStats { open_bytes: 1, ..EMPTY };
+        let whole = Extent::Everything;
+
+        check(&[sealed(2000), sealed(999), ours], 0, &[], &[]);
+        check(&[sealed(2000), sealed(1000), ours], 0, &[], &[(0, whole), (1, whole)]);
+
+        check(&[sealed(1); 3], 0, &[], &[]);
+        check(&[sealed(1); 4], 0, &[], &[0, 1, 2, 3].map(|n| (n, whole)));
+    }
+
+    #[test]
+    fn text_beyond_its_limits_lowers_the_allowance() {
+        let left = |ours, others| {
+            let heads =
+                [HeadStats { open_bytes: ours, ..EMPTY }, HeadStats { open_bytes: others, ..NON_PRIMARY }];
+            allowance(&LIMITS, &heads)
+        };
+
+        assert_eq!([left(400, 800), left(430, 0), left(430, 850), left(500, 0)], [100, 70, 20, 0]);
     }
 
     #[test]

@@ -115,16 +115,45 @@ impl PushBatch {
     /// # Errors
     /// The payload has an unknown version or is corrupt.
     pub fn from_wal(tenant: &str, payload: Bytes, cache: &StreamCache) -> Result<Self, WalPayloadError> {
-        let (sources, packed) = read_prelude(payload)?;
+        let (sources, packed) = read_prelude(&payload)?;
+        let packed = payload.slice_ref(packed);
         let body = content::decompress_snappy(&packed)?;
         let naming = Naming { tenant, service_name_sources: &sources };
         let mut batch = protobuf::decode(body, naming, cache)?;
-        for entry in 0..batch.entries.len() {
-            batch.normalise_metadata(entry)?;
-        }
+        batch.normalise_all_metadata()?;
         batch.replayable = Some(ClientBody { packed, sources });
         Ok(batch)
     }
+
+    fn normalise_all_metadata(&mut self) -> Result<(), PushError> {
+        for entry in 0..self.entries.len() {
+            self.normalise_metadata(entry)?;
+        }
+        Ok(())
+    }
+}
+
+/// The size of a payload when it is decompressed, or 0 if it is corrupt.
+pub fn text_bytes(payload: &[u8]) -> usize {
+    read_prelude(payload).ok().and_then(|(_, packed)| snap::raw::decompress_len(packed).ok()).unwrap_or(0)
+}
+
+/// Like [`PushBatch::from_wal`], but passes on the entries in several batches, and needs memory only for the text.
+pub(crate) fn in_pieces(
+    tenant: &str,
+    payload: &[u8],
+    cache: &StreamCache,
+    mut on_piece: impl FnMut(PushBatch),
+) -> Result<(), WalPayloadError> {
+    let (sources, packed) = read_prelude(payload)?;
+    let body = content::decompress_snappy(packed)?;
+    let naming = Naming { tenant, service_name_sources: &sources };
+
+    Ok(protobuf::decode_in_pieces(&body, naming, cache, |mut piece| {
+        piece.normalise_all_metadata()?;
+        on_piece(piece);
+        Ok(())
+    })?)
 }
 
 impl ClientBody {
@@ -145,14 +174,12 @@ impl ClientBody {
     }
 }
 
-fn read_prelude(mut payload: Bytes) -> Result<(Vec<String>, Bytes), WalPayloadError> {
-    match payload[..] {
-        [VERSION, AS_WRITTEN, ..] => Ok((Vec::new(), payload.split_off(2))),
-        [VERSION, DEFAULT_NAMING, ..] => {
-            Ok((DEFAULT_SOURCES.map(String::from).to_vec(), payload.split_off(2)))
-        }
+fn read_prelude(payload: &[u8]) -> Result<(Vec<String>, &[u8]), WalPayloadError> {
+    match *payload {
+        [VERSION, AS_WRITTEN, ..] => Ok((Vec::new(), &payload[2..])),
+        [VERSION, DEFAULT_NAMING, ..] => Ok((DEFAULT_SOURCES.map(String::from).to_vec(), &payload[2..])),
         [VERSION, OWN_NAMING, ..] => {
-            let mut rest = payload.split_off(2);
+            let mut rest = &payload[2..];
             let sources = read_sources(&mut rest).ok_or(WalPayloadError::Prelude)?;
             Ok((sources, rest))
         }
@@ -161,21 +188,20 @@ fn read_prelude(mut payload: Bytes) -> Result<(Vec<String>, Bytes), WalPayloadEr
     }
 }
 
-fn read_sources(rest: &mut Bytes) -> Option<Vec<String>> {
+fn read_sources(rest: &mut &[u8]) -> Option<Vec<String>> {
     let count = read_varint(rest).filter(|&count| count <= SOURCES_MAX)?;
     (0..count)
         .map(|_| {
             let len = read_varint(rest).filter(|&len| len <= rest.len() as u64)?;
-            String::from_utf8(rest.split_to(len as usize).to_vec()).ok()
+            String::from_utf8(rest.split_off(..len as usize)?.to_vec()).ok()
         })
         .collect()
 }
 
-fn read_varint(rest: &mut Bytes) -> Option<u64> {
+fn read_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
-        let byte = *rest.first()?;
-        *rest = rest.slice(1..);
+        let byte = *rest.split_off_first()?;
         number |= u64::from(byte & 0x7F) << shift;
         if byte < 0x80 {
             return Some(number);
@@ -189,7 +215,7 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
 
-    use super::{ClientBody, WalPayloadError};
+    use super::{ClientBody, WalPayloadError, in_pieces};
     use crate::push::batch::PushBatch;
     use crate::push::body::content::compress_snappy;
     use crate::push::formats::protobuf::{decode, write_entry};
@@ -213,6 +239,30 @@ mod tests {
             });
         }
         all
+    }
+
+    #[test]
+    fn the_pieces_of_a_payload_have_the_entries_of_the_whole_in_order() {
+        // Many small streams, and a long one whose labels follow its entries.
+        let mut request = Vec::new();
+        for (stream, entries) in (0..3000).map(|n| (n % 2000, n % 3)).chain([(7, 30_000)]) {
+            let mut inner = Vec::new();
+            for n in 0..entries {
+                write_entry(&mut inner, n, format!("{stream} {n:060}").as_bytes(), &[("trace.id", "1")]);
+            }
+            write::bytes(&mut inner, 1, format!(r#"{{app="{stream}"}}"#).as_bytes());
+            write::bytes(&mut request, 1, &inner);
+        }
+        let payload = [&[1, 1][..], &compress_snappy(&request)].concat();
+        let cache = StreamCache::default();
+
+        let mut pieces = Vec::new();
+        in_pieces("t", &payload, &cache, |piece| pieces.push(decoded_entries(&piece))).unwrap();
+
+        assert!(pieces.len() > 5);
+        assert!(
+            pieces.concat() == decoded_entries(&PushBatch::from_wal("t", payload.into(), &cache).unwrap())
+        );
     }
 
     fn batch(sources: &[String], lines: &[(i64, Vec<u8>)]) -> PushBatch {

@@ -27,6 +27,7 @@ use grapevine_ingest::pipeline::PipelineFile;
 use grapevine_ingest::pipeline::apply::{RejectedStreams, Report};
 use grapevine_ingest::push::batch::PushBatch;
 use grapevine_ingest::push::batch::origin::Origin;
+use grapevine_ingest::push::body::pool::Pool;
 use grapevine_ingest::push::body::size_limit;
 use grapevine_ingest::push::checks::idempotency::{Name, Stored};
 use grapevine_ingest::push::checks::rate_limit::RateLimiter;
@@ -118,27 +119,6 @@ impl InFlight {
         let half = bytes.div_ceil(2);
 
         InFlight { received: Pool::new(half), reserved: Pool::new(half), decoded: Pool::new(bytes) }
-    }
-}
-
-#[derive(Debug)]
-struct Pool {
-    free: Arc<Semaphore>,
-    kib: u32,
-}
-
-impl Pool {
-    fn new(bytes: u64) -> Self {
-        let most = u32::try_from(Semaphore::MAX_PERMITS).unwrap_or(u32::MAX);
-        let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(most);
-
-        Pool { free: Arc::new(Semaphore::new(kib as usize)), kib }
-    }
-
-    /// Waits for memory. A request larger than the whole limit takes all of it.
-    async fn enter(&self, bytes: usize) -> OwnedSemaphorePermit {
-        let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(self.kib);
-        self.free.clone().acquire_many_owned(kib).await.expect("the semaphores are never closed")
     }
 }
 
@@ -276,7 +256,7 @@ impl Distributor {
     ) -> Option<OwnedSemaphorePermit> {
         let kib = bytes.div_ceil(1024).saturating_sub(held.map_or(0, OwnedSemaphorePermit::num_permits));
 
-        self.in_flight.received.free.clone().try_acquire_many_owned(u32::try_from(kib).ok()?).ok()
+        self.in_flight.received.try_take_kib(kib)
     }
 
     /// Ingests an HTTP push. It returns once the accepted entries are durable.

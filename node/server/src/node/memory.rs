@@ -6,13 +6,27 @@ use grapevine_base::config::units::ByteSize;
 use grapevine_base::runtime::budget::{Budget, Gauges};
 use grapevine_base::runtime::env::Env;
 use grapevine_base::telemetry::metrics::{MemoryKindLabel, MemoryRejectionLabel, Metrics};
+use grapevine_cluster::Cluster;
+use grapevine_ingest::ingester::IngesterOptions;
+use grapevine_ingest::ingester::policy::FlushLimits;
+use grapevine_storage::pack::Level;
 
-/// The environment with the configured budget, or with the one that was detected.
-pub(super) fn with_budget(env: Env, config: &Config, metrics: &Metrics) -> Env {
-    let total = match config.memory.budget.0 {
+/// The memory that a node needs whatever its budget is: thread stacks, compression tables and spare buffers.
+const FIXED_BYTES: u64 = 64 << 20;
+/// A node without a cluster has one head for this many bytes of its budget.
+const BUDGET_PER_HEAD: usize = 8 << 10;
+
+/// The configured budget, or else the one that was detected.
+pub fn budget_bytes(env: &Env, config: &Config) -> usize {
+    match config.memory.budget.0 {
         0 => env.exec.budget().total(),
         bytes => usize::try_from(bytes).unwrap_or(usize::MAX).min(usize::MAX / 2),
-    };
+    }
+}
+
+/// The environment with that budget.
+pub(super) fn with_budget(env: Env, config: &Config, metrics: &Metrics) -> Env {
+    let total = budget_bytes(&env, config);
     let background =
         |kind| metrics.memory_reserved_background.get_or_create(&MemoryKindLabel { kind }).clone();
     let rejections =
@@ -40,6 +54,35 @@ pub(super) fn head_sizes(head: &Head, budget: &Budget) -> Head {
         inflight_size_max: fit(head.inflight_size_max, defaults.inflight_size_max, share),
         ..head.clone()
     }
+}
+
+/// Builds the ingester options. A cluster node flushes sooner, because the other replicas hold its pushes until then,
+/// and each holds the streams of as many nodes as there are replicas.
+pub(super) fn ingester_options(
+    config: &Config,
+    head: &Head,
+    budget: &Budget,
+    cluster: Option<&Cluster>,
+) -> IngesterOptions {
+    let replicas = cluster.map_or(1, Cluster::replication_factor);
+    let (total, buffer) = (budget.total() as u64, budget.buffer_bytes() as u64);
+    // A small node needs most of its memory for other things.
+    let kept_text_bytes_max = (total / 3).saturating_sub(FIXED_BYTES).max(buffer);
+    let heads_max = budget.total() / BUDGET_PER_HEAD / replicas.min(2);
+
+    let flush = FlushLimits {
+        sealed_bytes_max: head.sealed_size_max.0 / replicas as u64,
+        open_bytes_max: head.open_size_max.0,
+        wal_bytes_max: config.wal.size_max.0,
+        age_max: head.age_max.0,
+        kept_bytes_max: (head.open_size_max.0 * 2).min(kept_text_bytes_max),
+        kept_text_bytes_max,
+        kept_sealed_bytes_max: buffer.max(head.sealed_size_max.0),
+        kept_heads_max: heads_max * replicas,
+        heads_max,
+        slack_bytes: (head.open_size_max.0 / 2).max(buffer / 2),
+    };
+    IngesterOptions { flush, segment_bytes: config.wal.segment_size.0, level: Level::default() }
 }
 
 #[cfg(test)]

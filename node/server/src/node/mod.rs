@@ -6,7 +6,7 @@ mod crashes;
 mod disk_forecast;
 mod doctor_alerts;
 mod load;
-mod memory;
+pub mod memory;
 mod policy;
 mod reload;
 mod running;
@@ -23,7 +23,7 @@ use grapevine_base::clock::GuardedClock;
 use grapevine_base::config::Config;
 use grapevine_base::config::limits::TenantLimits;
 use grapevine_base::config::limits::retention::{Retention, RetentionSettings};
-use grapevine_base::config::sections::server::{Head, Tenancy};
+use grapevine_base::config::sections::server::Tenancy;
 use grapevine_base::disk::DiskGate;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::Lane;
@@ -44,8 +44,7 @@ use grapevine_ingest::ingester::damage::replicas::Replicas;
 use grapevine_ingest::ingester::duty::{Alone, Duty};
 use grapevine_ingest::ingester::packs::spool::Spool;
 use grapevine_ingest::ingester::packs::upload::{Places, Uploader};
-use grapevine_ingest::ingester::policy::FlushLimits;
-use grapevine_ingest::ingester::{Ingester, IngesterOptions, Loops, guard_uploads};
+use grapevine_ingest::ingester::{Ingester, Loops, guard_uploads};
 use grapevine_ingest::pipeline::PipelineFile;
 use grapevine_macros::compile_once;
 use grapevine_querier::Querier;
@@ -54,7 +53,6 @@ use grapevine_querier::scan::packs::Packs;
 use grapevine_querier::scan::read_cache::ReadCache;
 use grapevine_storage::chunk_store::ChunkStore;
 use grapevine_storage::index::{Day, Index, IndexOptions};
-use grapevine_storage::pack::Level;
 
 pub use self::running::{Rounds, begin, run};
 use self::storage_report::StorageReporter;
@@ -221,7 +219,7 @@ impl Node {
         );
         let (ingester, loops) = Ingester::open(
             env.clone(),
-            ingester_options(&config, &head, cluster.as_deref()),
+            memory::ingester_options(&config, &head, env.exec.budget(), cluster.as_deref()),
             index.clone(),
             spool.clone(),
             shipper.with_damage(damage.clone()),
@@ -599,18 +597,4 @@ fn ownership(
         None => Arc::new(Everything),
         Some(placement) => Arc::new(PackOwners { placement, announcing, shared_store }),
     }
-}
-
-/// Builds the ingester options. A cluster node flushes sooner, because the other replicas hold its pushes until then,
-/// and each holds the streams of as many nodes as there are replicas.
-fn ingester_options(config: &Config, head: &Head, cluster: Option<&Cluster>) -> IngesterOptions {
-    let share = cluster.map_or(1, |cluster| cluster.replication_factor() as u64);
-    let flush = FlushLimits {
-        sealed_bytes_max: head.sealed_size_max.0 / share,
-        open_bytes_max: head.open_size_max.0,
-        wal_bytes_max: config.wal.size_max.0,
-        age_max: head.age_max.0,
-        kept_bytes_max: head.open_size_max.0 * 2,
-    };
-    IngesterOptions { flush, segment_bytes: config.wal.segment_size.0, level: Level::default() }
 }

@@ -135,6 +135,8 @@ injected_bugs! {
         in "clean-stop-behind-a-partition";
     removal_of_nonempty_heads: "retires-full-heads" violates Completeness
         in "needles-in-many-streams --faults disk-full --minutes 0.7";
+    record_skipped_after_a_flush_during_replay: "skips-record-after-flush" violates Completeness
+        in "flush-during-replay";
     misnumbered_sidecar_chunks: "misnumbers-chunks" violates Completeness
         in "needles-in-many-streams --events 0";
     missing_columns_counted_as_empty: "trusts-missing-columns" violates Completeness

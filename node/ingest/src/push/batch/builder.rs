@@ -20,6 +20,7 @@ pub struct BatchBuilder {
     text_bytes: usize,
     /// The index of the open stream's first entry.
     open: usize,
+    streams_max: usize,
     entries_max: usize,
     metadata_max: usize,
     text_bytes_max: usize,
@@ -34,6 +35,7 @@ impl BatchBuilder {
             streams_seen: 0,
             text_bytes: 0,
             open: 0,
+            streams_max: size_limit::streams(STREAMS_MAX),
             entries_max: size_limit::items(ENTRIES_MAX),
             metadata_max: size_limit::items(METADATA_MAX),
             text_bytes_max: size_limit::bytes(TEXT_BYTES_MAX),
@@ -136,8 +138,8 @@ impl BatchBuilder {
     /// # Errors
     /// More than [`STREAMS_MAX`] streams.
     pub fn stream(&mut self, named: Arc<NamedStream>) -> Result<(), PushError> {
-        if self.streams_seen == STREAMS_MAX {
-            return Err(too_many("streams", STREAMS_MAX));
+        if self.streams_seen == self.streams_max {
+            return Err(too_many("streams", self.streams_max));
         }
         self.streams_seen += 1;
         self.count_text(named.labels.iter().map(|(name, value)| name.len() + value.len()).sum())?;

@@ -237,7 +237,10 @@ pub(crate) fn decompress_snappy(packed: &[u8]) -> Result<Bytes, PushError> {
 
 /// Compresses text, which must be far below Snappy's limit of 4 GiB.
 pub(crate) fn compress_snappy(text: &[u8]) -> Vec<u8> {
-    snap::raw::Encoder::new().compress_vec(text).expect("a push is far below 4 GiB")
+    let mut packed = snap::raw::Encoder::new().compress_vec(text).expect("a push is far below 4 GiB");
+    // The buffer is larger than the text, and a replica may keep it until the next flush.
+    packed.shrink_to_fit();
+    packed
 }
 
 /// Decompresses a Snappy block. The length in its header is checked before anything is allocated.

@@ -4,4 +4,5 @@ pub mod binary;
 pub(crate) mod buffers;
 pub mod charset;
 pub mod content;
+pub mod pool;
 pub mod size_limit;

@@ -7,6 +7,8 @@ use std::cell::Cell;
 
 /// The memory of one entry or one pair of metadata in a batch.
 const ITEM_BYTES: usize = 32;
+/// A push may have one stream for this many bytes of the limit, because each can create a head.
+const BYTES_PER_STREAM: usize = 512;
 
 thread_local! {
     static BYTES_MAX: Cell<usize> = const { Cell::new(usize::MAX) };
@@ -28,4 +30,9 @@ pub(crate) fn bytes(fixed: usize) -> usize {
 /// The lower of a fixed limit on entries or pairs of metadata and the current one.
 pub(crate) fn items(fixed: usize) -> usize {
     fixed.min(BYTES_MAX.get() / ITEM_BYTES)
+}
+
+/// The lower of a fixed limit on streams and the current one.
+pub(crate) fn streams(fixed: usize) -> usize {
+    fixed.min(BYTES_MAX.get() / BYTES_PER_STREAM)
 }

@@ -23,6 +23,10 @@ use crate::push::labeling::stream_cache::{Naming, StreamCache};
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// The typical size of an entry in a body. Reserving too many entries costs only address space.
 const ENTRY_BYTES_USUAL: usize = 96;
+/// The size at which a piece of a large body ends, and how much more than its size each stream and entry counts for.
+const PIECE_BYTES: usize = 1 << 20;
+const PIECE_STREAM_BYTES: usize = 1 << 10;
+const PIECE_ENTRY_BYTES: usize = 32;
 
 /// Decodes the decompressed body of a push.
 ///
@@ -45,6 +49,59 @@ pub fn decode(body: Bytes, naming: Naming<'_>, cache: &StreamCache) -> Result<Pu
     builder.finish()
 }
 
+/// Like [`decode`], but passes on the entries in several small batches, in order.
+pub(crate) fn decode_in_pieces(
+    body: &Bytes,
+    naming: Naming<'_>,
+    cache: &StreamCache,
+    mut on_piece: impl FnMut(PushBatch) -> Result<(), PushError>,
+) -> Result<(), PushError> {
+    let (mut builder, mut bytes) = (BatchBuilder::new(body.clone()), 0);
+
+    for_each_of(Wire::whole(body), 1, "streams", |stream| {
+        let mut labels = 0..0;
+        for_each_of(Wire::part(body, stream.clone()), 1, "labels", |text| {
+            labels = text;
+            Ok(())
+        })?;
+        let named = cache.stream(naming, label_text(&body[labels])?)?;
+
+        bytes += PIECE_STREAM_BYTES;
+        for_each_of(Wire::part(body, stream), 2, "entries", |entry| {
+            if bytes >= PIECE_BYTES {
+                builder.stream(named.clone())?;
+                on_piece(std::mem::replace(&mut builder, BatchBuilder::new(body.clone())).finish_any())?;
+                bytes = 0;
+            }
+            bytes += entry.len() + PIECE_ENTRY_BYTES;
+            decode_entry(body, entry, &mut builder)
+        })?;
+        builder.stream(named)
+    })?;
+    on_piece(builder.finish_any())
+}
+
+/// Calls `each` with the range of every field of a message that has this number.
+fn for_each_of(
+    mut wire: Wire<'_>,
+    number: u64,
+    name: &'static str,
+    mut each: impl FnMut(Range<usize>) -> Result<(), PushError>,
+) -> Result<(), PushError> {
+    while let Some(field) = wire.field()? {
+        match field.value {
+            _ if field.number != number => {}
+            Value::Bytes(within) => each(within)?,
+            _ => return Err(wrong_type(name)),
+        }
+    }
+    Ok(())
+}
+
+fn label_text(bytes: &[u8]) -> Result<&str, PushError> {
+    std::str::from_utf8(bytes).map_err(|error| PushError::invalid(format!("couldn't parse labels: {error}")))
+}
+
 fn decode_stream(
     body: &[u8],
     within: Range<usize>,
@@ -63,11 +120,10 @@ fn decode_stream(
             _ => {}
         }
     }
-    let labels = std::str::from_utf8(&body[labels])
-        .map_err(|error| PushError::invalid(format!("couldn't parse labels: {error}")))?;
-    builder.stream(cache.stream(naming, labels)?)
+    builder.stream(cache.stream(naming, label_text(&body[labels])?)?)
 }
 
+#[inline(always)]
 fn decode_entry(body: &[u8], within: Range<usize>, builder: &mut BatchBuilder) -> Result<(), PushError> {
     let end = within.end;
     if let Some(UsualEntry { seconds, nanos, line_bytes }) = usual_entry(&body[within.clone()]) {
