@@ -9,6 +9,7 @@ use grapevine_cluster::rpc::methods::{
     SMALL_PACKS, SPOOLED_PACK, STAND_BY, STOP_PROMISE, STREAM_DIGESTS, UNCONFIRMED_BY_DIGEST,
     UNCONFIRMED_TIMED,
 };
+use grapevine_ingest::push::body::pool::Pool;
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_querier::frontend::standby::Standby;
 use grapevine_storage::push_id::PushSet;
@@ -134,6 +135,7 @@ impl Replication {
             taken: Mutex::new(SeenPushes::new(held.clone())),
             delivered: Mutex::new(RecentPushes::new(held)),
             taking: KeyedLock::default(),
+            decoded: Pool::new(env.exec.budget().buffer_bytes() as u64 / 2),
         });
         let anti_entropy = Arc::new(AntiEntropy {
             env: env.clone(),
@@ -210,6 +212,7 @@ impl Replication {
                 origin: rand::random(),
                 next: AtomicU64::new(1),
                 lag: Mutex::default(),
+                unattended: Pool::new(env.exec.budget().buffer_bytes() as u64),
             }),
             announcer: Announcer {
                 env,

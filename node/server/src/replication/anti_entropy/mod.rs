@@ -17,6 +17,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use grapevine_base::runtime::budget::Budget;
 use grapevine_base::runtime::env::Env;
 use grapevine_base::runtime::exec::{Lane, lock};
 use grapevine_base::telemetry::metrics::Metrics;
@@ -56,7 +57,7 @@ pub(crate) const FRAGMENTS_MAX: usize = 20_000;
 pub(crate) const FRAGMENTS_PER_ROUND_MAX: usize = 200_000;
 /// The maximum number of repair pushes in flight to one node.
 const SENDS_MAX: usize = 16;
-/// Maximum bytes of pushes sent to one node in one round. The rest is sent in later rounds.
+/// Maximum bytes of pushes sent to one node in one round, if the memory budget allows it. The rest is sent in later rounds.
 const REPAIR_BYTES_MAX: usize = 64 << 20;
 
 /// How many pushes a node may still be missing after a round before queries avoid it.
@@ -317,11 +318,11 @@ impl AntiEntropy {
         missing: BTreeMap<PushId, BTreeSet<HeadKey>>,
     ) -> anyhow::Result<()> {
         let (ingester, cache) = (self.ingester.clone(), self.cache.clone());
-        let count = missing.len();
+        let (count, budget) = (missing.len(), self.env.exec.budget().clone());
         let found = self
             .env
             .exec
-            .run(Lane::Disk, move || read_from_wal(ingester.wal_contents(), &missing, &cache))
+            .run(Lane::Disk, move || read_from_wal(ingester.wal_contents(), &missing, &cache, &budget))
             .await;
         let found = found.inspect_err(|error| {
             tracing::warn!(%error, "failed to read the write-ahead log to repair other replicas");
@@ -437,6 +438,7 @@ pub(crate) fn read_from_wal(
     log: &wal::Contents,
     wanted: &BTreeMap<PushId, BTreeSet<HeadKey>>,
     cache: &StreamCache,
+    budget: &Budget,
 ) -> Result<WalPushes, wal::WalError> {
     let mut found = WalPushes { unread: wanted.clone(), ..WalPushes::default() };
     let mut bytes = 0;
@@ -456,7 +458,7 @@ pub(crate) fn read_from_wal(
                 tracing::warn!(push = ?kept.push, reason, "failed to send a push from the write-ahead log to its replica")
             }
         }
-        found.is_cut = bytes >= REPAIR_BYTES_MAX;
+        found.is_cut = bytes >= REPAIR_BYTES_MAX.min(budget.cache_bytes());
         !found.is_cut
     })?;
 

@@ -283,6 +283,7 @@ impl Handler for CatchUpHandler {
             }
             let wanted: BTreeSet<PushId> = pushes.into_iter().collect();
             let (ingester, cache) = (self.ingester.clone(), self.cache.clone());
+            let budget = self.env.exec.budget().clone();
             let look = move || {
                 let mut places: BTreeMap<PushId, BTreeSet<HeadKey>> = BTreeMap::new();
                 // All their streams are sent, because this node may not know the caller's ranges yet. The
@@ -295,7 +296,7 @@ impl Handler for CatchUpHandler {
                 if places.is_empty() {
                     Ok(WalPushes::default())
                 } else {
-                    read_from_wal(ingester.wal_contents(), &places, &cache)
+                    read_from_wal(ingester.wal_contents(), &places, &cache, &budget)
                 }
             };
             let found = self.env.exec.run(Lane::Disk, look).await;

@@ -2,7 +2,7 @@
 //!
 //! The push is acknowledged as soon as the quorum is reached, and the remaining replicas receive it in the
 //! background. The data in flight is limited for each node, so a slow replica blocks nothing: it is skipped,
-//! and repaired later by anti-entropy.
+//! and repaired later by anti-entropy. So are the remaining replicas of a push if too many pushes are in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +21,7 @@ use grapevine_cluster::rpc::methods::REPLICATE;
 use grapevine_gossip::ring::{NodeId, RingHash};
 use grapevine_gossip::rpc::{CallError, RefusalCode};
 use grapevine_ingest::push::batch::PushBatch;
+use grapevine_ingest::push::body::pool::Pool;
 use grapevine_ingest::push::error::{ErrorCode, PushError};
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
 use grapevine_ingest::push::wal::WalPayload;
@@ -93,6 +94,8 @@ struct Turn {
     /// Whether it was sent anything. The first message has all of its own streams; later ones make it a
     /// fallback for others.
     begun: bool,
+    /// The memory of the messages without a response.
+    bytes: usize,
 }
 
 impl Turn {
@@ -115,6 +118,8 @@ pub(crate) struct WriteCoordinator {
     pub(crate) next: AtomicU64,
     /// Limits the bytes in flight to each node.
     pub(crate) lag: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    /// The memory for pushes whose clients have their response or are gone, and so no longer pay for them.
+    pub(crate) unattended: Pool,
 }
 
 impl WriteCoordinator {
@@ -240,7 +245,7 @@ impl Delivery {
         let me = self.write_coordinator.owners.cluster.me().clone();
         let (tenant, push) = (self.tenant.clone(), self.push);
         let replica_writer = self.write_coordinator.replica_writer.clone();
-        let turn = self.turn(&me);
+        let turn = self.charge_turn(&me, batch.memory());
         let sending = async move {
             let brought = IncomingPush { tenant, push, whole_by: ring.map(|ring| ring.0), is_news: true };
             let held = replica_writer.hold(brought, batch).await;
@@ -251,12 +256,23 @@ impl Delivery {
         self.sending.push(sending.boxed());
     }
 
-    fn turn(&self, member: &NodeId) -> u32 {
-        self.turns.get(member).map_or(0, |turn| turn.number)
+    /// Records the memory of a message for a node, and returns the number of the attempt.
+    fn charge_turn(&mut self, member: &NodeId, bytes: usize) -> u32 {
+        self.turns.get_mut(member).map_or(0, |turn| {
+            turn.bytes += bytes;
+            turn.number
+        })
+    }
+
+    /// The memory that the push still takes.
+    fn memory(&self) -> usize {
+        let open = self.turns.values().filter(|turn| turn.open > 0);
+
+        self.whole.len() + open.map(|turn| turn.bytes).sum::<usize>()
     }
 
     fn send(&mut self, member: NodeId, body: Bytes) {
-        let turn = self.turn(&member);
+        let turn = self.charge_turn(&member, body.len());
         let lag = self.write_coordinator.lag_of(&member);
         let units = u32::try_from(body.len().div_ceil(LAG_UNIT)).unwrap_or(u32::MAX);
         let Ok(room) = lag.try_acquire_many_owned(units) else {
@@ -290,7 +306,7 @@ impl Delivery {
 
     /// Runs until every node has responded. `done` receives the outcome as soon as the quorum is decided.
     async fn run(mut self, done: oneshot::Sender<Result<(), PushError>>) {
-        let mut done = Some(done);
+        let (mut done, mut room) = (Some(done), None);
         let give_up = Instant::now() + QUORUM_TIMEOUT;
         let mut retry = interval(RETRY);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -306,6 +322,13 @@ impl Delivery {
             }
             if self.sending.is_empty() && done.is_none() {
                 return;
+            }
+            if room.is_none() && done.as_ref().is_none_or(oneshot::Sender::is_closed) {
+                room = self.write_coordinator.unattended.try_enter(self.memory());
+                if room.is_none() {
+                    self.write_coordinator.metrics.replica_lags.inc();
+                    return;
+                }
             }
             tokio::select! {
                 Some(answered) = self.sending.next() => self.on_response(answered).await,

@@ -14,7 +14,9 @@ use grapevine_ingest::ingester::Ingester;
 use grapevine_ingest::ingester::heads::HeadKey;
 use grapevine_ingest::ingester::log::AppendError;
 use grapevine_ingest::push::batch::{PushBatch, PushStream};
+use grapevine_ingest::push::body::pool::Pool;
 use grapevine_ingest::push::labeling::stream_cache::StreamCache;
+use grapevine_ingest::push::wal;
 use grapevine_ingest::tenant::check_stored_name;
 use grapevine_storage::push_id::{PushId, PushSet};
 use grapevine_storage::stream::StreamId;
@@ -69,6 +71,8 @@ pub(crate) struct ReplicaWriter {
     pub(crate) delivered: Mutex<RecentPushes>,
     /// The pushes that are being written.
     pub(crate) taking: KeyedLock,
+    /// The memory for the text of other nodes' pushes, until they are written.
+    pub(crate) decoded: Pool,
 }
 
 impl ReplicaWriter {
@@ -92,6 +96,7 @@ impl ReplicaWriter {
             return Err(Refusal::new(RefusalCode::Busy, why));
         }
         check_stored_name(&tenant).map_err(|error| Refusal::new(RefusalCode::Invalid, error.message))?;
+        let _room = self.decoded.enter(wal::text_bytes(&payload)).await;
         let cache = self.cache.clone();
         let tenant: Arc<str> = tenant.into();
         let owner = tenant.clone();
