@@ -15,6 +15,7 @@ use grapevine_base::runtime::exec::Exec;
 use grapevine_gossip::endpoint::AsyncUdpSocket;
 use grapevine_gossip::identity::ClusterKey;
 use grapevine_server::api::server::router;
+use grapevine_server::api::transport::connections::Connections;
 use grapevine_server::api::transport::listen;
 use grapevine_server::node::{Node, run};
 use grapevine_server::ruler::notifications::receivers::Receivers;
@@ -260,7 +261,12 @@ async fn serve(
         let following = tails.map(|tails| tokio::spawn(tails.follow(Arc::clone(&node), host)));
         let (stop, stopped) = oneshot::channel::<()>();
         if is_hub {
-            tokio::spawn(listen::serve(router(Arc::clone(&node)), network.listen(host), stopped.map(drop)));
+            tokio::spawn(listen::serve(
+                router(Arc::clone(&node)),
+                network.listen(host),
+                Connections::within(node.env.exec.budget().total()),
+                stopped.map(drop),
+            ));
         }
         let left = tokio::select! {
             () = wire::serve(router(Arc::clone(&node)), socket) => Ok(()),

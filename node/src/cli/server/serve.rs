@@ -21,8 +21,10 @@ use grapevine_macros::compile_once;
 use grapevine_pipeline::stages::mask_credentials;
 use grapevine_server::api::middleware::starting::Door;
 use grapevine_server::api::server;
+use grapevine_server::api::transport::connections::Connections;
 use grapevine_server::api::transport::listen;
 use grapevine_server::api::transport::tls::{Certificate, TlsListener};
+use grapevine_server::node::memory;
 use grapevine_server::node::{Node, open_store, run as run_node};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -173,11 +175,15 @@ async fn serve_with(
     // Listen before WAL replay, so that clients learn that the node is starting.
     let routes = door.clone().routes();
     let stopped = stopped.boxed().shared();
+    let connections = Connections::within(memory::budget_bytes(&env, &config));
     let spawn = |routes: Router, listener: TcpListener| match certificate.clone() {
-        None => tokio::spawn(listen::serve(routes, listener, stopped.clone())),
-        Some(certificate) => {
-            tokio::spawn(listen::serve(routes, TlsListener::new(listener, certificate), stopped.clone()))
-        }
+        None => tokio::spawn(listen::serve(routes, listener, connections.clone(), stopped.clone())),
+        Some(certificate) => tokio::spawn(listen::serve(
+            routes,
+            TlsListener::new(listener, certificate),
+            connections.clone(),
+            stopped.clone(),
+        )),
     };
     let serving_grpc = grpc_listener.map(|listener| spawn(server::only_pushes(routes.clone()), listener));
     let serving = spawn(routes, listener);

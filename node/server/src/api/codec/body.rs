@@ -93,7 +93,11 @@ impl BodyReader {
         if self.received() == 0 {
             self.only_part = part;
         } else if !part.is_empty() {
-            self.joined.reserve(self.only_part.len() + part.len());
+            let needed = self.received() + part.len();
+            if needed > self.joined.capacity() {
+                let room = (2 * needed).min(self.declared.unwrap_or(self.most)).max(needed);
+                self.joined.reserve_exact(room - self.joined.len());
+            }
             self.joined.extend_from_slice(&std::mem::take(&mut self.only_part));
             self.joined.extend_from_slice(&part);
         }

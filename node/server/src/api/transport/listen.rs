@@ -3,11 +3,13 @@
 //! axum's own loop has no header timeout, so slow clients could use up all file descriptors (a Slowloris attack).
 
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::middleware::from_fn;
 use axum::serve::Listener;
 use axum::{Extension, Router};
+use futures_util::future::select;
 use grapevine_macros::compile_once;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -17,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tower::Layer;
 
+use super::connections::{Connections, Slot};
 use super::http2;
 pub use super::stopping::Stopping;
 use super::target::Targets;
@@ -39,14 +42,16 @@ pub(crate) struct Peer(pub(crate) IpAddr);
 pub async fn serve<L: Listener<Addr = SocketAddr>>(
     routes: Router,
     listener: L,
+    connections: Connections,
     stop: impl Future<Output = ()> + Send + 'static,
 ) {
-    serve_within(routes, listener, HEADERS_MAX, stop).await;
+    serve_within(routes, listener, connections, HEADERS_MAX, stop).await;
 }
 
 async fn serve_within<L: Listener<Addr = SocketAddr>>(
     routes: Router,
     mut listener: L,
+    connections: Connections,
     headers_max: Duration,
     stop: impl Future<Output = ()> + Send + 'static,
 ) {
@@ -55,10 +60,12 @@ async fn serve_within<L: Listener<Addr = SocketAddr>>(
     let routes = routes.layer(Shared(from_fn(grpc::translate)));
     tokio::pin!(stop);
     loop {
+        let accept = async { (listener.accept().await, connections.admit().await) };
         tokio::select! {
-            (io, address) = listener.accept() => {
+            ((io, address), slot) = accept => {
                 let peer = Peer(address.ip().to_canonical());
-                tokio::spawn(connection(routes.clone(), Box::new(io), peer, headers_max, stopped.clone()));
+                let admitted = (connections.clone(), slot);
+                tokio::spawn(connection(routes.clone(), Box::new(io), peer, admitted, headers_max, stopped.clone()));
             }
             () = &mut stop => break,
         }
@@ -78,16 +85,20 @@ async fn connection(
     routes: Router,
     mut io: Box<dyn Connection>,
     peer: Peer,
+    admitted: (Connections, Slot),
     headers_max: Duration,
     stopped: watch::Receiver<bool>,
 ) {
+    let (connections, mut slot) = admitted;
     let stopping = Stopping(stopped);
-    let stop = || Stopping::wait(Some(stopping.clone()));
+    let mut stop = pin!(async {
+        select(pin!(Stopping::wait(Some(stopping.clone()))), &mut slot.wanted).await;
+    });
     let start = tokio::select! {
         // A request that has already arrived is served.
         biased;
         start = timeout(headers_max, read_start(&mut io)) => start,
-        () = stop() => return,
+        () = &mut stop => return,
     };
     let Ok(Ok(start)) = start else { return };
     if let Some(protocol) = misdirected::other_protocol(&start) {
@@ -95,19 +106,20 @@ async fn connection(
     }
     let routes = Extension(stopping.clone()).layer(Extension(peer).layer(routes));
     let ended = if start.starts_with(http2::PREFACE) {
-        http2::serve(Router::new().fallback_service(routes), Targets::unchanged(io, start), stop()).await
+        http2::serve(Router::new().fallback_service(routes), connections, Targets::unchanged(io, start), stop)
+            .await
     } else {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(headers_max);
         // Some GELF libraries close the connection without waiting for the response, which would cancel the request.
         http.half_close(start.starts_with(b"POST /gelf"));
-        let io = TokioIo::new(Targets::resumed(io, start));
+        let io = TokioIo::new(Targets::resumed(io, start).within(connections.read_limit()));
         let connection = http.serve_connection(io, TowerToHyperService::new(routes)).with_upgrades();
         tokio::pin!(connection);
         tokio::select! {
             biased;
             ended = connection.as_mut() => ended,
-            () = stop() => {
+            () = stop => {
                 connection.as_mut().graceful_shutdown();
                 connection.await
             }
@@ -142,7 +154,7 @@ mod tests {
     use tokio::sync::{Notify, mpsc, oneshot};
     use tokio::task::JoinHandle;
 
-    use super::{HEADERS_MAX, serve_within};
+    use super::{Connections, HEADERS_MAX, serve_within};
 
     const SOON: Duration = Duration::from_millis(50);
 
@@ -175,6 +187,10 @@ mod tests {
     }
 
     fn served(headers_max: Duration) -> Served {
+        served_within(Connections::default(), headers_max)
+    }
+
+    fn served_within(connections: Connections, headers_max: Duration) -> Served {
         let (requested, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let (told, wait) = (requested.clone(), go_on.clone());
         let slow = || async move {
@@ -182,10 +198,11 @@ mod tests {
             wait.notified().await;
             "done"
         };
-        let routes = Router::new().route("/", get(|| async { "here" })).route("/slow", get(slow));
+        let routes =
+            Router::new().route("/", get(|| async { "here" })).route("/slow", get(slow.clone()).post(slow));
         let ((connect, pipes), (stop, stopped)) = (mpsc::channel(1), oneshot::channel());
         let stopped = async { drop(stopped.await) };
-        let serving = tokio::spawn(serve_within(routes, Pipes(pipes), headers_max, stopped));
+        let serving = tokio::spawn(serve_within(routes, Pipes(pipes), connections, headers_max, stopped));
         Served { connect, requested, go_on, stop, serving }
     }
 
@@ -260,6 +277,47 @@ mod tests {
         served.go_on.notify_one();
         assert_eq!(response.await.unwrap().status(), 200);
         tokio::time::timeout(Duration::from_secs(20), served.serving).await.unwrap().unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn at_the_limit_a_new_connection_replaces_an_idle_one_and_a_request_in_flight_finishes() {
+        // The budget has room for two connections.
+        let served = served_within(Connections::within(1 << 20), Duration::from_hours(1));
+        let (mut slow, mut idle) = (served.start_request("/slow").await, served.start_request("/").await);
+        served.requested.notified().await;
+
+        let mut new = served.start_request("/").await;
+        assert!(read_response(&mut idle).await.ends_with("here"));
+        assert_eq!(new.read_u8().await.unwrap(), b'H');
+
+        served.go_on.notify_one();
+        let response = read_response(&mut slow).await;
+        assert!(response.contains("connection: close") && response.ends_with("done"), "{response}");
+    }
+
+    #[tokio::test]
+    async fn an_http2_body_without_room_gets_429() {
+        // The budget has room for one window.
+        let served = served_within(Connections::within(1 << 20), HEADERS_MAX);
+        let (ours, theirs) = duplex(4096);
+        served.connect.send(theirs).await.unwrap();
+        let handshake = hyper::client::conn::http2::handshake(
+            hyper_util::rt::TokioExecutor::new(),
+            super::TokioIo::new(ours),
+        );
+        let (mut client, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let post = || hyper::Request::post("http://x/slow").body("body".to_owned()).unwrap();
+
+        let first = client.send_request(post());
+        served.requested.notified().await;
+        assert_eq!(client.send_request(post()).await.unwrap().status(), 429);
+
+        let without_body = hyper::Request::get("http://x/").body(String::new()).unwrap();
+        assert_eq!(client.send_request(without_body).await.unwrap().status(), 200);
+
+        served.go_on.notify_one();
+        assert_eq!(first.await.unwrap().status(), 200);
     }
 
     #[tokio::test]

@@ -51,7 +51,7 @@ mod tests {
         let bed = Testbed::new(SECOND, &[]).await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(serve(router(bed.node.clone()), listener, std::future::pending()));
+        tokio::spawn(serve(router(bed.node.clone()), listener, Default::default(), std::future::pending()));
         let target = |value: &str| format!("/loki/api/v1/format_query?query=%7Ba%3D%22{value}%22%7D");
         let fitting = TARGET_BYTES_MAX - target("").len();
         for (letter, count) in [("x", fitting), ("x", fitting + 1), ("%78", QUERY_BYTES_MAX - 10)] {

@@ -1,5 +1,6 @@
 //! Accepts and serves HTTP connections.
 
+pub mod connections;
 pub(crate) mod http2;
 pub mod listen;
 pub(crate) mod long_query;

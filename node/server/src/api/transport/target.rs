@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, Take};
 
+use super::connections::ReadLimit;
 use super::long_query::shorten;
 
 /// Maximum size of a request head that is inspected. It holds the longest query with every byte escaped, and is just below
@@ -33,6 +34,7 @@ pub(crate) struct Targets<I> {
     /// Processed bytes for the server. `delivered` counts those that it has already read.
     ready: Vec<u8>,
     delivered: usize,
+    read_limit: Option<ReadLimit>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +60,22 @@ impl<I: AsyncRead> Targets<I> {
         Targets { ready: start, state: State::Open, ..Targets::new(io) }
     }
 
+    /// Limits the size of reads, and so of the server's buffer.
+    pub(super) fn within(self, limit: ReadLimit) -> Self {
+        Targets { read_limit: Some(limit), ..self }
+    }
+
     fn new(io: I) -> Self {
         let (raw, ready) = (Vec::new(), Vec::new());
-        Targets { io: io.take(u64::MAX), state: State::Head, raw, scanned: 0, ready, delivered: 0 }
+        Targets {
+            io: io.take(u64::MAX),
+            state: State::Head,
+            raw,
+            scanned: 0,
+            ready,
+            delivered: 0,
+            read_limit: None,
+        }
     }
 
     /// Processes as much of `raw` as possible into `ready`.
@@ -203,13 +218,19 @@ impl<I: AsyncRead + Unpin> AsyncRead for Targets<I> {
                 }
                 return Poll::Ready(Ok(()));
             }
+            let mut read_limit =
+                || this.read_limit.as_mut().map_or(u64::MAX, |limit| limit.bytes(buffer.remaining()));
             match this.state {
-                State::Open => return Pin::new(&mut this.io).poll_read(context, buffer),
+                State::Open => {
+                    this.io.set_limit(read_limit());
+                    return Pin::new(&mut this.io).poll_read(context, buffer);
+                }
                 State::Body(left) => {
                     // Read directly into the caller's buffer, but not past the end of the body.
-                    this.io.set_limit(left);
+                    let most = left.min(read_limit());
+                    this.io.set_limit(most);
                     let polled = Pin::new(&mut this.io).poll_read(context, buffer);
-                    this.state = body(this.io.limit());
+                    this.state = body(left - (most - this.io.limit()));
                     this.io.set_limit(u64::MAX);
                     return polled;
                 }

@@ -35,7 +35,7 @@ impl TestHub {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let request = json!({"urls": [format!("http://{}", listener.local_addr().unwrap())]});
         let mut server = JoinSet::new();
-        server.spawn(serve(router(bed.node.clone()), listener, std::future::pending()));
+        server.spawn(serve(router(bed.node.clone()), listener, Default::default(), std::future::pending()));
         let (_, body) = bed.call("POST", "/sites/shop/invite", Some(request)).await;
         let token = serde_json::from_str::<Value>(&body).unwrap()["token"].as_str().unwrap().parse().unwrap();
         TestHub { bed, token, _server: server }

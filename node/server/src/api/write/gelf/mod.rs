@@ -23,6 +23,7 @@ use crate::api::codec::error::ApiError;
 use crate::api::middleware::cross_site;
 use crate::api::middleware::rebinding::{self, Names};
 use crate::api::state::ApiState;
+use crate::api::transport::connections::Connections;
 use crate::api::transport::listen;
 use crate::node::Node;
 
@@ -44,7 +45,9 @@ pub async fn serve(
         .layer(from_fn(allow_all_streams))
         .layer(axum::middleware::from_fn_with_state(Names(node.config.http.names.clone()), rebinding::guard))
         .layer(from_fn(cross_site::guard));
-    listen::serve(routes.with_state(ApiState(node)), Accepted(connections), stop).await;
+    // Few senders use HTTP on this port, so it gets a part of what the HTTP port has.
+    let limits = Connections::within(node.env.exec.budget().total() / 4);
+    listen::serve(routes.with_state(ApiState(node)), Accepted(connections), limits, stop).await;
 }
 
 async fn allow_all_streams(request: Request, next: Next) -> Response {

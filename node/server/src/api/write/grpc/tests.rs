@@ -27,7 +27,12 @@ const NOW: i64 = 1_700_000_000 * SECOND;
 async fn serve(routes: axum::Router) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(crate::api::transport::listen::serve(routes, listener, std::future::pending()));
+    tokio::spawn(crate::api::transport::listen::serve(
+        routes,
+        listener,
+        Default::default(),
+        std::future::pending(),
+    ));
     address
 }
 

@@ -74,7 +74,12 @@ impl HubNode {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, mut server) = (listener.local_addr().unwrap(), JoinSet::new());
         bed.node.hub.listens_on(address);
-        server.spawn(listen::serve(server::router(bed.node.clone()), listener, pending()));
+        server.spawn(listen::serve(
+            server::router(bed.node.clone()),
+            listener,
+            Default::default(),
+            pending(),
+        ));
         HubNode { bed, address, server }
     }
 

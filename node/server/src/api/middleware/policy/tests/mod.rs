@@ -295,6 +295,7 @@ async fn a_tail_shows_only_permitted_lines_of_the_past_and_of_mixed_pushes() {
     tokio::spawn(crate::api::transport::listen::serve(
         router(site.bed.node.clone()),
         listener,
+        Default::default(),
         std::future::pending(),
     ));
     for (n, path) in (0..).zip(TAILS) {
