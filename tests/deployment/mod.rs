@@ -14,6 +14,8 @@ mod journald;
 mod kubernetes;
 /// A node under a memory limit.
 mod memory;
+/// Small nodes under senders, tails and queries at once.
+mod overload;
 /// Packages for Debian and rpm, installed on a booted machine.
 mod packages;
 /// Startup, shutdown, and the lock on the data directory.

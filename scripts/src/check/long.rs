@@ -6,6 +6,8 @@ pub(super) const TESTS: &[&str] = &[
     "storage::disk_years::",
     // It measures memory, and the other tests of sites check the results.
     "sites::scale::",
+    // It pushes gigabytes. `deployment::memory` and the unit tests check the limits one by one.
+    "deployment::overload::",
     // It installs 2 GB of software. A recording of its logs is replayed in every run.
     "reference_host::live::",
     // It needs a build of the previous release. The stores of all releases are opened in every run.
