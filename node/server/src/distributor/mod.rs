@@ -63,6 +63,8 @@ use tokio::time::Instant;
 
 /// A push of this size is accepted whatever the memory budget is: clients send batches of a few MB by default.
 const PUSH_BYTES_MIN: usize = 8 << 20;
+/// A node decodes one push at a time for this many bytes of its budget, because a large one takes several times its size.
+const BUDGET_PER_DECODE: usize = 128 << 20;
 /// Labels are cut to this many characters in the log. Their length may be why they were rejected.
 const LOGGED_CHARS_MAX: usize = 500;
 
@@ -154,6 +156,7 @@ impl Distributor {
     ) -> Self {
         let (cache, rates, in_flight) = (Arc::default(), Mutex::default(), InFlight::new(in_flight_bytes));
         let late = OnceLock::new();
+        let decodes_max = (env.exec.budget().total() / BUDGET_PER_DECODE).max(2);
         Distributor {
             ledger: Arc::new(LocalLedger::new(env.exec.clone())),
             keys: Arc::new(LocalKeys::new(&env)),
@@ -161,7 +164,7 @@ impl Distributor {
             pinned: PinnedLabels::default(),
             services: ServiceLabels::default(),
             recent: Mutex::default(),
-            decoding: Semaphore::new(2 * env.exec.parallelism()),
+            decoding: Semaphore::new((2 * env.exec.parallelism()).min(decodes_max)),
             env,
             limits,
             ingester,
