@@ -45,7 +45,8 @@ fn send(node: &Client, streams: impl Iterator<Item = u64>) {
         let push = [backlog(stream, LINES)];
 
         until("an acknowledgement", || {
-            let response = node.send(request(form, &push)).unwrap();
+            // A connection can fail while the listen queue is full.
+            let response = node.send(request(form, &push)).ok()?;
             assert!(matches!(response.status, 204 | 429 | 503), "{}: {}", response.status, response.text());
             (response.status == 204).then_some(())
         });

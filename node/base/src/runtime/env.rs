@@ -114,6 +114,8 @@ impl Net for SystemNet {
         let listener = tokio::net::TcpListener::bind(address).await?;
         // Accepted connections inherit the option. Nagle's algorithm would delay a small write by a round trip.
         socket2::SockRef::from(&listener).set_tcp_nodelay(true)?;
+        // Connections beyond the memory budget wait in this queue. The default of 128 overflows when agents reconnect at once.
+        socket2::SockRef::from(&listener).listen(4096)?;
         Ok(listener)
     }
 
