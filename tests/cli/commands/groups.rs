@@ -43,6 +43,21 @@ fn a_search_is_grouped_by_a_field_with_a_count_or_a_function() {
 }
 
 #[test]
+fn more_groups_than_a_node_allows_give_the_highest_ones_and_a_warning() {
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).set("limits.max_query_series", "2").start();
+    printed(&node, &["push", "--label=job=web"], "a=x n=1\na=x n=2\na=x n=3\na=y n=4\na=y n=5\na=z n=6\n");
+
+    for flags in [&["-ocsv"][..], &["-n0"], &["-n2"], &[]] {
+        let output = run(&node, &[&["query", "--by", "a"], flags].concat(), "");
+        let [table, notes] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+
+        assert_eq!(["x", "y", "z"].map(|value| table.contains(value)), [true, true, false], "{output:?}");
+        assert!(output.status.code() == Some(5) && notes.contains("only the 2 highest groups"), "{output:?}");
+    }
+}
+
+#[test]
 fn a_function_without_a_selector_is_a_search_and_no_server_error() {
     let dir = TempDir::new().unwrap();
     let node = Serve::on(dir.path()).start();

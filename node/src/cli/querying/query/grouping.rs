@@ -52,6 +52,13 @@ fn field_name(text: &str) -> Result<String, String> {
     }
 }
 
+/// The number of series that a node allows, if a query has failed because it has more.
+pub(super) fn series_limit(error: &anyhow::Error) -> Option<usize> {
+    let text = format!("{error:#}");
+
+    text.split_once("maximum number of series (")?.1.split_once(')')?.0.parse().ok()
+}
+
 impl FromStr for Statistic {
     type Err = String;
 

@@ -221,7 +221,14 @@ async fn print_groups(mut args: QueryArgs, window: &str, (start, end): (i64, i64
         eprint_row(&note);
     }
 
-    let Answer { mut data, warnings, .. } = query_instant(&client, &args, end - 1).await?;
+    let mut answer = query_instant(&client, &args, end - 1).await;
+    let series_max: Option<usize> = answer.as_ref().err().and_then(grouping::series_limit);
+    if let Some(series_max) = series_max {
+        args.query = args.group.query(&log, window, series_max);
+        answer = query_instant(&client, &args, end - 1).await;
+    }
+
+    let Answer { mut data, warnings, .. } = answer?;
     let Value::Array(groups) = &mut data.result else { anyhow::bail!("unexpected result of a metric query") };
     sort_by_value(groups);
     let count: usize = groups.len();
@@ -241,7 +248,12 @@ async fn print_groups(mut args: QueryArgs, window: &str, (start, end): (i64, i64
     if let Some(advice) = args.group.advice(count, has_values).filter(|_| !args.quiet) {
         eprint_row(advice);
     }
-    if limit > 0 && count > limit {
+    if let Some(series_max) = series_max {
+        let message = format!(
+            "these are only the {series_max} highest groups; narrow the search, or raise `limits.max_query_series`"
+        );
+        exit = warn(&[message], exit);
+    } else if limit > 0 && count > limit {
         let message =
             format!("stopped at the limit of {limit}, and there are more groups; use --limit 0 for all");
         if args.is_export() {
