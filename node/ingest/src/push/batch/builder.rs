@@ -1,9 +1,11 @@
 //! Builds a batch from a decoder's output, and enforces the size limits of a push.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grapevine_storage::stream::StreamId;
 
 use super::{
     ENTRIES_MAX, METADATA_MAX, PushBatch, PushEntry, PushStream, STREAMS_MAX, Span, TEXT_BYTES_MAX, too_many,
@@ -20,7 +22,10 @@ pub struct BatchBuilder {
     text_bytes: usize,
     /// The index of the open stream's first entry.
     open: usize,
+    /// The limit on different streams. Some clients repeat a stream for each line.
     streams_max: usize,
+    /// Their IDs. It stays empty until the repetitions too would exceed that limit.
+    different: BTreeSet<StreamId>,
     entries_max: usize,
     metadata_max: usize,
     text_bytes_max: usize,
@@ -36,6 +41,7 @@ impl BatchBuilder {
             text_bytes: 0,
             open: 0,
             streams_max: size_limit::streams(STREAMS_MAX),
+            different: BTreeSet::new(),
             entries_max: size_limit::items(ENTRIES_MAX),
             metadata_max: size_limit::items(METADATA_MAX),
             text_bytes_max: size_limit::bytes(TEXT_BYTES_MAX),
@@ -138,8 +144,8 @@ impl BatchBuilder {
     /// # Errors
     /// More than [`STREAMS_MAX`] streams.
     pub fn stream(&mut self, named: Arc<NamedStream>) -> Result<(), PushError> {
-        if self.streams_seen == self.streams_max {
-            return Err(too_many("streams", self.streams_max));
+        if self.streams_seen >= self.streams_max {
+            self.check_streams(named.id)?;
         }
         self.streams_seen += 1;
         self.count_text(named.labels.iter().map(|(name, value)| name.len() + value.len()).sum())?;
@@ -149,6 +155,24 @@ impl BatchBuilder {
             self.batch.streams.push(PushStream { named, entries });
         }
         Ok(())
+    }
+
+    #[cold]
+    fn check_streams(&mut self, next: StreamId) -> Result<(), PushError> {
+        if self.streams_seen == STREAMS_MAX {
+            return Err(too_many("streams", STREAMS_MAX));
+        }
+
+        if self.different.is_empty() {
+            self.different.extend(self.batch.streams.iter().map(PushStream::id));
+        }
+        self.different.insert(next);
+
+        if self.different.len() > self.streams_max {
+            Err(too_many("streams", self.streams_max))
+        } else {
+            Ok(())
+        }
     }
 
     fn count_text(&mut self, bytes: usize) -> Result<(), PushError> {
