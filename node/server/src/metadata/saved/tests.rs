@@ -8,12 +8,12 @@ use proptest::prelude::{any, prop_assert_eq, proptest};
 use proptest::sample::Index;
 
 use super::{Name, Store, journal};
-use crate::metadata::hosts::record::{HostRecord, Kind, Value};
+use crate::metadata::hosts::record::{HostRecord, HostSettings, Kind, Value};
 
-fn entry(host: usize, order: i64) -> (Name, HostRecord) {
+fn entry(host: usize, at: i64) -> (Name, HostRecord) {
     (
-        Kind::Credential.key("fake", &format!("h{host}")),
-        HostRecord { at: order, value: Value::Retired { order } },
+        Kind::Settings.key("fake", &format!("h{host}")),
+        HostRecord { at, value: Value::Settings(HostSettings::default()) },
     )
 }
 
