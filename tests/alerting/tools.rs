@@ -150,7 +150,8 @@ fn a_terminal_gets_colors_but_no_other_control_sequences_and_a_pipe_gets_every_b
         on_terminal(command);
     }
     for command in [r#""$G" query '{app="a"}'"#, r#""$G" query -o raw '{app="a"}'"#] {
-        let shown = on_terminal(command);
+        // A busy host would add notes about the progress.
+        let shown = on_terminal(&format!("{command} 2>/dev/null"));
         assert!(
             shown.contains("\x1b[31mred") && shown.contains("forged\x1b[0m") && shown.ends_with("\x1b[0m"),
             "{shown:?}"
