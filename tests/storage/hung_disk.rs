@@ -13,7 +13,7 @@ use crate::harness::cluster::{Site, agreed, ring};
 use crate::harness::disk::SmallDisk;
 use crate::harness::http::{Answer, Request};
 use crate::harness::node::Serve;
-use crate::harness::push::{Form, request};
+use crate::harness::push::{Form, Push, request};
 use crate::harness::until;
 use crate::harness::workload::{END, START, Workload};
 
@@ -65,7 +65,7 @@ fn a_single_node_rejects_pushes_and_notifies_while_its_disk_hangs_but_not_for_a_
         format!("[deadman]\nurl = '{url}/alive'\nevery = '1s'\n[receivers.hook]\nwebhook = '{url}/hook'\n");
     std::fs::write(&receivers, text).unwrap();
     let serve = Serve::on(&disk.path().join("data")).set("rules.receivers", receivers.to_str().unwrap());
-    let node = serve.listing("the node is stuck").start();
+    let node = serve.set("memory.budget", "256MB").listing("the node is stuck").start();
 
     scope(|threads| {
         let frozen = disk.freeze();
@@ -93,6 +93,12 @@ fn a_single_node_rejects_pushes_and_notifies_while_its_disk_hangs_but_not_for_a_
     push(&node, 1).expect(204);
     assert_has(&node, 2);
     assert!(!findings(&node).contains("node_stuck"));
+
+    // It takes more than its buffers hold only if the flush policy runs again.
+    for batch in 0..40 {
+        let lines = (0..1000).map(|n| (START + batch * 1000 + n, format!("{n:01000}")));
+        node.push(Form::Protobuf, &[Push::new([("job", "backlog")], lines.collect())]);
+    }
 }
 
 #[test]

@@ -68,7 +68,8 @@ const QUEUE_MAX: usize = 256;
 /// How often the flush policy runs. It also runs whenever a block is full.
 const POLICY_INTERVAL: Duration = Duration::from_secs(1);
 /// Evaluating the policy for 100,000 heads takes tens of milliseconds, and each full block triggers it. After an
-/// evaluation that takes this long, the policy pauses for `POLICY_PAUSE_FACTOR` times its duration.
+/// evaluation that takes this long, the policy pauses for `POLICY_PAUSE_FACTOR` times its duration, but at most for
+/// `POLICY_INTERVAL`, because pushes may be waiting for it.
 const SLOW_POLICY_CHECK: Duration = Duration::from_millis(10);
 const POLICY_PAUSE_FACTOR: u32 = 9;
 /// The number of open blocks to seal in one turn. Under memory pressure there may be many small ones.
@@ -128,6 +129,8 @@ struct Survey {
     /// The statistics of each head.
     stats: Vec<HeadStats>,
     log: LogSize,
+    /// How long the policy should pause after it.
+    pause: Duration,
 }
 
 /// The two loops of an ingester; run them until the process ends.
@@ -424,13 +427,16 @@ impl Ingester {
             let size = move || log.lock().expect("a panic while the log is written ends the process").size();
             self.env.exec.run(Lane::Log, size).await
         };
-        let heads = self.heads.all();
+        let (began, heads) = (Instant::now(), self.heads.all());
         let now = self.started.elapsed();
         let stats_of = |head: &Head| stats_of(head, now, size, self.duty.packs(head.id));
         let stats: Vec<HeadStats> = heads.iter().map(|(_, head)| stats_of(head)).collect();
         self.report(&stats);
         self.allowance.renew(policy::allowance(&self.options.flush, &stats));
-        Survey { heads, stats, log: size }
+
+        let took: Duration =
+            Some(began.elapsed()).filter(|took| *took >= SLOW_POLICY_CHECK).unwrap_or_default();
+        Survey { heads, stats, log: size, pause: POLICY_INTERVAL.min(took * POLICY_PAUSE_FACTOR) }
     }
 
     /// Waits for a requested flush, because a concurrent survey would keep alive the heads that it frees.
@@ -442,12 +448,10 @@ impl Ingester {
         }
     }
 
-    /// Evaluates the flush policy once and applies its decision. Returns how long the survey took.
+    /// Evaluates the flush policy once and applies its decision. Returns how long to pause.
     async fn check_policy(&self) -> Duration {
         self.until_flushed().await;
-        let began = Instant::now();
-        let Survey { heads, stats, log } = self.survey().await;
-        let took = began.elapsed();
+        let Survey { heads, stats, log, pause } = self.survey().await;
         let of_others = stats.iter().filter(|head| !head.is_ours).count();
         let bound = self.backpressure.bound(heads_allowed(&self.options.flush).saturating_add(of_others));
         // Seal the deferred pushes of streams whose previous primary is gone.
@@ -474,7 +478,7 @@ impl Ingester {
                 );
             }
         }
-        took
+        pause
     }
 
     async fn seal_open(&self, heads: &[(HeadKey, Arc<Head>)], chosen: &[usize]) {
@@ -497,17 +501,13 @@ impl Ingester {
         };
 
         let limit = async {
-            let mut pause = POLICY_INTERVAL;
             loop {
                 let woken = self.allowance.until_used_up_or(&has_ended);
-                if tokio::time::timeout(pause, woken).await == Ok(Woken::Notified) {
+                if tokio::time::timeout(POLICY_INTERVAL, woken).await == Ok(Woken::Notified) {
                     return;
                 }
 
-                let began = Instant::now();
                 let Survey { heads, stats, .. } = self.survey().await;
-                pause = POLICY_INTERVAL.max(began.elapsed() * POLICY_PAUSE_FACTOR);
-
                 let (seal, is_full) = policy::decide_while_flushing(&self.options.flush, &stats);
                 if is_full {
                     bound.pause();
@@ -543,9 +543,9 @@ impl Loops {
                     _ = interval.tick() => {}
                     _ = ingester.allowance.until_used_up_or(&ingester.check_policy) => {}
                 }
-                let took = ingester.check_policy().await;
-                if took >= SLOW_POLICY_CHECK {
-                    tokio::time::sleep(took * POLICY_PAUSE_FACTOR).await;
+                let pause: Duration = ingester.check_policy().await;
+                if !pause.is_zero() {
+                    tokio::time::sleep(pause).await;
                 }
             }
         };
