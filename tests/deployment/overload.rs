@@ -11,9 +11,11 @@ use tempfile::TempDir;
 use super::memory::{LIMIT, backlog, count_query, counted_lines};
 use crate::harness::client::{Client, target};
 use crate::harness::cluster::{Site, agreed};
+use crate::harness::http::Request;
 use crate::harness::node::Serve;
 use crate::harness::push::{Form, request};
 use crate::harness::until;
+use crate::harness::workload::START;
 
 const SENDERS: u64 = 200;
 const TAILS: usize = 4;
@@ -84,6 +86,34 @@ fn a_single_node_stores_a_flood_while_it_serves_tails_and_queries() {
     flood(&[&node], 0..800);
 
     expect_all_lines(&node, 800);
+}
+
+#[test]
+fn a_single_node_stores_many_journal_uploads_at_once() {
+    const ENTRIES: u64 = 2000;
+    let dir = TempDir::new().unwrap();
+    let node = Serve::on(dir.path()).with_data_limit(LIMIT).start();
+
+    let upload = |host: u64| {
+        let entry = |n: u64| {
+            let time = START / 1000 + n as i64;
+            format!(
+                "__REALTIME_TIMESTAMP={time}\n_HOSTNAME=h{host}\nPRIORITY=6\n_PID=1\nMESSAGE={n:0400}\n\n"
+            )
+        };
+        let body: String = (0..ENTRIES).map(entry).collect();
+        let request =
+            || Request::post("/upload", body.clone()).header("Content-Type", "application/vnd.fdo.journal");
+        until("an acknowledgement", || node.send(request()).ok()).expect(202);
+    };
+    thread::scope(|scope| {
+        for host in 0..300 {
+            scope.spawn(move || upload(host));
+        }
+    });
+
+    let counted = node.get(&count_query().replace("backlog", "journal")).expect(200).json();
+    assert_eq!(counted["data"]["result"][0]["value"][1], (300 * ENTRIES).to_string());
 }
 
 #[test]

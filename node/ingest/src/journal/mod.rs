@@ -178,6 +178,11 @@ impl Upload {
         Ok(Upload { unpacker: Unpacker::new(encoding)?, reader: Reader::default() })
     }
 
+    /// An estimate of the memory that `lines` takes after this many more bytes of the upload, until it is stored.
+    pub fn memory_after(&self, bytes: usize, lines: &Gathered) -> usize {
+        2 * (lines.bytes + bytes * self.unpacker.expansion())
+    }
+
     /// Parses more of the upload into `lines`.
     ///
     /// # Errors

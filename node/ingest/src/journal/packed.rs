@@ -51,6 +51,11 @@ impl Unpacker {
         Ok(Unpacker { packing, ..Unpacker::default() })
     }
 
+    /// How many times larger than its input the output of a repetitive journal is.
+    pub(super) fn expansion(&self) -> usize {
+        if self.packing.is_some() { 16 } else { 1 }
+    }
+
     /// Adds input, and passes any decompressed output to `give`.
     ///
     /// # Errors

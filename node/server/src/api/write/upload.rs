@@ -23,6 +23,7 @@ use grapevine_ingest::tenant::tenant;
 use grapevine_pipeline::loss::{Effect, Loss};
 use http_body_util::BodyExt;
 use prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::codec::error::ApiError;
@@ -123,7 +124,7 @@ async fn ingest_upload(
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, text));
     }
     let (mut body, mut lines) = (request.into_body(), Gathered::default());
-    let mut since = Instant::now();
+    let (mut since, mut room) = (Instant::now(), None::<OwnedSemaphorePermit>);
     loop {
         let wait = if lines.is_empty() { IDLE_TIMEOUT } else { BATCH_DELAY };
         let frame = tokio::select! {
@@ -149,7 +150,21 @@ async fn ingest_upload(
             }
             Err(_) => Bytes::new(),
         };
-        let is_due = bytes.is_empty();
+
+        // Lines are buffered only while there is memory for them. Otherwise each part waits for its turn and is stored at once.
+        let more =
+            service.distributor.try_admit_received(room.as_ref(), upload.memory_after(bytes.len(), &lines));
+        let is_due = bytes.is_empty() || more.is_none();
+        match (more, &mut room) {
+            (Some(more), Some(room)) => room.merge(more),
+            (Some(more), None) => room = Some(more),
+            (None, _) => {
+                store(&intake, sender, &mut lines).await?;
+                drop(room.take());
+                room = Some(service.distributor.admit_body(upload.memory_after(bytes.len(), &lines)).await);
+            }
+        }
+
         let was_empty = lines.is_empty();
         let add = move || {
             let read = upload.add(&bytes, &mut lines);
@@ -163,6 +178,7 @@ async fn ingest_upload(
         }
         if lines.bytes >= BATCH_BYTES || is_due || lines.is_empty() {
             store(&intake, sender, &mut lines).await?;
+            room = None;
         }
         if was_empty || lines.is_empty() {
             since = Instant::now();
