@@ -1,7 +1,7 @@
 //! Keeps HTTP connections and their buffers within the memory budget.
 //!
 //! At the limit, a new connection waits until the oldest has finished its requests and is closed. Clients then take turns,
-//! and idle ones cannot lock others out.
+//! and idle or stalled ones cannot lock others out.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

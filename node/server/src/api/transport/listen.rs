@@ -4,21 +4,24 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
 use axum::middleware::from_fn;
 use axum::serve::Listener;
-use axum::{Extension, Router};
-use futures_util::future::select;
 use grapevine_macros::compile_once;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
-use tower::Layer;
 
+use super::activity::Activity;
 use super::connections::{Connections, Slot};
 use super::http2;
 pub use super::stopping::Stopping;
@@ -90,10 +93,15 @@ async fn connection(
     stopped: watch::Receiver<bool>,
 ) {
     let (connections, mut slot) = admitted;
-    let stopping = Stopping(stopped);
+    let (stopping, is_wanted) = (Stopping(stopped), Notify::new());
     let mut stop = pin!(async {
-        select(pin!(Stopping::wait(Some(stopping.clone()))), &mut slot.wanted).await;
+        tokio::select! {
+            biased;
+            () = Stopping::wait(Some(stopping.clone())) => {}
+            _ = &mut slot.wanted => is_wanted.notify_one(),
+        }
     });
+
     let start = tokio::select! {
         // A request that has already arrived is served.
         biased;
@@ -104,18 +112,29 @@ async fn connection(
     if let Some(protocol) = misdirected::other_protocol(&start) {
         return misdirected::reject(io, peer.0, protocol).await;
     }
-    let routes = Extension(stopping.clone()).layer(Extension(peer).layer(routes));
-    let ended = if start.starts_with(http2::PREFACE) {
-        http2::serve(Router::new().fallback_service(routes), connections, Targets::unchanged(io, start), stop)
-            .await
-    } else {
+
+    let activity: Arc<Activity> = Arc::default();
+    let (watched, signal) = (activity.clone(), stopping.clone());
+    let handle = move |mut request: Request| {
+        request.extensions_mut().insert(peer);
+        request.extensions_mut().insert(signal.clone());
+        watched.clone().serve(routes.clone(), request)
+    };
+
+    let serve = async {
+        if start.starts_with(http2::PREFACE) {
+            let routes: Router = Router::new().fallback_service(tower::service_fn(handle));
+            return http2::serve(routes, connections, Targets::unchanged(io, start), stop).await;
+        }
+
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(headers_max);
         // Some GELF libraries close the connection without waiting for the response, which would cancel the request.
         http.half_close(start.starts_with(b"POST /gelf"));
+
         let io = TokioIo::new(Targets::resumed(io, start).within(connections.read_limit()));
-        let connection = http.serve_connection(io, TowerToHyperService::new(routes)).with_upgrades();
-        tokio::pin!(connection);
+        let service = service_fn(move |request: Request<Incoming>| handle(request.map(Body::new)));
+        let mut connection = pin!(http.serve_connection(io, service).with_upgrades());
         tokio::select! {
             biased;
             ended = connection.as_mut() => ended,
@@ -125,8 +144,17 @@ async fn connection(
             }
         }
     };
-    if let Err(error) = ended {
-        tracing::debug!(%error, "a connection closed unexpectedly");
+    let stalled = async {
+        is_wanted.notified().await;
+        activity.stalled().await;
+    };
+
+    tokio::select! {
+        biased;
+        ended = serve => if let Err(error) = ended {
+            tracing::debug!(%error, "a connection closed unexpectedly");
+        },
+        () = stalled => tracing::debug!(client = %peer.0, "closed a stalled connection to admit another"),
     }
 }
 
@@ -150,6 +178,7 @@ mod tests {
     use axum::Router;
     use axum::routing::get;
     use axum::serve::Listener;
+    use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::sync::{Notify, mpsc, oneshot};
     use tokio::task::JoinHandle;
@@ -198,8 +227,9 @@ mod tests {
             wait.notified().await;
             "done"
         };
-        let routes =
-            Router::new().route("/", get(|| async { "here" })).route("/slow", get(slow.clone()).post(slow));
+        let routes = Router::new()
+            .route("/", get(|| async { "here" }).post(|body: String| async { body }))
+            .route("/slow", get(slow.clone()).post(slow));
         let ((connect, pipes), (stop, stopped)) = (mpsc::channel(1), oneshot::channel());
         let stopped = async { drop(stopped.await) };
         let serving = tokio::spawn(serve_within(routes, Pipes(pipes), connections, headers_max, stopped));
@@ -208,9 +238,13 @@ mod tests {
 
     impl Served {
         async fn start_request(&self, path: &str) -> DuplexStream {
+            self.send(&format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n")).await
+        }
+
+        async fn send(&self, text: &str) -> DuplexStream {
             let (mut ours, theirs) = duplex(4096);
             self.connect.send(theirs).await.unwrap();
-            ours.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await.unwrap();
+            ours.write_all(text.as_bytes()).await.unwrap();
             ours
         }
     }
@@ -293,6 +327,31 @@ mod tests {
         served.go_on.notify_one();
         let response = read_response(&mut slow).await;
         assert!(response.contains("connection: close") && response.ends_with("done"), "{response}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn at_the_limit_a_stalled_client_is_cut_off_and_a_slow_one_is_not() {
+        const HEAD: &str = "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n";
+
+        for stalled_at in [&HEAD[..30], HEAD] {
+            // The budget has room for three connections.
+            let served = served_within(Connections::within(3 << 19), Duration::from_hours(1));
+            let (mut waiting, mut slow) = (served.start_request("/slow").await, served.send(HEAD).await);
+            let mut stalled = served.send(stalled_at).await;
+
+            let mut new = served.start_request("/").await;
+            for _ in 0..10 {
+                assert!(slow.read_u8().now_or_never().is_none());
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                slow.write_all(b"x").await.unwrap();
+            }
+            assert_eq!(new.read_u8().now_or_never().unwrap().unwrap(), b'H');
+            assert_eq!(read_response(&mut stalled).await, "");
+
+            served.go_on.notify_one();
+            assert!(read_response(&mut waiting).await.ends_with("done"));
+            assert!(read_response(&mut slow).await.ends_with("xxxxxxxxxx"));
+        }
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
 //! Accepts and serves HTTP connections.
 
+mod activity;
 pub mod connections;
 pub(crate) mod http2;
 pub mod listen;
