@@ -17,8 +17,7 @@ pub mod watch;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, RwLock, Weak};
 
 use anyhow::Context;
 use base64::Engine;
@@ -29,6 +28,7 @@ use grapevine_base::runtime::exec::{Exec, Lane};
 use grapevine_base::telemetry::metrics::Metrics;
 use ring::hmac;
 use ring::rand::SystemRandom;
+use tokio::sync::OnceCell;
 
 use self::hash::{PasswordHash, of_token};
 use self::ldap::Directory;
@@ -74,7 +74,7 @@ pub struct Access {
     key: hmac::Key,
     /// The HMACs of credentials that were verified, and whether they are right.
     known: Mutex<BTreeMap<Vec<u8>, bool>>,
-    verifying: AtomicUsize,
+    verifying: Verifications,
     /// A dummy hash that is checked for unknown users, so that timing does not reveal which users exist.
     dummy_hash: PasswordHash,
     proxies: Option<Proxies>,
@@ -123,7 +123,7 @@ impl Access {
             key: key.map_err(|_| anyhow::anyhow!("the operating system failed to provide random numbers"))?,
             known: Mutex::default(),
             oidc: None,
-            verifying: AtomicUsize::new(0),
+            verifying: Verifications::default(),
             throttle: throttle::Throttle::default(),
             dummy_hash: PasswordHash::new("")?,
             proxies,
@@ -180,10 +180,10 @@ impl Access {
         }
         let hash = found.unwrap_or(&self.dummy_hash).clone();
         let password = password.to_owned();
-        let is_right = {
-            let _place = VerificationSlot::take(&self.verifying).ok_or(Refusal::Busy)?;
-            exec.run(Lane::Decode, move || hash.is_of(&password)).await
-        };
+        let shared =
+            self.verifying.join((credentials.clone(), Arc::as_ptr(users).addr())).ok_or(Refusal::Busy)?;
+        let is_right: bool =
+            *shared.get_or_init(|| exec.run(Lane::Decode, move || hash.is_of(&password))).await;
         if found.is_none() || !is_right && caching == Caching::RightPasswords {
             return Err(Refusal::Unknown);
         }
@@ -234,19 +234,25 @@ fn decode_basic(authorization: &str) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// One of the limited slots for password verification.
-struct VerificationSlot<'a>(&'a AtomicUsize);
+/// The HMAC of credentials, and the address of the users against which they are verified.
+type Attempt = (Vec<u8>, usize);
 
-impl<'a> VerificationSlot<'a> {
-    fn take(count: &'a AtomicUsize) -> Option<Self> {
-        let taken = VerificationSlot(count);
-        (count.fetch_add(1, Ordering::AcqRel) < VERIFYING_MAX).then_some(taken)
-    }
-}
+/// The password verifications that are running or queued. Requests with equal credentials share one.
+#[derive(Debug, Default)]
+struct Verifications(Mutex<BTreeMap<Attempt, Weak<OnceCell<bool>>>>);
 
-impl Drop for VerificationSlot<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::AcqRel);
+impl Verifications {
+    /// The place for the result, or `None` if too many others are pending.
+    fn join(&self, attempt: Attempt) -> Option<Arc<OnceCell<bool>>> {
+        let mut pending = self.0.lock().expect(POISON);
+        if let Some(shared) = pending.get(&attempt).and_then(Weak::upgrade) {
+            return Some(shared);
+        }
+
+        pending.retain(|_, result| result.strong_count() > 0);
+        let result: Arc<OnceCell<bool>> = (pending.len() < VERIFYING_MAX).then(Arc::default)?;
+        pending.insert(attempt, Arc::downgrade(&result));
+        Some(result)
     }
 }
 
@@ -270,10 +276,11 @@ mod tests {
 
     use base64::Engine;
     use base64::engine::general_purpose::STANDARD;
+    use futures_util::future::join_all;
     use grapevine_base::runtime::exec::Exec;
 
     use super::hash::{PasswordHash, of_token, token_text};
-    use super::{Access, Refusal};
+    use super::{Access, Refusal, VERIFYING_MAX};
 
     fn basic(text: &str) -> String {
         format!("Basic {}", STANDARD.encode(text))
@@ -310,5 +317,22 @@ mod tests {
         access.reload().unwrap();
         assert_eq!(name(Some(basic("a:hush"))).await, Err(Refusal::Unknown));
         assert_eq!(name(None).await, Err(Refusal::Unknown));
+    }
+
+    #[tokio::test]
+    async fn equal_credentials_share_a_verification_and_different_ones_are_limited() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("users.toml");
+        let hash = PasswordHash::with_rounds("hush", NonZeroU32::new(5000).unwrap()).unwrap().to_text();
+        std::fs::write(&path, format!("[users.a]\npassword = '{hash}'\ntenants = ['x']\nmay = ['read']"))
+            .unwrap();
+        let (access, exec) = (Access::open(&path).unwrap(), Exec::threads());
+        let login = async |password: String| access.who(&exec, Some(&basic(&format!("a:{password}")))).await;
+
+        let right = join_all((0..100).map(|_| login("hush".to_owned()))).await;
+        assert!(right.iter().all(Result::is_ok), "{right:?}");
+
+        let _others = Vec::from_iter((0..VERIFYING_MAX).map(|n| access.verifying.join((Vec::new(), n))));
+        assert_eq!(login("guess".to_owned()).await, Err(Refusal::Busy));
     }
 }

@@ -59,7 +59,6 @@ impl Access {
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU32;
-    use std::sync::atomic::Ordering;
 
     use axum::http::{HeaderMap, header};
     use base64::Engine;
@@ -108,7 +107,7 @@ mod tests {
         }
         assert!(matches!(login(&access, "other:wrong").await, Err(Denial::Throttled { .. })));
 
-        access.verifying.store(VERIFYING_MAX, Ordering::Release);
+        let _others = Vec::from_iter((0..VERIFYING_MAX).map(|n| access.verifying.join((Vec::new(), n))));
         for credentials in ["sender:t", "other:t", ":t", "ada:t"] {
             assert_eq!(
                 login(&access, credentials).await.as_deref(),
