@@ -55,9 +55,19 @@ pub fn of_filters(filters: &[AstFilter]) -> Result<Pushed, BadExpression> {
         }
     }
     let exact = others.is_empty();
+    predicates.extend(others.iter().filter_map(|literals| with_longest(literals)));
     let mut filter = LineFilter::new(&predicates).map_err(|error| BadExpression(error.to_string()))?;
     others.iter().for_each(|literals| filter.demand(literals));
     Ok(Pushed { filter, exact })
+}
+
+/// Requires the longest literal of one of the lists, unless a list has none.
+fn with_longest(lists: &[Vec<Vec<u8>>]) -> Option<Predicate> {
+    let longest =
+        |list: &Vec<Vec<u8>>| list.iter().max_by_key(|text| text.len()).cloned().map(Needle::Literal);
+    let any_of: Vec<Needle> = lists.iter().map(longest).collect::<Option<_>>()?;
+
+    (!any_of.is_empty()).then_some(Predicate { negated: false, any_of })
 }
 
 /// The values that a line's labels must have, as far as skip indexes can prune by them.
@@ -137,8 +147,7 @@ fn equal_labels(
     }
 }
 
-/// Returns `None` for pattern and IP filters, which the block scan does not support. Their literals are still checked
-/// against the Bloom filters of chunks.
+/// Returns `None` for pattern and IP filters, of which the block scan checks only the literals.
 fn predicate(filter: &AstFilter) -> Result<Option<Predicate>, BadExpression> {
     let negated = matches!(filter.op, LineOp::NotContains | LineOp::NotRegex);
     let needle = |term| match term {
@@ -208,6 +217,16 @@ mod tests {
         check(r#"{a="b"} | json |= "x""#, true, &["x"], &["y"]);
         check(r#"{a="b"} |= "" or "x""#, true, &["x"], &["y", ""]);
         check(r#"{a="b"} |~ "x|" |~ ".+""#, true, &["x"], &["y", ""]);
+    }
+
+    #[test]
+    fn block_scans_check_the_literals_of_address_and_pattern_filters() {
+        check(r#"{a="b"} |= ip("10.3.17.0/24")"#, false, &["from 10.3.17.5"], &["from 10.3.18.5"]);
+        check(r#"{a="b"} |= ip("10.3.17.0/24") or "x""#, false, &["10.3.17.5", "x"], &["y"]);
+        check(r#"{a="b"} |= ip("10.3.17.0/24") or ip("::1")"#, false, &["::1"], &[]);
+        check(r#"{a="b"} |= ip("0.0.0.0/0")"#, false, &["1.2.3.4"], &[]);
+        check(r#"{a="b"} != ip("10.3.17.0/24")"#, false, &["10.3.18.5", "10.3.17.x"], &[]);
+        check(r#"{a="b"} |> "<_> order <_>""#, false, &["an order 1"], &["an invoice 1"]);
     }
 
     #[test]
