@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use aho_corasick::AhoCorasick;
+
 use super::field::{FieldTerm, WORD, applies};
 use super::level::{EntryLevel, Level, LevelReader};
 use super::parse::{Condition, Term, parse};
@@ -19,17 +21,47 @@ use crate::stage::extract::Flow;
 /// The names of the terms that also test what [`StreamServices`] derives.
 const SERVICE_TERMS: [&str; 2] = ["service", SERVICE_LABEL];
 const UNIT_TERM: &str = "unit";
+/// From this many words and phrases on, one pass for all of them is faster than a pass for each.
+const WORDS_AT_ONCE_MIN: usize = 8;
 
 /// The compiled `__search__` filters of a pipeline.
 #[derive(Debug)]
 pub(crate) struct SearchFilter {
     condition: Condition,
+    words: Option<Words>,
     /// The names of the fields that it tests, in the case in which they were typed.
     pub(crate) fields: BTreeSet<String>,
     pub(crate) has_level: bool,
     pub(crate) has_message: bool,
     /// Whether it has words or phrases.
     pub(crate) has_text: bool,
+}
+
+/// Finds out in one pass that an entry has none of the many words and phrases of a search.
+#[derive(Debug)]
+struct Words {
+    literals: AhoCorasick,
+    /// Whether such an entry matches, unless other terms decide that.
+    otherwise: Option<bool>,
+}
+
+impl Words {
+    fn of(condition: &Condition) -> Option<Self> {
+        let mut literals: Vec<String> = Vec::new();
+        condition.visit(&mut |term| {
+            if let Term::Text(pattern) = term {
+                literals
+                    .push(pattern.literals().max_by_key(|text| text.len()).unwrap_or_default().to_owned());
+            }
+        });
+        if literals.len() < WORDS_AT_ONCE_MIN {
+            return None;
+        }
+
+        let otherwise: Option<bool> =
+            condition.evaluate(&mut |term| matches!(term, Term::Text(_)).then_some(false));
+        Some(Words { literals: AhoCorasick::new(literals).ok()?, otherwise })
+    }
 }
 
 impl SearchFilter {
@@ -52,7 +84,14 @@ impl SearchFilter {
             Term::Message(_) => has_message = true,
             Term::Field(term) => fields.extend([term.spelling().to_owned()]),
         });
-        Some(SearchFilter { condition, fields, has_level, has_message, has_text })
+        Some(SearchFilter {
+            words: Words::of(&condition),
+            condition,
+            fields,
+            has_level,
+            has_message,
+            has_text,
+        })
     }
 
     /// The first byte of the operator of each term with this name.
@@ -88,6 +127,7 @@ impl SearchFilter {
 
         StreamSearch {
             condition: &self.condition,
+            words: self.words.as_ref(),
             services: self.fields.iter().any(is_derived).then(|| StreamServices::new(labels)),
             labels: tested.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             generated: Vec::from_iter(
@@ -111,6 +151,7 @@ impl SearchFilter {
 #[derive(Debug)]
 pub(crate) struct StreamSearch<'p> {
     condition: &'p Condition,
+    words: Option<&'p Words>,
     /// The labels that the search tests.
     labels: Vec<(String, String)>,
     /// It is given if the search tests the service or the unit.
@@ -143,9 +184,18 @@ impl<'p> StreamSearch<'p> {
         self.level = None;
         self.line.reset();
 
+        let lacks_words: bool = self.words.is_some_and(|Words { literals, .. }| {
+            !literals.is_match(self.line.of(line))
+                && !self.any_value(metadata, |value| literals.is_match(value))
+        });
+        if let Some(holds) = self.words.and_then(|words| words.otherwise).filter(|_| lacks_words) {
+            return holds;
+        }
+
         let mut has_message = false;
         let holds = self.condition.evaluate(&mut |term| {
             Some(match term {
+                Term::Text(_) if lacks_words => false,
                 Term::Text(pattern) => {
                     pattern.is_in(self.line.of(line))
                         || self.any_value(metadata, |value| pattern.is_in_metadata(value))

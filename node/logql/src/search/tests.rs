@@ -113,6 +113,19 @@ fn or_binds_tighter_than_a_space_and_less_tightly_than_and() {
 }
 
 #[test]
+fn a_long_list_of_words_matches_like_a_short_one() {
+    for count in [2, 100] {
+        let list = Vec::from_iter((0..count).map(|n| format!("10.0.{n}.1"))).join(" OR ");
+        let any = format!("{list} OR time*out");
+
+        check(&any, &["from 10.0.1.1:80", "TimedOut"], &["from 10.0.1.10", "time is out", ""]);
+        check(&format!("-({any})"), &["from 10.0.1.10", ""], &["from 10.0.1.1"]);
+        check(&format!("{any} OR status:500"), &["status=500", "10.0.0.1 status=200"], &["status=200"]);
+        assert!(matches(&any, "request", &[("client", "10.0.1.1")]));
+    }
+}
+
+#[test]
 fn an_unfinished_search_is_not_an_error() {
     for search in ["a OR", "(a", "a AND", "(a OR )"] {
         check(search, &["a"], &["b"]);
