@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use grapevine_base::config::limits::Limits;
 use grapevine_base::pushdown::{self, compile, matches};
 use grapevine_logql::formats;
 use grapevine_logql::parse::parse_any_log;
 use grapevine_logql::pipeline::{Options, Pipeline, StreamPipeline, Wanted};
+use grapevine_logql::service::value_in;
 use grapevine_storage::entry::EntryRef;
 use grapevine_storage::index::Matcher;
 use grapevine_storage::pack::{ChunkEntry, DeletePredicate, StreamDecision, StreamEntry};
@@ -18,9 +20,12 @@ use grapevine_storage::stream::{Labels, StreamId};
 use super::line_set::{LineSet, line_hash};
 use super::request::DeleteRequest;
 
+static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+
 /// Selects the lines to delete.
 #[derive(Clone, Debug)]
 pub struct Deletion {
+    id: u64,
     query: Arc<str>,
     selector: Vec<Matcher>,
     stages: Arc<Pipeline>,
@@ -65,6 +70,7 @@ impl Deletion {
         let options = Options { levels, now: 0 };
         let (stages, filter) = (Arc::new(stages), Arc::new(filter));
         Ok(Deletion {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             query: request.query.as_str().into(),
             selector,
             stages,
@@ -84,6 +90,7 @@ impl Deletion {
             Arc::new(Pipeline::compile(&[], &Wanted::Only([].into())).expect("an empty pipeline compiles"));
         let filter = Arc::new(LineFilter::new(&[]).expect("an empty filter compiles"));
         Deletion {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             query: "{}".into(),
             selector: Vec::new(),
             stages,
@@ -100,6 +107,16 @@ impl Deletion {
     /// The same deletion for one stream that a query shows under other labels than these.
     pub fn with_stored_labels(&self, labels: &Labels) -> Self {
         Deletion { stored_labels: Some(labels.clone()), ..self.clone() }
+    }
+
+    /// A number that only this deletion and its clones have in this process.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// A filter that every line to delete passes.
+    pub fn filter(&self) -> &LineFilter {
+        &self.filter
     }
 
     /// The query and the time range, which determine the deleted lines.
@@ -120,6 +137,11 @@ impl Deletion {
     /// Whether the deletion's selector matches a stream.
     pub fn selects(&self, labels: &Labels) -> bool {
         matches(&self.selector, labels)
+    }
+
+    /// Like `selects`, for the labels of a stream in the index.
+    pub fn selects_pairs(&self, labels: &[(&str, &str)]) -> bool {
+        self.selector.iter().all(|matcher| matcher.matches(value_in(labels, &matcher.name).unwrap_or("")))
     }
 
     /// Prepares the deletion for one stream.

@@ -169,7 +169,8 @@ fn is_journal(stored: &str) -> bool {
     stored.contains("journal")
 }
 
-pub(crate) fn value_in<'a>(labels: &[(&str, &'a str)], name: &str) -> Option<&'a str> {
+/// The value of a label, unless it is missing or empty.
+pub fn value_in<'a>(labels: &[(&str, &'a str)], name: &str) -> Option<&'a str> {
     labels.iter().find(|label| label.0 == name).map(|label| label.1).filter(|value| !value.is_empty())
 }
 

@@ -52,6 +52,7 @@ pub(super) fn of(work: &ScanTask, span: Span) -> Option<Vec<OpenPart>> {
             parts: vec![(Source::Open(Arc::new(block)), 0..1)],
             first: times[rows.start],
             last: times[rows.end - 1],
+            ..*work
         },
     };
     is_whole.then(|| ranges.into_iter().zip(blocks).map(part).collect())

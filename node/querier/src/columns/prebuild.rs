@@ -158,6 +158,7 @@ fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Resul
                 parts: vec![(Source::Packed(Arc::new(chunk)), blocks)],
                 first,
                 last,
+                is_spared: false,
             });
         }
     }

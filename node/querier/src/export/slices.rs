@@ -25,6 +25,7 @@ pub(super) fn slices(task: ScanTask) -> Vec<ScanTask> {
         parts: Vec::new(),
         first,
         last,
+        ..task
     };
     let mut slices: Vec<ScanTask> = starts.iter().zip(ends).map(empty).collect();
     let mut reads = 0;

@@ -262,6 +262,9 @@ pub(super) fn process_task<J: Job>(
         queue.warn(unreadable);
     }
 
+    if job.reading() != Reading::UntilEnough {
+        packs.verdicts.learn(packs, &task, &fetched);
+    }
     if !task.parts.is_empty()
         && let Err(unreadable) = job.process(packs, &task, &fetched, local)?
     {

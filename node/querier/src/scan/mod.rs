@@ -14,6 +14,7 @@ mod readable_parts;
 mod remote;
 mod replica_fallback;
 pub mod scan_task;
+mod spared;
 pub(crate) mod stored_blocks;
 pub mod stream_parts;
 pub(crate) mod words;

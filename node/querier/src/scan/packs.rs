@@ -26,6 +26,7 @@ use grapevine_storage::skip_index::BloomFilter;
 use super::lru::Cache;
 use super::read_cache::ReadCache;
 use super::replica_fallback::Fallback;
+use super::spared::Verdicts;
 use super::stream_parts::PackedChunk;
 
 /// The size of the Bloom filter cache, which covers about 400 MB of packs. A miss costs a read of about 15 KB.
@@ -44,6 +45,7 @@ pub struct Packs {
     /// `None` on a single node.
     fallback: Option<Fallback>,
     read_cache: Option<Arc<ReadCache>>,
+    pub(crate) verdicts: Verdicts,
 }
 
 /// The source from which a chunk is read.
@@ -140,6 +142,7 @@ impl Packs {
             filters: Mutex::new(filters),
             damage: Arc::default(),
             fallback: None,
+            verdicts: Verdicts::default(),
             read_cache: None,
         }
     }

@@ -42,6 +42,8 @@ pub struct ScanTask {
     pub first: i64,
     /// The latest timestamp in it.
     pub last: i64,
+    /// Whether the stream's delete requests are known to hide none of its lines.
+    pub(crate) is_spared: bool,
 }
 
 /// The state that the tasks of one stream share.
@@ -98,6 +100,7 @@ pub(crate) fn add_tasks(
             parts,
             first,
             last,
+            is_spared: false,
         }));
     }
     // Entries in packs arrived before those in heads.
@@ -119,7 +122,13 @@ pub(crate) fn add_tasks(
             Unit::Run { source, blocks } => vec![(sources[source].clone(), blocks)],
             Unit::Merge(blocks) => gather(&sources, blocks),
         };
-        tasks.push(ScanTask { stream: stream.clone(), parts, first: timed.first, last: timed.last });
+        tasks.push(ScanTask {
+            stream: stream.clone(),
+            parts,
+            first: timed.first,
+            last: timed.last,
+            is_spared: false,
+        });
     }
 }
 
@@ -275,12 +284,13 @@ impl ScanTask {
         read.inspect_err(|_| self.chunks().for_each(|chunk| packs.on_failure(chunk)))
     }
 
-    fn deletions(&self) -> impl Iterator<Item = &Arc<Deletion>> {
+    /// The delete requests that overlap the task, even if it is spared.
+    pub(crate) fn deletions(&self) -> impl Iterator<Item = &Arc<Deletion>> {
         self.stream.deletions.iter().filter(|deletion| deletion.overlaps(self.first, self.last))
     }
 
     pub(crate) fn has_deletions(&self) -> bool {
-        self.deletions().next().is_some()
+        !self.is_spared && self.deletions().next().is_some()
     }
 
     /// Whether a delete request or known damage overlaps the task, so that no index, summary or cache can stand in for its lines.

@@ -31,6 +31,7 @@ use crate::response::error::QueryError;
 use crate::response::error::STREAMS_MAX;
 use crate::scan::Span;
 use crate::scan::executor::FETCH_BYTES;
+use crate::scan::packs::Packs;
 use crate::scan::scan_task::{ScanTask, add_tasks};
 use crate::scan::stream_parts::{PackedChunk, StreamParts};
 use crate::subquery::SubqueryContext;
@@ -131,6 +132,7 @@ struct BatchSelector {
     ingester: Arc<Ingester>,
     index: Arc<Index>,
     deletes: Arc<Deletes>,
+    packs: Arc<Packs>,
     /// The keys of the packs that are known to be damaged.
     damaged: BTreeSet<String>,
     context: SubqueryContext,
@@ -163,17 +165,21 @@ impl BatchSelector {
         };
         let deletions = self.deletes.overlapping(&tenant, range);
         let is_one_of_many = matches!(scope, Scope::Ids(_));
-        let is_plain = deletions.is_empty() && self.view.for_hub().is_none();
-        let (mut in_place, mut read) = (in_place.filter(|_| is_plain), Vec::new());
+        let (mut in_place, mut read) = (in_place.filter(|_| self.view.for_hub().is_none()), Vec::new());
         let is_damaged = |chunk: &PackedChunk| self.damaged.contains(&chunk.record.object_key);
         let mut shortcut = |stream: &StreamRef<'_>, chunks: &[PackedChunk]| {
             let is_copy = || stream.labels().iter().any(|(name, _)| *name == FORWARDED_LABEL);
+            let may_hide = |deletion: &Arc<Deletion>| {
+                deletion.selects_pairs(stream.labels())
+                    && !chunks.iter().all(|chunk| self.packs.verdicts.spares(deletion, chunk))
+            };
             // Nothing can interrupt a batch, so one that is too large must be split.
             let has_room = is_one_of_many || read.len() < STREAMS_MAX;
             let is_read = in_place.as_mut().is_some_and(|in_place| {
                 has_room
                     && !is_copy()
                     && !chunks.iter().any(is_damaged)
+                    && !deletions.iter().any(may_hide)
                     && in_place.read(stream, chunks, is_one_of_many)
             });
             read.extend(is_read.then_some(stream.id));
@@ -217,6 +223,9 @@ impl BatchSelector {
                 streams += 1;
                 add_tasks(&tenant, (id, parts), span, &mut tasks);
             }
+        }
+        for task in tasks.iter_mut().filter(|task| task.has_deletions()) {
+            task.is_spared = self.packs.verdicts.spares_task(task);
         }
         Ok(SelectedStreams::Tasks { streams, tasks, renamed, memory: memory.reservation })
     }
@@ -364,6 +373,7 @@ impl Querier {
             ingester: self.ingester.clone(),
             index: self.index.clone(),
             deletes: self.deletes.clone(),
+            packs: self.packs.clone(),
             damaged: self.packs.damage().damaged_keys(),
             context: context.clone(),
             matchers,

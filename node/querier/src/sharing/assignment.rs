@@ -87,7 +87,9 @@ pub(super) fn assign(
     let adjacent = if is_remote { ADJACENT_CHUNKS } else { 1 };
     let helper_of = |task: &ScanTask| {
         // Heads and delete requests can differ between replicas.
-        let is_portable = task.chunks().count() == task.parts.len() && !task.needs_each_line();
+        let is_portable = task.chunks().count() == task.parts.len()
+            && !task.needs_each_line()
+            && task.deletions().next().is_none();
         let (replicas, chunk) =
             (replicas.get(&task.stream.id).filter(|_| is_portable)?, task.chunks().next()?);
         let turn = chunk.pack.0.wrapping_add(u128::from(chunk.chunk.number / adjacent));

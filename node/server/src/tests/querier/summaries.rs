@@ -104,6 +104,31 @@ async fn late_repeated_and_deleted_lines_are_counted_exactly() {
 }
 
 #[tokio::test]
+async fn a_delete_request_costs_only_the_chunks_in_which_it_hides_lines() {
+    let (bed, mut all) = filled(&[]).await;
+    let delete = async |query: &str| {
+        let params = [("query", query), ("start", &(FIRST / SECOND).to_string())];
+        assert!(bed.call("POST", &with_params("/loki/api/v1/delete", &params), None).await.0.is_success());
+    };
+    let reads_lines = |explained: Vec<String>| explained[0].contains("under a delete request");
+
+    delete(r#"{app=~".+"} |= "secret""#).await;
+    assert!(reads_lines(check(&bed, &all).await));
+    assert!(check(&bed, &all).await.iter().all(|explained| uses_summaries(explained)));
+    assert!(!reads_lines(check(&bed, &all).await));
+
+    // Neither another request nor a merged pack inherits the verdicts.
+    delete(r#"{app=~".+"} | regexp "order (?P<n>[0-9]+)" | n = 449"#).await;
+    all.retain(|(_, _, line, _)| !line.contains("order 449 "));
+    push(&bed, &[(0, FIRST + 61 * SECOND, "ERROR secret".to_owned(), Vec::new())]).await;
+    for _ in 0..2 {
+        assert!(reads_lines(check(&bed, &all).await));
+        bed.flush().await;
+        bed.node.compactor.slice(0).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_missing_or_damaged_summary_is_built_again() {
     for damage in [None, Some(0), Some(0xff)] {
         let (bed, all) = filled(&[]).await;
