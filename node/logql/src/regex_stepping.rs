@@ -28,7 +28,7 @@ const CHECK_INTERVAL_BYTES: usize = 256;
 const NEVER_FAILS: &str = "the DFA has no quit bytes, and is configured never to give up";
 
 /// Creates the state that a [`Pool`] keeps for each thread.
-pub(crate) type Create<T> = Box<dyn Fn() -> T + Send + Sync + UnwindSafe + RefUnwindSafe>;
+type Create<T> = Box<dyn Fn() -> T + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 /// The interruptible form of an expression, which is compiled when a text first needs it.
 #[derive(Default)]

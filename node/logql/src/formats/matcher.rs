@@ -8,17 +8,18 @@
 //! The result is the same, and the time and the number of states are proportional to the number of patterns.
 
 use std::fmt;
+use std::sync::MutexGuard;
 
 use regex_automata::hybrid::dfa::{Cache, Config, DFA};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
-use regex_automata::util::pool::Pool;
 use regex_automata::{Anchored, Input};
 use regex_syntax::hir::Hir;
 
 use super::pattern::Pattern;
+use super::scratch_pool::ScratchPool;
 use crate::cancellation::is_cancelled;
 use crate::digits;
-use crate::regex_stepping::{Create, find_end};
+use crate::regex_stepping::find_end;
 
 /// The maximum size of the compiled patterns of a tenant. In the worst case, the time for each byte grows with it.
 const NFA_BYTES_MAX: usize = 2 << 20;
@@ -35,7 +36,7 @@ pub(super) struct Matcher {
     combined: DFA,
     /// Matches one pattern at a time. It shares its NFA with `combined`.
     separate: DFA,
-    caches: Pool<ThreadCache, Create<ThreadCache>>,
+    caches: ScratchPool<ThreadCache>,
 }
 
 /// The states of the DFA that a thread uses.
@@ -93,16 +94,16 @@ impl Matcher {
         let separate =
             build(DFA::config().cache_capacity(SEPARATE_CACHE_BYTES_MAX).starts_for_each_pattern(true))?;
 
-        Some(Matcher {
-            combined: combined.clone(),
-            separate,
-            caches: Pool::new(Box::new(move || ThreadCache::Combined(combined.create_cache()))),
-        })
+        Some(Matcher { combined, separate, caches: ScratchPool::new() })
+    }
+
+    fn cache(&self) -> MutexGuard<'_, ThreadCache> {
+        self.caches.get(|| ThreadCache::Combined(self.combined.create_cache()))
     }
 
     /// The index of the pattern, and the end of its match.
     pub(super) fn find(&self, text: &[u8]) -> Option<(usize, usize)> {
-        let mut cache = self.caches.get();
+        let mut cache = self.cache();
         if digits::is_recording() && self.report_digits(&mut cache, text).is_none() {
             digits::give_up();
         }
@@ -204,7 +205,7 @@ mod tests {
 
     /// The size of the states for separate patterns, if the thread has switched to them and has never discarded them.
     fn separate_bytes(matcher: &Matcher) -> Option<usize> {
-        match &*matcher.caches.get() {
+        match &*matcher.cache() {
             ThreadCache::Separate(cache) if cache.clear_count() == 0 => Some(cache.memory_usage()),
             _ => None,
         }
@@ -250,7 +251,7 @@ mod tests {
                     assert_eq!(matcher.find_separately(&mut cache, text), matcher.find(text));
                 }
             }
-            assert!(matches!(*matcher.caches.get(), ThreadCache::Combined(_)), "{}", format.name());
+            assert!(matches!(*matcher.cache(), ThreadCache::Combined(_)), "{}", format.name());
         }
     }
 
@@ -263,7 +264,7 @@ mod tests {
         for n in 0..160 {
             assert_eq!(matcher.find(text(n).as_bytes()), Some((n as usize, 96)));
         }
-        assert!(matches!(&*matcher.caches.get(), ThreadCache::Combined(cache) if cache.clear_count() == 0));
+        assert!(matches!(&*matcher.cache(), ThreadCache::Combined(cache) if cache.clear_count() == 0));
     }
 
     #[test]

@@ -49,6 +49,7 @@ mod program;
 mod reference;
 pub(crate) mod requests;
 mod samples;
+mod scratch_pool;
 mod set;
 mod signature;
 pub(crate) mod summary;
