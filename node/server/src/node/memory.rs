@@ -11,8 +11,10 @@ use grapevine_ingest::ingester::IngesterOptions;
 use grapevine_ingest::ingester::policy::FlushLimits;
 use grapevine_storage::pack::Level;
 
-/// The memory that a node needs whatever its budget is: thread stacks, compression tables and spare buffers.
-const FIXED_BYTES: u64 = 64 << 20;
+/// The memory that a node needs whatever its budget is: thread stacks, compression tables and compiled formats.
+const FIXED_BYTES: u64 = 80 << 20;
+/// Below this budget, a cluster node halves its buffers for text and pushes to make room for replication.
+const SMALL_BUDGET: usize = 512 << 20;
 /// A node without a cluster has one head for this many bytes of its budget.
 const BUDGET_PER_HEAD: usize = 8 << 10;
 
@@ -45,15 +47,23 @@ pub(super) fn with_budget(env: Env, config: &Config, metrics: &Metrics) -> Env {
 }
 
 /// The sizes of `[head]` that are in effect. Only those that the operator left at their defaults are lowered.
-pub(super) fn head_sizes(head: &Head, budget: &Budget) -> Head {
-    let (defaults, share) = (Head::default(), budget.buffer_bytes() as u64);
+pub(super) fn head_sizes(head: &Head, budget: &Budget, is_in_cluster: bool) -> Head {
+    let (defaults, share) = (Head::default(), buffer_bytes(budget, is_in_cluster));
     let fit = |size: ByteSize, default, most| if size == default { size.min(ByteSize(most)) } else { size };
     Head {
         open_size_max: fit(head.open_size_max, defaults.open_size_max, share),
-        sealed_size_max: fit(head.sealed_size_max, defaults.sealed_size_max, share / 4 * 3),
+        sealed_size_max: fit(
+            head.sealed_size_max,
+            defaults.sealed_size_max,
+            budget.buffer_bytes() as u64 / 4 * 3,
+        ),
         inflight_size_max: fit(head.inflight_size_max, defaults.inflight_size_max, share),
         ..head.clone()
     }
+}
+
+fn buffer_bytes(budget: &Budget, is_in_cluster: bool) -> u64 {
+    budget.buffer_bytes() as u64 / if is_in_cluster && budget.total() < SMALL_BUDGET { 2 } else { 1 }
 }
 
 /// Builds the ingester options. A cluster node flushes sooner, because the other replicas hold its pushes until then,
@@ -65,7 +75,7 @@ pub(super) fn ingester_options(
     cluster: Option<&Cluster>,
 ) -> IngesterOptions {
     let replicas = cluster.map_or(1, Cluster::replication_factor);
-    let (total, buffer) = (budget.total() as u64, budget.buffer_bytes() as u64);
+    let (total, buffer) = (budget.total() as u64, buffer_bytes(budget, cluster.is_some()));
     // A small node needs most of its memory for other things.
     let kept_text_bytes_max = (total / 3).saturating_sub(FIXED_BYTES).max(buffer);
     let heads_max = budget.total() / BUDGET_PER_HEAD / replicas.min(2);
@@ -92,9 +102,14 @@ mod tests {
     #[test]
     fn a_small_budget_lowers_default_sizes_but_not_configured_ones() {
         let budget = |megabytes: usize| Budget::new(megabytes << 20, 0, Gauges::default());
-        assert_eq!(head_sizes(&Head::default(), &budget(2048)), Head::default());
-        let small = head_sizes(&Head { sealed_size_max: ByteSize::mib(40), ..Head::default() }, &budget(256));
-        let sizes = [small.open_size_max, small.sealed_size_max, small.inflight_size_max];
-        assert_eq!(sizes, [16, 40, 16].map(ByteSize::mib));
+        let configured = Head { sealed_size_max: ByteSize::mib(40), ..Head::default() };
+
+        for (is_in_cluster, expected) in [(false, [16, 40, 16]), (true, [8, 40, 8])] {
+            assert_eq!(head_sizes(&Head::default(), &budget(2048), is_in_cluster), Head::default());
+
+            let small = head_sizes(&configured, &budget(256), is_in_cluster);
+            let sizes = [small.open_size_max, small.sealed_size_max, small.inflight_size_max];
+            assert_eq!(sizes, expected.map(ByteSize::mib));
+        }
     }
 }

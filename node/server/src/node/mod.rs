@@ -194,7 +194,6 @@ impl Node {
         let clock = GuardedClock::install(&mut env).await;
         let metrics = Metrics::new();
         let env = memory::with_budget(env, &config, &metrics);
-        let head = memory::head_sizes(&config.head, env.exec.budget());
         let (workers, disk) = (Workers::new(metrics.clone()), Arc::new(DiskGate::default()));
         let limits = Arc::new(config.tenant_limits());
         metrics.show_limits(&limits);
@@ -203,6 +202,7 @@ impl Node {
         // Open the cluster first, so that its errors are reported before a long WAL replay.
         let cluster = Cluster::open(&env, &config).await?;
         let mut unfinished = UnfinishedStart(cluster.clone());
+        let head = memory::head_sizes(&config.head, env.exec.budget(), cluster.is_some());
         let has_run_alone = has_run_alone(&env, cluster.as_deref()).await;
         let (index, spool) = open_index_and_spool(&env).await?;
         let announcing = Arc::new(Pending::default());
