@@ -275,8 +275,8 @@ mod tests {
 
     #[test]
     fn filters_that_are_not_pushed_down_stay_in_the_pipeline() {
-        check(r#"{a="b"} |= ip("1.2.3.4") |= "x""#, false, &["x"], &["1.2.3.4"]);
-        check(r#"{a="b"} |> "<_> y""#, false, &["anything"], &[]);
+        check(r#"{a="b"} |= ip("1.2.3.4") |= "x""#, false, &["x 1.2.3.45"], &["1.2.3.4", "x"]);
+        check(r#"{a="b"} |> "<_> y""#, false, &["any year"], &["anything"]);
         check(r#"{a="b"} | line_format "z" |= "x""#, true, &["anything"], &[]);
     }
 }
