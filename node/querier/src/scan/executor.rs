@@ -15,7 +15,7 @@ use grapevine_storage::scan::LineFilter;
 use super::cancellation::{CancelOnDrop, Cancellation, is_cancelled};
 use super::packs::{ChunkSource, Packs};
 use super::scan_task::{Fetched, ScanTask, Source, Unreadable};
-use super::{Scanner, readable_parts, remote};
+use super::{Scanner, readable_parts, remote, spared};
 use crate::response::error::QueryError;
 use crate::response::warnings::Warnings;
 
@@ -263,7 +263,7 @@ pub(super) fn process_task<J: Job>(
     }
 
     if job.reading() != Reading::UntilEnough {
-        packs.verdicts.learn(packs, &task, &fetched);
+        spared::learn(packs, &task, &fetched);
     }
     if !task.parts.is_empty()
         && let Err(unreadable) = job.process(packs, &task, &fetched, local)?

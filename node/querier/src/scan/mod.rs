@@ -14,9 +14,10 @@ mod readable_parts;
 mod remote;
 mod replica_fallback;
 pub mod scan_task;
-mod spared;
+pub(crate) mod spared;
 pub(crate) mod stored_blocks;
 pub mod stream_parts;
+mod verdicts;
 pub(crate) mod words;
 
 use std::borrow::Cow;

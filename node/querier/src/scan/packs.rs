@@ -26,8 +26,8 @@ use grapevine_storage::skip_index::BloomFilter;
 use super::lru::Cache;
 use super::read_cache::ReadCache;
 use super::replica_fallback::Fallback;
-use super::spared::Verdicts;
 use super::stream_parts::PackedChunk;
+use super::verdicts::Verdicts;
 
 /// The size of the Bloom filter cache, which covers about 400 MB of packs. A miss costs a read of about 15 KB.
 const FILTER_CACHE_BYTES: usize = 32 << 20;

@@ -33,6 +33,7 @@ use crate::scan::Span;
 use crate::scan::executor::FETCH_BYTES;
 use crate::scan::packs::Packs;
 use crate::scan::scan_task::{ScanTask, add_tasks};
+use crate::scan::spared::is_spared;
 use crate::scan::stream_parts::{PackedChunk, StreamParts};
 use crate::subquery::SubqueryContext;
 use crate::view::View;
@@ -225,7 +226,7 @@ impl BatchSelector {
             }
         }
         for task in tasks.iter_mut().filter(|task| task.has_deletions()) {
-            task.is_spared = self.packs.verdicts.spares_task(task);
+            task.is_spared = is_spared(&self.packs, task);
         }
         Ok(SelectedStreams::Tasks { streams, tasks, renamed, memory: memory.reservation })
     }
