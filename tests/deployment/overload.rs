@@ -120,7 +120,7 @@ fn a_single_node_stores_many_journal_uploads_at_once() {
 fn a_cluster_stores_a_flood_while_it_serves_tails_and_queries_and_a_peer_is_stopped() {
     let site = Site::new();
     let nodes = [site.serve(1), site.joining(2), site.joining(3)]
-        .map(|serve| serve.with_data_limit(LIMIT).start_listening());
+        .map(|serve| serve.with_data_limit(LIMIT).listing("a subquery failed; retrying").start_listening());
     agreed(&nodes);
     let [first, second, third] = &nodes;
     (0..TAILS).for_each(|_| follow(first));
