@@ -2,15 +2,12 @@
 
 use anyhow::Result;
 
-use super::{Answer, page_parameters, query_range, split_range, stream_lines_of};
+use super::{Answer, page_parameters, query_range, reduce_requests, stream_lines_of};
 use crate::cli::arguments::OutputFormat;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::Line;
 use crate::cli::querying::pages::Pages;
-
-/// The number of lines in one request, as in `grapevine query`.
-const BATCH: usize = 1000;
 
 /// Visits the lines from the newest on, with the labels of their streams. A partial result is an error.
 pub(crate) async fn visit(
@@ -20,7 +17,7 @@ pub(crate) async fn visit(
     visit: &mut (dyn FnMut(Line) + Send),
 ) -> Result<()> {
     let incomplete = |message: String| ExitError { exit: Exit::Incomplete, message };
-    let mut pages = Pages::new(start, end, false, 0, BATCH);
+    let mut pages = Pages::growing(start, end, false, 0);
 
     while let Some(page) = pages.poll_next() {
         let mut parameters = page_parameters(query, page, false, OutputFormat::Raw);
@@ -29,7 +26,7 @@ pub(crate) async fn visit(
         let answer: Answer = match query_range(client, query, &parameters).await {
             Ok(answer) => answer,
             Err(error) => {
-                split_range(&mut pages, query, error)?;
+                reduce_requests(&mut pages, query, error)?;
                 continue;
             }
         };

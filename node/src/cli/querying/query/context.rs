@@ -6,7 +6,7 @@ use std::io::{BufWriter, Write};
 use anyhow::Result;
 use grapevine_logql::quote::quote;
 
-use super::{QueryArgs, page_parameters, query_range, split_range, stream_lines_of, warn};
+use super::{QueryArgs, page_parameters, query_range, reduce_requests, stream_lines_of, warn};
 use crate::cli::arguments::OutputFormat;
 use crate::cli::client::Client;
 use crate::cli::exit::{Exit, ExitError};
@@ -79,7 +79,7 @@ impl Reader<'_> {
         let parameters = page_parameters(query, page, forward, self.format);
         let answer = match query_range(self.client, query, &parameters).await {
             Ok(answer) => answer,
-            Err(error) => return split_range(pages, query, error).map(|()| Some(Vec::new())),
+            Err(error) => return reduce_requests(pages, query, error).map(|()| Some(Vec::new())),
         };
         if answer.data.result_type != "streams" {
             let message = "-A, -B and -C need a log query or a search".to_owned();

@@ -66,9 +66,9 @@ pub(crate) struct QueryArgs {
     /// is written to a file or a pipe].
     #[arg(long)]
     limit: Option<usize>,
-    /// Number of lines to fetch per request.
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
-    batch: u32,
+    /// Number of lines to fetch per request [default: 1000, and then 5000 if the node can serve that].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    batch: Option<u32>,
     /// Sort order of the lines.
     #[arg(long, value_enum, default_value_t)]
     direction: Order,
@@ -181,7 +181,10 @@ pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
     }
 
     let forward = args.forward || args.direction == Order::Forward;
-    let mut pages = Pages::new(start, end, forward, args.limit(), args.batch as usize);
+    let mut pages = match args.batch {
+        Some(batch) => Pages::new(start, end, forward, args.limit(), batch as usize),
+        None => Pages::growing(start, end, forward, args.limit()),
+    };
     let (exit, matches) = if args.has_context() {
         let printing = Box::pin(context::run(&client, &args, &mut pages, forward));
         let (exit, matches) = waiting(printing, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
@@ -289,7 +292,7 @@ async fn print_pages(
                 waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?
             }
             Err(error) => {
-                split_range(pages, &args.query, error)?;
+                reduce_requests(pages, &args.query, error)?;
                 continue;
             }
         };
@@ -330,11 +333,11 @@ async fn print_pages(
     Ok((exit, Some(printed)))
 }
 
-/// Shortens the requests of a log query if `error` says that its time range is too long. Returns any other error.
-fn split_range(pages: &mut Pages, query: &str, error: anyhow::Error) -> Result<()> {
+/// Reduces the requests of a log query if its time range is too long, or its pages may be too large. Otherwise returns the error.
+fn reduce_requests(pages: &mut Pages, query: &str, error: anyhow::Error) -> Result<()> {
     let is_split = query.trim_start().starts_with('{')
         && length_limit(&error).is_some_and(|length| pages.limit_length(length));
-    if is_split { Ok(()) } else { Err(error) }
+    if is_split || pages.shrink() { Ok(()) } else { Err(error) }
 }
 
 /// Says on standard error if the limit cut the result, which makes only an export incomplete.
@@ -369,6 +372,7 @@ async fn report_limit(
 /// Whether there is a line after those that were printed.
 async fn has_more(client: &Client, args: &QueryArgs, mut pages: Pages, forward: bool) -> Result<bool> {
     pages.want_another();
+    pages.shrink();
     let mut is_found = pages.has_surplus();
     while let Some(page) = pages.poll_next().filter(|_| !is_found) {
         let answer: Answer = query_range(client, &args.query, &args.parameters(page, forward)).await?;
