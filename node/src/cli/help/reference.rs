@@ -161,7 +161,7 @@ fn the_cli_reference_has_nested_commands_and_describes_shared_options_once() {
         "\n### grapevine cluster join\n",
         "| `--tenancy <single\\|header>` |",
         "| `-o`, `--output <OUTPUT>` |",
-        "Default: `1000`.",
+        "Default: `backward`.",
         "Shared options: [Connection options](#connection-options), [Time range options]",
     ] {
         assert!(text.contains(part), "`{part}` is missing:\n{text}");
