@@ -173,8 +173,14 @@ async fn deleted_lines_are_in_no_pack_and_a_long_absent_node_does_not_restore_th
     now += 40 * 24 * HOUR;
     for bed in trio.nodes.iter().flatten() {
         bed.set_clock(now);
-        bed.node.deletes.set_members(["n0", "n1"].map(str::to_owned).into()).await.unwrap();
-        assert!(statuses(&bed.node).is_empty(), "it is past");
+        // A concurrent pack sync restores the members of the ring.
+        let ending = async {
+            while !statuses(&bed.node).is_empty() {
+                bed.node.deletes.set_members(["n0", "n1"].map(str::to_owned).into()).await.unwrap();
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(SOON, ending).await.expect("it is past");
         bed.node.deletes.create("another", r#"{app="a"}"#, 0, 1).await.unwrap();
     }
     trio.start_at(now, 2, left).await;
