@@ -34,9 +34,24 @@ struct Roster {
     /// The nodes that were in the view, or still expected, at the last update.
     present: BTreeSet<NodeId>,
     forgotten: BTreeSet<NodeId>,
+    /// The nodes that were dismissed since the start. The records of the nodes name them for a little longer.
+    dismissed: BTreeSet<NodeId>,
 }
 
 impl Roster {
+    fn adopt(&mut self, names: Vec<NodeId>) {
+        self.forgotten
+            .extend(names.into_iter().filter(|name| !self.dismissed.contains(name)).take(NAMES_MAX));
+    }
+
+    /// Returns whether the node was among the forgotten ones.
+    fn dismiss(&mut self, name: &NodeId) -> bool {
+        if self.dismissed.len() < NAMES_MAX {
+            self.dismissed.insert(name.clone());
+        }
+        self.forgotten.remove(name)
+    }
+
     /// Updates both sets and returns the nodes that were forgotten just now.
     fn update(&mut self, view: &View, expected: Vec<NodeId>) -> Vec<NodeId> {
         let staying = view.peers().values().filter(|peer| peer.profile.state != State::Left);
@@ -65,7 +80,11 @@ impl Forgotten {
     pub(crate) fn new(home: Arc<Mutex<NodeState>>, exec: Exec) -> Self {
         let roster = {
             let home = lock(&home);
-            Roster { present: home.others().clone(), forgotten: home.forgotten().clone() }
+            Roster {
+                present: home.others().clone(),
+                forgotten: home.forgotten().clone(),
+                ..Roster::default()
+            }
         };
         Forgotten { roster: Mutex::new(roster), home, exec }
     }
@@ -75,7 +94,7 @@ impl Forgotten {
     }
 
     pub(crate) async fn adopt(&self, names: Vec<NodeId>) -> anyhow::Result<()> {
-        lock(&self.roster).forgotten.extend(names.into_iter().take(NAMES_MAX));
+        lock(&self.roster).adopt(names);
         self.store().await
     }
 
@@ -142,7 +161,7 @@ impl Forgotten {
     }
 
     async fn dismiss_here(&self, name: &NodeId) -> anyhow::Result<bool> {
-        let was_reported = lock(&self.roster).forgotten.remove(name);
+        let was_reported = lock(&self.roster).dismiss(name);
         self.store().await?;
         Ok(was_reported)
     }
@@ -192,6 +211,16 @@ mod tests {
         assert_eq!(Vec::from_iter(roster.forgotten.clone()), names(&["b"]));
         roster.update(&view(&[("a", active), ("b", active)]), Vec::new());
         assert!(roster.forgotten.is_empty());
+    }
+
+    #[test]
+    fn a_dismissed_node_is_not_adopted_from_an_outdated_record() {
+        let mut roster = Roster::default();
+        roster.adopt(names(&["b", "c"]));
+        assert!(roster.dismiss(&names(&["b"])[0]));
+
+        roster.adopt(names(&["b", "c", "d"]));
+        assert_eq!(Vec::from_iter(roster.forgotten), names(&["c", "d"]));
     }
 
     #[test]
