@@ -88,7 +88,7 @@ impl Pages {
         Pages { growth: Growth::Up(LARGE_PAGE), ..Pages::new(start, end, forward, wanted, SMALL_PAGE) }
     }
 
-    /// Returns to small pages after a failed request, which may have exceeded a limit of the node. Returns whether they were large.
+    /// Returns to small pages after a failed request, which may have exceeded a limit. Returns whether they were large.
     pub(crate) fn shrink(&mut self) -> bool {
         let Growth::Down(small) = self.growth else { return false };
 
