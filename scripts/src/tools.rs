@@ -102,6 +102,8 @@ const UNPACKED: &[(&str, &str)] = &[
     ("libwrap0", "usr/share/doc/libwrap0/copyright"),
     ("libnsl2", "usr/share/doc/libnsl2/copyright"),
     ("slapd", "usr/sbin/slapd"),
+    // slapd needs exactly its own version of this library, and the installed one can be older.
+    ("libldap-2.5-0", "usr/share/doc/libldap-2.5-0/copyright"),
     ("libltdl7", "usr/share/doc/libltdl7/copyright"),
     ("busybox", "bin/busybox"),
     ("nginx", "usr/sbin/nginx"),
@@ -170,8 +172,13 @@ fn debian(unpacked: &Path) -> Result<()> {
     if to_unpack { unpack(unpacked) } else { Ok(()) }
 }
 
+/// Replaces the directory, so that it never mixes two versions of a package.
 fn unpack(to: &Path) -> Result<()> {
+    if to.is_dir() {
+        std::fs::remove_dir_all(to)?;
+    }
     std::fs::create_dir_all(to)?;
+
     let packages = UNPACKED.iter().map(|(package, _)| package);
     run(command("apt-get", &["download", "-q"]).args(packages).current_dir(to))?;
     for entry in std::fs::read_dir(to)? {
