@@ -7,16 +7,16 @@ mod accumulator;
 mod cell;
 mod cells;
 mod counter;
+mod fold;
 mod fragment;
 mod pages;
 mod part;
 mod quantile;
 mod slide;
-mod top;
 mod windows;
 
 pub use accumulator::{Accumulator, SeriesId};
+pub use fold::{after_leaves, finish_for};
 pub use fragment::Fragment;
 pub use part::{Part, Parts, Unfit};
-pub use top::finish_for;
 pub use windows::{STEPS_MAX, Steps, Windows};

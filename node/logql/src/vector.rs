@@ -6,13 +6,14 @@
 mod rank;
 mod tally;
 
-use std::collections::BTreeMap;
-
 use crate::ast::{Grouping, VectorOp};
 use crate::series::{SeriesLabels, StepMatrix, StepSeries};
 
-/// The series of each group, by the group's labels.
-type Groups = BTreeMap<SeriesLabels, Vec<StepSeries>>;
+/// The step index and the value of each point of a series.
+pub(crate) type Points = Vec<(u32, f64)>;
+
+/// Series with their labels.
+type Members<'l, T> = Vec<(&'l SeriesLabels, T)>;
 
 /// Aggregates `input` over `steps` steps. `parameter` is the `k` of `topk`, `bottomk` and `approx_topk`.
 pub(crate) fn aggregate(
@@ -22,44 +23,61 @@ pub(crate) fn aggregate(
     mut input: StepMatrix,
     steps: u32,
 ) -> StepMatrix {
-    // Sort first, so that order-dependent results (ties, the last digits of a sum) do not depend on where the series
-    // came from.
+    // Sort first, so that the last digits of a sum do not depend on where the series came from.
     input.series.sort_by(|a, b| a.labels.cmp(&b.labels));
-    let groups = group(grouping, input);
+    let members = input.series.iter_mut().map(|series| (&series.labels, std::mem::take(&mut series.points)));
+
+    let groups = group(grouping, members.collect()).into_iter();
+    let series =
+        groups.flat_map(|(labels, members)| of_group((op, parameter), labels, members.into_iter(), steps));
+    StepMatrix { series: series.collect() }
+}
+
+/// Aggregates the series of one group. It takes the points of one series at a time, and keeps few of them.
+pub(crate) fn of_group<'l>(
+    (op, parameter): (VectorOp, u64),
+    labels: SeriesLabels,
+    members: impl Iterator<Item = (&'l SeriesLabels, Points)>,
+    steps: u32,
+) -> Vec<StepSeries> {
     let k = usize::try_from(parameter).unwrap_or(usize::MAX);
-    let series = match op {
-        VectorOp::TopK | VectorOp::ApproxTopK => rank::best(groups, rank::Order::Descending, k, steps),
-        VectorOp::BottomK => rank::best(groups, rank::Order::Ascending, k, steps),
-        VectorOp::Sort => rank::best(groups, rank::Order::Ascending, usize::MAX, steps),
-        VectorOp::SortDesc => rank::best(groups, rank::Order::Descending, usize::MAX, steps),
+
+    match op {
+        VectorOp::TopK | VectorOp::ApproxTopK => rank::best(members, rank::Order::Descending, k, steps),
+        VectorOp::BottomK => rank::best(members, rank::Order::Ascending, k, steps),
+        VectorOp::Sort => rank::best(members, rank::Order::Ascending, usize::MAX, steps),
+        VectorOp::SortDesc => rank::best(members, rank::Order::Descending, usize::MAX, steps),
         VectorOp::Sum
         | VectorOp::Avg
         | VectorOp::Min
         | VectorOp::Max
         | VectorOp::Count
         | VectorOp::Stddev
-        | VectorOp::Stdvar => tally::combine(op, groups, steps),
-    };
-    StepMatrix { series }
-}
-
-fn group(grouping: Option<&Grouping>, input: StepMatrix) -> Groups {
-    let no_labels = SeriesLabels::default();
-    let key_of = |series: &StepSeries| {
-        grouping.map_or_else(|| no_labels.clone(), |grouping| key(grouping, &series.labels))
-    };
-    let mut keyed = Vec::from_iter(input.series.into_iter().map(|series| (key_of(&series), series)));
-    // The keys are usually in order already, so this is much faster than inserting each into the map.
-    keyed.sort_by(|a, b| a.0.cmp(&b.0));
-
-    let mut groups: Vec<(SeriesLabels, Vec<StepSeries>)> = Vec::new();
-    for (key, series) in keyed {
-        match groups.last_mut() {
-            Some((last, members)) if *last == key => members.push(series),
-            _ => groups.push((key, vec![series])),
+        | VectorOp::Stdvar => {
+            let points: Points = tally::combine(op, members.map(|(_, points)| points), steps);
+            Vec::from_iter((!points.is_empty()).then_some(StepSeries { labels, points }))
         }
     }
-    Groups::from_iter(groups)
+}
+
+/// Divides series into groups, which are sorted by their labels. The series of a group keep their order.
+pub(crate) fn group<'l, T>(
+    grouping: Option<&Grouping>,
+    all: Members<'l, T>,
+) -> Vec<(SeriesLabels, Members<'l, T>)> {
+    let Some(grouping) = grouping else { return vec![(SeriesLabels::default(), all)] };
+    let mut keyed = Vec::from_iter(all.into_iter().map(|member| (key(grouping, member.0), member)));
+    // The keys are often in order already, so this is much faster than inserting each into a map.
+    keyed.sort_by(|a, b| a.0.cmp(&b.0));
+
+    let mut groups: Vec<(SeriesLabels, Members<'l, T>)> = Vec::new();
+    for (key, member) in keyed {
+        match groups.last_mut() {
+            Some((last, members)) if *last == key => members.push(member),
+            _ => groups.push((key, vec![member])),
+        }
+    }
+    groups
 }
 
 /// The labels of the group a series belongs to.

@@ -33,14 +33,14 @@ pub struct Accumulator {
     pub(super) kind: Kind,
     absent: Option<SeriesLabels>,
     pub(super) windows: Windows,
-    limits: EvalLimits,
+    pub(super) limits: EvalLimits,
     pub(super) series: Vec<Entry>,
     /// By hash and by the number of earlier series with that hash. The map is never iterated.
     by_hash: HashMap<(u64, u32), u32, RandomState>,
     /// The bytes counted toward the state limit.
     bytes: usize,
     /// The memory in use: the state, and the overhead that the limit does not count.
-    memory: Reservation,
+    pub(super) memory: Reservation,
     origin: u64,
     /// The elementary interval of the last sample: the next one is likely in it too.
     recent: usize,
@@ -295,14 +295,18 @@ impl Accumulator {
         Ok(())
     }
 
+    pub(super) fn check_failure(&mut self) -> Result<(), EvalError> {
+        self.failure
+            .take()
+            .map_or(Ok(()), |Failure { kind, series, .. }| Err(EvalError::Pipeline { kind, series }))
+    }
+
     /// The series, sorted by labels, with a point for each step whose window holds a line.
     ///
     /// # Errors
     /// A line that failed a stage is in a window, or there are more points than allowed.
     pub fn finish(mut self) -> Result<StepMatrix, EvalError> {
-        if let Some(Failure { kind, series, .. }) = self.failure {
-            return Err(EvalError::Pipeline { kind, series });
-        }
+        self.check_failure()?;
         let (kind, windows, limit) = (self.kind, &self.windows, self.limits.points_max);
         if let Some(labels) = self.absent {
             return Ok(absent(labels, windows, &mut self.series));

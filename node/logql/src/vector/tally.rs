@@ -1,8 +1,7 @@
 //! `sum`, `avg`, `min`, `max`, `count`, `stddev`, `stdvar`: one number for all series of a group.
 
-use super::Groups;
+use super::Points;
 use crate::ast::VectorOp;
-use crate::series::StepSeries;
 
 /// The aggregation state of one group at one step.
 #[derive(Clone, Copy, Debug, Default)]
@@ -13,18 +12,13 @@ struct Tally {
     mean: f64,
 }
 
-/// One series for each group.
-pub(super) fn combine(op: VectorOp, groups: Groups, steps: u32) -> Vec<StepSeries> {
+/// The points of a group.
+pub(super) fn combine(op: VectorOp, members: impl Iterator<Item = Points>, steps: u32) -> Points {
     let mut tallies = vec![Tally::default(); steps as usize];
-    let combined = groups.into_iter().map(|(labels, members)| {
-        tallies.fill(Tally::default());
-        for &(step, value) in members.iter().flat_map(|series| &series.points) {
-            tallies[step as usize].add(op, value);
-        }
-        let points = tallies.iter().zip(0u32..).filter(|(tally, _)| tally.count > 0);
-        StepSeries { labels, points: points.map(|(tally, step)| (step, tally.result(op))).collect() }
-    });
-    combined.collect()
+    members.flatten().for_each(|(step, value)| tallies[step as usize].add(op, value));
+
+    let used = tallies.iter().zip(0u32..).filter(|(tally, _)| tally.count > 0);
+    used.map(|(tally, step)| (step, tally.result(op))).collect()
 }
 
 impl Tally {

@@ -349,7 +349,7 @@ impl Subquery for MetricSubquery {
         let scan_job = Arc::new(MetricJob {
             leaf: leaf.clone(),
             rows: job.clone(),
-            columns: ColumnScan::of_leaf(leaf, querier, job.options.clone()),
+            columns: ColumnScan::of_leaf(leaf, &job.pushed.filter, querier, job.options.clone()),
             results: querier.results.of_leaf(leaf, &job.options),
             needs_text: job.scan.needs_text(self.options.discover_levels),
         });

@@ -13,7 +13,7 @@ use grapevine_logql::eval_error::EvalError;
 use grapevine_logql::eval_limits::EvalLimits;
 use grapevine_logql::evaluate_within;
 use grapevine_logql::plan::{MetricPlan, PlanOptions};
-use grapevine_logql::range::{Steps, finish_for};
+use grapevine_logql::range::{Steps, after_leaves, finish_for};
 use grapevine_logql::reservation::Reservation;
 use grapevine_logql::series::{QueryValue, Series, SeriesLabels};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -146,7 +146,7 @@ impl MetricQuery<'_> {
                 usage.state_bytes = usage.state_bytes.max(sums.bytes());
                 let size = sums.bytes() + sums.series_count() * steps.count() as usize;
                 let plan = self.plan.clone();
-                let matrix = self.compute(size, move || finish_for(&plan, sums)).await?;
+                let matrix = self.compute(size, move || finish_for(&plan, number, sums)).await?;
                 usage.points += matrix.points();
                 memory.grow(matrix.bytes())?;
                 matrices.push(matrix);
@@ -154,7 +154,7 @@ impl MetricQuery<'_> {
             Ok::<_, QueryError>(matrices)
         };
         let matrices = timeout_at(self.deadline, read).await.map_err(|_| QueryError::TimedOut)??;
-        let (size, plan) = (memory.bytes(), self.plan.clone());
+        let (size, plan) = (memory.bytes(), after_leaves(&self.plan));
         let evaluate = move || {
             let value = evaluate_within(&plan, matrices, &steps, &limits, &mut memory)?;
             Ok::<_, QueryError>(Slice { value, memory, usage })
