@@ -21,6 +21,11 @@ pub(crate) const PRESERVE_ERROR_LABEL: &str = "__preserve_error__";
 /// The suffix added to a parsed label whose name already exists in the stream or the metadata.
 pub(crate) const DUPLICATE_SUFFIX: &str = "_extracted";
 
+/// The form in which the name of an exported column is compared: in lower case, with an underscore for any punctuation.
+pub fn comparable_name(name: &str) -> String {
+    name.replace(|character: char| !character.is_alphanumeric(), "_").to_lowercase()
+}
+
 /// Labels that one line may add. Finding a label is a scan, so this bounds a hostile line's cost to a few
 /// million comparisons; further labels are ignored.
 const OVERLAY_LABELS_MAX: usize = 8192;

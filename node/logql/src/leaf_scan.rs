@@ -225,7 +225,8 @@ fn series(
 
 fn series_of(leaf: &Leaf, into: &mut Accumulator, labels: &LabelSet) -> Result<SeriesId, EvalError> {
     let pairs = labels.iter().map(|label| (label.name, label.value));
-    let kept: Vec<_> = pairs.filter(|(name, value)| leaf.keeps(name, value)).collect();
+    let mut kept: Vec<(&str, &str)> = Vec::with_capacity(32);
+    kept.extend(pairs.filter(|(name, value)| leaf.keeps(name, value)));
     into.series(kept.iter().copied())
 }
 

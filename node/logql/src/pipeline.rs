@@ -254,14 +254,15 @@ impl StreamPipeline<'_> {
         self.run_steps(rest, (line, None), metadata, run)
     }
 
-    /// Like [`run`](Self::run) for the pipeline of a column plan, on the fields that were read from the line earlier.
+    /// Like [`run`](Self::run) for the pipeline of a column plan, on the fields that were read from a line that has
+    /// passed the line filters.
     pub(crate) fn replay(&mut self, metadata: &[(&str, &str)], fields: &Fields<'_>) -> bool {
         self.scratch.reset(0);
         let pipeline = self.pipeline;
         let replay = |step: &Step, this: &mut Self| {
             step.replay(fields, &mut this.labels, &pipeline.needs, &mut this.scratch)
         };
-        self.run_steps(&pipeline.steps, (b"", fields.level), metadata, replay)
+        self.run_steps(&pipeline.steps[pipeline.leading..], (b"", fields.level), metadata, replay)
     }
 
     /// Sets up the labels of a line, whose level may be known already, and runs some steps on them.

@@ -152,7 +152,7 @@ export class Counts {
     if (isCheap) await this.countFailures();
   }
 
-  /** Moves the failures to the errors of their bars. It is a query of its own, because the node's hourly counts have no status. */
+  /** Moves the failures to the errors of their bars. It is a query of its own, because the node's summaries have no status. */
   async countFailures(): Promise<void> {
     this.failures = "counting";
     this.changed();

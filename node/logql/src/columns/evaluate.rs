@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
-use xxhash_rust::xxh3::{Xxh3, xxh3_128_with_seed};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128_with_seed};
 
 use super::block::{Column, LazyBlock, Loaded};
 use super::classes::RowClasses;
@@ -15,10 +15,10 @@ use super::shared::{CommonColumns, Layout, LineKinds, Origin, Resolver};
 use crate::formats::Formats;
 use crate::labels::DUPLICATE_SUFFIX;
 use crate::level::{LEVEL_LABEL, LevelSources};
-use crate::pipeline::{Options, StreamPipeline};
+use crate::pipeline::{Options, Pipeline, StreamPipeline};
 use crate::range::SeriesId;
 use crate::reservation::Reservation;
-use crate::search::level::EntryLevel;
+use crate::search::level::{EntryLevel, LevelReader};
 use crate::service::{SERVICE_LABEL, StreamServices};
 use crate::stage::fields::{FieldParser, Fields};
 
@@ -94,6 +94,35 @@ pub struct StreamColumns<'p> {
 }
 
 impl ColumnPlan {
+    /// A hash of the settings and formats that decide the values of a stream's columns.
+    pub fn rules_digest(&self, labels: &[(&str, &str)], options: &Options) -> u128 {
+        let formats: Formats = self.goal.pipeline().formats().for_stream(labels);
+        let digests = [formats.digest_for_level(), formats.digest_for_field(|_| true)];
+        let digests: [[u8; 16]; 2] = digests.map(|digest| digest.unwrap_or(0).to_le_bytes());
+
+        xxh3_128_with_seed(digests.as_flattened(), options.levels.as_deref().map_or(0, LevelSources::digest))
+    }
+
+    /// A hash that is equal for streams whose lines of one level have the same outcome. It costs far less than starting on one.
+    pub fn stream_class(&self, labels: &[(&str, &str)], options: &Options) -> u128 {
+        let pipeline: &Pipeline = self.goal.pipeline();
+        let levels: Option<&LevelSources> = options.levels.as_deref();
+        let reads_any_label: bool = self.names.contains(SERVICE_LABEL)
+            || pipeline.search().is_some_and(|search| search.has_text || !search.fields.is_empty());
+
+        let own_level = levels.and_then(|levels| levels.of_labels(labels.iter().copied()));
+        let search_level = pipeline.search().and_then(|_| LevelReader::new(levels).of_pairs(labels));
+        let levels = [own_level.map(|level| ("", level)), search_level.map(|level| (" ", level.word()))];
+        let read = labels.iter().copied().filter(|(name, _)| reads_any_label || self.names.contains(*name));
+
+        read.chain(levels.into_iter().flatten()).fold(
+            self.rules_digest(labels, options),
+            |hash, (name, value)| {
+                hash.wrapping_add(xxh3_128_with_seed(value.as_bytes(), xxh3_64(name.as_bytes())))
+            },
+        )
+    }
+
     /// Starts on a stream with these labels.
     pub fn stream(&self, labels: &[(&str, &str)], options: &Options) -> StreamColumns<'_> {
         let (pipeline, value_label) = match &self.goal {
@@ -291,7 +320,13 @@ impl<'p> StreamColumns<'p> {
     }
 
     pub(super) fn exact_matches<'b, B: LazyBlock>(&mut self, block: &'b B) -> Option<Matches<'b, B::Column>> {
-        self.search(block).map_or(Some(Matches::All(Truth::Yes)), |mut search| search.exactly())
+        let filters = &self.plan.line_filters;
+        let matches = self.search(block).map_or(Matches::All(Truth::Yes), |mut search| search.by_columns());
+        let mut search = self.pipeline.search();
+
+        filters.narrow(matches, block).decided(block, &mut |line, metadata| {
+            filters.passes(line) && search.as_mut().is_none_or(|search| search.passes(line, metadata))
+        })
     }
 
     pub(super) fn label_columns<'b, B: LazyBlock>(&self, block: &'b B) -> Option<Vec<&'b B::Column>> {

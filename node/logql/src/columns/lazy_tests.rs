@@ -230,6 +230,24 @@ fn a_count_reads_only_the_lines_that_no_column_decides() {
 }
 
 #[test]
+fn a_line_filter_reads_only_the_lines_that_no_shape_decides() {
+    let lines = block(&SITE);
+
+    for (filter, matches, lines_read) in [
+        (r#"|= "Failed password""#, 2, 0),
+        (r#"|= "failed password""#, 0, 0),
+        (r#"|~ "(?i)failed|TIMEOUT" != "deploy""#, 2, 0),
+        (r#"|= "port 40112""#, 1, 2),
+        (r#"|~ "Failed.*root""#, 1, 4),
+    ] {
+        let (samples, block) =
+            check(&volume(&format!("drop __error__ {filter}")), &[], (1, &lines), (true, true)).unwrap();
+
+        assert_eq!((samples, block.lines_read.get()), (matches, lines_read), "{filter}");
+    }
+}
+
+#[test]
 fn a_block_within_one_step_is_counted_from_its_summary() {
     let lines = block(&SITE);
 

@@ -1,8 +1,9 @@
 //! Evaluates a search on a block. Each term is tested once for each distinct value of its column, and a column is read only
 //! if the earlier terms leave rows undecided.
 
-use super::block::{Column, LazyBlock, WordPlaces};
+use super::block::{Column, LazyBlock, LineTest, WordPlaces};
 use super::plan::Source;
+use crate::search::shape::searched;
 use crate::search::{Condition, FieldTerm, StreamSearch, Term, column};
 
 /// In this order, `AND` is the minimum and `OR` the maximum.
@@ -53,7 +54,7 @@ impl<'b, C: Column> Matches<'b, C> {
     }
 
     /// Tests a column in which every row has a value.
-    fn of_texts(column: Option<&'b C>, mut test: impl FnMut(&str) -> Option<bool>) -> Self {
+    pub(super) fn of_texts(column: Option<&'b C>, mut test: impl FnMut(&str) -> Option<bool>) -> Self {
         let Some(column) = column.filter(|column| column.distinct() > 0) else {
             return Matches::All(Truth::Unknown);
         };
@@ -73,7 +74,7 @@ impl<'b, C: Column> Matches<'b, C> {
         }
     }
 
-    fn join(self, other: Self, rows: usize, join: impl Fn(Truth, Truth) -> Truth) -> Self {
+    pub(super) fn join(self, other: Self, rows: usize, join: impl Fn(Truth, Truth) -> Truth) -> Self {
         let pairwise = |one: Vec<Truth>, other: Vec<Truth>| {
             one.into_iter().zip(other).map(|(a, b)| join(a, b)).collect()
         };
@@ -99,6 +100,21 @@ impl<'b, C: Column> Matches<'b, C> {
 
     pub(super) fn are_all(&self, truth: Truth) -> bool {
         matches!(self, Matches::All(all) if *all == truth)
+    }
+
+    /// Tests the lines that are undecided. Returns `None` if those are not available.
+    pub(super) fn decided(self, block: &impl LazyBlock, test: &mut LineTest<'_>) -> Option<Self> {
+        if !self.may_be_unknown() {
+            return Some(self);
+        }
+
+        let mut truths = self.into_rows(block.rows());
+        let unknown: Vec<usize> = (0..truths.len()).filter(|row| truths[*row] == Truth::Unknown).collect();
+        if !unknown.is_empty() {
+            unknown.iter().for_each(|row| truths[*row] = Truth::No);
+            block.filter_lines(unknown, test)?.into_iter().for_each(|row| truths[row] = Truth::Yes);
+        }
+        Some(Matches::by_row(truths))
     }
 
     fn may_be_unknown(&self) -> bool {
@@ -128,24 +144,10 @@ impl<'b, B: LazyBlock> BlockSearch<'_, 'b, '_, B> {
         self.of_condition(self.search.condition())
     }
 
-    /// Also tests the lines that the columns leave undecided. Returns `None` if those are not available.
-    pub(super) fn exactly(&mut self) -> Option<Matches<'b, B::Column>> {
-        let matches = self.by_columns();
-        if !matches.may_be_unknown() {
-            return Some(matches);
-        }
+    fn of_shapes(&self, test: impl Fn(&[u8]) -> Option<bool>) -> Matches<'b, B::Column> {
+        let mut buffer = Vec::new();
 
-        let mut truths = matches.into_rows(self.block.rows());
-        let unknown: Vec<usize> = (0..truths.len()).filter(|row| truths[*row] == Truth::Unknown).collect();
-        if !unknown.is_empty() {
-            unknown.iter().for_each(|row| truths[*row] = Truth::No);
-            for row in
-                self.block.filter_lines(unknown, &mut |line, metadata| self.search.passes(line, metadata))?
-            {
-                truths[row] = Truth::Yes;
-            }
-        }
-        Some(Matches::by_row(truths))
+        Matches::of_texts(self.block.shapes(), |shape| test(searched(shape, &mut buffer)))
     }
 
     fn of_condition(&mut self, condition: &Condition) -> Matches<'b, B::Column> {
@@ -185,9 +187,8 @@ impl<'b, B: LazyBlock> BlockSearch<'_, 'b, '_, B> {
 
     fn of_term(&mut self, term: &Term) -> Matches<'b, B::Column> {
         match term {
-            Term::Text(pattern) => {
-                Matches::of_texts(self.block.shapes(), |shape| pattern.is_in_shape(shape.as_bytes()))
-            }
+            Term::Text(pattern) if !pattern.kept_parts().are_selective() => Matches::All(Truth::Unknown),
+            Term::Text(pattern) => self.of_shapes(|shape| pattern.is_in_shape(shape)),
             Term::Level(levels) => {
                 Matches::of_texts(self.column(|source| *source == Source::SearchLevel), |level| {
                     Some(levels.contains(&self.search.level_of_cell(level)))
@@ -246,9 +247,7 @@ impl<'b, B: LazyBlock> BlockSearch<'_, 'b, '_, B> {
         }
 
         spelling_codes.into_iter().for_each(|code| may_spell[code] = Truth::Unknown);
-        let in_shapes = Matches::of_texts(self.block.shapes(), |shape| {
-            Some(term.may_be_spelled_in_shape(shape.as_bytes()))
-        });
+        let in_shapes = self.of_shapes(|shape| Some(term.may_be_spelled_in_shape(shape)));
         let rows = self.block.rows();
         Matches::by_code(cells, may_spell).join(in_shapes, rows, Truth::min).join(of_values, rows, Truth::max)
     }

@@ -13,14 +13,15 @@ mod block;
 mod classes;
 mod evaluate;
 mod extractor;
-pub mod hourly;
-#[cfg(test)]
-mod hourly_tests;
 #[cfg(test)]
 mod lazy_tests;
+mod line_filters;
 mod matches;
 mod plan;
 mod shared;
+pub mod summary;
+#[cfg(test)]
+mod summary_tests;
 #[cfg(test)]
 mod tests;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use super::line_filters::LineFilters;
 use crate::ast::{LabelFilter, LabelFormatSource, LabelSpec, MatchOp, Matcher, RangeOp, Stage};
 use crate::formats::{self, Formats};
 use crate::labels::{DUPLICATE_SUFFIX, ERROR_LABEL};
@@ -106,11 +107,8 @@ pub enum RowsNeeded {
     /// The series are not grouped by a list of labels.
     #[error("the result depends on all labels of each line")]
     AllLabels,
-    /// The query has a line filter.
-    #[error("a line filter needs the text")]
-    LineFilter,
     /// The query has a stage that columns cannot represent.
-    #[error("columns support only `json`, `logfmt`, label filters, renames, `drop` and `keep`")]
+    #[error("columns support only `json`, `logfmt`, filters, renames, `drop` and `keep`")]
     Stage,
     /// The query has an `ip` filter, or reads a reserved label.
     #[error("the query uses an `ip` filter or a label that starts with `__`")]
@@ -154,6 +152,8 @@ impl Goal {
 pub struct ColumnPlan {
     pub(super) goal: Goal,
     pub(super) sources: Vec<Source>,
+    /// A plan that only selects rows leaves them to the scan of the text, which it needs anyway.
+    pub(super) line_filters: LineFilters,
     /// The labels that can affect the outcome.
     pub(super) names: BTreeSet<String>,
     /// Values that every passing line has in a column or in a stream label.
@@ -255,6 +255,7 @@ impl ColumnPlan {
         ColumnPlan {
             goal: Goal::Rows(pipeline.into()),
             sources,
+            line_filters: LineFilters::default(),
             names: BTreeSet::new(),
             required: Vec::new(),
         }
@@ -266,8 +267,10 @@ impl ColumnPlan {
         names: BTreeSet<String>,
         stages: &[Stage],
     ) -> Result<Self, RowsNeeded> {
+        let line_filters = LineFilters::of(stages).map_err(|_| RowsNeeded::Stage)?;
         match sources.len() {
-            0 if matches!(goal, Goal::Samples { .. }) && goal.searches_text() => {}
+            0 if matches!(goal, Goal::Samples { .. })
+                && (goal.searches_text() || !line_filters.is_empty()) => {}
             0 => return Err(RowsNeeded::NoField),
             1..=COLUMNS_MAX => {}
             _ => return Err(RowsNeeded::TooManyColumns),
@@ -277,7 +280,7 @@ impl ColumnPlan {
         if !names.contains(LEVEL_LABEL) && !names.contains(SERVICE_LABEL) {
             label_filters(stages).for_each(|filter| required_values(filter, &mut required));
         }
-        Ok(ColumnPlan { goal, sources, names, required })
+        Ok(ColumnPlan { goal, sources, line_filters, names, required })
     }
 
     /// Whether the plan produces the samples of a leaf. Otherwise it only selects rows.
@@ -287,7 +290,12 @@ impl ColumnPlan {
 
     /// Whether the query searches for words or phrases, which spare most lines from being parsed.
     pub fn searches_text(&self) -> bool {
-        self.goal.searches_text()
+        self.goal.searches_text() || !self.line_filters.is_empty()
+    }
+
+    /// Whether it has line filters, and shapes can stand in for their lines.
+    pub fn filters_shapes(&self) -> bool {
+        self.line_filters.are_decided_by_shapes()
     }
 
     /// Whether building its columns always needs the text of the lines. The level may come from metadata.
@@ -315,8 +323,7 @@ fn empty_filter(name: &str) -> Stage {
 
 fn check_stage(stage: &Stage) -> Result<(), RowsNeeded> {
     let is_supported = match stage {
-        Stage::LineFilter(_) => return Err(RowsNeeded::LineFilter),
-        Stage::LabelFilter(_) | Stage::Drop(_) | Stage::Keep(_) => true,
+        Stage::LineFilter(_) | Stage::LabelFilter(_) | Stage::Drop(_) | Stage::Keep(_) => true,
         Stage::LabelFormat(formats) => {
             formats.iter().all(|format| matches!(format.source, LabelFormatSource::Rename(_)))
         }

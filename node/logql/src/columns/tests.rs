@@ -38,6 +38,8 @@ const OTHER_TERMS: [&str; 13] = [
     "log_format:own",
     "outcome=failure",
 ];
+const LINE_FILTERS: [&str; 5] =
+    [r#" |= "x""#, r#" != "WARN""#, r#" |~ "(?i)warn|panic""#, r#" |= "2.5""#, r#" |~ "a.*x""#];
 /// Custom formats: one that adds fields, one with a level, and an envelope.
 const PATTERNS: [&str; 3] =
     [r#"%{name:a}="%{quoted:n}.*"#, r#"\w+="(?<level>WARNING)?.*"#, r#""%{pairs}" %{message}"#];
@@ -260,8 +262,17 @@ fn stages() -> impl Strategy<Value = String> {
             1 => (name(), name()).prop_map(|(a, b)| format!("label_format {a}={b}")),
             1 => Just("drop __error__".to_owned()),
         ];
-    (prop::option::weighted(0.8, parser()), prop::collection::vec(other, 0..3))
-        .prop_map(|(first, rest)| first.into_iter().chain(rest).map(|stage| format!(" | {stage}")).collect())
+    let line_filter = prop::option::weighted(0.25, select(&LINE_FILTERS[..]));
+    (prop::option::weighted(0.8, parser()), prop::collection::vec(other, 0..3), line_filter).prop_map(
+        |(first, rest, last)| {
+            first
+                .into_iter()
+                .chain(rest)
+                .map(|stage| format!(" | {stage}"))
+                .chain(last.map(str::to_owned))
+                .collect()
+        },
+    )
 }
 
 pub(super) fn metric_query() -> impl Strategy<Value = String> {
@@ -455,7 +466,7 @@ fn filters_select_exactly_the_matching_rows_of_ordinary_lines() {
 fn a_query_that_columns_cannot_answer_has_a_reason() {
     for (log, by, reason) in [
         ("| json", "without (a)", RowsNeeded::AllLabels),
-        (r#"|= "x" | json"#, "by (a)", RowsNeeded::LineFilter),
+        (r#"| decolorize |= "x" | json"#, "by (a)", RowsNeeded::Stage),
         (r#"| regexp "(?P<a>.)""#, "by (a)", RowsNeeded::Stage),
         (r#"| json a="b", a="c""#, "by (a)", RowsNeeded::Stage),
         (r#"| json | a=ip("10.0.0.0/8")"#, "by (a)", RowsNeeded::Label),

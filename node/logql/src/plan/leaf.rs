@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::ast::{
-    Grouping, LabelFilter, LabelFormat, LabelFormatSource, LineFilter, LogExpr, MatchOp, Matcher,
-    RangeAggregation, RangeOp, Stage, Unwrap, VectorAggregation, VectorOp,
+    Grouping, LabelFilter, LabelFormat, LabelFormatSource, LineFilter, LineOp, LineOperand, LogExpr, MatchOp,
+    Matcher, RangeAggregation, RangeOp, Stage, Unwrap, VectorAggregation, VectorOp,
 };
 use crate::labels::ERROR_LABEL;
 use crate::level::LEVEL_LABEL;
@@ -160,26 +160,34 @@ impl Leaf {
                 self.stages.retain(|stage| !is_parser(stage));
             }
         }
-        self.hit_filters = self.find_hit_filters(options);
-        self.reads_text = self.hit_filters.as_ref().is_none_or(|filters| !filters.is_empty());
+        self.find_text_use(options);
     }
 
-    /// An equivalent leaf without empty searches, if it does not use the level that they define. It may need no text.
+    /// An equivalent leaf without the empty line filter that Grafana's query builder starts with, and without empty searches if
+    /// it does not use the level that they define. It may need no text.
     #[must_use]
     pub fn simplified(&self, options: PlanOptions) -> Self {
         let mut leaf = self.clone();
-        if !self.may_use(LEVEL_LABEL) && !self.shows_errors() {
-            leaf.stages.retain(|stage| search::text_of(stage) != Some("") && !formats::is_stage(stage));
+        leaf.stages.drain(..self.stages.iter().take_while(|stage| is_empty_filter(stage)).count());
+
+        let is_search = |stage: &Stage| search::text_of(stage) == Some("") || formats::is_stage(stage);
+        if !self.may_use(LEVEL_LABEL)
+            && !self.shows_errors()
+            && leaf.stages.iter().all(|stage| is_search(stage) || !stage_reads_text(stage))
+        {
+            leaf.stages.retain(|stage| !is_search(stage));
+            leaf.uses.iter_mut().for_each(|uses| {
+                uses.retain(|name| name != search::SEARCH_LABEL && name != formats::FORMATS_LABEL)
+            });
         }
-        if leaf.stages.iter().any(stage_reads_text) || leaf.stages.len() == self.stages.len() {
-            return self.clone();
-        }
-        leaf.uses.iter_mut().for_each(|uses| {
-            uses.retain(|name| name != search::SEARCH_LABEL && name != formats::FORMATS_LABEL)
-        });
-        leaf.hit_filters = leaf.find_hit_filters(options);
-        leaf.reads_text = leaf.hit_filters.is_none();
+
+        leaf.find_text_use(options);
         leaf
+    }
+
+    fn find_text_use(&mut self, options: PlanOptions) {
+        self.hit_filters = self.find_hit_filters(options);
+        self.reads_text = self.hit_filters.as_ref().is_none_or(|filters| !filters.is_empty());
     }
 
     fn find_hit_filters(&self, options: PlanOptions) -> Option<Vec<LineFilter>> {
@@ -291,6 +299,11 @@ fn series_by(range: &RangeAggregation, outer: Option<&VectorAggregation>) -> Ser
         by.leave_out(&unwrap.label);
     }
     by
+}
+
+fn is_empty_filter(stage: &Stage) -> bool {
+    matches!(stage, Stage::LineFilter(LineFilter { op: LineOp::Contains | LineOp::Regex, operands, .. })
+        if matches!(&operands[..], [LineOperand::Text(text)] if text.is_empty()))
 }
 
 /// Whether a stage only adds labels. `unpack` may also change the line, but Loki removes it anyway.

@@ -1,6 +1,8 @@
-//! The *shape* of an entry: the text in which a search looks for words, with `0` in place of each number and hexadecimal ID.
+//! The *shape* of an entry: its text with `0` in place of each number and hexadecimal ID.
 //!
-//! A block has few distinct shapes, so testing each once is much faster than reading its lines.
+//! A block has few distinct shapes, so testing each once is much faster than reading its lines. A shape starts with the line
+//! as it is written, which line filters test. What else a search sees follows after a NUL. If a search does not see the line
+//! itself in lower case, two NULs precede all that it sees.
 //!
 //! **Invariant:** a shape decides a term only if the blanked text cannot change the result. Letters are blanked only in words
 //! that consist of hexadecimal digits, so `account731` becomes `account0`.
@@ -11,19 +13,22 @@ use memchr::memmem::Finder;
 
 use super::text::{FoldedLine, fold};
 
+/// Ends the line in a shape.
+const END: u8 = 0;
+
 const DIGIT: u8 = 1;
 const HEX_LETTER: u8 = 2;
 const OTHER_LETTER: u8 = 4;
 
-/// The class of each byte of folded text. It is 0 for those that separate words.
+/// The class of each byte. It is 0 for those that separate words.
 static CLASSES: [u8; 256] = {
     let mut classes = [0; 256];
     let mut byte = 0;
     while byte < classes.len() {
         classes[byte] = match byte as u8 {
             b'0'..=b'9' => DIGIT,
-            b'a'..=b'f' => HEX_LETTER,
-            b'g'..=b'z' => OTHER_LETTER,
+            b'a'..=b'f' | b'A'..=b'F' => HEX_LETTER,
+            b'g'..=b'z' | b'G'..=b'Z' => OTHER_LETTER,
             _ => 0,
         };
         byte += 1;
@@ -44,18 +49,55 @@ pub struct ShapeReader {
 }
 
 impl ShapeReader {
-    /// The shape of the line, followed by that of each metadata value on a line of its own.
+    /// The shape of an entry. Each metadata value has a line of its own.
     pub fn read(&mut self, line: &[u8], metadata: &[(&str, &str)]) -> Cow<'_, str> {
         self.line.reset();
         self.shape.clear();
 
-        push_blanked(self.line.of(line), &mut self.shape);
+        push_blanked(line, &mut self.shape);
+        let has_end: bool = memchr::memchr(END, &self.shape).is_some();
+        if has_end {
+            // It becomes a replacement character.
+            self.shape.iter_mut().filter(|byte| **byte == END).for_each(|byte| *byte = u8::MAX);
+        }
+
+        let searched: &[u8] = self.line.of(line);
+        let is_same = |start: &[u8]| {
+            start.iter().zip(line).fold(true, |all, (a, b)| all & (*a == b.to_ascii_lowercase()))
+        };
+        let (ends, rest) = match searched.split_at_checked(line.len()) {
+            Some((start, rest @ ([] | [b'\n', ..]))) if !has_end && is_same(start) => {
+                (usize::from(!rest.is_empty() || !metadata.is_empty()), rest)
+            }
+            _ => (2, searched),
+        };
+        self.shape.extend(&[END; 2][..ends]);
+        push_blanked(rest, &mut self.shape);
+
         for (_, value) in metadata {
             self.shape.push(b'\n');
             push_blanked(fold(value.as_bytes(), &mut self.value), &mut self.shape);
         }
         str::from_utf8(&self.shape).map_or_else(|_| String::from_utf8_lossy(&self.shape), Cow::Borrowed)
     }
+}
+
+/// The part of a shape that stands for the line as it is written.
+pub(crate) fn of_line(shape: &str) -> &str {
+    memchr::memchr(END, shape.as_bytes()).map_or(shape, |end| &shape[..end])
+}
+
+/// The part of a shape that stands for the text in which a search looks for words.
+pub(crate) fn searched<'a>(shape: &'a str, buffer: &'a mut Vec<u8>) -> &'a [u8] {
+    let (line, rest) = shape.as_bytes().split_at(of_line(shape).len());
+    if let [END, END, all @ ..] = rest {
+        return all;
+    }
+
+    buffer.clear();
+    buffer.extend(line.iter().map(u8::to_ascii_lowercase));
+    buffer.extend_from_slice(rest.get(1..).unwrap_or_default());
+    buffer
 }
 
 /// The bytes of a log line are hard to predict, so this moves the end of the output instead of branching on them.
@@ -92,18 +134,18 @@ fn push_blanked(text: &[u8], out: &mut Vec<u8>) {
 
 /// The parts of a pattern that the shape of every matching entry contains.
 #[derive(Debug)]
-pub(super) struct KeptParts {
+pub(crate) struct KeptParts {
     /// The longest first.
     parts: Vec<Finder<'static>>,
     /// Whether they are the whole pattern, which then occurs in a shape exactly if it occurs in the entry.
-    pub(super) are_whole: bool,
+    pub(crate) are_whole: bool,
 }
 
 impl KeptParts {
     /// More parts would exclude few more shapes.
     const COUNT_MAX: usize = 8;
 
-    pub(super) fn of<'p>(literals: impl Iterator<Item = &'p str>) -> Self {
+    pub(crate) fn of<'p>(literals: impl Iterator<Item = &'p str>) -> Self {
         let mut parts: Vec<String> = Vec::new();
         let mut are_whole = true;
 
@@ -120,7 +162,12 @@ impl KeptParts {
         }
     }
 
-    pub(super) fn are_in(&self, shape: &[u8]) -> bool {
+    /// Whether testing them is worth reading the shapes. The dots of an address are in too many.
+    pub(crate) fn are_selective(&self) -> bool {
+        self.are_whole || self.parts.first().is_some_and(|longest| longest.needle().len() > 1)
+    }
+
+    pub(crate) fn are_in(&self, shape: &[u8]) -> bool {
         self.parts.iter().all(|part| part.find(shape).is_some())
     }
 }
@@ -136,8 +183,10 @@ fn without_blankable(literal: &str) -> String {
         let is_whole_word = literal[..at].ends_with(' ') && end < literal.len();
 
         if classes == 0 || classes & OTHER_LETTER != 0 || classes == HEX_LETTER && is_whole_word {
-            kept += &literal[at..end]
-                .replace(|c: char| c.is_ascii_digit() || c == char::REPLACEMENT_CHARACTER, "\n");
+            kept += &literal[at..end].replace(
+                |c: char| c.is_ascii_digit() || c == char::REPLACEMENT_CHARACTER || c == END.into(),
+                "\n",
+            );
         } else {
             kept.push('\n');
         }
@@ -151,13 +200,13 @@ mod tests {
     use proptest::prelude::{ProptestConfig, any, prop, proptest};
     use proptest::sample::select;
 
-    use super::ShapeReader;
+    use super::{ShapeReader, searched};
     use crate::search::lex::Value;
     use crate::search::text::{FoldedLine, TextPattern, fold};
 
     const PIECES: &[&str] = &[
         "a", "B", "x", "x", "K", "0", "17", " ", " ", "-", ":", "*", "\n", "É", r"\n", r"\u00e9", "\x1b[1m",
-        "\u{fffd}",
+        "\u{fffd}", "\0", "F",
     ];
 
     fn pattern(text: &str, is_quoted: bool) -> TextPattern {
@@ -170,7 +219,7 @@ mod tests {
 
         assert_eq!(
             ShapeReader::default().read(line, &[("pid", "41")]),
-            "0:0 bad account0 from 0:0:0:0, 0-0-0\n0"
+            "0:0 Bad account0 from 0:0:0:0, 0-0-0\0\n0"
         );
     }
 
@@ -186,7 +235,11 @@ mod tests {
             ("account731", None),
             ("face", None),
         ] {
-            assert_eq!(pattern(text, true).is_in_shape(shape.as_bytes()), expected, "{text}");
+            assert_eq!(
+                pattern(text, true).is_in_shape(searched(&shape, &mut Vec::new())),
+                expected,
+                "{text}"
+            );
         }
     }
 
@@ -212,7 +265,8 @@ mod tests {
                         || pattern.is_in_metadata(fold(value.as_bytes(), &mut Vec::new()));
                     let shape = ShapeReader::default().read(line.as_bytes(), &[("name", value)]).into_owned();
 
-                    assert_ne!(pattern.is_in_shape(shape.as_bytes()), Some(!matches), "{text:?} {line:?} {value:?}");
+                    let verdict = pattern.is_in_shape(searched(&shape, &mut Vec::new()));
+                    assert_ne!(verdict, Some(!matches), "{text:?} {line:?} {value:?}");
                 }
             }
         }

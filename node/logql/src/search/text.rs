@@ -228,9 +228,14 @@ impl TextPattern {
         })
     }
 
-    /// Whether the pattern occurs in an entry with this shape, or `None` if that depends on the blanked text.
+    pub(crate) fn kept_parts(&self) -> &KeptParts {
+        self.kept_parts.get_or_init(|| KeptParts::of(self.literals()))
+    }
+
+    /// Whether the pattern occurs in an entry with this [searched](super::shape::searched) shape, or `None` if that depends on
+    /// the blanked text.
     pub(crate) fn is_in_shape(&self, shape: &[u8]) -> Option<bool> {
-        let kept = self.kept_parts.get_or_init(|| KeptParts::of(self.literals()));
+        let kept: &KeptParts = self.kept_parts();
 
         if kept.are_whole { Some(self.is_in(shape)) } else { (!kept.are_in(shape)).then_some(false) }
     }

@@ -25,7 +25,7 @@ pub(super) struct Counter<'a> {
     sources: StreamSources,
     /// That of the current rows.
     source: Source,
-    /// The lines of each message code in the current interval. All are empty between intervals.
+    /// The lines of each message code in the current rows. All are empty in between.
     messages: Vec<Counts>,
     /// The codes that have lines in `messages`.
     used: Vec<u32>,
@@ -59,20 +59,9 @@ impl<'a> Counter<'a> {
         service.clone_into(&mut self.source.service.name);
         table.derived.extend(is_derived.then(|| service.to_owned()));
 
-        let Pass { period, buckets, detail, .. } = self.pass;
+        let detail: Detail = self.pass.detail;
         let mut writer = table.source(&self.source);
-        self.messages.resize_with(rows.messages.distinct() as usize + 1, Counts::default);
-
-        let mut rest = &rows.selected[..];
-        while let Some(first) = rest.first() {
-            let bucket = period.bucket(rows.timestamps[*first], buckets);
-            let end = period.bucket_start(bucket + 1, buckets);
-            let (interval, later) =
-                rest.split_at(rest.partition_point(|row| rows.timestamps[*row] < end).max(1));
-
-            self.add_messages(rows, interval, bucket, &mut writer);
-            rest = later;
-        }
+        self.add_messages(rows, &mut writer);
 
         if detail == Detail::Fields {
             self.add_labels(rows.selected.len() as u64, &mut writer);
@@ -86,18 +75,23 @@ impl<'a> Counter<'a> {
         }
     }
 
-    fn add_messages(
-        &mut self,
-        rows: &Rows,
-        interval: &[usize],
-        bucket: usize,
-        writer: &mut SourceWriter<'_>,
-    ) {
+    fn add_messages(&mut self, rows: &Rows, writer: &mut SourceWriter<'_>) {
+        let Pass { period, buckets, detail, .. } = self.pass;
         let codes = rows.messages.codes();
-        for &row in interval {
+        self.messages.resize_with(rows.messages.distinct() as usize + 1, Counts::default);
+
+        // From the last row on, so that the intervals of a message are allocated once.
+        let (mut bucket, mut bucket_start) = (0, i64::MAX);
+        for &row in rows.selected.iter().rev() {
+            let time: i64 = rows.timestamps[row];
+            if time <= bucket_start {
+                bucket = period.bucket(time, buckets);
+                bucket_start = period.bucket_start(bucket, buckets);
+            }
+
             let counts = &mut self.messages[codes[row] as usize];
             if counts.lines == 0 {
-                counts.first = rows.timestamps[row];
+                counts.last = time;
                 self.used.push(codes[row]);
             }
 
@@ -105,19 +99,16 @@ impl<'a> Counter<'a> {
             counts.lines += 1;
             counts.errors += u64::from(level > WARN_BIT);
             counts.levels |= level;
-            counts.last = rows.timestamps[row];
+            counts.first = time;
+            counts.add_to_bucket(bucket, 1);
         }
 
-        for code in self.used.drain(..) {
+        for code in self.used.drain(..).rev() {
             let counts = std::mem::take(&mut self.messages[code as usize]);
-            let add = |sum: &mut Counts| {
-                sum.add(&counts);
-                sum.add_to_bucket(bucket, counts.lines as u32);
-            };
 
-            add(&mut writer.counts.total);
-            if code > 0 && self.pass.detail != Detail::Lines {
-                writer.message(rows.messages.text(code, &mut self.buffer), counts.errors > 0, add);
+            writer.counts.total.add(&counts);
+            if code > 0 && detail != Detail::Lines {
+                writer.message(rows.messages.text(code, &mut self.buffer), counts);
             }
         }
     }

@@ -109,17 +109,23 @@ impl Counts {
         self.errors = self.errors.saturating_add(other.errors);
         self.levels |= other.levels;
 
-        for (bucket, lines) in other.buckets.iter().enumerate().rev() {
-            self.add_to_bucket(bucket, *lines);
-        }
+        self.lengthen(other.buckets.len());
+        self.buckets
+            .iter_mut()
+            .zip(&other.buckets)
+            .for_each(|(own, lines)| *own = own.saturating_add(*lines));
     }
 
     pub(super) fn add_to_bucket(&mut self, bucket: usize, lines: u32) {
-        if self.buckets.len() <= bucket {
-            self.buckets.reserve_exact(bucket + 1 - self.buckets.len());
-            self.buckets.resize(bucket + 1, 0);
-        }
+        self.lengthen(bucket + 1);
         self.buckets[bucket] = self.buckets[bucket].saturating_add(lines);
+    }
+
+    fn lengthen(&mut self, buckets: usize) {
+        if self.buckets.len() < buckets {
+            self.buckets.reserve_exact(buckets - self.buckets.len());
+            self.buckets.resize(buckets, 0);
+        }
     }
 }
 

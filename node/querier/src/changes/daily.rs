@@ -80,7 +80,7 @@ impl Run<'_> {
     ) -> Result<Option<Counts>, QueryError> {
         let mut sum = Counts::default();
         let sources =
-            table.sources.iter().filter(|(source, _)| scope.has_source(source)).map(|(_, counts)| counts);
+            table.sources().filter(|(source, _)| scope.has_source(source)).map(|(_, counts)| counts);
 
         match subject {
             Subject::Source => sources.for_each(|source| sum.add(&source.total)),

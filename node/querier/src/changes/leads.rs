@@ -194,7 +194,7 @@ impl Changes {
         }
 
         // A message that the history had no room for is not known to be new.
-        let lacking = tables[2].sources.iter().filter(|(_, counts)| counts.lacks_messages);
+        let lacking = tables[2].sources().filter(|(_, counts)| counts.lacks_messages);
         let lacking = BTreeSet::from_iter(lacking.map(|(source, _)| source.service.name.clone()));
 
         let has_row = |finding: &Finding| self.rises.iter().any(|rise| rise.covers(finding));

@@ -140,7 +140,7 @@ pub async fn messages(
     let mut before = Table::default();
     if let Some(period) = baseline
         && let Some(table) = run.read_optional(run.log.clone(), run.pass(period, Detail::Messages)).await?
-        && table.sources.values().all(|source| !source.lacks_messages)
+        && table.sources().all(|(_, source)| !source.lacks_messages)
     {
         before = table;
         run.report.baseline = baseline;
@@ -218,13 +218,13 @@ impl<'a> Run<'a> {
         let (table, warnings) = self.read(self.context(), ChangeSubquery { log, pass }).await?;
         self.warn(warnings);
 
-        if table.sources.values().any(|source| source.lacks_messages) {
+        if table.sources().any(|(_, source)| source.lacks_messages) {
             self.warn([Warning::incomplete(
                 "there are too many different messages to count all; narrow the search",
             )]);
         }
         self.report.is_truncated |=
-            table.sources.values().any(|source| source.lacks_messages || source.lacks_fields);
+            table.sources().any(|(_, source)| source.lacks_messages || source.lacks_fields);
         Ok(table)
     }
 
@@ -315,10 +315,9 @@ impl<'a> Run<'a> {
 
             if !finding.scope.names_hosts {
                 finding.scope.hosts = now
-                    .sources
-                    .into_keys()
-                    .chain(before.sources.into_keys())
-                    .map(|source| Host::from(source.host))
+                    .into_sources()
+                    .chain(before.into_sources())
+                    .map(|(source, _)| Host::from(source.host))
                     .collect();
             }
             if finding.role != Role::Detail && !timeline.known_periods().is_empty() {

@@ -67,7 +67,10 @@ pub(super) fn join(tables: [Table; 3]) -> Vec<Service> {
     let derived = BTreeSet::from_iter(tables.iter().flat_map(|table| &table.derived).cloned());
 
     for (period, table) in tables.into_iter().enumerate() {
-        for (Source { service, host }, source) in table.sources {
+        let mut sources = Vec::from_iter(table.into_sources());
+        sources.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+
+        for (Source { service, host }, source) in sources {
             let service = services.entry(service).or_default();
             let host = Host::from(host);
             let set = |hosts: &mut ByHost, counts: Counts| {

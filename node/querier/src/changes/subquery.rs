@@ -26,8 +26,8 @@ use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::subquery::selectors::{invalid, log_of};
 use crate::subquery::{Taken, runs};
 
-/// The memory of one table, which is enough for about 100,000 pairs of a source and a message.
-pub(super) const TABLE_BYTES_MAX: usize = 40 << 20;
+/// The memory of one table, which is enough for about 300,000 pairs of a source and a message.
+pub(super) const TABLE_BYTES_MAX: usize = 160 << 20;
 
 /// Between nodes, this precedes the name of a derived service.
 const DERIVED: char = '\0';
@@ -71,7 +71,7 @@ impl PassResult {
         parts: impl IntoIterator<Item = (Source, SourceCounts)>,
     ) -> Result<(), MemoryExhausted> {
         parts.into_iter().try_for_each(|(source, counts)| {
-            self.table.merge(&source, counts);
+            self.table.merge(source, counts);
             self.reserve()
         })
     }
@@ -129,9 +129,10 @@ impl CountingPass for Pass {
     }
 
     fn items(found: PassResult) -> impl Iterator<Item = Self::Item> + Send {
-        let PassResult { table, memory } = found;
-        let parts = table.sources.into_iter().flat_map(move |(mut source, counts)| {
-            if table.derived.contains(&source.service.name) {
+        let PassResult { mut table, memory } = found;
+        let derived = std::mem::take(&mut table.derived);
+        let parts = table.into_sources().flat_map(move |(mut source, counts)| {
+            if derived.contains(&source.service.name) {
                 source.service.name.insert(0, DERIVED);
             }
             counts.split().map(move |part| (source.clone(), part))
@@ -159,13 +160,13 @@ impl CountingPass for Pass {
         Ok(Taken::More)
     }
 
-    fn merge(part: PassResult, into: &mut PassResult) -> Result<(), MemoryExhausted> {
-        into.table.derived.extend(part.table.derived);
-        into.add(part.table.sources)
+    fn merge(mut part: PassResult, into: &mut PassResult) -> Result<(), MemoryExhausted> {
+        into.table.derived.append(&mut part.table.derived);
+        into.add(part.table.into_sources())
     }
 
     fn is_from(site: &str, found: &PassResult) -> bool {
-        found.table.sources.keys().all(|source| source.service.site == site)
+        found.table.sources().all(|(source, _)| source.service.site == site)
     }
 }
 
@@ -188,6 +189,10 @@ impl Job for PassJob {
 
     fn scanner(local: &mut Self::Local) -> &mut Scanner {
         &mut local.0
+    }
+
+    fn uses_caches(&self) -> bool {
+        true
     }
 
     fn process(

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 use grapevine_logql::message::MESSAGE_BYTES_MAX;
+use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::counts::Counts;
 use grapevine_logql::host_labels::HOST_LABELS;
@@ -59,6 +60,14 @@ impl Source {
 
     pub(super) fn is_valid(&self) -> bool {
         self.service.host_label.is_empty() || HOST_LABELS.contains(&self.service.host_label.as_str())
+    }
+
+    fn hash(&self) -> u128 {
+        let ServiceId { name, site, host_label } = &self.service;
+
+        [name, site, host_label, &self.host].into_iter().fold(0, |hash: u128, text| {
+            hash.rotate_left(64) ^ xxh3_128_with_seed(text.as_bytes(), hash as u64 ^ 1)
+        })
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -187,7 +196,8 @@ struct Usage {
 /// The counts of one period.
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    pub(super) sources: BTreeMap<Source, SourceCounts>,
+    /// By the hash of the source, which compares much faster than its names.
+    sources: BTreeMap<u128, Box<(Source, SourceCounts)>>,
     /// The names of the services that only `detected_service` can select.
     pub(super) derived: BTreeSet<String>,
     usage: Usage,
@@ -204,30 +214,43 @@ impl Table {
 
     pub(super) fn total(&self) -> Counts {
         let mut total = Counts::default();
-        self.sources.values().for_each(|source| total.add(&source.total));
+        self.sources().for_each(|(_, counts)| total.add(&counts.total));
         total
     }
 
-    pub(super) fn source(&mut self, source: &Source) -> SourceWriter<'_> {
-        if !self.sources.contains_key(source) {
-            self.usage.sources += source.bytes() + message_bytes("", self.usage.buckets);
-            self.sources.insert(source.clone(), SourceCounts::default());
-        }
-
-        SourceWriter {
-            counts: self.sources.get_mut(source).expect("it was inserted"),
-            usage: &mut self.usage,
-        }
+    /// The sources, in no useful order.
+    pub(super) fn sources(&self) -> impl Iterator<Item = (&Source, &SourceCounts)> {
+        self.sources.values().map(|entry| (&entry.0, &entry.1))
     }
 
-    pub(super) fn merge(&mut self, source: &Source, part: SourceCounts) {
-        let mut writer = self.source(source);
+    pub(super) fn into_sources(self) -> impl Iterator<Item = (Source, SourceCounts)> + Send {
+        self.sources.into_values().map(|entry| *entry)
+    }
+
+    pub(super) fn source(&mut self, source: &Source) -> SourceWriter<'_> {
+        self.writer(source.hash(), || source.clone())
+    }
+
+    fn writer(&mut self, hash: u128, source: impl FnOnce() -> Source) -> SourceWriter<'_> {
+        let entry = self.sources.entry(hash).or_insert_with(|| {
+            let source: Source = source();
+            self.usage.sources += source.bytes() + message_bytes("", self.usage.buckets);
+            Box::new((source, SourceCounts::default()))
+        });
+
+        SourceWriter { counts: &mut entry.1, usage: &mut self.usage }
+    }
+
+    pub(super) fn merge(&mut self, source: Source, part: SourceCounts) {
+        let mut writer = self.writer(source.hash(), || source);
+        let Some(part) = writer.adopt(part) else { return };
+
         writer.counts.total.add(&part.total);
         writer.counts.lacks_messages |= part.lacks_messages;
         writer.counts.lacks_fields |= part.lacks_fields;
 
-        for (text, counts) in &part.messages {
-            writer.message(text, counts.errors > 0, |own| own.add(counts));
+        for (text, counts) in part.messages {
+            writer.message(&text, counts);
         }
         for ((scale, name), field) in &part.fields {
             writer.field(*scale, name, |own| own.add(field));
@@ -242,17 +265,40 @@ pub(super) struct SourceWriter<'a> {
 }
 
 impl SourceWriter<'_> {
-    /// Messages can take five eighths of the memory, and errors another eighth.
-    pub(super) fn message(&mut self, text: &str, is_error: bool, add: impl FnOnce(&mut Counts)) {
-        if let Some(counts) = self.counts.messages.get_mut(text) {
-            return add(counts);
+    /// Takes over the counts of a source that has none yet, if there is room. Otherwise returns them.
+    fn adopt(&mut self, part: SourceCounts) -> Option<SourceCounts> {
+        let SourceCounts { total, messages, fields, lacks_messages, lacks_fields, .. } = &self.counts;
+        if total.lines > 0 || !messages.is_empty() || !fields.is_empty() || *lacks_messages || *lacks_fields {
+            return Some(part);
         }
-        if self.usage.messages >= self.usage.limit / 8 * (5 + usize::from(is_error)) {
+
+        let usage: &mut Usage = self.usage;
+        let messages = usage.messages
+            + part.messages.keys().map(|text| message_bytes(text, usage.buckets)).sum::<usize>();
+        let fields = usage.fields + part.fields.values().map(FieldCounts::bytes).sum::<usize>();
+        if messages >= usage.limit / 8 * 5
+            || fields >= usage.limit / 4
+            || part.messages.len() >= JOIN_MESSAGES_MIN
+        {
+            return Some(part);
+        }
+
+        (usage.messages, usage.fields) = (messages, fields);
+        *self.counts = SourceCounts { joined: 0, ..part };
+        None
+    }
+
+    /// Messages can take five eighths of the memory, and errors another eighth.
+    pub(super) fn message(&mut self, text: &str, counts: Counts) {
+        if let Some(known) = self.counts.messages.get_mut(text) {
+            return known.add(&counts);
+        }
+        if self.usage.messages >= self.usage.limit / 8 * (5 + usize::from(counts.errors > 0)) {
             self.counts.lacks_messages = true;
             return;
         }
 
-        add(self.entry(text.to_owned()));
+        *self.entry(text.to_owned()) = counts;
         if self.counts.messages.len() >= JOIN_MESSAGES_MIN.max(2 * self.counts.joined) {
             self.join_large_families();
         }

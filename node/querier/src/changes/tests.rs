@@ -20,11 +20,12 @@ fn word(random: &mut Random) -> String {
 }
 
 fn add(table: &mut Table, message: &str, lines: u32) {
-    let counts = Counts { lines: lines.into(), buckets: vec![lines], ..Counts::default() };
+    let errors = if message.starts_with("ERROR") { lines.into() } else { 0 };
+    let counts = Counts { lines: lines.into(), errors, buckets: vec![lines], ..Counts::default() };
     let mut writer = table.source(&Source::of(&[("host", "gate")]));
 
     writer.counts.total.add(&counts);
-    writer.message(message, message.starts_with("ERROR"), |sum| sum.add(&counts));
+    writer.message(message, counts);
     assert!(table.bytes() <= TABLE_BYTES);
 }
 
@@ -69,7 +70,7 @@ fn a_flood_of_new_messages_leaves_few_findings_with_some_of_each_service_and_say
         let mut writer = table.source(&Source::of(&[("service_name", &format!("app-{service}"))]));
         for _ in 0..450 {
             writer.counts.total.add(&counts);
-            writer.message(&word(&mut random), false, |sum| sum.add(&counts));
+            writer.message(&word(&mut random), counts.clone());
         }
     }
 
@@ -95,7 +96,7 @@ fn a_full_table_says_so_and_has_room_for_an_error() {
     }
     add(&mut table, "ERROR disk is full", 1);
 
-    let counts = &table.sources[&source];
+    let (_, counts) = table.sources().next().unwrap();
     assert!(counts.lacks_messages && counts.lacks_fields);
     assert_eq!((counts.total.lines, counts.messages["ERROR disk is full"].lines), (10_001, 1));
 }

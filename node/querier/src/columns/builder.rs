@@ -1,7 +1,7 @@
 //! Builds the columns of one block: those that a query lacks, or all that are cheap to store.
 
 use bytes::Bytes;
-use grapevine_logql::columns::{BlockFields, CommonColumns, Extracted, Extractor, LineKinds, hourly};
+use grapevine_logql::columns::{BlockFields, CommonColumns, Extracted, Extractor, LineKinds, summary};
 use grapevine_logql::level::LevelSources;
 use grapevine_storage::columns::{Codec, ValuesBuilder, encode_timestamps};
 use grapevine_storage::pack::FormatError;
@@ -95,14 +95,14 @@ impl BlockBuilder {
         let rows = timestamps.len();
         let mut levels: Vec<(u64, Decoded)> = Vec::new();
         for needs in queries {
-            let Some((index, id)) = hourly::level_column(&needs.stream) else { continue };
+            let Some((index, id)) = summary::level_column(&needs.stream) else { continue };
             levels.push((id, Decoded(self.codec.decode(&find(built, needs.keys[index])?, rows).ok()??)));
         }
 
         let metadata = &self.lines.metadata;
         let names = (0..rows).flat_map(|row| metadata.pairs(row)).map(|(name, _)| name);
         let counted = rows - usize::from(rows > 1 && injected::is("skips-last-line-of-summaries"));
-        hourly::summarize(&timestamps[..counted], &levels, names)
+        summary::summarize(&timestamps[..counted], &levels, names)
     }
 
     fn common_columns(&mut self, block: &StoredBlock, levels: Option<&LevelSources>) -> Records {

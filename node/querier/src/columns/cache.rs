@@ -28,6 +28,9 @@ const CHUNK_BYTES_MIN: injected::Limit<u64> =
 /// prepare the log formats.
 const AVERAGE_CHUNK_BYTES_MIN: u64 = 32 << 10;
 
+/// In a pack with this much text, small chunks get summaries too. Many quiet streams would otherwise be parsed by every chart.
+const SUMMARIZED_PACK_BYTES_MIN: u64 = 64 << 10;
+
 /// The memory for the columns of unflushed blocks.
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 /// The memory of a cached record besides its bytes.
@@ -39,6 +42,11 @@ const REQUESTED_MAX: usize = 1024;
 pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
     (CHUNK_BYTES_MIN.get()..).contains(&(chunk.chunk.text_bytes + chunk.chunk.columns.length))
         || chunk.record.text_bytes >= AVERAGE_CHUNK_BYTES_MIN * u64::from(chunk.record.chunks)
+}
+
+/// The same for its summaries, which are much smaller than its columns.
+pub(super) fn is_worth_summaries(chunk: &PackedChunk) -> bool {
+    is_worth_caching(chunk) || chunk.record.text_bytes >= SUMMARIZED_PACK_BYTES_MIN
 }
 
 /// Whether a file has the summaries of a pack. They are small, and each chart of a long time range needs them.
@@ -104,12 +112,16 @@ impl ColumnCache {
 
     /// Has the common columns of a task's pack built in the background, unless that needs a download, which costs money.
     pub(super) fn request(&self, packs: &Packs, task: &ScanTask) {
-        task.chunk().into_iter().for_each(|chunk| self.request_pack_of(packs, chunk));
+        task.chunk()
+            .filter(|chunk| is_worth_caching(chunk))
+            .into_iter()
+            .for_each(|chunk| self.request_pack_of(packs, chunk));
     }
 
-    /// The same for the pack of a chunk.
+    /// The same for a chunk that lacks its summaries.
     pub(super) fn request_pack_of(&self, packs: &Packs, chunk: &PackedChunk) {
-        let is_wanted = self.accepts_chunk(chunk).is_ok() && !packs.is_remote_from(chunk.chunk.first_ts);
+        let is_wanted =
+            is_worth_summaries(chunk) && self.has_room() && !packs.is_remote_from(chunk.chunk.first_ts);
         let mut requested = lock(&self.requested);
 
         if is_wanted && requested.len() < REQUESTED_MAX {
@@ -124,15 +136,20 @@ impl ColumnCache {
 
     /// Checks whether new columns of a task would be stored.
     pub(super) fn accepts(&self, task: &ScanTask) -> Result<(), RowReason> {
-        task.chunk().map_or(Ok(()), |chunk| self.accepts_chunk(chunk))
-    }
-
-    fn accepts_chunk(&self, chunk: &PackedChunk) -> Result<(), RowReason> {
-        match self.room.load(Ordering::Relaxed) {
-            _ if !is_worth_caching(chunk) => Err(RowReason::SmallChunk),
-            0 => Err(RowReason::NoSpace),
+        match task.chunk() {
+            Some(chunk) if !is_worth_caching(chunk) => Err(RowReason::SmallChunk),
+            Some(_) if !self.has_room() => Err(RowReason::NoSpace),
             _ => Ok(()),
         }
+    }
+
+    /// Whether new summaries of a task would be stored.
+    pub(super) fn accepts_summaries(&self, task: &ScanTask) -> bool {
+        task.chunk().is_none_or(|chunk| is_worth_summaries(chunk) && self.has_room())
+    }
+
+    fn has_room(&self) -> bool {
+        self.room.load(Ordering::Relaxed) > 0
     }
 
     /// The column files of a chunk's day, unless the day has been deleted.

@@ -12,7 +12,7 @@ use grapevine_logql::ast::Stage;
 use grapevine_logql::columns::ColumnPlan;
 use grapevine_logql::{formats, search};
 use grapevine_storage::scan::LineFilter;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::cache::ColumnCache;
 use super::error_counts::{ErrorCount, ErrorSums, FIELDS};
@@ -38,8 +38,6 @@ pub const ERROR_TERMS: &str = "level>=error OR status:[500 TO 599] OR status_cod
 const MESSAGES_MAX: usize = 256;
 /// Above the size of any summary. It limits what a damaged one can allocate.
 const BYTES_MAX: usize = 1 << 20;
-/// The number of streams for which a worker remembers the fingerprint.
-const STREAMS_MAX: usize = 4096;
 
 pub(super) const ALL_TIME: Span = Span { first: i64::MIN, last: i64::MAX, forward: true };
 
@@ -161,7 +159,7 @@ impl ErrorScan {
         let Some(records) = self.is_summarized(task).then(|| self.load(task, worker)).flatten() else {
             return false;
         };
-        let blocks = self.usable(&records, self.fingerprint(task, worker));
+        let blocks = self.usable(&records, self.fingerprint(task));
         let Some(blocks): Option<Vec<Vec<ErrorCount<'_>>>> = blocks.into_iter().collect() else {
             return false;
         };
@@ -220,13 +218,13 @@ impl ErrorScan {
         worker: &mut ColumnWorker,
         visit: &mut Visit<'_>,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        let fingerprint: u64 = self.fingerprint(task, worker);
+        let fingerprint: u64 = self.fingerprint(task);
         let is_current = |records: &Vec<Bytes>| {
             records.iter().all(|record| Summary::decode(record, fingerprint).is_some())
         };
         let mut records: Option<Vec<Bytes>> = self.load(task, worker).filter(is_current);
 
-        if records.is_none() && self.selects_all_lines && self.cache.accepts(task).is_ok() {
+        if records.is_none() && self.selects_all_lines && self.cache.accepts_summaries(task) {
             // If a block is unreadable, the scan below still counts those before it, and reports it.
             records = self.build((packs, task, fetched), scanner, worker)?.ok();
         }
@@ -256,7 +254,7 @@ impl ErrorScan {
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
     ) -> Result<Result<Vec<Bytes>, Unreadable>, QueryError> {
-        let fingerprint: u64 = self.fingerprint(task, worker);
+        let fingerprint: u64 = self.fingerprint(task);
         let mut records: Vec<Bytes> = Vec::new();
         if task.chunk().is_none() {
             let _blocks = reserve_blocks(task)?;
@@ -285,7 +283,7 @@ impl ErrorScan {
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
     ) -> bool {
-        let fingerprint: u64 = self.fingerprint(task, worker);
+        let fingerprint: u64 = self.fingerprint(task);
         let summarize = |block: ScanTask| {
             let mut sums = Sums::default();
             for rows in self.all.read_cached(packs, &block, scanner, worker)? {
@@ -301,7 +299,9 @@ impl ErrorScan {
 
     /// Whether the background work should build the summaries of a task. It leaves those of other formats alone.
     pub(super) fn lacks_summaries(&self, task: &ScanTask, worker: &mut ColumnWorker) -> bool {
-        self.cache.accepts(task).is_ok() && self.load(task, worker).is_none() && self.all.has_bundles(task)
+        self.cache.accepts_summaries(task)
+            && self.load(task, worker).is_none()
+            && (self.all.has_bundles(task) || self.cache.accepts(task).is_err())
     }
 
     fn store(&self, task: &ScanTask, records: &[Bytes], worker: &mut ColumnWorker) {
@@ -331,22 +331,14 @@ impl ErrorScan {
         records.iter().map(usable).collect()
     }
 
-    /// Starting on a stream costs more than reading the summaries of a task, so the worker remembers the result.
-    fn fingerprint(&self, task: &ScanTask, worker: &mut ColumnWorker) -> u64 {
-        let known = &mut worker.fingerprints;
-        if known.len() >= STREAMS_MAX {
-            known.clear();
-        }
+    fn fingerprint(&self, task: &ScanTask) -> u64 {
+        let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
+        let rules: u128 = self.plan.rules_digest(&labels, &self.options.of(&task.stream.tenant));
 
-        *known.entry((task.stream.id, task.stream.tenant.clone())).or_insert_with(|| {
-            let mut labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
-            let columns: Vec<String> =
-                self.plan.stream(&labels, &self.options.of(&task.stream.tenant)).names().collect();
-
-            // A hub and a query of several tenants add such labels, and must find the same summaries.
-            labels.retain(|(name, _)| *name != SITE_LABEL && !name.starts_with("__"));
-            xxh3_64(format!("{ERROR_TERMS} {columns:?} {labels:?}").as_bytes())
-        })
+        // A hub and a query of several tenants add such labels, and must find the same summaries.
+        let stored = labels.into_iter().filter(|(name, _)| *name != SITE_LABEL && !name.starts_with("__"));
+        let texts = stored.flat_map(|(name, value)| [name, value]).chain([ERROR_TERMS]);
+        texts.fold(rules as u64, |hash, text| xxh3_64_with_seed(text.as_bytes(), hash))
     }
 }
 

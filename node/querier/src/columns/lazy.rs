@@ -9,12 +9,12 @@ use grapevine_storage::columns::{Codec, Values, decode_timestamps};
 use grapevine_storage::pack::FormatError;
 
 use super::builder::BlockBuilder;
+use super::lines::TextFilters;
 use super::records::{BlockRecords, SHAPES, TIMESTAMPS};
 use crate::response::result::Stats;
 use crate::scan::packs::Packs;
 use crate::scan::scan_task::{Fetched, ScanTask, Unreadable};
 use crate::scan::stored_blocks::StoredBlock;
-use crate::scan::words::WordFilter;
 
 /// Lets the evaluator read the storage crate's columns.
 pub(super) struct Decoded(pub(super) Values);
@@ -52,7 +52,7 @@ pub(super) struct LazyTask<'a> {
     task: &'a ScanTask,
     /// `None` before the task's data is fetched. Only the timestamps of a local pack are available then.
     fetched: Option<&'a Fetched>,
-    words: Option<&'a WordFilter>,
+    filters: TextFilters<'a>,
     buffers: RefCell<(&'a mut BlockBuilder, &'a mut Stats)>,
     /// Without and with the text.
     stored: [OnceCell<Option<Vec<StoredBlock>>>; 2],
@@ -62,7 +62,7 @@ pub(super) struct LazyTask<'a> {
 impl<'a> LazyTask<'a> {
     pub(super) fn new(
         (packs, task, fetched): (&'a Packs, &'a ScanTask, Option<&'a Fetched>),
-        words: Option<&'a WordFilter>,
+        filters: TextFilters<'a>,
         builder: &'a mut BlockBuilder,
         stats: &'a mut Stats,
     ) -> Self {
@@ -72,7 +72,7 @@ impl<'a> LazyTask<'a> {
             packs,
             task,
             fetched,
-            words,
+            filters,
             buffers,
             stored: Default::default(),
             failure: OnceCell::new(),
@@ -197,7 +197,7 @@ impl LazyBlock for TaskBlock<'_, '_> {
         self.task.read(self.number, true, |block, builder, stats| {
             builder.lines.begin(block, stats)?;
             builder.lines.inflate(block, stats)?;
-            builder.lines.retain(&mut rows, self.task.words, test);
+            builder.lines.retain(&mut rows, self.task.filters, test);
             Ok(rows)
         })
     }

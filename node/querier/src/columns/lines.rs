@@ -1,14 +1,22 @@
 //! Decompresses one block at a time, for access to its lines by their row.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use grapevine_logql::columns::LineTest;
 use grapevine_storage::pack::column::Column;
 use grapevine_storage::pack::{BlockReader, FormatError, Lines, Metadata, TextBuffer};
+use grapevine_storage::scan::LineFilter;
 
 use crate::response::result::Stats;
 use crate::scan::stored_blocks::StoredBlock;
 use crate::scan::words::WordFilter;
+
+/// What finds the candidates among the lines of a block in one pass over its text.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TextFilters<'a> {
+    pub(super) words: Option<&'a WordFilter>,
+    pub(super) lines: Option<&'a LineFilter>,
+}
 
 /// The current block.
 #[derive(Debug, Default)]
@@ -18,6 +26,8 @@ pub(super) struct BlockLines {
     pub(super) text: TextBuffer,
     /// The place of each line in the text. It is empty until the text is decompressed.
     pub(super) places: Vec<Range<usize>>,
+    /// Where the lines end, if some have line breaks.
+    ends: Option<Vec<u32>>,
     folded: Vec<u8>,
 }
 
@@ -53,6 +63,7 @@ impl BlockLines {
             self.text.copy_from(open);
             stats.text_bytes += self.text.len() as u64;
             self.places.extend(Lines::new(&self.text, open.line_ends()));
+            self.ends = open.line_ends().map(<[u32]>::to_vec);
             return Ok(());
         }
 
@@ -68,6 +79,7 @@ impl BlockLines {
         let lines =
             Lines::new(&self.text, has_ends.then_some(&ends[..])).chain(std::iter::repeat(0..usize::MAX));
         self.places.extend(lines.take(block.header.entries as usize));
+        self.ends = has_ends.then_some(ends);
         Ok(())
     }
 
@@ -75,14 +87,30 @@ impl BlockLines {
         self.text.get(self.places.get(row)?.clone())
     }
 
-    /// Keeps the rows that have the words of a search and pass its test.
+    /// Keeps the rows that pass the filters and a test. They must be in order.
     pub(super) fn retain(
         &mut self,
         rows: &mut Vec<usize>,
-        words: Option<&WordFilter>,
+        filters: TextFilters<'_>,
         test: &mut LineTest<'_>,
     ) {
-        let hits = words
+        if let Some(filter) = filters.lines {
+            let mut starts: Vec<usize> = Vec::new();
+            let _ = filter.for_each_match(&self.text, self.ends.as_deref(), |start, _| {
+                starts.push(start);
+                ControlFlow::<()>::Continue(())
+            });
+
+            let mut starts = starts.into_iter().peekable();
+            rows.retain(|row| {
+                let Some(place) = self.places.get(*row) else { return false };
+                while starts.next_if(|start| *start < place.start).is_some() {}
+                starts.peek() == Some(&place.start)
+            });
+        }
+
+        let hits = filters
+            .words
             .map(|words| (words.find(&self.text, &mut self.folded), words.find_in_metadata(&self.metadata)));
         let mut pairs = Vec::new();
 

@@ -19,6 +19,7 @@ mod report;
 pub(crate) mod result_cache;
 pub(crate) mod rows;
 mod summaries;
+mod summary_files;
 pub mod unflushed;
 mod worker;
 
@@ -33,11 +34,13 @@ use grapevine_logql::range::Accumulator;
 use grapevine_logql::reservation::Reservation;
 use grapevine_logql::search;
 use grapevine_storage::columns::Codec;
+use grapevine_storage::scan::LineFilter;
 
 use self::bundles::Bundles;
 use self::cache::ColumnCache;
 use self::lazy::LazyTask;
-use self::records::{BlockRecords, Needs};
+use self::lines::TextFilters;
+use self::records::{BlockRecords, Needs, SHAPES};
 pub(crate) use self::report::ColumnReport;
 use self::report::RowReason;
 pub(crate) use self::summaries::PlainBlocks;
@@ -66,7 +69,9 @@ pub(crate) struct ColumnScan {
     /// Whether a line filter spares most lines from being parsed, so that building columns would slow the query down.
     has_line_filter: bool,
     words: Option<Arc<WordFilter>>,
-    /// Whether a search requires text by which Bloom filters may exclude chunks.
+    /// The line filters of a plan that aggregates, for whole blocks.
+    filter: Option<LineFilter>,
+    /// Whether the query requires text by which Bloom filters may exclude chunks.
     has_literal: bool,
     cache: Arc<ColumnCache>,
     bundles: Bundles,
@@ -101,13 +106,22 @@ impl ColumnScan {
         Self::new(ColumnPlan::of_filters(stages), stages, querier, options)
     }
 
-    /// Plans the use of columns for one leaf of a metric query.
-    pub(crate) fn of_leaf(leaf: &Leaf, querier: &Querier, options: OptionsOf) -> Self {
+    /// Plans the use of columns for one leaf of a metric query. `filter` has its leading line filters.
+    pub(crate) fn of_leaf(leaf: &Leaf, filter: &LineFilter, querier: &Querier, options: OptionsOf) -> Self {
         match ColumnPlan::of_leaf(leaf) {
             Err(reason) => {
                 ColumnScan { not_aggregated: Some(reason), ..Self::of_stages(&leaf.stages, querier, options) }
             }
-            plan => Self::new(plan, &leaf.stages, querier, options),
+            plan => {
+                let scan = Self::new(plan, &leaf.stages, querier, options);
+                let has_filters: bool = leaf.stages.iter().any(|stage| matches!(stage, Stage::LineFilter(_)));
+
+                ColumnScan {
+                    filter: has_filters.then(|| filter.clone()),
+                    has_literal: scan.has_literal || filter.has_demands(),
+                    ..scan
+                }
+            }
         }
     }
 
@@ -127,6 +141,7 @@ impl ColumnScan {
                 .filter_map(search::text_of)
                 .any(|text| !search::required(text).is_empty()),
             words: WordFilter::of(stages).map(Arc::new),
+            filter: None,
             cache: querier.columns.clone(),
             bundles: Bundles::default(),
             packs: querier.packs.clone(),
@@ -137,6 +152,15 @@ impl ColumnScan {
     /// Whether the query can use columns at all.
     pub(crate) fn is_planned(&self) -> bool {
         self.plan.is_ok()
+    }
+
+    /// Whether the shapes of a task can stand in for its text in the query's line filters.
+    pub(crate) fn has_deciding_shapes(&self, task: &ScanTask) -> bool {
+        self.plan.as_deref().is_ok_and(ColumnPlan::filters_shapes)
+            && self
+                .bundles
+                .of(&self.cache, task)
+                .is_some_and(|all| all.iter().all(|bundle| bundle.has(*SHAPES)))
     }
 
     /// Evaluates a task on cached columns, without reading its text. Returns whether that has completed the task.
@@ -307,7 +331,7 @@ impl ColumnScan {
         let stats = &mut state.scanner.stats;
         let task = LazyTask::new(
             (&self.packs, work, fetched),
-            self.words.as_deref(),
+            TextFilters { words: self.words.as_deref(), lines: self.filter.as_ref() },
             builder.get_or_insert_default(),
             stats,
         );

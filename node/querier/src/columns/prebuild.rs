@@ -14,7 +14,7 @@ use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, Snapsho
 use grapevine_storage::scan::LineFilter;
 
 use super::bundles::Bundles;
-use super::cache::{ColumnCache, is_worth_caching};
+use super::cache::{ColumnCache, is_worth_summaries};
 use super::error_summaries::ErrorScan;
 use super::records::{BUNDLES, FORMER_BUNDLES, SUMMARY};
 use super::worker::ColumnWorker;
@@ -149,7 +149,7 @@ fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Resul
         });
         let own = day.chunks_of(&tenant, id, range)?.into_iter().filter(|chunk| chunk.pack == pack);
         for chunk in
-            own.map(|chunk| PackedChunk { chunk, pack, record: record.clone() }).filter(is_worth_caching)
+            own.map(|chunk| PackedChunk { chunk, pack, record: record.clone() }).filter(is_worth_summaries)
         {
             let (first, last, blocks) =
                 (chunk.chunk.first_ts, chunk.chunk.last_ts, 0..chunk.chunk.blocks.len());
@@ -176,6 +176,10 @@ struct BuildJob {
 }
 
 impl BuildJob {
+    fn lacks_bundles(&self, task: &ScanTask) -> bool {
+        self.cache.accepts(task).is_ok() && self.bundles.of(&self.cache, task).is_none()
+    }
+
     fn has_summaries(&self, worker: &mut ColumnWorker, task: &ScanTask, key: ColumnKey) -> bool {
         task.chunk_blocks().is_some_and(|blocks| worker.summaries(&self.cache, key, blocks).is_some())
     }
@@ -197,10 +201,9 @@ impl Job for BuildJob {
     }
 
     fn process_cached(&self, task: &ScanTask, (_, worker): &mut Self::Local) -> Result<bool, QueryError> {
-        let is_built =
-            self.bundles.of(&self.cache, task).is_some() && self.has_summaries(worker, task, *SUMMARY);
+        let is_built = !self.lacks_bundles(task) && self.has_summaries(worker, task, *SUMMARY);
 
-        Ok(is_built || self.cache.accepts(task).is_err())
+        Ok(is_built || !self.cache.accepts_summaries(task))
     }
 
     fn process(
@@ -220,7 +223,7 @@ impl Job for BuildJob {
             }
             worker.store(&self.cache, task, &summaries);
 
-            let is_wanted = !is_cancelled() && self.bundles.of(&self.cache, task).is_none();
+            let is_wanted = !is_cancelled() && self.lacks_bundles(task);
             if let Some(chunk) = task.chunk().filter(|_| is_wanted) {
                 self.cache.write_bundles(self.pack, || lock(&self.writer).add(chunk.chunk.number, bundles));
             }

@@ -13,11 +13,11 @@ use crate::scan::scan_task::ScanTask;
 
 pub(super) static TIMESTAMPS: LazyLock<ColumnKey> = LazyLock::new(|| key_of("timestamps"));
 pub(super) static LAYOUT: LazyLock<ColumnKey> = LazyLock::new(|| key_of("layout"));
-pub(super) static SHAPES: LazyLock<ColumnKey> = LazyLock::new(|| key_of("shapes"));
+pub(super) static SHAPES: LazyLock<ColumnKey> = LazyLock::new(|| key_of("shapes of lines"));
 /// The file with all columns of a pack that were built in the background.
 pub(super) static BUNDLES: LazyLock<ColumnKey> = LazyLock::new(|| striped_key(key_of("common columns").0));
-/// The lines of a block by hour and level. The record is empty if the block has no such summary.
-pub(super) static SUMMARY: LazyLock<ColumnKey> = LazyLock::new(|| key_of("hourly counts"));
+/// The lines of a block by period and level. The record is empty if the block has no such summary.
+pub(super) static SUMMARY: LazyLock<ColumnKey> = LazyLock::new(|| key_of("counts by level"));
 /// The errors of a block by message.
 pub(super) static ERROR_SUMMARY: LazyLock<ColumnKey> = LazyLock::new(|| key_of("error messages"));
 /// The bundles of earlier releases. That of 0.4.0 can be larger than its pack.

@@ -23,6 +23,7 @@ use super::builder::BlockBuilder;
 use super::bundles::Bundles;
 use super::cache::ColumnCache;
 use super::lazy::LazyTask;
+use super::lines::TextFilters;
 use super::open_parts;
 use super::records::{LAYOUT, Needs, find, key_of};
 use super::worker::ColumnWorker;
@@ -267,7 +268,7 @@ impl RowScan {
 
         let task = LazyTask::new(
             (packs, work, fetched),
-            self.words.as_deref(),
+            TextFilters { words: self.words.as_deref(), lines: None },
             worker.builder(),
             &mut scanner.stats,
         );

@@ -1,13 +1,13 @@
 //! Counts the lines of a stream from the summaries of its blocks, which have their own small file for each pack.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use grapevine_logql::columns::StreamColumns;
-use grapevine_logql::columns::hourly::{self, LevelSeries, SummarizedBlock};
+use grapevine_logql::columns::summary::{self, LevelSeries, SummarizedBlock};
 use grapevine_logql::range::{Accumulator, SeriesId};
 use grapevine_storage::index::BlockRecord;
 use grapevine_storage::stream::StreamId;
@@ -18,13 +18,22 @@ use crate::response::error::QueryError;
 use crate::response::result::Stats;
 use crate::scan::stream_parts::PackedChunk;
 
-/// The number of streams for which a worker remembers the series of each level. They take a few megabytes at most.
+/// The number of streams, and of their classes, that a worker remembers. They take a few megabytes at most.
 const STREAMS_MAX: usize = 4096;
+/// A worker stops trying the summaries for a plan that reads more than levels, once they have failed this much more often
+/// than not.
+const FAILURES_MAX: isize = 32;
 
-/// The series of the streams that one worker has counted, by stream and tenant. A stream has none once its summaries have
-/// not sufficed, because its other blocks usually need the same columns.
+/// What one worker has learned about the streams of a query, by their tenants.
 #[derive(Debug, Default)]
-pub(super) struct KnownSeries(BTreeMap<(StreamId, Arc<str>), Option<LevelSeries>>);
+pub(super) struct KnownSeries {
+    /// The series of each [class](grapevine_logql::columns::ColumnPlan::stream_class), unless that needs its lines.
+    of_classes: BTreeMap<(u128, Arc<str>), Option<LevelSeries>>,
+    /// The streams whose summaries have not sufficed. Their other blocks usually need columns too.
+    unsummarized: BTreeSet<(StreamId, Arc<str>)>,
+    /// The failed attempts minus the successful ones.
+    failures: isize,
+}
 
 /// Flushed blocks of one stream, in order. They overlap no others, and no delete request covers them.
 #[derive(Debug)]
@@ -44,7 +53,7 @@ impl PlainBlocks<'_> {
 impl ColumnScan {
     /// Whether [`Self::count_levels`] can count anything.
     pub(crate) fn counts_levels(&self) -> bool {
-        self.plan.as_deref().is_ok_and(hourly::counts_levels)
+        self.plan.as_deref().is_ok_and(summary::counts_levels)
     }
 
     /// Counts blocks from their summaries if the level of each line decides its series. Returns whether it has.
@@ -56,34 +65,41 @@ impl ColumnScan {
         plain: &PlainBlocks<'_>,
         state: &mut ScanState<'_>,
     ) -> Result<bool, QueryError> {
-        let Some(plan) = self.plan.as_deref().ok().filter(|plan| hourly::counts_levels(plan)) else {
+        let Some(plan) = self.plan.as_deref().ok().filter(|plan| summary::counts_levels(plan)) else {
             return Ok(false);
         };
         let key = (plain.id, plain.tenant.clone());
-        if matches!(state.columns.series.0.get(&key), Some(None)) {
+        let known: &KnownSeries = &state.columns.series;
+        if known.unsummarized.contains(&key)
+            || known.failures > FAILURES_MAX && summary::reads_more_than_levels(plan)
+        {
             return Ok(false);
         }
 
-        let stream = || plan.stream(plain.labels, &self.options.of(plain.tenant));
-
         self.count_summaries(plain, state, |blocks, worker, sums| {
-            let ColumnWorker { series: KnownSeries(known), outcomes, .. } = worker;
-            if known.len() >= STREAMS_MAX {
-                known.clear();
+            let ColumnWorker { series: known, outcomes, .. } = worker;
+            if known.of_classes.len().max(known.unsummarized.len()) >= STREAMS_MAX {
+                *known = KnownSeries::default();
             }
 
-            // Starting on a stream costs more than counting its blocks, so it happens at most once.
+            // Starting on a stream costs more than counting its blocks, so it happens at most once, and seldom for similar ones.
+            let options = self.options.of(plain.tenant);
+            let stream = || plan.stream(plain.labels, &options);
             let started: Cell<Option<StreamColumns<'_>>> = Cell::new(None);
-            let series = known.entry(key).or_insert_with(|| {
+            let class = (plan.stream_class(plain.labels, &options), plain.tenant.clone());
+            let series = known.of_classes.entry(class).or_insert_with(|| {
                 let stream = Some(stream()).filter(|stream| !stream.needs_lines())?;
                 let series = LevelSeries::new(&stream);
                 started.set(Some(stream));
                 Some(series)
             });
-            let Some(levels) = series else { return Ok(None) };
 
-            let lines = levels.count(blocks, || started.take().unwrap_or_else(stream), outcomes, sums)?;
-            series.take_if(|_| lines.is_none());
+            let count = |series: &mut LevelSeries| {
+                series.count(blocks, || started.take().unwrap_or_else(stream), outcomes, sums)
+            };
+            let lines: Option<u64> = series.as_mut().map_or(Ok(None), count)?;
+            known.unsummarized.extend(lines.is_none().then_some(key));
+            known.failures += if lines.is_none() { 1 } else { -1 };
             Ok(lines)
         })
     }
@@ -98,7 +114,7 @@ impl ColumnScan {
         series: SeriesId,
         state: &mut ScanState<'_>,
     ) -> Result<bool, QueryError> {
-        self.count_summaries(plain, state, |blocks, _, sums| Ok(hourly::count_all(blocks, series, sums)?))
+        self.count_summaries(plain, state, |blocks, _, sums| Ok(summary::count_all(blocks, series, sums)?))
     }
 
     fn count_summaries(
@@ -113,7 +129,10 @@ impl ColumnScan {
     ) -> Result<bool, QueryError> {
         let Some(sums) = state.sums.as_deref_mut() else { return Ok(false) };
         let time_range = |block: &BlockRecord| (block.first_ts, block.last_ts);
-        if plain.records().any(|block| hourly::divides_an_hour(sums.windows(), time_range(block))) {
+        if plain
+            .records()
+            .any(|block| summary::divides_a_period(sums.windows(), time_range(block), block.entries as usize))
+        {
             return Ok(false);
         }
 

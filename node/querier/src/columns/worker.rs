@@ -1,6 +1,5 @@
 //! Loads, builds and stores the columns of one scan task at a time.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -8,7 +7,7 @@ use bytes::Bytes;
 use grapevine_base::runtime::budget;
 use grapevine_logql::columns::Outcomes;
 use grapevine_logql::pipeline::Options;
-use grapevine_storage::columns::{ColumnFile, ColumnKey, ColumnStore, load_whole};
+use grapevine_storage::columns::{ColumnFile, ColumnKey, ColumnStore};
 use grapevine_storage::index::PackId;
 use grapevine_storage::pack::FormatError;
 use grapevine_storage::stream::StreamId;
@@ -16,14 +15,14 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::builder::BlockBuilder;
 use super::bundles::{Bundle, Bundles};
-use super::cache::{ColumnCache, RECORD_OVERHEAD, is_worth_caching};
+use super::cache::{ColumnCache, is_worth_caching, is_worth_summaries};
 use super::open_parts;
 use super::records::{BUNDLES, BlockRecords, ERROR_SUMMARY, Needs, Records, find};
 use super::report::ColumnReport;
 use super::summaries::KnownSeries;
+use super::summary_files::SummaryFiles;
 use crate::response::result::Stats;
 use crate::scan::cancellation::is_cancelled;
-use crate::scan::lru::Cache;
 use crate::scan::packs::Packs;
 use crate::scan::scan_task::{Fetched, ScanTask, Source, Unreadable};
 use crate::scan::stored_blocks::StoredBlock;
@@ -31,11 +30,6 @@ use crate::scan::stream_parts::PackedChunk;
 
 /// The maximum memory for the outcomes that a worker remembers. It holds about 100,000 combinations of values.
 const OUTCOME_BYTES_MAX: usize = 8 << 20;
-
-/// The memory for files of summaries. The streams of a day alternate between its packs, so several files are in use at once.
-const SUMMARY_BYTES_MAX: usize = 2 << 20;
-/// A larger file stays open, and is read in parts. It counts as having this size.
-const SUMMARY_FILE_BYTES_MAX: usize = 512 << 10;
 
 /// Identifies a compressed block. The flush does not change it. The same lines can have other services in another stream.
 fn sealed_id(stream: StreamId, member: &[u8], column: &[u8]) -> u128 {
@@ -74,11 +68,9 @@ impl OpenPack {
 pub(crate) struct ColumnWorker {
     pub(super) outcomes: Outcomes,
     pub(super) series: KnownSeries,
-    /// The fingerprint that the error summaries of each stream and tenant must have.
-    pub(super) fingerprints: BTreeMap<(StreamId, Arc<str>), u64>,
     pub(crate) report: ColumnReport,
     pack: Option<OpenPack>,
-    summary_files: Cache<(PackId, u128), Option<Arc<ColumnFile>>>,
+    summary_files: SummaryFiles,
     /// Created on first use, because many queries read no columns.
     pub(super) builder: Option<Box<BlockBuilder>>,
 }
@@ -90,10 +82,9 @@ impl ColumnWorker {
         ColumnWorker {
             outcomes,
             series: KnownSeries::default(),
-            fingerprints: BTreeMap::new(),
             report: ColumnReport::default(),
             pack: None,
-            summary_files: Cache::new(SUMMARY_BYTES_MAX),
+            summary_files: SummaryFiles::new(spare_bytes),
             builder: None,
         }
     }
@@ -118,22 +109,9 @@ impl ColumnWorker {
         key: ColumnKey,
         (chunk, blocks): (&PackedChunk, Range<usize>),
     ) -> Option<Vec<Bytes>> {
-        if !is_worth_caching(chunk) {
-            return None;
-        }
-
-        let file = self.summary_files.get(&(chunk.pack, key.0)).unwrap_or_else(|| {
-            let mut file = cache.store_of(chunk).and_then(|store| store.open(chunk.pack, key));
-            let load = |file: &mut ColumnFile| {
-                load_whole(file, SUMMARY_FILE_BYTES_MAX as u64).unwrap_or(SUMMARY_FILE_BYTES_MAX)
-            };
-            let bytes = RECORD_OVERHEAD + file.as_mut().map_or(0, load);
-
-            let file = file.map(Arc::new);
-            self.summary_files.put((chunk.pack, key.0), file.clone(), bytes);
-            file
-        });
-        file?.read(chunk.chunk.number, blocks)
+        is_worth_summaries(chunk)
+            .then(|| self.summary_files.of(cache, chunk, key))??
+            .read(chunk.chunk.number, blocks)
     }
 
     /// The summary of the errors of each block of a task. An unflushed block can have one too.

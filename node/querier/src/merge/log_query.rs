@@ -77,8 +77,8 @@ impl OptionsOf {
 #[derive(Debug, Default)]
 pub(crate) struct TopLines {
     lines: Vec<(StreamId, LogLine)>,
-    /// Whether no lines were added since the last truncation.
-    is_cut: bool,
+    /// How many of them were left by the last truncation. The others are not sorted.
+    sorted: usize,
     /// The reservation for the lines, including those that were truncated since the size was last measured.
     memory: Reservation,
     measured_bytes: usize,
@@ -105,10 +105,11 @@ pub fn lines_bytes<'a>(lines: impl IntoIterator<Item = &'a LogLine>) -> usize {
 
 /// The list may grow to this multiple of the limit before it is sorted and truncated.
 const SLACK: usize = 2;
+/// The bound is computed again once this fraction of the limit has been added.
+const UNSORTED_ONE_IN: usize = 8;
 
 impl TopLines {
     fn add(&mut self, found: Vec<(StreamId, LogLine)>, limit: usize, forward: bool) {
-        self.is_cut &= found.is_empty();
         self.lines.extend(found);
         if self.lines.len() > limit.saturating_mul(SLACK) {
             self.sort_and_truncate(limit, forward);
@@ -118,24 +119,27 @@ impl TopLines {
     /// Sorts and truncates to the limit. The sort is stable: lines with the same stream and timestamp keep their
     /// order.
     fn sort_and_truncate(&mut self, limit: usize, forward: bool) {
-        if std::mem::replace(&mut self.is_cut, true) {
+        if self.sorted == self.lines.len() {
             return;
         }
         sort(&mut self.lines, forward);
         self.lines.truncate(limit);
+        self.sorted = self.lines.len();
         if self.memory.bytes() > self.measured_bytes + self.measured_bytes / 4 + (256 << 10) {
             self.measured_bytes = lines_bytes(self.lines.iter().map(|(_, line)| line));
             self.memory.shrink(self.memory.bytes().saturating_sub(self.measured_bytes));
         }
     }
 
-    /// The timestamp beyond which no line can enter the result.
+    /// A timestamp beyond which no line can enter the result. It lags, or each of many quiet streams would cause a sort.
     fn bound(&mut self, limit: usize, forward: bool) -> Option<i64> {
         if self.lines.len() < limit {
             return None;
         }
-        self.sort_and_truncate(limit, forward);
-        self.lines.last().map(|(_, line)| line.timestamp)
+        if self.sorted < limit || self.lines.len() - limit > limit / UNSORTED_ONE_IN {
+            self.sort_and_truncate(limit, forward);
+        }
+        Some(self.lines.get(limit.checked_sub(1)?)?.1.timestamp)
     }
 }
 

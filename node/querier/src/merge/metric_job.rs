@@ -66,6 +66,11 @@ impl MetricJob {
             && self.leaf.is_settled_by(&task.stream.labels.iter().collect::<Vec<_>>())
     }
 
+    /// Whether a task is only counted, and its shapes cannot spare that the text.
+    fn is_counted_directly(&self, task: &ScanTask) -> bool {
+        self.is_settled(task) && !self.columns.has_deciding_shapes(task)
+    }
+
     /// The result cache, unless the task only counts timestamps, which is as fast as a lookup.
     fn results_for(&self, task: &ScanTask) -> Option<&LeafResults> {
         self.results.as_ref().filter(|_| self.needs_text || !self.is_settled(task))
@@ -250,7 +255,7 @@ impl Job for MetricJob {
             worker.cached_results += 1;
             return Ok(true);
         }
-        if !self.columns.is_planned() || self.is_settled(task) {
+        if !self.columns.is_planned() || self.is_counted_directly(task) {
             return Ok(false);
         }
         self.recorded(task, worker, |worker| {
@@ -275,7 +280,7 @@ impl Job for MetricJob {
         self.recorded(task, worker, |worker| {
             let by_rows =
                 |task: &ScanTask, state: &mut ScanState<'_>| self.by_rows((packs, task, fetched), state);
-            let scanned = match self.is_settled(task) {
+            let scanned = match self.is_counted_directly(task) {
                 true => by_rows(task, &mut worker.state())?,
                 false => self.columns.scan(
                     (packs, task, fetched),

@@ -188,7 +188,9 @@ async fn explain_says_why_the_lines_are_read() {
     let query = r#"sum by (a) (count_over_time({app="api"} | regexp "(?P<a>.)" [1m]))"#;
     explains(&run(&bed, query, 0, "60").await, "columns: none, because columns support only");
     let query = r#"sum(count_over_time({app="api"} |= "u1" | json | status=200 [1m]))"#;
-    explains(&run(&bed, query, 0, "60").await, "the lines are read because a line filter needs the text");
+    explains(&run(&bed, query, 0, "60").await, "read line by line 2 (2 searched by a line filter)");
+    let query = r#"sum by (a) (count_over_time({app="api"} | json | status=200 | regexp "(?P<a>.)" [1m]))"#;
+    explains(&run(&bed, query, 0, "60").await, "the lines are read because columns support only");
 }
 
 #[tokio::test]

@@ -84,6 +84,33 @@ async fn a_chart_reads_neither_columns_nor_text() {
 }
 
 #[tokio::test]
+async fn many_quiet_streams_are_counted_from_summaries_for_any_step_of_whole_minutes() {
+    let bed = Testbed::new(NOW, &[]).await;
+    let hosts = Vec::from_iter((0..300).map(|host| host.to_string()));
+    let labels = Vec::from_iter(hosts.iter().map(|host| [("app", "quiet"), ("host", host.as_str())]));
+    let lines = labels.iter().flat_map(|labels| {
+        let line = |(minute, level)| format!("{level} order {minute} {}", "x".repeat(100));
+        [(1, "ERROR"), (9, "INFO"), (10, "ERROR"), (29, "ERROR")]
+            .map(|entry| (&labels[..], FIRST + entry.0 * 60 * SECOND, line(entry), Vec::new()))
+    });
+    bed.push(&Vec::from_iter(lines)).await;
+    bed.flush().await;
+    bed.set_clock(NOW + 86_400 * SECOND);
+    bed.node.compactor.slice(0).await.unwrap();
+    bed.lose_packs();
+
+    let query = r#"sum(count_over_time({app="quiet"} | __search__="level:error" [10m] offset 1ns))"#;
+    let [start, end] = [600, 1800].map(|seconds| (FIRST + seconds * SECOND).to_string());
+    let params = [("query", query), ("start", &start), ("end", &end), ("step", "10m"), ("explain", "true")];
+    let data = &bed.get("/loki/api/v1/query_range", &params).await["data"];
+
+    let counts =
+        data["result"][0]["values"].as_array().unwrap().iter().map(|point| point[1].as_str().unwrap());
+    assert_eq!(Vec::from_iter(counts), ["300"; 3]);
+    assert!(data["explain"].to_string().contains("blocks counted from summaries: 300"), "{data:#}");
+}
+
+#[tokio::test]
 async fn late_repeated_and_deleted_lines_are_counted_exactly() {
     let (bed, mut all) = filled(&[]).await;
     let late = (0, FIRST + 61 * SECOND, "ERROR late".to_owned(), Vec::new());

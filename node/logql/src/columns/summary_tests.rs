@@ -4,7 +4,7 @@ use proptest::prelude::{ProptestConfig, any, prop, prop_oneof, proptest};
 use proptest::sample::select;
 use proptest::strategy::Strategy;
 
-use super::hourly::{LevelSeries, SummarizedBlock, count_all, counts_levels, level_column, summarize};
+use super::summary::{LevelSeries, SummarizedBlock, count_all, counts_levels, level_column, summarize};
 use super::tests::{Line, block, leaf, line, options, own_column, search};
 use super::{ColumnPlan, Outcomes};
 use crate::eval_limits::EvalLimits;
@@ -67,7 +67,7 @@ fn volume(stages: &str, window: &str) -> String {
 }
 
 #[test]
-fn a_summary_suffices_for_levels_in_whole_hours() {
+fn a_summary_suffices_for_levels_in_whole_minutes() {
     let lines = block(&["ERROR a", "level=info", "b", "FATAL timeout", "WARN c", "INFO d"]);
     let timestamps = [HOUR + 1, 2 * HOUR, 4 * HOUR - 1, 4 * HOUR, 4 * HOUR + 1, 5 * HOUR + 40 * MINUTE];
 
@@ -79,12 +79,49 @@ fn a_summary_suffices_for_levels_in_whole_hours() {
         (volume(r#"| __search__="level:debug timeout""#, "2h]"), true),
         (volume(r#"| __search__="app:x""#, "2h]"), true),
         (r#"sum(rate({app="x"} [2h]))"#.to_owned(), true),
-        (volume("", "30m]"), false),
+        (volume("", "7m]"), true),
+        (volume("", "30s]"), false),
         (volume(r#"| __search__="level>=error timeout""#, "2h]"), false),
         (volume(r#"| __search__="status:500""#, "2h]"), false),
         (volume("", "2h]").replace("count", "bytes"), false),
     ] {
         assert_eq!(check(&query, &LABELS, &timestamps, &lines), suffices, "{query}");
+    }
+}
+
+#[test]
+fn periods_are_as_short_as_their_number_allows() {
+    for (gap, lines, shortest) in
+        [(15 * MINUTE, 8, "1m]"), (MINUTE / 30, 3000, "30m]"), (5 * MINUTE, 250, "1h]")]
+    {
+        let timestamps = Vec::from_iter((0..lines).map(|n| 3 * HOUR + 1 + n * gap));
+        let lines = block(&vec!["ERROR a"; timestamps.len()]);
+
+        let suffices = |window: &&str| check(&volume("", window), &LABELS, &timestamps, &lines);
+        assert_eq!(
+            ["1m]", "30m]", "1h]"].iter().rev().copied().take_while(suffices).last(),
+            Some(shortest),
+            "{gap}"
+        );
+    }
+}
+
+#[test]
+fn streams_share_a_class_unless_a_label_matters_to_the_query() {
+    for (stages, other, is_shared) in [
+        ("", ("host", "b"), true),
+        ("", ("level", "warn"), false),
+        (r#"| host="a""#, ("host", "b"), false),
+        (r#"| __search__="level:error""#, ("host", "b"), true),
+        (r#"| __search__="level:error""#, ("severity", "err"), false),
+        (r#"| __search__="host:a""#, ("host", "b"), false),
+        (r#"| detected_service="x""#, ("unit", "b"), false),
+    ] {
+        let plan = ColumnPlan::of_leaf(&leaf(&volume(stages, "1h]"), true).unwrap()).unwrap();
+        let class = |labels: &[(&str, &str)]| plan.stream_class(labels, &options(true));
+
+        assert_eq!(class(&LABELS) == class(&[LABELS[0], other]), is_shared, "{stages} {other:?}");
+        assert_ne!(class(&LABELS), class(&[("app", "y")]));
     }
 }
 
@@ -107,7 +144,7 @@ proptest! {
             select(vec!["", r#"| __search__="""#, r#"| __search__="-level<warn""#, r#"| detected_level!="error" | a="""#]).prop_map(str::to_owned),
             search().prop_map(|search| format!("| __search__={}", quote(&search))),
         ],
-        window in select(vec!["2h]", "2h] offset 1ns", "1h]", "5h]", "90m]"]),
+        window in select(vec!["2h]", "2h] offset 1ns", "1h]", "5h]", "90m]", "100m]", "30s]"]),
         level in select(vec![None, None, Some(("level", "warn")), Some(("detected_level", "err"))]),
         mut rows in prop::collection::vec((0..10_i64, select(vec![0, 0, 1, 20 * MINUTE, HOUR - 1]), line()), 1..8),
     ) {

@@ -1,6 +1,7 @@
-//! The summary of a block: how many lines of each level it has in each hour. It answers a chart without the block's columns.
+//! The summary of a block: how many lines of each level it has in each hour, or in shorter periods if that takes
+//! little more space, as for a quiet stream. It answers a chart without the block's columns.
 //!
-//! Windows of LogQL include their end, and those of the web UI their start. The lines at the very start of an hour are
+//! Windows of LogQL include their end, and those of the web UI their start. The lines at the very start of a period are
 //! therefore counted apart from its other lines.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,9 @@ use super::plan::{ColumnPlan, Source};
 use crate::eval_error::EvalError;
 use crate::range::{Accumulator, SeriesId, Windows};
 
-const HOUR: i64 = 3_600_000_000_000;
+const MINUTE: i64 = 60_000_000_000;
+/// A block with more lines is never counted by the minute.
+const QUIET_LINES_MAX: usize = 256;
 /// A block with more has no summary. A class is a combination of the levels that LogQL and a search see in a line.
 const CLASSES_MAX: usize = 64;
 const LEVEL_BYTES_MAX: usize = 32;
@@ -29,12 +32,14 @@ const BYTES_MAX: usize = 256 << 10;
 struct Summary<'a> {
     /// The encoded [`Classes`]. Most blocks of a stream have the same, so a query rarely decodes them.
     classes: &'a [u8],
+    /// The length of the periods.
+    minutes: u8,
     /// A sequence of encoded [`Count`]s, in ascending order.
     counts: &'a [u8],
 }
 
 /// A [`period`], a class and a number of lines.
-type Count = (u8, u8, u32);
+type Count = (u16, u8, u32);
 
 #[derive(Debug, Encode, BorrowDecode)]
 struct Classes<'a> {
@@ -44,28 +49,54 @@ struct Classes<'a> {
     columns: Vec<(u64, Vec<Option<&'a str>>)>,
 }
 
-/// Counts from the first hour of a block. The first nanosecond of each hour has an even number, and its rest the next one.
-fn period(timestamp: i64, block_start: i64) -> Option<u8> {
-    let hours = timestamp.div_euclid(HOUR) - block_start.div_euclid(HOUR);
-
-    u8::try_from(2 * hours + i64::from(timestamp % HOUR != 0)).ok()
+/// The lengths that the periods of a block can have, in minutes and the shortest first. Each divides the next.
+fn period_lengths(lines: usize) -> &'static [u8] {
+    if lines <= QUIET_LINES_MAX { &[1, 30, 60] } else { &[30, 60] }
 }
 
-/// The first and the last timestamp of a period, within those of its block.
-fn period_range(period: u8, (first, last): (i64, i64)) -> (i64, i64) {
-    let hour = (first.div_euclid(HOUR) + i64::from(period / 2)).saturating_mul(HOUR);
-    let (start, end) = if period.is_multiple_of(2) { (0, 0) } else { (1, HOUR - 1) };
+/// Counts from the first period of a block. The first nanosecond of each has an even number, and its rest the next one.
+fn period(timestamp: i64, block_start: i64, length: i64) -> Option<u16> {
+    let periods = timestamp.div_euclid(length) - block_start.div_euclid(length);
 
-    (hour.saturating_add(start).max(first), hour.saturating_add(end).min(last))
+    u16::try_from(2 * periods + i64::from(timestamp % length != 0)).ok()
 }
 
-/// Whether a window starts or ends inside an hour of a time range, so that summaries cannot count its lines.
-pub fn divides_an_hour(windows: &Windows, (first, last): (i64, i64)) -> bool {
-    let mut inside =
-        windows.boundaries()[windows.edges_before(first)..].iter().take_while(|edge| **edge < last);
+/// The first and the last timestamp of a period, within those of its block. `origin` is the start of the first period.
+fn period_range(period: u16, (origin, length): (i64, i64), (first, last): (i64, i64)) -> (i64, i64) {
+    let start = origin.saturating_add(i64::from(period / 2) * length);
+    let (from, to) = if period.is_multiple_of(2) { (0, 0) } else { (1, length - 1) };
 
-    // An edge is the last nanosecond before the division.
-    inside.any(|edge| (1..HOUR - 1).contains(&edge.rem_euclid(HOUR)))
+    (start.saturating_add(from).max(first), start.saturating_add(to).min(last))
+}
+
+/// Whether a window starts or ends inside the shortest period that a block can have, so that no summary can count its lines.
+pub fn divides_a_period(windows: &Windows, (first, last): (i64, i64), lines: usize) -> bool {
+    let length: i64 = i64::from(period_lengths(lines)[0]) * MINUTE;
+    let inside = windows.boundaries()[windows.edges_before(first)..].iter().take_while(|edge| **edge < last);
+
+    // An edge is the last nanosecond before the division. Windows have only two series of evenly spaced edges.
+    inside.take(4).any(|edge| (1..length - 1).contains(&edge.rem_euclid(length)))
+}
+
+/// The number of lines by period and class.
+type Counts = BTreeMap<(u16, u8), u32>;
+
+/// The counts for the shortest periods that need at most half as many again as hours do.
+fn counts(timestamps: &[i64], classes: &[u8]) -> Option<(u8, Counts)> {
+    let by_period = |minutes: &u8| {
+        let mut counts = Counts::new();
+        for (timestamp, class) in timestamps.iter().zip(classes) {
+            *counts
+                .entry((period(*timestamp, timestamps[0], i64::from(*minutes) * MINUTE)?, *class))
+                .or_default() += 1;
+        }
+        Some((*minutes, counts))
+    };
+
+    let (hour, shorter) = period_lengths(timestamps.len()).split_last()?;
+    let by_hour = by_period(hour)?;
+    let is_small = |(_, counts): &(u8, Counts)| counts.len() <= by_hour.1.len() * 3 / 2 + 8;
+    shorter.iter().filter_map(by_period).find(is_small).or(Some(by_hour))
 }
 
 fn decode<'a, T: BorrowDecode<'a, ()>>(bytes: &mut &'a [u8]) -> Option<T> {
@@ -95,15 +126,16 @@ pub fn summarize<'n>(
 ) -> Option<Vec<u8>> {
     let codes = Vec::from_iter(levels.iter().map(|(_, column)| column.codes()));
     let mut first_rows: Vec<usize> = Vec::new();
-    let mut counts: BTreeMap<(u8, u8), u32> = BTreeMap::new();
+    let mut classes: Vec<u8> = Vec::with_capacity(timestamps.len());
 
-    for (row, timestamp) in timestamps.iter().enumerate() {
+    for row in 0..timestamps.len() {
         let known = first_rows.iter().position(|first| codes.iter().all(|codes| codes[*first] == codes[row]));
         let class = Some(known.unwrap_or(first_rows.len())).filter(|class| *class < CLASSES_MAX)?;
 
         first_rows.extend(known.is_none().then_some(row));
-        *counts.entry((period(*timestamp, timestamps[0])?, class as u8)).or_default() += 1;
+        classes.push(class as u8);
     }
+    let (minutes, counts) = counts(timestamps, &classes)?;
 
     let text = |column: &dyn Column, row: &usize| {
         let code = Some(column.codes()[*row]).filter(|code| *code > 0)?;
@@ -131,12 +163,17 @@ pub fn summarize<'n>(
         let count: Count = (period, class, lines);
         bincode::encode_into_std_write(count, &mut encoded, standard()).ok()?;
     }
-    bincode::encode_to_vec(Summary { classes: &classes, counts: &encoded }, standard()).ok()
+    bincode::encode_to_vec(Summary { classes: &classes, minutes, counts: &encoded }, standard()).ok()
 }
 
 /// Whether summaries can spare a plan any columns.
 pub fn counts_levels(plan: &ColumnPlan) -> bool {
     plan.aggregates() && plan.sources.iter().any(Source::is_level)
+}
+
+/// Whether a plan reads columns that summaries lack. They then suffice only where the level excludes all lines.
+pub fn reads_more_than_levels(plan: &ColumnPlan) -> bool {
+    !plan.sources.iter().all(|source| source.is_level() || matches!(source, Source::Metadata(_)))
 }
 
 /// A block as its index and its summary describe it.
@@ -148,7 +185,8 @@ pub struct SummarizedBlock<'a> {
     pub time_range: (i64, i64),
 }
 
-/// What a query does with the lines of each level in one stream. It is valid for one plan and one accumulator.
+/// What a query does with the lines of each level in the streams of one [class](ColumnPlan::stream_class). It is valid for
+/// one plan and one accumulator.
 #[derive(Debug)]
 pub struct LevelSeries {
     column: Option<u64>,
@@ -182,7 +220,7 @@ impl LevelSeries {
     }
 
     /// Adds the lines of some blocks to `into`, and returns their number. Returns `None`, and adds nothing, if their
-    /// summaries do not suffice. `stream` is called only for a level that is new in this stream.
+    /// summaries do not suffice. `stream` is called only for a level that is new.
     ///
     /// # Errors
     /// The accumulator has reached its limits.
@@ -256,12 +294,17 @@ fn count(
     let mut counted: Vec<(SeriesId, usize, u64)> = Vec::with_capacity(CLASSES_MAX);
     let mut current = Interval::NONE;
     for block in blocks {
-        let Some(Summary { classes, mut counts }) = decode(&mut { block.summary }) else { return Ok(None) };
+        let Some(Summary { classes, minutes: minutes @ 1.., mut counts }) = decode(&mut { block.summary })
+        else {
+            return Ok(None);
+        };
+        let length: i64 = i64::from(minutes) * MINUTE;
+        let origin: i64 = block.time_range.0.saturating_sub(block.time_range.0.rem_euclid(length));
         let mut fates: [Option<Fate>; CLASSES_MAX] = [None; CLASSES_MAX];
 
         while !counts.is_empty() {
             let Some((period, class, lines)): Option<Count> = decode(&mut counts) else { return Ok(None) };
-            let (first, last) = period_range(period, block.time_range);
+            let (first, last) = period_range(period, (origin, length), block.time_range);
             if first <= current.after || first > current.until {
                 current = Interval::at(first, into.windows());
             }
@@ -314,7 +357,7 @@ impl Interval {
     }
 }
 
-/// Intervals come in ascending order, and most have several hours.
+/// Intervals come in ascending order, and most have several periods.
 fn add(counted: &mut Vec<(SeriesId, usize, u64)>, (series, interval, lines): (SeriesId, usize, u64)) {
     let mut latest = counted.iter_mut().rev().take_while(|(_, other, _)| *other == interval);
 
