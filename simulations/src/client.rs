@@ -5,6 +5,7 @@ mod ask;
 mod dashboards;
 mod equal_lines;
 mod expiring;
+mod export;
 mod measure;
 mod push;
 mod saved;

@@ -72,6 +72,7 @@ pub const SCENARIOS: &[Shipped] = &shipped![
     "flush-during-replay",
     "needles-in-many-streams",
     "field-queries",
+    "exports",
     "young-cluster",
     "flush-during-query",
     "strict-quorum",

@@ -101,6 +101,13 @@ impl Workload {
         Self::target(&Self::selector(stream), time, limit)
     }
 
+    /// The target of an export of a whole stream.
+    pub(crate) fn export_target(stream: u64, cursor: &str) -> String {
+        let (query, Range { start, end }) = (Self::selector(stream), Self::ALL);
+
+        format!("/loki/api/v1/export?query={query}&start={start}&end={end}&direction=forward&cursor={cursor}")
+    }
+
     /// The target of a query for one line of a stream: by its text, or by a label that is parsed from it.
     pub(crate) fn needle_target(&self, stream: u64, sequence: u64, is_parsed: bool) -> String {
         let line = self.entry(stream, sequence).line;

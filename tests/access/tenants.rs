@@ -11,7 +11,8 @@ use crate::harness::workload::{END, START};
 const SECRET: &str = "xylophone";
 
 /// A request for all data on each query endpoint.
-const QUESTIONS: [(&str, &[(&str, &str)]); 9] = [
+const QUESTIONS: [(&str, &[(&str, &str)]); 10] = [
+    ("/loki/api/v1/export", &[("query", r#"{service_name=~".+"}"#)]),
     ("/loki/api/v1/query_range", &[("query", r#"{service_name=~".+"}"#)]),
     ("/loki/api/v1/query_range", &[("query", r#"sum by (service_name) (rate({service_name=~".+"}[1m]))"#)]),
     ("/loki/api/v1/query", &[("query", r#"count_over_time({service_name=~".+"}[7h])"#)]),

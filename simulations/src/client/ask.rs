@@ -34,9 +34,9 @@ const YOUNG_LINES: u64 = 1000;
 const AROUND_NANOS: i64 = 3_000_000_000;
 
 /// A parsed query response for one stream.
-struct Answer<T> {
-    result: T,
-    warnings: Vec<String>,
+pub(super) struct Answer<T> {
+    pub(super) result: T,
+    pub(super) warnings: Vec<String>,
 }
 
 impl Clients {
@@ -60,6 +60,9 @@ impl Clients {
             match random.below(KINDS) {
                 kind if self.scenario.workload.needles && kind % 2 == 1 => {
                     self.seek(client, node, stream, &mut random).await;
+                }
+                kind if self.scenario.workload.exports && kind % 2 == 1 => {
+                    self.check_export(client, stream, &mut random).await;
                 }
                 0 | 1 => drop(self.count(client, node, stream).await),
                 2 => drop(self.look_at(client, node, stream).await),

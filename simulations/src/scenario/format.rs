@@ -238,6 +238,8 @@ pub struct Workload {
     pub read_back: bool,
     /// Each query is preceded by one whose client disconnects at once.
     pub(crate) abandoned_queries: bool,
+    /// Every other query is an export.
+    pub(crate) exports: bool,
 }
 
 impl Default for Workload {
@@ -255,6 +257,7 @@ impl Default for Workload {
             fields: false,
             read_back: false,
             abandoned_queries: false,
+            exports: false,
         }
     }
 }

@@ -48,6 +48,7 @@ scenarios! {
     little_memory: 10..11,
     flush_during_replay: 10..12,
     needles_in_many_streams: 10..11,
+    exports: 0..2,
     field_queries: 10..11,
     young_cluster: 10..14,
     flush_during_query: 10..11,

@@ -49,6 +49,8 @@ injected_bugs! {
         in "strict-quorum";
     no_warning_about_unreachable_nodes: "keeps-silent" violates Completeness
         in "partition-and-heal --minutes 1";
+    no_warning_in_an_export: "hides-export-warnings" violates Completeness
+        in "exports";
     token_range_read_twice: "reads-twice" violates NoDuplicates
         in "three-nodes --minutes 0.2 --events 0";
     wait_for_a_stopped_node: "waits-for-the-dead" violates QueryLatency

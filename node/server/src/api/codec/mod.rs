@@ -3,6 +3,7 @@
 pub mod body;
 pub mod error;
 pub mod header;
+pub(crate) mod ndjson;
 pub mod params;
 pub mod request;
 pub mod respond;

@@ -60,6 +60,8 @@ pub struct RangeParams {
     pub cursor: Option<String>,
     /// Whether to return a partial result instead of an error if there are too many series.
     pub in_part: bool,
+    /// Whether this is a window of an export, whose `limit` the node has chosen.
+    pub is_export: bool,
     /// The client's `X-Query-Tags` header.
     pub tags: String,
 }
@@ -140,6 +142,7 @@ impl Params {
             explain: self.explain(),
             cursor: self.get("cursor").map(str::to_owned),
             in_part: false,
+            is_export: false,
             tags: String::new(),
         })
     }

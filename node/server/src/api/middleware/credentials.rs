@@ -19,7 +19,8 @@ use crate::api::codec::header::{is_from_web_ui, text};
 const GROUPS_LISTED_MAX: usize = 20;
 /// The credentials `logged-out:logged-out`, with which the web UI overwrites the password that the browser has cached.
 const LOGGED_OUT: &str = "Basic bG9nZ2VkLW91dDpsb2dnZWQtb3V0";
-/// How often the credentials of an open tail are checked. With the reload of the users file, it must stay below ten seconds.
+/// How often the credentials of an open tail or export are checked. With the reload of the users file, it must stay below
+/// ten seconds.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The credentials of a request whose connection stays open.

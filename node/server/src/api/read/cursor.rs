@@ -44,6 +44,32 @@ impl fmt::Display for Cursor {
 }
 
 impl Cursor {
+    /// The cursor of a request. Without one, it is the start of the range.
+    pub(super) fn of(tenants: &Tenants, params: &RangeParams) -> Result<Self> {
+        // With other access, the remaining pages would not complete the earlier ones.
+        let query_hash =
+            query_hash(tenants, params) ^ grapevine_base::policy::of_request().fingerprint().unwrap_or(0);
+        let Some(text) = params.cursor.as_deref().filter(|text| *text != START) else {
+            return Ok(Cursor { bounds: params.bounds, query_hash });
+        };
+
+        Cursor::parse(text).filter(|cursor| cursor.query_hash == query_hash).ok_or_else(|| {
+            ApiError::bad(format!(
+                "invalid `cursor` `{text}`: it is not from a response to this query, or your access has \
+                 changed since; request the first page with `{START}`"
+            ))
+        })
+    }
+
+    pub(super) fn bounds(self) -> Bounds {
+        self.bounds
+    }
+
+    /// The cursor for another range of the same query.
+    pub(super) fn at(self, bounds: Bounds) -> Self {
+        Cursor { bounds, ..self }
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('.');
         let mut number = || parts.next()?.parse().ok();
@@ -81,7 +107,6 @@ pub async fn page(
     service: impl Into<QueryService>,
     tenants: &Tenants,
     mut params: RangeParams,
-    cursor: &str,
 ) -> Result<(QueryResult, Option<Cursor>)> {
     let service = &service.into();
     let Expr::Log(log) = Querier::parse(&params.query)? else {
@@ -90,19 +115,9 @@ pub async fn page(
     if params.interval > 0 {
         return Err(ApiError::bad("`interval` and `cursor` cannot be used together"));
     }
-    // With other access, the remaining pages would not complete the earlier ones.
-    let query_hash =
-        query_hash(tenants, &params) ^ grapevine_base::policy::of_request().fingerprint().unwrap_or(0);
-    if cursor != START {
-        let known = Cursor::parse(cursor).filter(|cursor| cursor.query_hash == query_hash);
-        let why = || {
-            format!(
-                "invalid `cursor` `{cursor}`: it is not from a response to this query, or your access has \
-                 changed since; request the first page with `{START}`"
-            )
-        };
-        params.bounds = known.ok_or_else(|| ApiError::bad(why()))?.bounds;
-    }
+    let cursor = Cursor::of(tenants, &params)?;
+    params.bounds = cursor.bounds;
+
     let mut answer = answer_range(service, tenants, params.clone()).await?;
     let Value::Lines(lines) = &mut answer.value else { return Ok((answer, None)) };
     let Some(at) = lines.last().map(|line| line.timestamp).filter(|_| lines.len() >= params.limit as usize)
@@ -124,7 +139,7 @@ pub async fn page(
     }
     answer.stats.returned = lines.len() as u64;
     let next = rest(params.bounds, params.direction, at, is_one_moment);
-    Ok((answer, next.map(|bounds| Cursor { bounds, query_hash })))
+    Ok((answer, next.map(|bounds| cursor.at(bounds))))
 }
 
 fn lines_at_timestamp(value: Value) -> Result<Vec<LogLine>> {
@@ -139,7 +154,7 @@ fn lines_at_timestamp(value: Value) -> Result<Vec<LogLine>> {
 
 /// The range that remains after a page that ends at `at`. It includes `at` unless all lines with that timestamp were
 /// returned (`is_told`).
-fn rest(bounds: Bounds, direction: Direction, at: i64, is_told: bool) -> Option<Bounds> {
+pub(super) fn rest(bounds: Bounds, direction: Direction, at: i64, is_told: bool) -> Option<Bounds> {
     let left = match (direction, is_told) {
         (Direction::Forward, false) => Bounds { start: at, ..bounds },
         (Direction::Forward, true) => Bounds { start: at.checked_add(1)?, ..bounds },

@@ -42,10 +42,15 @@ pub(crate) fn look_back(limits: &[Arc<Limits>], bounds: Bounds, now: i64) -> Bou
     }
 }
 
+/// The longest time range of a query in nanoseconds, if there is a limit.
+pub(super) fn length_max(limits: &[Arc<Limits>]) -> Option<i64> {
+    least_period(limits, |limits| limits.max_query_length)
+}
+
 /// Rejects a range longer than `max_query_length`.
 pub(crate) fn check_length(limits: &[Arc<Limits>], bounds: Bounds) -> Result<()> {
     let length = bounds.end.saturating_sub(bounds.start);
-    match least_period(limits, |limits| limits.max_query_length) {
+    match length_max(limits) {
         Some(most) if length > most => {
             let (length, most) = (format_go_duration(length), format_prometheus_duration(most));
             let text =

@@ -6,6 +6,7 @@ pub mod cursor;
 pub mod detected;
 pub(super) mod errors;
 pub mod estimate;
+pub(super) mod export;
 pub mod guard;
 pub mod legacy;
 pub mod partial;

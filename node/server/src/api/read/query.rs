@@ -7,13 +7,14 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use grapevine_base::runtime::exec::Lane;
 use grapevine_logql::ast::{Expr, Matcher};
+use grapevine_logql::line_summary::LineSummary;
 use grapevine_logql::parse::{parse, parse_selector};
 use grapevine_logql::print::pretty;
 use grapevine_logql::range::Steps;
 use grapevine_querier::formats::summaries::Summaries;
 use grapevine_querier::label_queries::series::LabelResult;
 use grapevine_querier::response::error::QueryError;
-use grapevine_querier::response::result::{QueryResult, Value};
+use grapevine_querier::response::result::{LogLine, QueryResult, Value};
 use grapevine_querier::response::warnings::WarningFields;
 use grapevine_querier::{LogQuery, Querier, QueryContext};
 use grapevine_storage::index::TimeRange;
@@ -32,6 +33,9 @@ use crate::api::middleware::memory::{encoded_bytes, hold_text, hold_tree, json_b
 use crate::api::state::{QueryService, SUMMARIES};
 
 type Result<T> = std::result::Result<T, ApiError>;
+
+/// The memory of a summary, besides a copy of its line.
+pub(super) const SUMMARY_BYTES: usize = 1024;
 
 impl From<QueryError> for ApiError {
     fn from(error: QueryError) -> Self {
@@ -63,9 +67,9 @@ pub async fn range(
     let in_part = partial::is_wanted(tags);
     let range = RangeParams { in_part, tags: tags.to_owned(), ..params.range(service.env.clock.now())? };
     let summaries = requested_summaries(&service, &tenants, &params);
-    let (mut answer, next) = match range.cursor.clone() {
+    let (mut answer, next) = match range.cursor {
         None => (answer_range(&service, &tenants, range).await?, None),
-        Some(cursor) => cursor::page(&service, &tenants, range, &cursor).await?,
+        Some(_) => cursor::page(&service, &tenants, range).await?,
     };
     strict::check_answer(&service, &answer)?;
     partial::cut(&mut answer, query_context(&service, &tenants).limits.answer_series_max);
@@ -106,22 +110,29 @@ async fn encode(
     summaries: Option<Summaries>,
 ) -> Result<Vec<u8>> {
     const BLOCKING_BYTES_MIN: usize = 1 << 20;
-    /// The memory of a summary, besides a copy of its line.
-    const SUMMARY_BYTES: usize = 1024;
     let bytes = encoded_bytes(&answer);
     hold_text(bytes)?;
     completeness::check(headers, &answer.warnings)?;
 
     let summaries = match &answer.value {
-        Value::Lines(lines) if summaries.is_some() => {
-            hold_text(bytes + lines.len() * SUMMARY_BYTES)?;
-            Summaries::of(summaries.as_ref(), lines).await
-        }
-        _ => Vec::new(),
+        Value::Lines(lines) => summarize(summaries.as_ref(), lines, bytes).await?,
+        Value::Numbers(_) => Vec::new(),
     };
 
     let encode = move || query_body(&answer, categorize, next, &summaries);
     Ok(if bytes < BLOCKING_BYTES_MIN { encode() } else { service.env.exec.run(Lane::Scan, encode).await })
+}
+
+/// Summarizes lines of so many bytes within the query's memory, if the client has requested that.
+pub(super) async fn summarize(
+    request: Option<&Summaries>,
+    lines: &[LogLine],
+    bytes: usize,
+) -> Result<Vec<LineSummary>> {
+    if request.is_some() {
+        hold_text(bytes + lines.len() * SUMMARY_BYTES)?;
+    }
+    Ok(Summaries::of(request, lines).await)
 }
 
 /// Runs a range query within the tenants' limits.
@@ -144,7 +155,9 @@ pub(crate) async fn answer_range(
     }
     match &expr {
         Expr::Log(log) => {
-            guard::check_entries(&limits, params.limit)?;
+            if !params.is_export {
+                guard::check_entries(&limits, params.limit)?;
+            }
             let query = log_query(log.clone(), &params);
             Ok(service.querier.lines(&context, query).await?)
         }

@@ -295,7 +295,7 @@ pub(crate) static BACKUP: Section = Section {
             methods: "GET",
             paths: "/backup/packs",
             handler: |methods| on(methods, backup::packs),
-            class: Class::new(Need::Admin, Audit::Backup),
+            class: Class::new(Need::Admin, Audit::Export),
             description: "Lists the packs in the index.",
         },
         Route {

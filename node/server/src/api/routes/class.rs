@@ -47,7 +47,8 @@ pub(crate) enum Audit {
     Format,
     Login,
     Logout,
-    Backup,
+    /// An export or a backup.
+    Export,
     Admin,
 }
 
@@ -66,7 +67,7 @@ impl Audit {
             Audit::Format => "format",
             Audit::Login => "login",
             Audit::Logout => "logout",
-            Audit::Backup => "export",
+            Audit::Export => "export",
             Audit::Admin => "admin",
         }
     }
@@ -101,6 +102,8 @@ impl Class {
     pub(super) const QUERY: Class = Class { memory: Memory::QueryBudget, ..Class::UNBUDGETED_QUERY };
     /// A tail, or a route of the query API that reads no logs.
     pub(super) const UNBUDGETED_QUERY: Class = Class::new(Need::Read, Audit::Query);
+    /// Each of its queries runs within the query budget.
+    pub(crate) const EXPORT: Class = Class::new(Need::Read, Audit::Export);
     pub(super) const LISTING: Class = Class::new(Need::Read, Audit::Read);
     pub(super) const DELETE: Class = Class::new(Need::Delete, Audit::Delete);
     pub(super) const ADMIN: Class = Class::new(Need::Admin, Audit::Admin);

@@ -6,7 +6,8 @@ use super::class::Class;
 use super::route::{Route, Section};
 use crate::api::admin::{delete, ops};
 use crate::api::read::{
-    changes, detected, errors, legacy, patterns, problems, published, query, search_notes, tail, volume,
+    changes, detected, errors, export, legacy, patterns, problems, published, query, search_notes, tail,
+    volume,
 };
 use crate::api::write::ingest;
 
@@ -34,6 +35,14 @@ pub(crate) static QUERIES: Section = Section {
             class: Class::QUERY,
             description: "Runs a metric query at one point in time. Parameters: `query`, `time` and \
                 `explain`.",
+        },
+        Route {
+            methods: "GET POST",
+            paths: "/loki/api/v1/export",
+            handler: |methods| on(methods, export::export),
+            class: Class::EXPORT,
+            description: "An extension that [streams all lines](#exports) of a log query. Parameters: `query`, the \
+                time range, `direction`, `limit`, `cursor`, `fields` and `summaries`.",
         },
         Route {
             methods: "GET",

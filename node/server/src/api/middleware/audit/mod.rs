@@ -179,9 +179,8 @@ impl Pending {
         }
         let page: Option<u64> =
             details.text("cursor").and(details.text("limit")).and_then(|n| n.parse().ok());
-        let is_query = self.class.audit == Audit::Query;
-        let is_export = is_query && page >= Some(EXPORT_PAGE_MIN + u64::from(self.is_from_web_ui));
-        let kind = if is_export { "export" } else { self.class.audit.label() };
+        let is_query = self.class.audit == Audit::Query || self.class == Class::EXPORT;
+        let is_paged = is_query && page >= Some(EXPORT_PAGE_MIN + u64::from(self.is_from_web_ui));
         let mut fields = Fields::default();
         fields.set_text("user", &user.name);
         fields.set_text("login", user.method);
@@ -190,6 +189,12 @@ impl Pending {
         let is_preview = is_query
             && details.text("purpose") == Some("delete")
             && tenants.iter().all(|tenant| user.has_for(Privilege::Delete, tenant));
+        let kind: &str = match self.class.audit {
+            _ if is_paged => Audit::Export.label(),
+            _ if is_preview => Audit::Query.label(),
+            kind => kind.label(),
+        };
+
         // The path and parameters of an unknown route may be meant for another service, and contain its secrets.
         if let Some(route) = &self.route {
             if *route != self.path {

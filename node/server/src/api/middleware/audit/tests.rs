@@ -175,6 +175,8 @@ async fn each_kind_of_action_is_recorded_with_its_subject() {
         send(&bed, line, ADMIN, "a", &body).await;
         assert_record(&bed, &format!("{{__audit__={labels}}}"), expected).await;
     }
+    send(&bed, "GET /loki/api/v1/export?query=%7Ba%3D%22c%22%7D", ADMIN, "a", "").await;
+    assert_record(&bed, r#"{__audit__="export"} |= "v1/export""#, json!({"query": r#"{a="c"}"#})).await;
     assert_eq!(records(&bed, r#"{__audit__="silence"} | json | matchers=~".*alertname.*""#).await.len(), 1);
     assert_eq!(send(&bed, &query(r#"{app="x"}"#), READER, "b", "").await, 403);
     assert_record(&bed, r#"{outcome="denied", tenant="b"}"#, json!({"user": "ada", "status": 403})).await;

@@ -64,7 +64,7 @@ pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -
             }
             let is_upgrade =
                 request.headers().contains_key(header::UPGRADE) || request.method() == Method::CONNECT;
-            if is_upgrade || request.uri().path().ends_with("/tail") {
+            if is_upgrade || ["/tail", "/export"].iter().any(|end| request.uri().path().ends_with(end)) {
                 let (Door { access, exec, .. }, headers) = (door, request.headers().clone());
                 request.extensions_mut().insert(OpenLogin {
                     access,

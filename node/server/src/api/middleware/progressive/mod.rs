@@ -4,19 +4,16 @@
 //! snapshots with the status `pending`, then the ordinary response body or an error. The middleware wraps all others, so
 //! the query has the same policy, memory account, audit record and metrics as without it.
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, to_bytes};
+use axum::body::{Bytes, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, header};
+use axum::http::header;
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
-use flate2::Compression;
-use flate2::write::GzEncoder;
-use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt, TryStreamExt};
+use axum::response::Response;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use grapevine_querier::formats::summaries::Summaries;
 use grapevine_querier::response::result::LogLine;
 use grapevine_querier::sites::progress::Progress;
@@ -27,19 +24,17 @@ use tokio::time::{Instant, sleep_until};
 
 use super::memory::{json_bytes_of, labels_json_bytes};
 use crate::api::codec::header::text;
+use crate::api::codec::ndjson::{self, NDJSON, Pieces};
 use crate::api::codec::respond::{takes_gzip, write_streams};
 use crate::api::read::query::categorize;
 use crate::api::state::{PROGRESS, SUMMARIES};
 use crate::node::Node;
 
-const NDJSON: &str = "application/x-ndjson";
 /// The shortest time between two snapshots. Each one repeats the lines, so a shorter time costs bandwidth.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(250);
 /// A snapshot has only the first lines that fit this size. Like other small responses, it is encoded on the runtime and
 /// is not charged to the memory budget.
 const SNAPSHOT_BYTES_MAX: usize = 256 << 10;
-
-type Pieces = BoxStream<'static, io::Result<Bytes>>;
 
 /// Middleware that streams a range query, if the client accepts that and the node has sites.
 pub(crate) async fn offer(State(node): State<Arc<Node>>, mut request: Request, next: Next) -> Response {
@@ -71,14 +66,7 @@ async fn respond(query: impl Future<Output = Response> + Send + 'static, encodin
             stream::iter(first).chain(rest).flat_map(Event::into_line).boxed()
         }
     };
-    let body = Body::from_stream(if encoding.gzip { compress(pieces) } else { pieces });
-    // The last header stops nginx from buffering the response.
-    let headers = [("content-type", NDJSON), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
-    let mut response = (headers, body).into_response();
-    if encoding.gzip {
-        response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    }
-    response
+    ndjson::response(pieces, encoding.gzip)
 }
 
 /// A query in its own task, so that it ends and releases its memory even if the client stops reading. Dropping this
@@ -178,19 +166,6 @@ async fn error_object(response: Response) -> io::Result<Bytes> {
     let message = to_bytes(response.into_body(), usize::MAX).await.map_err(io::Error::other)?;
     let message = String::from_utf8_lossy(&message);
     Ok(json!({"status": "error", "code": code, "error": message.trim_end()}).to_string().into())
-}
-
-/// Compresses pieces into one gzip stream, in which each piece can be decoded as soon as it arrives.
-fn compress(pieces: Pieces) -> Pieces {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    let encode = move |piece: Option<io::Result<Bytes>>| -> io::Result<Bytes> {
-        match piece {
-            Some(piece) => encoder.write_all(&piece?).and_then(|()| encoder.flush())?,
-            None => encoder.try_finish()?,
-        }
-        Ok(std::mem::take(encoder.get_mut()).into())
-    };
-    pieces.map(Some).chain(stream::iter([None])).map(encode).boxed()
 }
 
 #[cfg(test)]

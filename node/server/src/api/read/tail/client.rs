@@ -1,16 +1,16 @@
 //! The connection of a live tail: a WebSocket, or a response with one frame on each line. Browsers cannot set headers on a
 //! WebSocket, and some proxies do not forward it.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
-use axum::response::{IntoResponse, Response};
-use futures_util::stream;
+use axum::response::Response;
+use futures_util::{StreamExt, stream};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+
+use crate::api::codec::ndjson;
 
 /// The timeout for sending one frame. A slower client is disconnected.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,15 +37,9 @@ impl Client {
     pub(super) fn with_response() -> (Self, Response) {
         let (sender, mut frames) = mpsc::channel::<String>(1);
         let frames =
-            stream::poll_fn(move |cx| frames.poll_recv(cx).map(|frame| frame.map(Ok::<_, Infallible>)));
+            stream::poll_fn(move |cx| frames.poll_recv(cx).map(|frame| frame.map(|text| Ok(text.into()))));
 
-        // The last one keeps nginx from buffering the response.
-        let headers = [
-            ("content-type", "application/x-ndjson"),
-            ("cache-control", "no-store"),
-            ("x-accel-buffering", "no"),
-        ];
-        (Client::Lines(sender), (headers, Body::from_stream(frames)).into_response())
+        (Client::Lines(sender), ndjson::response(frames.boxed(), false))
     }
 
     pub(super) async fn send(&mut self, frame: String) -> Result<(), EndReason> {

@@ -157,6 +157,7 @@ fn requests(route: &str) -> Option<Vec<String>> {
         "/problems" | "/summary" => ("query", vec![""], &[]),
         "/changes" => ("query", logs, &[("baseline", "week")]),
         "/api/prom/query"
+        | "/export"
         | "/patterns"
         | "/messages"
         | "/errors"
