@@ -9,9 +9,9 @@ use tempfile::TempDir;
 use tokio_tungstenite::connect_async;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
+use crate::cli::export::fill;
 use crate::harness::http::Request;
 use crate::harness::node::{GRAPEVINE, Serve};
-use crate::harness::push::{Form, Push};
 use crate::harness::until;
 use crate::query::live_tail::next;
 
@@ -265,21 +265,29 @@ fn the_log_of_a_node_has_no_credentials() {
 
 #[test]
 fn an_export_fails_if_its_access_is_narrowed_between_two_pages() {
+    assert_fails_with_narrower_access("--batch=1000", 3000);
+}
+
+#[test]
+fn a_streamed_export_fails_if_its_access_is_narrowed() {
+    assert_fails_with_narrower_access("--forward", 60_000);
+}
+
+fn assert_fails_with_narrower_access(option: &str, lines: i64) {
     let setup = Setup::new("");
     let token = setup.user(&["token", "ada", "--permission=read,write"], "").trim_end().to_owned();
     let node = setup.serve().start();
     let (ada, start) = (node.user(&token), jiff::Timestamp::now().as_nanosecond() as i64 - 1_000_000_000);
-    let lines = Vec::from_iter((0..3000).map(|number| (start + number, format!("{number:500}"))));
-    ada.push(Form::Json, &[Push::new([("service_name", "a")], lines)]);
+    fill(&ada, start, lines);
     let page = |cursor: &str| {
         ada.ask("/loki/api/v1/query_range", &[("query", r#"{service_name=~".+"}"#), ("cursor", cursor)])
     };
     let cursor = page("start").expect(200).json()["data"]["next"].as_str().unwrap().to_owned();
     page(&cursor).expect(200);
 
-    // The first page is larger than the pipe, so the command waits for this reader.
+    // The result is larger than the buffers of the pipe and the connection, so the command waits for this reader.
     let mut command = Command::new(GRAPEVINE);
-    command.args(["query", "--limit=0", "--output=raw", "--addr", &node.url(), "service:a"]);
+    command.args(["query", "--limit=0", "--output=raw", option, "--addr", &node.url(), "service:a"]);
     command.env("GRAPEVINE_BEARER_TOKEN", &token).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut export = command.spawn().unwrap();
     export.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
@@ -291,5 +299,9 @@ fn an_export_fails_if_its_access_is_narrowed_between_two_pages() {
 
     let output = export.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(5));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("access to streams changed"));
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        message.contains("access to streams changed") || message.contains("access has changed"),
+        "{message}"
+    );
 }

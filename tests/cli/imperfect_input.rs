@@ -157,35 +157,6 @@ fn files_are_read_as_they_were_saved() {
 }
 
 #[test]
-fn a_long_result_takes_large_pages_unless_the_node_rejects_them() {
-    let all: Vec<(i64, String)> = (0..10_000).map(|n| (START + n, format!("line {n}"))).collect();
-    let expected: String = all.iter().map(|(_, line)| format!("{line}\n")).collect();
-
-    // The second node rejects one request.
-    for (limit, requests) in [("5000", 3), ("1000", 12)] {
-        let dir = TempDir::new().unwrap();
-        let node = Serve::on(dir.path()).set("limits.max_entries_limit_per_query", limit).start();
-        node.push(Form::Json, &[Push::new([("app", "long")], all.clone())]);
-
-        let range = ["--from=2026-01-01", "--to=2026-01-02"];
-        let output = run(
-            &node,
-            &[&["query", "-q", "--limit=0", "--forward", "-o=raw", r#"{app="long"}"#], &range[..]].concat(),
-        );
-        assert!(output.status.success() && output.stdout == expected.as_bytes());
-
-        let metrics = node.get("/metrics").text();
-        let counts = metrics
-            .lines()
-            .filter(|line| line.contains("request_duration_seconds_count") && line.contains("query_range"));
-        assert_eq!(
-            counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum::<u64>(),
-            requests
-        );
-    }
-}
-
-#[test]
 fn queries_get_all_lines_of_one_moment_and_end_with_their_reader() {
     let dir = TempDir::new().unwrap();
     let node = Serve::on(dir.path()).start();

@@ -6,6 +6,8 @@ mod commands;
 pub mod demo;
 /// Which files the demo reads, its limits, and tailing.
 mod demo_files;
+/// Long results of queries.
+pub mod export;
 /// A log that cannot be written.
 mod full_log;
 /// Imperfect input from users and clients.

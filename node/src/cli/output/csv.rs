@@ -56,13 +56,26 @@ impl Separator {
 }
 
 /// Escapes control characters, and puts an apostrophe before formulas and IDs that a spreadsheet would alter.
-fn protect(text: &str, separator: Separator) -> String {
-    let escape = |found: &Captures<'_>| format!("\\x{:02x}", found[0].chars().next().map_or(0, u32::from));
-    let text = CONTROL.replace_all(text, escape);
+fn protect(text: &str, separator: Separator) -> Cow<'_, str> {
+    // Most cells need none of the expressions.
+    let is_ordinary = |byte: u8| {
+        (b' '..=b'~').contains(&byte) & (byte != b';') & (byte != b',' || separator == Separator::Comma)
+    };
+    if text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '{')
+        && text.bytes().fold(true, |all, byte| all & is_ordinary(byte))
+    {
+        return text.into();
+    }
 
-    let apostrophe = if FORMULA.is_match(&text) || ALTERED_ID.is_match(&text) { "'" } else { "" };
+    let escape = |found: &Captures<'_>| format!("\\x{:02x}", found[0].chars().next().map_or(0, u32::from));
+    let mut text = if CONTROL.is_match(text) { CONTROL.replace_all(text, escape) } else { text.into() };
+    let needs_apostrophe: bool = FORMULA.is_match(&text) || ALTERED_ID.is_match(&text);
+
     let inner = if separator == Separator::Comma { &INNER_FORMULA } else { &INNER_FORMULA_WITH_COMMA };
-    format!("{apostrophe}{}", inner.replace_all(&text, "${1}'${2}"))
+    if inner.is_match(&text) {
+        text = inner.replace_all(&text, "${1}'${2}").into_owned().into();
+    }
+    if needs_apostrophe { format!("'{text}").into() } else { text }
 }
 
 /// A value in a row. Only computed values are numbers; everything from a log is text.
@@ -78,12 +91,15 @@ impl<'a> Cell<'a> {
         Cell::Text(text.into())
     }
 
-    fn encode(&self, separator: Separator, destination: Destination) -> String {
+    fn encode(&self, separator: Separator, destination: Destination, row: &mut String) {
         match self {
-            Cell::Number(number) if number.is_finite() => number.to_string(),
-            Cell::Number(_) => String::new(),
+            Cell::Number(number) if number.is_finite() => *row += &number.to_string(),
+            Cell::Number(_) => {}
             Cell::Text(text) => {
-                format!("\"{}\"", destination.row(&protect(text, separator)).replace('"', "\"\""))
+                // Each part is quoted, which doubles the quotes between them.
+                for part in destination.row(&protect(text, separator)).split('"') {
+                    row.extend(["\"", part, "\""]);
+                }
             }
         }
     }
@@ -115,8 +131,13 @@ impl CsvArgs {
         destination: Destination,
     ) -> String {
         let separator = self.separator.unwrap_or_default();
-        let cells = Vec::from_iter(cells.into_iter().map(|cell| cell.encode(separator, destination)));
-        cells.join(separator.as_str()) + "\r\n"
+        let mut row = String::with_capacity(512);
+
+        for (index, cell) in cells.into_iter().enumerate() {
+            row += if index > 0 { separator.as_str() } else { "" };
+            cell.encode(separator, destination, &mut row);
+        }
+        row + "\r\n"
     }
 
     /// A header and its rows for standard output.

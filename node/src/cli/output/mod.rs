@@ -9,8 +9,9 @@ pub(super) mod terminal;
 #[cfg(test)]
 mod web_ui_tests;
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use grapevine_logql::host_labels::HOST_LABELS;
 use grapevine_logql::service::StreamServices;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use serde_json::json;
+use serde::Serialize;
 
 use self::summary::Summary;
 use self::terminal::Destination;
@@ -92,7 +93,7 @@ pub(crate) struct Line {
     /// ns since 1970.
     pub timestamp: i64,
     /// Its stream's labels, and those that the query made.
-    pub labels: LabelMap,
+    pub labels: Arc<LabelMap>,
     /// The text.
     pub text: String,
 }
@@ -192,21 +193,23 @@ impl Printer {
         match self.format {
             OutputFormat::Raw => writeln!(out, "{}", self.destination.log_line(&line.text)),
             OutputFormat::Jsonl => {
-                let time = show_time(line.timestamp);
-                let mut json = json!({"labels": line.labels, "line": line.text, "timestamp": time});
-                if let Some(is_match) = is_match {
-                    json["match"] = is_match.into();
-                }
-                writeln!(out, "{}", self.destination.json(&json.to_string()))
+                let timestamp = show_time(line.timestamp);
+                let json = serde_json::to_string(&JsonLine {
+                    labels: &line.labels,
+                    line: &line.text,
+                    is_match,
+                    timestamp,
+                })?;
+                writeln!(out, "{}", self.destination.json(&json))
             }
             OutputFormat::Default | OutputFormat::Summary | OutputFormat::Csv => {
                 let (leading, trailing) = self.split_labels(&line.labels);
                 let time = show_time_in(line.timestamp, &self.zone);
                 let text = self.destination.log_entry(&line.text);
 
-                write!(out, "{}{time} {} {text}", mark(is_match), self.show_labels(&leading))?;
-                if !trailing.is_empty() {
-                    write!(out, " {}", self.show_labels(&trailing))?;
+                write!(out, "{}{time} {} {text}", mark(is_match), self.styled_labels(&leading))?;
+                if let Some(trailing) = trailing {
+                    write!(out, " {}", self.styled_labels(&trailing))?;
                 }
                 writeln!(out)
             }
@@ -214,25 +217,38 @@ impl Printer {
     }
 
     /// The labels before and after the message. Scripts rely on the format of logcli, which has none after it.
-    fn split_labels(&self, labels: &LabelMap) -> (LabelMap, LabelMap) {
-        let shown: LabelMap = labels.iter().filter(|(n, _)| !self.hidden.contains_key(*n)).map(own).collect();
-        if self.destination == Destination::Other || show(&shown).len() <= LEADING_LABELS_BYTES_MAX {
-            return (shown, LabelMap::new());
+    fn split_labels(&self, labels: &LabelMap) -> (String, Option<String>) {
+        let shown = labels.iter().filter(|(name, _)| !self.hidden.contains_key(*name));
+        let all: String = show(shown.clone());
+        if self.destination == Destination::Other || all.len() <= LEADING_LABELS_BYTES_MAX {
+            return (all, None);
         }
 
         let host = HOST_LABELS.into_iter().find(|name| labels.contains_key(*name));
         let source = [Some("site"), host, Some("service_name")];
-        shown.into_iter().partition(|(name, _)| source.contains(&Some(name.as_str())))
+        let (leading, trailing): (Vec<_>, Vec<_>) =
+            shown.partition(|(name, _)| source.contains(&Some(name.as_str())));
+        (show(leading), (!trailing.is_empty()).then(|| show(trailing)))
     }
 
-    fn show_labels(&self, labels: &LabelMap) -> String {
-        let text = self.destination.row(&show(labels)).into_owned();
+    fn styled_labels<'t>(&self, labels: &'t str) -> Cow<'t, str> {
+        let text = self.destination.row(labels);
         if !self.colour {
             return text;
         }
         let colour = PALETTE[text.bytes().map(usize::from).sum::<usize>() % PALETTE.len()];
-        format!("\u{1b}[{colour}m{text}\u{1b}[0m")
+        format!("\u{1b}[{colour}m{text}\u{1b}[0m").into()
     }
+}
+
+/// A line in the format `jsonl`.
+#[derive(Serialize)]
+struct JsonLine<'a> {
+    labels: &'a LabelMap,
+    line: &'a str,
+    #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
+    is_match: Option<bool>,
+    timestamp: String,
 }
 
 /// The start of a row among context lines.
@@ -241,9 +257,16 @@ fn mark(is_match: Option<bool>) -> &'static str {
 }
 
 /// `{a="b", c="d"}`
-pub(crate) fn show(labels: &LabelMap) -> String {
-    let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
-    format!("{{{}}}", pairs.join(", "))
+pub(crate) fn show<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
+    let mut text = String::with_capacity(128);
+    text.push('{');
+
+    for (name, value) in labels {
+        let separator: &str = if text.len() > 1 { ", " } else { "" };
+        // Writing to a String cannot fail.
+        let _ = write!(text, "{separator}{name}={value:?}");
+    }
+    text + "}"
 }
 
 /// The labels that all of the sets share.
@@ -273,10 +296,6 @@ pub(crate) fn stdout_zone() -> TimeZone {
     if Destination::stdout() == Destination::Terminal { TimeZone::system() } else { TimeZone::UTC }
 }
 
-fn own((name, value): (&String, &String)) -> (String, String) {
-    (name.clone(), value.clone())
-}
-
 #[cfg(test)]
 mod tests {
     use super::{LabelMap, Line, Printer, common, gone, reader_is_gone};
@@ -289,7 +308,7 @@ mod tests {
     fn check(printer: &Printer, want: &str) {
         let line = Line {
             timestamp: 1_700_000_000_500_000_000,
-            labels: labels(&[("app", "api"), ("pod", "a\"1")]),
+            labels: labels(&[("app", "api"), ("pod", "a\"1")]).into(),
             text: "hello \"you\"".into(),
         };
         let mut out = Vec::new();

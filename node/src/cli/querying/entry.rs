@@ -27,10 +27,9 @@ impl Entry {
         let timestamp: i64 =
             time.parse().with_context(|| format!("invalid timestamp `{time}` in the response"))?;
 
-        let mut labels = LabelMap::clone(stream);
+        let mut labels = Arc::clone(stream);
         if has_fields {
-            labels.extend(structured_metadata);
-            labels.extend(parsed);
+            Arc::make_mut(&mut labels).extend(structured_metadata.into_iter().chain(parsed));
         }
         Ok(StreamLine { line: Line { timestamp, labels, text }, stream: Arc::clone(stream), summary })
     }

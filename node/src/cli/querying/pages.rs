@@ -9,11 +9,6 @@ use std::collections::BTreeMap;
 
 use crate::cli::output::Line;
 
-/// The lines in the first request of [`Pages::growing`], and in the later ones. The latter is the default of
-/// `limits.max_entries_limit_per_query`.
-const SMALL_PAGE: usize = 1000;
-const LARGE_PAGE: usize = 5000;
-
 /// The next request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Page {
@@ -35,7 +30,6 @@ pub(crate) struct Pages {
     forward: bool,
     wanted: usize,
     page_max: usize,
-    growth: Growth,
     /// The longest time range of a request, in nanoseconds, if the server has rejected a longer one.
     length_max: Option<i64>,
     /// How often each line of the edge's timestamp has been seen.
@@ -50,16 +44,6 @@ pub(crate) struct Pages {
     access: Option<Vec<u8>>,
 }
 
-/// How the size of the pages can still change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Growth {
-    None,
-    /// It rises to this after a full page.
-    Up(usize),
-    /// It returns to this after a failed request.
-    Down(usize),
-}
-
 impl Pages {
     /// Fetches `wanted` lines (`0` for all) from `[start, end)`, at most `page_max` per request.
     pub(crate) fn new(start: i64, end: i64, forward: bool, wanted: usize, page_max: usize) -> Self {
@@ -72,7 +56,6 @@ impl Pages {
             forward,
             wanted,
             page_max,
-            growth: Growth::None,
             length_max: None,
             edge: BTreeMap::new(),
             edge_time: None,
@@ -81,19 +64,6 @@ impl Pages {
             has_surplus: false,
             access: None,
         }
-    }
-
-    /// Like `new`, but the pages become large after the first. Each request decompresses a block of every stream again.
-    pub(crate) fn growing(start: i64, end: i64, forward: bool, wanted: usize) -> Self {
-        Pages { growth: Growth::Up(LARGE_PAGE), ..Pages::new(start, end, forward, wanted, SMALL_PAGE) }
-    }
-
-    /// Returns to small pages after a failed request, which may have exceeded a limit. Returns whether they were large.
-    pub(crate) fn shrink(&mut self) -> bool {
-        let Growth::Down(small) = self.growth else { return false };
-
-        (self.page_max, self.growth) = (small, Growth::None);
-        true
     }
 
     /// The next request, or `None` at the end.
@@ -208,10 +178,6 @@ impl Pages {
     }
 
     fn move_edge<T: Borrow<Line>>(&mut self, last: i64, new: &[T]) {
-        if let Growth::Up(large) = self.growth {
-            (self.page_max, self.growth) = (large, Growth::Down(self.page_max));
-        }
-
         if self.edge_time != Some(last) {
             self.edge.clear();
             self.edge_time = Some(last);
@@ -228,18 +194,18 @@ impl Pages {
 }
 
 fn key(line: &Line) -> String {
-    format!("{}{}", crate::cli::output::show(&line.labels), line.text)
+    format!("{}{}", crate::cli::output::show(&*line.labels), line.text)
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::{Strategy, any, prop, proptest};
 
-    use super::{Growth, Line, Page, Pages};
+    use super::{Line, Page, Pages};
     use crate::cli::output::LabelMap;
 
     fn line(timestamp: i64, text: &str) -> Line {
-        Line { timestamp, labels: LabelMap::new(), text: text.into() }
+        Line { timestamp, labels: LabelMap::new().into(), text: text.into() }
     }
 
     /// What a server would say.
@@ -290,29 +256,6 @@ mod tests {
             while let Some(page) = pages.poll_next() {
                 assert!(page.end - page.start <= length);
                 got.extend(pages.handle_entries(page, answer(&all, page, forward, true)).unwrap());
-            }
-            if !forward {
-                got.reverse();
-            }
-            assert_eq!(got, all);
-        }
-
-        #[test]
-        fn pages_that_grow_and_shrink_have_the_same_lines(
-            all in lines(),
-            forward in any::<bool>(),
-            small in 2..9usize,
-            failing in 0..12usize
-        ) {
-            let mut pages = Pages { growth: Growth::Up(3 * small), ..Pages::new(0, 100, forward, 0, small) };
-            let (mut got, mut requests) = (Vec::new(), 0);
-            while let Some(page) = pages.poll_next() {
-                requests += 1;
-                if requests > failing && page.limit > small {
-                    assert!(pages.shrink());
-                } else {
-                    got.extend(pages.handle_entries(page, answer(&all, page, forward, true)).unwrap());
-                }
             }
             if !forward {
                 got.reverse();

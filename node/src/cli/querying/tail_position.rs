@@ -60,7 +60,7 @@ impl Resume {
     /// Records a line, and returns whether it should be printed.
     pub(crate) fn is_new(&mut self, line: &Line) -> bool {
         let key: u128 =
-            xxh3_128(format!("{} {}{}", line.timestamp, show(&line.labels), line.text).as_bytes());
+            xxh3_128(format!("{} {}{}", line.timestamp, show(&*line.labels), line.text).as_bytes());
         if let Some(left) = self.again.get_mut(&key).filter(|left| **left > 0) {
             *left -= 1;
             return false;
@@ -91,7 +91,11 @@ mod tests {
     use crate::cli::output::{LabelMap, Line};
 
     fn line(timestamp: i64, file: &str) -> Line {
-        Line { timestamp, labels: LabelMap::from([("file".into(), file.into())]), text: "same".to_owned() }
+        Line {
+            timestamp,
+            labels: LabelMap::from([("file".into(), file.into())]).into(),
+            text: "same".to_owned(),
+        }
     }
 
     #[test]

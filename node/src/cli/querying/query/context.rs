@@ -2,39 +2,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufWriter, Write};
+use std::sync::Arc;
 
 use anyhow::Result;
 use grapevine_logql::quote::quote;
 
-use super::{QueryArgs, page_parameters, query_range, reduce_requests, stream_lines_of, warn};
+use super::lines::{Lines, Request};
+use super::{QueryArgs, warn};
 use crate::cli::arguments::OutputFormat;
 use crate::cli::client::Client;
-use crate::cli::exit::{Exit, ExitError};
+use crate::cli::exit::Exit;
 use crate::cli::output::{LabelMap, StreamLine, out};
-use crate::cli::querying::pages::Pages;
 
 /// How far from a match its neighbors are searched for, in nanoseconds.
 const DISTANCE_MAX: i64 = 86_400 * 1_000_000_000;
-/// The number of neighbors in one request.
-const BATCH: usize = 100;
+/// The maximum number of neighbors in one request, and the further lines that show where their last timestamp ends.
+const PAGE_LINES_MAX: usize = 100;
+const SPARE_LINES: usize = 6;
 const NOT_FOUND: &str = "some matches are shown without context, because they were not found in their stream; \
     remove the stages that change lines or stream labels";
 
 /// Consecutive lines of a stream, each with whether it matches.
 type Group = Vec<(StreamLine, bool)>;
 
-/// Prints the matches of `pages` with their context, oldest first. Returns the exit status and the number of matches.
-pub(super) async fn run(
-    client: &Client,
-    args: &QueryArgs,
-    pages: &mut Pages,
-    forward: bool,
-) -> Result<(Exit, usize)> {
+/// Prints the matches with their context, oldest first. Returns the exit status and the number of matches.
+pub(super) async fn run(client: &Client, args: &QueryArgs, found: &mut Lines<'_>) -> Result<(Exit, usize)> {
     let [before, after] =
         [args.before_context, args.after_context].map(|own| usize::from(own.or(args.context).unwrap_or(0)));
     let mut reader = Reader { client, format: args.format(), warnings: BTreeSet::new() };
-    let mut streams: BTreeMap<LabelMap, Vec<StreamLine>> = BTreeMap::new();
-    while let Some(lines) = reader.next_page(&args.query, pages, forward).await? {
+    let mut streams: BTreeMap<Arc<LabelMap>, Vec<StreamLine>> = BTreeMap::new();
+    while let Some(lines) = reader.next(found).await? {
         for entry in lines {
             streams.entry(entry.line.labels.clone()).or_default().push(entry);
         }
@@ -69,25 +66,11 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    async fn next_page(
-        &mut self,
-        query: &str,
-        pages: &mut Pages,
-        forward: bool,
-    ) -> Result<Option<Vec<StreamLine>>> {
-        let Some(page) = pages.poll_next() else { return Ok(None) };
-        let parameters = page_parameters(query, page, forward, self.format);
-        let answer = match query_range(self.client, query, &parameters).await {
-            Ok(answer) => answer,
-            Err(error) => return reduce_requests(pages, query, error).map(|()| Some(Vec::new())),
-        };
-        if answer.data.result_type != "streams" {
-            let message = "-A, -B and -C need a log query or a search".to_owned();
-            return Err(ExitError { exit: Exit::Usage, message }.into());
-        }
-        self.warnings.extend(answer.warnings);
-        let lines = pages.handle_entries(page, stream_lines_of(answer.data.result, forward, false)?);
-        Ok(Some(lines.map_err(|message| ExitError { exit: Exit::Incomplete, message })?))
+    async fn next(&mut self, lines: &mut Lines<'_>) -> Result<Option<Vec<StreamLine>>> {
+        Ok(lines.next().await?.map(|batch| {
+            self.warnings.extend(batch.warnings);
+            batch.lines
+        }))
     }
 
     /// The lines around the matches of one stream, by timestamp. Each side has at least one line more than is printed, so
@@ -134,10 +117,19 @@ impl Reader<'_> {
             let matchers: Vec<String> =
                 selector.iter().map(|(name, value)| format!("{name}={}", quote(value))).collect();
             let query = format!("{{{}}}", matchers.join(","));
-            let mut pages = Pages::new(start, end, forward, 0, BATCH);
+            let request = Request {
+                query: &query,
+                range: (start, end),
+                forward,
+                page_lines: Some(count.min(PAGE_LINES_MAX) + SPARE_LINES),
+                has_summaries: self.format == OutputFormat::Summary,
+                ..Request::default()
+            };
+            let mut pages = Lines::open(self.client, request).await?;
+
             let mut lines: Vec<StreamLine> = Vec::new();
             let mut found = 0;
-            while let Some(page) = self.next_page(&query, &mut pages, forward).await? {
+            while let Some(page) = self.next(&mut pages).await? {
                 for entry in page {
                     let line = &entry.line;
                     // A selector also matches the streams with additional labels, unless it requires those to be empty.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use grapevine_logql::labels::comparable_name;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -16,15 +17,14 @@ const STARTS_MAX: usize = 4;
 
 /// The text of a cell. Several values become a JSON array.
 pub(super) fn value(labels: &LabelMap, line: &str, name: &str) -> Option<String> {
-    let path = normalized(name);
-    let similar = || labels.iter().find(|(other, _)| normalized(other) == path).map(|(_, value)| value);
+    let similar = || labels.iter().find(|(other, _)| is_same_name(other, name)).map(|(_, value)| value);
     let field = labels.get(name).or_else(similar);
 
     let mut values = Vec::new();
     if (field.is_none() || line.contains('['))
         && let Some(object) = json_object(line)
     {
-        collect(object, &path, 0, &mut values);
+        collect(object, &comparable_name(name), 0, &mut values);
     }
 
     match (field, values.as_slice()) {
@@ -36,9 +36,9 @@ pub(super) fn value(labels: &LabelMap, line: &str, name: &str) -> Option<String>
     }
 }
 
-/// Names match in any case, and an underscore stands for any punctuation.
-fn normalized(name: &str) -> String {
-    name.replace(|character: char| !character.is_alphanumeric(), "_").to_lowercase()
+fn is_same_name(one: &str, other: &str) -> bool {
+    (one.len() == other.len() || !one.is_ascii() || !other.is_ascii())
+        && comparable_name(one) == comparable_name(other)
 }
 
 fn text(json: &str) -> String {
@@ -52,7 +52,7 @@ fn json_object(line: &str) -> Option<&str> {
     })
 }
 
-/// Adds the values at a normalized path. They stay unparsed, so that numbers keep their digits.
+/// Adds the values at a comparable path. They stay unparsed, so that numbers keep their digits.
 fn collect<'a>(json: &'a str, path: &str, depth: usize, values: &mut Vec<&'a str>) {
     if depth > DEPTH_MAX || json == "null" {
         return;
@@ -66,7 +66,7 @@ fn collect<'a>(json: &'a str, path: &str, depth: usize, values: &mut Vec<&'a str
         values.push(json);
     } else if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json) {
         for (key, member) in members {
-            let Some(rest) = path.strip_prefix(&normalized(&key)) else { continue };
+            let Some(rest) = path.strip_prefix(&comparable_name(&key)) else { continue };
 
             if let Some(rest) = rest.strip_prefix('_').or(rest.is_empty().then_some("")) {
                 collect(member.get(), rest, depth + 1, values);

@@ -73,7 +73,7 @@ impl<'a> CsvLines<'a> {
             fields.push(value);
         }
 
-        let stream = show(stream);
+        let stream = show(&**stream);
         let values =
             [Some(&time), level, host, service.as_ref()].into_iter().chain(fields.iter().map(Option::as_ref));
         let values = values.chain([Some(&line.text), Some(&stream)]);

@@ -1,32 +1,33 @@
-//! `grapevine query`: runs log and metric queries, and paginates past the server's limit.
+//! `grapevine query`: runs log and metric queries.
 
 pub(super) mod all_lines;
+mod answer;
 mod context;
 mod csv_column;
 mod csv_lines;
+mod export;
 mod grouping;
+mod lines;
 mod metric_parts;
 mod notes;
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use grapevine_base::policy::FINGERPRINT_HEADER;
 use grapevine_base::runtime::env::{SystemClock, WallClock};
 use grapevine_logql::parse::{parse, parse_log};
 use jiff::tz::TimeZone;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
+use self::answer::{Answer, Data, query_range};
 use self::csv_lines::CsvLines;
 use self::grouping::GroupArgs;
-use super::entry::Entry;
+use self::lines::{Batch, Lines, Request};
 use super::long_range::length_limit;
-use super::pages::{Page, Pages};
 use super::search::{ALL_STREAMS, to_logql};
 use super::service_label;
 use crate::cli::arguments::{ClientArgs, OutputFormat};
@@ -35,7 +36,7 @@ use crate::cli::exit::{Exit, ExitError};
 use crate::cli::output::csv::CsvArgs;
 use crate::cli::output::metric_table::{group_table, metric_csv, metric_table, sort_by_value};
 use crate::cli::output::terminal::{Destination, eprint_row};
-use crate::cli::output::{LabelMap, Printer, StreamLine, common, counted, out, print, show, stdout_zone};
+use crate::cli::output::{Printer, StreamLine, common, counted, out, print, show, stdout_zone};
 use crate::cli::time::TimeArgs;
 
 /// The delay before the first progress message on standard error, and the interval between the following
@@ -45,6 +46,8 @@ const PROGRESS_AFTER: Duration = Duration::from_secs(2);
 const LIMIT_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of lines that are printed without `--limit`, except in an export.
 const DEFAULT_LIMIT: usize = 30;
+/// The size of the writes to standard output.
+const BUFFER_BYTES: usize = 64 << 10;
 /// Grafana's notation for a window as long as the time range.
 const WHOLE_RANGE: &str = "[$__range]";
 
@@ -66,7 +69,7 @@ pub(crate) struct QueryArgs {
     /// is written to a file or a pipe].
     #[arg(long)]
     limit: Option<usize>,
-    /// Number of lines to fetch per request [default: 1000, and then 5000 if the node can serve that].
+    /// Fetch the lines in pages of this size, instead of as one stream.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     batch: Option<u32>,
     /// Sort order of the lines.
@@ -119,33 +122,6 @@ pub(crate) enum Order {
     Forward,
 }
 
-/// The response to a query.
-#[derive(Debug, Deserialize)]
-struct Answer {
-    data: Data,
-    #[serde(default)]
-    warnings: Vec<String>,
-    /// Identifies the streams that the user may read, unless that is all.
-    #[serde(skip)]
-    access: Option<Vec<u8>>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Data {
-    result_type: String,
-    result: Value,
-    /// The query plan, if it was requested.
-    #[serde(default)]
-    explain: Vec<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct StreamResult {
-    stream: LabelMap,
-    values: Vec<Entry>,
-}
-
 /// Runs the command.
 pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
     let now = SystemClock.now();
@@ -180,20 +156,17 @@ pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
         return instant(&client, &args, end - i64::from(is_whole_range)).await;
     }
 
-    let forward = args.forward || args.direction == Order::Forward;
-    let mut pages = match args.batch {
-        Some(batch) => Pages::new(start, end, forward, args.limit(), batch as usize),
-        None => Pages::growing(start, end, forward, args.limit()),
-    };
+    if parse_log(&args.query).is_err() && !args.query.trim_start().starts_with('{') {
+        return Box::pin(print_range(&client, &args, (start, end))).await;
+    }
+
+    let mut lines = args.waiting(Box::pin(Lines::open(&client, args.request((start, end))))).await?;
     let (exit, matches) = if args.has_context() {
-        let printing = Box::pin(context::run(&client, &args, &mut pages, forward));
-        let (exit, matches) = waiting(printing, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
-        (exit, Some(matches))
+        args.waiting(Box::pin(context::run(&client, &args, &mut lines))).await?
     } else {
-        Box::pin(print_pages(&client, &args, &mut pages, forward)).await?
+        Box::pin(print_lines(&args, &mut lines)).await?
     };
 
-    let Some(matches) = matches else { return Ok(exit) };
     if !args.quiet {
         Box::pin(notes::report(&client, &args.query, (start, end))).await;
     }
@@ -202,7 +175,7 @@ pub(crate) async fn run(mut args: QueryArgs) -> Result<Exit> {
     if matches == 0 || matches < args.limit() {
         return Ok(exit);
     }
-    Box::pin(report_limit(&client, &args, pages, forward, exit)).await
+    Box::pin(report_limit(&args, lines, exit)).await
 }
 
 /// Prints the groups of `--by` and `--stat`, highest first.
@@ -268,89 +241,71 @@ async fn print_groups(mut args: QueryArgs, window: &str, (start, end): (i64, i64
     Ok(exit)
 }
 
-/// Prints the result of a range query. Returns the exit status and, for a log query, the number of lines.
-async fn print_pages(
-    client: &Client,
-    args: &QueryArgs,
-    pages: &mut Pages,
-    forward: bool,
-) -> Result<(Exit, Option<usize>)> {
-    let mut printer = args.printer();
-    let mut csv = CsvLines::new(&args.columns, args.time.zone(), args.csv);
-    let mut exit = Exit::Done;
-    let mut printed = 0;
-    let began = Instant::now();
+/// Prints the result of a metric query over a time range.
+async fn print_range(client: &Client, args: &QueryArgs, range: (i64, i64)) -> Result<Exit> {
+    if args.has_context() {
+        let message = "-A, -B and -C need a log query or a search".to_owned();
+        return Err(ExitError { exit: Exit::Usage, message }.into());
+    }
 
-    while let Some(page) = pages.poll_next() {
-        let parameters = args.parameters(page, forward);
-        let answer = query_range(client, &args.query, &parameters);
-        let answer: Answer = match waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await {
+    let answer: Answer =
+        match args.waiting(query_range(client, &args.query, &args.metric_parameters(range))).await {
             Ok(answer) => answer,
-            Err(error) if !args.query.trim_start().starts_with('{') => {
-                let length = length_limit(&error).ok_or(error)?;
-                let answer = Box::pin(metric_parts::query(client, args, page, length));
-                waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?
-            }
             Err(error) => {
-                reduce_requests(pages, &args.query, error)?;
-                continue;
+                let length = length_limit(&error).ok_or(error)?;
+                args.waiting(Box::pin(metric_parts::query(client, args, range, length))).await?
             }
         };
 
-        exit = warn(&answer.warnings, exit);
-        answer.data.explain.iter().for_each(|line| eprint_row(line));
-        if answer.data.result_type != "streams" {
-            print_numbers(answer.data, args)?;
-            return Ok((exit, None));
-        }
+    let exit = warn(&answer.warnings, Exit::Done);
+    answer.data.explain.iter().for_each(|line| eprint_row(line));
+    print_numbers(answer.data, args)?;
+    Ok(exit)
+}
 
-        let incomplete = |message: String| ExitError { exit: Exit::Incomplete, message };
-        pages.handle_access(answer.access).map_err(incomplete)?;
-        let entries = pages.handle_entries(page, stream_lines_of(answer.data.result, forward, true)?);
-        let entries = entries.map_err(incomplete)?;
-        let is_first = printed == 0;
-        printed += entries.len();
+/// Prints the result of a log query. Returns the exit status and the number of lines.
+async fn print_lines(args: &QueryArgs, all: &mut Lines<'_>) -> Result<(Exit, usize)> {
+    let format: OutputFormat = args.format();
+    let mut printer = args.printer();
+    let mut csv = CsvLines::new(&args.columns, args.time.zone(), args.csv);
+    let mut known_warnings: BTreeSet<String> = BTreeSet::new();
+    let mut exit = Exit::Done;
+    let mut printed = 0;
+    let mut reported = Instant::now();
 
-        if args.format() == OutputFormat::Csv {
-            csv.print(&entries)?;
+    while let Some(Batch { lines, mut warnings, explain }) = args.waiting(all.next()).await? {
+        warnings.retain(|warning| known_warnings.insert(warning.clone()));
+        exit = warn(&warnings, exit);
+        explain.iter().for_each(|line| eprint_row(line));
+
+        if format == OutputFormat::Csv {
+            csv.print(&lines)?;
         } else {
-            if is_first && args.format() == OutputFormat::Default {
+            if printed == 0 && format == OutputFormat::Default {
                 // An export keeps the source on each line.
-                let keeps_labels = args.quiet || args.is_export() || pages.poll_next().is_some();
-                hide_common(&mut printer, &entries, keeps_labels);
+                hide_common(&mut printer, &lines, args.quiet || args.is_export() || !all.is_finished());
             }
-            print_lines(&printer, &entries)?;
+            write_lines(&printer, &lines)?;
         }
 
-        if began.elapsed() > PROGRESS_AFTER {
+        printed += lines.len();
+        if reported.elapsed() > PROGRESS_AFTER {
             args.tell(&format!("… {} so far", counted(printed, "line")));
+            reported = Instant::now();
         }
     }
 
     if printed > 0 && !args.quiet {
         csv.report_empty_columns();
     }
-    Ok((exit, Some(printed)))
-}
-
-/// Reduces the requests of a log query if its time range is too long, or its pages may be too large. Otherwise returns the error.
-fn reduce_requests(pages: &mut Pages, query: &str, error: anyhow::Error) -> Result<()> {
-    let is_split = query.trim_start().starts_with('{')
-        && length_limit(&error).is_some_and(|length| pages.limit_length(length));
-    if is_split || pages.shrink() { Ok(()) } else { Err(error) }
+    Ok((exit, printed))
 }
 
 /// Says on standard error if the limit cut the result, which makes only an export incomplete.
-async fn report_limit(
-    client: &Client,
-    args: &QueryArgs,
-    pages: Pages,
-    forward: bool,
-    exit: Exit,
-) -> Result<Exit> {
+async fn report_limit(args: &QueryArgs, lines: Lines<'_>, exit: Exit) -> Result<Exit> {
     let message =
         |more: &str| format!("stopped at the limit of {}, and {more}; use --limit 0 for all", args.limit());
-    let check = has_more(client, args, pages, forward);
+    let check = lines.has_more();
 
     if args.is_export() {
         return Ok(warn(check.await?.then(|| message("more lines match")).as_slice(), exit));
@@ -367,43 +322,6 @@ async fn report_limit(
     };
     eprint_row(&format!("note: {}", message(more)));
     Ok(exit)
-}
-
-/// Whether there is a line after those that were printed.
-async fn has_more(client: &Client, args: &QueryArgs, mut pages: Pages, forward: bool) -> Result<bool> {
-    pages.want_another();
-    pages.shrink();
-    let mut is_found = pages.has_surplus();
-    while let Some(page) = pages.poll_next().filter(|_| !is_found) {
-        let answer: Answer = query_range(client, &args.query, &args.parameters(page, forward)).await?;
-        let lines =
-            pages.handle_entries(page, stream_lines_of(answer.data.result, forward, !args.has_context())?);
-        is_found = !lines.map_err(anyhow::Error::msg)?.is_empty();
-
-        if let Some(message) = answer.warnings.into_iter().next().filter(|_| !is_found) {
-            return Err(ExitError { exit: Exit::Incomplete, message }.into());
-        }
-    }
-    Ok(is_found)
-}
-
-fn page_parameters(
-    query: &str,
-    page: Page,
-    forward: bool,
-    format: OutputFormat,
-) -> Vec<(&'static str, String)> {
-    let direction = if forward { "forward" } else { "backward" };
-    let mut parameters = vec![
-        ("query", query.to_owned()),
-        ("start", page.start.to_string()),
-        ("end", page.end.to_string()),
-        ("limit", page.limit.to_string()),
-        ("direction", direction.to_owned()),
-    ];
-    parameters.extend(page.whole.then(|| ("cursor", "start".to_owned())));
-    parameters.extend((format == OutputFormat::Summary).then(|| ("summaries", "true".to_owned())));
-    parameters
 }
 
 impl QueryArgs {
@@ -461,9 +379,23 @@ impl QueryArgs {
         }
     }
 
-    fn parameters(&self, page: Page, forward: bool) -> Vec<(&'static str, String)> {
-        let mut parameters = page_parameters(&self.query, page, forward, self.format());
-        parameters.extend(self.explain.then(|| ("explain", "true".to_owned())));
+    fn request(&self, range: (i64, i64)) -> Request<'_> {
+        Request {
+            query: &self.query,
+            range,
+            forward: self.forward || self.direction == Order::Forward,
+            limit: self.limit(),
+            page_lines: self.batch.map(|lines| lines as usize),
+            has_fields: !self.has_context(),
+            fields: &self.columns,
+            has_summaries: self.format() == OutputFormat::Summary,
+            has_plan: self.explain,
+            is_for_deletion: false,
+        }
+    }
+
+    fn metric_parameters(&self, range: (i64, i64)) -> Vec<(&'static str, String)> {
+        let mut parameters = Request { has_summaries: false, ..self.request(range) }.parameters(range);
         parameters.extend(self.step.clone().map(|step| ("step", step)));
         parameters
     }
@@ -488,6 +420,10 @@ impl QueryArgs {
         } else {
             self.tell("note: no lines match in this time range; use --from and --to to widen it");
         }
+    }
+
+    async fn waiting<T>(&self, answer: impl Future<Output = T>) -> T {
+        waiting(answer, PROGRESS_AFTER, &mut |line| self.tell(line)).await
     }
 
     /// Prints a progress message if standard error is a terminal.
@@ -521,7 +457,7 @@ async fn query_instant(client: &Client, args: &QueryArgs, time: i64) -> Result<A
     let mut parameters = vec![("query", args.query.clone()), ("time", time.to_string())];
     parameters.extend(args.explain.then(|| ("explain", "true".to_owned())));
     let answer = client.get("/loki/api/v1/query", &parameters);
-    let answer: Answer = waiting(answer, PROGRESS_AFTER, &mut |line| args.tell(line)).await?;
+    let answer: Answer = args.waiting(answer).await?;
     answer.data.explain.iter().for_each(|line| eprint_row(line));
     Ok(answer)
 }
@@ -534,49 +470,9 @@ pub(crate) fn warn(warnings: &[String], exit: Exit) -> Exit {
     if warnings.is_empty() { exit } else { Exit::Incomplete }
 }
 
-/// Runs a query. Without categorized labels, lines with different metadata would be in different groups and lose their order.
-async fn query_range(client: &Client, query: &str, parameters: &[(&str, String)]) -> Result<Answer> {
-    let request = client
-        .request(reqwest::Method::GET, "/loki/api/v1/query_range")
-        .header("X-Loki-Response-Encoding-Flags", "categorize-labels")
-        .query(parameters);
-    let response = client.send(request, Some(query)).await?;
-    let access = response.headers().get(FINGERPRINT_HEADER).map(|value| value.as_bytes().to_vec());
-
-    let body = response.bytes().await.map_err(|error| client.unreachable(&error))?;
-    let answer = serde_json::from_slice(&body).with_context(|| {
-        format!(
-            "unexpected response from `{}/loki/api/v1/query_range`; check that it is a Grapevine node",
-            client.base()
-        )
-    })?;
-    Ok(Answer { access, ..answer })
-}
-
-/// Merges the lines of all streams in timestamp order. With `has_fields`, their labels include metadata and parsed fields.
-fn stream_lines_of(result: Value, forward: bool, has_fields: bool) -> Result<Vec<StreamLine>> {
-    let streams: Vec<StreamResult> =
-        serde_json::from_value(result).context("parse the streams in the response")?;
-    let mut lines: Vec<StreamLine> = Vec::new();
-    for StreamResult { stream, values } in streams {
-        let stream = Arc::new(stream);
-
-        for entry in values {
-            lines.push(entry.into_line(&stream, has_fields)?);
-        }
-    }
-    // Stable: lines of one stream with one timestamp keep the server's order.
-    if forward {
-        lines.sort_by_key(|entry| entry.line.timestamp);
-    } else {
-        lines.sort_by_key(|entry| std::cmp::Reverse(entry.line.timestamp));
-    }
-    Ok(lines)
-}
-
 /// Prints the common labels once and hides them on each line. They are unknown while more pages may follow.
 fn hide_common(printer: &mut Printer, lines: &[StreamLine], silent: bool) {
-    let shared = common(lines.iter().map(|entry| &entry.line.labels));
+    let shared = common(lines.iter().map(|entry| &*entry.line.labels));
     if silent || shared.is_empty() || lines.len() < 2 {
         return;
     }
@@ -584,8 +480,8 @@ fn hide_common(printer: &mut Printer, lines: &[StreamLine], silent: bool) {
     printer.hide(shared);
 }
 
-fn print_lines(printer: &Printer, lines: &[StreamLine]) -> Result<()> {
-    let mut out = io::BufWriter::new(out());
+fn write_lines(printer: &Printer, lines: &[StreamLine]) -> Result<()> {
+    let mut out = io::BufWriter::with_capacity(BUFFER_BYTES, out());
     for line in lines {
         printer.entry(&mut out, line, None).context("write to standard output")?;
     }
