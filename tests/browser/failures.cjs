@@ -2,7 +2,7 @@
 const assert = require("node:assert/strict");
 const { join } = require("node:path");
 const { startNode, startCluster, openSite, push } = require("./site.cjs");
-const { binary, dir, run, step, text, shows, becomes, accessible, usersSetting, submitLogin, DESKTOP, PHONE } = require("./steps.cjs");
+const { binary, dir, run, step, text, shows, becomes, downloadedLines, accessible, usersSetting, submitLogin, DESKTOP, PHONE } = require("./steps.cjs");
 
 const MINUTE = 60_000;
 const DAY = 1440 * MINUTE;
@@ -45,7 +45,7 @@ async function silences(page, site) {
 }
 
 async function downloads(page, site) {
-  const isDownload = (url) => url.searchParams.get("direction") === "forward" && url.searchParams.has("cursor");
+  const isDownload = (url) => url.pathname.endsWith("/export");
   const leaving = {
     "its menu is closed": () => button(page, "Download").click(),
     "the user is in another view": () => tab(page, "Docs").click(),
@@ -70,6 +70,26 @@ async function downloads(page, site) {
     await page.getByText("The download failed").waitFor({ state: "detached" });
     await page.unroute(isDownload);
   }
+
+  step("a download resumes when its response breaks off");
+  await page.goto(`${site.url}#t=2h`);
+  await shows(page, "4 lines");
+  const cursors = [];
+  await page.route(isDownload, async (route) => {
+    const url = new URL(route.request().url());
+    cursors.push(url.searchParams.get("cursor"));
+    if (cursors.length === 2) return route.abort();
+
+    url.searchParams.set("cursor", "start");
+    const frame = await (await route.fetch({ url: url.href })).json();
+    const first = JSON.stringify({ ...frame, entries: frame.entries.slice(0, 1), next: "second" });
+    const rest = JSON.stringify({ ...frame, entries: frame.entries.slice(1) });
+    await route.fulfill({ body: cursors.length === 1 ? `${first}\n${rest.slice(0, 40)}` : `${rest}\n` });
+  });
+  await button(page, "Download").click();
+  assert.equal((await downloadedLines(button(page, "Text"))).filter((line) => line.includes("level=")).length, 4);
+  assert.deepEqual(cursors, ["start", "second", "second"]);
+  await page.unroute(isDownload);
 }
 
 async function hostCounts(page, site) {

@@ -1,11 +1,12 @@
 // Exports all matching lines as text, JSON lines or CSV.
 
-import { ask, hub, SUMMARIES, timestamp, toNs, type StreamsAnswer } from "./api";
+import { bounds, hub, SUMMARIES } from "./api";
 import { BYTE_ORDER_MARK, csv } from "./csv";
-import { hostOf, levelOf, linesOf, metadataOf, oneLine, serviceOf, siteOf, type Line } from "./line";
+import { exported } from "./export";
+import { hostOf, levelOf, metadataOf, oneLine, serviceOf, siteOf, type Line } from "./line";
 import { fieldOf } from "./line-fields";
 import { FIELDS_STAGE, SITE } from "./query";
-import { distinct, warningsOf, type Warning } from "./warnings";
+import { distinct, type Warning } from "./warnings";
 import { rfc3339 } from "./when";
 
 export type Format = "text" | "prefixed" | "json" | "csv";
@@ -13,8 +14,6 @@ export type Format = "text" | "prefixed" | "json" | "csv";
 export const FORMATS: readonly (readonly [Format, string, string])[] = [
   ["text", "Text", "txt"], ["prefixed", "Text with time and source", "txt"], ["json", "JSON lines", "jsonl"], ["csv", "CSV for spreadsheets", "csv"],
 ];
-
-const PAGE = 5000;
 
 /** `2026-12-18T15:10:44.318123456Z` */
 const utcTime = (line: Line): string => new Date(line.ms).toISOString().replace("Z", `${line.t.slice(-6)}Z`);
@@ -48,22 +47,14 @@ export async function download(
   const needsFields = (format === "csv" || format === "json") && columns.some((name) => name !== SITE || !hub.hasSites);
   let warnings: Warning[] = [];
   let count = 0;
-  // This is the default `limits.max_query_length`.
-  const month = toNs(30 * 86_400_000);
-  const end = toNs(Math.ceil(to));
-  for (let start = toNs(from); start < end; start += month) {
-    const stop = start + month < end ? start + month : end;
-    let cursor = "start";
-    while (cursor) {
-      const params = { query: needsFields ? query + FIELDS_STAGE : query, start: timestamp(start), end: timestamp(stop), limit: PAGE, direction: "forward", cursor };
-      const answer = await ask<StreamsAnswer>("loki/api/v1/query_range", { ...params, ...(format !== "text" && SUMMARIES) }, signal);
-      const lines = linesOf(answer, true);
-      warnings = distinct([...warnings, ...warningsOf(answer)]);
-      parts.push(new Blob([written(lines, format, columns)]));
-      told((count += lines.length));
-      cursor = answer.data.next ?? "";
-    }
+
+  const params = { query: needsFields ? query + FIELDS_STAGE : query, ...bounds(from, to), direction: "forward", ...(format !== "text" && SUMMARIES) };
+  for await (const batch of exported(params, signal)) {
+    warnings = distinct([...warnings, ...batch.warnings]);
+    parts.push(new Blob([written(batch.lines, format, columns)]));
+    told((count += batch.lines.length));
   }
+
   const name = fileName("lines", from, FORMATS.find(([name]) => name === format)?.[2] ?? "txt");
   saveFile(new Blob(parts, { type: "application/octet-stream" }), name);
   return warnings;
