@@ -9,6 +9,7 @@ mod agent;
 mod clients;
 pub(crate) mod cluster;
 mod cold;
+mod daily;
 mod death;
 mod faults;
 mod join;
@@ -107,7 +108,9 @@ struct Options {
     protocols: bool,
     /// Measure only the searches on a month of plain text.
     month: bool,
-    /// The number of days of that load.
+    /// Measure only everyday operations on a small site and a quiet fleet.
+    daily: bool,
+    /// The number of days of the month's load.
     days: u32,
     /// Take the plain-text lines from the logs in this directory.
     corpus: Option<PathBuf>,
@@ -171,6 +174,9 @@ pub(crate) fn bench(arguments: &[&str]) -> Result<()> {
         if options.month {
             return Box::pin(month::measure(&options)).await;
         }
+        if options.daily {
+            return Box::pin(daily::measure(&options)).await;
+        }
         if options.protocols {
             return structured::protocols::measure(&options).await;
         }
@@ -229,6 +235,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
         search,
         protocols,
         month: false,
+        daily: false,
         days: month::DAYS,
         corpus: None,
         clickhouse: None,
@@ -253,6 +260,7 @@ fn read(arguments: &[&str]) -> Result<Options> {
                 options.structured = Some(if is_nested { Layout::Nested } else { Layout::Flat });
             }
             "--month" => options.month = true,
+            "--daily" => options.daily = true,
             "--days" => options.days = value()?.parse().context("--days")?,
             "--corpus" => options.corpus = Some(PathBuf::from(value()?)),
             "--clickhouse" => options.clickhouse = Some((*value()?).to_owned()),
@@ -283,6 +291,9 @@ fn read(arguments: &[&str]) -> Result<Options> {
     if options.aged.is_some() {
         options.extra.extend(aged::SETTINGS.map(str::to_owned));
     }
+    if options.daily {
+        options.extra.splice(..0, month::SETTINGS.map(str::to_owned));
+    }
     if options.month {
         ensure!((1..=365).contains(&options.days), "--days must be between 1 and 365");
         ensure!(!options.s3, "--month cannot be combined with --s3");
@@ -305,8 +316,10 @@ fn read(arguments: &[&str]) -> Result<Options> {
         "--times requires --needle and cannot be combined with --s3"
     );
     ensure!(
-        options.month || options.structured.is_some() || options.keep.is_none() && options.only.is_none(),
-        "--keep and --only require --month, --search or --structured"
+        options.month
+            || options.structured.is_some()
+            || options.keep.is_none() && (options.daily || options.only.is_none()),
+        "--keep and --only require --month, --search or --structured; --daily accepts --only"
     );
     Ok(options)
 }

@@ -54,7 +54,7 @@ pub(super) struct StreamLines<'a> {
 }
 
 /// The services of a site.
-pub(super) struct Site {
+pub(in crate::bench) struct Site {
     services: Vec<Service>,
     /// Real lines keep their order.
     is_real: bool,
@@ -63,7 +63,7 @@ pub(super) struct Site {
 
 impl Site {
     /// With a corpus, each of its `*.log` files is a service.
-    pub(super) fn new(corpus: Option<&Path>) -> Result<Self> {
+    pub(in crate::bench) fn new(corpus: Option<&Path>) -> Result<Self> {
         let vocabulary = Vocabulary::new();
         let services = corpus.map_or_else(|| generated_services(&vocabulary), real_services)?;
         let request = r#" - - [{clf}] "GET {path} HTTP/1.1" 200 {200~90000} "-" "{browser}""#;
@@ -73,6 +73,19 @@ impl Site {
             is_real: corpus.is_some(),
             rare_line: vocabulary.parse(&format!("{RARE_CLIENT}{request}")),
         })
+    }
+
+    /// Returns a function that writes the next line of a service on a host for a time. The services repeat.
+    pub(in crate::bench) fn writer(
+        &self,
+        service: usize,
+        host: usize,
+        seed: u64,
+    ) -> impl FnMut(i64) -> String {
+        let templates: &[Template] = &self.services[service % self.services.len()].templates;
+        let (mut writer, mut random) = (LineWriter::new(seed, host), Random(seed));
+
+        move |time_ns| writer.line(&templates[random.below(templates.len() as u64) as usize], time_ns)
     }
 
     /// Passes about `bytes` of text to `push`, in order of time. Noon has three times as many lines as midnight.

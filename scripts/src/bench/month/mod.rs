@@ -6,7 +6,7 @@
 
 mod clickhouse;
 mod dataset;
-mod generator;
+pub(super) mod generator;
 mod report;
 mod searches;
 mod template;

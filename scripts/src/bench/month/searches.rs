@@ -18,6 +18,8 @@ const TOP_VALUES: usize = 101;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum View {
     Chart,
+    /// The same chart for a line filter, as Grafana requests it.
+    LineFilter,
     /// The top values of a field, and the SQL expression that extracts it.
     Top(&'static str, &'static str),
     Changes,
@@ -76,6 +78,12 @@ fn of_generated_lines() -> Vec<Search> {
         search("client_ip, a /24", View::Chart, "client_ip:203.0.113.0/24", &phrase("203.0.113.")),
         search("one user", View::Chart, "user=account731", "hasToken(lower(line), 'account731')"),
         search("timeout", View::Chart, "timeout", "hasToken(lower(line), 'timeout')"),
+        search(
+            "Timeout as a line filter",
+            View::LineFilter,
+            "Timeout",
+            "hasToken(lower(line), 'timeout') AND position(line, 'Timeout') > 0",
+        ),
         search("failed password", View::Chart, r#""failed password""#, failed),
         search("level:error", View::Chart, "level:error", "hasToken(lower(line), 'error')"),
         search("status>=500", View::Chart, "status>=500", status),
@@ -157,6 +165,10 @@ impl Search {
 
         match self.view {
             View::Chart => chart_requests(&logs, period),
+            View::LineFilter => chart_requests(
+                &format!(r#"{{service_name=~".+"}} |= {:?} | drop __error__"#, self.terms),
+                period,
+            ),
             View::Top(field, _) => {
                 let lines = format!(r#"{logs} | __fields__="*" | drop {field}="" [{}s]"#, period.seconds());
                 let query = format!("topk({TOP_VALUES}, sum by ({field}) (count_over_time({lines})))");

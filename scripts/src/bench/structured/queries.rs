@@ -81,6 +81,8 @@ pub(super) fn search_queries() -> Vec<Query> {
         query("volume for level:error", volume("level:error")),
         query("volume for status>=500", volume("status>=500")),
         query("volume for a common word", volume("orders")),
+        query("the same as a line filter", count("detected_level", &format!(r#"{all} |= "orders""#))),
+        query("volume for one user", volume("user_id=$user")),
         query("search for an absent word", search("$absent")),
         query("volume by level, no filter", count("detected_level", all)),
         query("json count by status", count("status", json)),
