@@ -37,7 +37,7 @@ usage: cargo xtask COMMAND
   sim ARGUMENTS...    build the simulator incrementally and run it, as in `cargo xtask sim run three-nodes`
   binary              build the optimized binary that `check` tests, and print its path
   previous-binary     build the previous release from its recorded commit unless that is cached, and print its path
-  cost [--record]     count the instructions of ingestion and of the web UI's first page on that binary, and compare them
+  cost [--record]     count the instructions of ingestion, the web UI's views and an export on that binary, and compare them
                       with tests/instructions.txt; --record updates the file, and CARGO_INCREMENTAL=0 selects CI's build
   advisories          download the RustSec database, and check the dependencies for known vulnerabilities
   bench [--search] [--old FILE] [--keep DIR] [--only TEXT] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
@@ -52,6 +52,9 @@ usage: cargo xtask COMMAND
                       --corpus repeats the `*.log` files in DIR instead, with searches for Loghub's samples,
                       --clickhouse names a Python that has `chdb` instead of installing it, and the other options are
                       those of --structured
+  bench --daily [--corpus DIR] [--old FILE] [--only TEXT] [--binary FILE] [-- SERVE-OPTIONS]
+                      push a week of a small site and two days of 20,000 quiet streams, and print the CPU time of
+                      exports, the web UI's views, aggregations and commands
   bench --protocols [--old FILE] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
                       send the same lines (50 MB) in each ingestion protocol, and print the CPU time per byte
   bench --plain [--hard] [--s3] [--cold] [--mb N] [--corpus DIR] [--binary FILE] [--peer URL] [--peer-pid N]

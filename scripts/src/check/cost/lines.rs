@@ -5,16 +5,19 @@ use std::collections::BTreeMap;
 use crate::proto;
 
 const HOUR_S: i64 = 3600;
-const HOSTS: u64 = 2;
 /// Each push has the lines of this part of the hour.
 const PUSHES: i64 = 6;
 
 /// A kind of log line.
 pub(super) struct Kind {
     pub(super) name: &'static str,
+    hosts: u64,
 }
 
-pub(super) const KINDS: [Kind; 3] = [Kind { name: "plain" }, Kind { name: "json" }, Kind { name: "journal" }];
+pub(super) const KINDS: [Kind; 3] =
+    [Kind { name: "plain", hosts: 2 }, Kind { name: "json", hosts: 2 }, Kind { name: "journal", hosts: 2 }];
+/// Many streams with a few lines each.
+pub(super) const QUIET: Kind = Kind { name: "journal", hosts: 60 };
 
 #[derive(Clone, Copy)]
 pub(super) struct Hour {
@@ -51,7 +54,7 @@ impl Kind {
             for line in push * lines_per_push..(push + 1) * lines_per_push {
                 let Template { service, level, text } =
                     templates[random.below(templates.len() as u64) as usize];
-                let host = random.below(HOSTS);
+                let host = random.below(self.hosts);
                 let labels =
                     format!(r#"{{host="host-{host}", job="{}", service_name="{service}"}}"#, self.name);
                 let time_ns =

@@ -1,4 +1,5 @@
-//! `cargo xtask cost`: counts the instructions of ingestion and of the web UI's first page, so that a growing cost fails CI.
+//! `cargo xtask cost`: counts the instructions of ingestion, of the web UI's views and of an export, so that a growing cost
+//! fails CI.
 //!
 //! Unlike CPU time, a count does not depend on the load of the machine. It covers all threads of the node, but neither the
 //! kernel nor the states that regular expressions build on first use.
@@ -7,6 +8,7 @@ mod first_page;
 mod lines;
 mod node;
 mod records;
+mod views;
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,7 +16,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
 
-use self::lines::{Hour, KINDS, Kind};
+use self::lines::{Hour, KINDS, Kind, QUIET};
 use self::node::Node;
 use self::records::{Counts, Records};
 use super::suite::is_incremental;
@@ -106,6 +108,17 @@ fn measure() -> Result<Counts> {
 
     let load_pages = || hours.iter().try_for_each(|&(hour, lines)| first_page::load(&node, hour, lines));
     counts.insert("first-page".to_owned(), node.count("first-page", load_pages)?);
+
+    views::export(&node, noon(5))?;
+    let export = || hours.iter().try_for_each(|&(hour, _)| views::export(&node, hour));
+    counts.insert("export".to_owned(), node.count("export", export)?);
+
+    let (pushes, lines) = QUIET.pushes(noon(6), TEXT_BYTES, 1);
+    node.push(&pushes)?;
+    node.flush_and_index()?;
+    views::messages(&node, noon(5))?;
+    let browse = || first_page::load(&node, noon(6), lines).and_then(|()| views::messages(&node, noon(6)));
+    counts.insert("quiet-streams".to_owned(), node.count("quiet-streams", browse)?);
     Ok(counts)
 }
 

@@ -24,6 +24,11 @@ const INDEXERS: [&str; 3] = ["ship", "merge", "slice"];
 const WITHOUT_LAZY_STATES: [&str; 2] =
     ["--toggle-collect=*::Lazy>::cache_next_state", "--collect-atstart=yes"];
 
+/// With the default, an export would adapt its queries to the speed of the machine.
+const LONG_TIMEOUT: &str = "--set=limits.query_timeout=30m";
+/// The sidebar has a series for each quiet stream and level.
+const MANY_SERIES: &str = "--set=limits.max_query_series=10000";
+
 pub(super) struct Node {
     process: Child,
     address: String,
@@ -34,7 +39,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Starts a node with the default settings. Its workers are paused, or a slower run would count more of their rounds.
+    /// Starts a node. Its workers are paused, or a slower run would count more of their rounds.
     pub(super) fn start(binary: &Path, profiles: &Path) -> Result<Self> {
         let scratch = scratch::choose()?.join(format!("grapevine-cost-{}", std::process::id()));
         fs::create_dir(&scratch).with_context(|| format!("create `{}`", scratch.display()))?;
@@ -49,7 +54,7 @@ impl Node {
         valgrind.arg(format!("--callgrind-out-file={}/dump", profiles.display())).arg(pipes(&scratch));
         valgrind
             .arg(binary)
-            .args(["serve", "--http-listen=127.0.0.1:0", "--data-dir"])
+            .args(["serve", "--http-listen=127.0.0.1:0", LONG_TIMEOUT, MANY_SERIES, "--data-dir"])
             .arg(scratch.join("data"));
         valgrind.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         valgrind.stdin(Stdio::null()).stderr(File::create(profiles.join("node.log"))?);
@@ -128,13 +133,17 @@ impl Node {
         self.send("POST", &format!("/workers/{worker}/{order}"), &[]).map(drop)
     }
 
-    /// Fails on a response with warnings, because a partial result is cheaper.
-    pub(super) fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+    pub(super) fn text(&self, path: &str, parameters: &[(&str, &str)]) -> Result<String> {
         let encode = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
         let pairs: Vec<_> =
             parameters.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect();
 
-        let response: Value = self.send("GET", &format!("{path}?{}", pairs.join("&")), &[])?.parse()?;
+        self.send("GET", &format!("{path}?{}", pairs.join("&")), &[])
+    }
+
+    /// Fails on a response with warnings, because a partial result is cheaper.
+    pub(super) fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+        let response: Value = self.text(path, parameters)?.parse()?;
         let warnings = &response["warnings"];
         ensure!(warnings.as_array().is_none_or(Vec::is_empty), "`{path}` has warnings: {warnings}");
         Ok(response)
