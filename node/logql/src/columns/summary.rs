@@ -171,9 +171,10 @@ pub fn counts_levels(plan: &ColumnPlan) -> bool {
     plan.aggregates() && plan.sources.iter().any(Source::is_level)
 }
 
-/// Whether a plan reads columns that summaries lack. They then suffice only where the level excludes all lines.
+/// Whether a plan reads text or columns that summaries lack. They then suffice only where the level excludes all lines.
 pub fn reads_more_than_levels(plan: &ColumnPlan) -> bool {
-    !plan.sources.iter().all(|source| source.is_level() || matches!(source, Source::Metadata(_)))
+    plan.searches_text()
+        || !plan.sources.iter().all(|source| source.is_level() || matches!(source, Source::Metadata(_)))
 }
 
 /// A block as its index and its summary describe it.
