@@ -93,6 +93,9 @@ pub(super) fn candidates(
             narrow(&mut ids, more.collect::<Result<Vec<_>, _>>()?);
         }
     }
+
+    // One that accepts any value, such as `!=""`, usually has the postings of nearly all streams.
+    others.sort_by_key(|matcher| matcher.matches("\0"));
     for matcher in others {
         if ids.as_ref().is_none_or(|ids| ids.len() > NARROW_ABOVE) {
             narrow(&mut ids, of_matching_values(tables, txn, tenant, matcher)?);
