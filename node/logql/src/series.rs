@@ -5,8 +5,10 @@
 
 use std::cmp::Ordering;
 use std::fmt;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, OnceLock};
+use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::{Arc, LazyLock, OnceLock};
+
+use foldhash::quality::RandomState;
 
 /// The labels of a series, sorted by name. Cheap to clone.
 #[derive(Clone, Default)]
@@ -145,10 +147,12 @@ impl fmt::Debug for SeriesLabels {
     }
 }
 
-/// The hash by which [`Accumulator::series`](crate::range::Accumulator::series) finds a label set. It is the same in
-/// every process, so a scanner may cache it with a stream.
+/// The hash by which [`Accumulator::series`](crate::range::Accumulator::series) finds a label set. Each process has
+/// its own seed, so that senders cannot choose labels that collide.
 pub(crate) fn series_hash<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> u64 {
-    let mut hasher = DefaultHasher::new();
+    static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::default);
+
+    let mut hasher = SEED.build_hasher();
     pairs.for_each(|pair| pair.hash(&mut hasher));
     hasher.finish()
 }

@@ -137,18 +137,15 @@ impl Accumulator {
         &mut self,
         labels: impl Iterator<Item = (&'a str, &'a str)> + Clone,
     ) -> Result<SeriesId, EvalError> {
-        self.series_hashed(series_hash(labels.clone()), labels)
+        self.find(series_hash(labels.clone()), &labels).or_else(|key| self.insert(key, labels.collect()))
     }
 
-    /// Like [`Self::series`], for callers that already have the labels' [`series_hash`].
-    ///
-    /// # Errors
-    /// As [`Self::series`].
-    pub fn series_hashed<'a>(
-        &mut self,
+    /// The series with these labels, or else the key for it.
+    fn find<'a>(
+        &self,
         hash: u64,
-        labels: impl Iterator<Item = (&'a str, &'a str)> + Clone,
-    ) -> Result<SeriesId, EvalError> {
+        labels: &(impl Iterator<Item = (&'a str, &'a str)> + Clone),
+    ) -> Result<SeriesId, (u64, u32)> {
         let mut key = (hash, 0);
         while let Some(&id) = self.by_hash.get(&key) {
             if self.series[id as usize].labels.is(labels.clone()) {
@@ -156,7 +153,7 @@ impl Accumulator {
             }
             key.1 += 1;
         }
-        self.insert(key, labels.collect())
+        Err(key)
     }
 
     fn insert(&mut self, key: (u64, u32), labels: SeriesLabels) -> Result<SeriesId, EvalError> {
@@ -287,7 +284,8 @@ impl Accumulator {
         drop(other.by_hash);
         let share = other.memory.bytes() / other.series.len().max(1);
         for entry in other.series {
-            let id = self.series_hashed(entry.hash, entry.labels.iter())?;
+            let found = self.find(entry.hash, &entry.labels.iter());
+            let id = found.or_else(|key| self.insert(key, entry.labels))?;
             let grown = self.series[id.index()].cells.merge(&entry.cells);
             self.charge(grown)?;
             other.memory.shrink(share);
