@@ -78,6 +78,7 @@ const LEVEL_WORDS: [(&str, &str); 9] = [
 pub struct LevelSources {
     fields: Vec<String>,
     json_depth: usize,
+    digest: u64,
 }
 
 impl Default for LevelSources {
@@ -91,14 +92,15 @@ impl LevelSources {
     /// empty list selects the default names, and a depth of 0 selects the parser's maximum depth.
     pub fn new(fields: Vec<String>, json_depth: usize) -> Self {
         let fields = if fields.is_empty() { USUAL_FIELDS.map(String::from).to_vec() } else { fields };
-        LevelSources { fields, json_depth }
+        let digest: u64 =
+            fields.iter().fold(json_depth as u64, |seed, field| xxh3_64_with_seed(field.as_bytes(), seed));
+
+        LevelSources { fields, json_depth, digest }
     }
 
     /// A hash of the sources, for the names of columns.
     pub(crate) fn digest(&self) -> u64 {
-        self.fields
-            .iter()
-            .fold(self.json_depth as u64, |seed, field| xxh3_64_with_seed(field.as_bytes(), seed))
+        self.digest
     }
 
     /// The default sources.

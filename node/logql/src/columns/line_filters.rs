@@ -33,14 +33,14 @@ enum ShapeTest {
 
 impl ShapeTest {
     fn of(source: &Source) -> Result<Self, CompileError> {
-        let texts =
-            terms(source)?.and_then(|terms| terms.iter().map(texts_of_term).collect::<Option<Vec<_>>>());
+        let Some(terms) = terms(source)? else { return Ok(ShapeTest::Nothing) };
+        let texts: Option<Vec<Vec<String>>> = terms.iter().map(texts_of_term).collect();
         let Some(texts) = texts else { return Ok(ShapeTest::Nothing) };
         let of_terms =
             Vec::from_iter(texts.iter().flatten().map(|text| KeptParts::of([text.as_str()].into_iter())));
 
         // The texts of an expression have lost their case.
-        let has_case: bool = terms(source)?.iter().flatten().all(|term| matches!(term, Term::Bytes(_)));
+        let has_case: bool = terms.iter().all(|term| matches!(term, Term::Bytes(_)));
         Ok(if of_terms.iter().all(|parts| parts.are_whole) {
             ShapeTest::Whole
         } else if has_case && of_terms.iter().all(KeptParts::are_selective) {
