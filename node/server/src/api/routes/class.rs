@@ -92,6 +92,8 @@ pub(crate) struct Class {
     pub(crate) memory: Memory,
     /// Loki's routes reject HEAD, but browsers, monitoring tools and the clients of other protocols send it.
     pub(crate) allows_head: bool,
+    /// Whether a response lasts so long that its handler must check the credentials again.
+    pub(crate) is_streamed: bool,
 }
 
 impl Class {
@@ -100,16 +102,24 @@ impl Class {
     /// Docker and load balancers send Splunk's probes without a token.
     pub(super) const PUSH_PROBE: Class = Class::new(Need::Nothing, Audit::Push).with_head();
     pub(super) const QUERY: Class = Class { memory: Memory::QueryBudget, ..Class::UNBUDGETED_QUERY };
-    /// A tail, or a route of the query API that reads no logs.
+    /// A route of the query API that reads no logs.
     pub(super) const UNBUDGETED_QUERY: Class = Class::new(Need::Read, Audit::Query);
+    pub(super) const TAIL: Class = Class { is_streamed: true, ..Class::UNBUDGETED_QUERY };
     /// Each of its queries runs within the query budget.
-    pub(crate) const EXPORT: Class = Class::new(Need::Read, Audit::Export);
+    pub(crate) const EXPORT: Class = Class { is_streamed: true, ..Class::new(Need::Read, Audit::Export) };
     pub(super) const LISTING: Class = Class::new(Need::Read, Audit::Read);
     pub(super) const DELETE: Class = Class::new(Need::Delete, Audit::Delete);
     pub(super) const ADMIN: Class = Class::new(Need::Admin, Audit::Admin);
 
     pub(super) const fn new(need: Need, audit: Audit) -> Self {
-        Class { need, audit, is_routine: false, memory: Memory::Handler, allows_head: false }
+        Class {
+            need,
+            audit,
+            is_routine: false,
+            memory: Memory::Handler,
+            allows_head: false,
+            is_streamed: false,
+        }
     }
 
     pub(super) const fn routine(self) -> Self {

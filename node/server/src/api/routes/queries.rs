@@ -48,7 +48,7 @@ pub(crate) static QUERIES: Section = Section {
             methods: "GET",
             paths: "/loki/api/v1/tail",
             handler: |methods| on(methods, tail::tail),
-            class: Class::UNBUDGETED_QUERY,
+            class: Class::TAIL,
             description: "Streams new entries over a WebSocket (live tail). Parameters: `query`, `start`, \
                 `limit`, `summaries`, `delay_for` (at most 5 seconds), and the extensions `categorize` and \
                 [`position`](durability.md#live-tails).",
@@ -306,7 +306,7 @@ pub(crate) static LEGACY: Section = Section {
             methods: "GET",
             paths: "/api/prom/tail",
             handler: |methods| on(methods, tail::tail_legacy),
-            class: Class::UNBUDGETED_QUERY,
+            class: Class::TAIL,
             description: "Streams new entries over a WebSocket.",
         },
     ],

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use grapevine_access::Access;
@@ -20,7 +20,7 @@ use grapevine_ingest::tenant::{SINGLE_TENANT, tenants};
 use super::credentials::{OpenLogin, authenticate, denial_response};
 use crate::api::codec::error::ApiError;
 use crate::api::codec::header::text;
-use crate::api::routes::class::Need;
+use crate::api::routes::class::{Class, Need};
 use crate::api::routes::table::class_of;
 use crate::api::stream_access::MayNotRead;
 use crate::api::transport::listen::Peer;
@@ -42,7 +42,7 @@ pub struct Door {
 ///
 /// The user is added to the extensions of the request and the response. If there is none, the response has the reason.
 pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -> Response {
-    let need = class_of(&request).need;
+    let Class { need, is_streamed, .. } = class_of(&request);
     let is_host = request.extensions().get::<HostIdentity>().is_some();
     let Some(needed) = need.privilege().filter(|_| !is_host) else { return next.run(request).await };
     let peer = request.extensions().get::<Peer>().map(|peer| peer.0);
@@ -62,9 +62,7 @@ pub async fn guard(State(door): State<Door>, mut request: Request, next: Next) -
             if !user.has(Privilege::Read) {
                 request.extensions_mut().insert(MayNotRead);
             }
-            let is_upgrade =
-                request.headers().contains_key(header::UPGRADE) || request.method() == Method::CONNECT;
-            if is_upgrade || ["/tail", "/export"].iter().any(|end| request.uri().path().ends_with(end)) {
+            if is_streamed {
                 let (Door { access, exec, .. }, headers) = (door, request.headers().clone());
                 request.extensions_mut().insert(OpenLogin {
                     access,
