@@ -191,6 +191,14 @@ impl<'p> StreamColumns<'p> {
         &self.sources
     }
 
+    /// Whether the layout of a block can change the origin of a column.
+    pub fn uses_layout(&self) -> bool {
+        let is_own =
+            |source: &&Source| source.is_level() || matches!(source, Source::Message | Source::Length);
+
+        !self.sources.iter().all(is_own)
+    }
+
     /// The origin of each column in a block with this layout.
     pub fn origins(&self, layout: Option<&[u8]>) -> Vec<Origin> {
         self.origins_with_shapes(layout, false)

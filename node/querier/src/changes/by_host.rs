@@ -1,5 +1,6 @@
 //! A map from the hosts of a service to their counts.
 
+use std::cmp::Ordering;
 use std::ops::Index;
 use std::sync::Arc;
 
@@ -9,28 +10,38 @@ use super::counts::Series;
 pub(super) type Host = Arc<str>;
 
 /// It is sorted by name. Each message has one, mostly with a single host, for which a `BTreeMap` would take over 2 KB.
-#[derive(Default)]
-pub(super) struct ByHost<T = Series>(Vec<(Host, Box<T>)>);
+#[derive(Clone, Default)]
+pub(super) struct ByHost<T = Series>(Vec<(Host, T)>);
+
+impl ByHost {
+    /// Adds up the counts of each host.
+    pub(super) fn sum<'a>(parts: impl Iterator<Item = &'a ByHost>) -> Self {
+        let mut all: Vec<(&Host, &Series)> = parts.flat_map(ByHost::iter).collect();
+        all.sort_by_key(|(host, _)| *host);
+
+        let mut sum = Self::default();
+        all.into_iter().for_each(|(host, series)| sum.last_entry(host).add(series));
+        sum
+    }
+}
 
 impl<T: Default> ByHost<T> {
-    /// The counts of a host, which are inserted if they are missing.
-    pub(super) fn entry(&mut self, host: &Host) -> &mut T {
-        let position: usize = self.position(host).unwrap_or_else(|position| {
-            self.0.insert(position, (host.clone(), Box::default()));
-            position
-        });
+    /// The counts of a host, which are appended if they are missing. Hosts must come in ascending order.
+    pub(super) fn last_entry(&mut self, host: &Host) -> &mut T {
+        let order: Ordering = self.0.last().map_or(Ordering::Less, |(last, _)| last.cmp(host));
+        assert!(order.is_le(), "the hosts are not sorted");
 
-        &mut self.0[position].1
+        if order.is_lt() {
+            self.0.reserve_exact(usize::from(self.0.is_empty()));
+            self.0.push((host.clone(), T::default()));
+        }
+        &mut self.0.last_mut().expect("the host has an entry").1
     }
 }
 
 impl<T> ByHost<T> {
-    fn position(&self, host: &str) -> Result<usize, usize> {
-        self.0.binary_search_by(|(own, _)| (**own).cmp(host))
-    }
-
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Host, &T)> {
-        self.0.iter().map(|(host, counts)| (host, &**counts))
+        self.0.iter().map(|(host, counts)| (host, counts))
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
@@ -42,6 +53,8 @@ impl<T> Index<&str> for ByHost<T> {
     type Output = T;
 
     fn index(&self, host: &str) -> &T {
-        &self.0[self.position(host).expect("the host has counts")].1
+        let position = self.0.binary_search_by(|(own, _)| (**own).cmp(host));
+
+        &self.0[position.expect("the host has counts")].1
     }
 }

@@ -68,7 +68,7 @@ impl<'a> Counter<'a> {
             for (name, values) in &rows.fields {
                 let label = name.strip_suffix("_extracted").unwrap_or(name);
 
-                if is_comparable(name) && self.labels.iter().all(|(name, _)| *name != label) {
+                if self.labels.iter().all(|(name, _)| *name != label) {
                     self.add_field(name, values, &rows.selected, &mut writer);
                 }
             }
@@ -100,7 +100,7 @@ impl<'a> Counter<'a> {
             counts.errors += u64::from(level > WARN_BIT);
             counts.levels |= level;
             counts.first = time;
-            counts.add_to_bucket(bucket, 1);
+            counts.buckets.add_line(bucket);
         }
 
         for code in self.used.drain(..).rev() {

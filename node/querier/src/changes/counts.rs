@@ -4,6 +4,8 @@ use std::ops::Range;
 
 use bincode::{Decode, Encode};
 
+use super::buckets::Buckets;
+
 /// The number of intervals of a period. Their counts show when lines occur, and how bursty they are.
 pub(super) const BUCKETS: usize = 24;
 /// The maximum number of periods in the history, each of which is one interval. With ten minutes each, they exceed a day.
@@ -85,17 +87,22 @@ pub(super) struct Counts {
     /// The timestamps of the first and the last line, if there are lines.
     pub(super) first: i64,
     pub(super) last: i64,
-    /// The lines of each interval. Empty ones at the end are left out.
-    pub(super) buckets: Vec<u32>,
+    pub(super) buckets: Buckets,
 }
 
 impl Counts {
     pub(super) fn bucket(&self, bucket: usize) -> u32 {
-        self.buckets.get(bucket).copied().unwrap_or(0)
+        self.buckets.get(bucket)
     }
 
     pub(super) fn chart(&self) -> [u32; BUCKETS] {
-        std::array::from_fn(|bucket| self.bucket(bucket))
+        let mut chart = [0; BUCKETS];
+
+        self.buckets
+            .iter()
+            .take_while(|(bucket, _)| *bucket < BUCKETS)
+            .for_each(|(bucket, lines)| chart[bucket] = lines);
+        chart
     }
 
     pub(super) fn add(&mut self, other: &Counts) {
@@ -108,24 +115,7 @@ impl Counts {
         self.lines = self.lines.saturating_add(other.lines);
         self.errors = self.errors.saturating_add(other.errors);
         self.levels |= other.levels;
-
-        self.lengthen(other.buckets.len());
-        self.buckets
-            .iter_mut()
-            .zip(&other.buckets)
-            .for_each(|(own, lines)| *own = own.saturating_add(*lines));
-    }
-
-    pub(super) fn add_to_bucket(&mut self, bucket: usize, lines: u32) {
-        self.lengthen(bucket + 1);
-        self.buckets[bucket] = self.buckets[bucket].saturating_add(lines);
-    }
-
-    fn lengthen(&mut self, buckets: usize) {
-        if self.buckets.len() < buckets {
-            self.buckets.reserve_exact(buckets - self.buckets.len());
-            self.buckets.resize(buckets, 0);
-        }
+        self.buckets.add(&other.buckets);
     }
 }
 
@@ -174,17 +164,17 @@ impl Series {
 
     /// Whether the lines are spread over the baseline.
     pub(super) fn was_steady(&self) -> bool {
-        self.baseline.buckets.iter().filter(|lines| **lines > 0).count() >= BUCKETS / 3
+        self.baseline.buckets.iter().count() >= BUCKETS / 3
     }
 
     /// The earlier periods that have lines. The baseline has the highest number.
     pub(super) fn earlier_periods(&self) -> impl Iterator<Item = usize> {
-        let history = (0..self.history.buckets.len()).filter(|period| self.history.bucket(*period) > 0);
+        let history = self.history.buckets.iter().map(|(period, _)| period);
         history.chain((self.baseline.lines > 0).then_some(HISTORY_PERIODS_MAX))
     }
 
     /// The highest count of an earlier period.
     pub(super) fn peak(&self) -> u64 {
-        self.history.buckets.iter().map(|lines| u64::from(*lines)).fold(self.baseline.lines, u64::max)
+        self.history.buckets.iter().map(|(_, lines)| u64::from(lines)).fold(self.baseline.lines, u64::max)
     }
 }

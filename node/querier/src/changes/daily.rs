@@ -1,6 +1,6 @@
 //! Recognizes the changes that happen at the same time every day, such as timers, nightly jobs and the end of office hours.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grapevine_logql::ast::LogExpr;
 use grapevine_logql::message::Template;
@@ -13,7 +13,7 @@ use super::ranking::{Judged, Verdict};
 use super::selection::{Scope, Subject, streams_of};
 use super::subquery::{Detail, Pass};
 use super::surroundings::{DAY, DRIFT, HISTORY_LINES, MINUTE, earlier_days};
-use super::table::Table;
+use super::table::{Source, SourceCounts};
 use super::vocabulary::Class;
 use crate::response::error::QueryError;
 
@@ -50,8 +50,15 @@ impl Run<'_> {
                 break;
             };
 
+            let mut by_service: BTreeMap<&str, Vec<(&Source, &SourceCounts)>> = BTreeMap::new();
+            for (source, counts) in table.sources() {
+                by_service.entry(&source.service.name).or_default().push((source, counts));
+            }
+
             for (one, times) in &mut open {
-                let Some(counts) = self.earlier_counts(&one.finding, &table, log, pass).await? else {
+                let sources =
+                    by_service.get(one.finding.scope.service.as_str()).map_or(&[][..], Vec::as_slice);
+                let Some(counts) = self.earlier_counts(&one.finding, sources, log, pass).await? else {
                     continue;
                 };
                 let same_time: Period =
@@ -74,13 +81,13 @@ impl Run<'_> {
     async fn earlier_counts(
         &mut self,
         Finding { scope, subject, .. }: &Finding,
-        table: &Table,
+        of_service: &[(&Source, &SourceCounts)],
         log: &LogExpr,
         pass: Pass,
     ) -> Result<Option<Counts>, QueryError> {
         let mut sum = Counts::default();
         let sources =
-            table.sources().filter(|(source, _)| scope.has_source(source)).map(|(_, counts)| counts);
+            of_service.iter().filter(|(source, _)| scope.has_source(source)).map(|(_, counts)| counts);
 
         match subject {
             Subject::Source => sources.for_each(|source| sum.add(&source.total)),

@@ -32,7 +32,7 @@ pub(super) struct Found {
 
 /// Returns the best differences, and reserves their memory.
 pub(super) fn find(
-    services: Vec<Service>,
+    services: impl IntoIterator<Item = Service>,
     timeline: Timeline,
     mut memory: Reservation,
 ) -> Result<Found, MemoryExhausted> {
@@ -56,13 +56,13 @@ pub(super) fn find(
     Ok(Found { judged, nominations: nominations.best, is_truncated, memory })
 }
 
-fn background<'a>(families: impl Iterator<Item = Family<'a>>, timeline: Timeline) -> Background {
+fn background(families: impl Iterator<Item = Series>, timeline: Timeline) -> Background {
     let mut novel_periods: BTreeMap<usize, u64> = BTreeMap::new();
     let mut novel_messages = 0_u64;
     let mut repeated_periods: BTreeSet<usize> = BTreeSet::new();
     let mut novel_lines = 0_u64;
 
-    for Family { total, .. } in families {
+    for total in families {
         match total.earlier_periods().count() {
             0 => {
                 novel_lines = novel_lines.saturating_add(total.selected.lines);
@@ -104,12 +104,12 @@ impl<'a> Search<'a> {
         nominations: &'a mut Nominations,
     ) -> (Vec<Judged>, bool) {
         let messages: Vec<Vec<&str>> = service.families();
-        let families = || messages.iter().map(|members| service.family(members));
+        let totals = messages.iter().map(|members| service.total(members));
         let bursts = service.totals.values().filter(|series| is_bursty(series, timeline)).map(Series::peak);
         let mut search = Search {
             service,
             timeline,
-            background: Background { burst: bursts.max().unwrap_or(0), ..background(families(), timeline) },
+            background: Background { burst: bursts.max().unwrap_or(0), ..background(totals, timeline) },
             quieter: BTreeSet::new(),
             described: BTreeSet::new(),
             found: Shortlist::new(SERVICE_FINDINGS_MAX),
@@ -117,7 +117,9 @@ impl<'a> Search<'a> {
         };
 
         search.quieter_sources();
-        for family in families().filter(|family| family.total.is_present()) {
+        for family in
+            messages.iter().map(|members| service.family(members)).filter(|family| family.total.is_present())
+        {
             if !search.message(&family, true) {
                 search.members(&family);
                 search.errors(&family);

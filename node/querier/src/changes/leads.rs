@@ -202,8 +202,8 @@ impl Changes {
         let mut early: Vec<Finding> = Vec::new();
         let mut has_clear_lead: bool = false;
 
-        for service in services::join(tables).iter().filter(|one| !lacking.contains(&one.scope.service)) {
-            for event in self.events(service) {
+        for service in services::join(tables).filter(|one| !lacking.contains(&one.scope.service)) {
+            for event in self.events(&service) {
                 has_clear_lead |= event.chance <= CLEAR_CHANCE_MAX && event.findings[0].class == Class::Plain;
 
                 if !event.findings.iter().all(has_row) {
@@ -233,7 +233,7 @@ impl Changes {
         let mut rare: Vec<(i64, bool, Vec<&str>)> = Vec::new();
 
         for members in service.families() {
-            let Series { selected, history, .. } = service.family(&members).total;
+            let Series { selected, history, .. } = service.total(&members);
             let was_once: bool = history.lines > 0 && history.last - history.first <= LEAD_TIME;
             let has_ended: bool = history.last < self.window.start - LEAD_TIME;
             let was_yesterday: bool =

@@ -9,6 +9,7 @@
 //!
 //! Only this file, `coverage`, `daily`, `leads`, `pass` and `subquery` do I/O.
 
+mod buckets;
 mod by_host;
 mod counter;
 mod counts;
@@ -149,7 +150,7 @@ pub async fn messages(
     run.report.count = now.total().lines;
     run.report.baseline_count = before.total().lines;
     run.finish(move |log, memory| {
-        report::patterns(&services::join([now, before, Table::default()]), log, memory)
+        report::patterns(&Vec::from_iter(services::join([now, before, Table::default()])), log, memory)
     })
     .await
 }
@@ -275,7 +276,7 @@ impl<'a> Run<'a> {
 
         timeline.history_periods = history_periods;
         timeline.empty_periods =
-            table.total().buckets.iter().position(|lines| *lines > 0).unwrap_or(history_periods);
+            table.total().buckets.iter().next().map_or(history_periods, |(period, _)| period);
         let start: i64 = pass.period.bucket_start(timeline.empty_periods, history_periods);
         self.report.history = Some(Period { start, ..pass.period }).filter(|history| history.length() > 0);
         Ok(table)

@@ -258,10 +258,8 @@ pub(super) fn changes(groups: &[Vec<Judged>], queries: Queries<'_>, memory: &mut
 pub(super) fn patterns(services: &[Service], log: &LogExpr, memory: &mut Reservation) -> Groups {
     let mut all = Vec::new();
     for (at, service) in services.iter().enumerate() {
-        let counted = service
-            .families()
-            .into_iter()
-            .map(|members| (service.family(&members).total.selected.lines, members));
+        let counted =
+            service.families().into_iter().map(|members| (service.total(&members).selected.lines, members));
         let mut families = Vec::from_iter(counted.filter(|(lines, _)| *lines > 0));
 
         families.sort_by_key(|(lines, _)| Reverse(*lines));

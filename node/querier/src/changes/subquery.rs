@@ -14,6 +14,7 @@ use super::counts::{HISTORY_PERIODS_MAX, Period};
 use super::naming::unmarked;
 use super::pass::{CountingPass, PassSubquery};
 use super::table::{Source, SourceCounts, Table};
+use super::vocabulary::is_comparable;
 use crate::Querier;
 use crate::columns::ColumnWorker;
 use crate::columns::rows::{RowScan, WantedFields};
@@ -65,16 +66,6 @@ impl PassResult {
     fn reserve(&mut self) -> Result<(), MemoryExhausted> {
         self.memory.resize(self.table.bytes())
     }
-
-    fn add(
-        &mut self,
-        parts: impl IntoIterator<Item = (Source, SourceCounts)>,
-    ) -> Result<(), MemoryExhausted> {
-        parts.into_iter().try_for_each(|(source, counts)| {
-            self.table.merge(source, counts);
-            self.reserve()
-        })
-    }
 }
 
 impl ChangeSubquery {
@@ -112,7 +103,11 @@ impl CountingPass for Pass {
         options: OptionsOf,
         memory: Reservation,
     ) -> Result<PassJob, QueryError> {
-        let fields = if self.detail == Detail::Fields { WantedFields::All } else { WantedFields::Only(&[]) };
+        let fields = if self.detail == Detail::Fields {
+            WantedFields::All(is_comparable)
+        } else {
+            WantedFields::Only(&[])
+        };
         let scan = RowScan::new(stages, self.span(), &querier.columns, options, fields)?;
 
         Ok(PassJob { scan, pass: *self, _memory: memory })
@@ -156,13 +151,17 @@ impl CountingPass for Pass {
             }
         }
 
-        into.add(item)?;
+        for (source, counts) in item {
+            into.table.add_source(source, counts);
+            into.reserve()?;
+        }
         Ok(Taken::More)
     }
 
-    fn merge(mut part: PassResult, into: &mut PassResult) -> Result<(), MemoryExhausted> {
-        into.table.derived.append(&mut part.table.derived);
-        into.add(part.table.into_sources())
+    fn merge(part: PassResult, into: &mut PassResult) -> Result<(), MemoryExhausted> {
+        into.table.add(part.table);
+        into.memory.absorb(part.memory);
+        into.reserve()
     }
 
     fn is_from(site: &str, found: &PassResult) -> bool {

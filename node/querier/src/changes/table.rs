@@ -3,15 +3,17 @@
 //! The counts of sources and messages are exact: a source with many messages joins them into families instead of dropping any.
 //! The counts of fields are estimates that only nominate rows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use foldhash::fast::RandomState;
+use grapevine_logql::host_labels::HOST_LABELS;
 use grapevine_logql::message::MESSAGE_BYTES_MAX;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::counts::Counts;
-use grapevine_logql::host_labels::HOST_LABELS;
-
 use super::families;
 use crate::subquery::runs;
 use crate::view::labels::SITE_LABEL;
@@ -131,7 +133,7 @@ impl FieldCounts {
 #[derive(Debug, Default, Encode, Decode)]
 pub(crate) struct SourceCounts {
     pub(super) total: Counts,
-    pub(super) messages: BTreeMap<String, Counts>,
+    pub(super) messages: BTreeMap<Arc<str>, Counts>,
     pub(super) fields: BTreeMap<(Scale, String), FieldCounts>,
     /// Whether there was no room for a message, or for a field.
     pub(super) lacks_messages: bool,
@@ -143,7 +145,7 @@ pub(crate) struct SourceCounts {
 impl SourceCounts {
     /// Whether another node could have counted this. Names become part of queries.
     pub(super) fn is_valid(&self, buckets: usize) -> bool {
-        self.messages.values().chain([&self.total]).all(|counts| counts.buckets.len() <= buckets)
+        self.messages.values().chain([&self.total]).all(|counts| counts.buckets.length() <= buckets)
             && self.messages.keys().all(|message| message.len() <= 3 * MESSAGE_BYTES_MAX)
             && self.fields.keys().all(|(_, name)| is_plain_name(name))
             && self
@@ -154,14 +156,15 @@ impl SourceCounts {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let messages = self.messages.iter().map(|(text, counts)| message_bytes(text, counts.buckets.len()));
+        let messages =
+            self.messages.iter().map(|(text, counts)| message_bytes(text, counts.buckets.length()));
         messages.chain(self.fields.values().map(FieldCounts::bytes)).sum()
     }
 
     /// Divides the counts into parts that fit in a message between nodes.
     pub(super) fn split(mut self) -> impl Iterator<Item = Self> + Send {
         let messages = runs(std::mem::take(&mut self.messages), |(text, counts)| {
-            message_bytes(text, counts.buckets.len())
+            message_bytes(text, counts.buckets.length())
         });
         let fields = runs(std::mem::take(&mut self.fields), |(_, field)| field.bytes());
 
@@ -193,6 +196,41 @@ struct Usage {
     buckets: usize,
 }
 
+impl Usage {
+    /// Messages can take five eighths of the memory, and errors another eighth.
+    fn messages_max(&self, is_error: bool) -> usize {
+        self.limit / 8 * (5 + usize::from(is_error))
+    }
+
+    fn fields_max(&self) -> usize {
+        self.limit / 4
+    }
+
+    fn add_source(&mut self, source: &Source) {
+        self.sources += source.bytes() + message_bytes("", self.buckets);
+    }
+
+    /// Adds a source with all its counts if there is room, and returns whether there is.
+    fn add_whole(&mut self, (source, counts): &(Source, SourceCounts)) -> bool {
+        let messages: usize = counts.messages.keys().map(|text| message_bytes(text, self.buckets)).sum();
+        let fields: usize = counts.fields.values().map(FieldCounts::bytes).sum();
+        if self.messages + messages >= self.messages_max(false)
+            || self.fields + fields >= self.fields_max()
+            || counts.messages.len() >= JOIN_MESSAGES_MIN
+        {
+            return false;
+        }
+
+        self.add_source(source);
+        self.messages += messages;
+        self.fields += fields;
+        true
+    }
+}
+
+/// Texts of a table's messages, which the hosts of a service share. It is never iterated, so its random seed affects no result.
+type Texts = HashSet<Arc<str>, RandomState>;
+
 /// The counts of one period.
 #[derive(Debug, Default)]
 pub(super) struct Table {
@@ -200,6 +238,7 @@ pub(super) struct Table {
     sources: BTreeMap<u128, Box<(Source, SourceCounts)>>,
     /// The names of the services that only `detected_service` can select.
     pub(super) derived: BTreeSet<String>,
+    texts: Texts,
     usage: Usage,
 }
 
@@ -234,17 +273,40 @@ impl Table {
     fn writer(&mut self, hash: u128, source: impl FnOnce() -> Source) -> SourceWriter<'_> {
         let entry = self.sources.entry(hash).or_insert_with(|| {
             let source: Source = source();
-            self.usage.sources += source.bytes() + message_bytes("", self.usage.buckets);
+            self.usage.add_source(&source);
             Box::new((source, SourceCounts::default()))
         });
 
-        SourceWriter { counts: &mut entry.1, usage: &mut self.usage }
+        SourceWriter { counts: &mut entry.1, texts: &mut self.texts, usage: &mut self.usage }
     }
 
-    pub(super) fn merge(&mut self, source: Source, part: SourceCounts) {
-        let mut writer = self.writer(source.hash(), || source);
-        let Some(part) = writer.adopt(part) else { return };
+    /// Adds another table of the same pass.
+    pub(super) fn add(&mut self, mut other: Table) {
+        self.derived.append(&mut other.derived);
 
+        if self.sources.is_empty() && other.usage.limit <= self.usage.limit {
+            self.sources = other.sources;
+            self.usage = Usage { limit: self.usage.limit, ..other.usage };
+        } else {
+            other.sources.into_iter().for_each(|(hash, entry)| self.add_entry(hash, entry));
+        }
+    }
+
+    pub(super) fn add_source(&mut self, source: Source, part: SourceCounts) {
+        self.add_entry(source.hash(), Box::new((source, part)));
+    }
+
+    fn add_entry(&mut self, hash: u128, mut entry: Box<(Source, SourceCounts)>) {
+        if let Entry::Vacant(place) = self.sources.entry(hash)
+            && self.usage.add_whole(&entry)
+        {
+            entry.1.joined = 0;
+            place.insert(entry);
+            return;
+        }
+
+        let (source, part) = *entry;
+        let mut writer = self.writer(hash, || source);
         writer.counts.total.add(&part.total);
         writer.counts.lacks_messages |= part.lacks_messages;
         writer.counts.lacks_fields |= part.lacks_fields;
@@ -261,50 +323,33 @@ impl Table {
 /// Adds to the counts of one source.
 pub(super) struct SourceWriter<'a> {
     pub(super) counts: &'a mut SourceCounts,
+    texts: &'a mut Texts,
     usage: &'a mut Usage,
 }
 
 impl SourceWriter<'_> {
-    /// Takes over the counts of a source that has none yet, if there is room. Otherwise returns them.
-    fn adopt(&mut self, part: SourceCounts) -> Option<SourceCounts> {
-        let SourceCounts { total, messages, fields, lacks_messages, lacks_fields, .. } = &self.counts;
-        if total.lines > 0 || !messages.is_empty() || !fields.is_empty() || *lacks_messages || *lacks_fields {
-            return Some(part);
-        }
-
-        let usage: &mut Usage = self.usage;
-        let messages = usage.messages
-            + part.messages.keys().map(|text| message_bytes(text, usage.buckets)).sum::<usize>();
-        let fields = usage.fields + part.fields.values().map(FieldCounts::bytes).sum::<usize>();
-        if messages >= usage.limit / 8 * 5
-            || fields >= usage.limit / 4
-            || part.messages.len() >= JOIN_MESSAGES_MIN
-        {
-            return Some(part);
-        }
-
-        (usage.messages, usage.fields) = (messages, fields);
-        *self.counts = SourceCounts { joined: 0, ..part };
-        None
-    }
-
-    /// Messages can take five eighths of the memory, and errors another eighth.
     pub(super) fn message(&mut self, text: &str, counts: Counts) {
         if let Some(known) = self.counts.messages.get_mut(text) {
             return known.add(&counts);
         }
-        if self.usage.messages >= self.usage.limit / 8 * (5 + usize::from(counts.errors > 0)) {
+        if self.usage.messages >= self.usage.messages_max(counts.errors > 0) {
             self.counts.lacks_messages = true;
             return;
         }
 
-        *self.entry(text.to_owned()) = counts;
+        *self.entry(text) = counts;
         if self.counts.messages.len() >= JOIN_MESSAGES_MIN.max(2 * self.counts.joined) {
             self.join_large_families();
         }
     }
 
-    fn entry(&mut self, text: String) -> &mut Counts {
+    fn entry(&mut self, text: &str) -> &mut Counts {
+        let text: Arc<str> = self.texts.get(text).cloned().unwrap_or_else(|| {
+            let text: Arc<str> = text.into();
+            self.texts.insert(text.clone());
+            text
+        });
+
         self.counts.messages.entry(text).or_insert_with_key(|text| {
             self.usage.messages += message_bytes(text, self.usage.buckets);
             Counts::default()
@@ -312,26 +357,29 @@ impl SourceWriter<'_> {
     }
 
     fn join_large_families(&mut self) {
+        // It must not keep the texts that are about to be joined.
+        *self.texts = Texts::default();
+
         let messages = std::mem::take(&mut self.counts.messages);
         self.usage.messages -=
             messages.keys().map(|text| message_bytes(text, self.usage.buckets)).sum::<usize>();
 
-        for family in families::group(messages.keys().map(String::as_str)) {
+        for family in families::group(messages.keys().map(|text| &**text)) {
             let size = if family.len() >= LARGE_FAMILY_MIN { family.len() } else { 1 };
 
             for members in family.chunks(size) {
-                let sum = self.entry(families::template(members.iter().copied()));
+                let sum = self.entry(&families::template(members.iter().copied()));
                 members.iter().for_each(|member| sum.add(&messages[*member]));
             }
         }
         self.counts.joined = self.counts.messages.len();
     }
 
-    /// Fields can take a quarter of the memory. After that, one that grows loses its rarest values.
+    /// Once fields have taken their memory, one that grows loses its rarest values.
     pub(super) fn field(&mut self, scale: Scale, name: &str, add: impl FnOnce(&mut FieldCounts)) {
         let key = (scale, name.to_owned());
         let before = self.counts.fields.get(&key).map_or(0, FieldCounts::bytes);
-        let is_full = self.usage.fields >= self.usage.limit / 4;
+        let is_full = self.usage.fields >= self.usage.fields_max();
 
         self.counts.lacks_fields |= is_full;
         if is_full && before == 0 {

@@ -7,6 +7,7 @@ use grapevine_logql::reservation::Reservation;
 use grapevine_storage::testdata::Random;
 use proptest::prelude::{prop, proptest};
 
+use super::buckets::Buckets;
 use super::counts::{BUCKETS, Counts, Period, Timeline};
 use super::findings::Found;
 use super::selection::{Scope, Subject};
@@ -21,7 +22,8 @@ fn word(random: &mut Random) -> String {
 
 fn add(table: &mut Table, message: &str, lines: u32) {
     let errors = if message.starts_with("ERROR") { lines.into() } else { 0 };
-    let counts = Counts { lines: lines.into(), errors, buckets: vec![lines], ..Counts::default() };
+    let counts =
+        Counts { lines: lines.into(), errors, buckets: Buckets::All(vec![lines]), ..Counts::default() };
     let mut writer = table.source(&Source::of(&[("host", "gate")]));
 
     writer.counts.total.add(&counts);
@@ -42,7 +44,7 @@ fn three_new_lines_are_found_among_a_million_with_too_many_different_words() {
         table
     });
 
-    let services = services::join([selected, baseline, Table::default()]);
+    let services = Vec::from_iter(services::join([selected, baseline, Table::default()]));
     let totals = |members: &Vec<&str>| services[0].family(members).total.totals();
     assert!(services[0].families().iter().any(|members| totals(members) == (21_000.0, 21_000.0)));
 
@@ -52,7 +54,7 @@ fn three_new_lines_are_found_among_a_million_with_too_many_different_words() {
     assert!(!found.is_truncated);
 }
 
-fn find(services: Vec<services::Service>) -> Found {
+fn find(services: impl IntoIterator<Item = services::Service>) -> Found {
     let selected = Period { start: 100, end: 200 };
     let timeline =
         Timeline { selected, baseline: selected.earlier_by(100), history_periods: 0, empty_periods: 0 };
@@ -63,7 +65,7 @@ fn find(services: Vec<services::Service>) -> Found {
 #[test]
 fn a_flood_of_new_messages_leaves_few_findings_with_some_of_each_service_and_says_so() {
     let mut random = Random(3);
-    let counts = Counts { lines: 50, buckets: vec![50], ..Counts::default() };
+    let counts = Counts { lines: 50, buckets: Buckets::All(vec![50]), ..Counts::default() };
     let mut table = Table::new(16 * TABLE_BYTES, BUCKETS);
 
     for service in 0..40 {
@@ -99,6 +101,35 @@ fn a_full_table_says_so_and_has_room_for_an_error() {
     let (_, counts) = table.sources().next().unwrap();
     assert!(counts.lacks_messages && counts.lacks_fields);
     assert_eq!((counts.total.lines, counts.messages["ERROR disk is full"].lines), (10_001, 1));
+}
+
+#[test]
+fn tables_add_up_to_the_same_counts_and_memory_in_any_division() {
+    let counted = |workers: usize| {
+        let mut parts = Vec::from_iter((0..workers).map(|_| Table::new(TABLE_BYTES, BUCKETS)));
+        for line in 0..60 {
+            let mut writer =
+                parts[line / 7 % workers].source(&Source::of(&[("host", &(line % 20).to_string())]));
+            writer.message(
+                ["up", "down", "gone"][line % 3],
+                Counts { lines: line as u64 + 1, ..Counts::default() },
+            );
+        }
+
+        let mut sum = Table::new(TABLE_BYTES, BUCKETS);
+        parts.into_iter().for_each(|part| sum.add(part));
+        let bytes = sum.bytes();
+        let service = services::join([sum, Table::default(), Table::default()]).next().unwrap();
+        let family = service.family(&["up", "gone"]);
+        (
+            bytes,
+            family.total.selected.lines,
+            Vec::from_iter(family.hosts.values().map(|series| series.selected.lines)),
+        )
+    };
+
+    assert_eq!((counted(1).1, counted(1).2.len()), (1220, 20));
+    assert_eq!([counted(2), counted(5)], [counted(1), counted(1)]);
 }
 
 #[test]

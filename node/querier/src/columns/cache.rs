@@ -28,8 +28,11 @@ const CHUNK_BYTES_MIN: injected::Limit<u64> =
 /// prepare the log formats.
 const AVERAGE_CHUNK_BYTES_MIN: u64 = 32 << 10;
 
-/// In a pack with this much text, small chunks get summaries too. Many quiet streams would otherwise be parsed by every chart.
-const SUMMARIZED_PACK_BYTES_MIN: u64 = 64 << 10;
+/// In a pack with this much text, small chunks get bundles and summaries too, or every query would parse the quiet streams.
+const PREBUILT_PACK_BYTES_MIN: u64 = 64 << 10;
+
+/// In a chunk with more lines, finding their timestamps in the pack is a small part of the work.
+const QUIET_LINES_MAX: injected::Limit<u64> = injected::Limit { real: 256, simulated: 8 };
 
 /// The memory for the columns of unflushed blocks.
 const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
@@ -44,9 +47,14 @@ pub(crate) fn is_worth_caching(chunk: &PackedChunk) -> bool {
         || chunk.record.text_bytes >= AVERAGE_CHUNK_BYTES_MIN * u64::from(chunk.record.chunks)
 }
 
-/// The same for its summaries, which are much smaller than its columns.
-pub(super) fn is_worth_summaries(chunk: &PackedChunk) -> bool {
-    is_worth_caching(chunk) || chunk.record.text_bytes >= SUMMARIZED_PACK_BYTES_MIN
+/// The same for its bundles and its summaries, which share their files with those of the other chunks.
+pub(super) fn is_worth_prebuilding(chunk: &PackedChunk) -> bool {
+    is_worth_caching(chunk) || chunk.record.text_bytes >= PREBUILT_PACK_BYTES_MIN
+}
+
+/// Whether a chunk has so few lines that its bundles have a copy of their timestamps.
+pub(super) fn is_quiet(chunk: &PackedChunk) -> bool {
+    chunk.chunk.blocks.iter().map(|block| u64::from(block.entries)).sum::<u64>() <= QUIET_LINES_MAX.get()
 }
 
 /// Whether a file has the summaries of a pack. They are small, and each chart of a long time range needs them.
@@ -112,16 +120,15 @@ impl ColumnCache {
 
     /// Has the common columns of a task's pack built in the background, unless that needs a download, which costs money.
     pub(super) fn request(&self, packs: &Packs, task: &ScanTask) {
-        task.chunk()
-            .filter(|chunk| is_worth_caching(chunk))
-            .into_iter()
-            .for_each(|chunk| self.request_pack_of(packs, chunk));
+        if let Some(chunk) = task.chunk() {
+            self.request_pack_of(packs, chunk);
+        }
     }
 
     /// The same for a chunk that lacks its summaries.
     pub(super) fn request_pack_of(&self, packs: &Packs, chunk: &PackedChunk) {
         let is_wanted =
-            is_worth_summaries(chunk) && self.has_room() && !packs.is_remote_from(chunk.chunk.first_ts);
+            is_worth_prebuilding(chunk) && self.has_room() && !packs.is_remote_from(chunk.chunk.first_ts);
         let mut requested = lock(&self.requested);
 
         if is_wanted && requested.len() < REQUESTED_MAX {
@@ -143,9 +150,9 @@ impl ColumnCache {
         }
     }
 
-    /// Whether new summaries of a task would be stored.
-    pub(super) fn accepts_summaries(&self, task: &ScanTask) -> bool {
-        task.chunk().is_none_or(|chunk| is_worth_summaries(chunk) && self.has_room())
+    /// Whether new bundles and summaries of a task would be stored.
+    pub(super) fn accepts_prebuilt(&self, task: &ScanTask) -> bool {
+        task.chunk().is_none_or(|chunk| is_worth_prebuilding(chunk) && self.has_room())
     }
 
     fn has_room(&self) -> bool {

@@ -18,7 +18,7 @@ use super::cache::ColumnCache;
 use super::error_counts::{ErrorCount, ErrorSums, FIELDS};
 use super::open_parts;
 use super::records::{ERROR_SUMMARY, Records};
-use super::rows::{RowScan, Rows};
+use super::rows::{RowScan, Rows, selects_all_lines};
 use super::worker::ColumnWorker;
 use crate::formats::rewrite::search_stage;
 use crate::request::pipeline_options::OptionsOf;
@@ -82,13 +82,6 @@ impl Sums {
 }
 
 type Visit<'a> = dyn FnMut(&ErrorCount<'_>) + 'a;
-
-/// Whether every line passes these stages.
-pub(crate) fn selects_all_lines(stages: &[Stage]) -> bool {
-    stages.iter().all(|stage| {
-        search::text_of(stage).is_some_and(|text| text.trim().is_empty()) || formats::is_stage(stage)
-    })
-}
 
 /// The start of a search that makes a plan count the lines that it selects among those that are no errors.
 pub(crate) fn without_errors() -> String {
@@ -224,9 +217,9 @@ impl ErrorScan {
         };
         let mut records: Option<Vec<Bytes>> = self.load(task, worker).filter(is_current);
 
-        if records.is_none() && self.selects_all_lines && self.cache.accepts_summaries(task) {
+        if records.is_none() && self.selects_all_lines && self.cache.accepts_prebuilt(task) {
             // If a block is unreadable, the scan below still counts those before it, and reports it.
-            records = self.build((packs, task, fetched), scanner, worker)?.ok();
+            records = self.build((packs, task, fetched), fingerprint, scanner, worker)?.ok();
         }
         let Some(records) = records else {
             return self.read_rows((packs, task, fetched), scanner, worker, visit);
@@ -251,10 +244,10 @@ impl ErrorScan {
     pub(super) fn build(
         &self,
         (packs, task, fetched): (&Packs, &ScanTask, &Fetched),
+        fingerprint: u64,
         scanner: &mut Scanner,
         worker: &mut ColumnWorker,
     ) -> Result<Result<Vec<Bytes>, Unreadable>, QueryError> {
-        let fingerprint: u64 = self.fingerprint(task);
         let mut records: Vec<Bytes> = Vec::new();
         if task.chunk().is_none() {
             let _blocks = reserve_blocks(task)?;
@@ -299,9 +292,7 @@ impl ErrorScan {
 
     /// Whether the background work should build the summaries of a task. It leaves those of other formats alone.
     pub(super) fn lacks_summaries(&self, task: &ScanTask, worker: &mut ColumnWorker) -> bool {
-        self.cache.accepts_summaries(task)
-            && self.load(task, worker).is_none()
-            && (self.all.has_bundles(task) || self.cache.accepts(task).is_err())
+        self.cache.accepts_prebuilt(task) && self.load(task, worker).is_none() && self.all.has_bundles(task)
     }
 
     fn store(&self, task: &ScanTask, records: &[Bytes], worker: &mut ColumnWorker) {
@@ -331,7 +322,7 @@ impl ErrorScan {
         records.iter().map(usable).collect()
     }
 
-    fn fingerprint(&self, task: &ScanTask) -> u64 {
+    pub(super) fn fingerprint(&self, task: &ScanTask) -> u64 {
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
         let rules: u128 = self.plan.rules_digest(&labels, &self.options.of(&task.stream.tenant));
 

@@ -101,7 +101,7 @@ impl<'a> LazyTask<'a> {
         self.failure.get().cloned().map_or(Ok(()), Err)
     }
 
-    fn decode(&self, record: &Bytes, rows: usize) -> Option<Values> {
+    pub(super) fn decode(&self, record: &Bytes, rows: usize) -> Option<Values> {
         self.buffers.borrow_mut().0.codec.decode(record, rows).ok()?
     }
 
@@ -162,7 +162,7 @@ impl LazyBlock for TaskBlock<'_, '_> {
     }
 
     fn timestamps(&self) -> Option<&[i64]> {
-        let read = || match self.records.get(*TIMESTAMPS) {
+        let read = || match self.records.get(*TIMESTAMPS).or_else(|| self.records.bundled(*TIMESTAMPS)) {
             Some(record) => decode_timestamps(&record, self.rows).ok(),
             None => self.task.read(self.number, false, |block, builder, _| builder.lines.timestamps(block)),
         };

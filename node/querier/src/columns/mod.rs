@@ -11,6 +11,7 @@ mod common;
 pub(crate) mod error_counts;
 pub(crate) mod error_summaries;
 mod lazy;
+mod level_cells;
 mod lines;
 mod open_parts;
 pub mod prebuild;

@@ -14,7 +14,7 @@ use grapevine_storage::index::{DayIndex, IndexError, PackId, PackRecord, Snapsho
 use grapevine_storage::scan::LineFilter;
 
 use super::bundles::Bundles;
-use super::cache::{ColumnCache, is_worth_summaries};
+use super::cache::{ColumnCache, is_worth_prebuilding};
 use super::error_summaries::ErrorScan;
 use super::records::{BUNDLES, FORMER_BUNDLES, SUMMARY};
 use super::worker::ColumnWorker;
@@ -149,7 +149,7 @@ fn tasks_of(day: &Snapshot<'_>, pack: PackId, record: &Arc<PackRecord>) -> Resul
         });
         let own = day.chunks_of(&tenant, id, range)?.into_iter().filter(|chunk| chunk.pack == pack);
         for chunk in
-            own.map(|chunk| PackedChunk { chunk, pack, record: record.clone() }).filter(is_worth_summaries)
+            own.map(|chunk| PackedChunk { chunk, pack, record: record.clone() }).filter(is_worth_prebuilding)
         {
             let (first, last, blocks) =
                 (chunk.chunk.first_ts, chunk.chunk.last_ts, 0..chunk.chunk.blocks.len());
@@ -177,7 +177,7 @@ struct BuildJob {
 
 impl BuildJob {
     fn lacks_bundles(&self, task: &ScanTask) -> bool {
-        self.cache.accepts(task).is_ok() && self.bundles.of(&self.cache, task).is_none()
+        self.cache.accepts_prebuilt(task) && self.bundles.of(&self.cache, task).is_none()
     }
 
     fn has_summaries(&self, worker: &mut ColumnWorker, task: &ScanTask, key: ColumnKey) -> bool {
@@ -203,7 +203,7 @@ impl Job for BuildJob {
     fn process_cached(&self, task: &ScanTask, (_, worker): &mut Self::Local) -> Result<bool, QueryError> {
         let is_built = !self.lacks_bundles(task) && self.has_summaries(worker, task, *SUMMARY);
 
-        Ok(is_built || !self.cache.accepts_summaries(task))
+        Ok(is_built || !self.cache.accepts_prebuilt(task))
     }
 
     fn process(
@@ -268,6 +268,6 @@ impl Job for ErrorJob {
         fetched: &Fetched,
         (scanner, worker): &mut Self::Local,
     ) -> Result<Result<(), Unreadable>, QueryError> {
-        Ok(self.scan.build((packs, task, fetched), scanner, worker)?.map(drop))
+        Ok(self.scan.build((packs, task, fetched), self.scan.fingerprint(task), scanner, worker)?.map(drop))
     }
 }

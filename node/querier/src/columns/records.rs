@@ -102,7 +102,8 @@ impl BlockRecords {
         if needs.has_timestamps {
             read(*TIMESTAMPS);
         }
-        let origins = needs.stream.origins_with_shapes(read(*LAYOUT).as_deref(), has_shapes);
+        let layout: Option<Bytes> = needs.stream.uses_layout().then(|| read(*LAYOUT)).flatten();
+        let origins = needs.stream.origins_with_shapes(layout.as_deref(), has_shapes);
 
         let input = |(origin, own): (Origin, &ColumnKey)| match &origin.cells {
             Cells::Constant(_) => Input { origin, record: None },

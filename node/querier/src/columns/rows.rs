@@ -12,20 +12,21 @@ use grapevine_base::runtime::budget;
 use grapevine_logql::ast::Stage;
 use grapevine_logql::columns::{ColumnPlan, LazyBlock, listed_fields};
 use grapevine_logql::labels::Category;
-use grapevine_logql::pipeline::{Pipeline, Wanted};
+use grapevine_logql::pipeline::{Options, Pipeline, Wanted};
 use grapevine_logql::service::StreamServices;
 use grapevine_logql::{formats, search};
-use grapevine_storage::columns::{Codec, ColumnKey, Values};
+use grapevine_storage::columns::{ColumnKey, Values, decode_timestamps};
 use grapevine_storage::pack::Metadata;
 use grapevine_storage::scan::LineFilter;
 
 use super::builder::BlockBuilder;
 use super::bundles::Bundles;
-use super::cache::ColumnCache;
+use super::cache::{ColumnCache, is_quiet};
 use super::lazy::LazyTask;
+use super::level_cells::{Level, keys_of, level_of};
 use super::lines::TextFilters;
 use super::open_parts;
-use super::records::{LAYOUT, Needs, find, key_of};
+use super::records::{LAYOUT, Needs, TIMESTAMPS, find, key_of};
 use super::worker::ColumnWorker;
 use crate::request::pipeline_options::OptionsOf;
 use crate::response::error::{QueryError, stage_error};
@@ -73,11 +74,53 @@ fn visit_services(mut rows: Rows, services: RowsByService, visit: &mut Visit<'_>
     })
 }
 
+/// Visits the blocks of a task that have selected rows.
+fn visit_blocks(
+    blocks: &[Rows],
+    task: &ScanTask,
+    scanner: &mut Scanner,
+    visit: &mut Visit<'_>,
+) -> Result<(), QueryError> {
+    scanner.stats.blocks += task.block_count();
+    scanner.stats.lines += task.entries();
+
+    blocks.iter().try_for_each(|block| {
+        scanner.stats.lines_passed += block.selected.len() as u64;
+        visit(block)
+    })
+}
+
+/// The stored columns of some rows, and how they are read.
+struct Stored<'a> {
+    /// Those of the levels and the messages.
+    keys: [ColumnKey; 2],
+    record: &'a dyn Fn(ColumnKey) -> Option<Bytes>,
+    decode: &'a mut dyn FnMut(&Bytes) -> Option<Values>,
+    level: &'a mut dyn FnMut(&str) -> Option<Level>,
+}
+
 /// The fields that [`Rows`] have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum WantedFields {
     Only(&'static [&'static str]),
-    All,
+    /// Those whose name passes a test, including the labels of parsers.
+    All(fn(&str) -> bool),
+}
+
+impl WantedFields {
+    fn contains(self, name: &str) -> bool {
+        match self {
+            WantedFields::Only(names) => names.contains(&name),
+            WantedFields::All(is_wanted) => is_wanted(name),
+        }
+    }
+}
+
+/// Whether every line passes these stages.
+pub(crate) fn selects_all_lines(stages: &[Stage]) -> bool {
+    stages.iter().all(|stage| {
+        search::text_of(stage).is_some_and(|text| text.trim().is_empty()) || formats::is_stage(stage)
+    })
 }
 
 /// The plan of one query.
@@ -88,6 +131,7 @@ pub(crate) struct RowScan {
     plan: ColumnPlan,
     pipeline: Pipeline,
     has_only_searches: bool,
+    selects_all_lines: bool,
     words: Option<Arc<WordFilter>>,
     span: Span,
     cache: Arc<ColumnCache>,
@@ -129,7 +173,7 @@ impl RowScan {
         };
         let only_filters =
             stages.iter().all(|stage| matches!(stage, Stage::LineFilter(_) | Stage::LabelFilter(_)));
-        let wanted = if fields == WantedFields::All && !only_filters {
+        let wanted = if matches!(fields, WantedFields::All(_)) && !only_filters {
             Wanted::All
         } else {
             Wanted::Only(BTreeSet::new())
@@ -142,6 +186,7 @@ impl RowScan {
             parsed_labels: pushdown::parsed_labels(stages)?,
             plan: ColumnPlan::of_messages(stages),
             has_only_searches: stages.iter().all(is_search),
+            selects_all_lines: selects_all_lines(stages),
             words: WordFilter::of(stages).map(Arc::new),
             span,
             cache: cache.clone(),
@@ -166,16 +211,13 @@ impl RowScan {
         let _rows = budget::reserve(ROW_BYTES * task.block_entries().max().unwrap_or(0))?;
         let labels: Vec<(&str, &str)> = task.stream.labels.iter().collect();
         let options = self.options.of(&task.stream.tenant);
-        let mut needs = Needs::new(self.plan.stream(&labels, &options), false);
+        if let Some(blocks) = self.of_quiet_chunk(task, &labels, &options, worker) {
+            return visit_blocks(&blocks, task, scanner, visit).map(Ok);
+        }
 
+        let mut needs = Needs::new(self.plan.stream(&labels, &options), false);
         if let Some(blocks) = self.of_bundles((packs, task, Some(fetched)), &mut needs, scanner, worker) {
-            scanner.stats.blocks += task.block_count();
-            scanner.stats.lines += task.entries();
-            for block in blocks {
-                scanner.stats.lines_passed += block.selected.len() as u64;
-                visit(&block)?;
-            }
-            return Ok(Ok(()));
+            return visit_blocks(&blocks, task, scanner, visit).map(Ok);
         }
 
         let mut stages = self.pipeline.stream(&labels, &options);
@@ -238,6 +280,43 @@ impl RowScan {
         self.of_bundles((packs, task, None), &mut needs, scanner, worker)
     }
 
+    /// Like [`Self::of_bundles`] if all lines of a quiet chunk pass. That needs neither the pack nor a start on the stream.
+    fn of_quiet_chunk(
+        &self,
+        task: &ScanTask,
+        labels: &[(&str, &str)],
+        options: &Options,
+        ColumnWorker { cells, builder, .. }: &mut ColumnWorker,
+    ) -> Option<Vec<Rows>> {
+        let is_plain: bool = self.selects_all_lines && task.is_run() && task.chunk().is_some_and(is_quiet);
+        if !is_plain || StreamServices::new(labels).depends_on_lines() {
+            return None;
+        }
+
+        let start = || Needs::new(self.plan.stream(labels, options), false);
+        let cells = cells.of(self.plan.stream_class(labels, options), start);
+        let builder: &mut BlockBuilder = builder.get_or_insert_default();
+
+        let mut all: Vec<Rows> = Vec::new();
+        for (bundle, rows) in self.bundles.of(&self.cache, task)?.iter().zip(task.block_entries()) {
+            let timestamps: Vec<i64> = decode_timestamps(&bundle.get(*TIMESTAMPS)?, rows).ok()?;
+            let selected = Vec::from_iter((0..rows).filter(|row| self.span.contains(timestamps[*row])));
+            if selected.is_empty() {
+                continue;
+            }
+
+            // A stream with its own formats has another key for its messages, which no bundle has.
+            let stored = Stored {
+                keys: cells.keys,
+                record: &|key| bundle.get(key),
+                decode: &mut |record| builder.codec.decode(record, rows).ok()?,
+                level: &mut |cell| cells.level(cell, start),
+            };
+            all.push(self.decode(selected, timestamps, stored)?);
+        }
+        Some(all)
+    }
+
     /// The blocks that have selected rows, or `None` if the lines must be parsed.
     fn of_bundles(
         &self,
@@ -272,7 +351,6 @@ impl RowScan {
             worker.builder(),
             &mut scanner.stats,
         );
-        let mut codec = Codec::default();
         let mut all = Vec::new();
         for block in task.blocks(&records) {
             let mut selected = needs.stream.matching_rows(&block)?;
@@ -281,10 +359,18 @@ impl RowScan {
             }
 
             let timestamps = block.timestamps()?.to_vec();
-            let record = |key: ColumnKey| block.records.get(key).or_else(|| block.records.bundled(key));
             selected.retain(|row| self.span.contains(timestamps[*row]));
+            if selected.is_empty() {
+                continue;
+            }
 
-            all.push(self.decode(selected, timestamps, &record, needs, &mut codec)?);
+            let stored = Stored {
+                keys: keys_of(needs),
+                record: &|key| block.records.get(key).or_else(|| block.records.bundled(key)),
+                decode: &mut |record| task.decode(record, block.rows()),
+                level: &mut |cell| level_of(needs, cell),
+            };
+            all.push(self.decode(selected, timestamps, stored)?);
         }
         Some(all)
     }
@@ -302,44 +388,33 @@ impl RowScan {
         }
 
         let built = builder.common.finish(&columns, rows, &mut builder.codec);
-        self.decode(
-            (0..rows).collect(),
-            batch.timestamps,
-            &|key| find(&built, key),
-            needs,
-            &mut builder.codec,
-        )
-        .expect("the levels, the messages and the layout have just been encoded")
+        let stored = Stored {
+            keys: keys_of(needs),
+            record: &|key| find(&built, key),
+            decode: &mut |record| builder.codec.decode(record, rows).ok()?,
+            level: &mut |cell| level_of(needs, cell),
+        };
+        self.decode((0..rows).collect(), batch.timestamps, stored)
+            .expect("the levels, the messages and the layout have just been encoded")
     }
 
-    fn decode(
-        &self,
-        selected: Vec<usize>,
-        timestamps: Vec<i64>,
-        record: &dyn Fn(ColumnKey) -> Option<Bytes>,
-        needs: &mut Needs<'_>,
-        codec: &mut Codec,
-    ) -> Option<Rows> {
-        let mut column = |key: ColumnKey| codec.decode(&record(key)?, timestamps.len()).ok()?;
-        let levels = column(needs.keys[0])?;
-        let messages = column(needs.keys[1])?;
+    fn decode(&self, selected: Vec<usize>, timestamps: Vec<i64>, stored: Stored<'_>) -> Option<Rows> {
+        let Stored { keys: [levels, messages], record, decode, level } = stored;
+        let mut column = |key: ColumnKey| decode(&record(key)?);
+        let (messages, cells): (Values, Values) = (column(messages)?, column(levels)?);
 
-        let names = (1..=levels.distinct())
-            .map(|code| needs.stream.level_name(levels.text(code, &mut String::new())));
-        let names: Vec<&str> = [Some("")].into_iter().chain(names).collect::<Option<_>>()?;
-        let is_crash = |code: &u32| needs.stream.is_crash(levels.text(*code, &mut String::new()));
-        let crash_codes = Vec::from_iter((1..=levels.distinct()).filter(is_crash));
+        let by_code = (1..=cells.distinct()).map(|code| level(cells.text(code, &mut String::new())));
+        let by_code: Vec<Level> = [Some(("", false))].into_iter().chain(by_code).collect::<Option<_>>()?;
         let crashes =
-            selected.iter().copied().filter(|row| crash_codes.contains(&levels.codes()[*row])).collect();
-        let levels = levels.codes().iter().map(|code| names[*code as usize]).collect();
+            selected.iter().copied().filter(|row| by_code[cells.codes()[*row] as usize].1).collect();
+        let levels = cells.codes().iter().map(|code| by_code[*code as usize].0).collect();
 
         let mut listed = match self.fields {
             WantedFields::Only([]) => Vec::new(),
             _ => listed_fields(&record(*LAYOUT)?)?,
         };
-        if let WantedFields::Only(names) = self.fields {
-            listed.retain(|field| names.contains(&field.name.as_str()));
-        }
+        listed.retain(|field| self.fields.contains(&field.name));
+
         let mut fields = Vec::new();
         listed.sort_by(|one, other| one.name.cmp(&other.name));
         // If both a field and metadata have a name, neither column has all its values.

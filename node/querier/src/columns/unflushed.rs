@@ -144,7 +144,13 @@ impl Round {
 
         // A summary that a query has built with custom formats stays. A query also reports a block that is unreadable.
         if self.errors.load(task, &mut self.worker).is_none() {
-            drop(self.errors.build((packs, task, &Fetched::new()), &mut self.scanner, &mut self.worker)?);
+            let fingerprint: u64 = self.errors.fingerprint(task);
+            drop(self.errors.build(
+                (packs, task, &Fetched::new()),
+                fingerprint,
+                &mut self.scanner,
+                &mut self.worker,
+            )?);
         }
         Ok(())
     }

@@ -15,7 +15,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::builder::BlockBuilder;
 use super::bundles::{Bundle, Bundles};
-use super::cache::{ColumnCache, is_worth_caching, is_worth_summaries};
+use super::cache::{ColumnCache, is_quiet, is_worth_caching, is_worth_prebuilding};
+use super::level_cells::KnownCells;
 use super::open_parts;
 use super::records::{BUNDLES, BlockRecords, ERROR_SUMMARY, Needs, Records, find};
 use super::report::ColumnReport;
@@ -68,6 +69,7 @@ impl OpenPack {
 pub(crate) struct ColumnWorker {
     pub(super) outcomes: Outcomes,
     pub(super) series: KnownSeries,
+    pub(super) cells: KnownCells,
     pub(crate) report: ColumnReport,
     pack: Option<OpenPack>,
     summary_files: SummaryFiles,
@@ -82,6 +84,7 @@ impl ColumnWorker {
         ColumnWorker {
             outcomes,
             series: KnownSeries::default(),
+            cells: KnownCells::default(),
             report: ColumnReport::default(),
             pack: None,
             summary_files: SummaryFiles::new(spare_bytes),
@@ -109,7 +112,7 @@ impl ColumnWorker {
         key: ColumnKey,
         (chunk, blocks): (&PackedChunk, Range<usize>),
     ) -> Option<Vec<Bytes>> {
-        is_worth_summaries(chunk)
+        is_worth_prebuilding(chunk)
             .then(|| self.summary_files.of(cache, chunk, key))??
             .read(chunk.chunk.number, blocks)
     }
@@ -180,7 +183,8 @@ impl ColumnWorker {
         options: &Options,
         stats: &mut Stats,
     ) -> Result<(Vec<Records>, Vec<Records>), Unreadable> {
-        let queries = Needs::of_bundle(task, options, packs.is_remote());
+        let queries =
+            Needs::of_bundle(task, options, packs.is_remote() || task.chunk().is_some_and(is_quiet));
         let blocks = task.stored_blocks(packs, fetched, true)?;
         let builder = self.builder();
 

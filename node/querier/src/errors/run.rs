@@ -17,7 +17,7 @@ use super::{ErrorQuery, Purpose, Services, samples};
 use crate::changes::Period;
 use crate::changes::selection::{all_services, any_of, as_search, equal, parse_row_query, streams_of};
 use crate::changes::table::SERVICE_LABEL;
-use crate::columns::error_summaries::selects_all_lines;
+use crate::columns::rows::selects_all_lines;
 use crate::response::error::QueryError;
 use crate::response::warnings::{Warning, add_distinct};
 use crate::subquery::Subquery;

@@ -121,6 +121,10 @@ impl Scanner {
         span: Span,
         visit: &mut dyn FnMut(StoredLine<'_>) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>, FormatError> {
+        if self.is_between_lines(span, block)? {
+            return Ok(ControlFlow::Continue(()));
+        }
+
         let header = self.reader.inflate(block.member(), &mut self.text)?;
         self.stats.blocks += 1;
         self.stats.compressed_bytes += block.member().len() as u64;
@@ -148,6 +152,17 @@ impl Scanner {
             self.timestamps = timestamps.into_owned();
         }
         visited
+    }
+
+    /// Whether a span lies between two lines of a block. The block of a quiet stream can cover a whole day.
+    fn is_between_lines(&mut self, span: Span, block: &SealedBlock) -> Result<bool, FormatError> {
+        let header: &BlockHeader = block.header();
+        if span.first <= header.first || header.last <= span.last {
+            return Ok(false);
+        }
+
+        self.reader.timestamps(header, &block.column()?, &mut self.timestamps)?;
+        Ok(!self.timestamps.iter().any(|timestamp| span.contains(*timestamp)))
     }
 
     /// Visits the lines of an open block that match the filter. The block must be sorted by time.

@@ -83,8 +83,8 @@ async fn a_chart_reads_neither_columns_nor_text() {
     }
 }
 
-#[tokio::test]
-async fn many_quiet_streams_are_counted_from_summaries_for_any_step_of_whole_minutes() {
+/// 300 streams with four lines each, after the background work.
+async fn quiet_fleet() -> Testbed {
     let bed = Testbed::new(NOW, &[]).await;
     let hosts = Vec::from_iter((0..300).map(|host| host.to_string()));
     let labels = Vec::from_iter(hosts.iter().map(|host| [("app", "quiet"), ("host", host.as_str())]));
@@ -97,6 +97,12 @@ async fn many_quiet_streams_are_counted_from_summaries_for_any_step_of_whole_min
     bed.flush().await;
     bed.set_clock(NOW + 86_400 * SECOND);
     bed.node.compactor.slice(0).await.unwrap();
+    bed
+}
+
+#[tokio::test]
+async fn many_quiet_streams_are_counted_from_summaries_for_any_step_of_whole_minutes() {
+    let bed = quiet_fleet().await;
     bed.lose_packs();
 
     let query = r#"sum(count_over_time({app="quiet"} | __search__="level:error" [10m] offset 1ns))"#;
@@ -108,6 +114,75 @@ async fn many_quiet_streams_are_counted_from_summaries_for_any_step_of_whole_min
         data["result"][0]["values"].as_array().unwrap().iter().map(|point| point[1].as_str().unwrap());
     assert_eq!(Vec::from_iter(counts), ["300"; 3]);
     assert!(data["explain"].to_string().contains("blocks counted from summaries: 300"), "{data:#}");
+}
+
+#[tokio::test]
+async fn the_messages_of_many_quiet_streams_are_read_from_columns_and_exact_at_the_edges() {
+    let bed = quiet_fleet().await;
+    bed.lose_packs();
+    let [start, end] = [540, 1740].map(|seconds| (FIRST + seconds * SECOND).to_string());
+    let range = [("start", start.as_str()), ("end", &end)];
+
+    let query = r#"sum(count_over_time({app="quiet"} | __search__="level:error" [90s]))"#;
+    let data = &bed.get("/loki/api/v1/query", &[("query", query), ("time", &end)]).await["data"];
+    assert_eq!(data["result"][0]["value"][1], "300", "{data:#}");
+
+    let data = &bed.get("/messages", &[&range[..], &[("query", r#"{app="quiet"}"#)]].concat()).await["data"];
+    assert_eq!((&data["count"], &data["exact"]), (&600.into(), &true.into()), "{data:#}");
+}
+
+#[tokio::test]
+async fn quiet_streams_with_a_level_or_a_program_in_their_labels_have_the_same_messages_from_columns() {
+    let bed = Testbed::new(NOW, &[]).await;
+    let kinds = [
+        ("job", "x"),
+        ("level", "error"),
+        ("level", "warn"),
+        ("app", "cron"),
+        ("app", "sshd"),
+        ("unit", "init.scope"),
+    ];
+    let names = Vec::from_iter((0..60).map(|n| format!("service-{n}")));
+    let labels = Vec::from_iter(
+        names.iter().zip(kinds.iter().cycle()).map(|(name, kind)| [*kind, ("service_name", name)]),
+    );
+    let texts = [
+        "ready",
+        "INFO idle",
+        "(root) CMD (backup)",
+        "Invalid user ann from 10.0.0.1 port 22",
+        "panic: no disk",
+    ];
+    let lines = labels.iter().flat_map(|labels| {
+        let entry =
+            |(n, text): (i64, &&str)| (&labels[..], FIRST + n * SECOND, (*text).to_owned(), Vec::new());
+        (0..).zip(texts.iter().cycle().take(80)).map(entry)
+    });
+    bed.push(&Vec::from_iter(lines)).await;
+
+    let [start, end] = [3, 77].map(|seconds| (FIRST + seconds * SECOND).to_string());
+    let params = [("query", r#"{service_name=~".+"}"#), ("start", &start), ("end", &end)];
+    let parsed = bed.get("/messages", &params).await;
+    assert_eq!(parsed["data"]["count"], 60 * 74);
+
+    bed.flush().await;
+    bed.set_clock(NOW + 86_400 * SECOND);
+    bed.node.compactor.slice(0).await.unwrap();
+    assert_eq!(bed.get("/messages", &params).await, parsed);
+}
+
+#[tokio::test]
+async fn the_text_of_a_quiet_stream_is_read_only_if_the_range_has_a_line() {
+    let bed = quiet_fleet().await;
+
+    for (start, end, streams) in [(61, 540, 0), (61, 541, 300), (600, 601, 300), (601, 1740, 0)] {
+        let [start, end] = [start, end].map(|seconds| (FIRST + seconds * SECOND).to_string());
+        let params = [("query", r#"{app="quiet"}"#), ("start", &start), ("end", &end), ("limit", "999")];
+        let data = &bed.get("/loki/api/v1/query_range", &params).await["data"];
+
+        assert_eq!(data["result"].as_array().unwrap().len(), streams);
+        assert_eq!(data["stats"]["summary"]["totalBytesProcessed"] == 0, streams == 0);
+    }
 }
 
 #[tokio::test]
