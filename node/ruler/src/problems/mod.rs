@@ -29,7 +29,7 @@ pub const RARE_AFTER: i64 = 14 * DAY;
 /// Errors of a service that begin within this time of a problem's lines belong to it, ns.
 const SAME_EVENT: i64 = 15 * MINUTE;
 /// A problem without a failed unit ends after so long without a line, ns.
-pub(crate) const ENDS_AFTER: i64 = HOUR;
+pub const ENDS_AFTER: i64 = HOUR;
 
 /// A period in which a unit was failed on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use grapevine_querier::response::warnings::texts_of;
 use grapevine_ruler::evaluate::Alert;
 use grapevine_ruler::new_errors::Announced;
 use grapevine_ruler::problems::summary::Summary;
-use grapevine_ruler::problems::{DAY, Error, MINUTE, Problem, RETURNS_AFTER, group};
+use grapevine_ruler::problems::{DAY, ENDS_AFTER, Error, MINUTE, Problem, RETURNS_AFTER, group};
 
 use super::{Judged, Survey, add_inferred};
 use crate::metadata::rules::kept::Name;
@@ -46,7 +46,7 @@ impl Survey<'_> {
     /// The open problems of services, the severe and recent ones first.
     pub(crate) async fn open_problems(&mut self, now: i64) -> Result<Vec<OpenProblem>, QueryError> {
         let period = Period { start: now.saturating_sub(RETURNS_AFTER), end: now.saturating_add(AHEAD) };
-        let (mut problems, _) = group(self.errors(period).await?);
+        let (mut problems, _) = group(self.errors(period, now.saturating_sub(ENDS_AFTER)).await?);
         problems.retain(|problem| problem.end(now).is_none());
 
         let is_muted = self.ruler.muting(self.tenant, now);
@@ -89,7 +89,7 @@ impl Survey<'_> {
     /// The summary of a period. It leaves out what is muted, and quotes no line if notifications must have none.
     pub(crate) async fn summary(&mut self, period: Period) -> Result<Summary, QueryError> {
         let now: i64 = self.ruler.parts.env.clock.now();
-        let mut all: Vec<Error> = self.errors(period).await?;
+        let mut all: Vec<Error> = self.errors(period, i64::MIN).await?;
         let is_muted = self.ruler.muting(self.tenant, now);
         all.retain(|error| !is_muted(error));
 
@@ -113,22 +113,26 @@ impl Survey<'_> {
         })
     }
 
-    /// The errors of a period, and the units that were still failed at its start.
-    async fn errors(&mut self, period: Period) -> Result<Vec<Error>, QueryError> {
-        let all = || Services::Except(BTreeSet::new());
+    /// The errors of a period, and the units that were still failed at its start. It may leave out the errors of a service whose
+    /// problems have all ended before `active_at` (ns), which spares reading their history.
+    async fn errors(&mut self, period: Period, active_at: i64) -> Result<Vec<Error>, QueryError> {
         let month = Period { start: period.start.min(period.end.saturating_sub(HISTORY)), ..period };
-        let failures: ErrorReport = self.count(Purpose::Errors, month, all()).await?;
+        let failures: ErrorReport =
+            self.count(Purpose::Errors, month, Services::Except(BTreeSet::new())).await?;
         let (mut judged, followed) = self.outages(&failures, month).await?;
         judged.retain(|judged| {
             judged.error.outage().is_some_and(|outage| outage.recovered.is_none_or(|at| at >= period.start))
         });
 
-        let report: ErrorReport = self.report(Purpose::Errors, period, all()).await?;
-        judged.extend(self.judge_rows(Purpose::Errors, period, report, &followed).await?);
-
-        // No summary has the other lines, so they are read only where a check has found a problem.
         let announced: BTreeSet<String> =
             Announced::of(&self.ruler.error_state(self.tenant)).with_inferred_errors().cloned().collect();
+        let active: BTreeSet<String> = &active_services(&failures, &judged, active_at) | &announced;
+        if !active.is_empty() {
+            let report: ErrorReport = self.report(Purpose::Errors, period, Services::Only(active)).await?;
+            judged.extend(self.judge_rows(Purpose::Errors, period, report, &followed).await?);
+        }
+
+        // No summary has the other lines, so they are read only where a check has found a problem.
         let day = Period { start: period.start.max(period.end.saturating_sub(DAY)), ..period };
         for purpose in [Purpose::Failures, Purpose::FailedOutcomes] {
             let inferred: Vec<Judged> = self.judge(purpose, day, Services::Only(announced.clone())).await?;
@@ -151,4 +155,14 @@ impl Survey<'_> {
         }
         all
     }
+}
+
+/// The services that may have had an error at or after a time (ns), and those with a unit that is still failed.
+fn active_services(errors: &ErrorReport, outages: &[Judged], since: i64) -> BTreeSet<String> {
+    let recent = errors.rows.iter().filter(|row| row.last >= since).map(|row| &row.service);
+    let unknown = errors.services.iter().filter(|row| row.is_truncated).map(|row| &row.service);
+    let is_failed = |error: &&Error| error.outage().is_some_and(|outage| outage.recovered.is_none());
+    let failed = outages.iter().map(|judged| &judged.error).filter(is_failed).map(|error| &error.service);
+
+    recent.chain(unknown).chain(failed).cloned().collect()
 }

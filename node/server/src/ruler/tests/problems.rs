@@ -58,6 +58,26 @@ async fn a_failed_unit_is_open_on_each_host_until_it_succeeds_and_its_next_failu
 }
 
 #[tokio::test]
+async fn the_list_keeps_the_old_cause_of_a_unit_that_is_still_failed_and_drops_other_old_problems() {
+    let site = Site::with_history(&[]).await;
+    site.journal(
+        "h",
+        0,
+        &[("backup.service", "FATAL no repository"), FAILED, ("db.service", "FATAL no disk")],
+    )
+    .await;
+    site.bed.set_clock(NOW + 89 * MINUTE);
+    site.journal("h", 30, &[("web.service", "FATAL no port")]).await;
+
+    assert_eq!(site.problems(&[]).await, ["severe error web [h]", "failed unit backup [h]"]);
+    let list = site.bed.get("/problems", &[]).await;
+    assert_eq!(list["data"]["problems"][1]["errors"][0]["message"], "no repository", "{list:#}");
+
+    site.bed.set_clock(NOW + 91 * MINUTE);
+    assert_eq!(site.problems(&[]).await, ["failed unit backup [h]"]);
+}
+
+#[tokio::test]
 async fn a_requested_restart_is_quiet_and_a_start_that_fails_is_not() {
     let site = Site::with_history(&["other"]).await;
     let [stopping, stopped] = ["Stopping backup.service - Backup...", "Stopped backup.service - Backup."]
