@@ -9,7 +9,7 @@ use grapevine_storage::testdata::Random;
 use super::load::Batch;
 use super::month::generator::Site;
 use super::node::Node;
-use super::{Options, wall_now_ns};
+use super::{Options, first_and_later, wall_now_ns};
 use crate::proto;
 use crate::run::command;
 
@@ -86,9 +86,7 @@ async fn ingest(
     pushes: impl Iterator<Item = Batch>,
     options: &Options,
 ) -> Result<Node> {
-    let node = Node::start(binary, folder, options).await?;
-    // A node builds columns for old days only if their packs appear after its first round.
-    node.finish_background_work().await?;
+    let node = Node::start_empty(binary, folder, options).await?;
 
     let cpu_ms: f64 = node.ingest(pushes).await?;
     println!(
@@ -118,8 +116,7 @@ async fn time(node: &Node, binary: &str, operation: &Operation, end: i64) -> Res
         }
     }
 
-    times[1..].sort_by(f64::total_cmp);
-    Ok(format!("{:.0}; {:.0} | {bytes}", times[0], times[RUNS / 2]))
+    Ok(format!("{} | {bytes}", first_and_later(&times)))
 }
 
 /// Returns the size of the result.

@@ -599,3 +599,11 @@ fn summary(answer: &serde_json::Value) -> String {
         _ => format!("{} series, sum {sum:.0}", result.len()),
     }
 }
+
+/// The time of the first use and the median of the later ones. It is empty without later ones.
+fn first_and_later(times: &[f64]) -> String {
+    let mut later: Vec<f64> = times.iter().skip(1).copied().collect();
+    later.sort_by(f64::total_cmp);
+
+    later.get(later.len() / 2).map_or_else(String::new, |median| format!("{:.0}; {median:.0}", times[0]))
+}

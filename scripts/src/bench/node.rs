@@ -34,6 +34,15 @@ impl Node {
         Self::start_with(binary, folder, options, None).await
     }
 
+    /// Starts `binary` on an empty folder. A node builds columns for old days only if their packs appear after its first round
+    /// of background work, so this waits for that.
+    pub(super) async fn start_empty(binary: &str, folder: &Path, options: &Options) -> Result<Self> {
+        let node = Self::start(binary, folder, options).await?;
+
+        node.finish_background_work().await?;
+        Ok(node)
+    }
+
     /// Like `start`, with one more setting in the form `name=value`.
     pub(super) async fn start_with(
         binary: &str,

@@ -122,9 +122,7 @@ fn print_queries(search: &Search, period: Period) {
 }
 
 async fn ingest(binary: &str, folder: &Path, dataset: &Dataset, options: &Options) -> Result<Value> {
-    let mut node = Node::start(binary, folder, options).await?;
-    // A node builds columns for old days only if their packs appear after its first round.
-    node.finish_background_work().await?;
+    let mut node = Node::start_empty(binary, folder, options).await?;
 
     let mut read = Ok(());
     let cpu_ms =

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 
 use super::MIB;
 use super::searches::Search;
+use crate::bench::first_and_later;
 use crate::bench::reads::Reads;
 
 /// The runs of one search in one store. It is empty if the store has no such query.
@@ -20,16 +21,8 @@ pub(super) struct Measurement {
 }
 
 impl Measurement {
-    /// The first use, and the median of the later ones.
     pub(super) fn cell(&self) -> String {
-        let mut later: Vec<f64> = self.cpu_ms.iter().skip(1).copied().collect();
-        later.sort_by(f64::total_cmp);
-
-        match later.get(later.len() / 2) {
-            _ if self.error.is_some() => "failed".to_owned(),
-            Some(median) => format!("{:.0}; {median:.0}", self.cpu_ms[0]),
-            None => String::new(),
-        }
+        if self.error.is_some() { "failed".to_owned() } else { first_and_later(&self.cpu_ms) }
     }
 }
 
