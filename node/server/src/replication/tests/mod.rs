@@ -245,6 +245,15 @@ async fn a_returning_replica_is_repaired_from_heads_and_packs() {
         trio.bed(n).flush().await;
     }
     trio.push(1, 3).await;
+
+    // A repeated announcement could arrive before the pack sync, and is not limited by its rate.
+    for n in 0..2 {
+        let pending = &trio.bed(n).node.replication.as_ref().unwrap().pack_sync.announcing;
+        for ((day, pack), _) in pending.due(Instant::now() + Duration::from_hours(1)) {
+            pending.forget(day, pack);
+        }
+    }
+
     trio.start(2, left).await;
     let all = 3 * STREAMS as u64;
     trio.until("each node knows every line", |node| in_heads(node) + in_packs(node) >= all).await;
