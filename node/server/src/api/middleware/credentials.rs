@@ -19,7 +19,7 @@ use crate::api::codec::header::{is_from_web_ui, text};
 const GROUPS_LISTED_MAX: usize = 20;
 /// The credentials `logged-out:logged-out`, with which the web UI overwrites the password that the browser has cached.
 const LOGGED_OUT: &str = "Basic bG9nZ2VkLW91dDpsb2dnZWQtb3V0";
-/// How often the credentials of an open tail or export are checked. With the reload of the users file, it must stay below
+/// How often the credentials of an open tail are checked. With the reload of the users file, it must stay below
 /// ten seconds.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -34,14 +34,18 @@ pub(crate) struct OpenLogin {
 }
 
 impl OpenLogin {
-    /// Returns when the user has logged out, is removed, or has another password or other rights.
-    pub(crate) async fn withdrawn(self) {
+    /// Whether the user has logged out, is removed, or has another password or other rights.
+    pub(crate) async fn is_withdrawn(&self) -> bool {
         let headers = without_logout(&self.headers);
-        let attempt = Attempt { headers: &headers, peer: self.peer };
 
+        self.access.is_withdrawn(&self.exec, Attempt { headers: &headers, peer: self.peer }, &self.user).await
+    }
+
+    /// Returns when it [is withdrawn](Self::is_withdrawn).
+    pub(crate) async fn withdrawn(self) {
         loop {
             tokio::time::sleep(RECHECK_INTERVAL).await;
-            if self.access.is_withdrawn(&self.exec, attempt, &self.user).await {
+            if self.is_withdrawn().await {
                 return;
             }
         }

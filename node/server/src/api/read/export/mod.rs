@@ -18,7 +18,6 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Extensions, HeaderMap};
 use axum::response::Response;
-use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
 use grapevine_access::principal::Principal;
 use grapevine_base::policy;
@@ -81,10 +80,9 @@ pub(crate) async fn export(
     let run = async move {
         tokio::select! {
             biased;
-            Some(()) = OptionFuture::from(login.map(|login| Box::pin(login.withdrawn()))) => {}
             () = Stopping::wait(stopping) => {}
             () = sender.closed() => {}
-            _ = export.run(first, &sender) => {}
+            _ = export.run(first, &sender, login.as_ref()) => {}
         }
     };
     tokio::spawn(policy::within(policy::of_request(), client.scope(Box::pin(run))));
@@ -158,9 +156,14 @@ impl Export {
     }
 
     /// Sends all windows. Returns `None` if the response must be aborted.
-    async fn run(&mut self, mut next: Option<Window>, sender: &Sender) -> Option<()> {
+    async fn run(
+        &mut self,
+        mut next: Option<Window>,
+        sender: &Sender,
+        login: Option<&OpenLogin>,
+    ) -> Option<()> {
         while let Some(window) = next {
-            self.windows.on_success(send(window, sender).await?);
+            self.windows.on_success(send(window, sender, login).await?);
 
             let read = self.read().await;
             next = read.inspect_err(|error| tracing::debug!(%error, "an export failed")).ok()?;
@@ -226,13 +229,19 @@ impl Export {
     }
 }
 
-/// Sends at least the first frame of a window. Returns `None` if the client is gone.
-async fn send(window: Window, sender: &Sender) -> Option<Outcome> {
+/// Sends at least the first frame of a window. Returns `None` if the client is gone, or its access has changed.
+async fn send(window: Window, sender: &Sender, login: Option<&OpenLogin>) -> Option<Outcome> {
     let Window { mut frames, account, line_bytes, reading } = window;
     let began = Instant::now();
     let mut outcome = Outcome { rest: None, lines: 0, line_bytes, reading, sending: Duration::ZERO };
 
     while let Some(frame) = frames.pop_front() {
+        if let Some(login) = login
+            && Box::pin(login.is_withdrawn()).await
+        {
+            return None;
+        }
+
         for piece in frame.json.chunks(PIECE_BYTES) {
             if timeout_at(began + HOLD_TIME_MAX, sender.reserve()).await.is_err() {
                 frames.clear();
