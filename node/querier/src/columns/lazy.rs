@@ -162,7 +162,7 @@ impl LazyBlock for TaskBlock<'_, '_> {
     }
 
     fn timestamps(&self) -> Option<&[i64]> {
-        let read = || match self.records.get(*TIMESTAMPS).or_else(|| self.records.bundled(*TIMESTAMPS)) {
+        let read = || match self.records.get_or_read(*TIMESTAMPS) {
             Some(record) => decode_timestamps(&record, self.rows).ok(),
             None => self.task.read(self.number, false, |block, builder, _| builder.lines.timestamps(block)),
         };
@@ -190,7 +190,7 @@ impl LazyBlock for TaskBlock<'_, '_> {
     }
 
     fn shapes(&self) -> Option<&Self::Column> {
-        self.shapes.get_or_init(|| self.view(&Origin::OWN, &self.records.bundled(*SHAPES)?)).as_ref()
+        self.shapes.get_or_init(|| self.view(&Origin::OWN, &self.records.get_or_read(*SHAPES)?)).as_ref()
     }
 
     fn filter_lines(&self, mut rows: Vec<usize>, test: &mut LineTest<'_>) -> Option<Vec<usize>> {

@@ -127,9 +127,9 @@ impl BlockRecords {
         *self = Self::load(needs, self.bundle.clone(), &mut |key| find(built, key).or_else(|| self.get(key)));
     }
 
-    /// Reads a column that is not among the inputs.
-    pub(super) fn bundled(&self, key: ColumnKey) -> Option<Bytes> {
-        self.bundle.as_ref()?.get(key)
+    /// A record that was loaded, or else that of the bundle, which need not be an input.
+    pub(super) fn get_or_read(&self, key: ColumnKey) -> Option<Bytes> {
+        self.get(key).or_else(|| self.bundle.as_ref()?.get(key))
     }
 
     pub(super) fn get(&self, key: ColumnKey) -> Option<Bytes> {

@@ -366,7 +366,7 @@ impl RowScan {
 
             let stored = Stored {
                 keys: keys_of(needs),
-                record: &|key| block.records.get(key).or_else(|| block.records.bundled(key)),
+                record: &|key| block.records.get_or_read(key),
                 decode: &mut |record| task.decode(record, block.rows()),
                 level: &mut |cell| level_of(needs, cell),
             };
