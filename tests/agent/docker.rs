@@ -105,7 +105,7 @@ fn check_rotations(bench: &Bench, docker: &Docker) {
 /// The long lines fill the agent's queues, and the short ones then fill the daemon's queue and several files.
 /// Docker skips files only while the container is running.
 fn check_rotations_during_an_outage(bench: &Bench, docker: &Docker) {
-    let script = r"for line in $(seq 100); do printf 'filler %08000d\n' $line; sleep 0.03; done
+    let script = r"for line in $(seq 100); do printf 'filler %d %08000d\n' $line 0; sleep 0.03; done
         seq 15000; sleep 3; touch /written; exec sleep 600";
 
     bench.node.pause();
@@ -113,7 +113,7 @@ fn check_rotations_during_an_outage(bench: &Bench, docker: &Docker) {
     docker.run(&["exec", "blocked", "sh", "-c", "until [ -e /written ]; do sleep 0.1; done"]);
     bench.node.resume();
 
-    let fillers = (1..=100).map(|line| format!("filler {line:08000}"));
+    let fillers = (1..=100).map(|line| format!("filler {line} {:08000}", 0));
     assert_lines(&bench.node, r#"{app="blocked"} |= "15000""#, &["15000"]);
     assert_lines(&bench.node, r#"{app="blocked"}"#, &fillers.chain(numbers(15_000)).collect::<Vec<_>>());
 }

@@ -16,6 +16,8 @@ const SAMPLE_DISTANCE_BYTES: usize = 256 << 10;
 const LINE_OVERHEAD_BYTES: usize = 1 << 10;
 /// Enough for a file of seven million lines of 100 bytes.
 const SAMPLES_MAX: usize = 32 << 10;
+/// Two lines can have the same timestamp if the clock counts in multiples of this.
+const COARSE_UNIT_NANOS: i64 = 100;
 
 /// Filters the response to one request.
 #[derive(Debug, Default)]
@@ -29,6 +31,8 @@ pub(super) struct ReplayFilter {
     latest: i64,
     /// Whether different lines have had the same timestamp.
     has_coarse_clock: bool,
+    /// Whether a timestamp has had a finer unit than [`COARSE_UNIT_NANOS`]. One line cannot tell, as it may be round by chance.
+    has_fine_unit: bool,
     /// Whether a replay is proven, and has not reached the last line.
     is_replaying: bool,
     held: Vec<Line>,
@@ -38,6 +42,8 @@ pub(super) struct ReplayFilter {
 impl ReplayFilter {
     /// Takes the next line, and appends the lines that are known to be new.
     pub(super) fn add(&mut self, line: Line, new: &mut Vec<Line>) {
+        self.has_fine_unit |= line.timestamp % COARSE_UNIT_NANOS != 0;
+
         // A timestamp in whole seconds, or a missing one, identifies no line.
         if line.timestamp > self.latest
             || line.timestamp % 1_000_000_000 == 0
@@ -56,7 +62,7 @@ impl ReplayFilter {
             return;
         }
 
-        if self.identifies_line(line.timestamp) && self.held.contains(&line) {
+        if self.has_precise_clock() && self.held.contains(&line) {
             return;
         }
 
@@ -90,12 +96,12 @@ impl ReplayFilter {
         }
 
         self.has_coarse_clock |= !repeats(line, last);
-        !self.identifies_line(line.timestamp)
+        !self.has_precise_clock()
     }
 
-    /// Whether a timestamp is so precise that two lines cannot have it.
-    fn identifies_line(&self, timestamp: i64) -> bool {
-        !self.has_coarse_clock && timestamp % 100 != 0
+    /// Whether two lines cannot have the same timestamp.
+    fn has_precise_clock(&self) -> bool {
+        self.has_fine_unit && !self.has_coarse_clock
     }
 
     fn pass(&mut self, line: Line, new: &mut Vec<Line>) {
@@ -157,6 +163,14 @@ mod tests {
 
         assert_eq!(filtered(&whole_microseconds), whole_microseconds);
         assert_eq!(filtered(&ticks), ticks);
+    }
+
+    /// Docker repeats the first line of each file. One in a hundred of those has a timestamp like that of a coarse clock.
+    #[test]
+    fn a_replay_of_one_line_is_recognized_if_its_timestamp_is_round_by_chance() {
+        let written = [line(4001, "a"), line(5000, "b")];
+
+        assert_eq!(filtered(&[&written[..], &written[1..]].concat()), written);
     }
 
     #[test]
