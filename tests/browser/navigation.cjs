@@ -204,7 +204,8 @@ async function users(newPage) {
     await request("loki/api/v1/push", "POST", { streams: [{ stream: { app: "shop" }, values: [[`${Date.now()}000000`, "hello world"]] }] });
     await button(page, "Save this search").waitFor();
     await search(page, "world");
-    await button(page, "Log out").click();
+    // The form can appear before the reload, if another request is rejected first.
+    await Promise.all([page.waitForEvent("load"), button(page, "Log out").click()]);
     await shows(page, "Log in to Grapevine");
     for (const path of ["searches", "loki/api/v1/labels"]) assert.equal(await request(path, "GET"), 401);
     await accessible(page, "login");

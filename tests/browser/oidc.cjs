@@ -118,7 +118,7 @@ async function run(site, browser) {
   const [{ name, value }] = await page.context().cookies(site.url);
   const read = async () => (await fetch(`${site.url}loki/api/v1/labels`, { headers: { Cookie: `${name}=${value}` } })).status;
   assert.equal(await read(), 200);
-  await page.getByRole("button", { name: "Log out" }).click();
+  await Promise.all([page.waitForEvent("load"), page.getByRole("button", { name: "Log out" }).click()]);
   await page.getByRole("button", { name: "Log in with single sign-on" }).waitFor();
   assert.equal(await read(), 401);
 }
