@@ -258,7 +258,6 @@ fn the_log_of_a_node_has_no_credentials() {
     let token = "ghp_0123456789abcdefghij";
     let node = Serve::on(dir.path()).set("log.level", token).listing("invalid log level").start();
 
-    node.terminate();
     let log = node.last_words();
     assert!(log.contains("invalid log level `[masked]`") && !log.contains(token), "{log}");
 }
