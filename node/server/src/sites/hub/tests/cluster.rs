@@ -94,7 +94,7 @@ async fn more_unread_tails_than_the_rpc_limits_allow_block_no_query_and_can_be_c
         tails.extend((0..200).map(|_| first.call(name, CallKind::Tail)));
     }
     let begun = timeout(SOON, join_all(tails.iter_mut().map(StreamExt::next))).await.unwrap();
-    assert!(begun.iter().all(|item| *item == Some(Ok("from".into()))));
+    assert_eq!(begun.iter().find(|item| **item != Some(Ok("from".into()))), None);
     assert_eq!(first.query("f").await.unwrap(), "from process 1");
     // One tail keeps the session open.
     tails.truncate(1);
