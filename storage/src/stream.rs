@@ -29,6 +29,12 @@ fn put_number(text: &mut String, mut number: usize) {
 
 #[inline]
 fn take_number(text: &mut &str) -> usize {
+    // Nearly all lengths have one digit.
+    if let Some(digit) = text.bytes().next().map(usize::from).filter(|digit| *digit < BASE) {
+        take(text, 1);
+        return digit;
+    }
+
     let digits = text.bytes().position(|digit| usize::from(digit) < BASE).map_or(0, |last| last + 1);
     take(text, digits).bytes().rfold(0, |number, digit| number * BASE + usize::from(digit) % BASE)
 }

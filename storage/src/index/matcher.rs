@@ -53,9 +53,12 @@ impl Matcher {
 
     /// Whether a value matches.
     pub fn matches(&self, value: &str) -> bool {
+        // With AVX-512, `memcmp` takes hundreds of cycles for the dangling pointer of an empty string.
+        let equals = |other: &str| if other.is_empty() { value.is_empty() } else { value == other };
+
         match &self.test {
-            Test::Equal(wanted) => value == wanted,
-            Test::NotEqual(unwanted) => value != unwanted,
+            Test::Equal(wanted) => equals(wanted),
+            Test::NotEqual(unwanted) => !equals(unwanted),
             Test::Regex(wanted) => wanted.is_match(value),
             Test::NotRegex(unwanted) => !unwanted.is_match(value),
         }
