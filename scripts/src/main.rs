@@ -53,7 +53,7 @@ usage: cargo xtask COMMAND
                       --clickhouse names a Python that has `chdb` instead of installing it, and the other options are
                       those of --structured
   bench --daily [--corpus DIR] [--old FILE] [--only TEXT] [--binary FILE] [-- SERVE-OPTIONS]
-                      push a week of a small site and two days of 20,000 quiet streams, and print the CPU time of
+                      push a week of a small site and two days of 20,000 low-volume streams, and print the CPU time of
                       exports, the web UI's views, aggregations and commands
   bench --protocols [--old FILE] [--mb N] [--binary FILE] [-- SERVE-OPTIONS]
                       send the same lines (50 MB) in each ingestion protocol, and print the CPU time per byte

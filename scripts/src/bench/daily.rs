@@ -1,4 +1,4 @@
-//! `--daily`: measures everyday operations through the API and the command line, on a small site and on a quiet fleet.
+//! `--daily`: measures everyday operations through the API and the command line, on a small site and on a large fleet.
 
 use std::path::Path;
 use std::process::Stdio;

@@ -108,7 +108,7 @@ struct Options {
     protocols: bool,
     /// Measure only the searches on a month of plain text.
     month: bool,
-    /// Measure only everyday operations on a small site and a quiet fleet.
+    /// Measure only everyday operations on a small site and a fleet of low-volume streams.
     daily: bool,
     /// The number of days of the month's load.
     days: u32,

@@ -21,7 +21,7 @@ pub use self::origin::{Coverage, Source};
 use self::state::State;
 use crate::entry::EntryRef;
 use crate::pack::limits::BLOCK_TEXT_BYTES;
-use crate::pack::text::QUIET_TEXT_BYTES;
+use crate::pack::text::LOW_VOLUME_TEXT_BYTES;
 use crate::pack::{Append, BlockText, ChunkBuilder, SealedBlock, SealedChunk, Sealer};
 use crate::push_id::PushId;
 use crate::spare::Spare;
@@ -219,7 +219,7 @@ impl Head {
         let mut state = self.state();
         let bytes = state.open.text.text_bytes();
         // Sealing a few lines takes microseconds, which is cheaper than keeping them visible at each step.
-        if bytes <= QUIET_TEXT_BYTES && state.is_open_next() {
+        if bytes <= LOW_VOLUME_TEXT_BYTES && state.is_open_next() {
             let (mut open, mut chunk) = (std::mem::take(&mut state.open), ChunkBuilder::new());
             sealer.seal(self.id, &open.text, &mut chunk);
             state.keep(chunk, std::mem::take(&mut open.origin));

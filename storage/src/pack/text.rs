@@ -11,7 +11,7 @@ use super::metadata::Metadata;
 use crate::entry::{EntryHash, EntryRef};
 
 /// A block with less text counts as low-volume. For such a block, unused capacity is a large part of its memory.
-pub(crate) const QUIET_TEXT_BYTES: usize = 4 << 10;
+pub(crate) const LOW_VOLUME_TEXT_BYTES: usize = 4 << 10;
 
 /// Entries of one stream in order of arrival, their lines terminated by `\n` in one text.
 #[derive(Clone, Debug, Default)]
@@ -57,7 +57,7 @@ impl BlockText {
 
     /// Frees unused capacity if the block is very small, because there can be many such blocks.
     pub(crate) fn trim(&mut self) {
-        if self.text.len() < QUIET_TEXT_BYTES && self.text.capacity() > self.text.len() / 4 * 5 {
+        if self.text.len() < LOW_VOLUME_TEXT_BYTES && self.text.capacity() > self.text.len() / 4 * 5 {
             self.text.shrink_to_fit();
             self.timestamps.shrink_to_fit();
         }
@@ -110,7 +110,7 @@ impl BlockText {
     /// so doubling would let them take twice that memory.
     fn reserve(&mut self, bytes: usize) {
         let length = self.text.len();
-        if length < QUIET_TEXT_BYTES || length + bytes <= self.text.capacity() {
+        if length < LOW_VOLUME_TEXT_BYTES || length + bytes <= self.text.capacity() {
             return;
         }
 
@@ -338,7 +338,7 @@ mod tests {
 
         while block.append(&entry(0, &[b'x'; 150])) == Append::Taken {
             let limit =
-                (block.text_bytes() / 4 * 5 + 151).clamp(2 * super::QUIET_TEXT_BYTES, BLOCK_TEXT_BYTES);
+                (block.text_bytes() / 4 * 5 + 151).clamp(2 * super::LOW_VOLUME_TEXT_BYTES, BLOCK_TEXT_BYTES);
             assert!(block.text.capacity() <= limit, "{} for {}", block.text.capacity(), block.text_bytes());
         }
     }

@@ -66,16 +66,17 @@ mod tests {
     use crate::testdata::LogLines;
 
     /// A pack of low-volume streams with one line each, and one high-volume stream.
-    fn pack(quiet: usize) -> (Vec<String>, Bytes) {
+    fn pack(low_volume: usize) -> (Vec<String>, Bytes) {
         let labels = |n: usize| Labels::new([("pod", n.to_string())]);
-        let mut streams: Vec<_> = (0..=quiet).map(|n| (StreamId::of("t", &labels(n)), labels(n))).collect();
+        let mut streams: Vec<_> =
+            (0..=low_volume).map(|n| (StreamId::of("t", &labels(n)), labels(n))).collect();
         streams.sort();
         let mut sealer = Sealer::new(Level::default());
         let mut writer = PackWriter::new(Vec::new());
         let mut lines = Vec::new();
         for (n, (id, labels)) in streams.iter().enumerate() {
             let mut text = BlockText::new();
-            if n == quiet / 2 {
+            if n == low_volume / 2 {
                 LogLines::new(3, 1).fill(&mut text);
             } else {
                 let line = format!("session {:08x} opened by user-{}", n * 7_919 * 104_729, n % 50);
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_quiet_streams_share_nothing() {
+    fn a_few_low_volume_streams_share_nothing() {
         let (_, pack) = pack(6);
         let pack = PackReader::open(pack).unwrap();
         assert_eq!(group_bloom_filters(&pack, &pack.directory().unwrap()).unwrap(), []);

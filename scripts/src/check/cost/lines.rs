@@ -17,7 +17,7 @@ pub(super) struct Kind {
 pub(super) const KINDS: [Kind; 3] =
     [Kind { name: "plain", hosts: 2 }, Kind { name: "json", hosts: 2 }, Kind { name: "journal", hosts: 2 }];
 /// Many streams with a few lines each.
-pub(super) const QUIET: Kind = Kind { name: "journal", hosts: 60 };
+pub(super) const LOW_VOLUME: Kind = Kind { name: "journal", hosts: 60 };
 
 #[derive(Clone, Copy)]
 pub(super) struct Hour {

@@ -16,7 +16,7 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
 
-use self::lines::{Hour, KINDS, Kind, QUIET};
+use self::lines::{Hour, KINDS, Kind, LOW_VOLUME};
 use self::node::Node;
 use self::records::{Counts, Records};
 use super::suite::is_incremental;
@@ -113,12 +113,12 @@ fn measure() -> Result<Counts> {
     let export = || hours.iter().try_for_each(|&(hour, _)| views::export(&node, hour));
     counts.insert("export".to_owned(), node.count("export", export)?);
 
-    let (pushes, lines) = QUIET.pushes(noon(6), TEXT_BYTES, 1);
+    let (pushes, lines) = LOW_VOLUME.pushes(noon(6), TEXT_BYTES, 1);
     node.push(&pushes)?;
     node.flush_and_index()?;
     views::messages(&node, noon(5))?;
     let browse = || first_page::load(&node, noon(6), lines).and_then(|()| views::messages(&node, noon(6)));
-    counts.insert("quiet-streams".to_owned(), node.count("quiet-streams", browse)?);
+    counts.insert("low-volume-streams".to_owned(), node.count("low-volume-streams", browse)?);
     Ok(counts)
 }
 

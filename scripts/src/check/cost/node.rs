@@ -26,7 +26,7 @@ const WITHOUT_LAZY_STATES: [&str; 2] =
 
 /// With the default, an export would adapt its queries to the speed of the machine.
 const LONG_TIMEOUT: &str = "--set=limits.query_timeout=30m";
-/// The sidebar has a series for each quiet stream and level.
+/// The sidebar has a series for each low-volume stream and level.
 const MANY_SERIES: &str = "--set=limits.max_query_series=10000";
 
 pub(super) struct Node {

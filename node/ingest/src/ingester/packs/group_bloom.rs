@@ -16,8 +16,8 @@ pub const LOW_VOLUME_CHUNKS_MIN: usize = 1024;
 
 /// Builds the group Bloom filters of a pack in the spool.
 pub fn filters(spool: &Spool, object_key: &str, summary: &PackSummary) -> Vec<GroupBloomFilter> {
-    let quiet = summary.directory.chunks().filter(|chunk| chunk.filter.is_none()).count();
-    if quiet < LOW_VOLUME_CHUNKS_MIN {
+    let low_volume = summary.directory.chunks().filter(|chunk| chunk.filter.is_none()).count();
+    if low_volume < LOW_VOLUME_CHUNKS_MIN {
         return Vec::new();
     }
     let make = || {

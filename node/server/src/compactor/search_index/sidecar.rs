@@ -73,11 +73,11 @@ impl PlannedSidecar {
     /// filters.
     async fn slice(self, storage: &Storage, worker: &Worker, summary: &PackSummary) -> anyhow::Result<()> {
         let (directory, footer) = (&summary.directory, summary.footer);
-        let takes_quiet =
+        let takes_low_volume =
             directory.chunks().filter(|chunk| chunk.filter.is_none()).count() < LOW_VOLUME_CHUNKS_MIN;
         let place = |chunk: &ChunkEntry| match chunk.filter {
             Some(filter) => footer.filters().file_range_of(filter),
-            None => takes_quiet.then(|| chunk.file_range()),
+            None => takes_low_volume.then(|| chunk.file_range()),
         };
         let first = u32::from(injected::is("misnumbers-chunks"));
         let placed = (first..)
