@@ -1,5 +1,7 @@
 //! Applies the vector aggregation directly above a leaf to the leaf's cells, so that only its results become series.
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::Accumulator;
 use super::accumulator::Entry;
 use crate::ast::{Grouping, VectorOp};
@@ -10,6 +12,8 @@ use crate::vector;
 
 /// A `topk` with more winners is evaluated on whole series, because it keeps a large part of them anyway.
 const WINNERS_MAX: u64 = 1000;
+/// More series are added up in the order of a hash of their labels, because comparing those would be most of the work.
+const SORTED_BY_LABELS_MAX: usize = 10_000;
 /// The memory of a series while it is put into its group, apart from the text of the group's labels.
 const MEMBER_BYTES: usize = 48;
 /// The memory of a candidate of a `topk`, including spare capacity.
@@ -86,15 +90,22 @@ fn fold(
     let candidates: usize = series.len().min(2 * aggregation.1 as usize + 1);
     memory.grow(keys + series.len() * MEMBER_BYTES + candidates * steps * CANDIDATE_BYTES)?;
 
+    // The series stay in place, because freeing them in another order takes much longer.
+    let mut members = Vec::from_iter(series.iter_mut().map(|Entry { labels, cells, .. }| (&*labels, cells)));
+
     // The last digits of a sum must not depend on where the series came from.
-    if op != VectorOp::Count && !is_ranking(op) {
-        series.sort_unstable_by(|one, other| one.labels.cmp(&other.labels));
+    match members.len() {
+        _ if op == VectorOp::Count || is_ranking(op) => {}
+        ..=SORTED_BY_LABELS_MAX => members.sort_unstable_by_key(|(labels, _)| *labels),
+        _ => members.sort_by_cached_key(|(labels, _)| {
+            let texts = labels.iter().flat_map(<[&str; 2]>::from);
+            texts.fold(0, |hash: u64, text| xxh3_64_with_seed(text.as_bytes(), hash))
+        }),
     }
-    let members = series.iter_mut().map(|Entry { labels, cells, .. }| (&*labels, cells));
 
     let mut matrix = StepMatrix::default();
     let mut points: usize = 0;
-    for (labels, members) in vector::group(grouping, members.collect()) {
+    for (labels, members) in vector::group(grouping, members) {
         let members = members.into_iter().map(|(labels, cells)| (labels, cells.points(*kind, windows)));
 
         for series in vector::of_group(aggregation, labels, members, steps as u32) {
@@ -166,6 +177,26 @@ mod tests {
             let query = query.replace('X', r#"sum by (user) (count_over_time({a="b"} [1s]))"#);
             assert_eq!(check(&query, &steps, &lines), built, "{query}");
         }
+    }
+
+    #[test]
+    fn a_sum_of_very_many_series_does_not_depend_on_their_order() {
+        let Ok(Expr::Sample(sample)) = parse(r#"sum(max_over_time({a="b"} | unwrap n [1s]) by (user))"#)
+        else {
+            panic!()
+        };
+        let plan = MetricPlan::new(&sample, PlanOptions { discover_levels: false }).unwrap();
+        let sum = |users: &mut dyn Iterator<Item = u32>| {
+            let windows = plan.leaves[0].windows(&Steps::instant(5));
+            let mut sums = Accumulator::new(&plan.leaves[0], windows, EvalLimits::DEFAULT);
+            for user in users {
+                let series = sums.series([("user", user.to_string().as_str())].into_iter()).unwrap();
+                sums.add(series, 1, 1.0 / f64::from(user)).unwrap();
+            }
+            finish_for(&plan, 0, sums).unwrap()
+        };
+
+        assert_eq!(sum(&mut (1..12_000)), sum(&mut (1..12_000).rev()));
     }
 
     proptest! {
