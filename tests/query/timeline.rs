@@ -92,6 +92,24 @@ fn a_first_time_message_before_a_spike_is_listed_whatever_the_search() {
 }
 
 #[test]
+fn a_result_is_truncated_if_the_search_for_leads_has_no_room_for_all_messages() {
+    for (budget, is_truncated) in [("128MB", true), ("1GB", false)] {
+        let dir = TempDir::new().unwrap();
+        let node = Serve::on(dir.path()).set("memory.budget", budget).start();
+        let host = Host::new(&node, "till");
+        let lines = Vec::from_iter(
+            (1..40).map(|age| (host.start - 4 * HOUR - age * MINUTE, "Wort ".repeat(age as usize))),
+        );
+        let apps = Vec::from_iter((0..300).map(|app| format!("app{app}")));
+        let pushes = apps.iter().map(|app| Push::new([("host", "till"), ("app", app)], lines.clone()));
+
+        node.push(Form::Json, &Vec::from_iter(pushes));
+        host.every("cart", 5 * SECOND, MINUTE..LENGTH, "ERROR keine Antwort");
+        assert_eq!(host.data(r#"{HOST} | __search__="level:error""#)["truncated"], is_truncated, "{budget}");
+    }
+}
+
+#[test]
 fn a_second_restart_is_a_lead_and_a_repeated_message_stands_out_in_a_varied_service() {
     let dir = TempDir::new().unwrap();
     let node = Serve::on(dir.path()).start();

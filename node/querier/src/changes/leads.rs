@@ -26,7 +26,7 @@ use crate::response::error::QueryError;
 const REACH: i64 = 3 * HOUR;
 /// With fewer stored logs, nearly every message would be a first-time one.
 const HISTORY_MIN: i64 = 35 * MINUTE;
-/// In a shorter history, many quiet services have no lines. Such a service can only have a lead on a host that has changed.
+/// In a shorter history, many low-volume services have no lines. Such a service can only have a lead on a host that has changed.
 const QUIET_HISTORY_MIN: i64 = 6 * HOUR;
 /// The highest probability with which a service would have logged some first-time message so close to a change by chance.
 const CHANCE_MAX: f64 = 0.15;
@@ -75,6 +75,9 @@ impl Run<'_> {
             self.report.is_truncated = true;
             return Ok(());
         };
+        self.report.is_truncated |=
+            tables.iter().flat_map(Table::sources).any(|(_, counts)| counts.lacks_messages);
+
         let is_short: bool = changes.history < HISTORY_MAX;
         let findings: Vec<Finding> =
             self.querier.env.exec.run(Lane::Scan, move || changes.leads(tables)).await;
