@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use foldhash::quality::RandomState;
 
-/// The labels of a series, sorted by name. Cheap to clone.
+/// The labels of a series or of a line in a result, sorted by name. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct SeriesLabels(Arc<Joined>);
 
@@ -35,7 +35,8 @@ impl SeriesLabels {
         self.0.pairs.get_or_init(|| self.to_pairs().into())
     }
 
-    pub(crate) fn to_pairs(&self) -> Vec<(String, String)> {
+    /// A copy of the labels, sorted by name.
+    pub fn to_pairs(&self) -> Vec<(String, String)> {
         self.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
@@ -46,6 +47,11 @@ impl SeriesLabels {
             let start = if at == 0 { 0 } else { ends[at - 1].1 };
             (&text[start..name], &text[name..value])
         })
+    }
+
+    /// Whether there is no label.
+    pub fn is_empty(&self) -> bool {
+        self.0.ends.is_empty()
     }
 
     /// The approximate memory that the labels take once [`Self::pairs`] was called, in bytes.
